@@ -105,11 +105,13 @@ impl From<ControllerError> for ChangeError {
 
 impl From<ChangeError> for Refusal {
     fn from(error: ChangeError) -> Self {
-        Self {
-            code: error.code(),
-            message: error.to_string(),
-        }
+        refusal(error.code(), error.to_string())
     }
+}
+
+fn refusal(code: ErrorCode, message: impl Into<String>) -> Refusal {
+    let message = message.into();
+    Refusal { code, message }
 }
 
 /// The settings that affect decisions.
@@ -269,9 +271,8 @@ impl Controller {
     }
 
     async fn change_erased(self: &Arc<Self>, decide: Decide) -> Result<(Erased, u64), ChangeError> {
-        let permit = Arc::clone(&self.waiting)
-            .try_acquire_owned()
-            .map_err(|_| ChangeError::Busy)?;
+        let permit = Arc::clone(&self.waiting).try_acquire_owned();
+        let permit = permit.map_err(|_| ChangeError::Busy)?;
         let mandate = Mandate::present();
         let decide: Decide = Box::new(move |now| {
             mandate.map_or(Ok(()), |mandate| mandate.check(now.image))?;
@@ -284,9 +285,8 @@ impl Controller {
         });
         turn.await.unwrap_or_else(|error| {
             error!(%error, "a decision of the controller panicked");
-            Err(ChangeError::InDoubt(
-                "the request failed inside the broker; see the broker's log".to_owned(),
-            ))
+            let reason = "the request failed inside the broker; see the broker's log";
+            Err(ChangeError::InDoubt(reason.to_owned()))
         })
     }
 

@@ -73,11 +73,10 @@ impl Known {
 
 impl Addresses {
     pub(crate) fn new(mode: SecurityMode) -> Arc<Self> {
-        let known = RwLock::default();
         Arc::new(Self {
             applied: OnceLock::new(),
             mode,
-            known,
+            known: RwLock::default(),
         })
     }
 
@@ -131,17 +130,12 @@ impl Addresses {
     }
 
     fn take_over(&self, applied: &Applied) {
-        let brokers = applied.image.brokers();
-        let now: BTreeMap<_, _> = brokers
-            .map(|(node, broker)| {
-                let listener = broker.for_clients();
-                let place = Place {
-                    epoch: broker.epoch(),
-                    address: address(&listener.host, listener.port),
-                };
-                (node, place)
-            })
-            .collect();
+        let places = applied.image.brokers().map(|(node, broker)| {
+            let (epoch, listener) = (broker.epoch(), broker.for_clients());
+            let address = address(&listener.host, listener.port);
+            (node, Place { epoch, address })
+        });
+        let now: BTreeMap<_, _> = places.collect();
         if self.known.read().registered != now {
             let for_brokers = applied.image.brokers().filter_map(|(node, broker)| {
                 let listener = broker.for_brokers()?;

@@ -179,14 +179,9 @@ impl Identity {
         let written = || -> io::Result<()> {
             let temporary = data_dir.join("identity.tmp");
             let mut file = File::create(&temporary)?;
-            writeln!(
-                file,
-                "cluster = {}\nnode = {}\nstage = {}\nquorum = {}",
-                self.cluster_id,
-                self.node_id,
-                self.stage.word(),
-                self.quorum
-            )?;
+            let (cluster, node, quorum) = (self.cluster_id, self.node_id, self.quorum);
+            writeln!(file, "cluster = {cluster}\nnode = {node}")?;
+            writeln!(file, "stage = {}\nquorum = {quorum}", self.stage.word())?;
             if let Some(successor) = self.successor {
                 writeln!(file, "successor = {successor}")?;
             }
@@ -235,10 +230,8 @@ mod tests {
     #[test]
     fn the_identity_stays_and_another_node_is_refused() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(
-            Identity::load(dir.path(), Some(NodeId::new(7))).unwrap(),
-            None
-        );
+        let missing = Identity::load(dir.path(), Some(NodeId::new(7)));
+        assert_eq!(missing.unwrap(), None);
         let first = identity();
         first.write(dir.path()).unwrap();
         assert_eq!(Identity::load(dir.path(), None).unwrap(), Some(first));
@@ -262,26 +255,20 @@ mod tests {
         fs::write(dir.path().join(FILE), "cluster = nonsense\n").unwrap();
         let error = Identity::load(dir.path(), None).unwrap_err();
         assert!(matches!(error, IdentityError::Damaged { .. }), "{error}");
-        assert_eq!(
-            fs::read_to_string(dir.path().join(FILE)).unwrap(),
-            "cluster = nonsense\n"
-        );
+        let text = fs::read_to_string(dir.path().join(FILE)).unwrap();
+        assert_eq!(text, "cluster = nonsense\n");
     }
 
     #[test]
     fn an_identity_of_the_first_release_stays_open_by_default_when_it_is_rewritten() {
         let dir = tempfile::tempdir().unwrap();
-        let text = format!(
-            "cluster = {}\nnode = 7\nstage = joined\n",
-            ClusterId::random()
-        );
+        let cluster = ClusterId::random();
+        let text = format!("cluster = {cluster}\nnode = 7\nstage = joined\n");
         fs::write(dir.path().join(FILE), text).unwrap();
         Identity::amend(dir.path(), |identity| identity.stage = Stage::Member).unwrap();
         let found = Identity::load(dir.path(), None).unwrap().unwrap();
-        assert_eq!(
-            (found.stage, found.quorum),
-            (Stage::Member, QuorumGeneration::ZERO)
-        );
+        assert_eq!(found.stage, Stage::Member);
+        assert_eq!(found.quorum, QuorumGeneration::ZERO);
         assert!(found.is_open_by_default);
     }
 }

@@ -86,12 +86,8 @@ impl Lease {
 
     /// How long the lease remains valid without a renewal: zero if it has ended, `None` if it never ends.
     pub(crate) fn left(&self) -> Option<Duration> {
-        match self.valid_until.load(Ordering::Acquire) {
-            u64::MAX => None,
-            until => Some(Duration::from_millis(
-                until.saturating_sub(BootTime::now().0),
-            )),
-        }
+        let until = self.valid_until.load(Ordering::Acquire);
+        (until != u64::MAX).then(|| Duration::from_millis(until.saturating_sub(BootTime::now().0)))
     }
 
     /// Whether clients may be answered now.

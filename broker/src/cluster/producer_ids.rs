@@ -8,11 +8,10 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::future::Future;
 use std::ops::Range;
-use std::pin::Pin;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::ProducerId;
 use highwater_replica::refusal::Refusal;
@@ -32,11 +31,8 @@ pub(crate) struct ProducerIdBlock {
 }
 
 /// Requests a block. The future must complete within a limited time.
-pub(crate) type BlockSource = Box<
-    dyn Fn() -> Pin<Box<dyn Future<Output = Result<ProducerIdBlock, Refusal>> + Send>>
-        + Send
-        + Sync,
->;
+pub(crate) type BlockSource =
+    Box<dyn Fn() -> BoxFuture<'static, Result<ProducerIdBlock, Refusal>> + Send + Sync>;
 
 /// A broker that coordinates transactions requests the next block when fewer ids than this are left.
 const LEFT_MIN: u64 = 100;
@@ -159,15 +155,11 @@ mod tests {
             Box::pin(async move {
                 tokio::task::yield_now().await;
                 if call == fail_at {
-                    return Err(Refusal {
-                        code: ErrorCode::Busy,
-                        message: "not now".to_owned(),
-                    });
+                    let (code, message) = (ErrorCode::Busy, "not now".to_owned());
+                    return Err(Refusal { code, message });
                 }
-                Ok(ProducerIdBlock {
-                    first: ProducerId::new(call * 100),
-                    count,
-                })
+                let first = ProducerId::new(call * 100);
+                Ok(ProducerIdBlock { first, count })
             })
         })
     }
@@ -205,10 +197,8 @@ mod tests {
     async fn decisions_get_ids_without_waiting_and_return_what_they_do_not_need() {
         let calls = Arc::new(AtomicU64::new(0));
         let ids = Arc::new(ProducerIds::new(source(&calls, 100, 0)));
-        let keeping = {
-            let ids = Arc::clone(&ids);
-            tokio::spawn(async move { ids.keep_some().await })
-        };
+        let kept = Arc::clone(&ids);
+        let keeping = tokio::spawn(async move { kept.keep_some().await });
         let lend = |takes| ids.lend(|id| (id.map(ProducerId::get), takes));
         assert_eq!(lend(true), None, "and requests a block");
         // The first request fails, and is repeated.

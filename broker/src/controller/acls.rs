@@ -20,9 +20,8 @@ impl ControllerRequest for CreateAclsRequest {
     fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<CreateAclsResponse>> {
         let wanted = self.acls.clone();
         Some(Box::new(move |_, image| {
-            wanted
-                .iter()
-                .all(|acl| image.security().acls().contains(acl))
+            let acls = image.security().acls();
+            wanted.iter().all(|acl| acls.contains(acl))
         }))
     }
 }

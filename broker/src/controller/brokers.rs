@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_coordination::cluster_image::{BrokerImage, TopicImage};
-use highwater_coordination::controller as decide;
+use highwater_coordination::controller::{self as decide, ControllerError};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, ClusterId, DirectoryId, NodeId};
 use highwater_protocol::messages::{
@@ -16,7 +16,7 @@ use highwater_protocol::messages::{
 use highwater_replica::refusal::Refusal;
 use tracing::{info, warn};
 
-use super::{ChangeError, Controller, now_ms, or_not_controller};
+use super::{ChangeError, Controller, now_ms, or_not_controller, refusal};
 use crate::controller::client::{ControllerRequest, Outcome};
 
 impl Controller {
@@ -38,27 +38,21 @@ impl Controller {
         let image = self.image();
         let is_newcomer = decide::newcomers(&image).any(|newcomer| newcomer == node);
         if is_newcomer && self.quorum.stored_index(node) == 0 {
-            return Err(Refusal {
-                code: ErrorCode::Busy,
-                message: format!(
-                    "node {node} has not stored the metadata of the cluster yet; it will try again"
-                ),
-            });
+            let message = format!(
+                "node {node} has not stored the metadata of the cluster yet; it will try again"
+            );
+            return Err(refusal(ErrorCode::Busy, message));
         }
         Ok(())
     }
 
     /// Removes a node that joined and never registered if there is no room for another one.
     async fn make_room_for(self: &Arc<Self>, directory: DirectoryId) -> Result<(), ChangeError> {
-        let this = Arc::clone(self);
-        let (removed, _) = self
-            .change(move |now| {
-                let has_stored = |node| this.quorum.stored_index(node) > 0;
-                let mut policy = this.policy.lock();
-                Ok(policy.decide_room_for(now, directory, has_stored)?)
-            })
-            .await?;
-        if let Some(node) = removed {
+        let quorum = Arc::clone(&self.quorum);
+        let change = self.change_by_policy(move |policy, now| {
+            policy.decide_room_for(now, directory, |node| quorum.stored_index(node) > 0)
+        });
+        if let (Some(node), _) = change.await? {
             info!(%node, "removed a node that joined and never registered");
         }
         Ok(())
@@ -78,10 +72,8 @@ impl ControllerRequest for JoinClusterRequest {
         let image = controller.image();
         if let Some(at) = image.broker(joined.node_id).map(BrokerImage::for_clients) {
             // If this fails, upkeep tries again: every node of the cluster is a learner of the metadata log.
-            let learns = controller
-                .quorum
-                .add_learner(joined.node_id, &at.host, at.port);
-            if let Err(error) = learns.await {
+            let quorum = &controller.quorum;
+            if let Err(error) = quorum.add_learner(joined.node_id, &at.host, at.port).await {
                 warn!(node = %joined.node_id, %error, "a new node does not learn the metadata log yet");
             }
             info!(node = %joined.node_id, host = at.host, port = at.port, "node joined");
@@ -96,18 +88,16 @@ impl ControllerRequest for RegisterBrokerRequest {
         controller.check_newcomer(self.node_id)?;
         let settings = Arc::clone(&controller.topic_settings);
         let request = self.clone();
-        let decided = controller
-            .change_by_policy(move |policy, now| {
-                let is_synced = |topic: &TopicImage| settings.is_synced(topic);
-                policy.decide_registration(now, &request, &is_synced)
-            })
-            .await;
-        if let Err(ChangeError::Refused(decide::ControllerError::DuplicateBroker { .. })) = &decided
-        {
+        let change = controller.change_by_policy(move |policy, now| {
+            let is_synced = |topic: &TopicImage| settings.is_synced(topic);
+            policy.decide_registration(now, &request, &is_synced)
+        });
+        let decided = change.await;
+        if let Err(ChangeError::Refused(ControllerError::DuplicateBroker { .. })) = &decided {
             let request = self.clone();
-            controller
-                .change_by_policy(move |policy, now| policy.decide_claim(now, &request))
-                .await?;
+            let claim =
+                controller.change_by_policy(move |policy, now| policy.decide_claim(now, &request));
+            claim.await?;
         }
         let (registered, metadata_index) = decided?;
         let broker_epoch = match registered {

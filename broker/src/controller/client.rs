@@ -24,7 +24,7 @@ use crate::auth::caller::{Caller, Origin};
 use crate::cluster::addresses::Addresses;
 use crate::cluster::forwarding::{forward, is_wrapped};
 use crate::cluster::peers::Peers;
-use crate::controller::Controller;
+use crate::controller::{Controller, refusal};
 use crate::mutant::{Mutant, is_on};
 use crate::resources::spawn::{Erased, erase, restore};
 
@@ -211,34 +211,19 @@ impl ControllerClient {
                 }
             };
         }
-        match self
-            .send(leader, origin, request, left.min(ATTEMPT_MAX))
-            .await
-        {
+        let timeout = left.min(ATTEMPT_MAX);
+        match self.send(leader, origin, request, timeout).await {
             Ok(response) => Attempt::Done(Ok(response)),
             Err(RequestError::Refused { code, message }) => {
-                let refusal = Refusal { code, message };
-                if may_go_elsewhere(api, code) || code == ErrorCode::Busy {
-                    Attempt::Again(refusal)
-                } else {
-                    Attempt::Done(Err(refusal))
-                }
+                let is_passing = may_go_elsewhere(api, code) || code == ErrorCode::Busy;
+                Attempt::failed(Refusal { code, message }, is_passing)
             }
             Err(error @ RequestError::NoCommonVersion { .. }) if request.is_optional() => {
-                Attempt::Done(Err(Refusal {
-                    code: ErrorCode::UnsupportedVersion,
-                    message: error.to_string(),
-                }))
+                let code = ErrorCode::UnsupportedVersion;
+                Attempt::Done(Err(refusal(code, error.to_string())))
             }
             Err(error) if !error.may_have_committed() => Attempt::Again(nobody(&error.to_string())),
-            Err(error) => {
-                let refusal = in_doubt(&error.to_string());
-                if may_repeat(api) {
-                    Attempt::Again(refusal)
-                } else {
-                    Attempt::Done(Err(refusal))
-                }
-            }
+            Err(error) => Attempt::failed(in_doubt(&error.to_string()), may_repeat(api)),
         }
     }
 
@@ -298,16 +283,20 @@ enum Attempt {
     Again(Refusal),
 }
 
-fn nobody(message: &str) -> Refusal {
-    Refusal {
-        code: ErrorCode::NotController,
-        message: message.to_owned(),
+impl Attempt {
+    fn failed(refusal: Refusal, may_try_again: bool) -> Self {
+        match may_try_again {
+            true => Self::Again(refusal),
+            false => Self::Done(Err(refusal)),
+        }
     }
 }
 
+fn nobody(message: &str) -> Refusal {
+    refusal(ErrorCode::NotController, message)
+}
+
 fn in_doubt(message: &str) -> Refusal {
-    Refusal {
-        code: ErrorCode::RequestTimedOut,
-        message: format!("{message}; the change may have been made all the same"),
-    }
+    let message = format!("{message}; the change may have been made all the same");
+    refusal(ErrorCode::RequestTimedOut, message)
 }

@@ -37,13 +37,11 @@ impl CreationRate {
         }
         // A request for more replicas than the burst needs a full bucket.
         let tokens = replicas.min(BURST);
-        match self.left.checked_sub(tokens) {
-            Some(left) => {
-                self.left = left;
-                Ok(())
-            }
-            None => Err((tokens - self.left).div_ceil(PER_SECOND)),
+        if tokens > self.left {
+            return Err((tokens - self.left).div_ceil(PER_SECOND));
         }
+        self.left -= tokens;
+        Ok(())
     }
 }
 

@@ -14,11 +14,10 @@ use highwater_protocol::messages::{
     BrokerDescription, DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest,
 };
 use highwater_quorum::ProposeError;
-use highwater_replica::refusal::Refusal;
 use tokio::time::Instant;
 use tracing::info;
 
-use super::{ChangeError, Controller, or_not_controller};
+use super::{ChangeError, Controller, or_not_controller, refusal};
 use crate::controller::client::{ControllerRequest, Outcome};
 use crate::telemetry::metrics::ControllerScrape;
 
@@ -32,44 +31,36 @@ pub(crate) fn describe_cluster(
 ) -> DescribeClusterResponse {
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     let partitions = || image.topics().flat_map(|topic| &topic.partitions);
-    let brokers = image
-        .brokers()
-        .filter(|(_, broker)| request.include_fenced || !broker.fenced)
-        .map(|(node_id, broker)| {
-            let vitals = registry.and_then(|registry| registry.vitals(node_id));
-            let clients = broker.for_clients();
-            BrokerDescription {
-                node_id,
-                host: clients.host.clone(),
-                port: clients.port,
-                rack: broker.rack().map(str::to_owned),
-                listeners: broker.listeners().to_vec(),
-                version: broker
-                    .registration
-                    .as_ref()
-                    .map_or_else(String::new, |life| life.version.clone()),
-                metadata_versions: broker.metadata_versions.clone(),
-                fenced: broker.fenced,
-                draining: broker.draining,
-                shutting_down: broker.shutting_down,
-                voter: members.voters.contains(&node_id),
-                broker_epoch: broker.epoch().unwrap_or_default(),
-                silent_ms: registry.and_then(|registry| registry.silent_ms(node_id, now_ms)),
-                replicas: decide::replicas_on(image, node_id),
-                leaders: count(
-                    partitions()
-                        .filter(|partition| partition.leader == Some(node_id))
-                        .count(),
-                ),
-                log_bytes: vitals.map_or(0, |vitals| vitals.log_bytes),
-                disk_free_bytes: vitals.and_then(|vitals| vitals.disk_free_bytes),
-                disk_total_bytes: vitals.and_then(|vitals| vitals.disk_total_bytes),
-            }
-        });
+    let brokers = image.brokers();
+    let brokers = brokers.filter(|(_, broker)| request.include_fenced || !broker.fenced);
+    let brokers = brokers.map(|(node_id, broker)| {
+        let vitals = registry.and_then(|registry| registry.vitals(node_id));
+        let clients = broker.for_clients();
+        let life = broker.registration.as_ref();
+        let led = partitions().filter(|partition| partition.leader == Some(node_id));
+        BrokerDescription {
+            node_id,
+            host: clients.host.clone(),
+            port: clients.port,
+            rack: broker.rack().map(str::to_owned),
+            listeners: broker.listeners().to_vec(),
+            version: life.map_or_else(String::new, |life| life.version.clone()),
+            metadata_versions: broker.metadata_versions.clone(),
+            fenced: broker.fenced,
+            draining: broker.draining,
+            shutting_down: broker.shutting_down,
+            voter: members.voters.contains(&node_id),
+            broker_epoch: broker.epoch().unwrap_or_default(),
+            silent_ms: registry.and_then(|registry| registry.silent_ms(node_id, now_ms)),
+            replicas: decide::replicas_on(image, node_id),
+            leaders: count(led.count()),
+            log_bytes: vitals.map_or(0, |vitals| vitals.log_bytes),
+            disk_free_bytes: vitals.and_then(|vitals| vitals.disk_free_bytes),
+            disk_total_bytes: vitals.and_then(|vitals| vitals.disk_total_bytes),
+        }
+    });
     DescribeClusterResponse {
-        cluster_id: image
-            .cluster_id()
-            .unwrap_or_else(|| ClusterId::from_bytes([0; 16])),
+        cluster_id: image.cluster_id().unwrap_or(ClusterId::from_bytes([0; 16])),
         metadata_version: image.metadata_version(),
         controller_id: None,
         brokers: brokers.collect(),
@@ -94,10 +85,8 @@ impl ControllerRequest for DescribeClusterRequest {
 impl ControllerRequest for DescribeQuorumRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         controller.term()?;
-        controller
-            .quorum
-            .describe()
-            .ok_or_else(|| ChangeError::NotController.into())
+        let described = controller.quorum.describe();
+        Ok(described.ok_or(ChangeError::NotController)?)
     }
 }
 
@@ -106,18 +95,17 @@ impl ControllerRequest for AlterVotersRequest {
         controller.term()?;
         let image = controller.image();
         let members = controller.members();
-        let refused = |code, message: String| Refusal { code, message };
         let mut voters = members.voters.clone();
         for node in &self.add {
             if !members.voters.contains(node) && !members.learners.contains(node) {
                 let message = format!("node {node} does not keep the metadata log");
-                return Err(refused(ErrorCode::UnknownNode, message));
+                return Err(refusal(ErrorCode::UnknownNode, message));
             }
             if !image.broker(*node).is_some_and(BrokerImage::is_active) {
                 let message = format!(
                     "node {node} is not active: a voter that cannot answer makes the quorum weaker"
                 );
-                return Err(refused(ErrorCode::PreconditionFailed, message));
+                return Err(refusal(ErrorCode::PreconditionFailed, message));
             }
             if voters.insert(*node) {
                 controller.until_it_keeps_up(*node).await;
@@ -127,20 +115,18 @@ impl ControllerRequest for AlterVotersRequest {
             // A node that no longer votes is not an error: the request may be a retry.
             if !voters.remove(node) && !members.learners.contains(node) {
                 let message = format!("node {node} does not keep the metadata log");
-                return Err(refused(ErrorCode::UnknownNode, message));
+                return Err(refusal(ErrorCode::UnknownNode, message));
             }
         }
         if voters.is_empty() {
-            let message = "at least one node has to vote".to_owned();
-            return Err(refused(ErrorCode::PreconditionFailed, message));
+            let message = "at least one node has to vote";
+            return Err(refusal(ErrorCode::PreconditionFailed, message));
         }
-        controller
-            .policy
-            .lock()
-            .voters_changed(&self.add, &self.remove);
+        let (added, removed) = (&self.add, &self.remove);
+        controller.policy.lock().voters_changed(added, removed);
         match controller.quorum.set_voters(&voters).await {
             Err(ProposeError::Members(reason)) => {
-                return Err(refused(ErrorCode::PreconditionFailed, reason));
+                return Err(refusal(ErrorCode::PreconditionFailed, reason));
             }
             outcome => or_not_controller(outcome)?,
         }
@@ -148,9 +134,8 @@ impl ControllerRequest for AlterVotersRequest {
             ?voters,
             "the voters of the metadata quorum were changed on request"
         );
-        Ok(AlterVotersResponse {
-            voters: voters.into_iter().collect(),
-        })
+        let voters = voters.into_iter().collect();
+        Ok(AlterVotersResponse { voters })
     }
 }
 
@@ -166,9 +151,8 @@ impl ControllerRequest for BalanceRequest {
                 Ok(status)
             }
             BalanceAction::Cancel => {
-                controller
-                    .change_by_policy(ActiveController::decide_end_of_balancing)
-                    .await?;
+                let end = controller.change_by_policy(ActiveController::decide_end_of_balancing);
+                end.await?;
                 Ok(controller.moves_under_way())
             }
         }
@@ -201,9 +185,8 @@ impl Controller {
             return true;
         }
         let plan = self.ask_copy(|policy, now| {
-            members
-                .learners
-                .extend(now.image.brokers().map(|(node, _)| node));
+            let nodes = now.image.brokers().map(|(node, _)| node);
+            members.learners.extend(nodes);
             policy.plan_members(now, &members, |_| true)
         });
         plan.voters

@@ -56,12 +56,8 @@ impl ControllerRequest for AlterUserRequest {
         let certified = Mandate::certified_user();
         let changed = controller.change(move |now| {
             let decision = alter_user(now.image, &self, &new_secret())?;
-            check_login_remains(
-                now.image,
-                &self.name,
-                Some(&decision.reply),
-                certified.as_deref(),
-            )?;
+            let after = Some(&decision.reply);
+            check_login_remains(now.image, &self.name, after, certified.as_deref())?;
             Ok(decision.map(|user| describe_user(&self.name, &user)))
         });
         let (user, _) = changed.await?;
@@ -72,14 +68,11 @@ impl ControllerRequest for AlterUserRequest {
         let set = self.set.clone();
         Some(Box::new(move |response, image| {
             let name = &response.user.name;
-            image
-                .security()
-                .identities()
-                .user(name)
-                .is_some_and(|user| {
-                    describe_user(name, user) == response.user
-                        && set.iter().all(|keys| user.passwords.contains(keys))
-                })
+            let user = image.security().identities().user(name);
+            user.is_some_and(|user| {
+                describe_user(name, user) == response.user
+                    && set.iter().all(|keys| user.passwords.contains(keys))
+            })
         }))
     }
 }

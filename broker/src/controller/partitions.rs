@@ -13,10 +13,9 @@ use highwater_protocol::messages::{
     MoveReplicasRequest, MoveReplicasResponse, ReplicaLogsRequest, ReplicaLogsResponse,
     TopicPartition,
 };
-use highwater_replica::refusal::Refusal;
 use tracing::{error, info, warn};
 
-use super::Controller;
+use super::{Controller, refusal};
 use crate::controller::client::{ControllerRequest, Outcome};
 
 /// Longest time for a replica to report its log end.
@@ -60,33 +59,27 @@ impl ControllerRequest for ElectLeadersRequest {
             _ => BTreeMap::new(),
         };
         if self.kind == ElectionKind::Node && self.node_id.is_none() {
-            return Err(Refusal {
-                code: ErrorCode::InvalidRequest,
-                message: "the request does not say which node to elect".to_owned(),
-            });
+            let message = "the request does not say which node to elect";
+            return Err(refusal(ErrorCode::InvalidRequest, message));
         }
         let (request, before) = (self.clone(), controller.image());
-        let (results, _) = controller
-            .change(move |situation| {
-                let partitions = request.partitions.as_deref();
-                // Choose on the current image: it shows replicas that have become active since, and have not reported
-                // their logs.
-                let winners =
-                    decide::choose_winners(situation.image, partitions.unwrap_or_default(), &logs);
-                let elect = match (request.kind, request.node_id) {
-                    (ElectionKind::Preferred, _) => Elect::Preferred,
-                    (ElectionKind::Unclean, _) => Elect::Unclean(&winners),
-                    (ElectionKind::Node, node) => Elect::Node(node.unwrap_or_default()),
-                };
-                Ok(decide::elect_leaders(situation.image, elect, partitions)?)
-            })
-            .await?;
+        let change = controller.change_image(move |image| {
+            let partitions = request.partitions.as_deref();
+            // Choose on the current image: it shows replicas that have become active since, and have not reported
+            // their logs.
+            let winners = decide::choose_winners(image, partitions.unwrap_or_default(), &logs);
+            let elect = match (request.kind, request.node_id) {
+                (ElectionKind::Preferred, _) => Elect::Preferred,
+                (ElectionKind::Unclean, _) => Elect::Unclean(&winners),
+                (ElectionKind::Node, node) => Elect::Node(node.unwrap_or_default()),
+            };
+            decide::elect_leaders(image, elect, partitions)
+        });
+        let results = change.await?;
         // A request can name a partition any number of times.
         let mut logged = BTreeSet::new();
-        for result in results
-            .iter()
-            .filter(|result| result.error == ErrorCode::None && logged.insert(&result.name))
-        {
+        let elected = results.iter().filter(|one| one.error == ErrorCode::None);
+        for result in elected.filter(|result| logged.insert(&result.name)) {
             let leader = |image: &ClusterImage| {
                 let at: TopicPartition = result.name.parse().ok()?;
                 let partitions = &image.topic(&at.topic)?.partitions;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::controller::quotas::{alter_quotas, checked_quota};
-use highwater_protocol::messages::{AlterQuotasRequest, AlterQuotasResponse};
+use highwater_protocol::messages::{AlterQuotasRequest, AlterQuotasResponse, Quota};
 
 use super::Controller;
 use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
@@ -17,22 +17,14 @@ impl ControllerRequest for AlterQuotasRequest {
     }
 
     fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<AlterQuotasResponse>> {
-        let wanted = self
-            .quotas
-            .iter()
-            .filter_map(|quota| checked_quota(quota).ok());
+        let wanted = self.quotas.iter();
+        let wanted = wanted.filter_map(|quota| checked_quota(quota).ok());
         // Of several values for one limit, the last counts.
-        let wanted = wanted.map(|quota| {
-            (
-                (quota.entity as u8, quota.name.clone(), quota.limit as u8),
-                quota,
-            )
-        });
-        let wanted: BTreeMap<_, _> = wanted.collect();
+        let key = |quota: &Quota| (quota.entity as u8, quota.name.clone(), quota.limit as u8);
+        let wanted: BTreeMap<_, _> = wanted.map(|quota| (key(&quota), quota)).collect();
         Some(Box::new(move |_, image| {
-            wanted
-                .values()
-                .all(|quota| image.security().quotas().stored(quota) == quota.value)
+            let is_stored = |quota: &Quota| image.security().quotas().stored(quota) == quota.value;
+            wanted.values().all(is_stored)
         }))
     }
 }

@@ -49,28 +49,21 @@ impl ControllerRequest for SetReplicasRequest {
             false => Vec::new(),
         };
         let (asked, this) = (self.clone(), Arc::clone(controller));
-        let outcome = controller
-            .change(move |situation| {
-                let (image, default) = (situation.image, this.topic_settings.isr_min_default());
-                let decision = decide::set_replication_factor(
-                    image,
-                    &asked.topic,
-                    asked.replicas,
-                    default,
-                    &silent,
-                )?;
-                if !asked.validate_only {
-                    // Healing and balancing must not cancel these moves as their own.
-                    let id = known(image, &asked.topic)?.id;
-                    let mut policy = this.policy.lock();
-                    for partition in &decision.reply.moved {
-                        policy.move_begun(id, *partition, Some(MoveReason::Operator));
-                    }
+        let change = controller.change(move |situation| {
+            let (image, default) = (situation.image, this.topic_settings.isr_min_default());
+            let (name, replicas) = (&asked.topic, asked.replicas);
+            let decision = decide::set_replication_factor(image, name, replicas, default, &silent)?;
+            if !asked.validate_only {
+                // Healing and balancing must not cancel these moves as their own.
+                let id = known(image, name)?.id;
+                let mut policy = this.policy.lock();
+                for partition in &decision.reply.moved {
+                    policy.move_begun(id, *partition, Some(MoveReason::Operator));
                 }
-                Ok(validated(decision, asked.validate_only))
-            })
-            .await;
-        let set = match outcome {
+            }
+            Ok(validated(decision, asked.validate_only))
+        });
+        let set = match change.await {
             Ok((set, _)) => set,
             Err(error) => {
                 let code = error.code();
@@ -87,12 +80,8 @@ impl ControllerRequest for SetReplicasRequest {
             }
         };
         if !self.validate_only {
-            info!(
-                topic = self.topic,
-                before = set.before,
-                replicas = self.replicas,
-                "replication factor set"
-            );
+            let (topic, before, replicas) = (&self.topic, set.before, self.replicas);
+            info!(topic, before, replicas, "replication factor set");
             controller.upkeep_soon();
         }
         Ok(SetReplicasResponse {
@@ -146,9 +135,8 @@ mod tests {
         let set = shared.controller_client.call(lower, TIMEOUT).await.unwrap();
         assert_eq!(set.error, ErrorCode::None);
         let is_lowered = |image: &ClusterImage| {
-            image
-                .topic("orders")
-                .is_some_and(|topic| topic.replicas == 2)
+            let topic = image.topic("orders");
+            topic.is_some_and(|topic| topic.replicas == 2)
         };
         assert!(shared.metadata.wait_for(&is_lowered, TIMEOUT).await);
         for partition in &shared.metadata.image().topic("orders").unwrap().partitions {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use highwater_config::Durability;
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_coordination::controller::internal_topics::ISR_MIN_KEY;
-use highwater_coordination::controller::{self as decide, ControllerError, CreateTopic};
+use highwater_coordination::controller::{self as decide, ControllerError, CreateTopic, Decision};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{MetadataVersion, NodeId, TopicId};
 use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
@@ -36,48 +36,43 @@ impl Controller {
         request: &NewTopic,
         validate_only: bool,
     ) -> Result<TopicCreated, ChangeError> {
-        let settings = Arc::clone(&self.topic_settings);
-        let mut asked = request.clone();
-        let this = Arc::clone(self);
-        let (created, _) = self
-            .change(move |situation| {
-                let in_force = situation.image.metadata_version();
-                let config = settings.complete_new(&mut asked.configs, in_force)?;
-                let active = situation
-                    .image
-                    .brokers()
-                    .filter(|(_, broker)| broker.is_active() && !broker.draining)
-                    .count();
-                let assigned = std::mem::take(&mut asked.assigned);
-                let partitions = match &assigned[..] {
-                    [] => asked.partitions.unwrap_or(settings.partitions_default()),
-                    assigned => asked.partitions.unwrap_or(number(assigned.len())),
-                };
-                let replicas = asked.replicas.unwrap_or_else(|| match &assigned[..] {
-                    [] => settings.replicas_default(active),
-                    [first, ..] => u16::try_from(first.len()).unwrap_or(u16::MAX),
-                });
-                settings.check_replicas(&config, replicas)?;
-                let command = CreateTopic {
-                    id: TopicId::random(),
-                    name: &asked.name,
-                    partitions,
-                    replicas,
-                    isr_min: settings.isr_min(&config, replicas),
-                    configs: asked.configs.clone(),
-                    assigned,
-                };
-                let decision = decide::create_topic(situation.image, &command)?;
-                if !validate_only {
-                    this.limit_creation_rate(partitions, replicas, situation.now_ms)?;
-                }
-                Ok(validated(decision, validate_only).map(|id| TopicCreated {
-                    id,
-                    partitions,
-                    replicas,
-                }))
-            })
-            .await?;
+        let (mut asked, this) = (request.clone(), Arc::clone(self));
+        let change = self.change(move |situation| {
+            let (settings, image) = (&this.topic_settings, situation.image);
+            let config = settings.complete_new(&mut asked.configs, image.metadata_version())?;
+            let brokers = image.brokers();
+            let active = brokers.filter(|(_, broker)| broker.is_active() && !broker.draining);
+            let active = active.count();
+            let assigned = std::mem::take(&mut asked.assigned);
+            let partitions = match &assigned[..] {
+                [] => asked.partitions.unwrap_or(settings.partitions_default()),
+                assigned => asked.partitions.unwrap_or(number(assigned.len())),
+            };
+            let replicas = asked.replicas.unwrap_or_else(|| match &assigned[..] {
+                [] => settings.replicas_default(active),
+                [first, ..] => u16::try_from(first.len()).unwrap_or(u16::MAX),
+            });
+            settings.check_replicas(&config, replicas)?;
+            let command = CreateTopic {
+                id: TopicId::random(),
+                name: &asked.name,
+                partitions,
+                replicas,
+                isr_min: settings.isr_min(&config, replicas),
+                configs: asked.configs.clone(),
+                assigned,
+            };
+            let decision = decide::create_topic(image, &command)?;
+            if !validate_only {
+                this.limit_creation_rate(partitions, replicas, situation.now_ms)?;
+            }
+            Ok(validated(decision, validate_only).map(|id| TopicCreated {
+                id,
+                partitions,
+                replicas,
+            }))
+        });
+        let (created, _) = change.await?;
         if !validate_only {
             info!(topic = request.name, id = %created.id, partitions = created.partitions, replicas = created.replicas, "topic created");
         }
@@ -102,15 +97,14 @@ impl Controller {
         expected: Option<TopicId>,
     ) -> Result<(), ChangeError> {
         let asked = name.to_owned();
-        let (id, _) = self
-            .change(move |situation| {
-                let decision = decide::delete_topic(situation.image, &asked)?;
-                match expected.filter(|id| *id != decision.reply) {
-                    Some(id) => Err(decide::ControllerError::UnknownTopicId { id }.into()),
-                    None => Ok(decision),
-                }
-            })
-            .await?;
+        let change = self.change_image(move |image| {
+            let decision = decide::delete_topic(image, &asked)?;
+            match expected.filter(|id| *id != decision.reply) {
+                Some(id) => Err(ControllerError::UnknownTopicId { id }),
+                None => Ok(decision),
+            }
+        });
+        let id = change.await?;
         info!(topic = name, %id, "topic deleted");
         Ok(())
     }
@@ -120,8 +114,7 @@ impl Controller {
         request: &MorePartitions,
         validate_only: bool,
     ) -> Result<(), ChangeError> {
-        let asked = request.clone();
-        let this = Arc::clone(self);
+        let (asked, this) = (request.clone(), Arc::clone(self));
         self.change(move |situation| {
             let (name, total) = (&asked.name, asked.total);
             let decision = decide::add_partitions(situation.image, name, total, &asked.assigned)?;
@@ -133,11 +126,8 @@ impl Controller {
         })
         .await?;
         if !validate_only {
-            info!(
-                topic = request.name,
-                total = request.total,
-                "partitions added"
-            );
+            let total = request.total;
+            info!(topic = request.name, total, "partitions added");
         }
         Ok(())
     }
@@ -145,15 +135,12 @@ impl Controller {
     async fn alter_config(
         self: &Arc<Self>,
         name: &str,
-        changes: Vec<ConfigChange>,
+        mut changes: Vec<ConfigChange>,
         validate_only: bool,
     ) -> Result<(), ChangeError> {
-        let settings = Arc::clone(&self.topic_settings);
-        let asked = name.to_owned();
-        let this = Arc::clone(self);
+        let (asked, this) = (name.to_owned(), Arc::clone(self));
         self.change(move |situation| {
-            let topic = known(situation.image, &asked)?;
-            let mut changes = changes;
+            let (settings, topic) = (&this.topic_settings, known(situation.image, &asked)?);
             let in_force = situation.image.metadata_version();
             let config = settings.complete_changes(&topic.configs, &mut changes, in_force)?;
             let replicas = topic.replication_factor();
@@ -192,10 +179,7 @@ fn number(count: usize) -> u32 {
 }
 
 /// Drops the records of a request that is only validated.
-pub(super) fn validated<R>(
-    mut decision: decide::Decision<R>,
-    validate_only: bool,
-) -> decide::Decision<R> {
+pub(super) fn validated<R>(mut decision: Decision<R>, validate_only: bool) -> Decision<R> {
     if validate_only {
         decision.records.clear();
     }
@@ -205,13 +189,11 @@ pub(super) fn validated<R>(
 pub(super) fn known<'a>(
     image: &'a ClusterImage,
     name: &str,
-) -> Result<&'a highwater_coordination::cluster_image::TopicImage, ControllerError> {
-    image
-        .topic(name)
-        .map(AsRef::as_ref)
-        .ok_or_else(|| ControllerError::UnknownTopic {
-            name: name.to_owned(),
-        })
+) -> Result<&'a TopicImage, ControllerError> {
+    let topic = image.topic(name).map(AsRef::as_ref);
+    topic.ok_or_else(|| ControllerError::UnknownTopic {
+        name: name.to_owned(),
+    })
 }
 
 /// A request with several changes is forwarded as a whole if this broker is not the controller.
@@ -255,18 +237,14 @@ impl ControllerRequest for CreateTopicsRequest {
     }
 
     fn new_partitions(&self, image: &ClusterImage, default: u32) -> usize {
-        let new = self
-            .topics
-            .iter()
-            .filter(|topic| !self.validate_only && image.topic(&topic.name).is_none());
+        let topics = self.topics.iter();
+        let new = topics.filter(|topic| !self.validate_only && image.topic(&topic.name).is_none());
         let counts = new.map(|topic| match topic.assigned.len() {
             0 => topic.partitions.unwrap_or(default),
             assigned => number(assigned),
         });
-        counts
-            .filter(|count| *count <= PARTITIONS_PER_TOPIC_MAX)
-            .map(|count| count as usize)
-            .sum()
+        let valid = counts.filter(|count| *count <= PARTITIONS_PER_TOPIC_MAX);
+        valid.map(|count| count as usize).sum()
     }
 
     fn since(&self) -> MetadataVersion {
@@ -317,10 +295,8 @@ impl ControllerRequest for CreatePartitionsRequest {
     }
 
     fn new_partitions(&self, image: &ClusterImage, _: u32) -> usize {
-        let valid = self
-            .topics
-            .iter()
-            .filter(|more| !self.validate_only && more.total <= PARTITIONS_PER_TOPIC_MAX);
+        let topics = self.topics.iter().filter(|_| !self.validate_only);
+        let valid = topics.filter(|more| more.total <= PARTITIONS_PER_TOPIC_MAX);
         let added = valid.filter_map(|more| {
             (more.total as usize).checked_sub(image.topic(&more.name)?.partitions.len())
         });
@@ -338,9 +314,8 @@ impl ControllerRequest for CreatePartitionsRequest {
         let wanted = self.topics.clone();
         Some(Box::new(move |response, image| {
             made(&response.topics, &wanted).all(|wanted| {
-                image
-                    .topic(&wanted.name)
-                    .is_none_or(|topic| topic.partitions.len() >= wanted.total as usize)
+                let topic = image.topic(&wanted.name);
+                topic.is_none_or(|topic| topic.partitions.len() >= wanted.total as usize)
             })
         }))
     }
@@ -350,10 +325,8 @@ impl ControllerRequest for AlterConfigsRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let mut topics = Vec::with_capacity(self.topics.len());
         for topic in self.topics {
-            let outcome = controller
-                .alter_config(&topic.name, topic.changes, self.validate_only)
-                .await;
-            let outcome = or_elsewhere(outcome, topics.is_empty())?;
+            let change = controller.alter_config(&topic.name, topic.changes, self.validate_only);
+            let outcome = or_elsewhere(change.await, topics.is_empty())?;
             topics.push(result(topic.name, outcome));
         }
         Ok(AlterConfigsResponse { topics })
@@ -391,9 +364,7 @@ fn since<'a>(mut assigned: impl Iterator<Item = &'a Vec<Vec<NodeId>>>) -> Metada
 /// The requested changes that were made.
 fn made<'a, T>(results: &'a [TopicResult], wanted: &'a [T]) -> impl Iterator<Item = &'a T> {
     let results = results.iter().zip(wanted);
-    results
-        .filter(|(result, _)| result.error == ErrorCode::None)
-        .map(|(_, wanted)| wanted)
+    results.filter_map(|(result, wanted)| (result.error == ErrorCode::None).then_some(wanted))
 }
 
 pub(super) fn result(name: String, outcome: Result<(), ChangeError>) -> TopicResult {

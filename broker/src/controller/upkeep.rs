@@ -73,9 +73,8 @@ impl Controller {
     async fn tick(self: &Arc<Self>, tick: Tick) -> Result<(), ChangeError> {
         let mut next = Some(tick);
         while let Some(tick) = next {
-            let (ticked, _) = self
-                .change_by_policy(move |policy, now| policy.on_tick(now, tick))
-                .await?;
+            let change = self.change_by_policy(move |policy, now| policy.on_tick(now, tick));
+            let (ticked, _) = change.await?;
             ticked.events.iter().for_each(log);
             next = ticked.next;
         }
@@ -125,12 +124,10 @@ impl Controller {
 
 fn log(event: &Event) {
     match event {
-        Event::Suspended { gap_ms } => {
-            warn!(
-                gap_ms,
-                "this broker was suspended: all sessions are extended"
-            );
-        }
+        Event::Suspended { gap_ms } => warn!(
+            gap_ms,
+            "this broker was suspended: all sessions are extended"
+        ),
         Event::Fenced { node } => warn!(%node, "broker fenced: no heartbeat for a whole session"),
         Event::TopicsSettled { topics } => {
             info!(topics, "topics that became synced are on all disks");

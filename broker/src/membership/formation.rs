@@ -27,17 +27,17 @@ use highwater_protocol::frame::{
 };
 use highwater_protocol::ids::{ClusterId, DirectoryId, IncarnationId, NodeId, QuorumGeneration};
 use highwater_protocol::messages::{
-    DiscoverRequest, DiscoverResponse, JoinClusterRequest, JoinClusterResponse, Listener,
+    DiscoverRequest, DiscoverResponse, JoinClusterRequest, Listener,
 };
 use highwater_protocol::metadata_version::MetadataVersions;
-use highwater_transport::PendingConnections;
-use highwater_transport::RequestError;
+use highwater_transport::{PendingConnections, RequestError};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::{debug, info, warn};
 
 use crate::auth::certificates::Certificates;
+use crate::cluster::addresses::address;
 use crate::cluster::identity::{Identity, Stage};
 use crate::cluster::peers::Dialing;
 use crate::membership::succession::{Successor, look_for_successor, newest};
@@ -207,8 +207,7 @@ impl Newcomer {
 
     /// The seeds without those that this node advertises as its own addresses.
     fn other_seeds(&self) -> Vec<String> {
-        let own =
-            |listener: &Listener| crate::cluster::addresses::address(&listener.host, listener.port);
+        let own = |listener: &Listener| address(&listener.host, listener.port);
         let own: Vec<_> = self.listeners.iter().map(own).collect();
         let others = self.seeds.iter().filter(|seed| !own.contains(seed));
         others.cloned().collect()
@@ -268,13 +267,9 @@ impl Newcomer {
 
     /// The response of each seed, and the errors that waiting does not cure.
     async fn discover(&self) -> (Vec<Option<DiscoverResponse>>, Vec<RequestError>) {
-        let request = DiscoverRequest {
-            incarnation: self.incarnation,
-        };
-        let asked = self
-            .seeds
-            .iter()
-            .map(|seed| self.dialing.call_at(seed, &request, DISCOVER_TIMEOUT));
+        let incarnation = self.incarnation;
+        let (request, seeds) = (DiscoverRequest { incarnation }, self.seeds.iter());
+        let asked = seeds.map(|seed| self.dialing.call_at(seed, &request, DISCOVER_TIMEOUT));
         let mut found = Vec::with_capacity(self.seeds.len());
         let mut refusals = Vec::new();
         for answer in futures_util::future::join_all(asked).await {
@@ -291,25 +286,21 @@ impl Newcomer {
     }
 
     fn judge(&self, found: &[Option<DiscoverResponse>]) -> Result<Next, FormationError> {
-        let members: Vec<(&String, ClusterId, QuorumGeneration)> = self
-            .seeds
-            .iter()
-            .zip(found)
-            .filter_map(|(seed, answer)| {
-                let answer = answer.as_ref()?;
-                Some((seed, answer.cluster_id?, answer.quorum))
-            })
-            .collect();
-        if let Some((first, first_cluster, _)) = members.first()
-            && let Some((second, second_cluster, _)) = members
-                .iter()
-                .find(|(_, cluster, _)| cluster != first_cluster)
+        let answers = || self.seeds.iter().zip(found);
+        let members = answers().filter_map(|(seed, answer)| {
+            let answer = answer.as_ref()?;
+            Some((seed, answer.cluster_id?, answer.quorum))
+        });
+        let members: Vec<_> = members.collect();
+        if let Some(&(first, first_cluster, _)) = members.first()
+            && let Some(&(second, second_cluster, _)) =
+                members.iter().find(|(_, other, _)| *other != first_cluster)
         {
             return Err(FormationError::TwoClusters {
-                first: (*first).clone(),
-                first_cluster: *first_cluster,
-                second: (*second).clone(),
-                second_cluster: *second_cluster,
+                first: first.clone(),
+                first_cluster,
+                second: second.clone(),
+                second_cluster,
             });
         }
         // Seeds that have not learned of the newer quorum yet still name the old one.
@@ -317,22 +308,13 @@ impl Newcomer {
         if let Some(Successor { quorum, through }) = newest(None, quorums)? {
             return Ok(Next::Join { through, quorum });
         }
-        let silent: Vec<&str> = self
-            .seeds
-            .iter()
-            .zip(found)
-            .filter(|(_, answer)| answer.is_none())
-            .map(|(seed, _)| seed.as_str())
-            .collect();
+        let silent = answers().filter(|(_, answer)| answer.is_none());
+        let silent: Vec<&str> = silent.map(|(seed, _)| seed.as_str()).collect();
         if !silent.is_empty() {
             let reason = format!("{} to answer", silent.join(", "));
             return Ok(Next::Wait { reason });
         }
-        let is_first = found
-            .first()
-            .and_then(Option::as_ref)
-            .is_some_and(|first| first.incarnation == self.incarnation);
-        if is_first {
+        if matches!(found.first(), Some(Some(first)) if first.incarnation == self.incarnation) {
             return Ok(Next::Form);
         }
         let reason = format!("{} to form the cluster", self.seeds[0]);
@@ -352,12 +334,9 @@ impl Newcomer {
             metadata_versions: self.metadata_versions.clone(),
         };
         match self.dialing.call_at(through, &request, JOIN_TIMEOUT).await {
-            Ok(JoinClusterResponse {
-                cluster_id,
-                node_id,
-            }) => Ok(Some(Identity {
-                cluster_id,
-                node_id,
+            Ok(joined) => Ok(Some(Identity {
+                cluster_id: joined.cluster_id,
+                node_id: joined.node_id,
                 stage: Stage::Joined,
                 quorum,
                 successor: None,

@@ -29,6 +29,9 @@ use crate::cluster::peers::Dialing;
 /// Time limit for the response of a node.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The codes of the errors of a node that runs, but does not accept this one or is not accepted by it.
+const REFUSALS: [&str; 3] = ["TlsFailed", "AuthenticationRequired", "NotAuthorized"];
+
 /// The previous identity of a node that was recovered.
 const IDENTITY_BEFORE: &str = "identity.before-recovery";
 
@@ -135,24 +138,19 @@ impl LostQuorum {
         let lock = DirectoryLock::take(data_dir)?;
         let identity = Identity::load(data_dir, None)?
             .ok_or_else(|| QuorumRecoveryError::NoCluster(data_dir.to_owned()))?;
-        let Stored {
-            image,
-            last,
-            voters,
-            damage,
-        } = Stored::read(data_dir, identity.quorum)?;
+        let stored = Stored::read(data_dir, identity.quorum)?;
         // Records in formats that this build does not know would be missing in the new quorum.
-        MetadataVersions::KNOWN.check(image.metadata_version())?;
-        let last = last
-            .filter(|_| image.broker(identity.node_id).is_some())
-            .ok_or_else(|| QuorumRecoveryError::NoMetadata(data_dir.to_owned()))?;
+        MetadataVersions::KNOWN.check(stored.image.metadata_version())?;
+        let knows_itself = stored.image.broker(identity.node_id).is_some();
+        let last = stored.last.filter(|_| knows_itself);
+        let last = last.ok_or_else(|| QuorumRecoveryError::NoMetadata(data_dir.to_owned()))?;
         Ok(Self {
             data_dir: data_dir.to_owned(),
             identity,
-            image,
+            image: stored.image,
             last,
-            voters,
-            damage,
+            voters: stored.voters,
+            damage: stored.damage,
             _lock: lock,
         })
     }
@@ -231,14 +229,8 @@ impl LostQuorum {
             let address = crate::cluster::addresses::address(&at.host, at.port);
             let (request, dialing) = (&request, &dialing);
             async move {
-                let answer = dialing.call_at(&address, request, ASK_TIMEOUT).await;
-                match answer {
-                    Err(error)
-                        if matches!(
-                            error.code(),
-                            "TlsFailed" | "AuthenticationRequired" | "NotAuthorized"
-                        ) =>
-                    {
+                match dialing.call_at(&address, request, ASK_TIMEOUT).await {
+                    Err(error) if REFUSALS.contains(&error.code()) => {
                         let reason = error.to_string();
                         Err(QuorumRecoveryError::Refused { node, reason })
                     }
@@ -271,11 +263,9 @@ impl LostQuorum {
             }
         }
         let answering = voters_there + usize::from(self.voters.contains(&own.node_id));
-        if voters_there > 0 && answering * 2 > self.voters.len() {
-            return Err(QuorumRecoveryError::NotLost {
-                answering,
-                voters: self.voters.len(),
-            });
+        let voters = self.voters.len();
+        if voters_there > 0 && answering * 2 > voters {
+            return Err(QuorumRecoveryError::NotLost { answering, voters });
         }
         Ok(())
     }

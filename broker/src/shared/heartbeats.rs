@@ -1,5 +1,6 @@
 //! What the heartbeats of this broker ask for, and what the controller has answered. `membership/life.rs` sends them.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use highwater_coordination::lease::LeaseChange;
@@ -176,16 +177,15 @@ impl Heartbeats {
 
 /// The broker epoch of this incarnation, once it is registered.
 #[derive(Debug, Default)]
-pub(crate) struct BrokerEpochCell(std::sync::atomic::AtomicU64);
+pub(crate) struct BrokerEpochCell(AtomicU64);
 
 impl BrokerEpochCell {
     pub(crate) fn get(&self) -> BrokerEpoch {
-        BrokerEpoch::new(self.0.load(std::sync::atomic::Ordering::Acquire))
+        BrokerEpoch::new(self.0.load(Ordering::Acquire))
     }
 
     pub(crate) fn set(&self, epoch: BrokerEpoch) {
-        self.0
-            .store(epoch.get(), std::sync::atomic::Ordering::Release);
+        self.0.store(epoch.get(), Ordering::Release);
     }
 }
 
@@ -228,9 +228,8 @@ mod tests {
         let mut catching_up = pin!(heartbeats.catch_up(&metadata));
         let mut is_pending = async || {
             let within = Duration::from_millis(20);
-            tokio::time::timeout(within, &mut catching_up)
-                .await
-                .is_err()
+            let waited = tokio::time::timeout(within, &mut catching_up).await;
+            waited.is_err()
         };
         assert!(is_pending().await, "no heartbeat was sent since");
         answer(5);
