@@ -120,9 +120,8 @@ pub(crate) async fn follow_metadata(
     opened: Vec<OpenedPartition>,
 ) {
     let reconcile = Arc::new(reconcile);
-    let giving_up = give_up_leaderships(Arc::clone(&shared), Arc::clone(&reconcile));
     tokio::select! {
-        () = giving_up => {}
+        () = give_up_leaderships(Arc::clone(&shared), Arc::clone(&reconcile)) => {}
         () = take_roles(shared, reconcile, opened) => {}
     }
 }
@@ -161,14 +160,10 @@ async fn take_roles(shared: Arc<Shared>, reconcile: Arc<Reconcile>, opened: Vec<
     let mut before = Arc::new(ClusterImage::default());
     loop {
         let now = Arc::clone(&applied.borrow_and_update());
-        let step = Step {
-            shared: Arc::clone(&shared),
-            reconcile: Arc::clone(&reconcile),
-            before: Arc::clone(&before),
-            now: Arc::clone(&now),
-            opened: opened.take(),
-        };
-        if let Err(error) = spawn::blocking(move || step.run()).await {
+        let (state, reconciling) = (Arc::clone(&shared), Arc::clone(&reconcile));
+        let (after, opened) = (Arc::clone(&now), opened.take());
+        let work = spawn::blocking(move || step(&state, &reconciling, &before, &after, opened));
+        if let Err(error) = work.await {
             error!(%error, "the metadata can no longer be applied; this broker stops serving when its lease expires");
             shared.lease.end();
             return;
@@ -187,51 +182,44 @@ async fn take_roles(shared: Arc<Shared>, reconcile: Arc<Reconcile>, opened: Vec<
 }
 
 /// The step from one image to the next. Needs the disk.
-struct Step {
-    shared: Arc<Shared>,
-    reconcile: Arc<Reconcile>,
-    before: Arc<ClusterImage>,
-    now: Arc<Applied>,
+fn step(
+    shared: &Shared,
+    reconcile: &Reconcile,
+    before: &ClusterImage,
+    now: &Applied,
     opened: Option<Vec<OpenedPartition>>,
-}
-
-impl Step {
-    fn run(self) {
-        let image = &self.now.image;
-        self.shared.engine.on_producer_ids(image.producer_id_next());
-        let metadata = &self.shared.metadata;
-        let publish = || metadata.publish(self.now.index, Arc::clone(image));
-        match self.opened {
-            Some(opened) => {
-                self.reconcile.start(image, opened, &lease::now);
-                publish();
-            }
-            None => self
-                .reconcile
-                .apply(&self.before, image, &lease::now, publish),
+) {
+    let image = &now.image;
+    shared.engine.on_producer_ids(image.producer_id_next());
+    let publish = || shared.metadata.publish(now.index, Arc::clone(image));
+    match opened {
+        Some(opened) => {
+            reconcile.start(image, opened, &lease::now);
+            publish();
         }
-        self.reconcile.finish(image, &lease::now);
-        if !self.reconcile.has_unsynced() {
-            metadata.report(self.now.index);
+        None => reconcile.apply(before, image, &lease::now, publish),
+    }
+    reconcile.finish(image, &lease::now);
+    if !reconcile.has_unsynced() {
+        shared.metadata.report(now.index);
+    }
+    let events = LeaderEvents::between(before, image, shared.node_id);
+    shared.metrics.replication().leader_events(events);
+    // The controller must know about these replicas before any of them is rebuilt. Until then it may rely
+    // on them.
+    reconcile.note_unused(image);
+    let offline = shared.partitions.offline();
+    let has_offline = !offline.is_empty();
+    shared.heartbeats.nudge_about(offline);
+    if has_offline {
+        let begun = reconcile.rebuild_all(image, &lease::now);
+        if begun > 0 {
+            info!(replicas = begun, "rebuilding replicas from their leaders");
         }
-        let events = LeaderEvents::between(&self.before, image, self.shared.node_id);
-        self.shared.metrics.replication().leader_events(events);
-        // The controller must know about these replicas before any of them is rebuilt. Until then it may rely
-        // on them.
-        self.reconcile.note_unused(image);
-        let offline = self.shared.partitions.offline();
-        let has_offline = !offline.is_empty();
-        self.shared.heartbeats.nudge_about(offline);
-        if has_offline {
-            let begun = self.reconcile.rebuild_all(image, &lease::now);
-            if begun > 0 {
-                info!(replicas = begun, "rebuilding replicas from their leaders");
-            }
-        }
-        let me = image.broker(self.shared.node_id);
-        // The controller waits for this position before it unfences the broker, or takes it out of the ISRs.
-        if me.is_some_and(|own| own.fenced || own.shutting_down) {
-            self.shared.heartbeats.nudge();
-        }
+    }
+    let me = image.broker(shared.node_id);
+    // The controller waits for this position before it unfences the broker, or takes it out of the ISRs.
+    if me.is_some_and(|own| own.fenced || own.shutting_down) {
+        shared.heartbeats.nudge();
     }
 }

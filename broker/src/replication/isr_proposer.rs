@@ -5,11 +5,10 @@
 //! the leaders repeat the proposals, because the controller may have applied them.
 
 use std::collections::BTreeMap;
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use highwater_coordination::partition_leader::AlterOutcome;
 use highwater_protocol::api_key::{Repeat, Request};
 use highwater_protocol::ids::{BrokerEpoch, NodeId, TopicId};
@@ -36,8 +35,7 @@ const TICK_MIN: Duration = Duration::from_millis(20);
 const TICK_MAX: Duration = Duration::from_secs(2);
 
 /// The pending response of the controller.
-pub(crate) type Altering =
-    Pin<Box<dyn Future<Output = Result<AlterPartitionResponse, Refusal>> + Send + 'static>>;
+pub(crate) type Altering = BoxFuture<'static, Result<AlterPartitionResponse, Refusal>>;
 
 /// Sends a request to the controller on any broker, and waits for the response up to the given
 /// time.

@@ -12,12 +12,11 @@
 //! clients nor heartbeats wait for that. A task appends an answer before it asks for the next one, because overlapping
 //! the two gains no throughput and saves no CPU.
 
-use std::future::Future;
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use highwater_config::ReplicationConfig;
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::{FetchRequest, FetchResponse};
@@ -45,8 +44,7 @@ const THREADS: usize = 2;
 const STOP_MAX: Duration = Duration::from_secs(5);
 
 /// The answer to a fetch.
-pub(crate) type Fetching =
-    Pin<Box<dyn Future<Output = Result<FetchResponse, RequestError>> + Send + 'static>>;
+pub(crate) type Fetching = BoxFuture<'static, Result<FetchResponse, RequestError>>;
 
 /// Sends a fetch to a broker, and waits for the answer up to the given time.
 pub(crate) type FetchCall = Arc<dyn Fn(NodeId, FetchRequest, Duration) -> Fetching + Send + Sync>;

@@ -191,17 +191,14 @@ impl Reservation {
     }
 
     fn blocks(&self) -> usize {
-        self.permits
-            .as_ref()
-            .map_or(0, |permits| permits.of_budget.num_permits())
+        let permits = self.permits.as_ref();
+        permits.map_or(0, |permits| permits.of_budget.num_permits())
     }
 
     /// The shortages that this reservation may cause, except that of the whole budget.
     fn shortages(&self) -> impl Iterator<Item = &Arc<Shortage>> {
-        let of_quotas = self
-            .allowances
-            .iter()
-            .map(|one| &one.quota().share.shortage);
+        let allowances = self.allowances.iter();
+        let of_quotas = allowances.map(|one| &one.quota().share.shortage);
         of_quotas.chain([&self.share.shortage])
     }
 
@@ -395,10 +392,8 @@ impl Budget {
     }
 
     fn blocks_for(&self, capacity: usize) -> usize {
-        capacity
-            .saturating_sub(FREE_BYTES)
-            .div_ceil(BLOCK_BYTES)
-            .min(self.share_total)
+        let beyond_free = capacity.saturating_sub(FREE_BYTES);
+        beyond_free.div_ceil(BLOCK_BYTES).min(self.share_total)
     }
 }
 
@@ -469,21 +464,18 @@ mod tests {
     #[tokio::test]
     async fn partial_frames_never_deadlock() {
         let budget = budget(1 << 20);
-        let tasks: Vec<_> = (0..20)
-            .map(|_| {
-                let budget = budget.clone();
-                tokio::spawn(async move {
-                    let mut reservation = Reservation::empty(&budget.share());
-                    for kib in [100, 300, 700, 900] {
-                        budget.reserve(&mut reservation, kib << 10).await;
-                        tokio::task::yield_now().await;
-                    }
-                })
-            })
-            .collect();
-        for task in tasks {
-            task.await.unwrap();
+        let mut tasks = tokio::task::JoinSet::new();
+        for _ in 0..20 {
+            let budget = budget.clone();
+            tasks.spawn(async move {
+                let mut reservation = Reservation::empty(&budget.share());
+                for kib in [100, 300, 700, 900] {
+                    budget.reserve(&mut reservation, kib << 10).await;
+                    tokio::task::yield_now().await;
+                }
+            });
         }
+        tasks.join_all().await;
         assert_eq!(budget.used_bytes(), 0);
     }
 

@@ -144,11 +144,7 @@ mod tests {
         assert_eq!(disk.writers(), Writers::Followers);
         disk.note(900, 5000, 1000);
         disk.written(700);
-        assert_eq!(
-            disk.writers(),
-            Writers::Nobody,
-            "filled between two measurements"
-        );
+        assert_eq!(disk.writers(), Writers::Nobody, "filled since measured");
         disk.note(900, 5000, 1000);
         assert_eq!(disk.writers(), Writers::Followers);
         disk.note(0, 5000, 0);
@@ -161,10 +157,7 @@ mod tests {
         disk.note(900, 5000, 1000);
         assert_eq!(disk.writers(), Writers::Followers);
         assert!(disk.has_room_to_compact(400));
-        assert!(
-            !disk.has_room_to_compact(401),
-            "followers would have to stop"
-        );
+        assert!(!disk.has_room_to_compact(401), "followers would stop");
         disk.written(1);
         assert!(!disk.has_room_to_compact(400));
     }

@@ -83,17 +83,13 @@ impl DiskTurns {
             });
             (left, results) = work.await.map_err(|error| {
                 tracing::error!(%error, "a disk operation panicked");
-                Refusal {
-                    code: ErrorCode::Internal,
-                    message: "the request failed inside the broker; see the broker's log"
-                        .to_owned(),
-                }
+                let code = ErrorCode::Internal;
+                let message = "the request failed inside the broker; see the broker's log".into();
+                Refusal { code, message }
             })?;
         }
-        Ok(places
-            .into_iter()
-            .map(|place| results[place].clone())
-            .collect())
+        let in_order = places.into_iter().map(|place| results[place].clone());
+        Ok(in_order.collect())
     }
 }
 

@@ -167,18 +167,10 @@ fn limit_of_group(mount: &Path, line: &str) -> Option<u64> {
         return None;
     };
     let group: PathBuf = mount.join(path);
-    group
-        .ancestors()
-        .take_while(|dir| dir.starts_with(&mount))
-        // "max" means no limit and does not parse.
-        .filter_map(|dir| {
-            std::fs::read_to_string(dir.join(file))
-                .ok()?
-                .trim()
-                .parse()
-                .ok()
-        })
-        .min()
+    let dirs = group.ancestors().take_while(|dir| dir.starts_with(&mount));
+    let texts = dirs.filter_map(|dir| std::fs::read_to_string(dir.join(file)).ok());
+    // "max" means no limit and does not parse.
+    texts.filter_map(|text| text.trim().parse().ok()).min()
 }
 
 #[cfg(test)]
@@ -247,10 +239,8 @@ mod tests {
         assert_eq!(memory_bytes(root.path()), 4_000_000);
         // Version 1.
         write("proc/self/cgroup", "7:cpu,memory:/here\n6:pids:/here\n");
-        write(
-            "sys/fs/cgroup/memory/here/memory.limit_in_bytes",
-            "3000000\n",
-        );
+        let limit = "sys/fs/cgroup/memory/here/memory.limit_in_bytes";
+        write(limit, "3000000\n");
         assert_eq!(memory_bytes(root.path()), 3_000_000);
     }
 }

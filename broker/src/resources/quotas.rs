@@ -79,12 +79,17 @@ impl Account {
     fn set(&self, limits: Limits) {
         let mut state = self.state.lock();
         let before = std::mem::replace(&mut state.limits, limits);
-        for limit in QuotaLimit::ALL
-            .into_iter()
-            .filter(|limit| before[*limit as usize] != limits[*limit as usize])
-        {
-            state.paid[limit as usize] = None;
+        for limit in QuotaLimit::ALL.map(|limit| limit as usize) {
+            if before[limit] != limits[limit] {
+                state.paid[limit] = None;
+            }
         }
+    }
+
+    /// Whether some of what was used is not paid for yet.
+    fn has_unpaid(&self, now: Instant) -> bool {
+        let state = self.state.lock();
+        state.paid.iter().flatten().any(|paid| *paid > now)
     }
 
     fn exceeded(&self, what: &str) -> Refusal {
@@ -114,24 +119,13 @@ impl Accounts {
         if ledger.accounts.len() >= ledger.sweep_at {
             let (now, has_room) = (Instant::now(), ledger.accounts.len() < ACCOUNTS_MAX);
             ledger.accounts.retain(|_, account| {
-                let has_used = || {
-                    account
-                        .state
-                        .lock()
-                        .paid
-                        .iter()
-                        .flatten()
-                        .any(|paid| *paid > now)
-                };
-                Arc::strong_count(account) > 1 || has_room && has_used()
+                Arc::strong_count(account) > 1 || has_room && account.has_unpaid(now)
             });
             ledger.sweep_at = 2 * ledger.accounts.len() + 64;
         }
         let account = ledger.accounts.entry(holder).or_insert_with_key(|holder| {
-            Arc::new(Account {
-                holder: holder.clone(),
-                state: Mutex::default(),
-            })
+            let (holder, state) = (holder.clone(), Mutex::default());
+            Arc::new(Account { holder, state })
         });
         account.set(limits);
         account.state.lock().connections += 1;
@@ -184,10 +178,8 @@ impl Payers {
     /// Counts what a request uses, and returns the time for which it has to wait.
     pub(crate) fn charge(&self, limit: QuotaLimit, amount: usize) -> Duration {
         let debts = self.accounts().iter().map(|account| {
-            account
-                .state
-                .lock()
-                .charge(limit, amount as u64, Instant::now())
+            let mut state = account.state.lock();
+            state.charge(limit, amount as u64, Instant::now())
         });
         debts.max().unwrap_or_default()
     }
@@ -206,9 +198,8 @@ impl Payers {
     pub(crate) fn throttle_ms(&self, limit: QuotaLimit) -> u32 {
         let debts = self.accounts().iter().map(|account| {
             let (state, now) = (account.state.lock(), Instant::now());
-            state
-                .debt(limit, now)
-                .max(state.debt(QuotaLimit::Requests, now))
+            let of_requests = state.debt(QuotaLimit::Requests, now);
+            state.debt(limit, now).max(of_requests)
         });
         // Cannot truncate: at most DEBT_MAX.
         debts.max().unwrap_or_default().as_millis() as u32
@@ -216,24 +207,19 @@ impl Payers {
 
     /// Counts new partitions. Such a request is refused instead of held, because it would have to wait for minutes.
     pub(crate) fn charge_partitions(&self, count: impl FnOnce() -> usize) -> Result<(), Refusal> {
-        let count = if self.accounts().is_empty() {
-            0
-        } else {
-            count()
-        };
+        if self.accounts().is_empty() {
+            return Ok(());
+        }
+        let (limit, count) = (QuotaLimit::NewPartitions, count());
         for account in self.accounts().iter().filter(|_| count > 0) {
-            let debt = account
-                .state
-                .lock()
-                .debt(QuotaLimit::NewPartitions, Instant::now());
+            let debt = account.state.lock().debt(limit, Instant::now());
             if !debt.is_zero() {
                 let seconds = debt.as_secs() + 1;
-                return Err(account.exceeded(&format!(
-                    "has created too many partitions: try again in {seconds} s"
-                )));
+                let what = format!("has created too many partitions: try again in {seconds} s");
+                return Err(account.exceeded(&what));
             }
         }
-        self.charge(QuotaLimit::NewPartitions, count);
+        self.charge(limit, count);
         Ok(())
     }
 }

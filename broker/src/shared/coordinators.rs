@@ -59,17 +59,11 @@ impl Coordinators {
                 .unwrap_or(i64::MAX),
             ..TransactionSettings::default()
         };
+        let groups = Shards::new(CoordinatorKind::Group, groups, Arc::clone(&may_append));
+        let transactions = Shards::new(CoordinatorKind::Transaction, transactions, may_append);
         Self {
-            groups: Arc::new(Shards::new(
-                CoordinatorKind::Group,
-                groups,
-                Arc::clone(&may_append),
-            )),
-            transactions: Arc::new(Shards::new(
-                CoordinatorKind::Transaction,
-                transactions,
-                may_append,
-            )),
+            groups: Arc::new(groups),
+            transactions: Arc::new(transactions),
             lags: ArcSwap::default(),
             arrivals: Arrivals::default(),
             requests: AtomicU64::new(0),

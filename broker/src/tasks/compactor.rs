@@ -125,10 +125,7 @@ impl Worker {
 
     /// Waits. Returns early, and `true`, if the thread must end.
     fn is_stopped_within(&self, pause: Duration) -> bool {
-        matches!(
-            self.stopped.recv_timeout(pause),
-            Err(RecvTimeoutError::Disconnected)
-        )
+        self.stopped.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected)
     }
 
     /// The logs that are due, in the order in which to compact them.
@@ -208,10 +205,8 @@ impl Worker {
         let is_stopped_within = |pause| self.is_stopped_within(pause);
         // The same records are compacted everywhere. If they caused a panic that ended the process, no broker would stay up.
         let report = contain(|| pass(&shared, partition, reclaims, is_stopped_within));
-        let report = match report {
-            Ok(done) => done.map_err(|error| error.to_string()),
-            Err(Panicked) => Err("the work panicked".to_owned()),
-        };
+        let report = report.map_err(|Panicked| "the work panicked".to_owned());
+        let report = report.and_then(|done| done.map_err(|error| error.to_string()));
         let report = match report {
             Ok(Some(report)) => report,
             Ok(None) => return false,

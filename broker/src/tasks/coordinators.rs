@@ -85,10 +85,8 @@ where
             delivering.deliver();
         }
     });
-    spawn::on(
-        runtime,
-        keep(Arc::clone(shared), Arc::clone(shards), on_loaded),
-    );
+    let keeping = keep(Arc::clone(shared), Arc::clone(shards), on_loaded);
+    spawn::on(runtime, keeping);
 }
 
 /// Follows the roles of this broker, and lets the coordinators do what is due.

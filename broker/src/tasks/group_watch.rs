@@ -82,8 +82,6 @@ async fn look(shared: &Shared, client: &ClusterClient) -> GroupLags {
             lag: Lag::new(end, next)?,
         })
     });
-    GroupLags {
-        lags: lags.collect(),
-        left_out,
-    }
+    let lags = lags.collect();
+    GroupLags { lags, left_out }
 }

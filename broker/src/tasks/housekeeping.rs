@@ -80,8 +80,7 @@ async fn retain(
     apply: impl Fn(&Partition) -> Result<RetentionOutcome, StorageError> + Send + 'static,
 ) {
     let shared = Arc::clone(shared);
-    let work = spawn::blocking(move || apply_retention(&shared, apply));
-    if let Err(error) = work.await {
+    if let Err(error) = spawn::blocking(move || apply_retention(&shared, apply)).await {
         error!(%error, "retention failed");
     }
 }
@@ -117,17 +116,12 @@ fn apply_retention(
 
 /// Measures the free disk space, and stops appends when it is low.
 pub(crate) fn check_space(shared: &Shared) {
-    let (free, total) = match rustix::fs::statvfs(&shared.config.data_dir) {
-        Ok(space) => (
-            space.f_bavail.saturating_mul(space.f_frsize),
-            usable_blocks(space.f_blocks, space.f_bfree, space.f_bavail)
-                .saturating_mul(space.f_frsize),
-        ),
-        Err(error) => {
-            warn!(%error, "cannot measure the free space of the data directory");
-            return;
-        }
+    let space = match rustix::fs::statvfs(&shared.config.data_dir) {
+        Ok(space) => space,
+        Err(error) => return warn!(%error, "cannot measure the free space of the data directory"),
     };
+    let usable = usable_blocks(space.f_blocks, space.f_bfree, space.f_bavail);
+    let [free, total] = [space.f_bavail, usable].map(|count| count.saturating_mul(space.f_frsize));
     shared.metrics.disk_free_bytes(free);
     ballast::keep(&shared.config.data_dir);
     let limit = shared.config.storage.min_free_bytes;

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_replica::panics::contain;
-use highwater_storage::{Engine, ScrubNext, ScrubRound, ScrubStep, SealedSegment, SegmentScrub};
+use highwater_storage::{
+    Engine, ScrubNext, ScrubRound, ScrubStep, SealedSegment, SegmentScrub, StorageError,
+};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 
@@ -73,7 +75,9 @@ impl Scrubber {
                     sleep(wait.min(LOOK_INTERVAL)).await;
                 }
                 ScrubNext::Scrub(segment) => {
-                    self.scrub(segment).await;
+                    if let Err(error) = self.scrub(segment).await {
+                        warn!(%error, "cannot scrub a segment; the next round tries again");
+                    }
                     round.on_done(segment.key);
                     if kept_at.elapsed() >= KEEP_INTERVAL {
                         self.keep(round).await;
@@ -85,64 +89,49 @@ impl Scrubber {
     }
 
     /// Scrubs one segment. If that is not possible now, the next round tries again.
-    async fn scrub(&self, segment: SealedSegment) {
+    async fn scrub(&self, segment: SealedSegment) -> Result<(), StorageError> {
         let began = Instant::now();
         let key = segment.key;
         let begun = self.blocking(move |engine| match engine.log_of(&key) {
             Some(log) => log.begin_scrub(key.base),
             None => Ok(None),
         });
-        let mut scrub = match begun.await {
-            Some(Ok(Some(scrub))) => scrub,
-            Some(Err(error)) => {
-                warn!(%error, "cannot scrub a segment; the next round tries again");
-                return;
-            }
-            Some(Ok(None)) | None => return,
+        let Some(mut scrub) = begun.await.transpose()?.flatten() else {
+            return Ok(());
         };
         let step_bytes = (self.rate / STEPS_A_SECOND).clamp(1, STEP_BYTES_MAX);
         let mut read = 0;
-        loop {
-            let Some((step, rest)) = self.step(scrub, step_bytes).await else {
-                return;
-            };
+        while let Some((step, rest)) = self.step(scrub, step_bytes).await {
             scrub = rest;
-            match step {
-                Ok(ScrubStep::Read { bytes }) => {
+            match step? {
+                ScrubStep::Read { bytes } => {
                     read += bytes;
                     self.metrics.scrubbed(bytes);
+                    self.pause(began, read).await;
                 }
-                Ok(ScrubStep::Healthy { bytes }) => {
-                    read += bytes;
+                ScrubStep::Healthy { bytes } => {
                     self.metrics.scrubbed(bytes);
                     self.metrics.segment_scrubbed();
-                    self.pause(began, read).await;
-                    return;
+                    self.pause(began, read + bytes).await;
+                    break;
                 }
                 // The storage engine has logged the damage.
-                Ok(ScrubStep::Damaged(_)) => {
+                ScrubStep::Damaged(_) => {
                     self.metrics.segment_scrubbed();
                     self.metrics.segment_damaged();
-                    return;
+                    break;
                 }
-                Ok(ScrubStep::Gone) => return,
-                Err(error) => {
-                    warn!(%error, "cannot scrub a segment; the next round tries again");
-                    return;
-                }
+                ScrubStep::Gone => break,
             }
-            self.pause(began, read).await;
         }
+        Ok(())
     }
 
     async fn step(
         &self,
         mut scrub: SegmentScrub,
         bytes: u64,
-    ) -> Option<(
-        Result<ScrubStep, highwater_storage::StorageError>,
-        SegmentScrub,
-    )> {
+    ) -> Option<(Result<ScrubStep, StorageError>, SegmentScrub)> {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         // Other brokers read the same damaged bytes. A panic that ended the process would end all of them.
         let step = self.blocking(move |_| contain(|| (scrub.step(bytes), scrub)).ok());
@@ -198,15 +187,11 @@ mod tests {
             partition: PartitionId::new(partition),
         };
         let log = engine.create_log(meta, LogOptions::default()).unwrap();
+        let (epoch, time) = (LeaderEpoch::new(1), Timestamp::from_millis(1));
         for n in 0..3u8 {
             let mut builder = BatchBuilder::new(Compression::None, None);
-            builder.push(Timestamp::from_millis(1), None, Some(&[n; 3000]), &[]);
-            log.append(
-                &builder.build(),
-                LeaderEpoch::new(1),
-                Timestamp::from_millis(1),
-            )
-            .unwrap();
+            builder.push(time, None, Some(&[n; 3000]), &[]);
+            log.append(&builder.build(), epoch, time).unwrap();
             log.roll().unwrap();
         }
         log
@@ -246,15 +231,12 @@ mod tests {
 
         let metrics = Arc::new(Metrics::new());
         let task = tokio::spawn(scrubber(&engine, &metrics).run());
-        until("the damage is found", || {
-            matches!(damaged.health(), LogHealth::Offline(_))
-        })
-        .await;
+        let is_offline = || matches!(damaged.health(), LogHealth::Offline(_));
+        until("the damage is found", is_offline).await;
         let count = |name: &str| -> u64 {
             let text = metrics.render(Default::default());
-            let line = text
-                .lines()
-                .find_map(|line| line.strip_prefix(&format!("highwater_{name}_total ")));
+            let start = format!("highwater_{name}_total ");
+            let line = text.lines().find_map(|line| line.strip_prefix(&start));
             line.unwrap().parse().unwrap()
         };
         let segments = count("scrubbed_segments");
@@ -274,10 +256,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let engine = engine(dir.path());
         let metrics = Arc::new(Metrics::new());
-        let scrubber = Scrubber {
-            rate: 1000,
-            ..scrubber(&engine, &metrics)
-        };
+        let mut scrubber = scrubber(&engine, &metrics);
+        scrubber.rate = 1000;
         let began = Instant::now();
         scrubber.pause(began, 2500).await;
         assert!(began.elapsed() >= Duration::from_millis(2500));

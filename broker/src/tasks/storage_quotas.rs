@@ -33,14 +33,9 @@ pub(crate) async fn watch_storage(shared: Arc<Shared>) {
 /// Asks all brokers for their bytes, and stops or resumes the writes to topics with a storage quota.
 pub(crate) async fn measure_storage(shared: &Shared) {
     let (controller, image) = (&shared.controller, shared.controller.image());
-    let prefixes = image
-        .security()
-        .quotas()
-        .storage()
-        .map(|(prefix, _)| prefix.clone());
-    let request = &MeasureStorageRequest {
-        prefixes: prefixes.collect(),
-    };
+    let limited = image.security().quotas().storage();
+    let prefixes = limited.map(|(prefix, _)| prefix.clone()).collect();
+    let request = &MeasureStorageRequest { prefixes };
     if request.prefixes.is_empty() || controller.term().is_err() {
         return;
     }
@@ -55,30 +50,25 @@ pub(crate) async fn measure_storage(shared: &Shared) {
     });
     let answers = join_all(asked).await;
     let mut used = BTreeMap::<String, u64>::new();
-    for (prefix, bytes) in answers
-        .iter()
-        .flatten()
-        .flat_map(|answer| request.prefixes.iter().zip(&answer.bytes))
-    {
-        let sum = used.entry(prefix.clone()).or_default();
-        *sum = sum.saturating_add(*bytes);
+    for answer in answers.iter().flatten() {
+        for (prefix, bytes) in request.prefixes.iter().zip(&answer.bytes) {
+            let sum = used.entry(prefix.clone()).or_default();
+            *sum = sum.saturating_add(*bytes);
+        }
     }
     let is_complete = answers.iter().all(Option::is_some);
-    match controller
-        .change(move |situation| Ok(judge_storage(situation.image, &used, is_complete)))
-        .await
-    {
-        Ok((changes, _)) => {
-            for (prefix, is_full) in changes {
-                match is_full {
-                    true => warn!(
-                        prefix,
-                        "topics have used up their storage quota: writes are refused"
-                    ),
-                    false => info!(prefix, "topics are within their storage quota again"),
-                }
-            }
+    let judged = controller.change(move |now| Ok(judge_storage(now.image, &used, is_complete)));
+    let (changes, _) = match judged.await {
+        Ok(judged) => judged,
+        Err(error) => return debug!(%error, "storage quotas are not judged this time"),
+    };
+    for (prefix, is_full) in changes {
+        match is_full {
+            true => warn!(
+                prefix,
+                "topics have used up their storage quota: writes are refused"
+            ),
+            false => info!(prefix, "topics are within their storage quota again"),
         }
-        Err(error) => debug!(%error, "storage quotas are not judged this time"),
     }
 }

@@ -149,13 +149,11 @@ impl Load {
         let (census, replicas) = Census::with_marks(&online, &last.replicas);
         let reading = Reading::take(sources, &last.reading, &census);
         let step = reading.since(&last.reading, end);
-        sources
-            .metrics
-            .produced_in_step(step.produced_records, step.produced_batches);
-        let minute = steps_taken.is_multiple_of(STEPS_PER_MINUTE).then(|| {
-            let values = sources.metrics.values(counters());
-            Snapshot::take(sources.metrics, reading.clone(), values)
-        });
+        let metrics = sources.metrics;
+        metrics.produced_in_step(step.produced_records, step.produced_batches);
+        let minute = steps_taken
+            .is_multiple_of(STEPS_PER_MINUTE)
+            .then(|| Snapshot::take(metrics, reading.clone(), metrics.values(counters())));
 
         let mut past = self.past.lock();
         past.last = Arc::new(Mark { reading, replicas });

@@ -43,17 +43,15 @@ pub(super) async fn run(shared: Arc<Shared>, source: Arc<Source>) {
         source: &source,
     };
     loop {
-        let seen = source.changes();
+        let mut seen = source.changes();
         let wait = tokio::select! {
             () = shared.stop.cancelled() => return,
             wait = task.round(seen) => wait,
         };
         if let Some(wait) = wait {
-            let seen = if wait == GATHER {
-                source.changes()
-            } else {
-                seen
-            };
+            if wait == GATHER {
+                seen = source.changes();
+            }
             tokio::select! {
                 () = shared.stop.cancelled() => return,
                 () = source.changed(seen) => {}

@@ -11,6 +11,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, Offset};
 use highwater_protocol::messages::{Acks, FetchRequest, FetchResponse};
 use highwater_replica::partition::Acknowledgement;
+use highwater_replica::refusal::Refusal;
 use highwater_replica::test_replica::{Replica, broker_epoch, key, wait_for};
 use highwater_storage::Durability;
 use highwater_transport::RequestError;
@@ -59,10 +60,8 @@ impl Network {
         let long_poll = Duration::from_millis(request.wait_ms_max.into());
         let began = Instant::now();
         let fetch = leader.fetches().answer(request, lease::now());
-        let mut fetch = fetch.map_err(|refusal| RequestError::Refused {
-            code: refusal.code,
-            message: refusal.message,
-        })?;
+        let refused = |Refusal { code, message }| RequestError::Refused { code, message };
+        let mut fetch = fetch.map_err(refused)?;
         while !fetch.is_enough() && began.elapsed() < long_poll {
             tokio::time::sleep(Duration::from_millis(1)).await;
             fetch.look_again(&leader.fetches());
@@ -223,20 +222,21 @@ fn a_follower_with_an_almost_full_disk_takes_no_records_until_there_is_room() {
     follower.follow(&a, 1);
     a.append(1, "x", Acks::Leader).unwrap();
     let fetches = || network.fetches.load(Ordering::Relaxed);
-    let before = fetches();
-    wait_for("the follower still reports", || fetches() >= before + 4);
+    let wait_for_fetches = |what| {
+        let before = fetches();
+        wait_for(what, || fetches() >= before + 4);
+    };
+    wait_for_fetches("the follower still reports");
     assert_eq!(b.log().end(), at(0));
     follower.disk.note(900, 1000, 1000);
     wait_for("the record", || b.log().end() == at(1));
     follower.disk.note(100, 1000, 1000);
     // A fetch that already waits at the leader may still bring this record.
     a.append(1, "y", Acks::Leader).unwrap();
-    let before = fetches();
-    wait_for("the session is over", || fetches() >= before + 4);
+    wait_for_fetches("the session is over");
     let end = b.log().end();
     a.append(1, "z", Acks::Leader).unwrap();
-    let before = fetches();
-    wait_for("the follower still reports", || fetches() >= before + 4);
+    wait_for_fetches("the follower still reports");
     assert_eq!(b.log().end(), end);
     follower.disk.note(900, 1000, 1000);
     wait_for("the last record", || b.log().end() == at(3));

@@ -26,13 +26,9 @@ struct Bucket {
 
 impl Throttle {
     pub(super) fn new(rate: Option<u64>) -> Self {
-        Self {
-            rate,
-            bucket: Mutex::new(Bucket {
-                bytes: rate.map_or(0.0, burst),
-                filled: Instant::now(),
-            }),
-        }
+        let (bytes, filled) = (rate.map_or(0.0, burst), Instant::now());
+        let bucket = Mutex::new(Bucket { bytes, filled });
+        Self { rate, bucket }
     }
 
     /// How many bytes may be requested now; 0 means wait.

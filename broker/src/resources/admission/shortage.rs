@@ -52,11 +52,9 @@ impl Shortage {
 
     fn enter(&self, now: Instant) {
         let mut times = self.times.lock();
-        let is_new = self.waiting.fetch_add(1, Ordering::Relaxed) == 0
-            && times
-                .ended
-                .is_none_or(|ended| now.duration_since(ended) >= GAP_MAX);
-        if is_new {
+        let is_first = self.waiting.fetch_add(1, Ordering::Relaxed) == 0;
+        let is_long_ago = |ended| now.duration_since(ended) >= GAP_MAX;
+        if is_first && times.ended.is_none_or(is_long_ago) {
             times.began = Some(now);
         }
     }
@@ -93,9 +91,6 @@ mod tests {
         assert!(shortage.lasts(at(2500)), "a refused request is repeated");
         shortage.leave(at(2600));
         shortage.enter(at(3600));
-        assert!(
-            !shortage.lasts(at(5500)),
-            "there was enough memory for a second"
-        );
+        assert!(!shortage.lasts(at(5500)), "memory sufficed for a second");
     }
 }

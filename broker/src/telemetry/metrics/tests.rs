@@ -56,18 +56,49 @@ fn what_was_observed_is_rendered() {
     });
 
     let text = metrics.render(Scrape::default());
-    let value = |start| line(&text, start);
-    let name = "highwater_requests_total{api=\"Produce\"}";
-    assert_eq!(value(name), Some("2"));
-    assert_eq!(value("highwater_requests_total{api=\"Hello\"}"), Some("0"));
-    let errors = |code| {
-        let name = format!("highwater_request_errors_total{{api=\"Fetch\",code=\"{code}\"}}");
-        line(&text, &name)
-    };
-    assert_eq!(errors("Busy"), Some("1"));
-    assert_eq!(errors("Unrecognized"), Some("1"));
-    let name = "highwater_produce_refused_total{code=\"DiskFull\"}";
-    assert_eq!(value(name), Some("1"));
+    for (name, expected) in [
+        ("requests_total{api=\"Produce\"}", "2"),
+        ("requests_total{api=\"Hello\"}", "0"),
+        ("request_errors_total{api=\"Fetch\",code=\"Busy\"}", "1"),
+        (
+            "request_errors_total{api=\"Fetch\",code=\"Unrecognized\"}",
+            "1",
+        ),
+        ("produce_refused_total{code=\"DiskFull\"}", "1"),
+        ("request_duration_seconds_count{api=\"Produce\"}", "2"),
+        (
+            "request_duration_seconds_sum{api=\"Produce\"}",
+            "100.000003",
+        ),
+        ("received_bytes_total", "30"),
+        ("offset_commits_total", "12"),
+        ("coordinator_load_seconds_sum", "0.3"),
+        ("group_rebalances_total{reason=\"session_expired\"}", "3"),
+        ("group_rebalance_seconds_sum", "2.0"),
+        ("sent_bytes_total", "5"),
+        ("produced_bytes_total", "100"),
+        ("fetched_bytes_total", "200"),
+        ("replication_received_bytes_total", "1000"),
+        ("replication_sent_bytes_total", "2000"),
+        ("replication_catchup_waits_total", "1"),
+        ("isr_proposals_failed_total", "3"),
+        ("leaders_elected_total", "4"),
+        ("unclean_elections_total", "1"),
+        ("isr_shrinks_total", "5"),
+        ("isr_expands_total", "6"),
+        ("compaction_passes_total", "1"),
+        ("compaction_failed_total", "1"),
+        ("compaction_read_bytes_total", "70"),
+        ("compaction_written_bytes_total", "30"),
+        ("compaction_map_used_ratio", "0.25"),
+        ("connections", "1"),
+        ("connections_opened_total", "2"),
+        ("connections_refused_total", "1"),
+        ("disk_free_bytes", "9223372036854775807"),
+    ] {
+        let start = format!("highwater_{name}");
+        assert_eq!(line(&text, &start), Some(expected), "{name}");
+    }
     let bucket = |le| {
         let labels = format!("{{le=\"{le}\",api=\"Produce\"}}");
         let name = format!("highwater_request_duration_seconds_bucket{labels}");
@@ -77,42 +108,7 @@ fn what_was_observed_is_rendered() {
     assert_eq!(bucket("0.000004"), Some("1"));
     assert_eq!(bucket("67.108864"), Some("1"));
     assert_eq!(bucket("+Inf"), Some("2"));
-    let name = "highwater_request_duration_seconds_count{api=\"Produce\"}";
-    assert_eq!(value(name), Some("2"));
-    let name = "highwater_request_duration_seconds_sum{api=\"Produce\"}";
-    assert_eq!(value(name), Some("100.000003"));
-    assert_eq!(value("highwater_received_bytes_total"), Some("30"));
-    assert_eq!(value("highwater_offset_commits_total"), Some("12"));
-    assert_eq!(value("highwater_coordinator_load_seconds_sum"), Some("0.3"));
-    let reason = "highwater_group_rebalances_total{reason=\"session_expired\"}";
-    assert_eq!(value(reason), Some("3"));
-    assert_eq!(value("highwater_group_rebalance_seconds_sum"), Some("2.0"));
-    assert_eq!(value("highwater_sent_bytes_total"), Some("5"));
-    assert_eq!(value("highwater_produced_bytes_total"), Some("100"));
-    assert_eq!(value("highwater_fetched_bytes_total"), Some("200"));
-    for (name, expected) in [
-        ("replication_received_bytes", "1000"),
-        ("replication_sent_bytes", "2000"),
-        ("replication_catchup_waits", "1"),
-        ("isr_proposals_failed", "3"),
-        ("leaders_elected", "4"),
-        ("unclean_elections", "1"),
-        ("isr_shrinks", "5"),
-        ("isr_expands", "6"),
-        ("compaction_passes", "1"),
-        ("compaction_failed", "1"),
-        ("compaction_read_bytes", "70"),
-        ("compaction_written_bytes", "30"),
-    ] {
-        let start = format!("highwater_{name}_total");
-        assert_eq!(line(&text, &start), Some(expected), "{name}");
-    }
-    assert_eq!(value("highwater_compaction_map_used_ratio"), Some("0.25"));
-    assert_eq!(value("highwater_connections"), Some("1"));
-    assert_eq!(value("highwater_connections_opened_total"), Some("2"));
-    assert_eq!(value("highwater_connections_refused_total"), Some("1"));
-    let name = "highwater_disk_free_bytes";
-    assert_eq!(value(name), Some("9223372036854775807"));
+    let value = |start| line(&text, start);
     assert!(value("process_resident_memory_bytes").is_some());
     assert!(value("process_cpu_seconds_total").is_some());
     assert!(value("process_open_fds").is_some());
@@ -220,10 +216,6 @@ fn the_state_of_the_moment_is_rendered() {
         }],
     };
     let text = Metrics::new().render(scrape);
-    let value = |start: &str| line(&text, start);
-    let open = "highwater_transactional_ids{state=\"ongoing\"}";
-    assert_eq!(value(open), Some("6"));
-    assert_eq!(value("highwater_transaction_oldest_seconds"), Some("1.5"));
     for (name, expected) in [
         ("log_start", "1"),
         ("high_watermark", "2"),
@@ -269,25 +261,25 @@ fn the_state_of_the_moment_is_rendered() {
         ("compaction_dirty_bytes{topic=\"prices\"}", "5000"),
         ("compaction_unsettled_records{topic=\"prices\"}", "17"),
         ("compaction_seconds_since_pass{topic=\"prices\"}", "60"),
+        ("transactional_ids{state=\"ongoing\"}", "6"),
+        ("transaction_oldest_seconds", "1.5"),
+        ("partitions_offline", "3"),
+        ("in_flight_bytes", "10"),
+        ("admission_waiting", "4"),
+        ("disk_low", "1"),
+        ("segments_late_total", "2"),
+        ("disk_full_total", "6"),
+        ("sync_duration_seconds_bucket{le=\"0.01\"}", "6"),
+        ("sync_duration_seconds_bucket{le=\"+Inf\"}", "6"),
+        ("sync_duration_seconds_count", "6"),
     ] {
         let start = format!("highwater_{name}");
         assert_eq!(line(&text, &start), Some(expected), "{name}");
     }
     let labels = r#"{group="a \"b\"",topic="orders",partition="7"}"#;
-    let lag = |name| value(&format!("highwater_group_lag_{name}{labels}")).map(str::to_owned);
-    assert_eq!(lag("records").as_deref(), Some("5"));
-    assert_eq!(lag("seconds").as_deref(), Some("1.5"));
-    assert_eq!(value("highwater_partitions_offline"), Some("3"));
-    assert_eq!(value("highwater_in_flight_bytes"), Some("10"));
-    assert_eq!(value("highwater_admission_waiting"), Some("4"));
-    assert_eq!(value("highwater_disk_low"), Some("1"));
-    assert_eq!(value("highwater_segments_late_total"), Some("2"));
-    assert_eq!(value("highwater_disk_full_total"), Some("6"));
-    let name = "highwater_sync_duration_seconds_bucket{le=\"0.01\"}";
-    assert_eq!(value(name), Some("6"));
-    let name = "highwater_sync_duration_seconds_bucket{le=\"+Inf\"}";
-    assert_eq!(value(name), Some("6"));
-    assert_eq!(value("highwater_sync_duration_seconds_count"), Some("6"));
+    let lag = |name| line(&text, &format!("highwater_group_lag_{name}{labels}"));
+    assert_eq!(lag("records"), Some("5"));
+    assert_eq!(lag("seconds"), Some("1.5"));
 }
 
 /// Two brokers in one process have separate metrics.
@@ -319,10 +311,8 @@ fn the_text_is_well_formed() {
     for line in text.lines() {
         if let Some(rest) = line.strip_prefix("# TYPE ") {
             current = rest.split(' ').next().unwrap().to_owned();
-            assert!(
-                described.insert(current.clone()),
-                "{current} is described twice"
-            );
+            let is_new = described.insert(current.clone());
+            assert!(is_new, "{current} is described twice");
         } else if !line.starts_with('#') {
             assert!(line.starts_with(&current), "{line} stands under {current}");
             let (_, value) = line.rsplit_once(' ').unwrap();
