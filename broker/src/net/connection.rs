@@ -16,6 +16,7 @@ mod wire;
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -127,7 +128,7 @@ pub(crate) async fn serve(
     let local = stream.local_addr().ok();
     let opened = Instant::now();
     let number = OPENED.fetch_add(1, Ordering::Relaxed);
-    let Some(wire) = Wire::open(&shared, stream, address, &dialect, slot).await else {
+    let Some(mut wire) = Wire::open(&shared, stream, address, &dialect, slot).await else {
         return;
     };
     let principal = wire.principal();
@@ -135,12 +136,7 @@ pub(crate) async fn serve(
     if let Some(pending) = slot.pending().filter(|_| is_node) {
         pending.release();
     }
-    let Wire {
-        mut stream,
-        encryption,
-        credential,
-    } = wire;
-    let (reader, writer) = wire::split(&mut stream, encryption.as_deref());
+    let (reader, writer) = wire::split(&mut wire.stream, wire.encryption.as_deref());
     let kafka_listener = match dialect {
         Dialect::Native | Dialect::Brokers => None,
         // Its own copy: requests count references to it, and would otherwise contend for the counter.
@@ -165,7 +161,7 @@ pub(crate) async fn serve(
             remote: Some(address),
             connection: number,
             is_beyond_limits: slot.pending().is_some() && !is_node,
-            is_encrypted: encryption.is_some(),
+            is_encrypted: wire.encryption.is_some(),
             caller: Arc::new(Caller {
                 principal,
                 ..Caller::default()
@@ -173,7 +169,7 @@ pub(crate) async fn serve(
             kafka_listener,
             ..Peer::default()
         },
-        credential,
+        credential: wire.credential,
         opened,
         last_heard: Instant::now(),
         received: 0,
@@ -187,9 +183,8 @@ pub(crate) async fn serve(
         writer,
         shared: &shared,
     };
-    shared
-        .audit
-        .login_by_certificate(&connection.peer.caller, address);
+    let caller = &connection.peer.caller;
+    shared.audit.login_by_certificate(caller, address);
     connection.admit();
     let end = connection.run().await;
     let (client, version) = match &connection.peer.client {
@@ -200,9 +195,8 @@ pub(crate) async fn serve(
         End::Frame(FrameError::TooLarge { length, .. })
             if length.to_be_bytes()[..2] == [FIRST_BYTE, 3] =>
         {
-            shared
-                .foreign
-                .note(address, &"it uses TLS, but security.mode is off");
+            let reason = "it uses TLS, but security.mode is off";
+            shared.foreign.note(address, &reason);
         }
         End::Distrusted(reason) => shared.foreign.note(address, reason),
         End::OutOfMemory => {
@@ -216,12 +210,12 @@ pub(crate) async fn serve(
         End::Io(error) => debug!(%address, client, version, %error, "connection failed"),
         other => debug!(%address, client, version, end = ?other, "connection ended"),
     }
-    if let Some(encryption) = &encryption {
-        encryption.close(&stream);
+    if let Some(encryption) = &wire.encryption {
+        encryption.close(&wire.stream);
     }
     if matches!(end, End::Frame(_) | End::Refused | End::Draining) {
         // On the heap: its buffer would otherwise be part of every open connection.
-        Box::pin(linger(&mut stream)).await;
+        Box::pin(linger(&mut wire.stream)).await;
     }
 }
 
@@ -274,10 +268,8 @@ struct Connection<'a> {
 impl Connection<'_> {
     async fn run(&mut self) -> End {
         let shared = Arc::clone(self.shared);
-        let draining = shared.draining.cancelled();
-        tokio::pin!(draining);
-        let tick = tokio::time::sleep(TICK);
-        tokio::pin!(tick);
+        let mut draining = pin!(shared.draining.cancelled());
+        let mut tick = pin!(tokio::time::sleep(TICK));
         let mut draining_since: Option<Instant> = None;
         let mut turn_bytes = 0;
         loop {
@@ -603,14 +595,11 @@ impl Connection<'_> {
 
     fn distrust(&mut self) -> Option<End> {
         if is_removed(self.shared, &self.peer.caller.principal) {
-            return Some(End::Distrusted(
-                "its node was removed from the cluster".to_owned(),
-            ));
+            let reason = "its node was removed from the cluster";
+            return Some(End::Distrusted(reason.to_owned()));
         }
-        let checked = self
-            .credential
-            .as_mut()?
-            .check(self.shared.certificates.as_ref()?);
+        let certificates = self.shared.certificates.as_ref()?;
+        let checked = self.credential.as_mut()?.check(certificates);
         checked.err().map(End::Distrusted)
     }
 
@@ -623,10 +612,8 @@ impl Connection<'_> {
         if self.in_flight.is_empty() && self.outbox.is_empty() && quiet >= network.idle_timeout {
             return Some(End::IdleTimeout);
         }
-        if self
-            .half_closed
-            .is_some_and(|at| at.elapsed() >= HALF_CLOSED_MAX)
-        {
+        let is_long_ago = |at: Instant| at.elapsed() >= HALF_CLOSED_MAX;
+        if self.half_closed.is_some_and(is_long_ago) {
             return Some(End::Closed);
         }
         self.throttle.on_tick(self.shared, &self.peer);
@@ -660,9 +647,7 @@ impl Connection<'_> {
         }
         None
     }
-}
 
-impl Connection<'_> {
     /// Whether the client is too slow for the memory that it holds.
     fn is_too_slow(&mut self) -> bool {
         let now = Instant::now();
@@ -684,12 +669,10 @@ impl Connection<'_> {
             && self.may_read();
         let held = self.inbox.held();
         let others_need = others_wait && held > FREE_BYTES;
+        let sending = &mut self.sending;
         if !owes_frame {
-            self.sending.restart();
-        } else if self
-            .sending
-            .is_too_slow(self.received, held, others_need, now)
-        {
+            sending.restart();
+        } else if sending.is_too_slow(self.received, held, others_need, now) {
             return true;
         }
 

@@ -78,11 +78,8 @@ pub(crate) async fn accept(
         certificates.metrics.handshake_failures.inc();
         Failure::Refused(format!("TLS has failed: {reason}"))
     };
-    let stream = match TlsAcceptor::from(config)
-        .accept(stream)
-        .into_fallible()
-        .await
-    {
+    let accepting = TlsAcceptor::from(config).accept(stream);
+    let stream = match accepting.into_fallible().await {
         Ok(stream) => stream,
         Err((error, mut stream)) => {
             let failure = tls_failure(&error).map_or(Failure::Lost, refused);
@@ -114,11 +111,8 @@ pub(crate) async fn refuse_plain_text(mut stream: TcpStream, port: Port) {
         Port::Brokers => "this port is for brokers, and needs TLS with the certificate of a node",
         Port::Clients | Port::Admin => "this port needs TLS, but the client has sent plain text",
     };
-    let frame = encode_error_response(
-        ErrorCode::AuthenticationRequired,
-        message,
-        CorrelationId::ZERO,
-    );
+    let code = ErrorCode::AuthenticationRequired;
+    let frame = encode_error_response(code, message, CorrelationId::ZERO);
     if stream.write_all(&frame.concat()).await.is_ok() {
         linger(&mut stream).await;
     }

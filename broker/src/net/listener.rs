@@ -36,11 +36,8 @@ pub(crate) async fn bind(listen: &str, backlog: u32) -> io::Result<TcpListener> 
 }
 
 fn bind_address(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
-    let socket = Socket::new(
-        Domain::for_address(address),
-        Type::STREAM,
-        Some(Protocol::TCP),
-    )?;
+    let domain = Domain::for_address(address);
+    let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
     // A restarted broker gets its port back while old connections are in TIME_WAIT.
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
@@ -81,7 +78,7 @@ pub(crate) async fn accept(
         };
         match prepare(stream) {
             Ok(stream) => {
-                threads[turn % threads.len()].serve(stream, address, dialect, slot);
+                threads[turn % threads.len()].serve((stream, address, dialect, slot));
                 turn = turn.wrapping_add(1);
             }
             Err(error) => debug!(%address, %error, "connection lost while it was accepted"),

@@ -59,49 +59,14 @@ impl NetworkThread {
             .max_blocking_threads(BLOCKING_THREADS_MAX)
             .thread_name(format!("hw-net-{index}-block"))
             .build()?;
-        let (connections, mut accepted) = mpsc::channel::<Handover>(HANDOVERS_MAX);
-        let thread = std::thread::Builder::new()
-            .name(format!("hw-net-{index}"))
-            .spawn(move || {
-                runtime.block_on(async {
-                    let (doorbell, activity) = (Doorbell::new(), Arc::<Activity>::default());
-                    tokio::spawn(Arc::clone(&doorbell).answer());
-                    if shared.config.network.spin == Switch::On && cores() > 1 {
-                        let activity = Arc::clone(&activity);
-                        tokio::spawn(async move { activity.spin(SPIN).await });
-                    }
-                    loop {
-                        let handover = tokio::select! {
-                            biased;
-                            () = stop.cancelled() => break,
-                            handover = accepted.recv() => handover,
-                        };
-                        let Some((stream, address, dialect, slot)) = handover else {
-                            break;
-                        };
-                        match TcpStream::from_std(stream) {
-                            Ok(stream) => {
-                                let shared = Arc::clone(&shared);
-                                let (doorbell, activity) =
-                                    (Arc::clone(&doorbell), Arc::clone(&activity));
-                                tokio::spawn(async move {
-                                    let mut served =
-                                        pin!(serve(shared, stream, address, dialect, slot));
-                                    let noted = pin!(poll_fn(|context| {
-                                        activity.note();
-                                        served.as_mut().poll(context)
-                                    }));
-                                    doorbell.relay(noted).await;
-                                });
-                            }
-                            Err(error) => debug!(%address, %error, "connection lost"),
-                        }
-                    }
-                });
-                // Ends the remaining connections. A read that hangs on a failing disk must not
-                // prevent the broker from stopping.
-                runtime.shutdown_timeout(BLOCKING_WORK_MAX);
-            })?;
+        let (connections, mut accepted) = mpsc::channel(HANDOVERS_MAX);
+        let builder = std::thread::Builder::new().name(format!("hw-net-{index}"));
+        let thread = builder.spawn(move || {
+            runtime.block_on(serve_all(&shared, &mut accepted, &stop));
+            // Ends the remaining connections. A read that hangs on a failing disk must not
+            // prevent the broker from stopping.
+            runtime.shutdown_timeout(BLOCKING_WORK_MAX);
+        })?;
         Ok(Self {
             connections,
             thread,
@@ -110,14 +75,8 @@ impl NetworkThread {
 
     /// Passes a connection to the thread. If the thread is overloaded, the connection is closed,
     /// and the client tries again.
-    pub(crate) fn serve(
-        &self,
-        stream: std::net::TcpStream,
-        address: SocketAddr,
-        dialect: Dialect,
-        slot: Slot,
-    ) {
-        let handover = (stream, address, dialect, slot);
+    pub(crate) fn serve(&self, handover: Handover) {
+        let (_, address, ..) = handover;
         if self.connections.try_send(handover).is_err() {
             debug!(%address, "connection closed: the network thread is overloaded");
         }
@@ -132,6 +91,45 @@ impl NetworkThread {
     }
 }
 
+/// Starts a task for each connection that is handed over, until `stop` is cancelled.
+async fn serve_all(
+    shared: &Arc<Shared>,
+    accepted: &mut mpsc::Receiver<Handover>,
+    stop: &CancellationToken,
+) {
+    let (doorbell, activity) = (Doorbell::new(), Arc::<Activity>::default());
+    tokio::spawn(Arc::clone(&doorbell).answer());
+    if shared.config.network.spin == Switch::On && cores() > 1 {
+        let activity = Arc::clone(&activity);
+        tokio::spawn(async move { activity.spin(SPIN).await });
+    }
+    loop {
+        let handover = tokio::select! {
+            biased;
+            () = stop.cancelled() => break,
+            handover = accepted.recv() => handover,
+        };
+        let Some((stream, address, dialect, slot)) = handover else {
+            break;
+        };
+        match TcpStream::from_std(stream) {
+            Ok(stream) => {
+                let shared = Arc::clone(shared);
+                let (doorbell, activity) = (Arc::clone(&doorbell), Arc::clone(&activity));
+                tokio::spawn(async move {
+                    let mut served = pin!(serve(shared, stream, address, dialect, slot));
+                    let noted = pin!(poll_fn(|context| {
+                        activity.note();
+                        served.as_mut().poll(context)
+                    }));
+                    doorbell.relay(noted).await;
+                });
+            }
+            Err(error) => debug!(%address, %error, "connection lost"),
+        }
+    }
+}
+
 async fn serve(
     shared: Arc<Shared>,
     stream: TcpStream,
@@ -139,13 +137,8 @@ async fn serve(
     dialect: Dialect,
     slot: Slot,
 ) {
-    let mut served = pin!(connection::serve(
-        Arc::clone(&shared),
-        stream,
-        address,
-        dialect,
-        &slot
-    ));
+    let own = Arc::clone(&shared);
+    let mut served = pin!(connection::serve(own, stream, address, dialect, &slot));
     let Some(close) = slot.pending().map(Pending::close) else {
         return served.await;
     };

@@ -111,9 +111,8 @@ impl Pace {
         };
         // Measured even while no connection waits, so that a client that has been idle is closed as
         // soon as one does.
-        let is_slow_now = self
-            .while_others_wait
-            .is_slow(moved, Rate::turnover(held), now);
+        let turnover = Rate::turnover(held);
+        let is_slow_now = self.while_others_wait.is_slow(moved, turnover, now);
         (others_wait && is_slow_now) || self.always.is_slow(moved, always, now)
     }
 }
@@ -132,12 +131,8 @@ mod tests {
         let mut pace = Pace::new(direction);
         let begin = Instant::now();
         (0..600).step_by(2).find(|second| {
-            pace.is_too_slow(
-                second * rate,
-                held,
-                others_wait,
-                begin + Duration::from_secs(*second),
-            )
+            let now = begin + Duration::from_secs(*second);
+            pace.is_too_slow(second * rate, held, others_wait, now)
         })
     }
 

@@ -36,15 +36,10 @@ pub(super) struct Inbox {
 
 impl Inbox {
     pub(super) fn new(shared: &Shared, share: &Share) -> Self {
+        let frame_bytes_max = shared.config.network.frame_bytes_max;
         Self {
             buffer: BytesMut::new(),
-            frames: FrameReader::new(
-                shared
-                    .config
-                    .network
-                    .frame_bytes_max
-                    .min(FIRST_FRAME_BYTES_MAX),
-            ),
+            frames: FrameReader::new(frame_bytes_max.min(FIRST_FRAME_BYTES_MAX)),
             reservation: Reservation::empty(share),
             capacity: 0,
             frames_done: 0,
@@ -117,10 +112,7 @@ impl Inbox {
     /// of a large frame never contains the start of the next one.
     async fn read(&mut self, reader: &mut Reader<'_>) -> io::Result<usize> {
         let room = match self.frames.announced() {
-            Some(_) => self
-                .frames
-                .needed()
-                .clamp(READ_BYTES.min(self.frames.needed()), LARGE_READ_BYTES),
+            Some(_) => self.frames.needed().min(LARGE_READ_BYTES),
             None => READ_BYTES,
         };
         reader.read_buf(&mut (&mut self.buffer).limit(room)).await

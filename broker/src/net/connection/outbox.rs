@@ -65,9 +65,8 @@ impl Outbox {
 
     /// The time since the oldest response was queued.
     pub(super) fn age(&self) -> Duration {
-        self.responses
-            .front()
-            .map_or(Duration::ZERO, |oldest| oldest.since.elapsed())
+        let oldest = self.responses.front();
+        oldest.map_or(Duration::ZERO, |oldest| oldest.since.elapsed())
     }
 
     pub(super) fn is_empty(&self) -> bool {

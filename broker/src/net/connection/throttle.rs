@@ -62,27 +62,18 @@ pub(super) fn holders(
         }
         Principal::Anonymous => None,
     };
-    let address = peer
-        .remote
-        .map(|remote| (QuotaEntity::Address, address_name(remote.ip())));
-    [
-        client.map(|client| (QuotaEntity::Client, client.name.clone())),
-        user,
-        address,
-    ]
-    .into_iter()
-    .flatten()
-    .collect()
+    let client = client.map(|client| (QuotaEntity::Client, client.name.clone()));
+    let address = peer.remote.map(|remote| address_name(remote.ip()));
+    let address = address.map(|name| (QuotaEntity::Address, name));
+    [client, user, address].into_iter().flatten().collect()
 }
 
 /// The account in which a holder's use is counted. A client can choose any name, and must not use up the quota of another user's
 /// clients.
 pub(super) fn account_of(holder: (QuotaEntity, String), peer: &Peer) -> (QuotaEntity, String) {
+    let principal = &peer.caller.principal;
     match holder {
-        (QuotaEntity::Client, name) => (
-            QuotaEntity::Client,
-            format!("{name} of {}", peer.caller.principal),
-        ),
+        (QuotaEntity::Client, name) => (QuotaEntity::Client, format!("{name} of {principal}")),
         holder => holder,
     }
 }
@@ -151,13 +142,11 @@ impl Throttle {
             return Ok(Some(frame));
         }
         shared.metrics.access().quota_delayed();
+        let appended = if appends { frame.len() } else { 0 };
         self.charged = vec![
             (QuotaLimit::Requests, 1),
             (QuotaLimit::NewConnections, usize::from(waits_as_new)),
-            (
-                QuotaLimit::ProduceBytes,
-                if appends { frame.len() } else { 0 },
-            ),
+            (QuotaLimit::ProduceBytes, appended),
         ];
         (self.frame, self.until) = (Some(frame), Some(Instant::now() + wait));
         Ok(None)
@@ -177,24 +166,19 @@ impl Throttle {
         {
             return Ok(Duration::ZERO);
         }
-        let seats = holders(shared, &image, peer)
-            .into_iter()
-            .filter_map(|holder| {
-                let limits = quotas.limits(holder.0, &holder.1);
-                let holder = account_of(holder, peer);
-                (limits != Limits::default()).then(|| shared.accounts.enter(holder, limits))
-            });
+        let holders = holders(shared, &image, peer);
+        let seats = holders.into_iter().filter_map(|holder| {
+            let limits = quotas.limits(holder.0, &holder.1);
+            let holder = account_of(holder, peer);
+            (limits != Limits::default()).then(|| shared.accounts.enter(holder, limits))
+        });
         let before = std::mem::replace(&mut self.seats, seats.collect());
         self.known = Some((Arc::clone(quotas), Arc::clone(&peer.caller)));
         peer.payers = Payers::of(&self.seats);
         self.had_name = peer.client.is_some();
         let mut wait = Duration::ZERO;
-        if !is_same_caller {
-            for seat in self
-                .seats
-                .iter()
-                .filter(|seat| !before.iter().any(|old| old.is_in_same_account(seat)))
-            {
+        for seat in self.seats.iter().filter(|_| !is_same_caller) {
+            if !before.iter().any(|old| old.is_in_same_account(seat)) {
                 wait = wait.max(seat.admit(Instant::now())?);
             }
         }

@@ -50,12 +50,8 @@ impl Wire {
         let opening = Self::secure(certificates, stream, dialect, slot);
         let opening = tokio::time::timeout(shared.config.network.handshake_timeout, opening);
         // On the heap: the state of a handshake would otherwise be part of every open connection.
-        match shared
-            .draining
-            .run_until_cancelled(Box::pin(opening))
-            .await?
-            .ok()?
-        {
+        let opening = shared.draining.run_until_cancelled(Box::pin(opening));
+        match opening.await?.ok()? {
             Ok(wire) => Some(wire),
             Err(Failure::Lost) => None,
             Err(Failure::Refused(reason)) => {
@@ -93,9 +89,8 @@ impl Wire {
                 return Err(Failure::Lost);
             }
             certificates.metrics.handshake_failures.inc();
-            return Err(Failure::Refused(
-                "it uses plain text on a port that needs TLS".to_owned(),
-            ));
+            let reason = "it uses plain text on a port that needs TLS";
+            return Err(Failure::Refused(reason.to_owned()));
         }
         let _turn = slot.handshake_turn().await;
         let (stream, credential) = handshake::accept(certificates, stream, port).await?;
@@ -119,9 +114,7 @@ impl Wire {
     /// Whom the certificate of the other end names.
     pub(super) fn principal(&self) -> Principal {
         let credential = self.credential.as_ref();
-        credential
-            .map(|credential| credential.principal.clone())
-            .unwrap_or_default()
+        credential.map_or_else(Principal::default, |shown| shown.principal.clone())
     }
 }
 
@@ -130,17 +123,12 @@ pub(super) fn split<'a>(
     stream: &'a mut TcpStream,
     encryption: Option<&'a Encryption>,
 ) -> (Reader<'a>, Writer<'a>) {
-    let (reader, writer) = stream.split();
-    (
-        Reader {
-            socket: reader,
-            encryption,
-        },
-        Writer {
-            socket: writer,
-            encryption,
-        },
-    )
+    let (read_half, socket) = stream.split();
+    let reader = Reader {
+        socket: read_half,
+        encryption,
+    };
+    (reader, Writer { socket, encryption })
 }
 
 /// The bytes from the client.
@@ -187,12 +175,8 @@ impl Writer<'_> {
         let socket = self.socket.as_ref();
         let flags = SendFlags::MORE | SendFlags::NOSIGNAL;
         socket.try_io(Interest::WRITABLE, || {
-            Ok(sendmsg(
-                socket,
-                slices,
-                &mut SendAncillaryBuffer::default(),
-                flags,
-            )?)
+            let mut control = SendAncillaryBuffer::default();
+            Ok(sendmsg(socket, slices, &mut control, flags)?)
         })
     }
 

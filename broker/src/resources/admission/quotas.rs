@@ -66,10 +66,8 @@ pub(super) struct Allowance {
 
 impl Allowance {
     pub(super) fn new(quota: &Arc<QuotaShare>) -> Self {
-        Self {
-            quota: Arc::clone(quota),
-            held: None,
-        }
+        let quota = Arc::clone(quota);
+        Self { quota, held: None }
     }
 
     /// Whether the allowances belong to exactly these quotas.
@@ -153,12 +151,8 @@ mod tests {
         // Neither the overdraft of the budget nor that of another user is taken.
         assert_eq!(budget.overdraft.available_permits(), 1);
         let mut fourth = connection(&budgets, "b", 1 << 20);
-        assert!(
-            budget
-                .reserve(&mut fourth, 3 << 20)
-                .now_or_never()
-                .is_some()
-        );
+        let at_once = budget.reserve(&mut fourth, 3 << 20).now_or_never();
+        assert!(at_once.is_some());
 
         drop((first, other, fourth));
         budget.resize(&mut second, 0).unwrap();
