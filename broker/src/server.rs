@@ -464,12 +464,7 @@ impl Control {
             let listen = config.listen.clone();
             return Err(StartError::NotReachable { listen });
         }
-        let kafka = kafka_listeners::bind(&config).await;
-        let kafka = kafka.map_err(|(address, source)| StartError::Listen {
-            key: "kafka.listeners",
-            address,
-            source,
-        })?;
+        let kafka = kafka_listeners::bind(&config).await?;
         let kafka_addresses: Vec<_> = kafka.iter().map(|listener| listener.address).collect();
         let mut others: Vec<_> = kafka.iter().map(|kafka| kafka.registered.clone()).collect();
         let (for_brokers, broker_address) = bind_for_brokers(&config).await?.unzip();

@@ -25,30 +25,24 @@ struct Body {
 impl AdminError {
     /// An error of the broker, with the error code of the wire protocol.
     pub(crate) fn of_broker(code: ErrorCode, message: impl Into<String>) -> Self {
+        let error = Self::of_http(status(code), code.name(), message);
         let hint = match code {
-            ErrorCode::InvalidConfig => {
-                Some("`highwater config explain KEY` shows the allowed values")
-            }
+            ErrorCode::InvalidConfig => "`highwater config explain KEY` shows the allowed values",
             ErrorCode::TopicAlreadyExists => {
-                Some("choose another name, or delete the topic with its records first")
+                "choose another name, or delete the topic with its records first"
             }
             ErrorCode::NotController => {
-                Some("the metadata quorum needs a majority of its voters; try again")
+                "the metadata quorum needs a majority of its voters; try again"
             }
-            ErrorCode::AuthenticationRequired => Some(
+            ErrorCode::AuthenticationRequired => {
                 "send a client certificate, or `Authorization: Bearer TOKEN`: `highwater token create` makes one, \
-                 and on the broker's machine there is admin.token in the data directory",
-            ),
-            ErrorCode::DiskFull => Some("free space on the disk and try again"),
-            ErrorCode::GroupNotEmpty => {
-                Some("stop the members first; GET /v1/groups/NAME shows them")
+                 and on the broker's machine there is admin.token in the data directory"
             }
-            _ => None,
+            ErrorCode::DiskFull => "free space on the disk and try again",
+            ErrorCode::GroupNotEmpty => "stop the members first; GET /v1/groups/NAME shows them",
+            _ => return error,
         };
-        Self {
-            hint: hint.map(str::to_owned),
-            ..Self::of_http(status(code), code.name(), message)
-        }
+        error.hint(hint)
     }
 
     /// An error of the HTTP request itself.

@@ -262,12 +262,7 @@ async fn ready(app: AppState, visit: Extension<Visit>, uri: Uri) -> Response {
     }
     let status = match readiness.status {
         Status::Serving => StatusCode::OK,
-        Status::Starting
-        | Status::Joining
-        | Status::Recovering
-        | Status::CatchingUp
-        | Status::Fenced
-        | Status::Stopping => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
     };
     let may_know = !visit.is_anonymous() && visit.may_see(CLUSTER);
     if !may_know && app.backend.security_mode() == SecurityMode::On {
@@ -419,9 +414,8 @@ pub(super) fn shown(text: &str) -> String {
 /// The topic name in the path.
 fn topic_name(path: NamePath) -> Result<String, AdminError> {
     let name = name_in(path, ErrorCode::InvalidTopic)?;
-    TopicName::new(&name).map_err(|error| {
-        AdminError::of_broker(ErrorCode::InvalidTopic, shown(&error.to_string()))
-    })?;
+    let checked = TopicName::new(&name).map_err(|error| shown(&error.to_string()));
+    checked.map_err(|message| AdminError::of_broker(ErrorCode::InvalidTopic, message))?;
     Ok(name)
 }
 

@@ -100,20 +100,12 @@ impl Served {
         stream
     }
 
-    /// Sends bytes as they are and reads until the other side closes.
     async fn raw(&self, bytes: &[u8]) -> String {
-        let mut stream = self.connect().await;
-        // The other side may close before it has read all of it.
-        let _ = stream.write_all(bytes).await;
-        read_to_end(&mut stream).await
+        exchange(self.address(), bytes).await
     }
 
     async fn request(&self, method: &str, path: &str, headers: &str, body: &str) -> Answer {
-        let request = format!(
-            "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {}\r\n{headers}\r\n{body}",
-            body.len()
-        );
-        Answer::parse(&self.raw(request.as_bytes()).await)
+        request(self.address(), method, path, headers, body).await
     }
 
     async fn get(&self, path: &str) -> Answer {
@@ -144,6 +136,22 @@ impl Served {
     }
 }
 
+/// Sends bytes as they are and reads until the other side closes.
+async fn exchange(address: SocketAddr, bytes: &[u8]) -> String {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    // The other side may close before it has read all of it.
+    let _ = stream.write_all(bytes).await;
+    read_to_end(&mut stream).await
+}
+
+async fn request(to: SocketAddr, method: &str, path: &str, headers: &str, body: &str) -> Answer {
+    let request = format!(
+        "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {}\r\n{headers}\r\n{body}",
+        body.len()
+    );
+    Answer::parse(&exchange(to, request.as_bytes()).await)
+}
+
 async fn in_time<T>(work: impl Future<Output = T>) -> T {
     timeout(DEADLINE, work).await.expect("done in time")
 }
@@ -157,9 +165,7 @@ async fn until_port_is_closed(address: SocketAddr) {
 async fn read_to_end(stream: &mut TcpStream) -> String {
     let mut bytes = Vec::new();
     // A reset after the answer is as good as an end: the answer is what counts.
-    let _ = timeout(DEADLINE, stream.read_to_end(&mut bytes))
-        .await
-        .expect("the server must close");
+    let _ = in_time(stream.read_to_end(&mut bytes)).await;
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
@@ -434,8 +440,7 @@ async fn shutdown_finishes_what_is_under_way_and_frees_the_port() {
     let mut idle = served.connect().await;
     let mut asked_before = served.begin(HEALTH).await;
     let mut buffer = [0; 1024];
-    let read = timeout(DEADLINE, asked_before.read(&mut buffer)).await;
-    assert!(read.unwrap().unwrap() > 0);
+    assert!(in_time(asked_before.read(&mut buffer)).await.unwrap() > 0);
     let gate = served.backend.hold_creations();
     let mut waiting = served.begin_creation(r#"{"name": "late"}"#).await;
 

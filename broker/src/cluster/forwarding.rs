@@ -23,13 +23,15 @@ pub(crate) const fn is_wrapped(api: ApiKey) -> bool {
     use ApiKey::{
         AbortHangingTransaction, AbortTransaction, DeleteGroups, JoinCluster, OffsetCommit,
     };
-    matches!(
-        (api.asked_by(), api.answered_by()),
-        (AskedBy::Clients, AnsweredBy::Controller)
-    ) || matches!(
-        api,
-        JoinCluster | OffsetCommit | DeleteGroups | AbortTransaction | AbortHangingTransaction
-    )
+    match api {
+        JoinCluster | OffsetCommit | DeleteGroups | AbortTransaction | AbortHangingTransaction => {
+            true
+        }
+        _ => matches!(
+            (api.asked_by(), api.answered_by()),
+            (AskedBy::Clients, AnsweredBy::Controller)
+        ),
+    }
 }
 
 /// Sends a request to a node. If it has an origin, the node applies the rights of that caller.

@@ -96,21 +96,22 @@ impl Metadata {
         self.index.subscribe()
     }
 
-    /// Waits until the image meets a condition. Returns false if it does not do so in time.
+    /// Waits until the image meets a condition.
+    pub(crate) async fn until(&self, wanted: impl Fn(&ClusterImage) -> bool) {
+        let mut changes = self.watch();
+        while !wanted(&self.published.load()) {
+            // Never fails: `self` has the sender.
+            let _ = changes.changed().await;
+        }
+    }
+
+    /// As [`Self::until`]. Returns false if the image does not meet the condition in time.
     pub(crate) async fn wait_for(
         &self,
         wanted: impl Fn(&ClusterImage) -> bool,
         within: Duration,
     ) -> bool {
-        let mut changes = self.watch();
-        let waiting = async {
-            while !wanted(&self.published.load()) {
-                if changes.changed().await.is_err() {
-                    return false;
-                }
-            }
-            true
-        };
-        tokio::time::timeout(within, waiting).await.unwrap_or(false)
+        let waiting = self.until(wanted);
+        tokio::time::timeout(within, waiting).await.is_ok()
     }
 }

@@ -130,14 +130,13 @@ impl ProducerIds {
 
 fn ids(block: ProducerIdBlock) -> Result<Range<u64>, Refusal> {
     let first = block.first.get();
-    first
-        .checked_add(block.count.into())
-        .filter(|end| first < *end && i64::try_from(*end).is_ok())
-        .map(|end| first..end)
-        .ok_or_else(|| Refusal {
+    match first.checked_add(block.count.into()) {
+        Some(end) if first < end && i64::try_from(end).is_ok() => Ok(first..end),
+        _ => Err(Refusal {
             code: ErrorCode::Internal,
             message: format!("there is no producer id in {block:?}"),
-        })
+        }),
+    }
 }
 
 #[cfg(test)]
@@ -147,6 +146,7 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
+    use crate::access::tests::eventually;
 
     fn source(calls: &Arc<AtomicU64>, count: u32, fail_at: u64) -> BlockSource {
         let calls = Arc::clone(calls);
@@ -202,13 +202,7 @@ mod tests {
         let lend = |takes| ids.lend(|id| (id.map(ProducerId::get), takes));
         assert_eq!(lend(true), None, "and requests a block");
         // The first request fails, and is repeated.
-        tokio::time::timeout(Duration::from_secs(20), async {
-            while ids.count() == 0 {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        })
-        .await
-        .unwrap();
+        eventually("a block comes", async || ids.count() > 0).await;
         let lent = [false, false, true, true].map(lend);
         assert_eq!(lent, [100, 100, 100, 101].map(Some));
         keeping.abort();

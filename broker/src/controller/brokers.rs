@@ -140,9 +140,9 @@ impl ControllerRequest for ReportDeathRequest {
 
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let report = self.clone();
-        let (response, _) = controller
-            .change_by_policy(move |policy, now| policy.decide_death(now, &report))
-            .await?;
+        let change =
+            controller.change_by_policy(move |policy, now| policy.decide_death(now, &report));
+        let (response, _) = change.await?;
         if response.is_registered {
             info!(node = %self.node_id, epoch = %self.broker_epoch, "broker fenced: it was started again");
         }

@@ -116,25 +116,13 @@ impl<R: ControllerRequest> Errand for R {
 /// Finds the controller.
 #[derive(Debug)]
 pub(crate) struct ControllerClient {
-    mode: SecurityMode,
+    pub(crate) mode: SecurityMode,
     /// This broker's own, which may not be the active one.
-    controller: Arc<Controller>,
-    addresses: Arc<Addresses>,
+    pub(crate) controller: Arc<Controller>,
+    pub(crate) addresses: Arc<Addresses>,
 }
 
 impl ControllerClient {
-    pub(crate) fn new(
-        mode: SecurityMode,
-        controller: Arc<Controller>,
-        addresses: Arc<Addresses>,
-    ) -> Self {
-        Self {
-            mode,
-            controller,
-            addresses,
-        }
-    }
-
     /// Sends a request of this broker to the controller.
     ///
     /// # Errors

@@ -106,13 +106,13 @@ async fn take_start_after(
 ) -> Result<StartNumber, Refusal> {
     let engine = Arc::clone(engine);
     let taken = spawn::blocking(move || engine.take_start_after(registered)).await;
-    let internal = |message: String| Refusal {
-        code: ErrorCode::Internal,
-        message,
+    let message = match taken {
+        Ok(Ok(start)) => return Ok(start),
+        Ok(Err(error)) => error.to_string(),
+        Err(error) => error.to_string(),
     };
-    taken
-        .map_err(|error| internal(error.to_string()))?
-        .map_err(|error| internal(error.to_string()))
+    let code = ErrorCode::Internal;
+    Err(Refusal { code, message })
 }
 
 /// Sends heartbeats until cancelled.

@@ -86,9 +86,8 @@ pub(crate) async fn look_for_successor(
     incarnation: IncarnationId,
 ) -> Result<Option<Successor>, FormationError> {
     let request = DiscoverRequest { incarnation };
-    let asked = seeds
-        .iter()
-        .map(|seed| dialing.call_at(seed, &request, ASK_TIMEOUT));
+    let asked = seeds.iter();
+    let asked = asked.map(|seed| dialing.call_at(seed, &request, ASK_TIMEOUT));
     let answers = futures_util::future::join_all(asked).await;
     let mut found = Vec::with_capacity(seeds.len());
     for (seed, answer) in seeds.iter().zip(answers) {

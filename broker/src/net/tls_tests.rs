@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use highwater_config::{BrokerConfig, SecurityMode};
 use highwater_protocol::error_code::ErrorCode;
@@ -146,11 +146,7 @@ fn assert_says(error: &impl ToString, words: &str) {
 }
 
 async fn until_closed(connection: &Connection) {
-    let began = Instant::now();
-    while connection.is_live() {
-        assert!(began.elapsed() < DEADLINE, "the connection stays open");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually("the connection is closed", async || !connection.is_live()).await;
 }
 
 #[tokio::test]

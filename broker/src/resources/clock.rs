@@ -20,10 +20,8 @@ impl Clock {
     pub(crate) fn now(&self) -> Timestamp {
         // A clock before 1970 is wrong. Records then get the timestamp 0, which retention
         // tolerates.
-        let since = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
-        let millis = i64::try_from(since.as_millis()).unwrap_or(i64::MAX);
+        let since = SystemTime::now().duration_since(UNIX_EPOCH);
+        let millis = i64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(i64::MAX);
         Timestamp::from_millis(millis.saturating_add(self.skew_ms.load(Ordering::Relaxed)))
     }
 

@@ -146,10 +146,10 @@ fn memory_bytes(root: &Path) -> u64 {
         let kib = line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB")?;
         kib.parse::<u64>().ok()?.checked_mul(1024)
     });
-    let groups = read("proc/self/cgroup");
+    let (groups, mount) = (read("proc/self/cgroup"), root.join("sys/fs/cgroup"));
     let limits = groups
         .lines()
-        .filter_map(|line| limit_of_group(&root.join("sys/fs/cgroup"), line));
+        .filter_map(|line| limit_of_group(&mount, line));
     limits.chain(installed).min().unwrap_or(MEMORY_ASSUMED)
 }
 

@@ -84,11 +84,9 @@ impl ClusterTasks {
                 Err(StartError::Quorum(reason))
             }
             Ok(_) = standing.wait_for(|standing| standing.is_over) => {
-                Err(StartError::Register(
-                    "another process has registered under its node id, the node was removed, or its quorum was \
-                     replaced; see the broker's log"
-                        .to_owned(),
-                ))
+                let reason = "another process has registered under its node id, the node was removed, or its quorum was \
+                              replaced; see the broker's log";
+                Err(StartError::Register(reason.to_owned()))
             }
         }
     }
@@ -121,7 +119,9 @@ impl ClusterTasks {
         shared.heartbeats.wish(Wish::Serve);
         let readiness = &shared.readiness;
         readiness.waits_for("waiting until the controller unfences it");
-        wait_until_active(shared).await;
+        let me = shared.node_id;
+        let is_active = |image: &ClusterImage| image.broker(me).is_some_and(BrokerImage::is_active);
+        shared.metadata.until(is_active).await;
         // The image can say so before the answer to the heartbeat, which brings the lease.
         while !shared.lease.is_valid() {
             tokio::time::sleep(LEASE_CHECK_INTERVAL).await;
@@ -134,10 +134,8 @@ impl ClusterTasks {
         shared: &Arc<Shared>,
         damaged: Vec<PartitionsOfTopic>,
     ) -> Result<(), StartError> {
-        shared
-            .readiness
-            .waits_for("registering with the controller");
-        let engine = Arc::clone(&shared.engine);
+        let (engine, readiness) = (Arc::clone(&shared.engine), &shared.readiness);
+        readiness.waits_for("registering with the controller");
         // This may sync every recovered log.
         let evidence = blocking_step(move || engine.session_evidence()).await?;
         if let Some(doubt) = &evidence.doubt
@@ -164,9 +162,8 @@ impl ClusterTasks {
         let engine = Arc::clone(&shared.engine);
         // Before anything is appended, so that a later start attributes the state on disk to this
         // incarnation.
-        blocking_step(move || engine.begin_life(epoch))
-            .await?
-            .map_err(|error| StartError::Register(error.to_string()))?;
+        let begun = blocking_step(move || engine.begin_life(epoch)).await?;
+        begun.map_err(|error| StartError::Register(error.to_string()))?;
         // A broker that has been closed must not open again because a setting is lost.
         let closes = shared.identity.is_open_by_default
             && shared.config.security_mode() == highwater_config::SecurityMode::On;
@@ -250,17 +247,6 @@ async fn found(shared: Arc<Shared>) -> Result<(), StartError> {
         }
         if leadership.changed().await.is_err() {
             return Err(StartError::Aborted);
-        }
-    }
-}
-
-async fn wait_until_active(shared: &Shared) {
-    let me = shared.node_id;
-    let is_active = |image: &ClusterImage| image.broker(me).is_some_and(BrokerImage::is_active);
-    let mut published = shared.metadata.watch();
-    while !is_active(&shared.metadata.image()) {
-        if published.changed().await.is_err() {
-            return;
         }
     }
 }

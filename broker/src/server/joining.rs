@@ -173,10 +173,9 @@ impl Joining {
         }
         if identity.stage == Stage::Founding {
             let (forming, at) = (Arc::clone(&quorum), advertised(&config, address));
-            tasks
-                .run(async move { forming.form(&at.host, at.port).await })
-                .await?
-                .map_err(|error| StartError::Quorum(error.to_string()))?;
+            let form = async move { forming.form(&at.host, at.port).await };
+            let formed = tasks.run(form).await?;
+            formed.map_err(|error| StartError::Quorum(error.to_string()))?;
         }
         let topic_settings = Arc::new(TopicSettings::new(&config));
         let partitions = Arc::new(Partitions::default());
@@ -199,11 +198,11 @@ impl Joining {
             },
             runtime.clone(),
         );
-        let controller_client = Arc::new(ControllerClient::new(
-            config.security_mode(),
-            Arc::clone(&controller),
-            Arc::clone(&addresses),
-        ));
+        let controller_client = Arc::new(ControllerClient {
+            mode: config.security_mode(),
+            controller: Arc::clone(&controller),
+            addresses: Arc::clone(&addresses),
+        });
         let broker_epoch = Arc::new(BrokerEpochCell::default());
         let producer_ids = producer_ids(me, &broker_epoch, &controller_client);
         let limits = Limits::of(Machine::take(), &config.network);

@@ -11,6 +11,7 @@ use tracing::warn;
 use crate::net::connection::Dialect;
 use crate::net::listener::{self, Door};
 use crate::server::opening::{reachable, security_for_clients};
+use crate::server::{StartError, listen_error};
 
 /// A listener, with the address that clients are told.
 #[derive(Debug)]
@@ -25,11 +26,11 @@ pub(crate) struct KafkaListener {
 ///
 /// # Errors
 /// The address that cannot be used, and why.
-pub(crate) async fn bind(config: &BrokerConfig) -> Result<Vec<KafkaListener>, (String, io::Error)> {
+pub(crate) async fn bind(config: &BrokerConfig) -> Result<Vec<KafkaListener>, StartError> {
     let mut bound = Vec::new();
     for configured in config.kafka.listeners.iter().flatten() {
         let (name, listen) = KafkaConfig::split(configured);
-        let failed = |error| (listen.to_owned(), error);
+        let failed = |error| listen_error("kafka.listeners", listen)(error);
         let socket = match listener::bind(listen, config.network.accept_backlog).await {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && config.kafka.is_default() => {
                 warn!(
@@ -42,11 +43,12 @@ pub(crate) async fn bind(config: &BrokerConfig) -> Result<Vec<KafkaListener>, (S
             bound => bound.map_err(failed)?,
         };
         let address = socket.local_addr().map_err(failed)?;
-        let advertised = config.kafka.advertised.iter();
-        let advertised = advertised
-            .map(|advertised| KafkaConfig::split(advertised))
-            .find(|(of, _)| *of == name);
-        let advertised = advertised.map(|(_, address)| address.to_owned());
+        let mut advertised = config
+            .kafka
+            .advertised
+            .iter()
+            .map(|one| KafkaConfig::split(one));
+        let advertised = advertised.find_map(|(of, at)| (of == name).then(|| at.to_owned()));
         // Where other brokers reach this one, clients do as well.
         let own_host = config.advertised_listen.as_deref();
         let own_host = own_host.filter(|_| address.ip().is_unspecified());

@@ -37,9 +37,8 @@ impl Readiness {
 
     /// Sets the text that says what the start is waiting for.
     pub(crate) fn waits_for(&self, what: &str) {
-        self.set(Phase::Joining {
-            waits_for: what.to_owned(),
-        });
+        let waits_for = what.to_owned();
+        self.set(Phase::Joining { waits_for });
     }
 
     pub(crate) fn phase(&self) -> Phase {
@@ -57,12 +56,9 @@ impl fmt::Display for StartProgress {
             Phase::Starting => f.write_str("opening the data directory"),
             Phase::Joining { .. } => f.write_str("waiting for the other brokers of its cluster"),
             Phase::Recovering {
-                partitions_done,
-                partitions_total,
-            } => write!(
-                f,
-                "recovering partitions: {partitions_done} of {partitions_total}"
-            ),
+                partitions_done: done,
+                partitions_total: total,
+            } => write!(f, "recovering partitions: {done} of {total}"),
             Phase::Serving => f.write_str("serving"),
             Phase::Stopping => f.write_str("stopping"),
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::transactions::{Reply, Request, Transactions};
 use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::codec::ApiVersion;
@@ -85,10 +86,11 @@ async fn send(shared: &Shared, delivery: &Delivery) -> Delivered {
     let Ok(peers) = shared.coordinators.peers() else {
         return Delivered::Refused;
     };
+    let leads_none = |image: &ClusterImage| !delivery.is_for_a_leader(image);
     let connection = tokio::select! {
         biased;
         connection = peers.connection(delivery.to, ApiKey::WriteMarkers, ANSWER_MAX) => connection,
-        () = leaders_changed(shared, delivery) => return Delivered::Refused,
+        () = shared.metadata.until(leads_none) => return Delivered::Refused,
     };
     let Ok(connection) = connection else {
         return Delivered::Refused;
@@ -98,7 +100,7 @@ async fn send(shared: &Shared, delivery: &Delivery) -> Delivered {
         biased;
         answer = connection.call(&delivery.request, ANSWER_MAX) => answer,
         // A leader that is paused or cut off never responds, and its successor can have the markers at once.
-        () = leaders_changed(shared, delivery), if knows_fences => return Delivered::Unknown,
+        () = shared.metadata.until(leads_none), if knows_fences => return Delivered::Unknown,
     };
     match answer {
         Ok(response) => Delivered::Answered(response),
@@ -110,16 +112,6 @@ async fn send(shared: &Shared, delivery: &Delivery) -> Delivered {
                 _ if knows_fences => Delivered::Unknown,
                 _ => Delivered::Unfenced,
             }
-        }
-    }
-}
-
-/// Completes when the recipient leads none of the partitions any more.
-async fn leaders_changed(shared: &Shared, delivery: &Delivery) {
-    let mut published = shared.metadata.watch();
-    while delivery.is_for_a_leader(&shared.metadata.image()) {
-        if published.changed().await.is_err() {
-            std::future::pending::<()>().await;
         }
     }
 }

@@ -179,6 +179,7 @@ mod tests {
     use highwater_storage::{EngineOptions, Log, LogHealth, LogOptions, PartitionMeta};
 
     use super::*;
+    use crate::access::tests::eventually;
 
     fn log(engine: &Arc<Engine>, partition: u32) -> Arc<Log> {
         let meta = PartitionMeta {
@@ -195,14 +196,6 @@ mod tests {
             log.roll().unwrap();
         }
         log
-    }
-
-    async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while !holds() {
-            assert!(Instant::now() < deadline, "{what}");
-            sleep(Duration::from_millis(2)).await;
-        }
     }
 
     fn scrubber(engine: &Arc<Engine>, metrics: &Arc<Metrics>) -> Scrubber {
@@ -224,15 +217,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let engine = engine(dir.path());
         let (healthy, damaged) = (log(&engine, 0), log(&engine, 1));
-        until("seals", || engine.sealed_segments().len() == 6).await;
+        eventually("seals", async || engine.sealed_segments().len() == 6).await;
         let path = segment_path(damaged.dir(), Offset::new(1), SegmentFileKind::Log);
         let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
         file.write_all_at(b"?", 1000).unwrap();
 
         let metrics = Arc::new(Metrics::new());
         let task = tokio::spawn(scrubber(&engine, &metrics).run());
-        let is_offline = || matches!(damaged.health(), LogHealth::Offline(_));
-        until("the damage is found", is_offline).await;
+        let is_offline = async || matches!(damaged.health(), LogHealth::Offline(_));
+        eventually("the damage is found", is_offline).await;
         let count = |name: &str| -> u64 {
             let text = metrics.render(Default::default());
             let start = format!("highwater_{name}_total ");
@@ -240,7 +233,8 @@ mod tests {
             line.unwrap().parse().unwrap()
         };
         let segments = count("scrubbed_segments");
-        until("rounds go on", || count("scrubbed_segments") > segments + 6).await;
+        let goes_on = async || count("scrubbed_segments") > segments + 6;
+        eventually("rounds go on", goes_on).await;
         assert_eq!(count("scrub_damaged_segments"), 1);
         assert!(count("scrubbed_bytes") > 6 * 3000);
         assert!(matches!(healthy.health(), LogHealth::Online));

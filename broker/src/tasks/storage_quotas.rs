@@ -39,9 +39,8 @@ pub(crate) async fn measure_storage(shared: &Shared) {
     if request.prefixes.is_empty() || controller.term().is_err() {
         return;
     }
-    let brokers = image
-        .brokers()
-        .filter(|(_, broker)| broker.registration.is_some() && !broker.fenced);
+    let brokers = image.brokers();
+    let brokers = brokers.filter(|(_, broker)| broker.registration.is_some() && !broker.fenced);
     let asked = brokers.map(|(node, _)| async move {
         match node == shared.node_id {
             true => Some(measure(shared, request)),

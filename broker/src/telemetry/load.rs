@@ -151,9 +151,8 @@ impl Load {
         let step = reading.since(&last.reading, end);
         let metrics = sources.metrics;
         metrics.produced_in_step(step.produced_records, step.produced_batches);
-        let minute = steps_taken
-            .is_multiple_of(STEPS_PER_MINUTE)
-            .then(|| Snapshot::take(metrics, reading.clone(), metrics.values(counters())));
+        let snapshot = || Snapshot::take(metrics, reading.clone(), metrics.values(counters()));
+        let minute = steps_taken.is_multiple_of(STEPS_PER_MINUTE).then(snapshot);
 
         let mut past = self.past.lock();
         past.last = Arc::new(Mark { reading, replicas });
@@ -192,9 +191,8 @@ impl Load {
         let census = Census::take(&online, &last.replicas);
         let reading = Reading::take(sources, &last.reading, &census);
         let topics = self.topics(request.detail, request.topics.as_deref());
-        let metrics = request
-            .metrics
-            .then(|| recent.with_growth(sources.metrics.values(scrape())));
+        let values = || recent.with_growth(sources.metrics.values(scrape()));
+        let metrics = request.metrics.then(values);
         // Last, because clients compare it with their own clocks.
         let now = clock.now();
         Figures {

@@ -186,13 +186,13 @@ impl Metrics {
     /// Counts a request that failed as a whole.
     pub(crate) fn request_failed(&self, api: ApiKey, code: ErrorCode) {
         if let Some(api) = self.apis.of(api) {
-            self.apis.codes.add(&api.errors, code);
+            api.errors.add(code);
         }
     }
 
     /// Counts a rejected partition of a produce request.
     pub(crate) fn produce_refused(&self, code: ErrorCode) {
-        self.apis.codes.add(&self.apis.produce_refused, code);
+        self.apis.produce_refused.add(code);
     }
 
     /// Counts appended record batches.
@@ -290,20 +290,18 @@ pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0
 struct ApiMetric {
     api: ApiKey,
     duration: DurationHistogram,
-    errors: Box<[AtomicU64]>,
+    errors: Codes,
 }
 
 /// The metrics of all APIs, indexed by API key.
 #[derive(Debug)]
 struct ApiMetrics {
     by_code: Vec<Option<ApiMetric>>,
-    produce_refused: Box<[AtomicU64]>,
-    codes: Codes,
+    produce_refused: Codes,
 }
 
 impl ApiMetrics {
     fn new() -> Self {
-        let codes = Codes::new();
         let mut by_code = Vec::new();
         for api in ApiKey::ALL {
             let place = usize::from(api.code());
@@ -313,13 +311,12 @@ impl ApiMetrics {
             by_code[place] = Some(ApiMetric {
                 api: *api,
                 duration: DurationHistogram::default(),
-                errors: codes.counters(),
+                errors: Codes::new(),
             });
         }
         Self {
             by_code,
-            produce_refused: codes.counters(),
-            codes,
+            produce_refused: Codes::new(),
         }
     }
 
@@ -334,29 +331,23 @@ impl ApiMetrics {
 
 /// A counter for each error code, indexed by code. The last one is for unknown codes.
 #[derive(Debug)]
-struct Codes {
-    length: usize,
-}
+struct Codes(Box<[AtomicU64]>);
 
 impl Codes {
     fn new() -> Self {
         let highest = ErrorCode::ALL.iter().map(|code| code.code()).max();
         let length = usize::from(highest.unwrap_or(0)) + 2;
-        Self { length }
+        Self((0..length).map(|_| AtomicU64::new(0)).collect())
     }
 
-    fn counters(&self) -> Box<[AtomicU64]> {
-        (0..self.length).map(|_| AtomicU64::new(0)).collect()
-    }
-
-    fn add(&self, counters: &[AtomicU64], code: ErrorCode) {
-        let place = usize::from(code.code()).min(self.length - 1);
-        counters[place].fetch_add(1, Ordering::Relaxed);
+    fn add(&self, code: ErrorCode) {
+        let place = usize::from(code.code()).min(self.0.len() - 1);
+        self.0[place].fetch_add(1, Ordering::Relaxed);
     }
 
     /// The names and counts of the codes that have occurred.
-    fn occurred(counters: &[AtomicU64]) -> impl Iterator<Item = (&'static str, u64)> + '_ {
-        counters.iter().enumerate().filter_map(|(code, counter)| {
+    fn occurred(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
+        self.0.iter().enumerate().filter_map(|(code, counter)| {
             let count = counter.load(Ordering::Relaxed);
             let code = ErrorCode::from_code(u16::try_from(code).unwrap_or(u16::MAX));
             (count > 0).then(|| (code.name(), count))
@@ -377,7 +368,7 @@ impl Collector for ApiMetrics {
         let help = "Requests that failed as a whole";
         let mut errors = encoder.counters("request_errors", help)?;
         for metric in self.all() {
-            for (code, count) in Codes::occurred(&metric.errors) {
+            for (code, count) in metric.errors.occurred() {
                 let labels = [("api", metric.api.name()), ("code", code)];
                 ConstCounter::new(count).encode(errors.encode_family(&labels)?)?;
             }
@@ -385,7 +376,7 @@ impl Collector for ApiMetrics {
 
         let help = "Rejected partitions of produce requests";
         let mut refused = encoder.counters("produce_refused", help)?;
-        for (code, count) in Codes::occurred(&self.produce_refused) {
+        for (code, count) in self.produce_refused.occurred() {
             ConstCounter::new(count).encode(refused.encode_family(&[("code", code)])?)?;
         }
 

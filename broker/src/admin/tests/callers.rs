@@ -82,16 +82,8 @@ async fn send(
 ) -> Answer {
     let (method, body) = (method.to_uppercase(), body.to_string());
     let bearer = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
-    let request = format!(
-        "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{}\
-         Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
-        bearer.unwrap_or_default(),
-        body.len()
-    );
-    let stream = TcpStream::connect(broker.admin_address()).await;
-    let mut stream = stream.unwrap();
-    stream.write_all(request.as_bytes()).await.unwrap();
-    Answer::read(&mut stream).await
+    let headers = bearer.unwrap_or_default() + JSON;
+    request(broker.admin_address(), &method, path, &headers, &body).await
 }
 
 async fn get(world: &World, token: Option<&str>, path: &str) -> Answer {

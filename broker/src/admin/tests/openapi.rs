@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::admin::routes::{OPENAPI, ROUTES};
+use crate::admin::routes::{OPENAPI, ROUTES, Route};
 
 fn document() -> Value {
     serde_json::from_str(OPENAPI).unwrap()
@@ -27,10 +27,8 @@ fn it_names_exactly_the_routes() {
     let document = document();
     let described = operations(&document).into_iter();
     let described: BTreeSet<_> = described.map(|(method, path, _)| (method, path)).collect();
-    let routed: BTreeSet<_> = ROUTES
-        .iter()
-        .map(|route| (route.method.to_owned(), route.path.to_owned()))
-        .collect();
+    let name = |route: &Route| (route.method.to_owned(), route.path.to_owned());
+    let routed: BTreeSet<_> = ROUTES.iter().map(name).collect();
     assert_eq!(routed.len(), ROUTES.len(), "a route is there twice");
     assert_eq!(described, routed);
 }

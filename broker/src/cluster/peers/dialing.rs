@@ -142,9 +142,8 @@ impl Dialing {
             return true;
         };
         let mut credential = opened.credential.lock();
-        credential
-            .as_mut()
-            .is_none_or(|credential| credential.check(certificates).is_ok())
+        let shown = credential.as_mut();
+        shown.is_none_or(|credential| credential.check(certificates).is_ok())
     }
 
     /// Checks that the expected node answers: a message of Raft or replication that reached another node would break their

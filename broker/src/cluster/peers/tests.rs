@@ -16,6 +16,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::test_broker::{Handling, TestBroker, answer};
 use super::*;
+use crate::access::tests::eventually;
 
 const ME: NodeId = NodeId::new(1);
 const OTHER: NodeId = NodeId::new(2);
@@ -97,14 +98,6 @@ async fn pair(
     (broker, peers)
 }
 
-async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < deadline, "waited too long until {what}");
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
-}
-
 #[tokio::test]
 async fn answers_reach_their_requests_in_any_order_over_one_connection() {
     let gate = Arc::new(Semaphore::new(0));
@@ -161,8 +154,8 @@ async fn markers_do_not_wait_behind_those_who_wait_for_them() {
     };
     let waits = (0..PLACES).map(|_| peers.call(OTHER, &verification, PATIENCE));
     let markers = async {
-        let are_taken = || waiting.load(Ordering::SeqCst) == PLACES;
-        until("all places are taken", are_taken).await;
+        let are_taken = async || waiting.load(Ordering::SeqCst) == PLACES;
+        eventually("all places are taken", are_taken).await;
         let request = WriteMarkersRequest {
             coordinator: PartitionId::ZERO,
             markers: Vec::new(),
@@ -189,13 +182,10 @@ async fn a_node_that_is_not_the_wanted_one_gets_nothing_but_hello() {
     for broker in [&wrong_node, &wrong_cluster] {
         let peers = peers_at(cluster, broker.address);
         let error = failure(&peers, 0).await;
-        let is_refused = matches!(
-            error,
-            RequestError::Connect(
-                ConnectError::WrongNode { .. } | ConnectError::WrongCluster { .. }
-            )
-        );
-        assert!(is_refused, "{error}");
+        use ConnectError::{WrongCluster, WrongNode};
+        let RequestError::Connect(WrongNode { .. } | WrongCluster { .. }) = error else {
+            panic!("{error}");
+        };
         assert!(!error.may_have_committed());
         assert_eq!(broker.hellos(), 1);
     }
@@ -257,7 +247,7 @@ async fn a_lost_connection_fails_its_calls_and_is_opened_again() {
     assert!(error.may_have_committed());
 
     let mut listener = None;
-    until("the port is free again", || {
+    eventually("the port is free again", async || {
         let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
         socket.set_reuseaddr(true).expect("an option");
         let bound = socket.bind(listener_address);
@@ -266,11 +256,8 @@ async fn a_lost_connection_fails_its_calls_and_is_opened_again() {
     })
     .await;
     let again = TestBroker::on(listener.expect("bound"), OTHER, cluster, echo_probes);
-    let deadline = Instant::now() + PATIENCE;
-    while send_probe(&peers, 1).await.is_err() {
-        assert!(Instant::now() < deadline, "it is never connected again");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    let is_connected = async || send_probe(&peers, 1).await.is_ok();
+    eventually("it is connected again", is_connected).await;
     assert_eq!(again.hellos(), 1);
 }
 
@@ -294,13 +281,10 @@ async fn an_answer_of_another_shape_is_an_error_of_its_call_only() {
     let (broker, peers) = pair(|header, input| {
         Box::pin(async move {
             let request: RaftProbeRequest = decode_body(input, header.version).expect("a probe");
+            let refuse = |code, message| encode_error_response(code, message, header.correlation);
             match request.from.get() {
                 0 => answer(header, &77u8),
-                1 => Some(encode_error_response(
-                    ErrorCode::NodeRefused,
-                    "not this one",
-                    header.correlation,
-                )),
+                1 => Some(refuse(ErrorCode::NodeRefused, "not this one")),
                 _ => answer(header, &echo(&request)),
             }
         })
@@ -399,8 +383,8 @@ async fn one_question_to_whoever_is_there() {
     assert_eq!(response.expect("an answer").term, 5);
     assert_eq!(broker.hellos(), 1);
     broker.stop();
-    let is_gone = || std::net::TcpStream::connect(broker.address).is_err();
-    until("the listener is gone", is_gone).await;
+    let is_gone = async || std::net::TcpStream::connect(broker.address).is_err();
+    eventually("the listener is gone", is_gone).await;
     let response = dialing.call_at(&address, &probe(5), PATIENCE).await;
     assert_unreachable(&response.expect_err("nobody is there"));
 }

@@ -42,16 +42,12 @@ impl DurationHistogram {
     }
 
     pub(super) fn counts(&self) -> Counts {
-        self.buckets
-            .each_ref()
-            .map(|bucket| bucket.load(Ordering::Relaxed))
+        let buckets = self.buckets.each_ref();
+        buckets.map(|bucket| bucket.load(Ordering::Relaxed))
     }
 
     pub(super) fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        let buckets: Vec<(f64, u64)> = (0..)
-            .zip(&self.buckets)
-            .map(|(place, count)| (upper_bound_seconds(place), count.load(Ordering::Relaxed)))
-            .collect();
+        let buckets: Vec<(f64, u64)> = (0..).map(upper_bound_seconds).zip(self.counts()).collect();
         let sum = Duration::from_nanos(self.sum_nanos.load(Ordering::Relaxed)).as_secs_f64();
         // Computed from the written buckets, so that count and buckets agree during concurrent
         // observations.

@@ -79,8 +79,7 @@ impl KafkaMetrics {
 
     /// Counts a response, and the time since the request was received.
     pub(crate) fn answered(&self, key: ApiKey, version: i16, took: Duration) {
-        let api = self.apis.iter().find(|api| api.key == key);
-        if let Some(api) = api {
+        if let Some(api) = self.apis.iter().find(|api| api.key == key) {
             api.duration.observe(took);
             let version = usize::try_from(version).ok();
             if let Some(counter) = version.and_then(|version| api.versions.get(version)) {
@@ -107,16 +106,14 @@ impl Collector for KafkaMetrics {
             }
         }
         let help = "Connections of clients with Kafka's protocol by their software, as far as they name it";
-        let name = "kafka_client_connections";
-        let mut family = encoder.counters(name, help)?;
+        let mut family = encoder.counters("kafka_client_connections", help)?;
         let counts = self.software.lock().clone();
         for (software, connections) in counts {
             let label = [("software", software)];
             ConstCounter::new(connections).encode(family.encode_family(&label)?)?;
         }
         let help = "Time from the arrival of a request with Kafka's protocol to its response, including requested waits";
-        let name = "kafka_request_duration_seconds";
-        let mut family = encoder.histograms(name, help)?;
+        let mut family = encoder.histograms("kafka_request_duration_seconds", help)?;
         for api in &self.apis {
             if api.versions.iter().any(|counter| counter.get() > 0) {
                 let label = [("api", api.key.name())];

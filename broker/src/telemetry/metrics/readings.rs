@@ -142,13 +142,11 @@ process_threads 12.0
         let values = values(text);
         let values = values.iter();
         let values = values.map(|one| (&*one.name, &*one.labels, one.number(), one.growth));
-        assert_eq!(
-            values.collect::<Vec<_>>(),
-            [
-                ("request_errors", r#"api="Fetch",code="Busy""#, 3.0, Some(3)),
-                ("group_lag_seconds", "", 10.25, None),
-                ("process_threads", "", 12.0, None),
-            ]
-        );
+        let expected = [
+            ("request_errors", r#"api="Fetch",code="Busy""#, 3.0, Some(3)),
+            ("group_lag_seconds", "", 10.25, None),
+            ("process_threads", "", 12.0, None),
+        ];
+        assert_eq!(values.collect::<Vec<_>>(), expected);
     }
 }

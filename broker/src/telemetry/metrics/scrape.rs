@@ -134,16 +134,15 @@ impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let encoder = &mut encoder;
         encoder.gauge("topics", "Number of topics", self.topics)?;
-        let online = self.partitions.len() as u64;
+
         let help = "Online partitions on this broker";
-        encoder.gauge("partitions", help, online)?;
+        encoder.gauge("partitions", help, self.partitions.len() as u64)?;
         let help = "Partitions whose storage failed or is damaged";
         encoder.gauge("partitions_offline", help, self.partitions_offline)?;
         let help = "Memory reserved for requests in flight and unread responses";
         encoder.gauge("in_flight_bytes", help, self.in_flight_bytes)?;
         let help = "Limit of the memory for requests in flight and unread responses";
-        let limit = self.in_flight_bytes_max;
-        encoder.gauge("in_flight_bytes_limit", help, limit)?;
+        encoder.gauge("in_flight_bytes_limit", help, self.in_flight_bytes_max)?;
         let help = "Connections that wait for request memory";
         encoder.gauge("admission_waiting", help, self.admission_waiting)?;
         let help = "Whether appends are rejected because the disk is nearly full";
@@ -151,11 +150,9 @@ impl Collector for Scrape {
         let help = "Size of the disk that holds the data directory";
         encoder.gauge("disk_total_bytes", help, self.disk_total_bytes)?;
         let help = "Free bytes below which appends are rejected";
-        let min_free = self.disk_min_free_bytes;
-        encoder.gauge("disk_min_free_bytes", help, min_free)?;
+        encoder.gauge("disk_min_free_bytes", help, self.disk_min_free_bytes)?;
         let help = "Whether the audit log cannot be written";
-        let is_failing = u64::from(self.audit_is_failing);
-        encoder.gauge("audit_failing", help, is_failing)?;
+        encoder.gauge("audit_failing", help, u64::from(self.audit_is_failing))?;
         let help = "The broker's wall clock, in seconds since the Unix epoch";
         encoder.gauge("clock_seconds", help, self.clock_seconds)?;
         self.encode_partitions(encoder)?;

@@ -95,8 +95,7 @@ impl ClusterScrape {
         let help = "Partitions of the whole cluster without a leader, as far as this broker knows";
         encoder.gauge("partitions_leaderless", help, self.leaderless)?;
         let help = "Remaining time for which this broker may serve clients without a new heartbeat";
-        let lease = self.lease.as_secs_f64();
-        encoder.gauge("lease_remaining_seconds", help, lease)?;
+        encoder.gauge("lease_remaining_seconds", help, self.lease.as_secs_f64())?;
         if let Some(age) = self.heartbeat_age {
             let help = "Time since the last answered heartbeat was sent";
             encoder.gauge("heartbeat_age_seconds", help, age.as_secs_f64())?;

@@ -38,7 +38,6 @@ impl TransactionScrape {
         }
         let help =
             "Age of the oldest transaction that this broker coordinates and that has not ended";
-        let name = "transaction_oldest_seconds";
-        encoder.gauge(name, help, self.oldest_seconds)
+        encoder.gauge("transaction_oldest_seconds", help, self.oldest_seconds)
     }
 }
