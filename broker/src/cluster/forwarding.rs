@@ -23,15 +23,13 @@ pub(crate) const fn is_wrapped(api: ApiKey) -> bool {
     use ApiKey::{
         AbortHangingTransaction, AbortTransaction, DeleteGroups, JoinCluster, OffsetCommit,
     };
-    match api {
-        JoinCluster | OffsetCommit | DeleteGroups | AbortTransaction | AbortHangingTransaction => {
-            true
-        }
-        _ => matches!(
-            (api.asked_by(), api.answered_by()),
-            (AskedBy::Clients, AnsweredBy::Controller)
-        ),
-    }
+    matches!(
+        (api.asked_by(), api.answered_by()),
+        (AskedBy::Clients, AnsweredBy::Controller)
+    ) || matches!(
+        api,
+        JoinCluster | OffsetCommit | DeleteGroups | AbortTransaction | AbortHangingTransaction
+    )
 }
 
 /// Sends a request to a node. If it has an origin, the node applies the rights of that caller.

@@ -43,11 +43,8 @@ pub(crate) async fn bind(config: &BrokerConfig) -> Result<Vec<KafkaListener>, St
             bound => bound.map_err(failed)?,
         };
         let address = socket.local_addr().map_err(failed)?;
-        let mut advertised = config
-            .kafka
-            .advertised
-            .iter()
-            .map(|one| KafkaConfig::split(one));
+        let advertised = config.kafka.advertised.iter();
+        let mut advertised = advertised.map(|one| KafkaConfig::split(one));
         let advertised = advertised.find_map(|(of, at)| (of == name).then(|| at.to_owned()));
         // Where other brokers reach this one, clients do as well.
         let own_host = config.advertised_listen.as_deref();

@@ -210,7 +210,6 @@ async fn a_late_answer_is_not_taken_for_another_ones() {
         })
     })
     .await;
-
     // After the first answer the connection is open, however busy the machine is.
     assert!(send_probe(&peers, 7).await.is_ok());
     let short = Duration::from_millis(30);

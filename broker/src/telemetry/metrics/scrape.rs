@@ -134,7 +134,6 @@ impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let encoder = &mut encoder;
         encoder.gauge("topics", "Number of topics", self.topics)?;
-
         let help = "Online partitions on this broker";
         encoder.gauge("partitions", help, self.partitions.len() as u64)?;
         let help = "Partitions whose storage failed or is damaged";
