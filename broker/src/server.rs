@@ -509,11 +509,13 @@ impl Control {
         };
         let shared = Arc::clone(&joined.shared);
         backend.attach(&shared);
+        let machine = shared.limits.machine;
+        drop(spawn::blocking(move || machine.grow_descriptor_table()));
 
         // Answer the other brokers from here on. Otherwise there would be no quorum to register
         // with.
         let stop_network = CancellationToken::new();
-        let threads = shared.config.network.threads.unwrap_or_else(cores);
+        let threads = NetworkThread::count(&shared.config, cores());
         let threads = (0..threads)
             .map(|index| NetworkThread::start(index, Arc::clone(&shared), stop_network.clone()))
             .collect::<Result<Vec<_>, _>>()

@@ -144,7 +144,7 @@ pub enum LogFormat {
 /// Sockets, and the bounds on what clients may ask at a time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkConfig {
-    /// `network.threads`; `None`: one per core.
+    /// `network.threads`; `None`: about one per core.
     pub threads: Option<usize>,
     /// `network.spin`
     pub spin: Switch,

@@ -453,7 +453,7 @@ impl Log {
         let mut sync = self.sync.lock();
         self.copy_producers_to_close();
         self.seal_locked(&mut sync)?;
-        let end = self.sync_locked(&mut sync, FlushReason::Timer)?;
+        let end = self.sync_locked(&mut sync, FlushReason::Checkpoint)?;
         if sync.checkpoint.high_watermark != self.high_watermark_checkpoint() {
             let point = sync.checkpoint.recovery_point;
             self.write_checkpoint(&mut sync, point)?;

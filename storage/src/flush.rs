@@ -40,7 +40,7 @@ use crate::tail::{Tail, to_usize};
 use crate::time_index::IndexBuilder;
 use crate::{offset_index, time_index};
 
-/// A requested sync writes the checkpoint if it has been out of date for this long,
+/// Any sync writes the checkpoint if it has been out of date for this long,
 pub(crate) const CHECKPOINT_INTERVAL_MS: u64 = 1000;
 /// or if recovery would have to scan this many bytes.
 const CHECKPOINT_BYTES: u64 = 64 << 20;
@@ -78,7 +78,7 @@ impl Log {
     /// # Errors
     /// The log is offline, or goes offline because the sync failed.
     pub fn flush(&self) -> Result<Offset, StorageError> {
-        self.sync_now(FlushReason::Timer)
+        self.sync_now(FlushReason::Checkpoint)
     }
 
     /// Like [`Log::flush`], but does not write a checkpoint at every call: for callers that sync after each append. The
@@ -112,9 +112,19 @@ impl Log {
         if !sync.checkpoint_dirty && !dirty.epochs {
             return Ok(point.offset);
         }
-        if !self.checkpoint_is_due(sync, &point, reason) {
+        let timer_ms = self.sync_limits(&self.writer.lock()).after_ms;
+        let is_wanted = match reason {
+            FlushReason::Requested => false,
+            // With a short timer, a checkpoint would double the cost of each sync of a busy log.
+            FlushReason::Timer => {
+                dirty.segments.is_empty()
+                    || timer_ms >= CHECKPOINT_INTERVAL_MS
+                    || is_on(Mutant::CheckpointAtEveryTimer)
+            }
+            FlushReason::Checkpoint => true,
+        };
+        if !is_wanted && !self.checkpoint_is_due(sync, &point) {
             sync.deferred_since.get_or_insert_with(Instant::now);
-            let timer_ms = self.sync_limits(&self.writer.lock()).after_ms;
             self.arm_timer(timer_ms.min(CHECKPOINT_INTERVAL_MS));
             return Ok(point.offset);
         }
@@ -136,6 +146,7 @@ impl Log {
         match reason {
             FlushReason::Requested => self.flush_queued.swap(false, Ordering::AcqRel),
             FlushReason::Timer => self.timer_armed.swap(false, Ordering::AcqRel),
+            FlushReason::Checkpoint => false,
         };
         let synced = match self.sync.try_lock() {
             Some(mut sync) => self.sync_locked(&mut sync, reason).map(drop),
@@ -310,15 +321,9 @@ impl Log {
         poison(self.shared.disk(), &self.dir, &text);
     }
 
-    fn checkpoint_is_due(
-        &self,
-        sync: &SyncState,
-        point: &RecoveryPoint,
-        reason: FlushReason,
-    ) -> bool {
+    fn checkpoint_is_due(&self, sync: &SyncState, point: &RecoveryPoint) -> bool {
         let last = &sync.checkpoint.recovery_point;
-        reason == FlushReason::Timer
-            || sync.is_checkpoint_urgent
+        sync.is_checkpoint_urgent
             || point.segment != last.segment
             || point.position.saturating_sub(last.position) >= CHECKPOINT_BYTES
             || sync.deferred_since.is_some_and(|since| {
@@ -471,7 +476,7 @@ impl Log {
         if finished.is_empty() {
             return Ok(());
         }
-        self.sync_locked(sync, FlushReason::Timer)?;
+        self.sync_locked(sync, FlushReason::Checkpoint)?;
         for segment in finished {
             self.seal_segment(&segment)?;
         }

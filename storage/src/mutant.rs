@@ -7,6 +7,8 @@ highwater_protocol::mutants! {
     /// The recovery point passes the start of an epoch that is not in the epoch file: after a crash its records are taken
     /// for records of the epoch before.
     CheckpointBeforeEpochs,
+    /// Each timer of a busy log writes the checkpoint.
+    CheckpointAtEveryTimer,
     /// The log start passes the start of an epoch that is not in the epoch file: after a crash a log without records names
     /// an earlier epoch than that of its last record.
     TrimBeforeEpochs,

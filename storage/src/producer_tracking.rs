@@ -402,7 +402,7 @@ impl Log {
             let point = self.present_point(&writer);
             self.copy_producers(&mut writer, &point);
         }
-        match self.sync_locked(sync, FlushReason::Timer) {
+        match self.sync_locked(sync, FlushReason::Checkpoint) {
             // Trimming frees space, so it must not need any.
             Err(StorageError::Io(error)) if error.is_disk_full() => Ok(()),
             answer => answer.map(drop),

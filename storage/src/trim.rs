@@ -66,7 +66,7 @@ impl Log {
     fn trim_locked(&self, sync: &mut SyncState, to: Offset) -> Result<(), StorageError> {
         if to > self.trimmable_end() {
             // The log start must not pass the log end that recovery would find after a crash.
-            match self.sync_locked(sync, FlushReason::Timer) {
+            match self.sync_locked(sync, FlushReason::Checkpoint) {
                 // The records are synced; the rest is written when there is space.
                 Err(error) if error.is_transient() && to <= self.trimmable_end() => {}
                 answer => drop(answer?),
@@ -226,7 +226,7 @@ impl Log {
             return self.truncate_epochs(&mut sync, to).map(|()| end);
         }
         // A seal states that all bytes of the segment are durable, and truncation writes a seal.
-        self.sync_locked(&mut sync, FlushReason::Timer)?;
+        self.sync_locked(&mut sync, FlushReason::Checkpoint)?;
         let cut = self.find_cut(to).map_err(|error| self.cannot_read(error))?;
         // Compaction has removed records because of newer ones that would be truncated.
         let cut_min = self.cleaned.lock().cut_min();

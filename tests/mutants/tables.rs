@@ -101,6 +101,7 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         JournalEndedBeforeSync => &["a_crash_at_every_operation_of_a_replay_is_recovered_from"],
         JournalIdIgnored => &["a_record_cannot_imitate_a_block"],
         ZerosOverBlock => &["zeros_ahead_of_the_head_overwrite_no_block"],
+        CheckpointAtEveryTimer => &["the_timer_writes_the_checkpoint_once_a_log_has_no_new_bytes"],
         SlowCommitBlocksCaller => &["a_gathering_commits_only_while_the_journal_is_quick_and_free"],
         MappedFileShrunk => &["a_mapped_file_is_not_shrunk"],
         LinkedFileShrunk => &["a_file_with_another_name_is_not_shrunk"],
@@ -184,6 +185,13 @@ pub(crate) fn of_replica(mutant: ReplicaMutant) -> &'static [&'static str] {
         ReplicatedWaitsForDisk => {
             &["fetchers_wait_for_the_disk_only_if_every_followed_topic_is_synced"]
         }
+        AckAcrossOtherLeader => {
+            &["an_append_is_acknowledged_in_a_later_epoch_only_if_its_leader_stayed"]
+        }
+        ReplicatedReportedAtOnce => {
+            &["a_sync_of_a_replicated_topic_is_reported_with_the_next_fetch"]
+        }
+        FormerLeaderAcknowledgesAll => &["a_former_leader_acknowledges_only_what_it_had_committed"],
         DueReportDropped => &["a_fetch_of_a_session_replaces_a_report_that_is_due"],
         LostReportForgotten => &["the_next_fetch_of_a_session_makes_up_for_a_lost_report"],
         OpenTransactionReadable => {

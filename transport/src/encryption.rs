@@ -1,10 +1,9 @@
 //! TLS after its handshake, for both ends of a connection. It behaves like the socket below it, so the code that reads and
 //! writes frames is the same with and without it. rustls copies every received byte three times. These copies stay in
-//! the cache and are cheap, except at the addresses that [`LEAD_BYTES`] and [`SPACER_BYTES`] avoid.
+//! the cache and are cheap, except at the addresses that [`LEAD_BYTES`] and [`Feed::spacers`] avoid.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::hint::black_box;
 use std::io::{self, BufRead, IoSlice, Write};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -15,6 +14,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 
 use crate::buffers::LEAD_BYTES;
+use crate::spacers::Feed;
 
 /// Plain text that is encrypted for one write to the socket, in bytes. So it limits the ciphertext that a connection holds
 /// while its socket is full.
@@ -23,12 +23,6 @@ pub const CIPHERTEXT_BYTES_MAX: usize = 128 << 10;
 /// Size of a read from the socket: what the caller has room for, within these limits. rustls itself reads 4 KiB at a time.
 const READ_BYTES_MIN: usize = 4 << 10;
 const READ_BYTES_MAX: usize = 128 << 10;
-
-/// rustls decrypts a record in a buffer whose size is a multiple of the page size, and copies the result to a new allocation.
-/// The allocator tends to place that directly after the buffer, which is 11 bytes further into a page than the source. AMD's
-/// Zen 3 then copies 20 times more slowly (see [`LEAD_BYTES`]), and takes longer than for the cipher. An unused allocation of
-/// this size takes that place instead: as large as a record, and no multiple of the page size.
-const SPACER_BYTES: usize = (16 << 10) + LEAD_BYTES;
 
 /// Ciphertext costs its length, and plain text earns this many times its own, up to the maximum: enough for records of one
 /// byte. Without it, records that carry nothing, such as updates of the key, would keep a read busy for ever.
@@ -147,7 +141,7 @@ impl State {
                 self.surplus = VecDeque::new();
             }
         }
-        // Small requests do not pay for the spacer.
+        // Small requests do not pay for spacers.
         let is_long = ciphertext.len() >= READ_BYTES_MIN;
         loop {
             let mut reader = self.tls.reader();
@@ -170,14 +164,14 @@ impl State {
             if ciphertext.is_empty() {
                 return Ok(());
             }
-            let read = self.tls.read_tls(&mut ciphertext)?;
+            let mut feed = Feed::of(&mut ciphertext);
+            let read = self.tls.read_tls(&mut feed)?;
             let Some(credit) = self.credit.checked_sub(read) else {
                 let problem = "the other end sends records without data";
                 return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
             };
             self.credit = credit;
-            // After `read_tls`, which may move the buffer. Without `black_box` the compiler removes the allocation.
-            let _spacer = is_long.then(|| black_box(Vec::<u8>::with_capacity(SPACER_BYTES)));
+            let _spacers = is_long.then(|| feed.spacers());
             let processed = self.tls.process_new_packets();
             processed.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         }

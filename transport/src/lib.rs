@@ -33,6 +33,7 @@ mod platform;
 mod reader;
 mod receiver;
 mod silence;
+mod spacers;
 mod spin;
 mod stream;
 #[cfg(test)]

@@ -45,8 +45,8 @@ pub struct Source {
     joins: AtomicUsize,
     /// Followed partitions whose durable end has moved.
     reports: Arc<DirtyKeys>,
-    /// Followed partitions with a report that the leader has not accepted.
-    unreported: DirtyKeys,
+    /// Followed partitions with a report that the leader has not accepted, or that can wait for the next fetch.
+    unreported: Arc<DirtyKeys>,
 }
 
 /// Version of the set of partitions that are followed at a leader.
@@ -116,7 +116,7 @@ impl Following {
         });
         let source = Arc::clone(source);
         drop(inner);
-        partition.report_to(Arc::clone(&source.reports));
+        partition.report_to(Arc::clone(&source.reports), Arc::clone(&source.unreported));
         let epoch = partition.leader_epoch();
         source.put(
             key,
@@ -181,7 +181,7 @@ impl Source {
             changes: AtomicUsize::new(0),
             joins: AtomicUsize::new(0),
             reports: Arc::new(DirtyKeys::default()),
-            unreported: DirtyKeys::default(),
+            unreported: Arc::default(),
         }
     }
 

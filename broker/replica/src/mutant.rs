@@ -4,6 +4,10 @@ highwater_protocol::mutants! {
     /// The retry of a batch is acknowledged as soon as the leader has it, although the first attempt is not
     /// committed and may still be lost.
     DuplicateNotAwaited,
+    /// An append still waits for its acknowledgement after an epoch that its leader has not seen.
+    AckAcrossOtherLeader,
+    /// A former leader also acknowledges appends that it had not committed.
+    FormerLeaderAcknowledgesAll,
     /// At a start, the directory of a partition that the metadata does not mention is deleted: lost metadata
     /// takes the data along.
     StrayDeleted,
@@ -26,6 +30,8 @@ highwater_protocol::mutants! {
     LostReportForgotten,
     /// Within a fetch session, a fetch cancels the reports that are due, and does not have their partitions.
     DueReportDropped,
+    /// Each sync of a `replicated` follower costs a request to its leader.
+    ReplicatedReportedAtOnce,
     /// Fetchers commit the journal themselves although they follow a `replicated` topic.
     ReplicatedWaitsForDisk,
     /// A coordinator appends a decision in another leader epoch than the one in which it loaded its map.

@@ -13,6 +13,7 @@
 //! - `traffic` counts of its appends
 //! - `transactions` what it does for transactions, and how far they let readers of committed records read
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -36,6 +37,7 @@ use tokio::sync::Notify;
 
 use crate::dirty_keys::DirtyKeys;
 use crate::key::Key;
+use crate::mutant::{Mutant, is_on};
 use crate::progress::{Progress, Reached, Watch};
 use crate::refusal::Refusal;
 use crate::volume::Volume;
@@ -93,12 +95,32 @@ struct State {
     role: Role,
     /// The latest leader epoch that the metadata gave this replica.
     epoch: LeaderEpoch,
+    /// A leader has led in every epoch from this one on, so its log still has all that it appended in them.
+    led_since: LeaderEpoch,
+    /// The role is idle only while the log notes the next epoch of the same leader.
+    is_renewing: bool,
+    /// The epochs of the last leadership that has ended, and its last high watermark.
+    led_before: Option<(RangeInclusive<LeaderEpoch>, Offset)>,
     /// Why the leader epoch is not on disk yet: the disk has no room for it. No appends until it is written.
     unwritten_epoch: Option<Arc<str>>,
     /// Where a follower announces that its durable end has moved.
-    reports: Option<Arc<DirtyKeys>>,
+    reports: Option<Reports>,
     volume: Volume,
     traffic: Traffic,
+}
+
+impl State {
+    fn give_up_role(&mut self) {
+        if let Role::Leader(leader) = std::mem::replace(&mut self.role, Role::Idle) {
+            self.led_before = Some((self.led_since..=leader.epoch(), leader.high_watermark()));
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Reports {
+    at_once: Arc<DirtyKeys>,
+    with_next_fetch: Arc<DirtyKeys>,
 }
 
 #[derive(Debug)]
@@ -154,6 +176,9 @@ impl Partition {
             state: Mutex::new(State {
                 role: Role::Idle,
                 epoch: LeaderEpoch::ZERO,
+                led_since: LeaderEpoch::ZERO,
+                is_renewing: false,
+                led_before: None,
                 unwritten_epoch: None,
                 reports: None,
                 volume: Volume::default(),
@@ -223,6 +248,7 @@ impl Partition {
             return;
         }
         state.epoch = follow.epoch;
+        state.give_up_role();
         state.role = Role::Follower(PartitionFollower::new(
             follow.leader,
             follow.epoch,
@@ -248,7 +274,7 @@ impl Partition {
             return;
         }
         state.epoch = epoch;
-        state.role = Role::Idle;
+        state.give_up_role();
         drop(state);
         drop(transition);
         self.progress.moved();
@@ -256,8 +282,11 @@ impl Partition {
     }
 
     /// Sets where this follower announces that more of its log is durable.
-    pub fn report_to(&self, reports: Arc<DirtyKeys>) {
-        self.state.lock().reports = Some(reports);
+    pub fn report_to(&self, at_once: Arc<DirtyKeys>, with_next_fetch: Arc<DirtyKeys>) {
+        self.state.lock().reports = Some(Reports {
+            at_once,
+            with_next_fetch,
+        });
     }
 
     /// The log is durable up to `end`, or went offline.
@@ -276,7 +305,15 @@ impl Partition {
             }
             Role::Follower(_) => {
                 if let Some(reports) = &state.reports {
-                    reports.mark(self.key());
+                    // In a `replicated` topic no acknowledgement waits for it.
+                    match self.config().durability {
+                        highwater_config::Durability::Replicated
+                            if !is_on(Mutant::ReplicatedReportedAtOnce) =>
+                        {
+                            reports.with_next_fetch.mark(self.key());
+                        }
+                        _ => reports.at_once.mark(self.key()),
+                    }
                 }
             }
             Role::Idle => {}
@@ -383,7 +420,7 @@ impl Partition {
     pub fn on_compacted(&self) {
         let state = self.state.lock();
         if let (Role::Follower(_), Some(reports)) = (&state.role, &state.reports) {
-            reports.mark(self.key());
+            reports.at_once.mark(self.key());
         }
     }
 
@@ -429,7 +466,7 @@ impl Partition {
         let transition = self.transition.lock();
         let mut state = self.state.lock();
         self.retired.store(true, Ordering::Release);
-        state.role = Role::Idle;
+        state.give_up_role();
         drop(state);
         drop(transition);
         self.progress.moved();
@@ -451,7 +488,7 @@ impl Partition {
         );
         let _ = self.quarantine.set(reason);
         self.failures.mark(self.key());
-        state.role = Role::Idle;
+        state.give_up_role();
         drop(state);
         self.progress.moved();
         self.appended.moved();

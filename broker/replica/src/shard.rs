@@ -415,6 +415,8 @@ impl<M: Machine> Shard<M> {
                 false => is_on(Mutant::ReadNotParked),
             };
             let acknowledged = match acknowledged {
+                // A shard ends with its epoch, even if the leader stays.
+                _ if self.partition.leads_in() != Some(self.epoch) => Acknowledgement::NotLeader,
                 Acknowledgement::Waiting | Acknowledgement::NotEnoughReplicas if is_sent_early => {
                     Acknowledgement::Done
                 }

@@ -56,9 +56,23 @@ pub(super) async fn acknowledged<P: Copy>(
         failed: Vec::new(),
     };
     let marks = Arc::<DirtyKeys>::default();
+    // At first only the last append is watched: one sync mostly covers them all, and a commit is still known later.
+    if let [_, .., last] = &waits[..]
+        && waits
+            .iter()
+            .all(|wait| matches!(wait.when, AckWhen::Committed(_)))
+    {
+        let _watch = last.partition.mark_acknowledgement(&marks, last.when);
+        if last.outcome().is_none() {
+            let _ = timeout_at(deadline.min(Instant::now() + lease.left()), marks.marked()).await;
+        }
+    }
     // A request may name a partition twice, hence the number.
     let mut waiting = BTreeMap::new();
     for (number, wait) in waits.into_iter().enumerate() {
+        if ended.take(&wait) {
+            continue;
+        }
         let watch = wait.partition.mark_acknowledgement(&marks, wait.when);
         if !ended.take(&wait) {
             waiting.insert((wait.partition.key(), number), (wait, watch));
@@ -117,7 +131,7 @@ impl<P: Copy> Ended<P> {
     /// fenced in the meantime, which ends its leader epochs.
     fn after_lapse(&mut self, has_lease: bool) {
         for wait in &self.done {
-            if !has_lease || wait.partition.leads_in() != Some(wait.epoch) {
+            if !has_lease || !wait.partition.has_led_since(wait.epoch) {
                 let over = refusal(ErrorCode::NotLeader, OVER_AFTER_APPEND);
                 self.failed.push((wait.place, over));
             }

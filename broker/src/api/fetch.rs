@@ -172,6 +172,10 @@ impl Wait {
                 }
                 () = progress.made() => was_woken = true,
             }
+            if self.is_for_follower {
+                // The thread first reads its sockets, so requests that have arrived meanwhile share this response.
+                tokio::task::yield_now().await;
+            }
         }
     }
 }

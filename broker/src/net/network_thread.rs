@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use highwater_config::Switch;
+use highwater_config::{BrokerConfig, Switch};
 use highwater_transport::{Activity, Pending};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, mpsc};
@@ -52,6 +52,13 @@ pub(crate) struct NetworkThread {
 }
 
 impl NetworkThread {
+    /// How many threads a broker has. In a cluster it leaves one core to its fetchers. With two cores, producers and followers
+    /// then share a thread, which saves two wake-ups for each append.
+    pub(crate) fn count(config: &BrokerConfig, cores: usize) -> usize {
+        let auto = cores - usize::from(cores > 1 && config.seeds.len() > 1);
+        config.network.threads.unwrap_or(auto)
+    }
+
     /// Starts a thread that serves connections until `stop` is cancelled.
     pub(crate) fn start(
         index: usize,
@@ -165,5 +172,21 @@ async fn serve(
             debug!(%address, "connection closed: too many connections, and it is not a broker's");
             shared.metrics.connection_refused();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broker_with_several_seeds_leaves_a_core_to_its_fetchers() {
+        let counts = |config: &_| [1, 2, 8].map(|cores| NetworkThread::count(config, cores));
+        let mut config = BrokerConfig::default();
+        assert_eq!(counts(&config), [1, 2, 8]);
+        config.seeds = vec!["a:1".to_owned(), "b:1".to_owned()];
+        assert_eq!(counts(&config), [1, 1, 7]);
+        config.network.threads = Some(2);
+        assert_eq!(counts(&config), [2; 3]);
     }
 }

@@ -92,6 +92,17 @@ impl Machine {
         }
     }
 
+    /// Grows the kernel's table of descriptors ahead of need. Each time that it doubles, the thread that opens a file or accepts a
+    /// connection waits for tens of milliseconds. So does this call.
+    pub(crate) fn grow_descriptor_table(self) {
+        let last = self
+            .descriptors
+            .min(2 * OPEN_SEGMENTS_MAX)
+            .saturating_sub(1);
+        // The table keeps its size when the copy is closed. After a failure it grows on demand.
+        let _ = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), last as i32);
+    }
+
     /// The number of open segments beyond which logs with tiny segments wait for their seals.
     pub(crate) fn open_segments_max(self) -> usize {
         (self.descriptors / DESCRIPTORS_FOR_SEGMENTS).min(OPEN_SEGMENTS_MAX) as usize

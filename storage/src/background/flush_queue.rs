@@ -20,8 +20,10 @@ const TIMER_DELAY_MAX: Duration = Duration::from_secs(1);
 pub(crate) enum FlushReason {
     /// A caller waits for it.
     Requested,
-    /// The log has been dirty for long enough; the checkpoint is written as well.
+    /// The log has been dirty for long enough.
     Timer,
+    /// The caller needs the checkpoint as well. Never queued.
+    Checkpoint,
 }
 
 #[derive(Debug)]

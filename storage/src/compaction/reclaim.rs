@@ -79,7 +79,7 @@ impl Log {
             self.roll()?;
         }
         // After a kill, the log start may be in the page cache alone.
-        self.sync_locked(&mut sync, FlushReason::Timer)?;
+        self.sync_locked(&mut sync, FlushReason::Checkpoint)?;
         self.seal_locked(&mut sync)?;
         if !is_on(Mutant::ReclaimForgetsProducers) {
             // As before segments are deleted: no start may rebuild the producers from batches that are gone.

@@ -15,7 +15,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// For how long a commit lets another thread try to overtake it.
 const PAUSE: Duration = Duration::from_millis(150);
 
-fn until(what: &str, is_so: impl Fn() -> bool) {
+pub(super) fn until(what: &str, is_so: impl Fn() -> bool) {
     let began = Instant::now();
     while !is_so() {
         assert!(began.elapsed() < DEADLINE, "{what}");

@@ -1,7 +1,9 @@
 //! The number of syncs of each step that thousands of logs take at the same moment.
 
 use super::deferred::{create, numbered, start, write_one};
+use super::journal_races::until;
 use super::*;
+use crate::background::FlushReason;
 
 fn syncs_of<T>(disk: &SimDisk, step: impl FnOnce() -> T) -> u64 {
     let before = disk.syncs();
@@ -34,6 +36,49 @@ fn a_first_record_waits_for_one_sync_and_a_new_epoch_for_none() {
         assert_eq!(syncs_of(&disk, || write_one(&log).unwrap()), 1);
         // The work of the timer: the epochs, the directory, the checkpoint.
         assert_eq!(syncs_of(&disk, || log.flush().unwrap()), 3);
+    }
+}
+
+#[test]
+fn the_timer_writes_the_checkpoint_once_a_log_has_no_new_bytes() {
+    let disk = SimDisk::new();
+    let engine = start(&disk);
+    let quick = LogOptions {
+        flush_interval_ms: 100,
+        ..options()
+    };
+    let log = engine.create_log(meta(), quick).unwrap();
+    let batch = crate::testing::one_record(1, None, None);
+    let append = || {
+        log.append(&batch, LeaderEpoch::ZERO, crate::testing::ms(2))
+            .unwrap()
+    };
+    append();
+    log.flush().unwrap();
+    append();
+    let timers = [(); 3].map(|()| syncs_of(&disk, || log.run_flush(FlushReason::Timer)));
+    assert_eq!(timers, [1, 1, 0]);
+    assert_eq!(log.sync.lock().checkpoint.recovery_point.offset, log.end());
+    log.assign_epoch(LeaderEpoch::new(1)).unwrap();
+    log.run_flush(FlushReason::Timer);
+    assert!(!log.writer.lock().epochs_dirty);
+}
+
+#[test]
+fn a_timer_that_defers_the_checkpoint_fires_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = crate::Engine::open(dir.path(), crate::EngineOptions::default()).unwrap();
+    let quick = LogOptions {
+        flush_interval_ms: 1,
+        ..options()
+    };
+    let log = engine.create_log(meta(), quick).unwrap();
+    let batch = crate::testing::one_record(1, None, None);
+    for _ in 0..2 {
+        log.append(&batch, LeaderEpoch::ZERO, crate::testing::ms(2))
+            .unwrap();
+        let point = || log.sync.lock().checkpoint.recovery_point.offset;
+        until("the checkpoint is written", || point() == log.end());
     }
 }
 

@@ -22,6 +22,8 @@ pub const QUICK: &[&str] = &[
     "replica.lag.time.max=2s",
     "replica.fetch.wait.max=200ms",
     "leader.balance.interval=7d",
+    // So that producers and followers race on any machine.
+    "network.threads=2",
 ];
 
 /// For tests in which the quorum keeps its leader, even on a busy machine.

@@ -5,8 +5,10 @@ use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use rustix::fs::{Advice, fadvise};
 
 use crate::latency::Latencies;
+use crate::pace::Schedule;
 use crate::peer::{CHUNK_BYTES, patterned_bytes};
 use crate::pipelines::{fill, rate};
 use crate::scratch::Scratch;
@@ -16,6 +18,8 @@ const MEMCPY_BYTES: usize = 128 << 20;
 /// Size of the file for small syncs, unless it would hold fewer than [`SYNCS_MIN`] of them. A run ends when it is full.
 const SYNC_FILE_BYTES: u64 = 64 << 20;
 const SYNCS_MIN: u64 = 32;
+/// Most paced writes that share a sync, so that a rate beyond the disk's does not prolong the run.
+const SHARED_SYNC_MAX: usize = 16;
 
 /// Bytes per second copied from memory to memory.
 pub(crate) fn memcpy(duration: Duration) -> f64 {
@@ -59,6 +63,38 @@ pub(crate) fn sequential_write_synced(
     let elapsed = start.elapsed();
     scratch.remove_file("sequential-synced")?;
     Ok(rate(position, elapsed))
+}
+
+/// Latency of synced writes of 1 MiB at a fixed rate, each from the time at which it was due. Those that are due together
+/// share a sync. The file is written round and round, so nothing is deleted meanwhile.
+pub(crate) fn paced_writes(
+    scratch: &Scratch,
+    bytes_per_s: u64,
+    bytes_max: u64,
+    mut goes_on: impl FnMut(Duration) -> bool,
+) -> Result<Latencies> {
+    let (chunk, step) = (patterned_bytes(CHUNK_BYTES), CHUNK_BYTES as u64);
+    let file_bytes = bytes_max.next_multiple_of(step).max(step);
+    let file = scratch.allocated_file("paced", file_bytes)?;
+    let mut latencies = Latencies::new();
+    let start = Instant::now();
+    let schedule = Schedule::new(start, bytes_per_s.max(1));
+    let mut written = 0;
+    while goes_on(schedule.due(written).max(Instant::now()) - start) {
+        std::thread::sleep(schedule.due(written) - Instant::now());
+        let due = written..schedule.due_by(Instant::now());
+        let group = due.step_by(CHUNK_BYTES).take(SHARED_SYNC_MAX);
+        for position in group.clone() {
+            file.write_all_at(&chunk, position % file_bytes)?;
+            written += step;
+        }
+        file.sync_data().context("fdatasync")?;
+        group.for_each(|position| latencies.record(schedule.due(position).elapsed()));
+        // The next writes reuse this memory, which is warm.
+        fadvise(&file, 0, None, Advice::DontNeed)?;
+    }
+    scratch.remove_file("paced")?;
+    Ok(latencies)
 }
 
 /// Latency of appending `bytes` bytes to an allocated file and syncing them, one after the other.

@@ -38,6 +38,9 @@ use crate::scratch::Scratch;
 use crate::warm::warm_memory;
 use crate::{disk, own_brokers, pipelines};
 
+/// The rate of `sustained`, as a share of the disk's.
+const DISK_SHARE: f64 = 0.7;
+
 /// Options of `bench suite`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -141,7 +144,18 @@ fn measure(
 ) -> Result<Row> {
     let scratch = Scratch::create(args.brokers.data_dir.as_deref(), cleanup)?;
     let (duration, size) = args.bounds(workload.kind);
-    let reference = reference(&workload, duration, size, &scratch)?;
+    let mut reference = reference(&workload, duration, size, &scratch)?;
+    let mut rate = args.rate;
+    if let (Kind::Sustained, Some(disk)) = (workload.kind, &mut reference) {
+        let rate = *rate.get_or_insert((disk.bytes_per_s * DISK_SHARE) as u64);
+        // For as long as the workload, because a disk's stalls are rare. Another cluster's disk is out of reach.
+        if args.bootstrap.is_empty() {
+            let bytes = size.min((rate as f64 * duration.as_secs_f64()) as u64);
+            let goes_on = |elapsed| elapsed < duration && !interrupt.is_set();
+            let writes = disk::paced_writes(&scratch, rate, bytes, goes_on)?;
+            disk.latency = Some(writes.percentiles());
+        }
+    }
     let (own, seeds) = match args.bootstrap.is_empty() {
         true => {
             let (program, settings) = (args.binary.as_deref(), &args.brokers.settings);
@@ -161,7 +175,7 @@ fn measure(
         workload,
         duration,
         size,
-        rate: args.rate,
+        rate,
         reference,
         client: Arc::new(Client::new(seeds)),
         processes: processes.map(BrokerProcess::pid).collect(),

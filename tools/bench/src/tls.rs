@@ -17,7 +17,7 @@ use rustls::{ClientConnection, Connection, ServerConnection};
 /// Bytes of one read from the socket, and of one write: as many as a broker's.
 const PIECE_BYTES: usize = 128 << 10;
 
-/// These keep copies away from slow addresses, as in `transport/src/encryption.rs`. Otherwise the limit is too low.
+/// These keep copies away from slow addresses (see `transport/src/spacers.rs`). Otherwise the limit is too low.
 const LEAD_BYTES: usize = 64;
 const SPACER_BYTES: usize = (16 << 10) + LEAD_BYTES;
 

@@ -5,18 +5,23 @@
 //! it. A run that starts on memory that went back measures the hypervisor.
 //!
 //! The kernel returns only whole free blocks of 2 MiB. So the benchmark fills memory once, and releases all of it but one page
-//! in every such block. The rest is free for the page cache, and stays with this machine until the process ends.
+//! in every such block. The rest is free for the page cache, and stays with this machine until the process ends. Pipes
+//! refer to the pages that are kept, or else the kernel would move them together when it compacts memory.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::fd::OwnedFd;
 use std::sync::OnceLock;
 
 use highwater_storage::map::page_bytes;
 use highwater_terminal::output::note;
 use rustix::fs::{FallocateFlags, MemfdFlags, fallocate, memfd_create};
+use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 
 /// Most memory that is warmed: more than one run writes.
 const WARM_BYTES_MAX: u64 = 4 << 30;
+/// The usual maximum for a user without privileges.
+const PIPE_BYTES: usize = 1 << 20;
 /// The smallest free block that the kernel returns.
 const BLOCK_BYTES: u64 = 2 << 20;
 
@@ -27,7 +32,7 @@ const fn stride_bytes(page: u64) -> u64 {
 
 /// Holds up to 4 GiB warm from now on, and never more than half of what is available. Only the first call takes time.
 pub(crate) fn warm_memory() {
-    static HELD: OnceLock<Option<File>> = OnceLock::new();
+    static HELD: OnceLock<Option<(File, Vec<OwnedFd>)>> = OnceLock::new();
     HELD.get_or_init(|| {
         let bytes = (available_memory()? / 2).min(WARM_BYTES_MAX);
         let failed = |error: &io::Error| note(format!("Memory cannot be held warm: {error}"));
@@ -35,7 +40,7 @@ pub(crate) fn warm_memory() {
     });
 }
 
-fn hold(bytes: u64) -> io::Result<File> {
+fn hold(bytes: u64) -> io::Result<(File, Vec<OwnedFd>)> {
     let mut file = File::from(memfd_create("highwater-warm", MemfdFlags::CLOEXEC)?);
     let page = page_bytes() as u64;
     let stride = stride_bytes(page);
@@ -47,7 +52,29 @@ fn hold(bytes: u64) -> io::Result<File> {
     for number in 0..strides {
         fallocate(&file, release, number * stride + page, stride - page)?;
     }
-    Ok(file)
+    let pipes = pin(&file, (0..strides).map(|number| number * stride))?;
+    Ok((file, pipes))
+}
+
+/// Pipes that refer to the pages at these positions.
+fn pin(file: &File, positions: impl Iterator<Item = u64>) -> io::Result<Vec<OwnedFd>> {
+    let (mut positions, mut pipes) = (positions.peekable(), Vec::new());
+    while positions.peek().is_some() {
+        let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
+        let pages = fcntl_setpipe_size(&writer, PIPE_BYTES)? / page_bytes();
+        for mut position in positions.by_ref().take(pages) {
+            splice(
+                file,
+                Some(&mut position),
+                &writer,
+                None,
+                1,
+                SpliceFlags::NONBLOCK,
+            )?;
+        }
+        pipes.push(reader);
+    }
+    Ok(pipes)
 }
 
 /// Memory that is available without swapping, according to the kernel.
@@ -69,8 +96,9 @@ mod tests {
     #[test]
     fn one_page_of_each_stride_is_kept() {
         let page = page_bytes() as u64;
-        let held = hold(10 * stride_bytes(page)).unwrap();
+        let (held, pipes) = hold(10 * stride_bytes(page)).unwrap();
         assert_eq!(held.metadata().unwrap().blocks() * 512, 10 * page);
+        assert_eq!(rustix::io::ioctl_fionread(&pipes[0]), Ok(10));
     }
 
     #[test]

@@ -253,6 +253,24 @@ fn a_fetch_of_a_session_replaces_a_report_that_is_due() {
 }
 
 #[test]
+fn a_sync_of_a_replicated_topic_is_reported_with_the_next_fetch() {
+    let mut pair = Pair::new(Durability::Replicated);
+    // This also gives the partition the settings of a `replicated` topic.
+    pair.follower
+        .set_policy(highwater_config::CleanupPolicy::Delete);
+    pair.fetch();
+    pair.leader.append(1, "x", Acks::All).unwrap();
+    pair.fetch();
+    pair.fetch();
+    pair.follower.log().flush().unwrap();
+    assert!(pair.source.reports().is_empty());
+    pair.fetch();
+    let leader = &pair.leader.partition;
+    let progress = leader.with_leader(|leader| leader?.followers().next()?.1);
+    assert_eq!(progress.unwrap().durable_end, Offset::new(1));
+}
+
+#[test]
 fn fetchers_wait_for_the_disk_only_if_every_followed_topic_is_synced() {
     let following = Following::default();
     for (millis, durability) in [
@@ -279,6 +297,7 @@ fn a_session_does_not_take_a_report_back() {
         pair.leader.append(1, "x", Acks::All).unwrap();
         pair.fetch();
     }
+    pair.follower.log().flush().unwrap();
     pair.fetch();
     pair.fetch();
     let clean_end = |pair: &Pair| pair.known().unwrap().clean_end;

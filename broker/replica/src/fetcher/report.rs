@@ -1,4 +1,4 @@
-//! Reports to a leader how far logs are durable, as soon as that changes: beside the fetch that waits for
+//! Reports to a leader how far `synced` logs are durable, as soon as that changes: beside the fetch that waits for
 //! records. So an acknowledgement only takes one sync and one round trip.
 
 use std::collections::BTreeSet;

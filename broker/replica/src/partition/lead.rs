@@ -43,7 +43,7 @@ pub struct Appended {
     pub log_start: Offset,
     /// When it may be acknowledged.
     pub ack: AckWhen,
-    /// The leader epoch of the append. An acknowledgement is only valid in the same epoch.
+    /// The leader epoch of the append.
     pub epoch: LeaderEpoch,
 }
 
@@ -78,7 +78,7 @@ pub enum Acknowledgement {
     Done,
     /// Too few replicas are in sync now. The records stay in the log.
     NotEnoughReplicas,
-    /// This broker no longer leads the partition in the epoch of the append.
+    /// This broker lost the leadership before the records were committed.
     NotLeader,
 }
 
@@ -170,8 +170,14 @@ impl Partition {
                 }
                 return Ok(());
             }
+            state.is_renewing = matches!(state.role, Role::Leader(_))
+                && (lead.epoch.get() - state.epoch.get() == 1
+                    || is_on(Mutant::AckAcrossOtherLeader));
+            state.give_up_role();
+            if !state.is_renewing {
+                state.led_since = lead.epoch;
+            }
             state.epoch = lead.epoch;
-            state.role = Role::Idle;
             state.reports = None;
         }
         // Begin the epoch before the first append in it: the log's epochs reveal a follower that has records
@@ -187,9 +193,14 @@ impl Partition {
                 );
                 Some(Arc::from(error.to_string()))
             }
-            Err(error) => return Err(error),
+            Err(error) => {
+                self.state.lock().is_renewing = false;
+                self.progress.moved();
+                return Err(error);
+            }
         };
         let mut state = self.state.lock();
+        state.is_renewing = false;
         state.unwritten_epoch = unwritten_epoch;
         let mut leader = PartitionLeader::new(TakeOver {
             node: lead.node,
@@ -366,17 +377,34 @@ impl Partition {
         })
     }
 
-    /// State of the acknowledgement of an append in this epoch.
+    /// State of the acknowledgement of an append in this epoch. It outlasts new epochs of the same leader, as at the end of a
+    /// move: the records stay, so the retry of a producer without idempotence would store them twice.
     pub fn acknowledgement(&self, epoch: LeaderEpoch, when: AckWhen) -> Acknowledgement {
-        match &self.state.lock().role {
-            Role::Leader(leader) if leader.epoch() == epoch => match leader.ack_state(when) {
+        let state = self.state.lock();
+        let has_led = (state.led_since..=state.epoch).contains(&epoch);
+        match &state.role {
+            Role::Idle if has_led && state.is_renewing => Acknowledgement::Waiting,
+            Role::Leader(leader) if has_led => match leader.ack_state(when) {
                 AckState::Done => Acknowledgement::Done,
                 AckState::Waiting => Acknowledgement::Waiting,
                 AckState::NotEnoughReplicas => Acknowledgement::NotEnoughReplicas,
             },
-            // In another epoch, the same offset may have another record.
-            _ => Acknowledgement::NotLeader,
+            // After another leader, an offset that was not committed may have another record.
+            _ => match (&state.led_before, when) {
+                (Some((epochs, committed)), AckWhen::Committed(end))
+                    if epochs.contains(&epoch)
+                        && (end <= *committed || is_on(Mutant::FormerLeaderAcknowledgesAll)) =>
+                {
+                    Acknowledgement::Done
+                }
+                _ => Acknowledgement::NotLeader,
+            },
         }
+    }
+
+    /// Whether this broker has led the partition without a break since this epoch.
+    pub fn has_led_since(&self, epoch: LeaderEpoch) -> bool {
+        self.acknowledgement(epoch, AckWhen::Now) != Acknowledgement::NotLeader
     }
 
     /// Answers a follower's fetch. `is_new` is false for a fetch that has waited: its progress was recorded

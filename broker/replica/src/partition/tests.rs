@@ -172,7 +172,36 @@ fn whoever_waits_learns_that_another_leads_even_if_the_same_broker_leads_again()
     a.lead_over(&[&b], 3, &[1, 2], 1);
     b.catch_up(&a);
     assert_eq!(a.partition.high_watermark(), at(1));
-    assert_eq!(outcome(), NotLeader, "it counts in its own epoch only");
+    assert_eq!(outcome(), NotLeader, "another broker has led since");
+}
+
+#[test]
+fn an_append_is_acknowledged_in_a_later_epoch_only_if_its_leader_stayed() {
+    for (last, before, after) in [(3, Waiting, Done), (4, NotLeader, NotLeader)] {
+        let [a, b] = Replica::pair(&[1, 2], 2);
+        let appended = a.append(1, "x", Acks::All).unwrap();
+        let outcome = || a.partition.acknowledgement(appended.epoch, appended.ack);
+        for epoch in [2, last] {
+            a.lead_over(&[&b], epoch, &[1, 2], 2);
+        }
+        assert_eq!(outcome(), before);
+        b.catch_up(&a);
+        assert_eq!(outcome(), after);
+    }
+}
+
+#[test]
+fn a_former_leader_acknowledges_only_what_it_had_committed() {
+    let [a, b] = Replica::pair(&[1, 2], 2);
+    let committed = a.append(1, "x", Acks::All).unwrap();
+    b.catch_up(&a);
+    let lost = a.append(1, "y", Acks::All).unwrap();
+    b.lead_over(&[&a], 2, &[1, 2], 2);
+    b.append(2, "other", Acks::All).unwrap();
+    a.catch_up(&b);
+    let outcomes = [committed, lost].map(|one| a.partition.acknowledgement(one.epoch, one.ack));
+    assert_eq!(outcomes, [Done, NotLeader]);
+    assert!(!a.partition.has_led_since(committed.epoch));
 }
 
 #[test]

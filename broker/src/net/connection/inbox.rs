@@ -81,7 +81,8 @@ impl Inbox {
             None => READ_BYTES,
         };
         let room = missing.clamp(READ_BYTES, (self.buffer.len() * 4).max(READ_BYTES));
-        if self.buffer.try_reclaim(room.min(missing)) {
+        // Room for the whole frame first, while few bytes have to move for it.
+        if self.buffer.try_reclaim(missing) || self.buffer.try_reclaim(room.min(missing)) {
             return;
         }
         let capacity = self.buffer.len() + room;

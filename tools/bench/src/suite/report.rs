@@ -171,6 +171,9 @@ pub(crate) fn suite_text(report: &SuiteReport) -> String {
         .number("LIMIT p50 µs", |row| {
             figure(row.limit_latency_us.map(|limit| limit.p50), 0)
         })
+        .number("LIMIT p99 µs", |row| {
+            figure(row.limit_latency_us.map(|limit| limit.p99), 0)
+        })
         .number("RETRIES", |row| row.retries.to_string());
     let costs = table()
         .number("BROKERS CPU s", |row| figure(row.broker_cpu_s, 2))

@@ -18,8 +18,6 @@ use super::workloads::{Kind, LARGE, Shape, Workload};
 use crate::meter::Meter;
 use crate::pace::Schedule;
 
-/// The rate of `sustained`, as a share of the disk's.
-const DISK_SHARE: f64 = 0.7;
 /// Retention keeps the size divided by this. The rest is room for segments that are not deleted yet.
 const RETENTION_DIVISOR: u64 = 4;
 /// The interval at which the brokers' memory is sampled.
@@ -31,7 +29,7 @@ pub(super) struct Run {
     pub(super) duration: Duration,
     /// Most bytes that the topic holds.
     pub(super) size: u64,
-    /// The bytes per second of `sustained`, if the user has given them.
+    /// The bytes per second of `sustained`.
     pub(super) rate: Option<u64>,
     pub(super) reference: Option<Reference>,
     pub(super) client: Arc<Client>,
@@ -65,9 +63,7 @@ impl Run {
     }
 
     async fn sustain(&self) -> Result<Row> {
-        let of_disk = |disk: Reference| (disk.bytes_per_s * DISK_SHARE) as u64;
-        let rate = self.rate.or(self.reference.map(of_disk));
-        let rate = rate.context("the rate of the disk is unknown")?;
+        let rate = self.rate.context("the rate of the disk is unknown")?;
         let record_bytes = LARGE.record_bytes();
         let retention = (self.size / RETENTION_DIVISOR / LARGE.partitions as u64).max(1);
         let topic = Arc::new(self.open(LARGE, Some(retention)).await?);
