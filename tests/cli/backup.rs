@@ -3,6 +3,7 @@
 mod damage;
 mod faults;
 mod packed;
+mod stores;
 mod transactions;
 
 use std::io::Write as _;

@@ -22,6 +22,7 @@ mod inspection;
 mod journal;
 mod mirror;
 mod naive_client;
+mod objects;
 mod offline;
 mod output;
 mod produce;

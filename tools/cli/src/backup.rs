@@ -3,9 +3,11 @@
 //!
 //! [`create`] chooses the [`ends`] of partitions, and reads them through [`capture`] into a [`sink`]. [`restore`] opens an
 //! [`archive`], checks it with [`scan`], and sends each partition with [`refill`]. [`manifest`] is the table of contents, and
-//! [`cut`] has the rules for the end of a partition that both directions share.
+//! [`cut`] has the rules for the end of a partition that both directions share. [`bucket`] opens the store of a URL, and [`upload`]
+//! writes to it.
 
 mod archive;
+mod bucket;
 mod capture;
 mod create;
 mod cut;
@@ -20,13 +22,15 @@ mod show;
 mod sink;
 mod spool;
 mod tar_index;
+mod upload;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use highwater_client::{AdminError, Timestamp};
 
+use self::bucket::BucketArgs;
 use self::create::CreateArgs;
 use self::restore::RestoreArgs;
 use crate::exit::{Failure, Outcome};
@@ -46,6 +50,7 @@ Examples:
   highwater backup create /backups/monday                      # all topics, to a directory
   highwater backup create orders.tar.gz --topic orders
   highwater backup create - | zstd > all.tar.zst
+  highwater backup create s3://acme-backups/monday
   highwater backup show /backups/monday
   highwater backup verify /backups/monday
   highwater backup restore /backups/monday
@@ -57,22 +62,24 @@ pub(crate) struct BackupArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
+    #[command(flatten)]
+    bucket: BucketArgs,
 }
 
 #[derive(Debug, Subcommand)]
 enum BackupVerb {
-    /// Copy topics to a directory or a tar file, while they are in use
+    /// Copy topics to a directory, a tar file or a bucket, while they are in use
     Create(CreateArgs),
     /// Create topics from a backup, or continue an interrupted restore
     Restore(RestoreArgs),
     /// Check every byte of a backup, without a cluster; exit status 2 if it is damaged or incomplete
     Verify {
-        /// A directory, a tar file that may be gzipped, or - for stdin
+        /// A directory, a tar file that may be gzipped, s3://BUCKET/PREFIX, or - for stdin
         backup: PathBuf,
     },
     /// List the contents of a backup, without a cluster
     Show {
-        /// A directory, a tar file that may be gzipped, or - for stdin
+        /// A directory, a tar file that may be gzipped, s3://BUCKET/PREFIX, or - for stdin
         backup: PathBuf,
     },
 }
@@ -80,11 +87,16 @@ enum BackupVerb {
 /// Runs the command.
 pub(crate) async fn run(args: &BackupArgs) -> Outcome {
     let json = args.output.json();
+    let store = |backup: &Path| args.bucket.open(backup, args.connect.timeout);
     match &args.verb {
-        BackupVerb::Create(create) => create::run(create, &args.connect, json).await,
-        BackupVerb::Restore(restore) => restore::run(restore, &args.connect, json).await,
-        BackupVerb::Verify { backup } => show::verify(backup, json),
-        BackupVerb::Show { backup } => show::show(backup, json),
+        BackupVerb::Create(create) => {
+            create::run(create, store(&create.backup)?, &args.connect, json).await
+        }
+        BackupVerb::Restore(restore) => {
+            restore::run(restore, store(&restore.backup)?, &args.connect, json).await
+        }
+        BackupVerb::Verify { backup } => show::verify(backup, store(backup)?, json).await,
+        BackupVerb::Show { backup } => show::show(backup, store(backup)?, json).await,
     }
 }
 

@@ -25,6 +25,7 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ("security", "protocol"),
     ("transport", "protocol security"),
     ("client", "protocol security transport"),
+    ("objects", "protocol security"),
     ("diagnosis", "client protocol"),
     ("console", "client diagnosis protocol security transport"),
     ("verify", "client"),
@@ -41,7 +42,7 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ),
     (
         "cli",
-        "broker client config console coordination diagnosis kafka storage protocol verify rig security bench conformance terminal",
+        "broker client config console coordination diagnosis kafka objects storage protocol verify rig security bench conformance terminal",
     ),
     ("highwater", "cli"),
     ("simulation", "replica storage coordination config protocol"),

@@ -9,10 +9,12 @@ use std::os::fd::AsFd as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use highwater_objects::{Error as StoreError, Store};
 use highwater_protocol::text;
 use ring::digest::{Context, SHA256};
 use serde::Deserialize;
 
+use super::bucket;
 use super::manifest::{self, FORMAT, MANIFEST, MANIFEST_BYTES_MAX, Manifest, Place, SEAL};
 use super::packing::Packing;
 use super::spool::{SpoolError, seekable};
@@ -23,7 +25,7 @@ use crate::output::printable;
 /// The codes of failures that are a verdict on the backup.
 pub(super) const VERDICTS: [&str; 2] = ["BackupDamaged", "BackupIncomplete"];
 
-/// A larger manifest is read into memory only after it has matched its checksum.
+/// A larger manifest on this machine is read into memory only after it has matched its checksum.
 const SMALL_MANIFEST_BYTES: u64 = 16 << 20;
 
 const NOT_TAR: &str = "it is not a valid tar file";
@@ -38,26 +40,25 @@ pub(super) struct Archive {
 
 struct Files {
     path: PathBuf,
-    /// `None` for a directory.
-    tar: Option<(File, Entries)>,
+    source: Source,
+}
+
+enum Source {
+    Directory,
+    Tar(File, Entries),
+    Store(Store),
 }
 
 impl Archive {
-    /// Opens a directory, a tar file, or with `-` a tar on stdin. A tar may be gzipped.
-    pub(super) fn open(path: &Path) -> Result<Self, Failure> {
+    /// Opens a directory, a tar file, or with `-` a tar on stdin. A tar may be gzipped. `store` is that of the path, if it is a URL.
+    pub(super) async fn open(path: &Path, store: Option<Store>) -> Result<Self, Failure> {
         if let Some(meant) = meant_directory(path) {
             let message = format!("{} is not the directory of a backup", path.display());
             return Err(Failure::new(Exit::NotFound, "NoBackup", message)
                 .hint(format!("did you mean {}?", meant.display())));
         }
-        let files = Files::open(path)?;
-        let Some(seal) = files.read(SEAL, 1024)? else {
-            return Err(files.incomplete(format_args!("it has no {SEAL}")));
-        };
-        let seal = text::decode(&seal).map_err(|e| files.damaged(format_args!("{SEAL}: {e}")))?;
-        let checksum = manifest::sealed_checksum(&seal).unwrap_or_default();
-        let checksum = checksum.to_ascii_lowercase();
-        let text = files.manifest(&checksum)?;
+        let files = Files::open(path, store)?;
+        let (checksum, text) = files.confirming(|| files.sealed_manifest()).await?;
         #[derive(Deserialize)]
         struct Versioned {
             format: u32,
@@ -79,13 +80,20 @@ impl Archive {
     }
 
     /// The verified content of a data file.
-    pub(super) fn read(&self, place: Place, file: &manifest::File) -> Result<Vec<u8>, Failure> {
+    pub(super) async fn read(
+        &self,
+        place: Place,
+        file: &manifest::File,
+    ) -> Result<Vec<u8>, Failure> {
         let name = manifest::file_name(place, file.base);
-        let bytes = self.files.require(&name, file.bytes)?;
-        if bytes.len() as u64 != file.bytes || manifest::sha256(&bytes) != file.sha256 {
-            return Err(self.damaged(place, format_args!("{name} does not match its checksum")));
-        }
-        Ok(bytes)
+        let read = || async {
+            let bytes = self.files.require(&name, file.bytes).await?;
+            if bytes.len() as u64 != file.bytes || manifest::sha256(&bytes) != file.sha256 {
+                return Err(self.damaged(place, format_args!("{name} does not match its checksum")));
+            }
+            Ok(bytes)
+        };
+        self.files.confirming(read).await
     }
 
     /// The failure for damage in a partition.
@@ -98,14 +106,14 @@ impl Archive {
 }
 
 impl Files {
-    fn open(path: &Path) -> Result<Self, Failure> {
+    fn open(path: &Path, store: Option<Store>) -> Result<Self, Failure> {
         let mut files = Self {
             path: path.to_owned(),
-            tar: None,
+            source: store.map_or(Source::Directory, Source::Store),
         };
         let file = match path == Path::new("-") {
             true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
-            false if path.is_dir() => return Ok(files),
+            false if path.is_dir() || matches!(files.source, Source::Store(_)) => return Ok(files),
             false => File::open(path),
         };
         let file = file.map_err(|error| files.unreadable(&error))?;
@@ -125,8 +133,45 @@ impl Files {
             );
             return Err(Failure::error(message).hint("unpack it, and name one of the directories"));
         }
-        files.tar = Some((file, entries));
+        files.source = Source::Tar(file, entries);
         Ok(files)
+    }
+
+    /// Reads from a store a second time before it reports damage, because the network may have changed the bytes.
+    async fn confirming<T, F>(&self, read: impl Fn() -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        match (read().await, &self.source) {
+            (Err(failure), Source::Store(_)) if failure.code != bucket::STORE_FAILED => {
+                read().await
+            }
+            (outcome, _) => outcome,
+        }
+    }
+
+    /// The checksum and the text of the manifest.
+    async fn sealed_manifest(&self) -> Result<(String, String), Failure> {
+        let Some(seal) = self.read(SEAL, 1024).await? else {
+            self.check_exists().await?;
+            return Err(self.incomplete(format_args!("it has no {SEAL}")));
+        };
+        let seal = text::decode(&seal).map_err(|e| self.damaged(format_args!("{SEAL}: {e}")))?;
+        let checksum = manifest::sealed_checksum(&seal).unwrap_or_default();
+        let checksum = checksum.to_ascii_lowercase();
+        let text = self.manifest(&checksum).await?;
+        Ok((checksum, text))
+    }
+
+    /// A prefix without objects is like a directory that does not exist.
+    async fn check_exists(&self) -> Result<(), Failure> {
+        if let Source::Store(store) = &self.source
+            && store.list(1).await.is_ok_and(|names| names.is_empty())
+        {
+            let message = format!("there is no backup at {store}");
+            return Err(Failure::new(Exit::NotFound, "NoBackup", message));
+        }
+        Ok(())
     }
 
     fn no_tar(&self, error: SpoolError) -> Failure {
@@ -155,7 +200,7 @@ impl Files {
     }
 
     /// The text of the manifest, which must have this checksum.
-    fn manifest(&self, checksum: &str) -> Result<String, Failure> {
+    async fn manifest(&self, checksum: &str) -> Result<String, Failure> {
         let mismatch = || self.damaged(format_args!("{MANIFEST} does not match {SEAL}"));
         if let Some((file, at, size)) = self.find(MANIFEST)?
             && (SMALL_MANIFEST_BYTES..=MANIFEST_BYTES_MAX).contains(&size)
@@ -163,7 +208,7 @@ impl Files {
         {
             return Err(mismatch());
         }
-        let bytes = self.require(MANIFEST, MANIFEST_BYTES_MAX)?;
+        let bytes = self.require(MANIFEST, MANIFEST_BYTES_MAX).await?;
         let text =
             text::decode(&bytes).map_err(|e| self.damaged(format_args!("{MANIFEST}: {e}")))?;
         // A copy as text may have changed the line ends and the encoding, and added a last line feed.
@@ -174,19 +219,21 @@ impl Files {
         }
     }
 
-    fn require(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, Failure> {
-        self.read(name, bytes_max)?
+    async fn require(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, Failure> {
+        self.read(name, bytes_max)
+            .await?
             .ok_or_else(|| self.damaged(format_args!("{name} is missing")))
     }
 
-    /// The file, position and size of a content. `None` if there is no regular file of this name.
+    /// The file, position and size of a content. `None` if this machine has no regular file of this name.
     fn find(&self, name: &str) -> Result<Option<(File, u64, u64)>, Failure> {
-        let (file, at, size) = match &self.tar {
-            Some((file, entries)) => match entries.get(name.as_bytes()) {
+        let (file, at, size) = match &self.source {
+            Source::Store(_) => return Ok(None),
+            Source::Tar(file, entries) => match entries.get(name.as_bytes()) {
                 Some((at, size)) => (file.try_clone(), *at, *size),
                 None => return Ok(None),
             },
-            None => {
+            Source::Directory => {
                 let path = self.path.join(name);
                 match path.symlink_metadata() {
                     Ok(metadata) if metadata.is_file() => (File::open(path), 0, metadata.len()),
@@ -202,12 +249,21 @@ impl Files {
     }
 
     /// `None` if there is no regular file of this name.
-    fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, Failure> {
+    async fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, Failure> {
+        let too_large = || self.damaged(format_args!("{name} has more than {bytes_max} bytes"));
+        if let Source::Store(store) = &self.source {
+            return match store.get(name, bytes_max).await {
+                Ok(bytes) => Ok(Some(bytes.into())),
+                Err(StoreError::NotFound) => Ok(None),
+                Err(StoreError::TooLarge) => Err(too_large()),
+                Err(error) => Err(bucket::failure(format_args!("read {store}"), &error)),
+            };
+        }
         let Some((file, at, size)) = self.find(name)? else {
             return Ok(None);
         };
         if size > bytes_max {
-            return Err(self.damaged(format_args!("{name} has more than {bytes_max} bytes")));
+            return Err(too_large());
         }
         let mut bytes = vec![0; size as usize];
         match file.read_exact_at(&mut bytes, at) {
@@ -277,8 +333,8 @@ fn is_object_with(checksum: &str, file: &File, at: u64, size: u64) -> io::Result
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_path_next_to_a_backup_leads_to_it() {
+    #[tokio::test]
+    async fn a_path_next_to_a_backup_leads_to_it() {
         let outer = tempfile::tempdir().unwrap();
         let backup = outer.path().join("b");
         std::fs::create_dir(&backup).unwrap();
@@ -288,7 +344,7 @@ mod tests {
         }
         assert_eq!(meant_directory(&backup), None);
         for path in [outer.path().to_owned(), backup.join(MANIFEST)] {
-            let failure = Archive::open(&path).err().unwrap();
+            let failure = Archive::open(&path, None).await.err().unwrap();
             let hint = format!("did you mean {}?", backup.display());
             assert_eq!((failure.exit, failure.hint), (Exit::NotFound, Some(hint)));
         }

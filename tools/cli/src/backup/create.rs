@@ -12,6 +12,7 @@ use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use highwater_client::{Admin, ConfigSource, ErrorCode, Timestamp, TopicDescription, TopicName};
 use highwater_config::units::parse_duration;
 use highwater_config::{MIRROR_ID, RESTORE_ID, kafka};
+use highwater_objects::Store;
 use highwater_protocol::internal_topics::is_internal;
 
 use super::capture::{Capture, Next};
@@ -34,8 +35,8 @@ const RESTARTS_MAX: u32 = 10;
 #[command(after_help = "\
 Exit status 2: the backup is usable, but has warnings, for example because a transaction did not end in time.")]
 pub(super) struct CreateArgs {
-    /// A new or empty directory, a new file whose name ends with .tar, .tar.gz or .tgz, or - for a tar on stdout
-    backup: PathBuf,
+    /// A new or empty directory, a new file whose name ends with .tar, .tar.gz or .tgz, s3://BUCKET/PREFIX (also gs:// and az://), or - for a tar on stdout
+    pub(super) backup: PathBuf,
     /// Only these topics, with commas or repeated [default: all]
     #[arg(long = "topic", value_name = "NAME", value_delimiter = ',')]
     topics: Vec<TopicName>,
@@ -72,7 +73,7 @@ struct Part {
 /// The state that the readers of all partitions share.
 struct Readers<'a> {
     admin: &'a Admin,
-    sink: RefCell<Sink>,
+    sink: Sink,
     until: Option<Timestamp>,
     /// The start of the present wait for open transactions.
     waiting_since: Cell<Instant>,
@@ -84,14 +85,19 @@ struct Readers<'a> {
     left_out: RefCell<BTreeSet<String>>,
 }
 
-pub(super) async fn run(args: &CreateArgs, connect_args: &ConnectArgs, json: bool) -> Outcome {
+pub(super) async fn run(
+    args: &CreateArgs,
+    store: Option<Store>,
+    connect_args: &ConnectArgs,
+    json: bool,
+) -> Outcome {
     let until = point_in_time(args.until)?;
     let client = connect(connect_args).await?;
     let mut interrupt = Interrupt::listen()?;
     let admin = client.admin();
     let readers = Readers {
         admin: &admin,
-        sink: RefCell::new(Sink::create(&args.backup)?),
+        sink: Sink::create(&args.backup, store)?,
         until,
         waiting_since: Cell::new(Instant::now()),
         transaction_wait: args.transaction_wait,
@@ -100,26 +106,35 @@ pub(super) async fn run(args: &CreateArgs, connect_args: &ConnectArgs, json: boo
         warnings: RefCell::default(),
         left_out: RefCell::default(),
     };
-    let created_at_ms = moment::now().millis();
-    let topics = tokio::select! {
-        topics = readers.read_all(args, connect_args.timeout) => topics?,
-        () = interrupt.wait() => {
-            return Err(Failure::new(Exit::Interrupted, "interrupted", "interrupted; no backup was made"));
-        }
+    let writing = async {
+        readers.sink.begin().await?;
+        readers.waiting_since.set(Instant::now());
+        let created_at_ms = moment::now().millis();
+        let topics = readers.read_all(args, connect_args.timeout).await?;
+        let manifest = Manifest {
+            format: FORMAT,
+            cluster_id: client.cluster_id().to_string(),
+            created_at_ms,
+            until_ms: until.map(Timestamp::millis),
+            warnings: readers.warnings.take(),
+            topics,
+        };
+        let checksum = readers.sink.finish(&manifest).await?;
+        Ok::<_, Failure>((manifest, checksum))
+    };
+    let written = tokio::select! {
+        written = writing => written,
+        () = interrupt.wait() => Err(Failure::new(Exit::Interrupted, "interrupted", "interrupted; no backup was made")),
     };
     readers.progress.finish();
-    let manifest = Manifest {
-        format: FORMAT,
-        cluster_id: client.cluster_id().to_string(),
-        created_at_ms,
-        until_ms: until.map(Timestamp::millis),
-        warnings: readers.warnings.into_inner(),
-        topics,
+    let (manifest, checksum) = match written {
+        Ok(written) => written,
+        Err(failure) => {
+            readers.sink.abandon().await;
+            return Err(failure);
+        }
     };
-    let sink = readers.sink.into_inner();
-    let is_stdout = sink.is_stdout();
-    let checksum = sink.finish(&manifest)?;
-    match is_stdout {
+    match readers.sink.is_stdout() {
         true => show::note(&manifest, &checksum, json),
         false => show::print(&manifest, &checksum, json)?,
     }
@@ -307,7 +322,7 @@ impl Readers<'_> {
                         "{name}: the records before offset {start} were deleted during the backup"
                     ));
                     for file in files.drain(..) {
-                        self.sink.borrow().discard(&file_name(place, file.base))?;
+                        self.sink.discard(&file_name(place, file.base)).await?;
                     }
                     capture.restart(start);
                     continue;
@@ -327,7 +342,7 @@ impl Readers<'_> {
             self.records
                 .update(|sum| sum + capture.summary().records.saturating_sub(records));
             self.progress.advance(bytes, self.records.get());
-            self.write(place, capture.take_files(false), files)?;
+            self.write(place, capture.take_files(false), files).await?;
             // Transactions that were open at the ends share one wait, however many partitions they have.
             let waiting = if is_held && capture.is_before_target(offset) {
                 self.waiting_since.get()
@@ -353,7 +368,7 @@ impl Readers<'_> {
                 break;
             }
         }
-        self.write(place, capture.take_files(true), files)
+        self.write(place, capture.take_files(true), files).await
     }
 
     fn warn_of_gaps(&self, source: &Source, part: &Part) {
@@ -372,20 +387,19 @@ impl Readers<'_> {
         }
     }
 
-    fn write(
+    async fn write(
         &self,
         place: Place,
         ready: Vec<(u64, Vec<u8>)>,
         files: &mut Vec<manifest::File>,
     ) -> Result<(), Failure> {
         for (base, bytes) in ready {
-            let name = file_name(place, base);
-            self.sink.borrow_mut().add(&name, &bytes)?;
             files.push(manifest::File {
                 base,
                 bytes: bytes.len() as u64,
                 sha256: sha256(&bytes),
             });
+            self.sink.add(&file_name(place, base), bytes).await?;
         }
         Ok(())
     }

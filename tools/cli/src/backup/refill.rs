@@ -74,7 +74,7 @@ impl<'a> Refill<'a> {
         let Scanned { start, end, .. } = *self.scanned;
         let files = &archive.manifest.topics[place.0].partitions[place.1].files;
         for file in files.iter().take_while(|file| file.base < end) {
-            let bytes = archive.read(place, file)?;
+            let bytes = archive.read(place, file).await?;
             for (header, batch) in Batches::new(&bytes).map_while(Result::ok) {
                 if header.next_offset().get() > end {
                     break;

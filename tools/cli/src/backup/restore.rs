@@ -15,6 +15,7 @@ use highwater_client::{
 };
 use highwater_config::units::{parse_duration, parse_size};
 use highwater_config::{RESTORE_ID, TopicOverrides, kafka};
+use highwater_objects::Store;
 use highwater_protocol::metadata_version::KAFKA_SETTINGS;
 use ring::digest::{SHA256, digest};
 use serde_json::json;
@@ -41,8 +42,8 @@ const RETENTION: &str = "retention.ms";
 The topics must not exist. Producers and consumers wait until the restore is complete and verified. After an
 interruption, the same command continues; `highwater topic delete` gives the restore up.")]
 pub(super) struct RestoreArgs {
-    /// A directory, a tar file, or - for a tar on stdin. A pipe or a gzipped tar is copied to TMPDIR
-    backup: PathBuf,
+    /// A directory, a tar file, s3://BUCKET/PREFIX, or - for a tar on stdin. A pipe or a gzipped tar is copied to TMPDIR
+    pub(super) backup: PathBuf,
     /// Only these topics of the backup, with commas or repeated [default: all]
     #[arg(long = "topic", value_name = "NAME", value_delimiter = ',')]
     topics: Vec<TopicName>,
@@ -92,11 +93,16 @@ struct Restore<'a> {
     drops_texts: bool,
 }
 
-pub(super) async fn run(args: &RestoreArgs, connect_args: &ConnectArgs, json: bool) -> Outcome {
+pub(super) async fn run(
+    args: &RestoreArgs,
+    store: Option<Store>,
+    connect_args: &ConnectArgs,
+    json: bool,
+) -> Outcome {
     let until = point_in_time(args.until)?;
     let overrides =
         TopicOverrides::parse(args.configs.clone()).map_err(|e| Failure::usage(e.to_string()))?;
-    let archive = Archive::open(&args.backup)?;
+    let archive = Archive::open(&args.backup, store).await?;
     let is_in_time = until.is_some() || archive.manifest.until_ms.is_some();
     let overrides = overrides.iter().map(|(key, value)| (key.to_owned(), value));
     let admin = connect(connect_args).await?.admin();
@@ -130,7 +136,7 @@ pub(super) async fn run(args: &RestoreArgs, connect_args: &ConnectArgs, json: bo
         ));
     }
     let mut targets = restore.sort_out(restore.select()?, &mut warnings).await?;
-    restore.verify(&mut targets, &mut warnings)?;
+    restore.verify(&mut targets, &mut warnings).await?;
     if is_in_time
         && !restore.has_groups
         && !args.no_groups
@@ -274,7 +280,7 @@ impl<'a> Restore<'a> {
         })
     }
 
-    fn verify(
+    async fn verify(
         &self,
         targets: &mut [Target<'_>],
         warnings: &mut Vec<String>,
@@ -284,7 +290,7 @@ impl<'a> Restore<'a> {
         for target in &mut *targets {
             for partition in 0..target.entry.partitions.len() {
                 let place = (target.index, partition);
-                let scanned = scan(self.archive, place, self.until, &progress)?;
+                let scanned = scan(self.archive, place, self.until, &progress).await?;
                 let name = format!("{}/{partition}", target.name);
                 if scanned.is_cut && scanned.has_gaps && target.entry.is_compacted() {
                     warnings.push(format!("{name} {}", show::COMPACTED_BEFORE_CUT));

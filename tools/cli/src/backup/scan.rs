@@ -1,11 +1,13 @@
 //! Verifies a partition of a backup, and finds out what a restore of it writes.
 
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use highwater_client::{Timestamp, TransactionResult};
 use highwater_protocol::compacted_batch::Remains;
 use highwater_protocol::control_batch::Control;
 use highwater_protocol::record_batch::{BatchHeader, clear_producer, verify_batch};
 use highwater_protocol::restored_batch::verify_restored_batch;
 
+use super::AT_ONCE;
 use super::archive::Archive;
 use super::cut::{Ledger, up_to};
 use super::manifest::{Partition, Place};
@@ -109,7 +111,7 @@ impl Scanned {
 }
 
 /// Reads all files of a partition, also those behind the point in time.
-pub(super) fn scan(
+pub(super) async fn scan(
     archive: &Archive,
     place: Place,
     until: Option<Timestamp>,
@@ -125,8 +127,9 @@ pub(super) fn scan(
     let first = partition.files.first();
     let mut next = first.map_or(partition.start, |file| file.base.min(partition.start));
     let mut plain = Vec::new();
-    for file in &partition.files {
-        let bytes = archive.read(place, file)?;
+    let reads = stream::iter(&partition.files).map(|file| archive.read(place, file));
+    let mut reads = reads.buffered(AT_ONCE);
+    while let Some(bytes) = reads.try_next().await? {
         let mut rest = &bytes[..];
         while !rest.is_empty() {
             let damaged = |problem: String| {
@@ -149,7 +152,7 @@ pub(super) fn scan(
             scanned.add(&header, batch, until).map_err(damaged)?;
             next = header.next_offset().get();
         }
-        progress.add_bytes(file.bytes);
+        progress.add_bytes(bytes.len() as u64);
     }
     if next != partition.end || !scanned.is_cut && scanned.records() != partition.records {
         let problem = "the files do not have the records that the manifest lists";

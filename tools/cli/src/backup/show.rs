@@ -3,9 +3,11 @@
 use std::path::Path;
 
 use highwater_client::Timestamp;
+use highwater_objects::Store;
 use serde_json::{Value, json};
 
 use super::archive::{Archive, VERDICTS};
+use super::bucket::STORE_FAILED;
 use super::manifest::{Manifest, Topic};
 use super::scan::scan;
 use crate::exit::{Exit, Failure, Failures, Outcome};
@@ -17,14 +19,14 @@ use crate::progress::Progress;
 pub(super) const COMPACTED_BEFORE_CUT: &str =
     "is compacted: a key that was written again after the point in time may be missing";
 
-pub(super) fn show(path: &Path, json: bool) -> Outcome {
-    let archive = Archive::open(path)?;
+pub(super) async fn show(path: &Path, store: Option<Store>, json: bool) -> Outcome {
+    let archive = Archive::open(path, store).await?;
     print(&archive.manifest, &archive.checksum, json)?;
     Ok(Exit::Ok)
 }
 
 /// Reports every damaged partition.
-pub(super) fn verify(path: &Path, json: bool) -> Outcome {
+pub(super) async fn verify(path: &Path, store: Option<Store>, json: bool) -> Outcome {
     let judge = |failure: Failure| match VERDICTS.contains(&&*failure.code) {
         true => Failure {
             exit: Exit::Findings,
@@ -32,14 +34,23 @@ pub(super) fn verify(path: &Path, json: bool) -> Outcome {
         },
         false => failure,
     };
-    let archive = Archive::open(path).map_err(judge)?;
+    let archive = Archive::open(path, store).await.map_err(judge)?;
     let topics = &archive.manifest.topics;
     let progress = Progress::bytes(Some(topics.iter().map(Topic::bytes).sum()));
     let places = topics.iter().enumerate();
     let places =
         places.flat_map(|(at, topic)| (0..topic.partitions.len()).map(move |one| (at, one)));
-    let damage = places.filter_map(|place| scan(&archive, place, None, &progress).err());
-    let damage: Vec<_> = damage.collect();
+    let mut damage = Vec::new();
+    for place in places {
+        if let Err(failure) = scan(&archive, place, None, &progress).await {
+            // Each further partition would wait for the store again.
+            let is_last = failure.code == STORE_FAILED;
+            damage.push(failure);
+            if is_last {
+                break;
+            }
+        }
+    }
     progress.finish();
     let mut failures = Failures::new(json);
     damage.into_iter().for_each(|one| failures.add(judge(one)));

@@ -1,5 +1,6 @@
-//! Writes the files of a backup to a directory, a tar file or stdout.
+//! Writes the files of a backup to a directory, a tar file, stdout or a store.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, IsTerminal as _, Write};
@@ -9,14 +10,82 @@ use std::path::{Path, PathBuf};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use highwater_objects::Store;
 
 use super::manifest::{MANIFEST, MANIFEST_BYTES_MAX, Manifest, SEAL, seal, sha256};
 use super::packing::Packing;
+use super::upload::Upload;
 use crate::exit::{Exit, Failure};
 use crate::moment;
 
-/// A backup that is being written. If it is dropped before [`Sink::finish`], its files are removed.
-pub(super) struct Sink {
+/// A backup that is being written. The readers of all partitions share it.
+pub(super) enum Sink {
+    Local(RefCell<Local>),
+    Store(Upload),
+}
+
+impl Sink {
+    /// `store` is that of the path, if it is a URL.
+    pub(super) fn create(path: &Path, store: Option<Store>) -> Result<Self, Failure> {
+        Ok(match store {
+            Some(store) => Self::Store(Upload::new(store)),
+            None => Self::Local(RefCell::new(Local::create(path)?)),
+        })
+    }
+
+    /// The part of the creation that may wait, and so may be interrupted.
+    pub(super) async fn begin(&self) -> Result<(), Failure> {
+        match self {
+            Self::Local(_) => Ok(()),
+            Self::Store(upload) => upload.begin().await,
+        }
+    }
+
+    pub(super) fn is_stdout(&self) -> bool {
+        matches!(self, Self::Local(local) if matches!(local.borrow().target, Target::Stdout(_)))
+    }
+
+    pub(super) async fn add(&self, name: &str, bytes: Vec<u8>) -> Result<(), Failure> {
+        match self {
+            Self::Local(local) => local.borrow_mut().add(name, &bytes),
+            Self::Store(upload) => upload.add(name, bytes).await,
+        }
+    }
+
+    pub(super) async fn discard(&self, name: &str) -> Result<(), Failure> {
+        match self {
+            Self::Local(local) => local.borrow().discard(name)?,
+            Self::Store(upload) => upload.discard(name).await,
+        }
+        Ok(())
+    }
+
+    /// Completes the backup, durably. Returns the checksum of the manifest.
+    pub(super) async fn finish(&self, manifest: &Manifest) -> Result<String, Failure> {
+        let unreadable = |problem| Failure::error(format!("cannot back this up: {problem}"));
+        manifest.check().map_err(unreadable)?;
+        let text = serde_json::to_vec_pretty(manifest).map_err(|e| unreadable(e.to_string()))?;
+        if text.len() as u64 > MANIFEST_BYTES_MAX {
+            return Err(unreadable("the manifest is too large".to_owned()).hint("use --topic"));
+        }
+        let checksum = sha256(&text);
+        match self {
+            Self::Local(local) => local.borrow_mut().finish(&text, &seal(&checksum))?,
+            Self::Store(upload) => upload.finish(text, seal(&checksum)).await?,
+        }
+        Ok(checksum)
+    }
+
+    /// Removes the files of a backup that has failed.
+    pub(super) async fn abandon(self) {
+        if let Self::Store(upload) = self {
+            upload.abandon().await;
+        }
+    }
+}
+
+/// A backup on this machine. If it is dropped before [`Local::finish`], its files are removed.
+pub(super) struct Local {
     path: PathBuf,
     target: Target,
     is_complete: bool,
@@ -30,9 +99,9 @@ enum Target {
     Stdout(tar::Builder<File>),
 }
 
-impl Sink {
+impl Local {
     /// Begins a backup. An existing file is never replaced, and a directory must be empty.
-    pub(super) fn create(path: &Path) -> Result<Self, Failure> {
+    fn create(path: &Path) -> Result<Self, Failure> {
         let target = if path == Path::new("-") {
             if io::stdout().is_terminal() {
                 return Err(
@@ -70,12 +139,8 @@ impl Sink {
         }
     }
 
-    pub(super) fn is_stdout(&self) -> bool {
-        matches!(self.target, Target::Stdout(_))
-    }
-
     /// Adds a file.
-    pub(super) fn add(&mut self, name: &str, bytes: &[u8]) -> Result<(), Failure> {
+    fn add(&mut self, name: &str, bytes: &[u8]) -> Result<(), Failure> {
         let written = match &mut self.target {
             Target::Directory(unsynced) => {
                 let path = self.path.join(name);
@@ -90,7 +155,7 @@ impl Sink {
     }
 
     /// Removes a file that the manifest will not list. In a tar it stays, and readers ignore it.
-    pub(super) fn discard(&self, name: &str) -> Result<(), Failure> {
+    fn discard(&self, name: &str) -> Result<(), Failure> {
         match self.target {
             Target::Directory(_) => fs::remove_file(self.path.join(name)),
             Target::Tar(_) | Target::Gzip(_) | Target::Stdout(_) => Ok(()),
@@ -98,19 +163,11 @@ impl Sink {
         .map_err(|error| unwritable(&self.path, &error))
     }
 
-    /// Completes the backup, durably. Returns the checksum of the manifest.
-    pub(super) fn finish(mut self, manifest: &Manifest) -> Result<String, Failure> {
-        let unreadable = |problem| Failure::error(format!("cannot back this up: {problem}"));
-        manifest.check().map_err(unreadable)?;
-        let text = serde_json::to_vec_pretty(manifest).map_err(|e| unreadable(e.to_string()))?;
-        if text.len() as u64 > MANIFEST_BYTES_MAX {
-            return Err(unreadable("the manifest is too large".to_owned()).hint("use --topic"));
-        }
-        let checksum = sha256(&text);
-        self.add(MANIFEST, &text)?;
+    fn finish(&mut self, manifest: &[u8], seal: &str) -> Result<(), Failure> {
+        self.add(MANIFEST, manifest)?;
         // After a power loss, a seal must not exist without the files for which it vouches.
         self.sync()?;
-        self.add(SEAL, seal(&checksum).as_bytes())?;
+        self.add(SEAL, seal.as_bytes())?;
         let finished = match &mut self.target {
             Target::Directory(_) => Ok(()),
             Target::Tar(tar) | Target::Stdout(tar) => tar.finish(),
@@ -119,7 +176,7 @@ impl Sink {
         finished.map_err(|error| unwritable(&self.path, &error))?;
         self.sync()?;
         self.is_complete = true;
-        Ok(checksum)
+        Ok(())
     }
 
     fn sync(&mut self) -> Result<(), Failure> {
@@ -140,7 +197,7 @@ impl Sink {
     }
 }
 
-impl Drop for Sink {
+impl Drop for Local {
     fn drop(&mut self) {
         // Files that cannot be removed do no harm, because they have no seal.
         let _ = match self.target {
@@ -158,7 +215,7 @@ impl Drop for Sink {
 }
 
 /// The extension in lower case, unless the path names a directory: one that exists, or with a slash at its end.
-fn file_extension(path: &Path) -> Option<String> {
+pub(super) fn file_extension(path: &Path) -> Option<String> {
     let is_directory = path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/");
     let extension = path.extension().filter(|_| !is_directory)?;
     Some(extension.to_str()?.to_ascii_lowercase())

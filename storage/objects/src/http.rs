@@ -1,0 +1,212 @@
+//! The library's transport: HTTP/1.1 with keep-alive, without proxies and redirections.
+//!
+//! Each answer is read to its end here. So it has a size limit, and the library's retries cover a body that is cut off.
+
+use std::error::Error as StdError;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_security::tls::{ClientTls, explain};
+use http_body_util::BodyExt as _;
+use hyper::Uri;
+use hyper::body::{Body as _, Incoming};
+use hyper::client::conn::http1::{Builder, SendRequest};
+use hyper::header::{CONTENT_RANGE, HOST, HeaderValue, USER_AGENT};
+use hyper_util::rt::TokioIo;
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
+    HttpResponse, HttpService,
+};
+use parking_lot::Mutex;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::TlsConnector;
+
+use crate::error::{Error, causes};
+use crate::stall::Watched;
+
+/// For answers other than objects. The largest is a page of a listing.
+const ANSWER_BYTES_MAX: u64 = 8 << 20;
+
+/// The extension of a request for an object.
+#[derive(Clone, Copy)]
+pub(crate) struct BytesMax(pub(crate) u64);
+
+type Sender = SendRequest<HttpRequestBody>;
+
+/// An [`Error`] is final. Anything else is a fault of the connection, and worth a retry.
+type Fault = Box<dyn StdError + Send + Sync>;
+
+/// With or without TLS, so that hyper's client is compiled once.
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Http {
+    tls: Option<Arc<ClientConfig>>,
+    patience: Duration,
+    /// Connections with their origins, the most recently used last.
+    idle: Arc<Mutex<Vec<(String, Sender)>>>,
+}
+
+impl HttpConnector for Http {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for Http {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let scheme = request.uri().scheme_str().unwrap_or_default();
+        let origin = format!("{scheme}://{}", host_and_port(request.uri()));
+        let response = self.exchange(&origin, request).await;
+        response.map_err(|fault| match fault.downcast::<Error>() {
+            Ok(error) => HttpError::new(HttpErrorKind::Unknown, *error),
+            Err(fault) => {
+                let cause = causes(&*fault).last().map(ToString::to_string);
+                let message = format!("{origin}: {}", cause.unwrap_or_default());
+                // The kind that is retried for every method: all our requests can be repeated.
+                HttpError::new(HttpErrorKind::Request, Error::Failed(message))
+            }
+        })
+    }
+}
+
+impl Http {
+    pub(crate) fn new(trust_file: Option<&Path>, patience: Duration) -> Result<Self, Error> {
+        let tls = trust_file.map(|path| ClientTls::from_files(path, None));
+        let tls = tls.transpose();
+        let tls = tls.map_err(|error| Error::Invalid(format!("the trust file {error}")))?;
+        Ok(Self {
+            tls: tls.as_ref().map(ClientTls::config),
+            patience,
+            idle: Arc::default(),
+        })
+    }
+
+    async fn exchange(
+        &self,
+        origin: &str,
+        mut request: HttpRequest,
+    ) -> Result<HttpResponse, Fault> {
+        let uri = request.uri().clone();
+        let bytes_max = request.extensions().get::<BytesMax>().copied();
+        *request.uri_mut() = uri
+            .path_and_query()
+            .cloned()
+            .map(Uri::from)
+            .unwrap_or_default();
+        let headers = request.headers_mut();
+        headers.insert(HOST, HeaderValue::from_str(&host_and_port(&uri))?);
+        headers.insert(USER_AGENT, HeaderValue::from_static("highwater"));
+
+        let mut sender = self.sender(origin, &uri).await?;
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        if head.status.is_redirection() {
+            let message =
+                format!("{origin} redirects the request; check the region and the endpoint");
+            return Err(Error::Failed(message).into());
+        }
+        // The library adds 1 to the end of a range without a check.
+        let range = head
+            .headers
+            .get(CONTENT_RANGE)
+            .and_then(|range| range.to_str().ok());
+        if range.is_some_and(|range| range.contains(&u64::MAX.to_string())) {
+            return Err(Error::bad_answer().into());
+        }
+        let (bytes_max, excess) = match bytes_max {
+            Some(BytesMax(bytes)) if head.status.is_success() => (bytes, Error::TooLarge),
+            _ => (ANSWER_BYTES_MAX, Error::bad_answer()),
+        };
+        let body = read(body, bytes_max).await?.ok_or(excess)?;
+        // After a refusal, the server may not have read all of the request.
+        if head.status.is_success() {
+            self.idle.lock().push((origin.to_owned(), sender));
+        }
+        Ok(HttpResponse::from_parts(head, body.into()))
+    }
+
+    fn take_idle(&self, origin: &str) -> Option<Sender> {
+        let mut idle = self.idle.lock();
+        let at = idle.iter().rposition(|(of, _)| of == origin)?;
+        Some(idle.remove(at).1)
+    }
+
+    /// An idle connection that is still open, or else a new one.
+    async fn sender(&self, origin: &str, uri: &Uri) -> Result<Sender, Fault> {
+        while let Some(mut sender) = self.take_idle(origin) {
+            if sender.ready().await.is_ok() {
+                return Ok(sender);
+            }
+        }
+        let stream = TokioIo::new(self.open(uri).await?);
+        let mut builder = Builder::new();
+        // Otherwise hyper copies each body into its own buffer.
+        builder.writev(true);
+        let (sender, connection) = builder.handshake::<_, HttpRequestBody>(stream).await?;
+        // Its errors reach the request, and it ends with the sender.
+        tokio::spawn(connection);
+        Ok(sender)
+    }
+
+    async fn open(&self, uri: &Uri) -> Result<Box<dyn Stream>, Fault> {
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        let port = uri.port_u16();
+        if uri.scheme_str() == Some("http") {
+            let socket = Watched::connect(host, port.unwrap_or(80), self.patience).await?;
+            return Ok(Box::new(socket));
+        }
+        let Some(tls) = &self.tls else {
+            return Err(Error::invalid("HTTPS needs a trust file, and there is none").into());
+        };
+        let name = ServerName::try_from(host.to_owned())?;
+        let socket = Watched::connect(host, port.unwrap_or(443), self.patience).await?;
+        let stream = TlsConnector::from(Arc::clone(tls))
+            .connect(name, socket)
+            .await;
+        let stream = stream.map_err(|error| handshake_fault(host, error))?;
+        Ok(Box::new(stream))
+    }
+}
+
+fn handshake_fault(host: &str, error: io::Error) -> Fault {
+    let cause = error.get_ref();
+    let words = match cause.and_then(|cause| cause.downcast_ref::<rustls::Error>()) {
+        Some(cause @ rustls::Error::InvalidCertificate(_)) => explain(cause),
+        Some(cause) => cause.to_string(),
+        None => return error.into(),
+    };
+    Error::Failed(format!("TLS with {host} fails: {words}")).into()
+}
+
+fn host_and_port(uri: &Uri) -> String {
+    let host = uri.host().unwrap_or_default();
+    match uri.port_u16() {
+        Some(port) => format!("{host}:{port}"),
+        None => host.to_owned(),
+    }
+}
+
+/// `None` if the body has, or announces, more than `bytes_max`.
+async fn read(mut body: Incoming, bytes_max: u64) -> hyper::Result<Option<Vec<u8>>> {
+    let announced = body.size_hint().lower();
+    let mut bytes = Vec::new();
+    if announced > bytes_max || bytes.try_reserve_exact(announced as usize).is_err() {
+        return Ok(None);
+    }
+    while let Some(frame) = body.frame().await {
+        let data = frame?.into_data().unwrap_or_default();
+        if (bytes.len() + data.len()) as u64 > bytes_max {
+            return Ok(None);
+        }
+        bytes.extend_from_slice(&data);
+    }
+    Ok(Some(bytes))
+}

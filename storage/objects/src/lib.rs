@@ -1,0 +1,21 @@
+//! Named objects in a bucket of S3, Google Cloud Storage or Azure, or in a directory: see [`Store`].
+//!
+//! Servers disagree on conditional writes, checksums and the order of listings, so nothing here relies on them. Their answers are
+//! untrusted input.
+#![forbid(unsafe_code)]
+
+mod bucket;
+mod credentials;
+mod directory;
+mod error;
+mod http;
+mod location;
+mod options;
+mod providers;
+mod stall;
+mod store;
+
+pub use credentials::Credentials;
+pub use error::Error;
+pub use options::Options;
+pub use store::Store;

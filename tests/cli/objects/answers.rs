@@ -1,0 +1,183 @@
+//! What a store makes of good and bad answers.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use highwater_protocol::ids::NodeId;
+use highwater_security::pki::{Holder, Pki};
+use highwater_security::tls::{self, ServerTls};
+
+use super::assert_says;
+use super::mock::{Mock, Reply, answer, ok};
+use highwater_objects::{Error, Store};
+
+async fn answering(script: &[Reply]) -> Store {
+    Mock::start(script, None).await.store(|_| {})
+}
+
+async fn impatient(millis: u64, script: &[Reply]) -> Store {
+    let mock = Mock::start(script, None).await;
+    mock.store(|options| options.patience = Duration::from_millis(millis))
+}
+
+/// An answer that lacks the end of its body.
+fn unfinished() -> String {
+    answer(200, "", "hello").replace("hello", "he")
+}
+
+fn refusal(status: u16, code: &str) -> Reply {
+    let body = format!("<Error><Code>{code}</Code><Token>s3cret-token</Token></Error>");
+    Reply::Send(answer(status, "", &body))
+}
+
+fn page(keys: &[&str], next: &str) -> Reply {
+    let rest = "<Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified>";
+    let entry = |key: &&str| format!("<Contents><Key>{key}</Key>{rest}</Contents>");
+    let entries: String = keys.iter().map(entry).collect();
+    let next = format!("<NextContinuationToken>{next}</NextContinuationToken>");
+    ok(&format!(
+        "<ListBucketResult>{entries}{next}</ListBucketResult>"
+    ))
+}
+
+#[tokio::test]
+async fn a_write_is_repeated_on_one_connection_until_it_reads_back() {
+    let mock = Mock::start(&[ok(""), ok("hellO"), ok(""), ok("hello")], None).await;
+    let store = mock.store(|_| {});
+    store.put("x", "hello".into()).await.unwrap();
+    let requests = mock.requests.lock();
+    assert_eq!(requests.len(), 4);
+    for ((connection, head), method) in requests.iter().zip(["PUT", "GET", "PUT", "GET"]) {
+        assert_eq!(*connection, 0);
+        assert!(head.starts_with(&format!("{method} /b/p/x ")), "{head}");
+        assert!(head.contains("Credential=s3cret-id/") && head.contains(": s3cret-token=\r"));
+    }
+    assert!(!format!("{store:?}").contains("s3cret"));
+}
+
+#[tokio::test]
+async fn a_write_that_never_reads_back_fails() {
+    for stored in [
+        ok("hellO"),
+        ok("hell"),
+        ok("hello!"),
+        refusal(404, "NoSuchKey"),
+    ] {
+        let store = answering(&[ok(""), stored]).await;
+        assert_eq!(store.put("x", "hello".into()).await, Err(Error::Differs));
+    }
+}
+
+#[tokio::test]
+async fn cuts_overload_and_stalls_are_retried() {
+    let script = [
+        Reply::Cut(String::new()),
+        Reply::Cut(unfinished()),
+        refusal(503, "SlowDown"),
+        Reply::Send(unfinished()),
+        ok("hello"),
+    ];
+    let store = impatient(1000, &script).await;
+    assert_eq!(store.get("x", 5).await.unwrap(), "hello");
+}
+
+#[tokio::test]
+async fn a_request_ends_without_progress_but_not_for_being_slow() {
+    for sent in [String::new(), unfinished()] {
+        let store = impatient(200, &[Reply::Send(sent)]).await;
+        assert_says(&store.get("x", 5).await.unwrap_err(), "no progress");
+    }
+    let store = impatient(700, &[Reply::Drip(answer(200, "", "hello"))]).await;
+    assert_eq!(store.get("x", 5).await.unwrap(), "hello");
+}
+
+#[tokio::test]
+async fn huge_answers_are_not_read() {
+    let announced = format!("HTTP/1.1 200 X\r\ncontent-length: {}\r\n\r\n", 1_u64 << 60);
+    for reply in [Reply::Send(announced), Reply::Endless(200)] {
+        let store = answering(&[reply]).await;
+        assert_eq!(store.get("x", 5).await, Err(Error::TooLarge));
+        assert_says(&store.list(5).await.unwrap_err(), "no valid answer");
+    }
+    let store = answering(&[Reply::Endless(403)]).await;
+    assert_says(&store.get("x", 5).await.unwrap_err(), "no valid answer");
+}
+
+#[tokio::test]
+async fn only_the_range_that_was_asked_for_is_accepted() {
+    let part = |range: &str, body: &str| {
+        let header = format!("content-range: bytes {range}\r\n");
+        Reply::Send(answer(206, &header, body))
+    };
+    for (reply, expected) in [
+        (part("1-2/5", "el"), Some("el")),
+        (part("1-1/2", "e"), Some("e")),
+        (refusal(416, "InvalidRange"), Some("")),
+        (part("0-1/5", "he"), None),
+        (part("1-2/5", "e"), None),
+        (part("1-18446744073709551615/5", "el"), None),
+        (ok("he"), None),
+    ] {
+        let read = answering(&[reply]).await.get_range("x", 1..3).await;
+        assert_eq!(read.ok().as_deref(), expected.map(str::as_bytes));
+    }
+}
+
+#[tokio::test]
+async fn a_listing_is_sorted_and_ends() {
+    let pages = [
+        page(&["p/", "p/c", "q/x"], "t"),
+        page(&[], "u"),
+        page(&["p/a", "p/c"], ""),
+    ];
+    let store = answering(&pages).await;
+    assert_eq!(store.list(9).await.unwrap(), ["a", "c"]);
+    assert_eq!(store.list(1).await.unwrap(), ["c"]);
+    let long = "x".repeat(100_000);
+    for reply in [
+        page(&["p/a"], "again"),
+        page(&["p/../a"], ""),
+        page(&[long.as_str()], ""),
+        page(&[], &long),
+        ok("<"),
+    ] {
+        let store = answering(&[reply]).await;
+        assert_says(&store.list(9).await.unwrap_err(), "no valid answer");
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_is_named_but_not_quoted() {
+    for (reply, reason) in [
+        (refusal(403, "ExpiredToken"), "403 (ExpiredToken)"),
+        (refusal(400, "s3cret-token"), "400 (Bad Request)"),
+        (refusal(404, "NoSuchBucket"), "NoSuchBucket"),
+        (refusal(404, "NoSuchKey"), "does not exist"),
+        (refusal(301, "PermanentRedirect"), "check the region"),
+    ] {
+        let store = answering(&[reply]).await;
+        assert_says(&store.get("x", 5).await.unwrap_err(), reason);
+    }
+}
+
+#[tokio::test]
+async fn https_trusts_only_the_trust_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = NodeId::new(1);
+    let holder = Holder::Node(node);
+    let until = UNIX_EPOCH + Duration::from_secs(tls::now().unsigned_abs() + 86_400);
+    let [own, other] = ["own", "other"].map(|name| {
+        let pki = Pki::create(&dir.path().join(name), None).unwrap();
+        pki.issue(&holder, &["127.0.0.1".to_owned()], until)
+            .unwrap();
+        pki
+    });
+    let server = ServerTls::from_files(own.key_files(&holder)).unwrap();
+    let mock = Mock::start(&[ok("hello")], Some(server.config(|_| {}).into())).await;
+    let trusting = |pki: &Pki| {
+        mock.store(|options| options.trust_file = Some(pki.broker_files(node).node_trust))
+    };
+    assert_eq!(trusting(&own).get("x", 5).await.unwrap(), "hello");
+    for store in [trusting(&other), mock.store(|_| {})] {
+        assert_says(&store.get("x", 5).await.unwrap_err(), "trust file");
+    }
+}

@@ -1,0 +1,109 @@
+//! The options for a backup in a bucket, and the failures of its store.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use highwater_client::system_trust_file;
+use highwater_objects::{Credentials, Error, Options, Store};
+use highwater_protocol::variable::meant;
+
+use super::packing::Packing;
+use super::sink::file_extension;
+use crate::exit::{Exit, Failure};
+
+/// The code of a failure that says nothing about the backup.
+pub(super) const STORE_FAILED: &str = "StoreFailed";
+
+const HINT: &str = "docs/reference/BUCKETS.md explains the --store options and credentials";
+
+// The variables are read below: clap would take an empty one as a value, and print the values in its help.
+#[derive(Debug, Default, PartialEq, Args)]
+#[command(next_help_heading = "Options for buckets")]
+pub(super) struct BucketArgs {
+    /// The server, if it is not the provider's own [env: HIGHWATER_CLI_STORE_ENDPOINT=, AWS_ENDPOINT_URL=]
+    #[arg(long, value_name = "URL", global = true)]
+    store_endpoint: Option<String>,
+    /// The region of an S3 bucket [default: us-east-1] [env: HIGHWATER_CLI_STORE_REGION=, AWS_REGION=]
+    #[arg(long, value_name = "NAME", global = true)]
+    store_region: Option<String>,
+    /// Trust the authorities in this file [default: the system's] [env: HIGHWATER_CLI_STORE_TRUST=, AWS_CA_BUNDLE=]
+    #[arg(long, value_name = "FILE", global = true)]
+    store_trust: Option<String>,
+    /// `environment`, a file, or `platform` for the identity of the instance or pod [default: environment] [env: HIGHWATER_CLI_STORE_CREDENTIALS=]
+    #[arg(long, value_name = "SOURCE", global = true)]
+    store_credentials: Option<String>,
+    /// Allow an http:// endpoint beyond loopback, to which records travel unencrypted
+    #[arg(long, global = true)]
+    store_allow_http: bool,
+}
+
+impl BucketArgs {
+    /// The store that a backup names; `None` unless it is a URL.
+    pub(super) fn open(&self, backup: &Path, patience: Duration) -> Result<Option<Store>, Failure> {
+        let url = backup.to_str().unwrap_or_default();
+        let scheme = url.split_once("://").map(|(scheme, _)| scheme);
+        let scheme = scheme.filter(|scheme| !scheme.contains('/'));
+        if matches!(scheme, None | Some("file")) && *self != Self::default() {
+            return Err(Failure::usage("the --store options are for a bucket")
+                .hint("name the backup as s3://BUCKET/PREFIX"));
+        }
+        let Some(scheme) = scheme else {
+            return Ok(None);
+        };
+        let extension = file_extension(backup).unwrap_or_default();
+        if extension == "tar" || Packing::of_extension(&extension).is_some() {
+            return Err(
+                Failure::usage("a URL names a prefix, not a tar or a compressed file")
+                    .hint("leave out the extension, or name the backup `-` and use a pipe"),
+            );
+        }
+        let store = Store::open(url, &self.options(scheme == "s3", patience));
+        store
+            .map(Some)
+            .map_err(|error| Failure::usage(error.to_string()).hint(HINT))
+    }
+
+    fn options(&self, is_s3: bool, patience: Duration) -> Options {
+        let find = |flag: &Option<String>, ours: &str, of_aws: &[&str]| {
+            let of_aws = of_aws.iter().copied().find_map(variable).filter(|_| is_s3);
+            let ours = variable(&format!("HIGHWATER_CLI_STORE_{ours}"));
+            flag.clone().or(ours).or(of_aws)
+        };
+        let (endpoints, regions) = (
+            ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"],
+            ["AWS_REGION", "AWS_DEFAULT_REGION"],
+        );
+        let trust = find(&self.store_trust, "TRUST", &["AWS_CA_BUNDLE"]);
+        Options {
+            endpoint: find(&self.store_endpoint, "ENDPOINT", &endpoints),
+            region: find(&self.store_region, "REGION", &regions),
+            trust_file: trust.map(PathBuf::from).or_else(system_trust_file),
+            credentials: match find(&self.store_credentials, "CREDENTIALS", &[]).as_deref() {
+                None | Some("environment") => Credentials::Environment,
+                Some("platform") => Credentials::Platform,
+                Some(file) => Credentials::File(file.into()),
+            },
+            allow_http: self.store_allow_http,
+            patience,
+        }
+    }
+}
+
+fn variable(name: &str) -> Option<String> {
+    let value = std::env::var(name).ok()?;
+    Some(meant(&value).to_owned()).filter(|value| !value.is_empty())
+}
+
+/// `action` is what could not be done.
+pub(super) fn failure(action: impl Display, error: &Error) -> Failure {
+    let exit = match error {
+        Error::Refused {
+            status: 401 | 403, ..
+        } => Exit::Denied,
+        Error::Refused { status: 404, .. } => Exit::NotFound,
+        _ => Exit::Error,
+    };
+    Failure::new(exit, STORE_FAILED, format!("cannot {action}: {error}")).hint(HINT)
+}
