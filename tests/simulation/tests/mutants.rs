@@ -58,7 +58,7 @@ const OF_STORAGE: [(StorageMutant, Option<Focus>); 17] = [
     (StorageMutant::SealBeforeSync, None),
     (StorageMutant::FillerOverEpochs, None),
     (StorageMutant::LastBatchClean, None),
-    (StorageMutant::CutBelowCleanEnd, None),
+    (StorageMutant::CutBelowCleanEnd, Some(Focus::Transactions)),
     (StorageMutant::EpochOfTransactionIgnored, None),
     (StorageMutant::DecidedIsStable, None),
     (StorageMutant::SealForgetsAborted, None),
