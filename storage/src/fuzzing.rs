@@ -291,8 +291,8 @@ pub fn storage_small_file(data: &[u8]) {
     if let Some(aborted) = AbortedTransaction::decode(data) {
         assert_eq!(AbortedTransaction::encode(&aborted), data);
     }
-    if let Ok(offset) = restart::decode(data) {
-        assert_eq!(restart::decode(&restart::encode(offset)), Ok(offset));
+    if let Ok(start) = restart::decode(data) {
+        assert_eq!(restart::decode(&restart::encode(&start)), Ok(start));
     }
     if let Ok(meta) = partition_meta::decode(data) {
         let text = partition_meta::encode(&meta);

@@ -24,7 +24,7 @@ use crate::error::{DamageKind, OfflineReason, ReadError, StorageError};
 use crate::map::MapWriter;
 use crate::options::LogOptions;
 use crate::partition_meta::PartitionMeta;
-use crate::producer_tracking::{ProducerTracking, Rebuilt};
+use crate::producer_tracking::{Earlier, ProducerTracking, Rebuilt};
 use crate::seal::Seal;
 use crate::segment::{BatchPlace, Segment};
 use crate::small_file;
@@ -182,6 +182,7 @@ pub struct Log {
     pub(crate) sync: Mutex<SyncState>,
     pub(crate) data: Mutex<DataState>,
     pub(crate) transactions: Transactions,
+    pub(crate) earlier: Earlier,
     /// How far the log was compacted. Changed under `sync`; held only for a moment.
     pub(crate) cleaned: Mutex<Cleaned>,
     /// Counts truncations and restarts, so that a pass of compaction notices them.
@@ -276,6 +277,7 @@ impl Log {
             }),
             data: Mutex::default(),
             transactions,
+            earlier: Earlier::default(),
             cleaned: Mutex::new(parts.cleaned),
             history: AtomicU64::new(0),
             offline: OnceLock::new(),

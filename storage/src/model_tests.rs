@@ -28,6 +28,7 @@ mod lifetimes;
 mod machine;
 mod passes;
 mod producers;
+mod resumes;
 mod sync_counts;
 mod transactions;
 mod wide_batches;

@@ -190,4 +190,10 @@ highwater_protocol::mutants! {
     JournalDamageKeepsRecord,
     /// A damaged journal is ended before the record of the last incarnation is removed: a crash in between hides the loss.
     JournalEndedBeforeDoubt,
+    /// A tiered log is trimmed without a snapshot at its new start: a replica that resumes lacks the older producers.
+    StartLacksProducers,
+    /// A tiered log keeps only its newest producer snapshots.
+    TierSnapshotsRemoved,
+    /// The file `restart` lacks the producers: a crash leaves a resumed log without them.
+    RestartLacksProducers,
 }

@@ -51,6 +51,8 @@ pub struct LogOptions {
     pub flush_bytes: u64,
     /// Whether opening the log frees all space behind its last batch, even a little that the next append allocates again.
     pub frees_space_at_open: bool,
+    /// Whether other replicas may resume within this log, so that it keeps the snapshots for [`crate::Log::producers_at`].
+    pub is_tiered: bool,
 }
 
 /// Options of key compaction: of each key the newest record is kept.
@@ -118,6 +120,7 @@ impl Default for LogOptions {
             flush_interval_ms: 1000,
             flush_bytes: 64 << 20,
             frees_space_at_open: false,
+            is_tiered: false,
         }
     }
 }

@@ -26,7 +26,7 @@ const VERSION: u16 = 2;
 /// No open transaction.
 const NONE: u64 = u64::MAX;
 /// Snapshots kept: the newest, and a fallback in case it is damaged or the log is truncated before it.
-const KEPT: usize = 3;
+pub(crate) const KEPT: usize = 3;
 
 /// The producer state at a position in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -134,17 +134,10 @@ impl ProducerSnapshot {
         Ok(snapshot)
     }
 
-    /// Writes the file, durably, and removes older snapshots that are no longer needed.
+    /// Writes the file, durably.
     pub(crate) fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), IoError> {
         let path = layout::producer_snapshot_path(dir, self.offset);
-        small_file::replace(disk, &path, &self.encode())?;
-        let mut offsets = list(disk, dir)?;
-        offsets.retain(|offset| *offset <= self.offset);
-        let surplus = offsets.len().saturating_sub(KEPT);
-        for offset in &offsets[..surplus] {
-            remove_if_there(disk, &layout::producer_snapshot_path(dir, *offset))?;
-        }
-        Ok(())
+        small_file::replace(disk, &path, &self.encode())
     }
 }
 

@@ -17,6 +17,7 @@ use crate::background::FlushReason;
 use crate::checkpoint::RecoveryPoint;
 use crate::error::{AppendError, IoError, ReadError, StorageError};
 use crate::guards::{Guard, Guards};
+use crate::layout;
 use crate::log::{Log, SyncState, Writer};
 use crate::producer_snapshot::{self, ProducerSnapshot};
 use crate::producer_state::{
@@ -24,9 +25,13 @@ use crate::producer_state::{
 };
 use crate::segment::BatchPlace;
 use crate::transactions::SavedTransactions;
+use crate::trim::remove_if_there;
 
+mod earlier;
 mod rebuild;
 
+pub use earlier::ProducersAt;
+pub(crate) use earlier::{Derived, Earlier};
 use rebuild::saved_state;
 pub(crate) use rebuild::{Headers, Rebuilt, fitting, rebuild};
 
@@ -185,9 +190,9 @@ impl ProducerTracking {
         self.bound();
     }
 
-    /// Clears the state after the log was restarted.
-    pub(crate) fn on_restarted(&mut self) {
-        self.state.replace(Producers::default());
+    /// Replaces the state after the log was restarted.
+    pub(crate) fn on_restarted(&mut self, producers: Producers) {
+        self.state.replace(producers);
         self.pending.clear();
         self.guards.clear();
         self.unsaved_bytes = 0;
@@ -363,8 +368,9 @@ impl Log {
         sync: &mut SyncState,
         mut snapshots: Vec<ProducerSnapshot>,
     ) -> Result<(), StorageError> {
+        self.save_start_producers(sync, None)?;
         while let Some(snapshot) = snapshots.first() {
-            match snapshot.write(self.shared.disk(), &self.dir) {
+            match self.write_newest_producers(snapshot) {
                 Ok(()) => {}
                 Err(error) if error.is_transient() => {
                     tracing::warn!(log = %self.dir.display(), %error, "cannot save the producers; the next sync tries again");
@@ -376,6 +382,20 @@ impl Log {
             sync.producer_snapshot = sync.producer_snapshot.max(Some(snapshot.offset));
             sync.last_producer_snapshot = Some(Instant::now());
             snapshots.remove(0);
+        }
+        Ok(())
+    }
+
+    /// Writes a snapshot, and removes older ones that are no longer needed.
+    fn write_newest_producers(&self, snapshot: &ProducerSnapshot) -> Result<(), IoError> {
+        let disk = self.shared.disk();
+        snapshot.write(disk, &self.dir)?;
+        let mut saved = producer_snapshot::list(disk, &self.dir)?;
+        saved.retain(|at| *at <= snapshot.offset);
+        let is_kept = self.kept_snapshots(&saved);
+        saved.truncate(saved.len().saturating_sub(producer_snapshot::KEPT));
+        for at in saved.into_iter().filter(|at| !is_kept(*at)) {
+            remove_if_there(disk, &layout::producer_snapshot_path(&self.dir, at))?;
         }
         Ok(())
     }
@@ -419,6 +439,10 @@ impl Log {
     /// Removes snapshots that are older than the remaining segments: the batches that they lack are gone.
     pub(crate) fn remove_trimmed_producers(&self) {
         let stays = self.first_base_past(self.log_start());
+        self.earlier
+            .unsaved
+            .lock()
+            .take_if(|one| one.offset < stays);
         let removed = producer_snapshot::remove(self.shared.disk(), &self.dir, |at| at < stays);
         if let Err(error) = removed {
             tracing::warn!(log = %self.dir.display(), %error, "cannot remove old producer snapshots; the next start tries again");
@@ -461,6 +485,7 @@ impl Log {
         end: Offset,
     ) -> Result<(), IoError> {
         let disk = self.shared.disk();
+        self.earlier.unsaved.lock().take_if(|one| one.offset > end);
         producer_snapshot::remove(disk, &self.dir, |at| at > end)?;
         sync.producer_snapshot = producer_snapshot::list(disk, &self.dir)?.pop();
         Ok(())

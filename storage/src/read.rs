@@ -28,7 +28,7 @@ const READ_AHEAD_BYTES: usize = 4 << 20;
 /// A look-up of a timestamp reads this many bytes of records, decompressed, and then relies on the headers of batches.
 /// The first batch whose header promises the timestamp nearly always has it. But a producer may write another maximum
 /// into the headers, and every batch could decompress to thousands of times its size.
-const LOOKUP_BYTES_MAX: usize = 32 << 20;
+pub const LOOKUP_BYTES_MAX: usize = 32 << 20;
 
 /// The result of a read.
 #[derive(Debug, Clone)]
@@ -349,7 +349,8 @@ impl Log {
             map.populate_read(range.clone())
                 .map_err(|source| segment.read_failed(source))?;
             let batch = map.slice(range);
-            if let Some(found) = record_at_time(&place, batch, timestamp, start, bytes_left) {
+            if let Some(found) = record_at_time(&place.header, batch, timestamp, start, bytes_left)
+            {
                 return Ok(Some(found));
             }
         }
@@ -439,16 +440,16 @@ pub(crate) fn segment_of(segments: &[Arc<Segment>], offset: Offset) -> Option<&A
 
 /// The first record of a batch at or after a time and an offset. If the records cannot be read, or have more bytes than
 /// are left, the batch header determines the result.
-fn record_at_time(
-    place: &BatchPlace,
+pub fn record_at_time(
+    header: &BatchHeader,
     batch: Bytes,
     timestamp: Timestamp,
     start: Offset,
     bytes_left: &mut usize,
 ) -> Option<(Offset, Timestamp)> {
     let by_header = || {
-        let offset = place.header.base_offset.max(start);
-        Some((offset, place.header.max_timestamp))
+        let offset = header.base_offset.max(start);
+        Some((offset, header.max_timestamp))
     };
     let limits = RecordLimits {
         decompressed_bytes_max: *bytes_left,

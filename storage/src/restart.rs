@@ -2,9 +2,9 @@
 //! follower's log could continue from.
 //!
 //! ```text
-//! 1. write `restart` with the new offset, durably        from here on the old log is gone
+//! 1. write `restart` with offset and producers, durably  from here on the old log is gone
 //! 2. remove all segments, the leader epochs, the clean end and what is known of producers
-//! 3. write the checkpoint, both slots
+//! 3. write the snapshot of those producers, if any, and the checkpoint, both slots
 //! 4. remove `restart`, durably                           from here on the log takes appends
 //! ```
 //!
@@ -25,30 +25,39 @@ use crate::error::{Damage, DamageKind, IoError, OpenError, StorageError};
 use crate::layout::{self, parse_producer_snapshot_name, parse_segment_name};
 use crate::log::{IndexWritten, Log};
 use crate::mutant::{Mutant, is_on};
+use crate::producer_tracking::ProducersAt;
 use crate::small_file::{self, Fields, Kind, SmallFileError};
 use crate::trim::remove_if_there;
 
 const KIND: Kind = *b"HWrs";
-const VERSION: u16 = 1;
+/// Version 1 has the offset alone. Version 2 has a producer snapshot instead, and is written only if there are producers.
+const VERSION: u16 = 2;
 
 /// Encodes a `restart` file.
-pub(crate) fn encode(offset: Offset) -> Vec<u8> {
-    small_file::wrap(KIND, VERSION, &offset.get().to_le_bytes())
+pub(crate) fn encode(start: &ProducersAt) -> Vec<u8> {
+    if start.is_none() || is_on(Mutant::RestartLacksProducers) {
+        return small_file::wrap(KIND, 1, &start.offset().get().to_le_bytes());
+    }
+    small_file::wrap(KIND, VERSION, &start.encode())
 }
 
-/// Decodes the offset from a `restart` file.
-pub(crate) fn decode(bytes: &[u8]) -> Result<Offset, SmallFileError> {
-    let mut fields = Fields::new(small_file::unwrap(KIND, VERSION, bytes)?);
+/// Decodes a `restart` file.
+pub(crate) fn decode(bytes: &[u8]) -> Result<ProducersAt, SmallFileError> {
+    let (version, payload) = small_file::unwrap_versioned(KIND, VERSION, bytes)?;
+    if version == VERSION {
+        return ProducersAt::decode(payload);
+    }
+    let mut fields = Fields::new(payload);
     let offset = fields.offset()?;
     fields.finish()?;
-    Ok(offset)
+    Ok(ProducersAt::none(offset))
 }
 
 /// Does steps 2 to 4. Returns the checkpoint that was written.
 fn carry_out(
     disk: &dyn Disk,
     dir: &Path,
-    offset: Offset,
+    start: &ProducersAt,
     sequence: u64,
 ) -> Result<Checkpoint, IoError> {
     let mut files = disk.names_in(dir)?;
@@ -63,7 +72,10 @@ fn carry_out(
     if !is_on(Mutant::CleanEndOutlivesRestart) {
         remove_if_there(disk, &dir.join(layout::CLEANED))?;
     }
-    let mut checkpoint = Checkpoint::of_empty_log(offset, sequence);
+    if !start.is_none() {
+        start.0.write(disk, dir)?;
+    }
+    let mut checkpoint = Checkpoint::of_empty_log(start.offset(), sequence);
     // This also syncs the directory, so removed files stay removed.
     checkpoint::write_both(disk, &dir.join(layout::CHECKPOINT), &mut checkpoint)?;
     remove_if_there(disk, &dir.join(layout::RESTART))?;
@@ -77,7 +89,7 @@ pub(crate) fn finish_interrupted(disk: &dyn Disk, dir: &Path) -> Result<(), Open
     let Some(bytes) = small_file::read_all(disk, &path)? else {
         return Ok(());
     };
-    let offset = decode(&bytes).map_err(|error| Damage {
+    let start = decode(&bytes).map_err(|error| Damage {
         file: path.clone(),
         position: 0,
         offset: Offset::ZERO,
@@ -85,8 +97,8 @@ pub(crate) fn finish_interrupted(disk: &dyn Disk, dir: &Path) -> Result<(), Open
         kind: DamageKind::SmallFile(error),
     })?;
     let before = checkpoint::read(disk, &dir.join(layout::CHECKPOINT))?;
-    tracing::info!(log = %dir.display(), %offset, "finishing an interrupted restart of the log");
-    carry_out(disk, dir, offset, before.map_or(1, |old| old.sequence + 1))?;
+    tracing::info!(log = %dir.display(), offset = %start.offset(), "finishing an interrupted restart of the log");
+    carry_out(disk, dir, &start, before.map_or(1, |old| old.sequence + 1))?;
     Ok(())
 }
 
@@ -104,6 +116,16 @@ impl Log {
     /// # Errors
     /// The log is offline, or goes offline because the operation failed half-way; the disk is full.
     pub fn restart_at(&self, offset: Offset) -> Result<(), StorageError> {
+        self.resume_at(&ProducersAt::none(offset))
+    }
+
+    /// Like [`Log::restart_at`], for a log that continues records which it does not hold. The new log has their producers and
+    /// open transactions, also after a crash.
+    ///
+    /// # Errors
+    /// Those of [`Log::restart_at`].
+    pub fn resume_at(&self, start: &ProducersAt) -> Result<(), StorageError> {
+        let offset = start.offset();
         if offset > Offset::MAX {
             let (start, end) = (self.log_start(), self.end());
             return Err(StorageError::out_of_range(offset, start, end));
@@ -113,8 +135,18 @@ impl Log {
         let data = self.leave_journal(&mut sync, Mutant::RestartNotFenced)?;
         let disk = self.shared.disk();
         let note = self.dir.join(layout::RESTART);
-        if let Err(error) = small_file::replace(disk, &note, &encode(offset)) {
+        let bytes = encode(start);
+        let snapshot =
+            (!start.is_none()).then(|| layout::producer_snapshot_path(&self.dir, offset));
+        if let Some(path) = &snapshot {
+            // Once the old log is gone, a full disk would take the new one offline.
+            small_file::reserve(disk, path, bytes.len()).map_err(|error| self.failed(error))?;
+        }
+        if let Err(error) = small_file::replace(disk, &note, &bytes) {
             if error.is_transient() && remove_if_there(disk, &note).is_ok() {
+                if let Some(path) = &snapshot {
+                    small_file::release(disk, path);
+                }
                 return Err(StorageError::Io(error));
             }
             // The next start may or may not find the `restart` file.
@@ -125,18 +157,19 @@ impl Log {
             *self.cleaned.lock() = Cleaned::default();
         }
         let before = self.durable_end();
-        let removed = self.begin_anew(offset);
+        let removed = self.begin_anew(start);
         for segment in removed.iter() {
             segment.leave();
             segment.detach_tail();
         }
         let sequence = sync.checkpoint.sequence + 1;
-        let checkpoint = carry_out(disk, &self.dir, offset, sequence);
+        let checkpoint = carry_out(disk, &self.dir, start, sequence);
         sync.checkpoint = checkpoint.map_err(|error| self.failed_half_way(error))?;
         sync.checkpoint_dirty = false;
         sync.is_checkpoint_named = true;
         sync.index_written = IndexWritten::default();
-        sync.producer_snapshot = None;
+        sync.producer_snapshot = snapshot.map(|_| offset);
+        *self.earlier.unsaved.lock() = None;
         let deleted = &self.shared.counters.segments_deleted;
         deleted.fetch_add(removed.len() as u64, Ordering::Relaxed);
         self.check_between_appends();
@@ -148,7 +181,7 @@ impl Log {
     }
 
     /// Restarts the log in memory. Returns the segments that are no longer part of the log.
-    fn begin_anew(&self, offset: Offset) -> Arc<Vec<Arc<crate::segment::Segment>>> {
+    fn begin_anew(&self, start: &ProducersAt) -> Arc<Vec<Arc<crate::segment::Segment>>> {
         let mut writer = self.writer.lock();
         writer.active = None;
         writer.names_dirty = false;
@@ -156,11 +189,12 @@ impl Log {
         writer.epochs_dirty = false;
         writer.latest_epoch = None;
         writer.unrequested_bytes = 0;
-        writer.producers.on_restarted();
-        self.transactions.replace(&writer.producers.state, None);
+        writer.producers.on_restarted(start.0.producers.clone());
+        self.transactions
+            .replace(&writer.producers.state, start.0.transactions.clone());
         let removed = std::mem::take(&mut *self.segments.write());
         // In this order, log start and durable end are never visible past the log end.
-        let to = offset.get();
+        let to = start.offset().get();
         let mut epochs = self.epochs.write();
         *epochs = EpochCache::default();
         self.synced.fetch_min(to, Ordering::AcqRel);
@@ -228,7 +262,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let begun = start_in(dir.path());
         let log = create(&begun, partition(3));
-        let mut note = encode(Offset::new(3));
+        let mut note = encode(&ProducersAt::none(Offset::new(3)));
         note[14] ^= 1;
         std::fs::write(log.dir().join(layout::RESTART), note).unwrap();
         drop((log, begun));

@@ -1,7 +1,8 @@
-//! Selects the segments that retention deletes: a pure function.
+//! Selects the segments that retention deletes: a pure function, and its input.
 
 use highwater_protocol::ids::{Offset, Timestamp};
 
+use crate::log::Log;
 use crate::mutant::{Mutant, is_on};
 use crate::segment::Segment;
 
@@ -28,6 +29,40 @@ impl SegmentInfo {
             bytes: segment.log_bytes(),
             max_timestamp_ms: Some(segment.time_ms()),
         }
+    }
+}
+
+impl Log {
+    /// The segments with records from an offset on. The first is cut there, so its size is an estimate. Opens no file.
+    #[must_use]
+    pub fn segments_from(&self, from: Offset) -> Vec<SegmentInfo> {
+        let list = self.segment_list();
+        let first = list.partition_point(|segment| segment.end() <= from);
+        let cut = list[first..].iter().map(|segment| SegmentInfo {
+            base: segment.base.max(from),
+            bytes: segment.bytes_from(from),
+            ..SegmentInfo::of(segment)
+        });
+        cut.collect()
+    }
+
+    /// The bytes of [`Self::segments_from`].
+    #[must_use]
+    pub fn bytes_from(&self, from: Offset) -> u64 {
+        let list = self.segment_list();
+        list.iter().map(|segment| segment.bytes_from(from)).sum()
+    }
+
+    /// The end of the segments before `bound` that exceed a local retention. Their records are not deleted, so a timestamp in
+    /// the future does not hold them back.
+    #[must_use]
+    pub fn evictable(&self, policy: &Policy, now: Timestamp, bound: Offset) -> Option<Offset> {
+        let list = self.dated_segments(now);
+        let infos = list.iter().map(|segment| SegmentInfo {
+            max_timestamp_ms: Some(segment.written_ms()),
+            ..SegmentInfo::of(segment)
+        });
+        plan(&infos.collect::<Vec<_>>(), policy, now, bound).filter(|to| *to > self.log_start())
     }
 }
 

@@ -455,6 +455,28 @@ impl Segment {
         Ok(use_it(offsets, times))
     }
 
+    /// About how many bytes the batches from an offset on have. Opens no file: without the index, records count as equally large.
+    pub(crate) fn bytes_from(&self, from: Offset) -> u64 {
+        let (end, bytes) = (self.end(), self.log_bytes());
+        if from <= self.base || from >= end {
+            return if from < end { bytes } else { 0 };
+        }
+        let relative = u32::try_from(from.records_since(self.base)).unwrap_or(u32::MAX);
+        let floor = |offsets: &[u8]| crate::offset_index::floor_of_offset(offsets, relative);
+        let floor = match &*self.index.read() {
+            SegmentIndex::Memory(builder) => floor(&builder.offsets),
+            SegmentIndex::Sealed(_, Some(loaded)) => floor(loaded.bytes().0),
+            SegmentIndex::Sealed(_, None) => floor(&[]),
+        };
+        let records = end
+            .records_since(self.base)
+            .saturating_sub(floor.relative_offset.into());
+        let bytes = bytes.saturating_sub(floor.position.into());
+        bytes
+            .saturating_mul(end.records_since(from))
+            .div_ceil(records.max(1))
+    }
+
     fn load_index(
         self: &Arc<Self>,
         disk: &dyn Disk,

@@ -22,6 +22,7 @@ use crate::layout::{self, SegmentFileKind};
 use crate::log::{IndexWritten, Log, SyncState, Writer};
 use crate::mutant::{Mutant, is_on};
 use crate::offset_index;
+use crate::producer_tracking::Derived;
 use crate::retention::{self, SegmentInfo};
 use crate::seal::Seal;
 use crate::segment::{Segment, SegmentIndex, SegmentState, Walk, newest_ms};
@@ -51,6 +52,7 @@ impl Log {
     /// # Errors
     /// `to` is past the log end; the log is offline; the disk is full or failing.
     pub fn trim_prefix(&self, to: Offset) -> Result<Offset, StorageError> {
+        let producers = self.producers_for_start(to)?;
         let mut sync = self.sync.lock();
         self.check_online().map_err(StorageError::Offline)?;
         let (start, end) = (self.log_start(), self.end());
@@ -58,12 +60,17 @@ impl Log {
             return Err(StorageError::out_of_range(to, start, end));
         }
         if to > start {
-            self.trim_locked(&mut sync, to)?;
+            self.trim_locked(&mut sync, to, producers)?;
         }
         Ok(self.log_start())
     }
 
-    fn trim_locked(&self, sync: &mut SyncState, to: Offset) -> Result<(), StorageError> {
+    fn trim_locked(
+        &self,
+        sync: &mut SyncState,
+        to: Offset,
+        producers: Option<Derived>,
+    ) -> Result<(), StorageError> {
         if to > self.trimmable_end() {
             // The log start must not pass the log end that recovery would find after a crash.
             match self.sync_locked(sync, FlushReason::Checkpoint) {
@@ -74,6 +81,7 @@ impl Log {
         }
         self.save_epochs_before_trim(sync)?;
         self.save_producers_before_trim(sync, to)?;
+        self.save_start_producers(sync, producers)?;
         let old_start = self.start.fetch_max(to.get(), Ordering::AcqRel);
         let point = sync.checkpoint.recovery_point;
         // Written to both slots: the log start must not move back even if one of them is damaged.
@@ -107,6 +115,7 @@ impl Log {
         }
         if !removed.is_empty() {
             self.remove_trimmed_producers();
+            self.save_start_producers(sync, None)?;
         }
         if self.large_trimmed_segment().is_some() {
             count(&self.shared.counters.trims_to_reclaim);
@@ -465,9 +474,31 @@ impl Log {
                 outcome.log_start = self.trim_prefix(to.min(high_watermark))?;
             }
         }
-        let retention_ms = policy.retention_ms;
+        self.roll_for_retention(now, policy.retention_ms)?;
+        Ok(outcome)
+    }
+
+    /// All of [`Log::apply_retention`] but the deletion, for a log that its owner trims after `retention_ms`.
+    ///
+    /// # Errors
+    /// The log is offline; the disk is full or failing.
+    pub fn age(&self, now: Timestamp, retention_ms: Option<i64>) -> Result<(), StorageError> {
+        self.check_online().map_err(StorageError::Offline)?;
+        self.writer.lock().producers.state.forget_idle(now);
+        self.finish_trim()?;
+        self.roll_for_retention(now, retention_ms)
+    }
+
+    fn roll_for_retention(
+        &self,
+        now: Timestamp,
+        retention_ms: Option<i64>,
+    ) -> Result<(), StorageError> {
         let retention_ms = retention_ms.filter(|_| !is_on(Mutant::TrickleKeepsSegment));
-        let age_max_ms = options.segment_ms.min(retention_ms.unwrap_or(i64::MAX));
+        let age_max_ms = self
+            .options()
+            .segment_ms
+            .min(retention_ms.unwrap_or(i64::MAX));
         if self.has_unsealed_segments() {
             // After a full disk, a quiet log has no roll that would try again.
             self.queue_seal();
@@ -478,8 +509,7 @@ impl Log {
             }
             tracing::warn!(log = %self.dir.display(), %error, "cannot finish a segment of old records; the next retention tries again");
         }
-        self.save_times()?;
-        Ok(outcome)
+        self.save_times()
     }
 
     /// A crash during the trim of a whole log may bring its last segment back. Recovery keeps that one for further appends.
@@ -492,7 +522,7 @@ impl Log {
         if is_left() && !is_on(Mutant::TrimmedSegmentStays) {
             let mut sync = self.sync.lock();
             self.check_online().map_err(StorageError::Offline)?;
-            self.trim_locked(&mut sync, self.log_start())?;
+            self.trim_locked(&mut sync, self.log_start(), None)?;
         }
         Ok(())
     }

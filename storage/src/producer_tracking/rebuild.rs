@@ -11,7 +11,7 @@ use crate::checkpoint::RecoveryPoint;
 use crate::disk::{Disk, DiskFile};
 use crate::error::{DamageKind, ReadError};
 use crate::layout::SegmentFileKind;
-use crate::producer_snapshot;
+use crate::producer_snapshot::{self, ProducerSnapshot};
 use crate::producer_state::Producers;
 use crate::segment::Segment;
 use crate::transactions::SavedTransactions;
@@ -74,6 +74,11 @@ pub(super) fn saved_state(
         let start = segments.first().map_or(end, |first| first.base.min(end));
         return Ok((Rebuilt::default(), RecoveryPoint::at_start(start)));
     };
+    Ok(state_of(snapshot))
+}
+
+/// The state in a snapshot, and its point in the log.
+pub(super) fn state_of(snapshot: ProducerSnapshot) -> (Rebuilt, RecoveryPoint) {
     let rebuilt = Rebuilt {
         producers: snapshot.producers,
         transactions: snapshot.transactions,
@@ -85,7 +90,7 @@ pub(super) fn saved_state(
         position: snapshot.position,
         ..RecoveryPoint::at_start(snapshot.offset)
     };
-    Ok((rebuilt, point))
+    (rebuilt, point)
 }
 
 /// Rebuilds the state for a log that ends at `end`, a batch boundary: from the newest snapshot that fits, and the
@@ -97,7 +102,17 @@ pub(crate) fn rebuild(
     saved: &[Offset],
     end: Offset,
 ) -> Result<Rebuilt, ReadError> {
-    let (mut rebuilt, from) = saved_state(disk, dir, segments, saved, end)?;
+    let from = saved_state(disk, dir, segments, saved, end)?;
+    replay(disk, segments, from, end)
+}
+
+/// Continues a state with the headers from its point up to `end`.
+pub(super) fn replay(
+    disk: &dyn Disk,
+    segments: &[Arc<Segment>],
+    (mut rebuilt, from): (Rebuilt, RecoveryPoint),
+    end: Offset,
+) -> Result<Rebuilt, ReadError> {
     let is_needed = |segment: &&Arc<Segment>| segment.end() > from.offset && segment.base < end;
     for segment in segments.iter().filter(is_needed) {
         let mut headers = Headers::open(disk, segment, &from)?;

@@ -1,0 +1,210 @@
+//! Tiered logs: the producers at earlier offsets, and logs that resume with them.
+
+use super::*;
+use crate::retention::Policy;
+use crate::{ProducersAt, producer_snapshot};
+
+fn tiered() -> LogOptions {
+    LogOptions {
+        is_tiered: true,
+        ..options()
+    }
+}
+
+/// A log of many segments that begins with an open transaction of producer 10. Only with `syncs` has it any snapshots.
+fn long_log(syncs: bool) -> Harness {
+    let mut harness = Harness::with_newest_format();
+    harness.log().set_options(tiered());
+    harness.begin_transaction(10).unwrap();
+    for _ in 0..60 {
+        harness.append(1, 2, 800).unwrap();
+        if syncs {
+            harness.flush().unwrap();
+        }
+    }
+    harness
+}
+
+fn base_of(harness: &Harness, batch: usize) -> Offset {
+    Offset::new(harness.model.batches[batch].base)
+}
+
+/// Compares the producers before a batch with the model. Returns the bytes that were read.
+#[track_caller]
+fn check_before(harness: &Harness, batch: usize) -> u64 {
+    let (found, scanned) = harness.log().producers_at(base_of(harness, batch)).unwrap();
+    let expected = producers::replay(&harness.model.batches[..batch]);
+    assert_eq!(
+        found.0.producers.sorted(),
+        expected.sorted(),
+        "batch {batch}"
+    );
+    assert_eq!(found.0.producers.open_transactions().len(), 1);
+    scanned
+}
+
+#[test]
+fn the_producers_at_the_end_of_the_tier_cost_few_reads() {
+    let mut harness = long_log(true);
+    let saved = |harness: &Harness| {
+        producer_snapshot::list(&harness.disk, &dir())
+            .unwrap()
+            .len()
+    };
+    let before = saved(&harness);
+    harness.log().set_tier_end(base_of(&harness, 40));
+    harness.append_flushed(4, 2, 800);
+    assert!(saved(&harness) < before);
+    harness.restart();
+    assert!(check_before(&harness, 40) < 7000);
+    assert_eq!(check_before(&harness, 40), 0, "the result was saved");
+    let within = base_of(&harness, 40).next();
+    let (found, _) = harness.log().producers_at(within).unwrap();
+    assert_eq!(found.offset(), within);
+    assert!(found.clone().moved_to(base_of(&harness, 40)).is_some());
+    assert!(found.moved_to(Offset::new(1)).is_none());
+    assert!(
+        harness
+            .log()
+            .producers_at(harness.log().end().next())
+            .is_err()
+    );
+}
+
+#[test]
+fn a_tiered_log_knows_the_producers_at_its_start() {
+    for is_full in [false, true] {
+        let mut harness = long_log(false);
+        harness.flush().unwrap();
+        if is_full {
+            harness.disk.set_capacity(Some(0));
+        }
+        for batch in [20, 30] {
+            harness.trim(base_of(&harness, batch).get() + 1).unwrap();
+            check_before(&harness, batch + 2);
+        }
+        harness.disk.set_capacity(None);
+        harness.log().set_tier_end(harness.log().end());
+        for _ in 0..5 {
+            harness.append_flushed(4, 2, 800);
+        }
+        harness.crash_and_recover(1, "trimmed");
+        check_before(&harness, 31);
+        harness.abort(10).unwrap();
+        assert_eq!(harness.aborted()[0].first, Offset::ZERO);
+    }
+}
+
+fn offered() -> ProducersAt {
+    let leader = long_log(false);
+    leader.log().producers_at(base_of(&leader, 50)).unwrap().0
+}
+
+/// A follower whose last records only the journal has made durable.
+fn short_log() -> Harness {
+    let mut harness = Harness::with_flushed(1, 2, 100);
+    keep_journal(harness.engine(), true).unwrap();
+    harness.commits_appends = true;
+    harness.append(2, 2, 100).unwrap();
+    harness
+}
+
+/// Returns whether the log has resumed. If not, it is the whole old one.
+#[track_caller]
+fn has_resumed(harness: &Harness, start: &ProducersAt, context: &str) -> bool {
+    let log = Arc::clone(harness.log());
+    if log.log_start() == Offset::ZERO {
+        assert_eq!(log.end().get(), 6, "{context}");
+        harness.check(context);
+        return false;
+    }
+    assert_eq!(
+        [log.log_start(), log.end()],
+        [start.offset(); 2],
+        "{context}"
+    );
+    assert_eq!(
+        log.writer.lock().producers.state.sorted(),
+        start.0.producers.sorted(),
+        "{context}"
+    );
+    assert_eq!(log.open_transactions(9).len(), 1, "{context}");
+    true
+}
+
+#[test]
+fn a_crash_leaves_the_old_log_or_the_resumed_one_with_its_producers() {
+    let start = offered();
+    let operations = short_log().operations_of(&|harness| harness.log().resume_at(&start).unwrap());
+    let mut outcomes = [0, 0];
+    for at in operations.start..=operations.end {
+        for step in (0..60).step_by(5) {
+            let mut harness = short_log();
+            harness.disk.lose_power_at(at);
+            let is_done = harness.log().resume_at(&start).is_ok();
+            let mut dice = Dice::new(at * 1000 + step);
+            harness.crash(&mut dice);
+            harness.disk.lose_power_after(step + at % 5);
+            let _ = harness.open();
+            harness.crash(&mut dice);
+            let context = format!("crash at {at}, again near step {step} of the recovery");
+            harness.open().expect(&context);
+            let is_new = has_resumed(&harness, &start, &context);
+            assert!(is_new || !is_done, "{context}");
+            outcomes[usize::from(is_new)] += 1;
+        }
+    }
+    assert!(!outcomes.contains(&0), "{outcomes:?}");
+}
+
+#[test]
+fn a_resume_on_a_full_disk_changes_nothing() {
+    let start = offered();
+    let mut outcomes = [0, 0];
+    for free in (0..16_000).step_by(500) {
+        let harness = short_log();
+        harness.leave_free(free);
+        let resumed = harness.log().resume_at(&start);
+        assert!(
+            resumed
+                .as_ref()
+                .err()
+                .is_none_or(StorageError::is_transient),
+            "{resumed:?}"
+        );
+        assert_eq!(has_resumed(&harness, &start, "full"), resumed.is_ok());
+        outcomes[usize::from(resumed.is_ok())] += 1;
+    }
+    assert!(!outcomes.contains(&0), "{outcomes:?}");
+}
+
+#[test]
+fn sizes_from_an_offset_are_close_and_eviction_ends_with_a_segment() {
+    let harness = long_log(true);
+    harness.engine().run_pending();
+    let (log, from) = (harness.log(), base_of(&harness, 25));
+    let exact: usize = harness.model.batches[25..]
+        .iter()
+        .map(|one| one.bytes.len())
+        .sum();
+    assert!(log.bytes_from(from).abs_diff(exact as u64) < 100);
+    let parts = log.segments_from(from);
+    assert_eq!(parts[0].base, from);
+    assert_eq!(
+        parts.iter().map(|part| part.bytes).sum::<u64>(),
+        log.bytes_from(from)
+    );
+    assert_eq!(
+        [Offset::ZERO, log.end()].map(|at| log.bytes_from(at)),
+        [log.size_bytes(), 0]
+    );
+    let all = Policy {
+        retention_ms: None,
+        retention_bytes: Some(0),
+    };
+    assert_eq!(
+        log.evictable(&all, ms(0), parts[0].end.next()),
+        Some(parts[0].end)
+    );
+    assert_eq!(log.evictable(&Policy::default(), ms(0), log.end()), None);
+}
