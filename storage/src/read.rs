@@ -88,7 +88,10 @@ impl Log {
             let Some(slice) = self.read_listed(&segments, from, bound, bytes_max)? else {
                 continue;
             };
-            if let Some(aborted) = self.aborted_listed(&segments, from..slice.next)? {
+            // A trim drops the entries of unsealed segments.
+            if let Some(aborted) = self.aborted_listed(&segments, from..slice.next)?
+                && from >= self.log_start()
+            {
                 return Ok((slice, aborted));
             }
         }

@@ -113,7 +113,9 @@ impl Log {
         for segment in removed.iter().filter(|segment| segment.base < to) {
             self.remove_files(segment);
         }
-        if !removed.is_empty() {
+        if let Some(last) = removed.last() {
+            // No seal will take these entries over.
+            self.transactions.on_sealed(Offset::ZERO..last.end());
             self.remove_trimmed_producers();
             self.save_start_producers(sync, None)?;
         }

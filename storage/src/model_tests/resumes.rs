@@ -92,6 +92,8 @@ fn a_tiered_log_knows_the_producers_at_its_start() {
         check_before(&harness, 31);
         harness.abort(10).unwrap();
         assert_eq!(harness.aborted()[0].first, Offset::ZERO);
+        harness.trim(harness.model.end()).unwrap();
+        assert_eq!(harness.log().transactions.aborted_since(Offset::ZERO), 0);
     }
 }
 
