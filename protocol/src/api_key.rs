@@ -426,4 +426,17 @@ apis! {
     /// Between brokers: vouch for a broker, or give it up.
     Witness = 98, versions 1..=1, WitnessRequest => WitnessResponse,
         asked by Brokers(from), answered by AnyBroker, repeat Freely, needs Hello;
+
+    /// Between brokers: a leader changes pointers to the tier.
+    CommitTier = 100, versions 1..=1, CommitTierRequest => CommitTierResponse,
+        asked by Brokers(node_id), answered by Controller, repeat Harmless, needs Hello;
+    /// Turn tiered storage off for a topic.
+    DropTier = 101, versions 1..=1, DropTierRequest => DropTierResponse,
+        asked by Clients, answered by Controller, repeat Never, needs Recovery;
+    /// Describe a broker's store and its tiered replicas.
+    DescribeTier = 102, versions 1..=1, DescribeTierRequest => DescribeTierResponse,
+        asked by Both, answered by AnyBroker, repeat Freely, needs Hello;
+    /// Check or repair the tier of a partition.
+    CheckTier = 103, versions 1..=1, CheckTierRequest => CheckTierResponse,
+        asked by Clients, answered by Leader, repeat Harmless, needs Recovery;
 }

@@ -234,6 +234,11 @@ error_codes! {
     IdentityNotFound = 158, Fail;
     /// A user or token with this name exists.
     IdentityExists = 159, Fail;
+
+    /// For followers: the offset is in the tier. The result says where to resume.
+    OffsetTiered = 170, Fail;
+    /// The store of tiered records fails, or has returned wrong bytes.
+    TierUnavailable = 171, BackOff;
 }
 
 impl ErrorCode {

@@ -50,6 +50,7 @@ mod report_death;
 mod restore_batches;
 mod set_replicas;
 mod throttles;
+mod tier;
 mod tokens;
 mod transaction_markers;
 mod transactions;
@@ -106,6 +107,7 @@ pub use report_death::*;
 pub use restore_batches::*;
 pub use set_replicas::*;
 pub use throttles::*;
+pub use tier::*;
 pub use tokens::*;
 pub use transaction_markers::{
     FencedPartition, MarkerFence, TransactionMarker, TransactionMarkerResult,

@@ -24,7 +24,7 @@ use crate::ids::{
 };
 use crate::masked::Masked;
 use crate::messages::{
-    Acl, ConfigChange, ConfigEntry, Listener, MoveThrottle, PasswordKeys, Quota,
+    Acl, ConfigChange, ConfigEntry, Listener, MoveThrottle, PasswordKeys, Quota, TierPointer,
 };
 use crate::metadata_version::MetadataVersions;
 
@@ -394,6 +394,22 @@ metadata_records! { MetadataRecord
     ThrottleChanged = 28, since [4] {
         /// The throttle.
         throttle: MoveThrottle,
+    }
+    /// The store has other records of a partition.
+    TierChanged = 29, since [5] {
+        /// The topic.
+        topic_id: TopicId,
+        /// The partition.
+        partition: PartitionId,
+        /// The complete pointer.
+        pointer: TierPointer,
+    }
+    /// The objects of a deleted topic are still to be removed from the store, or have been.
+    TierPurged = 30, since [5] {
+        /// The topic.
+        topic_id: TopicId,
+        /// Whether the store has none left.
+        is_done: bool,
     }
 }
 

@@ -77,11 +77,14 @@ pub const WITNESSES: MetadataVersion = MetadataVersion::new(4);
 /// The version from which on a broker may keep a journal. An older build refuses a data directory that has one.
 pub const JOURNAL: MetadataVersion = MetadataVersion::new(4);
 
+/// The version that introduces tiered storage. An older build would take evicted records for deleted.
+pub const TIERED: MetadataVersion = MetadataVersion::new(5);
+
 impl MetadataVersions {
     /// What this build knows.
     pub const KNOWN: Self = Self {
         lowest: MetadataVersion::FIRST,
-        highest: MIRROR,
+        highest: TIERED,
     };
 
     /// Whether the build can work with this version.
