@@ -120,6 +120,11 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         }
         JournalEndedBeforeDoubt => &["no_crash_makes_a_start_forget_that_the_journal_was_damaged"],
         EntriesForgottenAtTail => &["damage_to_the_newest_header_brings_no_truncated_record_back"],
+        StartLacksProducers => &["a_tiered_log_knows_the_producers_at_its_start"],
+        TierSnapshotsRemoved => &["the_producers_at_the_end_of_the_tier_cost_few_reads"],
+        RestartLacksProducers => {
+            &["a_crash_leaves_the_old_log_or_the_resumed_one_with_its_producers"]
+        }
         ReplayMakesHole => &["replay_does_not_hide_that_a_segment_is_too_short"],
     }
 }
@@ -217,6 +222,21 @@ pub(crate) fn of_replica(mutant: ReplicaMutant) -> &'static [&'static str] {
         FillsMixed => &["a_new_replica_that_two_leaders_fill_gets_no_value_without_its_tombstone"],
         LostMarkerAwaited => &["a_new_replica_does_not_wait_for_a_marker_that_is_gone"],
         FormerLogReports => &["a_deleted_log_acknowledges_nothing_for_its_successor"],
+        EvictedBeforeCommit => &["only_what_is_stored_verified_and_old_is_evicted"],
+        EvictedBeforeAgreement => &["a_follower_evicts_nothing_before_its_leader_agrees"],
+        ResumedWithoutProducers => {
+            &["a_new_replica_copies_the_tail_and_knows_earlier_producers_and_transactions"]
+        }
+        ResumedUnverified => &["a_follower_gives_up_records_only_after_it_has_read_the_manifest"],
+        PausedFollowerResumes => &["with_a_paused_tier_a_new_replica_copies_all_local_records"],
+        UnconfirmedFollowerContinued => {
+            &["a_follower_that_ends_at_the_local_start_goes_on_only_if_it_is_confirmed"]
+        }
+        CutForgetsProducers => &["a_follower_that_is_cut_back_to_its_start_keeps_its_producers"],
+        TakeOverIgnoresTier => {
+            &["a_new_leader_restarts_its_log_only_if_it_does_not_continue_the_tier"]
+        }
+        TieredLogExpiresAlone => &["only_the_pointer_deletes_records_of_a_tiered_partition"],
         StrayDeleted => &["what_the_metadata_does_not_mention_is_kept"],
     }
 }

@@ -23,7 +23,7 @@ pub struct PartitionFollower {
     is_unclean: bool,
     high_watermark: Offset,
     /// The leader's high watermark in the last answer that found the logs in agreement.
-    leader_high_watermark: Offset,
+    leader_high_watermark: Option<Offset>,
 }
 
 /// The local log at one moment.
@@ -130,7 +130,7 @@ impl PartitionFollower {
             epoch,
             is_unclean,
             high_watermark,
-            leader_high_watermark: Offset::ZERO,
+            leader_high_watermark: None,
         }
     }
 
@@ -170,6 +170,19 @@ impl PartitionFollower {
         }
     }
 
+    /// Whether an answer of this leader has found the logs in agreement.
+    #[must_use]
+    pub fn has_agreed(&self) -> bool {
+        self.leader_high_watermark.is_some()
+    }
+
+    /// Whether the leader and the end of the log are still those of a request.
+    #[must_use]
+    pub fn is_current(&self, asked: &Ask, now: LogPosition) -> bool {
+        let log_start = asked.position.log_start;
+        *asked == self.ask(LogPosition { log_start, ..now })
+    }
+
     /// Decides how to act on an answer. `epoch_end` looks up where an epoch ends in the local log.
     ///
     /// `leader_high_watermark` is the one in the answer. It counts only if the logs agree, and only once the
@@ -183,12 +196,7 @@ impl PartitionFollower {
         now: LogPosition,
         epoch_end: impl FnOnce(LeaderEpoch) -> Option<EpochEnd>,
     ) -> FollowerStep {
-        if *asked
-            != self.ask(LogPosition {
-                log_start: asked.position.log_start,
-                ..now
-            })
-        {
+        if !self.is_current(asked, now) {
             return FollowerStep::Drop;
         }
         if mutant::is_on(Mutant::WatermarkBeforeDivergence) {
@@ -198,7 +206,7 @@ impl PartitionFollower {
         }
         match answer {
             FollowedAnswer::Agrees => {
-                self.leader_high_watermark = leader_high_watermark;
+                self.leader_high_watermark = Some(leader_high_watermark);
                 FollowerStep::Append
             }
             FollowedAnswer::Diverges(leaders) => {
@@ -260,7 +268,7 @@ impl PartitionFollower {
     pub fn on_appended(&mut self, log_end: Offset) {
         self.high_watermark = self
             .high_watermark
-            .max(self.leader_high_watermark.min(log_end));
+            .max(self.leader_high_watermark.unwrap_or_default().min(log_end));
     }
 
     /// The log was truncated and now ends at `log_end`.

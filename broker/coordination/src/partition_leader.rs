@@ -6,7 +6,7 @@
 //! `synced`, what `fdatasync` covered; with `replicated`, what is in the page cache.
 //!
 //! - `follower` the leader's knowledge of one follower; `isr` changes of the in-sync replicas
-//! - `handover` former leaders that are still running; `trim` deleted records
+//! - `handover` former leaders that are still running; `trim` deleted records; `tier` logs that begin in the tier
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,11 +20,13 @@ use crate::mutant::{self, Mutant};
 mod follower;
 mod handover;
 mod isr;
+mod tier;
 mod trim;
 
 pub use follower::FollowerProgress;
 pub use handover::Departure;
 pub use isr::AlterOutcome;
+pub use tier::{TieredLog, continues_tier};
 
 use follower::Follower;
 use isr::Pending;

@@ -10,6 +10,7 @@
 //!
 //! - `look` reads the partitions of a request once
 //! - `session` fetch sessions: a follower only sends the partitions that changed
+//! - `tier` offsets that only the tier has
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +28,10 @@ pub(crate) mod look;
 mod session;
 #[cfg(test)]
 mod tests;
+mod tier;
 
 pub use session::FetchSessions;
+pub use tier::{TierRead, TierReads};
 
 use look::Found;
 use session::Session;
@@ -48,6 +51,10 @@ pub struct Fetches<'a> {
     /// Whether a consumer's answer begins behind batches without records. Some of Kafka's clients advance by one offset, or
     /// not at all, after an answer that has no others.
     pub skips_empty_batches: bool,
+    /// Where consumers get evicted records.
+    pub tier: Option<&'a dyn TierReads>,
+    /// Identifies the connection: readers of the tier take turns.
+    pub reader: u64,
 }
 
 /// A fetch that is being answered.
@@ -106,6 +113,11 @@ impl Fetch {
         self.request.wait_ms_max == 0 || self.found.is_final || self.missing_bytes() == 0
     }
 
+    /// Whether records of the tier were still being loaded at the last look.
+    pub fn is_loading(&self) -> bool {
+        self.found.is_loading
+    }
+
     /// The record bytes that the request still waits for.
     pub fn missing_bytes(&self) -> usize {
         (self.request.bytes_min as usize).saturating_sub(self.found.bytes)
@@ -140,13 +152,14 @@ impl Fetch {
 
     /// Whether all records are in memory, so that sending them does not wait for the disk.
     pub fn is_resident(&self) -> bool {
-        self.found.cold.is_empty()
+        self.found.cold.is_empty() && self.found.offers.is_empty()
     }
 
     /// Brings the records into memory. So a disk error becomes an error of its partition. Blocks while the
     /// disk works.
     pub fn bring_in(&mut self) {
         self.found.bring_in();
+        self.found.make_offers(self.request.bytes_max as usize);
     }
 
     /// The answer, which must be sent now. All records must be resident. A session expects the follower's

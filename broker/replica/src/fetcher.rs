@@ -310,9 +310,10 @@ impl Fetcher {
                 | ErrorCode::FencedLeaderEpoch
                 | ErrorCode::UnknownTopicId
                 | ErrorCode::UnknownTopicOrPartition
-                | ErrorCode::StaleBrokerEpoch,
+                | ErrorCode::StaleBrokerEpoch
+                | ErrorCode::OffsetTiered,
             ) => {
-                // The leader or this broker has not applied the latest metadata yet.
+                // The leader or this broker has not applied the latest metadata yet, or has not read the manifest.
                 debug!(topic = %key.0, partition = %key.1, ?outcome, "leader does not serve this follower yet");
             }
             Followed::Refused(code) => {

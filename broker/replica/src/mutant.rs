@@ -85,6 +85,24 @@ highwater_protocol::mutants! {
     CaughtUpReplicaThrottled,
     /// The durable end of a deleted log counts for the log that has replaced it: unsynced records are acknowledged.
     FormerLogReports,
+    /// A replica evicts up to its high watermark, whatever the tier has.
+    EvictedBeforeCommit,
+    /// A follower evicts before its leader has compared their logs.
+    EvictedBeforeAgreement,
+    /// A follower resumes without the leader's producers: when it leads, it appends retries again.
+    ResumedWithoutProducers,
+    /// A follower gives up its records for a store that it has not read.
+    ResumedUnverified,
+    /// A follower resumes at the end of a tier that is about to be dropped.
+    PausedFollowerResumes,
+    /// A follower that ends where the leader's local log starts is continued, although it may have diverged before.
+    UnconfirmedFollowerContinued,
+    /// A follower of a tiered partition that is cut back to its start forgets its producers.
+    CutForgetsProducers,
+    /// A log that does not continue the tier is led as it is: an offset gets two records.
+    TakeOverIgnoresTier,
+    /// A replica of a tiered partition applies retention by itself, and deletes records that are not uploaded.
+    TieredLogExpiresAlone,
 }
 
 impl Mutant {

@@ -10,6 +10,7 @@
 //!
 //! - `follow` how a follower handles the answers of its leader
 //! - `lead` what a leader does for producers, followers and the controller
+//! - `tier` its pointer into the tier, and eviction; `resume` how a follower skips what the tier has
 //! - `traffic` counts of its appends
 //! - `transactions` what it does for transactions, and how far they let readers of committed records read
 
@@ -48,8 +49,12 @@ mod compaction_tests;
 mod duplicate_tests;
 mod follow;
 mod lead;
+mod resume;
 #[cfg(test)]
 mod tests;
+mod tier;
+#[cfg(test)]
+pub(crate) mod tier_tests;
 mod traffic;
 mod transactions;
 mod trim;
@@ -72,6 +77,7 @@ pub struct Partition {
     partition: PartitionId,
     log: Arc<Log>,
     config: ArcSwap<TopicConfig>,
+    tier: tier::Tier,
     transition: Mutex<()>,
     state: Mutex<State>,
     /// The high watermark, published for readers; written under the state's lock.
@@ -172,6 +178,7 @@ impl Partition {
             partition,
             log,
             config: ArcSwap::new(opened.config),
+            tier: tier::Tier::default(),
             transition: Mutex::new(()),
             state: Mutex::new(State {
                 role: Role::Idle,
@@ -425,13 +432,17 @@ impl Partition {
     }
 
     /// Deletes what is past its retention, on leaders and followers. While the partition has no leader nothing is
-    /// deleted: after a recovery of the metadata quorum the settings may be outdated, on all replicas at once.
+    /// deleted: after a recovery of the metadata quorum the settings may be outdated, on all replicas at once. If the
+    /// partition uses the tier, its pointer says what is deleted.
     ///
     /// # Errors
     /// [`StorageError`]
     pub fn apply_retention(&self, now: Timestamp) -> Result<RetentionOutcome, StorageError> {
         if matches!(self.state.lock().role, Role::Idle) {
             return Ok(RetentionOutcome::default());
+        }
+        if self.uses_tier() && !is_on(Mutant::TieredLogExpiresAlone) {
+            return self.age(now).map(|()| RetentionOutcome::default());
         }
         self.log.apply_retention(now, self.high_watermark())
     }
@@ -441,7 +452,10 @@ impl Partition {
     /// # Errors
     /// [`StorageError`]
     pub fn apply_size_retention(&self) -> Result<RetentionOutcome, StorageError> {
-        if self.config().retention_bytes.is_none() || matches!(self.state.lock().role, Role::Idle) {
+        if self.config().retention_bytes.is_none()
+            || self.uses_tier()
+            || matches!(self.state.lock().role, Role::Idle)
+        {
             return Ok(RetentionOutcome::default());
         }
         self.log.apply_size_retention(self.high_watermark())

@@ -293,6 +293,13 @@ impl Reconcile {
         for key in unfinished {
             match self.deps.partitions.get(key) {
                 Some(Hosted::Online(held)) => {
+                    // The restart of its log at the end of the tier may have failed.
+                    if held.tier().is_some()
+                        && held.leads_in().is_none()
+                        && let Some(topic) = image.topic_by_id(key.0)
+                    {
+                        self.take_role(image, topic, &in_force.of(topic), key.1, now);
+                    }
                     held.write_epoch();
                     if held.lacks_epoch() {
                         self.unfinished.lock().insert(key);
@@ -433,6 +440,7 @@ impl Reconcile {
         };
         let becomes_synced = !is_on(Mutant::SettingsOfLastLife)
             && held.configure(Arc::clone(&settings.config), settings.log_options.clone());
+        held.set_tier(partition.tier.clone());
         match LocalRole::of(partition, self.deps.node) {
             Some(LocalRole::Lead) if self.has_own_registration(image) => {
                 self.deps.following.unfollow(key);
@@ -450,8 +458,13 @@ impl Reconcile {
                     session_ms: u64::try_from(self.deps.session_timeout.as_millis())
                         .unwrap_or(u64::MAX),
                 };
-                if let Err(error) = held.become_leader(lead, now()) {
-                    held.quarantine(Arc::from(error.to_string()));
+                match held.become_leader(lead, now()) {
+                    Ok(()) => {}
+                    Err(error) if error.is_transient() && !is_on(Mutant::FullDiskIsDamage) => {
+                        warn!(topic = %topic.name, partition = %index, %error, "the partition cannot be led yet");
+                        self.unfinished.lock().insert(key);
+                    }
+                    Err(error) => held.quarantine(Arc::from(error.to_string())),
                 }
                 if held.lacks_epoch() {
                     self.unfinished.lock().insert(key);

@@ -638,3 +638,25 @@ fn a_topic_that_became_synced_is_on_the_disk_before_that_is_reported() {
     assert!(!broker.reconcile.has_unsynced());
     assert_eq!(held.log().durable_end(), Offset::new(1));
 }
+
+#[test]
+fn a_log_that_ends_before_the_tier_is_led_once_the_disk_has_room_to_restart_it() {
+    let (mut broker, disk) = Broker::simulated();
+    broker.change(&[topic(), partition(1, OTHER, &[ME, OTHER], &[OTHER])]);
+    broker.change(&[MetadataRecord::TierChanged {
+        topic_id: key().0,
+        partition: key().1,
+        pointer: crate::partition::tier_tests::pointer(3, 9, 1),
+    }]);
+    let held = broker.held().unwrap();
+    assert_eq!(held.log_start(), Offset::new(3));
+    disk.set_capacity(Some(disk.used_bytes()));
+    broker.change(&[partition(2, ME, &[ME, OTHER], &[ME])]);
+    broker.reconcile.finish(&broker.image, &now);
+    assert_eq!((held.leads_in(), held.offline_reason()), (None, None));
+    disk.set_capacity(None);
+    broker.reconcile.finish(&broker.image, &now);
+    assert!(!broker.reconcile.has_unfinished());
+    let appended = append_to(&held, Acks::Leader).unwrap();
+    assert_eq!(appended.base_offset, Some(Offset::new(9)));
+}

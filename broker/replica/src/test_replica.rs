@@ -373,7 +373,18 @@ impl Replica {
             bytes_max: 1 << 20,
             lag_time_max: Duration::from_millis(LAG_MS),
             skips_empty_batches: false,
+            tier: None,
+            reader: 0,
         }
+    }
+
+    /// Applies an answer without records in which the leader agrees with this follower's log.
+    pub fn agree(&self) {
+        let (ask, _) = self.partition.ask().unwrap();
+        let (start, end) = (ask.position.log_start, ask.position.log_end);
+        let result = crate::fetch::look::without_records(key().1, end, end, start);
+        self.partition
+            .on_followed(&ask, &result, Timestamp::from_millis(6));
     }
 
     /// Fetches once and applies the answer.

@@ -11,6 +11,11 @@ impl PartitionLeader {
         self.trimmed_to = self.trimmed_to.max(start);
     }
 
+    /// The partition starts earlier than the local log suggested: the tier has the records in between.
+    pub fn on_start_restored(&mut self, start: Offset) {
+        self.trimmed_to = self.trimmed_to.min(start);
+    }
+
     /// Records the log start in a fetch that [`Self::on_fetch`] has accepted.
     pub fn on_follower_start(&mut self, node: NodeId, start: Offset) {
         if let Some(follower) = self.followers.get_mut(&node)

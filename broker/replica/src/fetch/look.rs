@@ -14,9 +14,10 @@ use highwater_protocol::messages::{
     AbortedBatches, FetchPartition, FetchPartitionResult, FetchReplica, FetchRequest,
     FetchTopicResult, Isolation,
 };
-use highwater_storage::{FileRange, ReadSlice};
+use highwater_storage::{FileRange, ReadError, ReadSlice};
 
 use super::Fetches;
+use super::tier::Offer;
 use crate::key::Key;
 use crate::mutant::{Mutant, is_on};
 use crate::partition::{FollowerRefusal, Partition};
@@ -37,6 +38,9 @@ pub(super) struct Found {
     /// The readable partitions, which the request can wait for.
     pub(super) partitions: Vec<Arc<Partition>>,
     pub(super) cold: Vec<Cold>,
+    pub(super) offers: Vec<Offer>,
+    /// See [`super::Fetch::is_loading`].
+    pub(super) is_loading: bool,
     /// See [`super::Answer::files`].
     pub(super) files: Vec<FileRange>,
     /// Bytes of records and lists of aborted transactions, including records that are not in memory yet.
@@ -57,17 +61,33 @@ pub(super) struct Cold {
 
 /// The limits of a read.
 #[derive(Debug, Clone, Copy)]
-struct Bounds {
-    offset: Offset,
-    end: Offset,
+pub(super) struct Bounds {
+    pub(super) offset: Offset,
+    pub(super) end: Offset,
     /// The reader leaves out the records of aborted transactions.
-    is_committed: bool,
+    pub(super) is_committed: bool,
     /// How often the read may begin again behind batches without records.
     skips: u32,
     /// How many more bytes fit into the answer.
     left: usize,
     /// Most bytes that the reader wants of this partition.
     bytes_max: u32,
+}
+
+impl Bounds {
+    pub(super) fn room(&self) -> usize {
+        self.left.min(self.bytes_max as usize)
+    }
+
+    /// The read after batches without records, if they are to be skipped. Those at the end are sent, so that the reader gets
+    /// there.
+    pub(super) fn skipping(self, empty_until: Option<Offset>) -> Option<Self> {
+        Some(Self {
+            offset: empty_until.filter(|offset| *offset < self.end)?,
+            skips: self.skips.checked_sub(1)?,
+            ..self
+        })
+    }
 }
 
 impl Fetches<'_> {
@@ -133,7 +153,7 @@ impl Found {
         partition.check_live(ErrorCode::OffsetNotAvailable)?;
         let high_watermark = partition.high_watermark();
         let last_stable = partition.log().last_stable(high_watermark);
-        let log_start = partition.log().log_start();
+        let log_start = partition.log_start();
         let mut result = without_records(asked.partition, high_watermark, last_stable, log_start);
         let is_committed =
             isolation == Isolation::ReadCommitted && !is_on(Mutant::OpenTransactionReadable);
@@ -153,24 +173,54 @@ impl Found {
             left,
             bytes_max: asked.bytes_max,
         };
-        self.read_records(&partition, bounds, place, &mut result)?;
+        let out_of_range = |requested| {
+            let (start, end) = (partition.log_start(), partition.log().end());
+            read_refusal(
+                &partition,
+                &ReadError::OutOfRange {
+                    requested,
+                    start,
+                    end,
+                },
+            )
+        };
+        let mut next = Some(bounds).filter(|bounds| self.has_room(bounds));
+        while let Some(bounds) = next {
+            // The local log follows the pointer's start only after a while.
+            if bounds.offset < log_start {
+                return Err(out_of_range(bounds.offset));
+            }
+            next = match self.read_records(&partition, bounds, place, &mut result) {
+                Ok(next) => next,
+                // Decided after the read, which an eviction may have overtaken.
+                Err(ReadError::OutOfRange { .. }) if partition.is_evicted(bounds.offset) => {
+                    self.read_tier(fetches, &partition, bounds, &mut result)?
+                }
+                Err(ReadError::OutOfRange { requested, .. }) => {
+                    return Err(out_of_range(requested));
+                }
+                Err(error) => return Err(read_refusal(&partition, &error)),
+            };
+        }
         self.partitions.push(partition);
         Ok(result)
     }
 
     /// The first batch of an answer is sent whole, whatever its size, so that a reader always makes
     /// progress. Partitions for which no bytes are left get nothing this time.
+    fn has_room(&self, bounds: &Bounds) -> bool {
+        bounds.left > 0 || self.bytes == 0
+    }
+
+    /// Reads the local log. Returns where to read instead if the first batches are to be skipped.
     fn read_records(
         &mut self,
         partition: &Arc<Partition>,
         bounds: Bounds,
         place: (usize, usize),
         result: &mut FetchPartitionResult,
-    ) -> Result<(), Refusal> {
-        if bounds.left == 0 && self.bytes > 0 {
-            return Ok(());
-        }
-        let bytes_max = bounds.left.min(bounds.bytes_max as usize);
+    ) -> Result<Option<Bounds>, ReadError> {
+        let bytes_max = bounds.room();
         let log = partition.log();
         let read = match bounds.is_committed {
             true => log.read_committed(bounds.offset, bounds.end, bytes_max),
@@ -178,17 +228,9 @@ impl Found {
                 .read(bounds.offset, bounds.end, bytes_max)
                 .map(|slice| (slice, Vec::new())),
         };
-        let (slice, aborted) = read.map_err(|error| read_refusal(partition, &error))?;
-        // Empty batches at the end are sent, so that the reader gets there.
-        if let Some(offset) = slice.empty_until.filter(|offset| *offset < bounds.end)
-            && let Some(skips) = bounds.skips.checked_sub(1)
-        {
-            let behind = Bounds {
-                offset,
-                skips,
-                ..bounds
-            };
-            return self.read_records(partition, behind, place, result);
+        let (slice, aborted) = read?;
+        if let Some(after) = bounds.skipping(slice.empty_until) {
+            return Ok(Some(after));
         }
         self.bytes += slice.records.len() + aborted.len() * size_of::<AbortedBatches>();
         let aborted = aborted.iter().map(|one| AbortedBatches {
@@ -210,7 +252,7 @@ impl Found {
                 place,
             });
         }
-        Ok(())
+        Ok(None)
     }
 
     /// The partitions whose records must be read from disk first.
@@ -293,8 +335,10 @@ pub(super) fn ends_if_idle(
     }
     let fetch = ByFollower::new(request, request.replica.as_ref()?, asked, Some(now), 0);
     let reported = fetch.progress(asked.leader_epoch?);
-    let found = partition.on_follower_fetch(&reported, true, now).ok()?;
-    let log_start = partition.log().log_start();
+    let found = partition
+        .answer_follower(&reported, asked.log_start, true, now)
+        .ok()?;
+    let log_start = partition.log_start();
     if found.answer != FetchAnswer::Records || found.log_end != asked.offset {
         return None;
     }
@@ -325,10 +369,15 @@ impl Found {
         };
         let reported = fetch.progress(leader_epoch);
         let (is_new, now) = (fetch.seen.is_some(), fetch.seen.unwrap_or_default());
-        let found = partition
-            .on_follower_fetch(&reported, is_new, now)
-            .map_err(|refused| refusal(&partition, refused))?;
-        let log_start = partition.log().log_start();
+        let found = match partition.answer_follower(&reported, asked.log_start, is_new, now) {
+            Ok(found) => found,
+            Err(FollowerRefusal::Tiered) => {
+                return Ok(self.tell_to_resume(partition, fetch.left.map(|_| place)));
+            }
+            Err(FollowerRefusal::NotLeader) => return Err(not_leader(&partition)),
+            Err(FollowerRefusal::Fetch(refused)) => return Err(refusal(refused)),
+        };
+        let log_start = partition.log_start();
         let mut result = FetchPartitionResult {
             settled_end: found.settled_end,
             ..without_records(key.1, found.high_watermark, found.last_stable, log_start)
@@ -355,7 +404,16 @@ impl Found {
                         left,
                         bytes_max: asked.bytes_max,
                     };
-                    self.read_records(&partition, bounds, place, &mut result)?;
+                    if self.has_room(&bounds)
+                        && let Err(error) =
+                            self.read_records(&partition, bounds, place, &mut result)
+                    {
+                        // An eviction has overtaken the read. `OffsetOutOfRange` would say that committed records are lost.
+                        if partition.is_evicted(asked.offset) {
+                            return Ok(self.tell_to_resume(partition, None));
+                        }
+                        return Err(read_refusal(&partition, &error));
+                    }
                     // A pass of the compaction may have ended since, and have removed tombstones below a later settled end.
                     if result.settled_end.is_some() {
                         result.settled_end = Some(partition.log().settled_end());
@@ -368,10 +426,7 @@ impl Found {
     }
 }
 
-fn refusal(partition: &Partition, refused: FollowerRefusal) -> Refusal {
-    let FollowerRefusal::Fetch(refused) = refused else {
-        return not_leader(partition);
-    };
+fn refusal(refused: FetchRefusal) -> Refusal {
     let (code, message) = match refused {
         FetchRefusal::FencedLeaderEpoch => (
             ErrorCode::FencedLeaderEpoch,
@@ -403,7 +458,7 @@ fn refused(fetches: &Fetches<'_>, key: Key, refusal: Refusal) -> FetchPartitionR
         Ok(here) => {
             let high_watermark = here.high_watermark();
             let last_stable = here.log().last_stable(high_watermark);
-            without_records(key.1, high_watermark, last_stable, here.log().log_start())
+            without_records(key.1, high_watermark, last_stable, here.log_start())
         }
         Err(_) => without_records(key.1, Offset::ZERO, Offset::ZERO, Offset::ZERO),
     };

@@ -10,7 +10,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::messages::FetchPartitionResult;
 use highwater_protocol::record_batch::{BatchError, BatchHeader, verify_batch};
-use highwater_storage::{AppendError, Durability, StorageError};
+use highwater_storage::{AppendError, Durability, ReadError, SmallFileError, StorageError};
 use thiserror::Error;
 
 use super::{Partition, Role};
@@ -51,6 +51,10 @@ pub enum FollowError {
     Append(#[from] AppendError),
     #[error(transparent)]
     Storage(#[from] StorageError),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error("the leader's offer to resume cannot be read: {0}")]
+    Offer(#[from] SmallFileError),
 }
 
 impl Partition {
@@ -69,7 +73,7 @@ impl Partition {
         }
     }
 
-    fn position(&self) -> LogPosition {
+    pub(super) fn position(&self) -> LogPosition {
         let now = self.log.position();
         LogPosition {
             log_start: now.start,
@@ -82,6 +86,7 @@ impl Partition {
     pub fn waits_for_disk(&self, result: &FetchPartitionResult) -> bool {
         result.diverging.is_some()
             || result.error == ErrorCode::OffsetOutOfRange
+            || (result.error == ErrorCode::OffsetTiered && !result.records.is_empty())
             || (result.error == ErrorCode::None && result.log_start > self.log.log_start())
             || {
                 let (leaders, own) = (
@@ -111,6 +116,11 @@ impl Partition {
                 log_start: result.log_start,
             },
             (ErrorCode::EpochAhead, _) => FollowedAnswer::EpochAhead,
+            (ErrorCode::OffsetTiered, _) => {
+                return self
+                    .on_offer(asked, result)
+                    .unwrap_or_else(Followed::Failed);
+            }
             (other, _) => return Followed::Refused(other),
         };
         let step = {
@@ -144,6 +154,7 @@ impl Partition {
                 }
             }
             FollowerStep::Truncate { to } => self.truncate(to, asked.epoch),
+            FollowerStep::Restart { at } if result.diverging.is_some() => self.empty_from(at),
             FollowerStep::Restart { at } => self.restart(at),
             FollowerStep::Quarantine(why) => {
                 self.quarantine(Arc::from(why.to_string()));
@@ -152,18 +163,18 @@ impl Partition {
         };
         match done {
             Ok(()) => Followed::Cut,
-            Err(error) => Followed::Failed(error.into()),
+            Err(error) => Followed::Failed(error),
         }
     }
 
-    fn truncate(&self, to: Offset, epoch: LeaderEpoch) -> Result<(), StorageError> {
+    fn truncate(&self, to: Offset, epoch: LeaderEpoch) -> Result<(), FollowError> {
         let before = self.log.end();
         let end = match self.log.truncate_suffix(to) {
             Ok(end) => end,
             // The batch that holds `to` begins before the log start, so nothing would remain. The leader may still
             // have records between the log start and `to`.
-            Err(StorageError::OutOfRange { start, .. }) => return self.restart(start.min(to)),
-            Err(error) => return Err(error),
+            Err(StorageError::OutOfRange { start, .. }) => return self.empty_from(start.min(to)),
+            Err(error) => return Err(error.into()),
         };
         tracing::info!(
             topic = %self.topic, partition = %self.partition, leader_epoch = %epoch,
@@ -173,7 +184,7 @@ impl Partition {
         Ok(())
     }
 
-    fn restart(&self, at: Offset) -> Result<(), StorageError> {
+    pub(super) fn restart(&self, at: Offset) -> Result<(), FollowError> {
         tracing::info!(
             topic = %self.topic, partition = %self.partition,
             end = %self.log.end(), %at, "log restarted where the leader's log starts"
@@ -251,7 +262,11 @@ impl Partition {
             if first < own.end && is_all_gone {
                 // The leader's log starts in the middle of a batch, which is sent whole. The leader has
                 // deleted everything before that start, so this log may drop what it has there.
-                self.restart(first)?;
+                if own.start == own.end {
+                    self.restart_at_own_start(first)?;
+                } else {
+                    self.restart(first)?;
+                }
                 // The restarted log has forgotten it, and would be restarted again because of the next answer.
                 self.log.settle_at(result.settled_end.unwrap_or_default())?;
             }
@@ -283,7 +298,7 @@ impl Partition {
 
     /// Changes the follower's state and publishes its high watermark. The caller holds `transition`, so the
     /// role cannot have changed since the answer was found to be current.
-    fn on_follower(&self, change: impl FnOnce(&mut PartitionFollower)) {
+    pub(super) fn on_follower(&self, change: impl FnOnce(&mut PartitionFollower)) {
         let mut state = self.state.lock();
         if let Role::Follower(follower) = &mut state.role {
             change(follower);

@@ -104,6 +104,8 @@ pub enum FollowerRefusal {
     NotLeader,
     /// The fetch contradicts the leader's state.
     Fetch(FetchRefusal),
+    /// The follower must resume after records that the tier has.
+    Tiered,
 }
 
 impl Partition {
@@ -148,9 +150,11 @@ impl Partition {
     /// is led without appends until [`Self::write_epoch`] succeeds.
     ///
     /// # Errors
-    /// The log cannot store the epoch. The partition has no role then.
+    /// The log cannot store the epoch, or cannot restart where the tier ends. The partition has no role then.
     pub fn become_leader(&self, lead: Lead, now: Moment) -> Result<(), StorageError> {
         let transition = self.transition.lock();
+        let is_new = self.leads_in() != Some(lead.epoch);
+        let restarts = !self.continues_tier(is_new && lead.view.recovering);
         {
             let mut state = self.state.lock();
             if lead.epoch < state.epoch || self.is_retired() || self.quarantine.get().is_some() {
@@ -158,6 +162,7 @@ impl Partition {
             }
             if let Role::Leader(leader) = &mut state.role
                 && leader.epoch() == lead.epoch
+                && !restarts
             {
                 leader.on_image(&lead.view, now);
                 // The topic may have become `synced`.
@@ -171,6 +176,7 @@ impl Partition {
                 return Ok(());
             }
             state.is_renewing = matches!(state.role, Role::Leader(_))
+                && !restarts
                 && (lead.epoch.get() - state.epoch.get() == 1
                     || is_on(Mutant::AckAcrossOtherLeader));
             state.give_up_role();
@@ -179,6 +185,10 @@ impl Partition {
             }
             state.epoch = lead.epoch;
             state.reports = None;
+        }
+        if restarts {
+            self.restart_after_tier()
+                .inspect_err(|_| self.progress.moved())?;
         }
         // Begin the epoch before the first append in it: the log's epochs reveal a follower that has records
         // of another leader whose epoch is over.
@@ -210,10 +220,10 @@ impl Partition {
             session_ms: lead.session_ms,
             log_end: self.log.end(),
             durable_end: self.log.durable_end(),
-            high_watermark: self.high_watermark(),
+            high_watermark: self.high_watermark().max(self.tier_end()),
             now,
         });
-        leader.on_trimmed(self.log.log_start());
+        leader.on_trimmed(self.log_start());
         let wants_sync = leader.waits_for_disk();
         state.volume.begin(self.log.size_bytes(), self.log.end());
         state.role = Role::Leader(Box::new(leader));
@@ -371,7 +381,7 @@ impl Partition {
         Ok(Appended {
             base_offset: appended.base_offset(),
             is_duplicate: appended.is_duplicate(),
-            log_start: self.log.log_start(),
+            log_start: self.log_start(),
             ack,
             epoch,
         })
@@ -415,12 +425,24 @@ impl Partition {
         is_new: bool,
         now: Moment,
     ) -> Result<ForFollower, FollowerRefusal> {
+        self.answer_follower(fetch, None, is_new, now)
+    }
+
+    /// The same for a fetch that may tell where the follower's log starts.
+    pub(crate) fn answer_follower(
+        &self,
+        fetch: &FollowerFetch,
+        follower_start: Option<Offset>,
+        is_new: bool,
+        now: Moment,
+    ) -> Result<ForFollower, FollowerRefusal> {
         let mut state = self.state.lock();
         let Role::Leader(leader) = &mut state.role else {
             return Err(FollowerRefusal::NotLeader);
         };
         let epoch_end = |epoch| self.epoch_end(epoch);
-        let log_start = self.log.log_start();
+        let log_start = self.start_for(leader, fetch, follower_start == Some(fetch.offset));
+        let log_start = log_start.ok_or(FollowerRefusal::Tiered)?;
         // Under this lock, and before the fetch moves the high watermark: when the log is asked about a high watermark past a
         // marker, it forgets the transaction, which would then count as ended for an earlier high watermark as well.
         let last_stable = self.last_stable();

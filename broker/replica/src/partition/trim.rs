@@ -9,7 +9,7 @@ impl Partition {
     /// A client has moved the log start: wakes the waiting fetches of the followers, and tells the sessions of consumers.
     pub fn announce_log_start(&self) {
         if let Role::Leader(leader) = &mut self.state.lock().role {
-            leader.on_trimmed(self.log.log_start());
+            leader.on_trimmed(self.log_start());
         }
         self.appended.moved();
         self.progress.moved();
@@ -18,7 +18,7 @@ impl Partition {
     /// Records the log start in a follower's fetch.
     pub(crate) fn on_follower_start(&self, follower: NodeId, start: Offset) {
         // Spares the lock where nothing was ever deleted.
-        if self.log.log_start() == Offset::ZERO {
+        if self.log_start() == Offset::ZERO {
             return;
         }
         let mut state = self.state.lock();
