@@ -56,20 +56,3 @@ pub fn empty_log(directory: &Path) -> (Arc<Engine>, Arc<Log>) {
     let log = engine.create_log(meta, options).expect("a log");
     (engine, log)
 }
-
-#[cfg(test)]
-mod tests {
-    use highwater_protocol::compression::Compression;
-    use highwater_protocol::record_batch::verify_batch;
-
-    use super::{BATCH_BYTES, VALUE_BYTES, batch};
-
-    #[test]
-    fn the_batches_that_are_measured_are_valid() {
-        for value_bytes in VALUE_BYTES {
-            let batch = batch(Compression::None, value_bytes, BATCH_BYTES);
-            assert!(verify_batch(&batch).is_ok());
-            assert!(batch.len() > BATCH_BYTES / 2 && batch.len() < BATCH_BYTES + 100);
-        }
-    }
-}

@@ -10,6 +10,7 @@
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
 mod tables;
+mod tier;
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -22,6 +23,7 @@ use highwater_quorum::mutant::Mutant as QuorumMutant;
 use highwater_replica::mutant::Mutant as ReplicaMutant;
 use highwater_storage::mutant::Mutant as StorageMutant;
 use highwater_tests::cargo;
+use highwater_tier::mutant::Mutant as TierMutant;
 use serde_json::Value;
 
 /// Some of the tests have deadlines, and would miss them on a crowded machine.
@@ -140,6 +142,11 @@ fn each_broken_rule_of_groups_is_noticed() {
 #[test]
 fn each_broken_rule_of_replicas_is_noticed() {
     hunt("highwater_replica", &ReplicaMutant::ALL, tables::of_replica);
+}
+
+#[test]
+fn each_broken_rule_of_tiered_storage_is_noticed() {
+    hunt("highwater_tier", &TierMutant::ALL, tier::tests_of);
 }
 
 #[test]

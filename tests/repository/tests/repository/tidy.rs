@@ -21,6 +21,7 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ("config", "protocol"),
     ("replica", "protocol storage coordination config"),
     ("quorum", "protocol storage coordination replica transport"),
+    ("tier", "protocol storage coordination config replica"),
     ("kafka", "protocol"),
     ("security", "protocol"),
     ("transport", "protocol security"),
@@ -34,18 +35,21 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ("terminal", "client config diagnosis protocol security"),
     (
         "bench",
-        "client config kafka protocol rig security storage terminal transport",
+        "client config kafka objects protocol rig security storage terminal transport",
     ),
     (
         "broker",
-        "protocol storage coordination config replica quorum kafka transport security",
+        "protocol storage coordination config replica tier objects quorum kafka transport security",
     ),
     (
         "cli",
         "broker client config console coordination diagnosis kafka objects storage protocol verify rig security bench conformance terminal",
     ),
     ("highwater", "cli"),
-    ("simulation", "replica storage coordination config protocol"),
+    (
+        "simulation",
+        "tier replica storage coordination config protocol",
+    ),
     ("repository", ""),
     ("features", "protocol"),
 ];

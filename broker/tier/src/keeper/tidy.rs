@@ -1,0 +1,190 @@
+//! Retention over both tiers, and eviction. Neither waits for the store.
+
+use std::sync::Arc;
+
+use highwater_protocol::ids::{Offset, Timestamp};
+use highwater_protocol::messages::{TierChange, TierPointer};
+use highwater_storage::retention::{self, Policy, SegmentInfo};
+
+use super::{Conditions, Keeper, Step, View, millis};
+use crate::error::TierError;
+use crate::host::Host;
+use crate::manifest::Manifest;
+use crate::manifests::Manifests;
+use crate::mutant::{Mutant, is_on};
+
+impl Keeper {
+    /// Applies retention and evicts. May run beside a visit.
+    pub async fn tidy(&self, host: &impl Host, manifests: &Manifests, conditions: Conditions) {
+        self.evict(host, conditions).await;
+        let view = self.view();
+        if let Some(epoch) = view.leads_in
+            && let Some(trimmed) = self.retained(host, manifests, &view)
+        {
+            match self
+                .commit(
+                    host,
+                    epoch,
+                    TierChange::Trim,
+                    trimmed,
+                    conditions.is_disk_low,
+                )
+                .await
+            {
+                Ok(()) => self.evict(host, conditions).await,
+                Err(error) => {
+                    tracing::debug!(topic = %self.partition.topic(), %error, "retention is tried again")
+                }
+            }
+        }
+    }
+
+    /// The pointer after retention, if its start moves.
+    fn retained(
+        &self,
+        host: &impl Host,
+        manifests: &Manifests,
+        view: &View,
+    ) -> Option<TierPointer> {
+        let (config, pointer) = (self.partition.config(), &view.pointer);
+        let policy = Policy {
+            retention_ms: config
+                .retention_ms
+                .map(|kept| i64::try_from(millis(kept)).unwrap_or(i64::MAX)),
+            retention_bytes: config.retention_bytes,
+        };
+        let deletes =
+            self.partition.uses_tier() && config.cleanup_policy.deletes() && !self.is_locked();
+        let state = self.state.lock();
+        // An audit comes first, unless the store does not answer.
+        let has_looked = state.manifest(view).is_some()
+            || state.failures.contains_key(&Step::Audit)
+            || !host.is_owner();
+        if !deletes || policy == Policy::default() || !has_looked || state.conflict(view).is_some()
+        {
+            return None;
+        }
+        drop(state);
+        let manifest = manifests.of(self.partition.key(), pointer);
+        let parts = self.both_tiers(view, manifest.as_deref());
+        let start = retention::plan(&parts, &policy, host.now(), self.partition.high_watermark())?;
+        let unknown = if start < pointer.end {
+            pointer.bytes
+        } else {
+            0
+        };
+        (start > pointer.start).then(|| TierPointer {
+            start,
+            end: pointer.end.max(start),
+            bytes: manifest.map_or(unknown, |manifest| manifest.bytes_from(start)),
+            ..TierPointer::clone(pointer)
+        })
+    }
+
+    /// The pieces, and the segments after them.
+    fn both_tiers(&self, view: &View, manifest: Option<&Manifest>) -> Vec<SegmentInfo> {
+        let (log, pointer) = (self.partition.log(), &view.pointer);
+        if !pointer.has_records() || (manifest.is_none() && view.local_start <= pointer.start) {
+            return log.segments_from(pointer.start.max(view.local_start));
+        }
+        let mut parts = match manifest {
+            Some(manifest) => {
+                let part = |entry: &crate::Entry| SegmentInfo {
+                    base: entry.first,
+                    end: entry.end,
+                    bytes: entry.bytes,
+                    max_timestamp_ms: Some(entry.ages_from.millis()),
+                };
+                manifest
+                    .entries_from(pointer.start)
+                    .iter()
+                    .map(part)
+                    .collect()
+            }
+            // Of unknown age, and never skipped as empty.
+            None => vec![SegmentInfo {
+                base: pointer.start,
+                end: pointer.end,
+                bytes: pointer.bytes.max(1),
+                max_timestamp_ms: None,
+            }],
+        };
+        let from = if is_on(Mutant::RetentionCountsTwice) {
+            Offset::ZERO
+        } else {
+            pointer.end
+        };
+        parts.extend(log.segments_from(from.max(view.local_start)));
+        parts
+    }
+
+    /// A replica reads one manifest at once, so that a store that is not shared shows early. Later ones only as needed.
+    pub(super) fn wants_verification(
+        &self,
+        view: &View,
+        now: Timestamp,
+        conditions: Conditions,
+    ) -> bool {
+        let verified = self.partition.tier_verified_end();
+        view.pointer.has_records()
+            && verified < view.pointer.end
+            && (verified == Offset::ZERO
+                || view.leads_in.is_some()
+                || self.partition.wants_tier_verified()
+                || self.partition.evictable(now, conditions.is_disk_low) > Some(verified))
+    }
+
+    pub(super) async fn verify(
+        &self,
+        host: &impl Host,
+        manifests: &Manifests,
+    ) -> Result<(), TierError> {
+        let pointer = self.view().pointer;
+        if !is_on(Mutant::VerifiedWithoutReading) {
+            manifests.load(host, self.partition.key(), &pointer).await?;
+        }
+        if pointer.has_records() && self.view().pointer.has_records() {
+            self.partition.on_tier_verified(pointer.end);
+        }
+        Ok(())
+    }
+
+    /// Whether the log may be all that is left of some stored records.
+    fn must_keep(&self, view: &View) -> bool {
+        let state = self.state.lock();
+        if state.lost.is_empty() || is_on(Mutant::LostPieceEvicted) {
+            return state.conflict(view).is_some();
+        }
+        state
+            .manifest(view)
+            .map_or(view.leads_in.is_some(), |manifest| {
+                let mut local = manifest.entries_from(view.local_start).iter();
+                local.any(|entry| {
+                    entry
+                        .object()
+                        .is_some_and(|object| state.lost.contains(&object))
+                })
+            })
+    }
+
+    async fn evict(&self, host: &impl Host, conditions: Conditions) {
+        let (view, now, is_disk_low) = (self.view(), host.now(), conditions.is_disk_low);
+        let evicts = self.partition.tier_verified_end() > view.local_start
+            && self.partition.evictable(now, is_disk_low).is_some()
+            && host.is_owner()
+            && !self.must_keep(&view);
+        let trims = !view.pointer.is_copy && view.local_start < view.pointer.start;
+        if self.partition.is_offline() || !(evicts || trims) {
+            return;
+        }
+        let partition = Arc::clone(&self.partition);
+        let work = move || match evicts {
+            true => partition.evict(now, is_disk_low).map(drop),
+            false => partition.trim_to_tier().map(drop),
+        };
+        if let Err(error) = host.blocking(work).await {
+            let (topic, partition) = (self.partition.topic(), self.partition.partition());
+            tracing::warn!(%topic, %partition, %error, "cannot remove local records; trying again later");
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Tiered storage: how records get into an object store, are read from it, and leave it.
+//!
+//! The steps are async functions over a [`Host`], which has the store, the controller, the clock and randomness. The
+//! broker runs them on a runtime, and `tests/simulation` polls the same code in virtual time.
+//! `docs/reference/TIER-DESIGN.md` has the formats, rules and invariants.
+//!
+//! - `host` what the steps need, and their limits; `error` how they fail
+//! - `names` of objects; `envelope` the frame of everything but batches; `index` of a piece; `manifest` of a partition
+//! - `load` verified reads; `manifests` those that a broker has in memory; `listing` what the store has of a partition
+//! - `keeper` the work for one replica: audit, rounds, retention, eviction, sweep, check and repair
+//! - `cache` the blocks that readers need; `lookup` finds stored records by time and by epoch
+//! - `fuzzing` what must hold of any bytes; `mutant` rules broken on purpose
+#![forbid(unsafe_code)]
+
+mod cache;
+mod envelope;
+mod error;
+pub mod fuzzing;
+mod host;
+mod index;
+mod keeper;
+mod listing;
+mod load;
+mod lookup;
+mod manifest;
+mod manifests;
+pub mod mutant;
+pub mod names;
+#[cfg(test)]
+mod testing;
+#[cfg(test)]
+mod tests;
+
+pub use cache::{Cache, CacheLimits, Load, Miss, Reader};
+pub use error::TierError;
+pub use host::{Host, Limits, StoreError};
+pub use index::{AbortedRange, Block, Index};
+pub use keeper::{Conditions, Keeper};
+pub use listing::{newest_manifest, purge};
+pub use load::{load_blocks, load_index, load_manifest};
+pub use lookup::{Hit, Wanted, oldest_timestamp};
+pub use manifest::{Entry, Manifest, Piece};
+pub use manifests::Manifests;

@@ -1,0 +1,189 @@
+//! What the store has of a partition, whatever its pointer says.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use futures_util::future::try_join_all;
+use highwater_protocol::ids::TopicId;
+use highwater_protocol::messages::{TierObject, TierPointer};
+use highwater_replica::key::Key;
+
+use crate::error::TierError;
+use crate::host::{Host, StoreError};
+use crate::load::{Trailer, discover, get, resolve, unless_lost};
+use crate::manifest::{Entry, Manifest};
+use crate::names::{self, HEAD};
+
+const DELETES_AT_ONCE: usize = 16;
+
+#[derive(Debug)]
+pub(crate) struct Listing {
+    key: Key,
+    pub(crate) sizes: BTreeMap<TierObject, u64>,
+    /// Names that no broker writes, in order.
+    pub(crate) unknown: Vec<String>,
+}
+
+impl Listing {
+    pub(crate) async fn of(host: &impl Host, key: Key) -> Result<Self, TierError> {
+        let (mut sizes, mut unknown) = (BTreeMap::new(), Vec::new());
+        for (name, size) in host.list(&names::prefix(key)).await? {
+            if let Some(object) = names::parse(key, &name) {
+                sizes.insert(object, size);
+            } else {
+                unknown.push(name);
+            }
+        }
+        unknown.sort();
+        Ok(Self {
+            key,
+            sizes,
+            unknown,
+        })
+    }
+
+    /// The highest round that has a manifest, or zero.
+    pub(crate) fn highest_round(&self) -> u64 {
+        let head = self.sizes.keys().rfind(|object| object.index == HEAD);
+        head.map_or(0, |head| head.round)
+    }
+
+    /// Fails unless an object exists and has at least this size. A listing may lag, so it does not prove an absence.
+    pub(crate) async fn confirm(
+        &self,
+        host: &impl Host,
+        object: TierObject,
+        bytes: u64,
+    ) -> Result<(), TierError> {
+        match self.sizes.get(&object) {
+            Some(size) if *size >= bytes => Ok(()),
+            Some(_) => Err(TierError::Damaged {
+                name: names::name(self.key, object),
+                reason: "it is too short",
+            }),
+            None => get(host, &names::name(self.key, object), 0..1)
+                .await
+                .map(drop),
+        }
+    }
+
+    /// The entries whose objects are missing or too short.
+    pub(crate) async fn lacks(
+        &self,
+        host: &impl Host,
+        entries: &[Entry],
+    ) -> Result<Vec<Entry>, TierError> {
+        let mut lost = Vec::new();
+        for entry in entries {
+            let Some(object) = entry.object() else {
+                continue;
+            };
+            if unless_lost(self.confirm(host, object, entry.object_bytes()).await)?.is_none() {
+                lost.push(*entry);
+            }
+        }
+        Ok(lost)
+    }
+
+    /// The newest manifest of these rounds that verifies. Of several attempts at a round, that of the latest leader counts.
+    pub(crate) async fn newest(
+        &self,
+        host: &impl Host,
+        rounds: Range<u64>,
+    ) -> Result<Option<(TierPointer, Manifest)>, TierError> {
+        let mut found = Vec::new();
+        let mut lowest = rounds.start;
+        for (&object, &size) in self.sizes.iter().rev() {
+            if object.index == HEAD && (lowest..rounds.end).contains(&object.round) {
+                let head = discover::<Manifest>(host, self.key, (object, size), Trailer::Manifest);
+                if let Some(head) = head.await? {
+                    lowest = object.round;
+                    found.push(head);
+                }
+            }
+        }
+        found.sort_by_key(|(manifest, _)| {
+            let is_whole = manifest
+                .objects()
+                .all(|object| self.sizes.contains_key(&object));
+            (manifest.writer, is_whole, manifest.end, manifest.start)
+        });
+        let Some((mut manifest, place)) = found.pop() else {
+            return Ok(None);
+        };
+        resolve(host, self.key, &mut manifest, None).await?;
+        Ok(Some((manifest.pointer(place), manifest)))
+    }
+}
+
+/// The newest manifest of a partition that verifies, with its pointer, and those of its entries whose objects are lost.
+/// `None`: the store has no manifest of the partition.
+///
+/// # Errors
+/// The store fails, or it has manifests and all are damaged.
+pub async fn newest_manifest(
+    host: &impl Host,
+    key: Key,
+) -> Result<Option<(TierPointer, Manifest, Vec<Entry>)>, TierError> {
+    let listing = Listing::of(host, key).await?;
+    let Some((pointer, manifest)) = listing.newest(host, 0..u64::MAX).await? else {
+        let (name, reason) = (names::prefix(key), "none of its manifests verifies");
+        return match listing.highest_round() {
+            0 => Ok(None),
+            _ => Err(TierError::Damaged { name, reason }),
+        };
+    };
+    let (mut lost, pieces): (Vec<_>, Vec<_>) =
+        manifest.entries.iter().copied().partition(Entry::is_page);
+    lost.extend(listing.lacks(host, &pieces).await?);
+    lost.sort_by_key(|entry| entry.first);
+    Ok(Some((pointer, manifest, lost)))
+}
+
+async fn delete_one(host: &impl Host, name: String) -> Result<(), StoreError> {
+    match host.delete(&name).await {
+        Err(StoreError::NotFound) => Ok(()),
+        other => other,
+    }
+}
+
+/// Deletes objects while this cluster owns the store. Manifests go first, so that none outlasts its pieces.
+pub(crate) async fn delete(
+    host: &impl Host,
+    objects: &[(Key, TierObject)],
+) -> Result<(), TierError> {
+    let (heads, others): (Vec<_>, Vec<_>) = objects
+        .iter()
+        .copied()
+        .partition(|(_, object)| object.index == HEAD);
+    for objects in [heads, others] {
+        for some in objects.chunks(DELETES_AT_ONCE) {
+            host.confirm_owner().await?;
+            let mut requests = Vec::new();
+            for &(key, object) in some {
+                requests.push(delete_one(host, names::name(key, object)));
+            }
+            try_join_all(requests).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the objects of a deleted topic, and returns how many there were. Names that no broker writes are kept.
+///
+/// # Errors
+/// The store fails, or belongs to another cluster.
+pub async fn purge(host: &impl Host, topic: TopicId) -> Result<usize, TierError> {
+    host.confirm_owner().await?;
+    let listed = host.list(&format!("{topic}/")).await?;
+    let mut objects: Vec<_> = listed
+        .iter()
+        .filter_map(|(name, _)| {
+            let key: Key = (topic, name.split('/').nth(1)?.parse().ok()?);
+            Some((key, names::parse(key, name)?))
+        })
+        .collect();
+    objects.sort_unstable();
+    delete(host, &objects).await?;
+    Ok(objects.len())
+}

@@ -1,0 +1,52 @@
+//! Rules of tiered storage that tests can break on purpose ([`highwater_protocol::mutants`]).
+
+highwater_protocol::mutants! {
+    /// A round takes records of open transactions: if they are aborted later, the piece does not say so.
+    UploadBeyondStable,
+    /// A round takes records that its leader could lose in a power cut.
+    UploadBeyondDurable,
+    /// All attempts at a round use the same names: a late PUT overwrites a committed object.
+    NamesRepeat,
+    /// Records count as stored, and are evicted, before the replica has read their manifest.
+    VerifiedWithoutReading,
+    /// The sweep deletes objects of the round after the committed one, whose commit may be on its way.
+    SweepRunningRound,
+    /// Dead objects are deleted at once, although a reader may still have their manifest.
+    SweepWithoutDelay,
+    /// A copy is continued although compaction may have removed tombstones after its end.
+    CopyAppendedPastSettled,
+    /// A copy is continued from a log that lacks its last batch.
+    CopyAppendedToOtherLog,
+    /// A copy is replaced while the log is being filled from it.
+    CopyReplacedWhileLocked,
+    /// A leader trusts a pointer that is older than the store.
+    StalePointerTrusted,
+    /// A newer manifest is adopted although the log has other records.
+    AdoptedWithoutAgreement,
+    /// A new start makes no round due: deleted records stay in the store.
+    TrimMakesNoRound,
+    /// A partition with few records uploads at every interval.
+    SlowPartitionsHurry,
+    /// Retention counts records twice that are both local and stored.
+    RetentionCountsTwice,
+    /// The first wrong answer of the store counts as damage.
+    WrongBytesAreDamage,
+    /// The checksum of a block is not compared.
+    BlockNotVerified,
+    /// An object is accepted under another name than its own.
+    ForeignObjectAccepted,
+    /// The leader evicts records whose piece it knows to be lost.
+    LostPieceEvicted,
+    /// Bytes that responses hold do not count against the cache.
+    CacheForgetsResponses,
+    /// A block is dropped before its reader has got it.
+    CacheDropsUnread,
+    /// One connection takes all loads.
+    LoadsNotInTurns,
+    /// Readers get no error while the store hangs.
+    ReadersWaitForEver,
+    /// Reads from the store list no aborted transactions.
+    TierHidesAborted,
+    /// A look-up finds deleted records.
+    LookupBelowStart,
+}

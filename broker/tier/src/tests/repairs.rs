@@ -1,0 +1,95 @@
+//! Check, repair and give-up.
+
+use highwater_protocol::messages::TierAction::{Check, GiveUp, Repair};
+use highwater_protocol::messages::TierFaultKind::{Damaged, Gap, Missing};
+
+use super::*;
+
+#[test]
+fn lost_pieces_are_kept_locally_until_they_are_repaired() {
+    let it = Fixture::uploaded(100);
+    it.lose(&it.piece(1));
+    it.host.damage(&it.piece(6), 480);
+    assert_eq!(it.check(false, Check), [(Missing, false)]);
+    assert_eq!(it.check(true, Check), [(Missing, false), (Damaged, false)]);
+    it.evict();
+    assert_eq!((it.problem(), it.local_start()), (TierProblem::Damaged, 0));
+    assert_eq!(it.check(false, Repair), [(Missing, true), (Damaged, true)]);
+    it.assert_swept();
+    it.assert_stores_log();
+    it.evict();
+    assert_eq!((it.problem(), it.local_start()), (TierProblem::None, 100));
+}
+
+#[test]
+fn only_the_operator_gives_up_records() {
+    let it = Fixture::uploaded(60);
+    it.replica.log().trim_prefix(Offset::new(25)).unwrap();
+    it.lose(&it.piece(2));
+    let (_, manifest, lost) = run(newest_manifest(&*it.host, key())).unwrap().unwrap();
+    assert_eq!(lost, [manifest.entries[2]]);
+    assert_eq!(it.check(false, Repair), [(Missing, false)]);
+    assert_eq!(it.check(false, GiveUp), [(Missing, true)]);
+    assert_eq!(it.check(true, Check), [(Gap, false)]);
+    assert_eq!(it.stored().unwrap().len(), 5500, "the local half is kept");
+}
+
+#[test]
+fn a_lost_manifest_or_page_is_rebuilt_from_memory_or_from_the_pieces() {
+    for (is_page, restarts) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut it = Fixture::uploaded(10);
+        it.append(90);
+        it.upload();
+        let all = it.replica.bytes();
+        it.evict();
+        let page = names::name(key(), it.manifest().pages[0].object().unwrap());
+        it.lose(&if is_page { page } else { it.head() });
+        if restarts {
+            it.restart();
+            let names = it.names();
+            it.wait(30 * HOUR);
+            assert_eq!((it.problem(), it.names()), (TierProblem::Damaged, names));
+            assert_eq!(it.check(true, Check), [(Missing, false)]);
+            assert_eq!(it.check(false, Repair), [(Missing, true)]);
+        } else {
+            it.wait(24 * HOUR);
+        }
+        it.assert_swept();
+        assert!(it.stored().unwrap() == all);
+        assert_eq!(it.problem(), TierProblem::None);
+    }
+}
+
+#[test]
+fn a_lost_head_costs_at_most_its_own_records() {
+    for evicts in [false, true] {
+        let mut it = Fixture::uploaded(60);
+        it.append(5);
+        it.assert_swept();
+        if evicts {
+            it.evict();
+        }
+        it.lose(&it.head());
+        it.restart();
+        assert_eq!(
+            it.check(false, Repair),
+            [(Missing, !evicts), (Gap, !evicts)]
+        );
+        it.check(false, GiveUp);
+        it.append(1);
+        it.assert_swept();
+        assert_eq!(it.stored().unwrap().len(), if evicts { 6100 } else { 6600 });
+    }
+}
+
+#[test]
+fn damage_that_a_reader_finds_is_reported_until_the_object_is_back() {
+    let it = Fixture::uploaded(30);
+    it.host.damage(&it.piece(1), 90);
+    it.keeper.on_damage(&it.stored().unwrap_err());
+    it.wait(HOUR);
+    assert_eq!(it.problem(), TierProblem::Damaged);
+    it.host.damage(&it.piece(1), 90);
+    it.wait(5 * MINUTE);
+    assert_eq!(it.problem(), TierProblem::None);
+}

@@ -1,0 +1,214 @@
+//! Rounds, their pace, retention and eviction.
+
+use highwater_protocol::ids::Timestamp;
+use highwater_protocol::messages::Acks;
+use highwater_protocol::transaction_record::TransactionResult;
+use highwater_replica::test_replica::{
+    begin_transaction, end_transaction, guard_for, transactional,
+};
+
+use super::*;
+use crate::{Limits, load_index};
+
+#[test]
+fn the_store_alone_has_the_log_and_its_pointer() {
+    let it = Fixture::new();
+    for batches in [1, 1, 1, 12, 3, 200, 1, 47] {
+        it.append(batches);
+        let before = it.host.now();
+        it.upload();
+        it.assert_stores_log();
+        let (pointer, manifest, lost) = run(newest_manifest(&*it.host, key())).unwrap().unwrap();
+        assert_eq!((pointer, lost), (it.pointer(), Vec::new()));
+        assert!(manifest.complete_until >= before);
+    }
+    assert_eq!(it.pointer().bytes, 26_600);
+    assert!(it.manifest().pages.len() > 4);
+    it.assert_swept();
+}
+
+#[test]
+fn a_round_is_due_by_size_by_age_and_for_a_move() {
+    let it = Fixture::new();
+    it.append(11);
+    it.work(Conditions::default());
+    assert_eq!(it.end(), 11);
+    assert_eq!(it.host.world().puts, 1);
+    it.append(3);
+    let since = it.host.now();
+    it.wait(4 * MINUTE);
+    let status = it.keeper.status();
+    assert_eq!((it.end(), status.pending_since), (11, Some(since)));
+    it.wait(MINUTE);
+    assert_eq!((it.end(), it.keeper.status().pending_since), (14, None));
+    for _ in 0..2 {
+        it.append(1);
+        it.work(Conditions {
+            is_moving: true,
+            is_disk_low: false,
+        });
+        assert_eq!(it.end(), 15, "once for each move");
+    }
+    it.configure(|config| config.tiered = Tiered::Paused);
+    it.wait(HOUR);
+    assert_eq!(it.end(), 15);
+}
+
+#[test]
+fn ten_thousand_slow_partitions_stay_under_half_a_million_puts_a_day() {
+    let it = Fixture::with(Arc::default(), Limits::default());
+    it.configure(|config| config.retention_ms = Some(6 * HOUR));
+    for _ in 0..24 * 12 {
+        it.append(1);
+        it.wait(5 * MINUTE);
+    }
+    assert!(
+        it.pointer().start.get() > 15 * 12 && it.end() >= 23 * 12,
+        "{:?}",
+        it.pointer()
+    );
+    let world = it.host.world();
+    println!(
+        "{} PUTs, {} GETs, {} LISTs",
+        world.puts, world.gets, world.lists
+    );
+    // A listing costs as much as a PUT.
+    assert!(
+        (world.puts + world.lists) * 10_000 <= 500_000,
+        "{}",
+        world.puts
+    );
+    assert!(world.objects.len() <= 10);
+}
+
+#[test]
+fn small_pieces_are_absorbed_while_they_are_local() {
+    let it = Fixture::with(Arc::default(), Limits::default());
+    for _ in 0..20 {
+        it.append(1);
+        it.upload();
+    }
+    it.assert_stores_log();
+    let pieces = it.manifest().entries.len();
+    assert!(pieces <= 4, "{pieces}");
+    it.evict();
+    it.append(30);
+    it.upload();
+    assert_eq!((it.manifest().entries.len(), it.end()), (pieces + 1, 50));
+}
+
+#[test]
+fn a_round_ends_before_open_transactions_and_unsynced_records() {
+    let it = Fixture::new();
+    it.append(2);
+    let batch = transactional(9, 0, 1);
+    begin_transaction(it.partition(), &batch, guard_for(it.partition(), &batch)).unwrap();
+    it.append(30);
+    it.upload();
+    assert_eq!((it.end(), it.problem()), (2, TierProblem::OpenTransaction));
+    assert_eq!(it.manifest().complete_until, Timestamp::default());
+
+    end_transaction(it.partition(), 9, 1, TransactionResult::Abort);
+    it.wait(HOUR);
+    assert_eq!(it.end(), 33, "the marker is not durable");
+    for entry in it.manifest().entries_from(Offset::new(2)) {
+        let index = run(load_index(&*it.host, key(), entry)).unwrap();
+        assert_eq!(index.aborted_in(entry.first..entry.end).len(), 1);
+    }
+}
+
+#[test]
+fn a_late_commit_finds_its_objects_unchanged() {
+    let mut it = Fixture::uploaded(10);
+    it.host.world().holds_commits = true;
+    for _ in 0..2 {
+        it.append(20);
+        it.upload();
+    }
+    it.restart();
+    it.wait(2 * HOUR);
+    it.host.world().holds_commits = false;
+    let first = it.host.world().held.remove(0);
+    it.host.apply(first);
+    assert_eq!(it.stored().unwrap().len(), 3000);
+    it.assert_swept();
+    it.assert_stores_log();
+}
+
+#[test]
+fn deleted_records_leave_the_store_of_an_idle_partition() {
+    let it = Fixture::uploaded(60);
+    let first = it.piece(0);
+    it.trim(45);
+    it.wait(HOUR);
+    assert_eq!((it.manifest().start.get(), it.local_start()), (45, 45));
+    it.wait(59 * MINUTE);
+    assert!(it.names().contains(&first), "a reader may still need it");
+    it.assert_swept();
+    assert_eq!(it.stored().unwrap().len(), 2000);
+}
+
+#[test]
+fn uploads_go_on_after_a_start_within_a_later_batch() {
+    let it = Fixture::uploaded(10);
+    it.replica.append(5, "wide", Acks::All).unwrap();
+    it.trim(12);
+    it.upload();
+    assert_eq!((it.manifest().start.get(), it.end()), (12, 15));
+    it.assert_stores_log();
+    it.assert_swept();
+}
+
+#[test]
+fn retention_counts_both_tiers_once_and_needs_no_store() {
+    let it = Fixture::uploaded(60);
+    it.host.world().is_down = true;
+    it.append(10);
+    it.configure(|config| config.retention_bytes = Some(3000));
+    it.wait(MINUTE);
+    assert_eq!((it.pointer().start.get(), it.pointer().bytes), (40, 2000));
+    assert_eq!(it.problem(), TierProblem::Store);
+    it.configure(|config| config.retention_ms = Some(HOUR));
+    it.wait(HOUR);
+    assert_eq!((it.pointer().start.get(), it.local_start()), (70, 70));
+    it.host.world().is_down = false;
+    it.assert_swept();
+    assert_eq!((it.names().len(), it.problem()), (1, TierProblem::None));
+}
+
+#[test]
+fn a_topic_under_restore_is_uploaded_and_loses_nothing() {
+    let it = Fixture::new();
+    it.append(30);
+    it.configure(|config| {
+        config.restore_id = Some(1);
+        config.retention_ms = Some(MINUTE);
+    });
+    it.upload();
+    assert_eq!((it.pointer().start.get(), it.end()), (0, 30));
+}
+
+#[test]
+fn a_follower_evicts_only_after_it_has_read_the_manifest() {
+    let leader = Fixture::new();
+    let follower = Fixture::new();
+    // The same records, and a store that is not shared.
+    leader.append(20);
+    follower.append(20);
+    follower.replica.follow(&leader.replica, 2, false);
+    follower.replica.agree();
+    leader.upload();
+    follower.host.set_pointer(&leader.pointer());
+    follower.evict();
+    assert_eq!(
+        (follower.local_start(), follower.problem()),
+        (0, TierProblem::Unverified)
+    );
+    follower.host.world().objects = leader.host.world().objects.clone();
+    follower.wait(MINUTE);
+    follower.evict();
+    assert_eq!(
+        (follower.local_start(), follower.problem()),
+        (20, TierProblem::None)
+    );
+}

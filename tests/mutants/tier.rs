@@ -1,0 +1,32 @@
+//! The tests that must detect each mutant of tiered storage.
+
+use highwater_tier::mutant::Mutant;
+
+pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
+    use Mutant::*;
+    match mutant {
+        UploadBeyondStable | UploadBeyondDurable => {
+            &["a_round_ends_before_open_transactions_and_unsynced_records"]
+        }
+        NamesRepeat | SweepRunningRound => &["a_late_commit_finds_its_objects_unchanged"],
+        VerifiedWithoutReading => &["a_follower_evicts_only_after_it_has_read_the_manifest"],
+        SweepWithoutDelay | TrimMakesNoRound => {
+            &["deleted_records_leave_the_store_of_an_idle_partition"]
+        }
+        CopyAppendedPastSettled => &["a_copy_is_replaced_when_it_may_have_missed_a_tombstone"],
+        CopyAppendedToOtherLog | CopyReplacedWhileLocked => {
+            &["a_copy_is_replaced_from_another_log_but_not_while_that_is_filled"]
+        }
+        StalePointerTrusted | AdoptedWithoutAgreement => {
+            &["a_restored_directory_changes_nothing_until_the_operator_decides"]
+        }
+        SlowPartitionsHurry => {
+            &["ten_thousand_slow_partitions_stay_under_half_a_million_puts_a_day"]
+        }
+        RetentionCountsTwice => &["retention_counts_both_tiers_once_and_needs_no_store"],
+        WrongBytesAreDamage => &["bytes_that_change_on_the_way_are_no_damage"],
+        BlockNotVerified => &["every_changed_or_missing_byte_is_noticed"],
+        ForeignObjectAccepted => &["an_envelope_is_bound_to_its_name_and_version"],
+        LostPieceEvicted => &["lost_pieces_are_kept_locally_until_they_are_repaired"],
+    }
+}
