@@ -14,6 +14,7 @@ mod quotas;
 mod requests;
 mod settings;
 mod throttles;
+mod tier;
 mod topics;
 mod transactions;
 mod types;

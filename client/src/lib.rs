@@ -179,6 +179,10 @@ pub use highwater_protocol::messages::{
 pub use highwater_protocol::messages::{
     DescribeQuotasResponse as QuotaList, MoveThrottle, Quota, QuotaEntity, QuotaLimit, ThrottleKind,
 };
+pub use highwater_protocol::messages::{
+    DescribeTierResponse, DropTierPartition, TierAction, TierCheck, TierFault, TierFaultKind,
+    TierProblem, TierReplica,
+};
 pub use highwater_protocol::record::{Headers, Record, RecordRef};
 pub use highwater_protocol::transaction_record::TransactionResult;
 pub use highwater_security::Secret;

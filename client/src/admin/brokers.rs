@@ -91,7 +91,7 @@ impl Admin {
         Ok(self.core.ask(node, request).await?)
     }
 
-    async fn ask_each<R: Request>(
+    pub(super) async fn ask_each<R: Request>(
         &self,
         cluster: &ClusterDescription,
         request: R,

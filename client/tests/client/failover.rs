@@ -202,6 +202,25 @@ async fn a_lower_end_at_a_new_leader_is_no_truncation() {
 }
 
 #[tokio::test]
+async fn a_reader_waits_for_a_store_that_is_unavailable() {
+    let (brokers, client) = cluster(1).await;
+    deliver(&client.producer().batch_records(1).build(), 0, 0..10).await;
+    let mut reader =
+        build_reader(reader_of(&client, 0).on_out_of_range(OutOfRange::Beginning)).await;
+    brokers[0].refuse_beyond_end(ErrorCode::TierUnavailable);
+    brokers[0].limit_visible("t", 0, Some(4));
+    reader
+        .seek(name(0), highwater_client::Offset::new(7))
+        .unwrap();
+    tokio::select! {
+        () = brokers[0].more_requests_than(ApiKey::Fetch, 5) => {}
+        record = reader.next() => panic!("{record:?}"),
+    }
+    brokers[0].limit_visible("t", 0, None);
+    assert_eq!(next_offset(&mut reader).await, 7);
+}
+
+#[tokio::test]
 async fn an_end_that_stays_lower_is_reported_in_the_end() {
     let (brokers, client) = cluster(1).await;
     let producer = client.producer().batch_records(1).build();

@@ -1,0 +1,109 @@
+//! Tiered storage: its state, checks and repairs.
+
+use std::time::Duration;
+
+use highwater_protocol::ids::{NodeId, Offset, PartitionId, TopicId};
+use highwater_protocol::messages::{
+    self as m, DescribeTierResponse, DropTierPartition, TierAction, TierCheck,
+};
+
+use super::offsets::topic_name;
+use super::{Admin, ClusterDescription, PerBroker};
+use crate::error::AdminError;
+
+impl Admin {
+    /// What one broker knows about the store, and about its tiered replicas: those of one topic, or all.
+    ///
+    /// # Errors
+    /// [`AdminError`] if the broker does not respond, has a build without tiered storage, or denies access.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only discards the response.
+    pub async fn describe_tier(
+        &self,
+        node: NodeId,
+        topic_id: Option<TopicId>,
+    ) -> Result<DescribeTierResponse, AdminError> {
+        self.ask_broker(node, &m::DescribeTierRequest { topic_id })
+            .await
+    }
+
+    /// [`Self::describe_tier`] of all brokers of `cluster`, including fenced ones. Each has `timeout` to respond.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only discards the responses.
+    pub async fn describe_tiers(
+        &self,
+        cluster: &ClusterDescription,
+        topic_id: Option<TopicId>,
+        timeout: Duration,
+    ) -> PerBroker<DescribeTierResponse> {
+        let request = m::DescribeTierRequest { topic_id };
+        self.ask_each(cluster, request, timeout).await
+    }
+
+    /// Has the leader check all objects of a partition, and treat their faults as `action` says. With `deep` it reads every
+    /// byte. The request timeout applies to each step, not to the whole.
+    ///
+    /// # Errors
+    /// [`AdminError`] if the partition is not tiered, or its leader or the store does not respond. Earlier repairs remain.
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the check after the present step.
+    pub async fn check_tier(
+        &self,
+        topic: &str,
+        partition: PartitionId,
+        deep: bool,
+        action: TierAction,
+    ) -> Result<TierCheck, AdminError> {
+        let name = topic_name(topic)?;
+        let step = |from| {
+            let request = move |topic_id| m::CheckTierRequest {
+                topic_id,
+                partition,
+                from,
+                deep,
+                action,
+            };
+            self.core.ask_leader(&name, partition, request, Ok)
+        };
+        let mut all: TierCheck = step(Offset::ZERO).await?;
+        while let Some(from) = all.next {
+            let more = step(from).await?;
+            if more.next.is_some_and(|next| next <= from) {
+                return Err(AdminError::incomplete(format!(
+                    "{name}/{partition} from offset {from}"
+                )));
+            }
+            all.objects = all.objects.saturating_add(more.objects);
+            all.bytes = all.bytes.saturating_add(more.bytes);
+            all.next = more.next;
+            // Every step reports a lost manifest.
+            all.faults.retain(|fault| !more.faults.contains(fault));
+            all.faults.extend(more.faults);
+        }
+        Ok(all)
+    }
+
+    /// Turns tiered storage off for a topic with `tiered=paused`, and deletes the records before the given starts. Each
+    /// must be the highest `local_start` of the partition, taken after all its replicas have reported `is_paused`.
+    ///
+    /// # Errors
+    /// [`AdminError`] if the topic is not paused. See its `may_have_committed` if there was no response.
+    ///
+    /// # Cancel safety
+    /// Dropping the future discards the response; the change may be made nevertheless.
+    pub async fn drop_tier(
+        &self,
+        topic_id: TopicId,
+        partitions: Vec<DropTierPartition>,
+    ) -> Result<(), AdminError> {
+        let request = m::DropTierRequest {
+            topic_id,
+            partitions,
+        };
+        self.core.ask_any(&request).await?;
+        Ok(())
+    }
+}
