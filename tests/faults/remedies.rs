@@ -9,6 +9,7 @@ mod memory;
 mod placement;
 mod security;
 mod storage;
+mod tier;
 mod voters;
 
 use std::time::{Duration, Instant};

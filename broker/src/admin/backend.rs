@@ -479,7 +479,7 @@ fn hosted<'a>(
 fn log_view(partition: &Partition) -> LogView {
     let log = partition.log();
     LogView {
-        log_start: log.log_start(),
+        log_start: partition.log_start(),
         high_watermark: partition.high_watermark(),
         log_end: log.end(),
         durable_end: log.durable_end(),

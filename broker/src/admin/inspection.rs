@@ -1,9 +1,9 @@
-//! The load and the settings of this broker over HTTP. The responses are those of DescribeLoad and DescribeSettings.
+//! What this broker reports about itself, over HTTP: the responses of DescribeLoad, DescribeSettings and DescribeTier.
 
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use highwater_protocol::messages::{
-    DescribeLoadRequest, DescribeSettingsRequest, LOAD_STEP_MS, LoadDetail,
+    DescribeLoadRequest, DescribeSettingsRequest, DescribeTierRequest, LOAD_STEP_MS, LoadDetail,
 };
 use serde::Deserialize;
 
@@ -55,4 +55,9 @@ pub(super) async fn load(
 pub(super) async fn settings(visit: Extension<Visit>) -> Reply {
     let request = DescribeSettingsRequest { reserved: false };
     Ok(Json(visit.ask(request).await?).into_response())
+}
+
+pub(super) async fn tier(app: AppState, visit: Extension<Visit>) -> Reply {
+    let tier = visit.ask(DescribeTierRequest { topic_id: None }).await?;
+    app.ask(move |_| Json(tier).into_response()).await
 }

@@ -95,6 +95,7 @@ pub(super) const ROUTES: &[Route] = routes! {
     get "/v1/limits" => limits, needs Need::Cluster(Describe);
     get "/v1/load" => inspection::load, needs Need::Cluster(Describe);
     get "/v1/settings" => inspection::settings, needs Need::Cluster(DescribeConfigs);
+    get "/v1/tier" => inspection::tier, needs Need::Cluster(Describe);
     get "/v1/cluster" => cluster, needs Need::Cluster(Describe);
     get "/v1/cluster/quorum" => quorum, needs Need::Cluster(Describe);
     get "/v1/cluster/moves" => moves, needs Need::Cluster(Describe);

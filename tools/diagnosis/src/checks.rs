@@ -10,6 +10,7 @@ mod machines;
 mod partitions;
 mod security;
 mod storage;
+mod tier;
 
 use crate::check::Check;
 
@@ -18,6 +19,7 @@ pub fn checks() -> impl Iterator<Item = &'static Check> {
     let lists = [
         brokers::CHECKS,
         partitions::CHECKS,
+        tier::CHECKS,
         storage::CHECKS,
         machines::CHECKS,
         groups::CHECKS,

@@ -43,5 +43,5 @@ pub use reading::Reading;
 pub use report::{Report, State, Unchecked, Verdict, verdict};
 pub use survey::{
     Counts, Gap, Group, GroupScope, Groups, LoadScope, Part, Probe, Scope, Survey, Surveyor,
-    Transactions,
+    TierPartition, Tiers, Transactions,
 };

@@ -5,6 +5,7 @@
 
 mod addresses;
 mod groups;
+pub(crate) mod tiers;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use serde::Serialize;
 
 pub use self::addresses::Probe;
 pub use self::groups::{Group, Groups};
+pub use self::tiers::{TierPartition, Tiers};
 pub use self::transactions::Transactions;
 use crate::condition::{Condition, IsrMins};
 use crate::finding::Subject;
@@ -173,6 +175,8 @@ pub struct Survey {
     pub transactions: Part<Transactions>,
     /// The advertised addresses of the active brokers.
     pub addresses: Part<Vec<Probe>>,
+    /// Tiered storage. It is requested with the loads.
+    pub tiers: Part<Tiers>,
 }
 
 /// The numbers that the state of a cluster follows from.
@@ -324,6 +328,7 @@ impl Survey {
             groups: Err(gap.into()),
             transactions: Err(gap.into()),
             addresses: Err(gap.into()),
+            tiers: Err(gap.into()),
         }
     }
 }
@@ -384,13 +389,15 @@ impl Surveyor {
             (loads, probes)
         };
         let transactions = transactions::list(admin, &nodes, deadline);
-        let (cluster, quorum, moves, of_topics, (loads, addresses), transactions) = tokio::join!(
+        let tiers = Tiers::ask(admin, &nodes, None, deadline);
+        let (cluster, quorum, moves, of_topics, (loads, addresses), transactions, tiers) = tokio::join!(
             within(deadline + WAIT_FOR_CONTROLLER, admin.describe_cluster()),
             if_asked(scope.controller, within(deadline, admin.describe_quorum())),
             if_asked(scope.controller, within(deadline, admin.balance_status())),
             topics_and_groups,
             loads_and_addresses,
             if_asked(scope.transactions, transactions),
+            if_asked(scope.load != LoadScope::None, tiers),
         );
         let (topics, isr_mins, mut groups) = of_topics;
         if let (Ok(groups), Ok(mut paces)) = (&mut groups, self.paces.lock()) {
@@ -408,6 +415,7 @@ impl Surveyor {
             groups,
             transactions,
             addresses,
+            tiers,
         };
         if scope.load != LoadScope::None {
             let brokers = survey.brokers().unwrap_or_default();

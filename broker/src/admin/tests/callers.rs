@@ -236,6 +236,28 @@ async fn the_load_has_the_requested_parts_and_only_topics_that_the_caller_may_se
 }
 
 #[tokio::test]
+async fn the_tier_has_only_topics_that_the_caller_may_see() {
+    let world = World::start(SecurityMode::On, |config| {
+        config.topic_defaults.tiered = highwater_config::Tiered::On
+    });
+    let world = world.await;
+    let (local, began) = (local_token(&world.broker), Instant::now());
+    loop {
+        let tier = get(&world, Some(&local), "/v1/tier").await.json();
+        openapi::conforms(&tier, "Tier");
+        if tier["replicas"] != json!([]) {
+            break;
+        }
+        assert!(began.elapsed().as_secs() < 60, "{tier}");
+        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    }
+    add_bearer(&world, "watcher", None).await;
+    world.add(vec![allow("watcher", (Describe, Cluster))]).await;
+    let seen = get(&world, Some("watcher"), "/v1/tier").await.json();
+    assert_eq!(seen["replicas"], json!([]));
+}
+
+#[tokio::test]
 async fn the_local_token_makes_users_and_tokens() {
     let world = World::start(SecurityMode::On, |_| {}).await;
     let broker = &world.broker;

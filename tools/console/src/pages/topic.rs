@@ -3,6 +3,7 @@
 pub(super) mod actions;
 pub(super) mod partitions;
 pub(super) mod settings;
+mod tier;
 
 use highwater_client::{GroupPosition, TopicDescription};
 use highwater_diagnosis::{Condition, Group, GroupScope, Lag, Survey};

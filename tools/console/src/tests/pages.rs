@@ -246,3 +246,22 @@ async fn a_cluster_is_managed_and_shown_while_a_broker_is_dead() {
     browser.confirms(&remove, "are rebuilt", &id).await;
     browser.sees_no("/brokers", &format!("Broker {dead}")).await;
 }
+
+#[tokio::test]
+async fn a_tiered_topic_shows_what_is_in_the_store() {
+    let (broker, client) = one_broker().await;
+    let tiered = NewTopic::new("orders").config("tiered", "on");
+    create(&client, tiered.config("tier.upload.interval", "100ms")).await;
+    create(&client, NewTopic::new("plain")).await;
+    write(&client, "orders", 7).await;
+    write(&client, "plain", 7).await;
+    let console = console_of([broker.address()]);
+    let browser = Browser::new(&console);
+    let page = browser
+        .sees("/topics/orders/partitions", "Oldest pending State 0 0 7")
+        .await;
+    page.says(200, "Tiered storage");
+    browser
+        .sees_no("/topics/plain/partitions", "Tiered storage")
+        .await;
+}

@@ -58,6 +58,18 @@ async fn a_response_that_is_missing_passes_no_check() {
 
     let codes = unchecked(&well, |s| s.transactions.as_mut().unwrap().loading = 1);
     assert_eq!(codes, ["transaction-stuck"]);
+    let codes = unchecked(&well, |s| {
+        s.tiers
+            .as_mut()
+            .unwrap()
+            .missing
+            .push((NodeId::new(2), LATE))
+    });
+    let of_tiers = crate::checks().map(|check| check.code);
+    assert_eq!(
+        codes,
+        Vec::from_iter(of_tiers.filter(|code| code.starts_with("tier-")))
+    );
     let codes = unchecked(&well, |s| s.isr_mins_gap = Some(LATE));
     assert_eq!(codes, ["below-min-isr"]);
     let codes = unchecked(&well, |s| s.loads.extend([(NodeId::new(2), Err(LATE))]));

@@ -8,7 +8,7 @@ use highwater_diagnosis::{Scope, Survey};
 use maud::{Markup, html};
 use tokio::time::timeout;
 
-use super::{Tab, condition, find, head};
+use super::{Tab, condition, find, head, tier};
 use crate::action::{self, Action, Plan};
 use crate::address;
 use crate::look::{self, Listing, Page, Section, Tone};
@@ -20,8 +20,11 @@ pub(crate) async fn page(visit: Visit) -> Answer {
     let topic = find(&visit, &survey).await?;
     let name = topic.name.as_str();
     let query = LoadQuery::new().replicas().only([name]);
-    let loads = load::ask(&visit, &survey, format!("replicas {name}"), query).await;
     let (shown, pager) = Listing::new(&visit).page(&topic.partitions);
+    let (loads, tier) = tokio::join!(
+        load::ask(&visit, &survey, format!("replicas {name}"), query),
+        tier::section(&visit, &survey, &topic, shown),
+    );
     // The load needs Describe on Cluster. Offsets need only Describe on the topic.
     let offsets = match survey.cluster {
         Ok(_) => Vec::new(),
@@ -59,6 +62,7 @@ pub(crate) async fn page(visit: Visit) -> Answer {
             }
         }
         (look::table(&["#Partition", "Leader", "Replicas", "#Start", "#End", "#Size", "#Written", "State", ""], rows))
+        (tier)
         (pager)
     };
     Ok(Page::new(Section::Topics, name).render(&visit, body))

@@ -1,0 +1,178 @@
+//! Tiered storage.
+
+use std::collections::BTreeMap;
+
+use highwater_client::{DescribeTierResponse, NodeId, PartitionName, TierProblem, TierReplica};
+
+use crate::check::{Check, Judge, Seen, Severity, WARNING, alert, despite};
+use crate::finding::Subject;
+use crate::survey::tiers::is_owned_elsewhere;
+use crate::survey::{Part, Survey};
+use crate::text::{argument, bytes, short_duration};
+
+/// Uploads that are this late are a finding.
+const OVERDUE_SECONDS: f64 = 600.0;
+
+const TIER: Check = Check {
+    command: Some("highwater tier status"),
+    see: Some("TIERED-STORAGE.md#failures"),
+    ..WARNING
+};
+
+pub(super) const CHECKS: &[Check] = &[
+    Check {
+        code: "tier-store-failing",
+        title: "A broker cannot use the store",
+        meaning: "Tiered topics are not uploaded or evicted, so the disk fills, and records that are only in the store cannot be read.",
+        remedy: "Bring the store back, or correct `tier.store`, `tier.endpoint` and the credentials. All brokers need the same store, so a directory must be shared. Uploads continue by themselves.",
+        alert: alert(
+            "highwater_tier_store_failing == 1 or highwater_tier_problems{problem=\"store\"} > 0 or highwater_tier_problems{problem=\"unverified\"} > 0",
+            5,
+        ),
+        judge: Judge::Survey(|survey| of_brokers(survey, failing)),
+        ..TIER
+    },
+    Check {
+        code: "tier-owned-elsewhere",
+        title: "Another cluster owns the store",
+        meaning: "This cluster no longer uploads, evicts or deletes anything there, and the owner may delete records that it needs.",
+        remedy: "If two clusters were given the same store, set another `tier.store` here and restart the brokers. If a recovery has taken the store by mistake, stop that cluster, and take the store back.",
+        see: Some("TIERED-STORAGE.md#recovery"),
+        alert: alert("highwater_tier_owned_elsewhere == 1", 1),
+        judge: Judge::Survey(|survey| {
+            of_brokers(survey, |_, node, broker| {
+                let store = broker
+                    .store
+                    .as_ref()
+                    .filter(|_| is_owned_elsewhere(broker))?;
+                Some(Seen::broker(
+                    node,
+                    &format!("has found another owner in {store}"),
+                ))
+            })
+        }),
+        ..TIER
+    },
+    Check {
+        code: "tier-conflict",
+        title: "The store contradicts the local logs",
+        meaning: "The store is newer than the metadata, as after the restore of a data directory. Uploads and retention wait for your decision, and nothing is deleted.",
+        remedy: "To keep the stored records and discard the local ones, run `highwater tier repair TOPIC --use-store`. To keep only the local ones, run `highwater tier drop TOPIC`.",
+        alert: alert("highwater_tier_problems{problem=\"conflict\"} > 0", 1),
+        judge: Judge::Survey(|survey| of_leaders(survey, TierProblem::Conflict)),
+        ..TIER
+    },
+    Check {
+        code: "tier-damaged",
+        title: "Objects in the store are missing or damaged",
+        meaning: "Readers wait at their records, unless the leader still has them.",
+        remedy: "Put the objects back, or run `highwater tier repair TOPIC`, which uploads what the leader still has. `highwater tier repair TOPIC --give-up` lets readers skip the rest. Make sure that no lifecycle rule of the bucket deletes objects.",
+        see: Some("TIERED-STORAGE.md#check-and-repair"),
+        alert: alert("highwater_tier_problems{problem=\"damaged\"} > 0", 1),
+        judge: Judge::Survey(|survey| of_leaders(survey, TierProblem::Damaged)),
+        ..TIER
+    },
+    Check {
+        code: "tier-behind",
+        title: "Uploads are behind",
+        meaning: "Records should have been in the store 10 minutes ago. They cannot be evicted, and would be lost with the cluster.",
+        remedy: "If an open transaction holds them back, end it with `highwater txn abort ID`; `highwater txn hanging` finds those without an id. Otherwise cure the other findings about the store, or raise `tier.upload.rate`.",
+        alert: alert("highwater_tier_upload_overdue_seconds > 600", 5),
+        judge: Judge::Survey(|survey| despite(of_brokers(survey, behind)?, survey.loads_gap())),
+        ..TIER
+    },
+    Check {
+        code: "tier-gap",
+        severity: Severity::Note,
+        title: "The store lacks some offsets",
+        meaning: "Their records were given up, or deleted before their upload. Readers skip them.",
+        remedy: "The finding ends when retention passes the gap, or with `highwater topic trim TOPIC -p N --before OFFSET`, which also deletes all earlier records.",
+        see: Some("TIERED-STORAGE.md#check-and-repair"),
+        judge: Judge::Survey(|survey| of_leaders(survey, TierProblem::Gap)),
+        ..TIER
+    },
+];
+
+fn of_brokers(
+    survey: &Survey,
+    judge: fn(&Survey, NodeId, &DescribeTierResponse) -> Option<Seen>,
+) -> Part<Option<Seen>> {
+    let tiers = survey.tiers.as_ref()?;
+    let brokers = tiers.brokers.iter();
+    let cases = brokers.filter_map(|(node, broker)| judge(survey, *node, broker));
+    despite(Seen::fold(cases), tiers.gap())
+}
+
+fn of_leaders(survey: &Survey, problem: TierProblem) -> Part<Option<Seen>> {
+    let (tiers, topics) = (survey.tiers.as_ref()?, survey.topics.as_ref()?);
+    let names: BTreeMap<_, _> = topics.iter().map(|one| (one.topic_id, &one.name)).collect();
+    let all = tiers.brokers.iter().flat_map(|(_, one)| &one.replicas);
+    let affected = all.filter(|one| one.is_leader && one.problem == problem);
+    let cases = affected.filter_map(|one| {
+        let name = PartitionName::new(names.get(&one.topic_id)?.as_str(), one.partition);
+        let command = format!("highwater tier check {}", argument(&name.topic));
+        let evidence = format!("{name}: {}.", message(one));
+        Some(Seen::new(Subject::Partition(name), evidence).command(command))
+    });
+    despite(Seen::fold(cases), tiers.gap())
+}
+
+fn message(replica: &TierReplica) -> &str {
+    replica.message.as_deref().unwrap_or_default()
+}
+
+fn failing(survey: &Survey, node: NodeId, broker: &DescribeTierResponse) -> Option<Seen> {
+    if is_owned_elsewhere(broker) {
+        return None;
+    }
+    let fails =
+        |one: &&TierReplica| matches!(one.problem, TierProblem::Store | TierProblem::Unverified);
+    let of_replica = broker.replicas.iter().find(fails).map(message);
+    let why = broker.store_problem.as_deref().or(of_replica)?;
+    let text = format!("cannot use the store: {why}{}", room(survey, node));
+    Some(Seen::broker(node, &text))
+}
+
+fn behind(survey: &Survey, node: NodeId, broker: &DescribeTierResponse) -> Option<Seen> {
+    let reading = survey.loads.get(&node)?.as_ref().ok()?;
+    if reading.gauge("tier_upload_overdue_seconds")? <= OVERDUE_SECONDS {
+        return None;
+    }
+    let mut led = broker
+        .replicas
+        .iter()
+        .filter(|one| one.is_leader && !one.is_paused);
+    let oldest = led.clone().filter_map(|one| one.pending_since).min();
+    let pending = bytes(reading.present("tier_pending_bytes").unwrap_or(0));
+    let mut seen = Seen::broker(
+        node,
+        &format!("has {pending} to upload{}", room(survey, node)),
+    );
+    if let Some(held) = led.find(|one| one.problem == TierProblem::OpenTransaction)
+        && let Some(topic) = survey
+            .topics
+            .iter()
+            .flatten()
+            .find(|one| one.topic_id == held.topic_id)
+    {
+        seen.evidence += &format!(" In {}/{}, {}.", topic.name, held.partition, message(held));
+        if let Some(open) = survey.transactions.iter().flat_map(|all| &all.open).next() {
+            let id = &open.transactional_id;
+            seen.evidence += &format!(" The oldest open transaction is {id}.");
+            seen = seen.command(format!("highwater txn describe {}", argument(id)));
+        }
+    }
+    Some(seen.since(oldest.map(|oldest| survey.age(node, oldest))))
+}
+
+/// A further sentence, without its end, about how long the broker can do without eviction.
+fn room(survey: &Survey, node: NodeId) -> String {
+    let Some(Ok(reading)) = survey.loads.get(&node) else {
+        return String::new();
+    };
+    let free = bytes(reading.load.current.disk_free_bytes);
+    match reading.disk_full_in().map(short_duration) {
+        Some(time) => format!(". Its disk has {free} free, which at this rate lasts for {time}"),
+        None => format!(". Its disk has {free} free"),
+    }
+}
