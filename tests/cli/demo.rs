@@ -59,6 +59,7 @@ fn a_cluster_survives_the_death_of_a_leader() {
     verdict.assert_has("PASSED");
     verdict.assert_has("0 lost, 0 duplicated, 0 reordered, 0 altered");
     verdict.assert_has("in sync with all partitions");
+    verdict.assert_has("uploaded to a directory");
     let unavailable = ms_behind(&verdict, "Unavailable:");
     assert!(unavailable > 0, "{verdict}");
     let (_, rest) = verdict.split_once("Killed broker ").unwrap();

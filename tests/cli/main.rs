@@ -34,6 +34,7 @@ mod security;
 mod shell;
 mod systemd;
 mod terminals;
+mod tier;
 mod topics;
 mod transaction_client;
 mod transactions;

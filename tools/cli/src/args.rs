@@ -31,6 +31,7 @@ use crate::quorum::QuorumArgs;
 use crate::quota::QuotaArgs;
 use crate::security::SecurityArgs;
 use crate::support::SupportArgs;
+use crate::tier::TierArgs;
 use crate::token::TokenArgs;
 use crate::top::TopArgs;
 use crate::topic::TopicArgs;
@@ -87,6 +88,8 @@ pub(crate) enum Verb {
     Mirror(MirrorArgs),
     /// Back topics up, and restore them with their offsets
     Backup(BackupArgs),
+    /// Show, check and repair tiered storage; recover a cluster from it
+    Tier(TierArgs),
     /// Make topics, users, ACLs and quotas match a file
     Apply(ApplyArgs),
     /// Show consumer groups, set and delete their offsets
@@ -153,6 +156,7 @@ impl Verb {
             Self::Import(args) => args.output.json(),
             Self::Mirror(args) => args.output.json(),
             Self::Backup(args) => args.output.json(),
+            Self::Tier(args) => args.output.json(),
             Self::Apply(args) => args.output.json(),
             Self::Group(args) => args.output.json(),
             Self::Txn(args) => args.output.json(),
@@ -372,6 +376,9 @@ mod tests {
             "txn abort --partition orders/3",
             "txn abort billing-7 --partition orders/3 --producer 4711",
             "group list --state sleepy",
+            "tier repair",
+            "tier repair orders --give-up --use-store",
+            "tier drop",
             "cluster voters",
             "cluster health --wait sick",
             "node drain",

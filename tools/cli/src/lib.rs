@@ -47,6 +47,7 @@ mod security;
 mod source;
 mod support;
 mod systemd;
+mod tier;
 mod token;
 mod top;
 mod topic;
@@ -124,6 +125,7 @@ fn run(verb: Verb) -> Outcome {
         Verb::Import(args) => block_on(Box::pin(import::run(&args))),
         Verb::Mirror(args) => block_on(Box::pin(mirror::run(&args))),
         Verb::Backup(args) => block_on(Box::pin(backup::run(&args))),
+        Verb::Tier(args) => block_on(Box::pin(tier::run(&args))),
         Verb::Apply(args) => block_on(Box::pin(apply::run(&args))),
         Verb::Group(args) => block_on(Box::pin(group::run(&args))),
         Verb::Txn(args) => block_on(Box::pin(txn::run(&args))),

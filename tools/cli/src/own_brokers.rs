@@ -28,7 +28,7 @@ pub(crate) struct Brokers {
 
 impl Brokers {
     /// Starts `count` brokers, and waits until all of them serve clients. The name of their
-    /// directory begins with `highwater-` and the verb.
+    /// directory begins with `highwater-` and the verb. It also has their store for tiered topics.
     pub(crate) fn start(
         verb: &str,
         count: u16,
@@ -46,7 +46,8 @@ impl Brokers {
         let listen = free_loopback_addresses(count.into());
         let listen = listen.map_err(|error| failed("no free port", error))?;
         let listen: Vec<String> = listen.iter().map(ToString::to_string).collect();
-        let settings = [&SETTINGS.map(str::to_owned)[..], settings].concat();
+        let store = format!("tier.store=file://{}", dir.path().join("store").display());
+        let settings = [&SETTINGS.map(str::to_owned)[..], &[store], settings].concat();
         // After Ctrl-C the run ends cleanly, which needs the brokers.
         let plan = ClusterPlan {
             program: &program,

@@ -61,7 +61,7 @@ const fn state_name(state: TransactionState) -> &'static str {
 }
 
 /// The time since a moment, by the clock of this machine.
-fn since(moment: Timestamp) -> Duration {
+pub(crate) fn since(moment: Timestamp) -> Duration {
     let millis = now().millis().saturating_sub(moment.millis());
     Duration::from_millis(u64::try_from(millis).unwrap_or(0))
 }

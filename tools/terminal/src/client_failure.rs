@@ -313,6 +313,10 @@ fn meaning(code: ErrorCode) -> (Exit, Option<&'static str>) {
             Exit::Error,
             Some("with `--if-not-exists` this is not an error"),
         ),
+        ErrorCode::TierUnavailable => (
+            Exit::Error,
+            Some("`highwater tier status` shows the state of the store"),
+        ),
         ErrorCode::DiskFull => (
             Exit::Error,
             Some("free space on the broker's disk; appends resume automatically"),

@@ -11,9 +11,10 @@ use super::state::{State, Topic, User, quota_name};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, printable};
 
-/// Pruning leaves these settings alone. A reset of the first two stores a value again, and would never converge. A reset of
+/// Pruning leaves these settings alone. A reset of the first three stores a value again, and would never converge. A reset of
 /// the others can delete records.
-const NEVER_RESET: [&str; 4] = [
+const NEVER_RESET: [&str; 5] = [
+    "tiered",
     "durability",
     "cleanup.policy",
     "retention.ms",

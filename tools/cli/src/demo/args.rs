@@ -12,6 +12,7 @@ Three consumers share the records. One of them is killed, and the others take ov
 Meanwhile a program reads orders and writes an invoice for each, exactly once. Then a broker is
 killed. With one broker, that broker recovers. With several, every partition has three replicas: the
 broker that leads the busiest one is killed, the others take over, and it comes back and catches up.
+Older records move to tiered storage in a directory, and are read back from there at the end.
 The demo prints the address of a console. On a terminal it leaves time to open that first.
 Exit status 0 means that every acknowledged record was read back once, in order and unchanged, that
 the consumers skipped nothing, and that each order has one invoice.

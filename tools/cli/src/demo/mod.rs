@@ -13,6 +13,7 @@ mod pause;
 mod screen;
 mod story;
 mod text;
+mod tier;
 mod verdict;
 
 use std::process::ExitCode;

@@ -18,6 +18,7 @@ use crate::demo::cluster_watch;
 use crate::demo::pause;
 use crate::demo::screen::{Phase, Screen};
 use crate::demo::text::FileSet;
+use crate::demo::tier::{Moved, tiered};
 use crate::demo::verdict::{Kill, Verdict, millis};
 use crate::exit::{Exit, Failure};
 use crate::output::{bytes, note, note_lines};
@@ -108,6 +109,7 @@ pub(super) async fn tell(
     load.settle().await;
     let stopped = load.stop().await?;
     phase.set("reading everything once more, and judging it");
+    let moved = Moved::ask(&seeds).await?;
     let judged = stopped.check(&seeds).await?;
     watching.shutdown().await;
     kill.at = kill.killed.saturating_duration_since(start);
@@ -120,6 +122,7 @@ pub(super) async fn tell(
         nodes: args.nodes,
         kill,
         consumer,
+        moved,
         judged,
     })
 }
@@ -137,7 +140,7 @@ async fn start_load(
     observer.voters(replicas.into()).await?;
     let topic = |name: &str, count| NewTopic::new(name).partitions(count).replicas(replicas);
     let admin = client.admin();
-    admin.create_topic(topic(TOPIC, PARTITIONS)).await?;
+    admin.create_topic(tiered(topic(TOPIC, PARTITIONS))).await?;
     observer.whole(TOPIC, replicas.into()).await?;
     for name in [ORDERS, INVOICES] {
         admin.create_topic(topic(name, ORDER_PARTITIONS)).await?;

@@ -9,6 +9,7 @@ use highwater_verify::Outcome;
 use crate::demo::board::names;
 use crate::demo::consumers::KilledConsumer;
 use crate::demo::story::PARTITIONS;
+use crate::demo::tier::Moved;
 use crate::output::count;
 
 /// The kill and the restart of a broker.
@@ -38,6 +39,7 @@ pub(crate) struct Verdict {
     pub(crate) nodes: u16,
     pub(crate) kill: Kill,
     pub(crate) consumer: KilledConsumer,
+    pub(crate) moved: Moved,
     pub(crate) judged: highwater_verify::Verdict,
 }
 
@@ -136,6 +138,7 @@ impl fmt::Display for Verdict {
             None => self.write_recovery(f)?,
         }
         self.write_consumers(f)?;
+        write!(f, "{}", self.moved)?;
         let word = match self.judged.outcome {
             Outcome::Valid => "PASSED",
             Outcome::Invalid => "FAILED",

@@ -18,7 +18,9 @@ const OF_TOPIC: i8 = 1;
 const BUILT_IN: i8 = 5;
 
 /// They describe the brokers of one cluster, or the state of a topic in it.
-const NEVER: [&str; 5] = [
+const NEVER: [&str; 7] = [
+    "tiered",
+    "tier.upload.interval",
     "min.insync.replicas",
     "leader.replication.throttled.replicas",
     "follower.replication.throttled.replicas",
@@ -173,7 +175,8 @@ impl SettingsArgs {
                 settings.extend(native.into_iter().map(|(key, value)| (key, Some(value))));
             }
         }
-        settings.retain(|key, _| !kept.contains(key));
+        // Kafka's texts carry the local retention, and a cluster of an earlier release refuses the native names.
+        settings.retain(|key, _| !kept.contains(key) && !key.starts_with("local.retention."));
         settings.extend(
             overrides
                 .iter()
@@ -199,6 +202,8 @@ mod tests {
             ("min.insync.replicas", "3", OF_TOPIC),
             ("leader.replication.throttled.replicas", "0:1", OF_TOPIC),
             ("vendor.placement", "east", OF_TOPIC),
+            ("tiered", "off", BUILT_IN),
+            ("remote.storage.enable", "true", OF_TOPIC),
             ("vendor.other", "x", BUILT_IN),
         ];
         let source =
@@ -231,5 +236,6 @@ mod tests {
             assert_eq!(settings[key].as_deref(), value, "{key}");
         }
         assert!(!settings.keys().any(|key| key.contains("replicas")));
+        assert!(!settings.contains_key("tiered"));
     }
 }
