@@ -40,7 +40,7 @@ RUN find . -path ./target -prune -o -name '*.rs' -exec touch {} + \
     && cargo build --profile "$PROFILE" --locked --package highwater \
     && cp target/*/highwater /usr/local/bin/
 
-# packaging/image builds this stage around a finished binary. It needs files above the COPY, and configuration below it.
+# packaging/image builds this stage around a finished binary. It needs files above the COPYs, and configuration below them.
 FROM debian:bookworm-slim
 # A fixed number, so that files on a host or in a network file system can be given to it.
 RUN groupadd --gid 7171 highwater \
@@ -53,6 +53,7 @@ RUN install -d -o highwater -g highwater -m 0700 /etc/highwater /pki /pki/ca /pk
     && install -d /etc/xdg \
     && ln -s /var/lib/highwater/security/user-admin /etc/xdg/highwater
 COPY --from=build /usr/local/bin/highwater /usr/local/bin/
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 LABEL org.opencontainers.image.title=highwater \
       org.opencontainers.image.description="An append-only distributed log broker" \
       org.opencontainers.image.licenses=Apache-2.0

@@ -32,6 +32,10 @@
 # the dashboards (http://localhost:3000). Both ask for no login, and are only published on the loopback address. No test runs
 # their images.
 #
+# `docker-compose --env-file packaging/tiered.env --profile tiered up -d` adds an S3 server, SeaweedFS, for topics with
+# `-c tiered=on` (docs/TIERED-STORAGE.md). It is for trials: it keeps one copy, its key is public, and no test runs its image.
+# For a bucket elsewhere, change the values of that file and leave the profile out. Every later `up` needs the file too.
+#
 # `SECURITY=permissive docker-compose up -d` also lets everybody in without TLS and login, for experiments.
 
 x-broker: &broker
@@ -71,6 +75,13 @@ x-environment: &environment
   HIGHWATER_SECURITY_MODE: "${SECURITY:-on}"
   HIGHWATER_CLUSTER_SEEDS: broker1:7175,broker2:7175,broker3:7175
   HIGHWATER_ADMIN_LISTEN: 0.0.0.0:7180
+  # Empty variables count as unset.
+  HIGHWATER_TIER_STORE: "${TIER_STORE:-}"
+  HIGHWATER_TIER_ENDPOINT: "${TIER_ENDPOINT:-}"
+  HIGHWATER_TIER_REGION: "${TIER_REGION:-}"
+  HIGHWATER_TIER_ALLOW_HTTP: "${TIER_ALLOW_HTTP:-}"
+  AWS_ACCESS_KEY_ID: "${TIER_KEY_ID:-}"
+  AWS_SECRET_ACCESS_KEY: "${TIER_SECRET:-}"
 
 x-monitoring: &monitoring
   profiles:
@@ -196,6 +207,33 @@ services:
       - admin-keys:/etc/highwater:ro
     command: ["highwater", "cluster", "info"]
 
+  # Brokers do not depend on it: they start without their store. Its master, filer and volumes ask for no login, so they
+  # listen only inside the container.
+  store:
+    image: chrislusf/seaweedfs:4.18
+    profiles:
+      - tiered
+    restart: unless-stopped
+    security_opt:
+      - no-new-privileges:true
+    environment:
+      AWS_ACCESS_KEY_ID: "${TIER_KEY_ID:-}"
+      AWS_SECRET_ACCESS_KEY: "${TIER_SECRET:-}"
+    volumes:
+      - store-data:/data
+    entrypoint:
+      - sh
+      - -ec
+      - |
+        : "$${AWS_SECRET_ACCESS_KEY:?add --env-file packaging/tiered.env}"
+        until printf 's3.bucket.list\n' | weed shell -master=127.0.0.1:9333 | grep -qw highwater; do
+          sleep 1
+          printf 's3.bucket.create -name highwater\n' | weed shell -master=127.0.0.1:9333 || true
+        done &
+        exec weed -logtostderr server -dir=/data -ip=127.0.0.1 -ip.bind=127.0.0.1 \
+          -master.telemetry=false -master.peers=none -master.volumeSizeLimitMB=1024 -volume.max=0 \
+          -s3 -s3.ip.bind=0.0.0.0 -s3.port.iceberg=0
+
   # Runs once for each `up`: a user and a token for Prometheus, and the rules and dashboards of this version.
   monitoring-files:
     <<: *client
@@ -260,3 +298,4 @@ volumes:
   admin-keys:
   monitoring-files:
   prometheus-data:
+  store-data:

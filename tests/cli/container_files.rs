@@ -34,7 +34,7 @@ fn the_image_gets_every_file_that_the_binary_is_compiled_from() {
 }
 
 /// The `HIGHWATER_…` variables of each service, including those of the image and of the YAML anchor.
-fn environments() -> BTreeMap<String, Vec<(String, String)>> {
+fn environments(env_file: &str) -> BTreeMap<String, Vec<(String, String)>> {
     let of_image: Vec<(String, String)> = read("Dockerfile")
         .lines()
         .filter_map(|line| {
@@ -61,7 +61,17 @@ fn environments() -> BTreeMap<String, Vec<(String, String)>> {
                 let value = value.trim().trim_matches('"');
                 let value = value.replace("${KAFKA_HOST:-127.0.0.1}", "127.0.0.1");
                 let value = value.replace("${SECURITY:-on}", "on");
-                let variable = (name.to_owned(), value);
+                let optional = value
+                    .strip_prefix("${")
+                    .and_then(|it| it.strip_suffix(":-}"));
+                let value = optional.map_or(value.as_str(), |wanted| {
+                    let mut given = env_file.lines().filter_map(|line| line.split_once('='));
+                    given
+                        .find(|(name, _)| *name == wanted)
+                        .unwrap_or_default()
+                        .1
+                });
+                let variable = (name.to_owned(), value.to_owned());
                 match &service {
                     Some(service) => services.entry(service.clone()).or_default().push(variable),
                     None => shared.push(variable),
@@ -83,7 +93,12 @@ fn environments() -> BTreeMap<String, Vec<(String, String)>> {
 
 #[test]
 fn every_variable_of_the_services_is_a_setting_with_a_good_value() {
-    let services = environments();
+    check_services("");
+    check_services(&read("packaging/tiered.env"));
+}
+
+fn check_services(env_file: &str) {
+    let services = environments(env_file);
     let names: Vec<&str> = services.keys().map(String::as_str).collect();
     assert_eq!(names, ["broker1", "broker2", "broker3", "client"]);
     for (number, name) in ["broker1", "broker2", "broker3"].iter().enumerate() {

@@ -70,6 +70,17 @@ impl Drop for Container {
 #[test]
 fn one_container_is_a_broker_that_keeps_its_data() {
     let container = Container::start();
+    // For buckets.
+    let authorities = "/etc/ssl/certs/ca-certificates.crt";
+    docker(&[
+        "exec",
+        &container.name,
+        "grep",
+        "-q",
+        "BEGIN CERTIFICATE",
+        authorities,
+    ])
+    .ok();
     container.exec("topic create t -p 1 -r 1", "").ok();
     container.exec("produce t", "one\ntwo\n").ok();
 
