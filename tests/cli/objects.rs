@@ -105,12 +105,17 @@ async fn a_directory_is_a_store() {
     let url = format!("file://{}/new/store", dir.path().display());
     let store = Store::open(&url, &options(dir.path(), KEYS)).unwrap();
     assert!(store.list(9).await.unwrap().is_empty());
-    // Read back in two parts.
     let large = Bytes::from(vec![7_u8; (32 << 20) + 1]);
-    store.put("c", large).await.unwrap();
+    store.put("c", large.clone()).await.unwrap();
+    assert!(store.get_range("c", 1..1 << 20).await.unwrap() == large[1..1 << 20]);
     store.put("b/x/y", "hello".into()).await.unwrap();
     store.put("a", Bytes::new()).await.unwrap();
     assert_eq!(store.list(9).await.unwrap(), ["a", "b/x/y", "c"]);
+    assert_eq!(
+        store.list_below("b/", 1).await.unwrap(),
+        [("b/x/y".to_owned(), 5)]
+    );
+    assert_says(&store.list_below("", 2).await.unwrap_err(), "more than 2");
     assert_eq!(store.list(2).await.unwrap().len(), 2);
     assert_eq!(store.get("b/x/y", 5).await.unwrap(), "hello");
     assert_eq!(store.get("b/x/y", 4).await, Err(Error::TooLarge));

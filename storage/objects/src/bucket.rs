@@ -1,7 +1,9 @@
 //! The objects below a prefix of a bucket.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use object_store::list::PaginatedListOptions;
@@ -9,7 +11,8 @@ use object_store::path::Path;
 use object_store::{GetOptions, ObjectStoreExt as _};
 
 use crate::Error;
-use crate::http::BytesMax;
+use crate::buffer::Expected;
+use crate::http::{BytesMax, Comparison};
 use crate::location::NAME_BYTES_MAX;
 use crate::providers::Client;
 
@@ -28,9 +31,22 @@ impl Bucket {
         path.map_err(|error| Error::Invalid(error.to_string()))
     }
 
-    pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
+    pub(crate) async fn put(&self, name: &str, parts: &[Bytes]) -> Result<(), Error> {
         let path = self.path(name)?;
-        ours(self.client.put(&path, bytes.into()).await).map(drop)
+        let payload = parts.iter().cloned().collect();
+        ours(self.client.put(&path, payload).await).map(drop)
+    }
+
+    /// Whether the object has exactly these bytes.
+    pub(crate) async fn has(&self, name: &str, expected: Expected) -> Result<bool, Error> {
+        let (path, is_same) = (self.path(name)?, Arc::new(AtomicBool::new(false)));
+        let mut options = GetOptions::default();
+        options.extensions.insert(Comparison {
+            expected,
+            is_same: Arc::clone(&is_same),
+        });
+        ours(self.client.get_opts(&path, options).await)?;
+        Ok(is_same.load(Ordering::Relaxed))
     }
 
     pub(crate) async fn get(
@@ -50,9 +66,14 @@ impl Bucket {
         ours(found.bytes().await)
     }
 
-    pub(crate) async fn list(&self, enough: usize) -> Result<BTreeSet<String>, Error> {
-        let prefix = Some(self.prefix.as_str()).filter(|prefix| !prefix.is_empty());
-        let (mut names, mut empty_pages) = (BTreeSet::new(), 0);
+    pub(crate) async fn list(
+        &self,
+        folder: &str,
+        enough: usize,
+    ) -> Result<BTreeMap<String, u64>, Error> {
+        let below = format!("{}{folder}", self.prefix);
+        let prefix = Some(below.as_str()).filter(|prefix| !prefix.is_empty());
+        let (mut names, mut empty_pages) = (BTreeMap::new(), 0);
         let mut options = PaginatedListOptions::default();
         while empty_pages < EMPTY_PAGES_MAX {
             let page = ours(self.client.list_paginated(prefix, options.clone()).await)?;
@@ -63,7 +84,9 @@ impl Bucket {
                     return Err(Error::bad_answer());
                 }
                 // This skips the object with which web consoles mark the folder itself.
-                names.extend(path.strip_prefix(self.prefix.as_str()).map(str::to_owned));
+                if let Some(rest) = path.strip_prefix(below.as_str()) {
+                    names.insert(format!("{folder}{rest}"), object.size);
+                }
             }
             options.page_token = page.page_token.filter(|token| !token.is_empty());
             match &options.page_token {

@@ -6,8 +6,10 @@ use std::error::Error as StdError;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use highwater_security::tls::{ClientTls, explain};
 use http_body_util::BodyExt as _;
 use hyper::Uri;
@@ -26,6 +28,7 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
+use crate::buffer::{Expected, MAPPED_BYTES_MIN, mapped};
 use crate::error::{Error, causes};
 use crate::stall::Watched;
 
@@ -35,6 +38,13 @@ const ANSWER_BYTES_MAX: u64 = 8 << 20;
 /// The extension of a request for an object.
 #[derive(Clone, Copy)]
 pub(crate) struct BytesMax(pub(crate) u64);
+
+/// The extension of a request that reads an object back. The body is compared, and not kept.
+#[derive(Clone)]
+pub(crate) struct Comparison {
+    pub(crate) expected: Expected,
+    pub(crate) is_same: Arc<AtomicBool>,
+}
 
 type Sender = SendRequest<HttpRequestBody>;
 
@@ -97,6 +107,7 @@ impl Http {
     ) -> Result<HttpResponse, Fault> {
         let uri = request.uri().clone();
         let bytes_max = request.extensions().get::<BytesMax>().copied();
+        let comparison = request.extensions_mut().remove::<Comparison>();
         *request.uri_mut() = uri
             .path_and_query()
             .cloned()
@@ -125,7 +136,10 @@ impl Http {
             Some(BytesMax(bytes)) if head.status.is_success() => (bytes, Error::TooLarge),
             _ => (ANSWER_BYTES_MAX, Error::bad_answer()),
         };
-        let body = read(body, bytes_max).await?.ok_or(excess)?;
+        let body = match comparison.filter(|_| head.status.is_success()) {
+            Some(comparison) => compare(body, comparison).await.map(|()| Bytes::new())?,
+            None => read(body, bytes_max).await?.ok_or(excess)?,
+        };
         // After a refusal, the server may not have read all of the request.
         if head.status.is_success() {
             self.idle.lock().push((origin.to_owned(), sender));
@@ -194,9 +208,34 @@ fn host_and_port(uri: &Uri) -> String {
     }
 }
 
+async fn compare(mut body: Incoming, mut with: Comparison) -> Result<(), Fault> {
+    while let Some(frame) = body.frame().await {
+        if !with.expected.take(&frame?.into_data().unwrap_or_default()) {
+            return Err(Error::Differs.into());
+        }
+    }
+    with.is_same
+        .store(with.expected.is_empty(), Ordering::Relaxed);
+    Ok(())
+}
+
 /// `None` if the body has, or announces, more than `bytes_max`.
-async fn read(mut body: Incoming, bytes_max: u64) -> hyper::Result<Option<Vec<u8>>> {
+async fn read(mut body: Incoming, bytes_max: u64) -> hyper::Result<Option<Bytes>> {
     let announced = body.size_hint().lower();
+    if (MAPPED_BYTES_MIN..=bytes_max).contains(&announced)
+        && let Ok(mut map) = mapped(announced)
+    {
+        let mut length = 0;
+        while let Some(frame) = body.frame().await {
+            let data = frame?.into_data().unwrap_or_default();
+            let Some(room) = map.get_mut(length..length + data.len()) else {
+                return Ok(None);
+            };
+            room.copy_from_slice(&data);
+            length += data.len();
+        }
+        return Ok(Some(Bytes::from_owner(map).slice(..length)));
+    }
     let mut bytes = Vec::new();
     if announced > bytes_max || bytes.try_reserve_exact(announced as usize).is_err() {
         return Ok(None);
@@ -208,5 +247,5 @@ async fn read(mut body: Incoming, bytes_max: u64) -> hyper::Result<Option<Vec<u8
         }
         bytes.extend_from_slice(&data);
     }
-    Ok(Some(bytes))
+    Ok(Some(bytes.into()))
 }

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod bucket;
+mod buffer;
 mod credentials;
 mod directory;
 mod error;
@@ -12,10 +13,12 @@ mod http;
 mod location;
 mod options;
 mod providers;
+mod renewing;
 mod stall;
 mod store;
 
 pub use credentials::Credentials;
 pub use error::Error;
 pub use options::Options;
+pub use renewing::Renewing;
 pub use store::Store;

@@ -22,6 +22,22 @@ pub struct Options {
     pub patience: Duration,
 }
 
+impl Options {
+    /// The file in which this machine keeps the public certificate authorities, if it has one.
+    #[must_use]
+    pub fn system_trust_file() -> Option<PathBuf> {
+        let files = [
+            "/etc/ssl/certs/ca-certificates.crt",
+            "/etc/pki/tls/certs/ca-bundle.crt",
+            "/etc/ssl/cert.pem",
+        ];
+        files
+            .into_iter()
+            .map(PathBuf::from)
+            .find(|file| file.exists())
+    }
+}
+
 /// Without the fields: until they are checked, any of them may hold a misplaced secret.
 impl fmt::Debug for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,20 +1,19 @@
 //! The operations, and the rules that hold for every kind of store.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
 use bytes::Bytes;
 
 use crate::bucket::Bucket;
+use crate::buffer::Expected;
 use crate::directory::Directory;
 use crate::location::{self, Location, check_name};
 use crate::{Error, Options, providers};
 
 /// How often an object is written while it comes back changed.
 const WRITES_MAX: usize = 3;
-
-/// A larger object is read back in parts, so that it is not in memory twice.
-const READ_BACK_BYTES: usize = 32 << 20;
 
 /// The objects below a URL. Their names are relative paths, such as `data/0.log`. It prints as its URL.
 pub struct Store {
@@ -32,7 +31,7 @@ impl Store {
     /// file, and sends nothing.
     pub fn open(url: &str, options: &Options) -> Result<Self, Error> {
         let backend = match location::parse(url)? {
-            Location::Directory(path) => Backend::Directory(Directory(path.to_owned())),
+            Location::Directory(path) => Backend::Directory(Directory::new(path.to_owned())),
             Location::Bucket {
                 provider,
                 name,
@@ -49,41 +48,38 @@ impl Store {
     /// Writes an object and reads it back, because some servers accept a body that contradicts its checksum. After an error, the
     /// name may have any content.
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
+        self.put_parts(name, &[bytes]).await
+    }
+
+    /// [`Self::put`] of the concatenation. The parts are not copied, and the object is compared as it comes back.
+    pub async fn put_parts(&self, name: &str, parts: &[Bytes]) -> Result<(), Error> {
         check_name(name)?;
         for _ in 1..WRITES_MAX {
-            match self.put_once(name, &bytes).await {
+            match self.put_once(name, parts).await {
                 // Servers that notice a changed body say so with 400.
                 Err(Error::Differs | Error::Refused { status: 400, .. }) => {}
                 outcome => return outcome,
             }
         }
-        self.put_once(name, &bytes).await
+        self.put_once(name, parts).await
     }
 
-    async fn put_once(&self, name: &str, bytes: &Bytes) -> Result<(), Error> {
-        match &self.backend {
-            Backend::Bucket(bucket) => bucket.put(name, bytes.clone()).await?,
-            Backend::Directory(directory) => directory.put(name, bytes.clone()).await?,
-        }
-        match self.compare(name, bytes).await {
-            Err(Error::NotFound | Error::TooLarge) => Err(Error::Differs),
-            outcome => outcome,
-        }
-    }
-
-    async fn compare(&self, name: &str, bytes: &[u8]) -> Result<(), Error> {
-        // The last range reaches beyond the end, and so finds appended bytes.
-        for start in (0..=bytes.len()).step_by(READ_BACK_BYTES) {
-            let end = start + READ_BACK_BYTES;
-            let stored = match bytes.len() < READ_BACK_BYTES {
-                true => self.get(name, bytes.len() as u64).await?,
-                false => self.get_range(name, start as u64..end as u64).await?,
-            };
-            if stored[..] != bytes[start..end.min(bytes.len())] {
-                return Err(Error::Differs);
+    async fn put_once(&self, name: &str, parts: &[Bytes]) -> Result<(), Error> {
+        let expected = Expected::new(parts);
+        let is_same = match &self.backend {
+            Backend::Bucket(bucket) => {
+                bucket.put(name, parts).await?;
+                bucket.has(name, expected).await
             }
+            Backend::Directory(directory) => {
+                directory.put(name, parts.to_vec()).await?;
+                directory.has(name, expected).await
+            }
+        };
+        match is_same {
+            Ok(false) | Err(Error::NotFound) => Err(Error::Differs),
+            outcome => outcome.map(drop),
         }
-        Ok(())
     }
 
     /// A whole object of at most `bytes_max`. The caller must check its content.
@@ -114,11 +110,34 @@ impl Store {
 
     /// Up to `names_max` names, sorted. If the store has more, these need not be its first.
     pub async fn list(&self, names_max: usize) -> Result<Vec<String>, Error> {
-        let names = match &self.backend {
-            Backend::Bucket(bucket) => bucket.list(names_max).await?,
-            Backend::Directory(directory) => directory.list(names_max).await?,
-        };
-        Ok(names.into_iter().take(names_max).collect())
+        let found = self.find("", names_max).await?;
+        Ok(found.into_keys().take(names_max).collect())
+    }
+
+    /// The full names and sizes of all objects below `folder`, which is empty or ends with a slash; sorted. More than `names_max`
+    /// are an error.
+    pub async fn list_below(
+        &self,
+        folder: &str,
+        names_max: usize,
+    ) -> Result<Vec<(String, u64)>, Error> {
+        if !folder.is_empty() {
+            check_name(folder.strip_suffix('/').unwrap_or_default())?;
+        }
+        let found = self.find(folder, names_max.saturating_add(1)).await?;
+        if found.len() > names_max {
+            return Err(Error::Failed(format!(
+                "the store has more than {names_max} objects below {folder}"
+            )));
+        }
+        Ok(found.into_iter().collect())
+    }
+
+    async fn find(&self, folder: &str, enough: usize) -> Result<BTreeMap<String, u64>, Error> {
+        match &self.backend {
+            Backend::Bucket(bucket) => bucket.list(folder, enough).await,
+            Backend::Directory(directory) => directory.list(folder, enough).await,
+        }
     }
 
     /// Deletes an object, if it exists.

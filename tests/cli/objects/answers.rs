@@ -181,3 +181,43 @@ async fn https_trusts_only_the_trust_file() {
         assert_says(&store.get("x", 5).await.unwrap_err(), "trust file");
     }
 }
+
+#[tokio::test]
+async fn parts_are_one_object_and_a_folder_is_listed_with_sizes() {
+    let large = "x".repeat(300_000);
+    let store = answering(&[
+        ok(""),
+        ok("hello"),
+        page(&["p/a/1", "p/ab"], ""),
+        ok(&large),
+    ])
+    .await;
+    store
+        .put_parts("x", &["he".into(), "".into(), "llo".into()])
+        .await
+        .unwrap();
+    assert_eq!(
+        store.list_below("a/", 1).await.unwrap(),
+        [("a/1".to_owned(), 1)]
+    );
+    assert_eq!(store.get("x", 300_000).await.unwrap(), large);
+}
+
+#[tokio::test]
+async fn credentials_are_read_again_when_their_file_changes() {
+    let (dir, mock) = (
+        tempfile::tempdir().unwrap(),
+        Mock::start(&[ok("")], None).await,
+    );
+    let mut options = super::options(dir.path(), "incomplete");
+    options.endpoint = Some(mock.endpoint.clone());
+    let store = highwater_objects::Renewing::new("s3://b", options).unwrap();
+    assert_says(&store.current().unwrap_err(), "lacks AWS_ACCESS_KEY_ID");
+    for (written, used) in [("first", "first"), ("", "first"), ("second", "second")] {
+        let keys = super::KEYS.replace("s3cret-id", written);
+        std::fs::write(dir.path().join("credentials"), keys).unwrap();
+        store.current().unwrap().get("x", 1).await.unwrap();
+        let (_, head) = mock.requests.lock().pop().unwrap();
+        assert!(head.contains(&format!("Credential={used}/")), "{head}");
+    }
+}

@@ -37,7 +37,7 @@ pub(super) fn ok(body: &str) -> Reply {
 }
 
 pub(super) struct Mock {
-    endpoint: String,
+    pub(super) endpoint: String,
     /// It begins again after its end.
     script: Vec<Reply>,
     /// The head of each request, with the number of its connection.
