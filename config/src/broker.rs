@@ -12,6 +12,7 @@ use crate::login::LoginConfig;
 use crate::relations::FRAME_OVERHEAD_BYTES;
 use crate::security::{SecurityConfig, TlsConfig};
 use crate::table::{Place, SETTINGS};
+use crate::tier::TierConfig;
 use crate::topic::TopicConfig;
 
 /// Everything a broker can be told. [`BrokerConfig::default`] holds the documented defaults.
@@ -59,6 +60,8 @@ pub struct BrokerConfig {
     pub storage: StorageConfig,
     /// `compaction.*`
     pub compaction: CompactionConfig,
+    /// `tier.*`
+    pub tier: TierConfig,
     /// What topics are created with when their creator does not say.
     pub new_topics: NewTopicConfig,
     /// Coordinators of consumer groups and of transactions.
@@ -383,6 +386,7 @@ impl Default for BrokerConfig {
                 memory_bytes: 0,
                 rate: 0,
             },
+            tier: TierConfig::blank(),
             new_topics: NewTopicConfig {
                 partitions: 0,
                 replicas: None,

@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use crate::origin::Origin;
 use crate::setting::{Setting, ValueError};
-use crate::{refused, suggest};
+use crate::{refused, suggest, tier};
 
 /// One thing that is wrong.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -56,7 +56,7 @@ pub enum Fault {
         key: String,
     },
     /// The value cannot be read, or is out of range.
-    #[error("{origin}: `{key}`: \"{}\" {problem}", shown(value))]
+    #[error("{origin}: `{key}`: \"{}\" {problem}", shown_value(key, value))]
     BadValue {
         /// Where it was found.
         origin: Origin,
@@ -179,6 +179,13 @@ impl fmt::Display for ConfigErrors {
 
 fn did_you_mean(suggestion: Option<&str>) -> String {
     suggestion.map_or_else(String::new, |name| format!("; did you mean `{name}`?"))
+}
+
+fn shown_value(key: &str, value: &str) -> String {
+    match tier::NEVER_QUOTED.contains(&key) {
+        true => "...".to_owned(),
+        false => shown(value),
+    }
 }
 
 /// Text that came from outside, fit for a terminal and a log line: no control characters, no length.

@@ -9,6 +9,7 @@ use crate::broker::{LogFormat, Switch};
 use crate::console::ConsoleAllow;
 use crate::security::{CertificateName, ClientCertificates, SecurityMode};
 use crate::setting::Value;
+use crate::tier::Tiered;
 use crate::topic::{CleanupPolicy, CompressionPolicy, Durability, TimestampPolicy};
 use crate::units::Ratio;
 
@@ -154,6 +155,7 @@ word_field!(SecurityMode { Off = "off", Permissive = "permissive", On = "on" });
 word_field!(ClientCertificates { Accepted = "accepted", Demanded = "demanded" });
 word_field!(CertificateName { CommonName = "common-name", SanUri = "san-uri" });
 word_field!(ConsoleAllow { Overview = "overview", Records = "records", Changes = "changes" });
+word_field!(Tiered { Off = "off", On = "on", Paused = "paused" });
 word_field!(LogFormat { Text = "text", Json = "json" });
 word_field!(Durability { Synced = "synced", Replicated = "replicated" });
 word_field!(CleanupPolicy {

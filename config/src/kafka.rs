@@ -3,13 +3,17 @@
 //! Kafka accepts more settings than there are here, and wider ranges, and its tools expect to read back what they have set. So a
 //! value that is valid in Kafka is stored twice: its text under `kafka.NAME`, and the nearest value of the native setting, if
 //! there is one. Only the native value takes effect.
+//!
+//! The texts of `local.retention.*` can be stored at a `metadata.version` that lacks the native settings, so they stand alone and
+//! imply their values. A stored `remote.storage.enable` implies nothing: see [`tiered_after`].
 
 use std::collections::BTreeMap;
 
 use highwater_protocol::messages::KAFKA_TEXT_PREFIX;
 
-use crate::setting::{Kind, Setting};
+use crate::setting::{Kind, Setting, Value};
 use crate::table;
+use crate::tier::Tiered;
 use crate::topic::TopicOverrides;
 use crate::units::{Ratio, format_ratio, parse_duration, parse_size};
 
@@ -54,6 +58,12 @@ const REPLICAS_BYTES_MAX: usize = i16::MAX as usize;
 const COMPRESSION: &str = "compression.type";
 const CLEANUP_POLICY: &str = "cleanup.policy";
 
+/// Kafka's name for `tiered != off`.
+const REMOTE_STORAGE: &str = "remote.storage.enable";
+
+/// Kafka's name for `tiered = paused`.
+const COPY_DISABLE: &str = "remote.log.copy.disable";
+
 /// After `producer`, the codecs with which Kafka's brokers compress batches again. Here batches stay as their producers have
 /// compressed them, which every consumer can read, so a codec has no native value.
 const COMPRESSIONS: &[&str] = &["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"];
@@ -86,8 +96,8 @@ pub const SETTINGS: &[KafkaSetting] = settings! {
     "follower.replication.throttled.replicas", Replicas, Some("");
     "index.interval.bytes", Int(0, i32::MAX), None;
     "leader.replication.throttled.replicas", Replicas, Some("");
-    "local.retention.bytes", Long(-2), Some("-2");
-    "local.retention.ms", Long(-2), Some("-2");
+    "local.retention.bytes", Long(-2), None;
+    "local.retention.ms", Long(-2), None;
     "max.compaction.lag.ms", Long(1), None;
     "max.message.bytes", Int(0, i32::MAX), None;
     "message.downconversion.enable", Boolean, Some("true");
@@ -145,8 +155,8 @@ pub fn native_keys(name: &str) -> Result<Vec<&'static str>, String> {
 
 /// The overrides to store for one setting of a Kafka client, at `metadata.version` 4: the native value, then the text.
 ///
-/// Native names and values, such as `7d`, are accepted as well, and have no text. An invalid value of a setting without effect is
-/// dropped.
+/// Native names and values, such as `7d`, are accepted as well, and have no text. An invalid value of a setting without effect, or
+/// of `local.retention.*`, is dropped.
 ///
 /// # Errors
 /// There is no such setting, or neither Kafka nor the native setting accepts the value.
@@ -159,7 +169,10 @@ pub fn to_native(name: &str, text: &str) -> Result<Vec<(String, String)>, String
     let valid = kafka.filter(|kafka| kafka.accepts(text));
     let is_codec = name == COMPRESSION && COMPRESSIONS[1..].contains(&text);
     let mut overrides = Vec::new();
-    if let Some(setting) = native.filter(|_| !is_codec) {
+    let is_only_text = native.is_some_and(|setting| {
+        setting.is_local_retention() && (valid.is_some() || setting.parse(name, text).is_err())
+    });
+    if let Some(setting) = native.filter(|_| !is_codec && !is_only_text) {
         let bytes = text.len();
         if bytes > VALUE_BYTES_MAX {
             return Err(format!(
@@ -174,6 +187,45 @@ pub fn to_native(name: &str, text: &str) -> Result<Vec<(String, String)>, String
     }
     overrides.extend(valid.map(|kafka| (kafka.text_key.to_owned(), text.to_owned())));
     Ok(overrides)
+}
+
+/// The value of one of Kafka's two names for `tiered`; `None` for any other name.
+#[must_use]
+pub fn flag(name: &str, tiered: Tiered) -> Option<bool> {
+    match name {
+        REMOTE_STORAGE => Some(tiered != Tiered::Off),
+        COPY_DISABLE => Some(tiered == Tiered::Paused),
+        _ => None,
+    }
+}
+
+/// The value of `tiered` that a Kafka client asks for with `changes` to the texts in `own`, if any. `now` is the value in force.
+///
+/// Tools write back what they have read, and remove what they have not declared. So a request that `replaces` all settings means
+/// nothing by a text that it repeats, and no request means anything by removing a text that is not there.
+#[must_use]
+pub fn tiered_after(
+    now: Tiered,
+    own: &BTreeMap<String, String>,
+    changes: &BTreeMap<String, Option<String>>,
+    replaces: bool,
+) -> Option<Tiered> {
+    let is_true = |text: &String| text.eq_ignore_ascii_case("true");
+    let asked = |name: &str| {
+        let key = format!("{KAFKA_TEXT_PREFIX}{name}");
+        let before = own.get(&key).map(is_true);
+        match changes.get(&key)?.as_ref().map(is_true) {
+            None => (before == Some(true)).then_some(false),
+            after if replaces && after == before => None,
+            after => after,
+        }
+    };
+    match (asked(REMOTE_STORAGE), asked(COPY_DISABLE), now) {
+        (Some(false), ..) => Some(Tiered::Off),
+        (None, _, Tiered::Off) | (None, None, _) | (_, None, Tiered::Paused) => None,
+        (_, Some(true), _) => Some(Tiered::Paused),
+        _ => Some(Tiered::On),
+    }
 }
 
 fn in_native_notation(setting: &Setting, text: &str) -> String {
@@ -263,6 +315,15 @@ impl KafkaSetting {
         let native = overrides.iter().find(|(key, _)| key == self.name);
         let agrees = native.is_none_or(|(_, value)| in_force == Some(value.as_str()));
         agrees.then_some(text.as_str())
+    }
+
+    /// The native setting and value that a valid text implies, if it is stored without them.
+    pub(crate) fn implied(&self, text: &str) -> Option<(&'static str, Value)> {
+        let native = table::find(self.name).filter(|native| native.is_local_retention())?;
+        let value = native
+            .parse(native.key, &self.nearest(native, text)?)
+            .ok()?;
+        Some((native.key, value))
     }
 
     /// Whether the text is valid in Kafka, and short enough to be stored.
@@ -358,6 +419,53 @@ mod tests {
             {
                 assert!(setting.accepts(default), "{name}={default}");
             }
+        }
+    }
+
+    #[test]
+    fn a_local_retention_of_kafka_takes_effect_and_needs_no_upgrade() {
+        use highwater_protocol::metadata_version::KAFKA_SETTINGS;
+        let name = "local.retention.ms";
+        for (text, value) in [
+            ("-2", "unlimited"),
+            ("-1", "unlimited"),
+            ("60000", "1m"),
+            ("soon", "1d"),
+        ] {
+            let own = TopicOverrides::parse(to_native(name, text).unwrap()).unwrap();
+            assert_eq!(own.newer_than(KAFKA_SETTINGS), None);
+            assert_eq!(
+                own.apply(&TopicConfig::default()).value(name).unwrap(),
+                value
+            );
+        }
+    }
+
+    #[test]
+    fn tiering_changes_only_when_a_kafka_client_means_it() {
+        use Tiered::{Off, On, Paused};
+        let (yes, no) = (Some("true"), Some("false"));
+        for (now, name, before, after, replaces, expected) in [
+            (Off, REMOTE_STORAGE, None, yes, true, Some(On)),
+            (Off, REMOTE_STORAGE, yes, yes, false, Some(On)),
+            (Off, REMOTE_STORAGE, yes, yes, true, None),
+            (Paused, REMOTE_STORAGE, yes, yes, false, None),
+            (On, REMOTE_STORAGE, None, None, true, None),
+            (On, REMOTE_STORAGE, yes, None, true, Some(Off)),
+            (On, REMOTE_STORAGE, None, no, false, Some(Off)),
+            (Off, COPY_DISABLE, None, yes, false, None),
+            (Off, COPY_DISABLE, yes, no, false, None),
+            (On, COPY_DISABLE, None, yes, false, Some(Paused)),
+            (Paused, COPY_DISABLE, yes, None, false, Some(On)),
+        ] {
+            let key = format!("kafka.{name}");
+            let own = BTreeMap::from_iter(before.map(|text| (key.clone(), text.to_owned())));
+            let changes = BTreeMap::from([(key, after.map(str::to_owned))]);
+            assert_eq!(
+                tiered_after(now, &own, &changes, replaces),
+                expected,
+                "{now} {own:?} {changes:?}"
+            );
         }
     }
 

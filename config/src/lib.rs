@@ -43,6 +43,7 @@ mod setting;
 mod suggest;
 mod syntax;
 mod table;
+mod tier;
 mod topic;
 
 pub use highwater_protocol::units;
@@ -69,6 +70,7 @@ pub use setting::{Choice, Kind, Setting, ValueError};
 pub use suggest::nearest_word;
 pub use syntax::syntax_problem;
 pub use table::{SETTINGS, find};
+pub use tier::{TierConfig, Tiered};
 pub use topic::{
     CleanupPolicy, CompressionPolicy, Durability, MIRROR_ID, RESTORE_ID, TimestampPolicy,
     TopicConfig, TopicOverrides, TopicSetting, TopicSettingSource, topic_settings,

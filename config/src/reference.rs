@@ -93,7 +93,7 @@ accepted, as milliseconds, where the name ends in `.ms`. Sizes are bytes or have
 `1GiB` are powers of 1024, `kB`, `MB`, `GB` powers of 1000.
 
 A name that does not exist is refused, with the nearest that does. So is a setting that is known but
-does not work yet, such as those of tiered storage, and a value that does not fit to another. Everything
+does not work yet, such as those of recompression, and a value that does not fit to another. Everything
 that is wrong is reported at once. `highwater config check FILE` does this without starting a broker;
 `highwater config explain KEY` tells about one setting, and where its value comes from.
 
@@ -121,6 +121,7 @@ fn section_of(setting: &Setting) -> &'static str {
         Some("network") => "Network",
         Some("oidc") => "Identity provider",
         Some("storage" | "compaction") => "Storage",
+        Some("tier") => "Tiered storage",
         Some("num" | "default") => "New topics",
         Some("replica" | "replication") => "Replication",
         Some("heal" | "balance" | "leader") => "Healing and balance",

@@ -12,7 +12,8 @@ const REPLICA_TIMES: &str =
     "time limits between brokers follow from `cluster.session.timeout`; remove the setting";
 const SECURITY: &str =
     "security has other settings here: see `security.mode`, and docs/SECURITY.md";
-const TIERED: &str = "tiered storage is not supported yet; remove the setting";
+const TIERED: &str =
+    "tiered storage has other settings here: `tier.store` of the brokers, and `tiered` of a topic";
 const CONSENSUS: &str =
     "every broker keeps the metadata; `cluster.seeds` and `cluster.voters` say who votes";
 const ELECTIONS: &str =
@@ -127,9 +128,6 @@ const REFUSED: &[(&str, &str)] = &[
     ("super.users", SECURITY),
     ("remote.storage.", TIERED),
     ("remote.log.", TIERED),
-    ("local.retention.ms", TIERED),
-    ("local.retention.bytes", TIERED),
-    ("log.local.retention.", TIERED),
     ("group.initial.rebalance.delay.ms", GROUPS),
     ("group.min.session.timeout.ms", GROUPS),
     ("group.max.session.timeout.ms", GROUPS),

@@ -53,6 +53,7 @@ pub(crate) fn broker(config: &BrokerConfig, faults: &mut Vec<Fault>) {
     let frame_max = u64::from(network.frame_bytes_max);
     topic(&config.topic_defaults, network.frame_bytes_max, faults);
     config.login.check(faults);
+    config.check_tier(faults);
     let mut relation = |keys, problem| faults.push(Fault::Relation { keys, problem });
 
     const PER_CONNECTION: &str = "network.connection.in.flight.bytes.max";

@@ -213,6 +213,10 @@ impl Setting {
         matches!(self.place, Place::Topic { .. })
     }
 
+    pub(crate) fn is_local_retention(&self) -> bool {
+        self.key.starts_with("local.retention.")
+    }
+
     /// When a change takes effect, for people.
     #[must_use]
     pub const fn takes_effect(&self) -> &'static str {
@@ -268,8 +272,9 @@ impl Setting {
             return Err(ValueError::ControlCharacter);
         }
         if let Some(none) = self.none {
-            // Kafka spells "no limit" as -1.
-            if text.eq_ignore_ascii_case(none) || (none == "unlimited" && text == "-1") {
+            // Kafka spells "no limit" as -1, and a local retention that only the total one limits as -2.
+            let is_no_limit = text == "-1" || (text == "-2" && self.is_local_retention());
+            if text.eq_ignore_ascii_case(none) || (none == "unlimited" && is_no_limit) {
                 return Ok(Value::None);
             }
         }

@@ -5,7 +5,7 @@ use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::limits::{
     BATCH_BYTES_MAX_LIMIT, FRAME_BYTES_MAX_LIMIT, PARTITIONS_PER_TOPIC_MAX,
 };
-use highwater_protocol::metadata_version::{APPEND_TIME, COMPACTION, KAFKA_SETTINGS};
+use highwater_protocol::metadata_version::{APPEND_TIME, COMPACTION, KAFKA_SETTINGS, TIERED};
 
 use crate::broker::BrokerConfig;
 use crate::field::Field;
@@ -165,6 +165,11 @@ const CONSOLE_LEVELS: &[Choice] = &[
 const CLIENT_CERTIFICATES: &[Choice] = &[word("accepted", &[]), word("demanded", &[])];
 const CERTIFICATE_NAMES: &[Choice] = &[word("common-name", &[]), word("san-uri", &[])];
 const DURABILITIES: &[Choice] = &[word("synced", &[]), word("replicated", &[])];
+const TIERINGS: &[Choice] = &[
+    word("off", &["false"]),
+    word("on", &["true"]),
+    word("paused", &[]),
+];
 const CLEANUP_POLICIES: &[Choice] = &[
     word("delete", &["[delete]"]),
     word_since("compact", &["[compact]"], COMPACTION),
@@ -438,6 +443,39 @@ pub static SETTINGS: &[Setting] = settings! {
     "compaction.rate" => Broker compaction.rate, size(64 * KIB, TIB), "64MiB";
     "Maximum rate of compaction, in bytes per second that are read and written."
 
+    "tier.store" => Broker tier.store, Kind::Text, "auto", none "auto";
+    "Where topics with `tiered = on` keep their records: s3://BUCKET/PREFIX, the same with gs or az, or file:///DIRECTORY. All brokers of a cluster need the same store, and no other cluster may use it. With auto, a broker without `cluster.seeds` uses the folder `tier` of its data directory, for tests and trials; a broker with seeds has no store."
+
+    "tier.endpoint" => Broker tier.endpoint, Kind::Text, "auto", none "auto";
+    "URL of the store's server, as https://HOST[:PORT]. With auto it is the provider's own."
+
+    "tier.region" => Broker tier.region, Kind::Text, "auto", none "auto";
+    "Region of an S3 bucket. With auto it is us-east-1."
+
+    "tier.trust.file" => Broker tier.trust_file, Kind::Path, "auto", none "auto";
+    "The certificate authorities that may vouch for the store's server, in PEM. With auto they are those of the system."
+
+    "tier.credentials" => Broker tier.credentials, Kind::Text, "environment";
+    "Source of the credentials for a bucket. environment: the provider's usual variables, such as AWS_ACCESS_KEY_ID. A path that begins with / or ./: a file with these variables, which is read again when it changes. platform: the identity of the instance, container or pod; only this asks a metadata service."
+
+    "tier.allow.http" => Broker tier.allow_http, Kind::Choice(SWITCH), "off";
+    "Whether `tier.endpoint` may use http:// beyond loopback. Records then cross the network unencrypted."
+
+    "tier.upload.rate" => Broker tier.upload_rate, size(64 * KIB, TIB), "128MiB", none "unlimited";
+    "Maximum rate of this broker's uploads, in bytes per second. Each object is also read back once."
+
+    "tier.cache.bytes" => Broker tier.cache_bytes, size(MIB, TIB), "auto", none "auto";
+    "Memory for records that are read from the store. With auto it is a sixteenth of the machine's or container's memory."
+
+    "tier.timeout" => Broker tier.timeout, time(50, HOUR), "30s";
+    "Time without progress after which a request to the store is tried again. Readers get a retriable error once the store has failed for this long."
+
+    "tier.catalog.interval" => Broker tier.catalog_interval, time(50, DAY), "5m";
+    "Interval at which topics, settings and group offsets are written to the store, for `highwater tier recover`. Brokers check five times as often that their cluster still owns the store."
+
+    "tier.sweep.delay" => Broker tier.sweep_delay, time(10, 30 * DAY), "1h";
+    "Time for which an object stays in the store after it was replaced or has expired. It should exceed the longest request to the store, and `tier.catalog.interval`."
+
     "replica.lag.time.max" => Broker replication.lag_time_max, time(200, HOUR), "10s",
         aliases ["replica.lag.time.max.ms"];
     "Time after which a follower that has not caught up with its leader is removed from the in-sync replicas."
@@ -515,6 +553,20 @@ pub static SETTINGS: &[Setting] = settings! {
     "retention.bytes" => Topic retention_bytes, size(0, 1024 * TIB), "unlimited", none "unlimited",
         aliases ["log.retention.bytes"];
     "Bytes of each partition that are kept. The oldest segments are deleted as long as the rest has at least this size; so is a part of a segment, if the partition has twice this size. Does not apply with `cleanup.policy = compact`."
+
+    "tiered" => Topic tiered, Kind::Choice(TIERINGS), "off", since TIERED;
+    "Whether records are uploaded to `tier.store`. on: they are, and leave the brokers' disks after the local retention; `retention.ms` and `retention.bytes` cover both tiers. paused: nothing more is uploaded or evicted, and stored records stay readable. A compacted topic stays on the disks, and the store has a copy for recovery. The broker's default applies to new topics only."
+
+    "local.retention.ms" => Topic local_retention_ms, time(0, 1000 * YEAR), "1d", none "unlimited",
+        aliases ["log.local.retention.ms"], since TIERED;
+    "With `tiered = on`: age at which a segment that is in the store is removed from the brokers' disks. It goes earlier if free space falls below twice `storage.min.free.bytes`."
+
+    "local.retention.bytes" => Topic local_retention_bytes, size(0, 1024 * TIB), "unlimited", none "unlimited",
+        aliases ["log.local.retention.bytes"], since TIERED;
+    "With `tiered = on`: bytes of each partition that are kept on the brokers' disks. Records that are not in the store yet always stay."
+
+    "tier.upload.interval" => Topic tier_upload_interval, time(1, DAY), "5m", since TIERED;
+    "With `tiered = on`: time after which new records are uploaded even if they are less than 64MiB. Less than 1MiB waits twelve times as long, which saves requests. A cluster that is lost loses what was not uploaded."
 
     "segment.bytes" => Topic segment_bytes, size(64 * KIB, 2 * GIB - KIB), "256MiB",
         aliases ["log.segment.bytes"];

@@ -13,6 +13,7 @@ use crate::origin::Origin;
 use crate::relations;
 use crate::setting::{Setting, Value, ValueError};
 use crate::table::{Place, SETTINGS, find};
+use crate::tier::Tiered;
 use crate::units::{Ratio, format_duration};
 
 /// The setting that marks a topic as being restored. It is not in the table of settings: it has no default, a topic can get it
@@ -91,6 +92,14 @@ pub struct TopicConfig {
     pub retention_ms: Option<Duration>,
     /// `retention.bytes`, per partition; `None`: no limit.
     pub retention_bytes: Option<u64>,
+    /// `tiered`
+    pub tiered: Tiered,
+    /// `local.retention.ms`; `None`: no limit.
+    pub local_retention_ms: Option<Duration>,
+    /// `local.retention.bytes`, per partition; `None`: no limit.
+    pub local_retention_bytes: Option<u64>,
+    /// `tier.upload.interval`
+    pub tier_upload_interval: Duration,
     /// `segment.bytes`
     pub segment_bytes: u64,
     /// `segment.ms`, as it was set. [`Self::segment_age`] is in force.
@@ -139,6 +148,10 @@ impl Default for TopicConfig {
         let mut config = Self {
             retention_ms: None,
             retention_bytes: None,
+            tiered: Tiered::Off,
+            local_retention_ms: None,
+            local_retention_bytes: None,
+            tier_upload_interval: Duration::ZERO,
             segment_bytes: 0,
             segment_ms: Duration::ZERO,
             max_message_bytes: 0,
@@ -388,7 +401,7 @@ impl TopicOverrides {
         let mut config = defaults.clone();
         config.restore_id = self.restore_id;
         config.mirror_id = self.mirror_id;
-        for (key, value) in &self.values {
+        for (key, value) in self.implied().iter().chain(&self.values) {
             if let Some(Place::Topic { put, .. }) = find(key).map(|setting| setting.place) {
                 put(&mut config, value.clone());
             }
@@ -396,22 +409,32 @@ impl TopicOverrides {
         config
     }
 
+    /// The values that are stored only as Kafka's texts.
+    fn implied(&self) -> BTreeMap<&'static str, Value> {
+        let texts = self.texts.iter();
+        texts
+            .filter_map(|(key, text)| kafka::of_text_key(key)?.implied(text))
+            .collect()
+    }
+
     /// Every topic setting with the value in force and where it comes from.
     #[must_use]
     pub fn describe(&self, defaults: &TopicConfig) -> Vec<TopicSetting> {
         let config = self.apply(defaults);
+        let implied = self.implied();
         let mut described = Vec::new();
         for setting in topic_settings() {
             let Place::Topic { get, .. } = setting.place else {
                 continue;
             };
-            let source = if self.values.contains_key(setting.key) {
-                TopicSettingSource::Topic
-            } else if get(defaults) == setting.default_value() {
-                TopicSettingSource::Default
-            } else {
-                TopicSettingSource::Broker
-            };
+            let source =
+                if self.values.contains_key(setting.key) || implied.contains_key(setting.key) {
+                    TopicSettingSource::Topic
+                } else if get(defaults) == setting.default_value() {
+                    TopicSettingSource::Default
+                } else {
+                    TopicSettingSource::Broker
+                };
             described.push(TopicSetting {
                 key: setting.key,
                 value: setting.render(&get(&config)),

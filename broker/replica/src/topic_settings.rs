@@ -7,7 +7,7 @@ use std::sync::Arc;
 use highwater_config::kafka::{self, KafkaSetting, VALUE_BYTES_MAX};
 use highwater_config::{
     BrokerConfig, CleanupPolicy, ConfigErrors, Durability as ConfiguredDurability, MIRROR_ID,
-    RESTORE_ID, TopicConfig, TopicOverrides, TopicSetting, topic_settings,
+    RESTORE_ID, Tiered, TopicConfig, TopicOverrides, TopicSetting, topic_settings,
 };
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_coordination::controller::internal_topics::ISR_MIN_KEY;
@@ -56,6 +56,11 @@ pub enum TopicSettingsError {
     /// A request makes an existing topic a mirror.
     #[error("only a new topic can have `{MIRROR_ID}`; an existing one can only lose it")]
     MirrorOfExisting,
+    /// A request turns tiered storage on, and the controller has no store.
+    #[error(
+        "`tiered` needs a store: set `tier.store` to the same bucket on all brokers, and restart them"
+    )]
+    NoStore,
     /// More entries than there are settings.
     #[error(
         "{entries} settings in one request: topics have {entries_max}, and each may be named once"
@@ -110,8 +115,11 @@ const DURABILITY: &str = "durability";
 /// are: so an existing topic is never compacted because of a broker's configuration.
 const CLEANUP_POLICY: &str = "cleanup.policy";
 
+/// Stored like [`CLEANUP_POLICY`]: without a value it is `off`.
+const TIERED: &str = "tiered";
+
 /// The settings whose defaults are stored: a topic may still have a value after it was reset.
-pub const WITH_STORED_DEFAULT: [&str; 2] = [DURABILITY, CLEANUP_POLICY];
+pub const WITH_STORED_DEFAULT: [&str; 3] = [DURABILITY, CLEANUP_POLICY, TIERED];
 
 /// The broker's defaults, and how a topic's own values override them.
 #[derive(Debug)]
@@ -120,6 +128,10 @@ pub struct TopicSettings {
     defaults: TopicConfig,
     /// Of new topics.
     cleanup_policy: CleanupPolicy,
+    /// Of new topics.
+    tiered: Tiered,
+    has_store: bool,
+    has_private_store: bool,
     frame_bytes_max: u32,
     partitions: u32,
     replicas: Option<u32>,
@@ -131,13 +143,22 @@ impl TopicSettings {
         Self {
             defaults: TopicConfig {
                 cleanup_policy: CleanupPolicy::Delete,
+                tiered: Tiered::Off,
                 ..config.topic_defaults.clone()
             },
             cleanup_policy: config.topic_defaults.cleanup_policy,
+            tiered: config.topic_defaults.tiered,
+            has_store: config.tier.store.is_some() || config.has_private_store(),
+            has_private_store: config.has_private_store(),
             frame_bytes_max: config.network.frame_bytes_max,
             partitions: config.new_topics.partitions,
             replicas: config.new_topics.replicas,
         }
+    }
+
+    /// Whether the store is a folder of this broker's data directory, which no other broker can read.
+    pub fn has_private_store(&self) -> bool {
+        self.has_private_store
     }
 
     /// Number of partitions of a new topic if the request does not say.
@@ -171,6 +192,9 @@ impl TopicSettings {
         let mut overrides = TopicOverrides::parse(pairs)?;
         for entry in entries.iter_mut() {
             entry.key = canonical(&entry.key);
+            if entry.key == TIERED {
+                entry.value = self.tiered_word(&overrides);
+            }
         }
         for key in WITH_STORED_DEFAULT {
             if !overrides.has(key)
@@ -181,7 +205,7 @@ impl TopicSettings {
                 entries.push(ConfigEntry { key, value });
             }
         }
-        self.check(&overrides, in_force)
+        self.check(&overrides, Tiered::Off, in_force)
     }
 
     /// Checks changes of a topic's settings. Where one resets a value whose default must be stored, it gets the
@@ -213,11 +237,22 @@ impl TopicSettings {
                 change.value = self.default_to_store(&change.key);
             }
             overrides.change(&change.key, change.value.as_deref())?;
+            if change.key == TIERED && change.value.is_some() {
+                change.value = Some(self.tiered_word(&overrides));
+            }
         }
         // Kafka's text of a value goes with the value, unless the request has a new one.
+        let tiered = overrides.apply(&self.defaults).tiered;
         for setting in kafka::SETTINGS {
             let is_named = |key: &str| changes.iter().any(|change| change.key == key);
-            let is_outdated = is_named(setting.name) && !is_named(setting.text_key);
+            let contradicts = |meant: bool| {
+                let text = own.get(setting.text_key);
+                is_named(TIERED)
+                    && text.is_some_and(|text| text.eq_ignore_ascii_case("true") != meant)
+            };
+            let is_changed =
+                kafka::flag(setting.name, tiered).map_or(is_named(setting.name), contradicts);
+            let is_outdated = is_changed && !is_named(setting.text_key);
             if is_outdated && own.contains_key(setting.text_key) && !is_on(Mutant::KafkaTextKept) {
                 overrides.change(setting.text_key, None)?;
                 let key = setting.text_key.to_owned();
@@ -232,7 +267,12 @@ impl TopicSettings {
                 changes.push(ConfigChange { key, value: None });
             }
         }
-        self.check(&overrides, in_force)
+        self.check(&overrides, self.in_force(own).tiered, in_force)
+    }
+
+    /// `tiered` is stored in one spelling, because the controller's decisions compare the text.
+    fn tiered_word(&self, overrides: &TopicOverrides) -> String {
+        overrides.apply(&self.defaults).tiered.to_string()
     }
 
     /// The default of a setting, if it must be stored with the topic.
@@ -242,6 +282,7 @@ impl TopicSettings {
             CLEANUP_POLICY if self.cleanup_policy != CleanupPolicy::Delete => {
                 Some(self.cleanup_policy.to_string())
             }
+            TIERED if self.tiered != Tiered::Off => Some(self.tiered.to_string()),
             _ => None,
         }
     }
@@ -249,6 +290,7 @@ impl TopicSettings {
     fn check(
         &self,
         overrides: &TopicOverrides,
+        before: Tiered,
         in_force: MetadataVersion,
     ) -> Result<TopicConfig, TopicSettingsError> {
         if let Some((key, needed)) = overrides.newer_than(in_force) {
@@ -258,7 +300,11 @@ impl TopicSettings {
                 in_force,
             });
         }
-        Ok(overrides.resolve(&self.defaults, self.frame_bytes_max)?)
+        let config = overrides.resolve(&self.defaults, self.frame_bytes_max)?;
+        if before == Tiered::Off && config.tiered != Tiered::Off && !self.has_store {
+            return Err(TopicSettingsError::NoStore);
+        }
+        Ok(config)
     }
 
     /// `min.insync.replicas` of a topic; by default 2 with 3 or more replicas, otherwise 1.
@@ -376,6 +422,7 @@ impl TopicSettings {
             },
             flush_interval_ms: u64::try_from(millis(config.flush_max_delay)).unwrap_or(u64::MAX),
             flush_bytes: config.flush_bytes,
+            is_tiered: config.tiered != Tiered::Off && !config.cleanup_policy.compacts(),
             frees_space_at_open: false,
         }
     }

@@ -394,3 +394,23 @@ fn security_settings_without_a_mode_are_warned_of() {
     assert!(warnings(&[demanded]).contains("in spite of `tls.client.certificates`"));
     assert!(!warnings(&[demanded, "security.mode=off"]).contains("in spite of"));
 }
+
+#[test]
+fn a_secret_in_a_setting_of_the_store_is_refused_and_not_repeated() {
+    for (set, remedy) in [
+        ("tier.store=s3://id:s3cret@bucket", "`tier.credentials`"),
+        ("tier.store=s3://id:s3cret@bucket\nx", "control character"),
+        ("tier.store=s3cret", "s3://BUCKET/PREFIX"),
+        (
+            "tier.endpoint=https://store.invalid?sig=s3cret",
+            "`tier.credentials`",
+        ),
+        ("tier.credentials=id:s3cret", "the path of a file"),
+    ] {
+        let error = crate::load_sets(&[set]).unwrap_err().to_string();
+        assert!(
+            error.contains(remedy) && !error.contains("s3cret"),
+            "{error}"
+        );
+    }
+}
