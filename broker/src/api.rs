@@ -60,6 +60,7 @@ mod test_peer;
 #[cfg(test)]
 pub(crate) mod test_requests;
 mod throttles;
+pub(crate) mod tier;
 pub(crate) mod transactions;
 mod verification;
 mod witness;

@@ -12,6 +12,8 @@
 //!   |                 (coordinators.rs)
 //!   +- hw-replica     one runtime: fetching from the leaders of followed partitions
 //!   +- hw-compact     compaction of logs, with low priority (compactor.rs)
+//!   +- hw-tier        one runtime, once a topic is tiered: rounds, eviction, loads (tasks/tier.rs)
+//!   +- hw-upload      one runtime: large uploads, with low priority (shared/tier/store.rs)
 //!   +- storage threads       group commit, segments prepared ahead (crate storage)
 //! ```
 //!
@@ -64,11 +66,12 @@ use crate::resources::spawn;
 use crate::shared::Shared;
 use crate::shared::heartbeats::Wish;
 use crate::shared::readiness::{Phase, StartProgress};
+use crate::shared::tier::store::TierStore;
 use crate::tasks::compactor::Compactor;
 use crate::tasks::coordinators::CoordinatorTasks;
 use crate::tasks::housekeeping::{self, checkpoint_high_watermarks};
 use crate::tasks::storage_quotas::watch_storage;
-use crate::tasks::{journal, scrubber};
+use crate::tasks::{journal, scrubber, tier};
 use crate::telemetry::metrics::Metrics;
 
 /// A boxed future that is also `Sync`, as the public futures of a broker must be.
@@ -143,6 +146,9 @@ pub enum StartError {
     /// The start was aborted, because it panicked or its caller is gone.
     #[error("the start was aborted; see the log")]
     Aborted,
+    /// The store's settings can never work. A store that is only unreachable does not stop a start.
+    #[error("tier.store, tier.endpoint, tier.allow.http: {0}")]
+    Store(String),
 }
 
 /// The reason why a broker did not stop cleanly. Acknowledged records are safe; the next start
@@ -457,6 +463,8 @@ impl Control {
     async fn start(launch: Launch, control: &mut Option<Self>) -> Result<Started, StartError> {
         let began = Instant::now();
         let (mut config, readiness) = (launch.config, launch.progress.0);
+        let store =
+            TierStore::new(&config).map_err(|error| StartError::Store(error.to_string()))?;
         let metrics = Arc::new(Metrics::new());
         let certificates = Certificates::load(&config, Arc::clone(metrics.tls()))?;
         if let Some(certificates) = &certificates {
@@ -490,6 +498,7 @@ impl Control {
 
         let node = joining::Joining {
             config,
+            store,
             origins: launch.origins,
             address,
             others,
@@ -544,6 +553,7 @@ impl Control {
             spawn::here(journal::run(Arc::clone(&shared))),
             spawn::here(load::run(Arc::clone(&shared))),
             spawn::here(scrubber::run(Arc::clone(&shared))),
+            spawn::here(tier::run(Arc::clone(&shared))),
             spawn::here(watch_storage(Arc::clone(&shared))),
             spawn::here(login::keep_keys(Arc::clone(&shared))),
         ];
@@ -579,6 +589,7 @@ impl Control {
         for chore in self.chores {
             chore.abort();
         }
+        shared.tier.stop().await;
         if let Some(compactor) = self.compactor
             && spawn::blocking(|| compactor.stop()).await.is_err()
         {

@@ -4,6 +4,7 @@ pub(crate) mod coordinators;
 pub(crate) mod heartbeats;
 pub(crate) mod kafka_sessions;
 pub(crate) mod readiness;
+pub(crate) mod tier;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -32,6 +33,7 @@ use self::coordinators::Coordinators;
 use self::heartbeats::{BrokerEpochCell, Heartbeats};
 use self::kafka_sessions::KafkaSessions;
 use self::readiness::{Phase, Readiness};
+use self::tier::Tier;
 use crate::auth::audit::Audit;
 use crate::auth::certificates::Certificates;
 use crate::auth::logins::Logins;
@@ -87,6 +89,7 @@ pub(crate) struct Shared {
     pub(crate) metadata: Arc<Metadata>,
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) topic_settings: Arc<TopicSettings>,
+    pub(crate) tier: Tier,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) coordinators: Coordinators,
     /// Fetch sessions of the followers.
@@ -189,6 +192,8 @@ impl Shared {
             bytes_max: self.config.network.frame_bytes_max,
             lag_time_max: self.config.replication.lag_time_max,
             skips_empty_batches: false,
+            tier: Some(&self.tier),
+            reader: 0,
         }
     }
 

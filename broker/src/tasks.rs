@@ -1,4 +1,5 @@
-//! Background work on a running broker: coordinators, the journal, retention, compaction, the search for damage, storage quotas.
+//! Background work on a running broker: coordinators, the journal, retention, compaction, the search for damage, storage quotas,
+//! tiered storage.
 
 pub(crate) mod compactor;
 pub(crate) mod coordinators;
@@ -8,3 +9,4 @@ pub(crate) mod journal;
 pub(crate) mod markers;
 pub(crate) mod scrubber;
 pub(crate) mod storage_quotas;
+pub(crate) mod tier;

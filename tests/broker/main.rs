@@ -17,6 +17,7 @@ mod process_kill;
 mod relocation;
 mod security;
 mod sendfile;
+mod tier;
 mod topic_crash_points;
 mod transactions;
 mod unclean_election;

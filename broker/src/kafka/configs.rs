@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use highwater_config::kafka::{self, KafkaSetting};
-use highwater_config::{Kind, TopicConfig, find};
+use highwater_config::{Kind, Tiered, TopicConfig, find};
 use highwater_kafka::error::codes::{INVALID_CONFIG, INVALID_REQUEST, NONE};
 use highwater_kafka::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -12,15 +12,18 @@ use highwater_kafka::messages::describe_configs::{
 use highwater_kafka::messages::{alter_configs as replace, incremental_alter_configs as change};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages as m;
-use highwater_protocol::metadata_version::KAFKA_SETTINGS;
+use highwater_protocol::metadata_version::{KAFKA_SETTINGS, TIERED};
 
 use super::topics::Refused;
 use super::{Deferred, Handlers, broker_configs};
 use crate::api::configs::config_description;
+use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 
 /// The cluster stores the default of this setting with each topic.
 const STORED_DEFAULT: &str = "durability";
+
+const TIERED_KEY: &str = "tiered";
 
 /// Types of resources.
 pub(super) const TOPIC: i8 = 2;
@@ -68,6 +71,12 @@ fn of_kafka(
     isr_min: u16,
 ) -> Option<DescribeConfigsResourceResult> {
     let text = setting.text(own, native.map(|native| native.value.as_str()));
+    let is_stored = |tiered: &Tiered| {
+        own.get(TIERED_KEY)
+            .is_some_and(|word| word == tiered.as_str())
+    };
+    let tiered = [Tiered::On, Tiered::Paused].into_iter().find(is_stored);
+    let flag = kafka::flag(setting.name, tiered.unwrap_or(Tiered::Off));
     let (value, source) = match (text, native) {
         (Some(text), _) => (text.to_owned(), OF_TOPIC),
         (None, Some(native)) => {
@@ -82,9 +91,15 @@ fn of_kafka(
             };
             (value, source)
         }
+        // Not as the topic's own, which tools would remove or copy.
+        (None, None) if flag == Some(true) => (true.to_string(), OF_BROKER),
         (None, None) => (setting.default?.to_owned(), DEFAULT),
     };
-    let doc = native.map_or("Has no effect in Highwater.", |native| native.doc.as_str());
+    let doc = match (native, flag) {
+        (Some(native), _) => native.doc.as_str(),
+        (None, Some(_)) => "Setting it changes `tiered`, if the brokers have a `tier.store`.",
+        (None, None) => "Has no effect in Highwater.",
+    };
     Some(entry(setting.name, value, source, setting.type_code(), doc))
 }
 
@@ -252,8 +267,8 @@ impl Deferred for replace::AlterConfigsRequest {
             let wanted = resource.configs.iter();
             let wanted = wanted.map(|config| (config.name.as_str(), config.value.as_deref()));
             let resets = kafka::SETTINGS.iter().map(|setting| (setting.name, None));
-            let changes = changes(&handlers.shared, resets.chain(wanted));
             let name = resource.resource_name;
+            let changes = changes(&handlers.shared, &name, resets.chain(wanted), true);
             let resource_type = resource.resource_type;
             let (error_code, error_message) =
                 alter::<Self>(handlers, resource_type, &name, changes, self.validate_only).await;
@@ -300,9 +315,12 @@ impl Deferred for change::IncrementalAlterConfigsRequest {
 }
 
 /// The native changes for settings that get a value or, without one, their default. The last entry for a setting counts.
+/// `replaces`: the request names all settings that the topic shall have.
 pub(super) fn changes<'a>(
     shared: &Shared,
+    topic: &str,
     wanted: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+    replaces: bool,
 ) -> Result<Vec<m::ConfigChange>, Refused> {
     let invalid = |message: String| (INVALID_CONFIG, message);
     let mut changes: BTreeMap<String, Option<String>> = BTreeMap::new();
@@ -314,8 +332,27 @@ pub(super) fn changes<'a>(
             changes.extend(overrides.into_iter().map(|(key, value)| (key, Some(value))));
         }
     }
+    let (image, none) = (shared.metadata.image(), BTreeMap::new());
+    let (own, now) = match image.topic(topic) {
+        Some(topic) => (
+            &topic.configs,
+            shared.topic_settings.in_force(&topic.configs).tiered,
+        ),
+        None => (&none, shared.config.topic_defaults.tiered),
+    };
+    // `tier.store = auto` does not count: a tool's habit must not keep a single broker from becoming a cluster.
+    let may_tier = shared.config.tier.store.is_some()
+        || now != Tiered::Off
+        || is_on(Mutant::KafkaTiersToDataDirectory);
+    if image.metadata_version() < TIERED {
+        changes.retain(|key, _| !key.starts_with("local.retention."));
+    } else if may_tier && let Some(tiered) = kafka::tiered_after(now, own, &changes, replaces) {
+        changes
+            .entry(TIERED_KEY.to_owned())
+            .or_insert(Some(tiered.to_string()));
+    }
     // The controller may have a build that knows no such keys.
-    if shared.metadata.image().metadata_version() < KAFKA_SETTINGS {
+    if image.metadata_version() < KAFKA_SETTINGS {
         changes.retain(|key, _| kafka::of_text_key(key).is_none());
     }
     let changes = changes.into_iter();
@@ -364,7 +401,7 @@ async fn increments(
         wanted.push((name, value));
     }
     let wanted = wanted.iter().map(|(name, value)| (*name, value.as_deref()));
-    changes(&handlers.shared, wanted)
+    changes(&handlers.shared, topic, wanted, false)
 }
 
 /// A list with the items of another one added at its end, or removed.
@@ -415,6 +452,16 @@ async fn alter<R: highwater_kafka::api::Request>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn kafkas_name_does_not_tier_into_the_data_directory() {
+        let broker = crate::EmbeddedBroker::start().await.unwrap();
+        let wanted = [("remote.storage.enable", Some("true"))].into_iter();
+        let changes = changes(broker.running().shared(), "t", wanted, true).unwrap();
+        let keys = Vec::from_iter(changes.into_iter().map(|change| change.key));
+        assert_eq!(keys, ["kafka.remote.storage.enable"]);
+        broker.shutdown().await.unwrap();
+    }
 
     /// Tools try for ever to remove a setting that a topic seems to have of its own, and MirrorMaker copies it.
     #[test]

@@ -82,7 +82,7 @@ fn new_topic(shared: &Shared, topic: &CreatableTopic) -> Result<m::NewTopic, Ref
     // A setting without a value has its default.
     let wanted = topic.configs.iter().filter(|config| config.value.is_some());
     let wanted = wanted.map(|config| (config.name.as_str(), config.value.as_deref()));
-    let changes = configs::changes(shared, wanted)?.into_iter();
+    let changes = configs::changes(shared, &topic.name, wanted, true)?.into_iter();
     let settings = changes.filter_map(|m::ConfigChange { key, value }| {
         value.map(|value| m::ConfigEntry { key, value })
     });

@@ -70,7 +70,26 @@ pub(crate) struct Threads {
 
 impl Threads {
     pub(crate) fn start(name: &str, workers: usize, blocking_max: usize) -> io::Result<Self> {
-        let runtime = Builder::new_multi_thread()
+        Self::start_nice(name, workers, blocking_max, 0)
+    }
+
+    /// The same, with `nice` added to the nice value of the caller. On Linux each thread has its own.
+    pub(crate) fn start_nice(
+        name: &str,
+        workers: usize,
+        blocking_max: usize,
+        nice: i32,
+    ) -> io::Result<Self> {
+        let mut builder = Builder::new_multi_thread();
+        if nice != 0
+            && let Ok(own) = rustix::process::getpriority_process(None)
+        {
+            // If it is refused, the thread keeps its priority.
+            builder.on_thread_start(move || {
+                _ = rustix::process::setpriority_process(None, own + nice)
+            });
+        }
+        let runtime = builder
             .worker_threads(workers)
             .max_blocking_threads(blocking_max)
             .enable_all()

@@ -44,6 +44,8 @@ use crate::shared::coordinators::Coordinators;
 use crate::shared::heartbeats::{BrokerEpochCell, Heartbeats};
 use crate::shared::kafka_sessions::KafkaSessions;
 use crate::shared::readiness::Readiness;
+use crate::shared::tier::Tier;
+use crate::shared::tier::store::TierStore;
 use crate::telemetry::foreign::ForeignPeers;
 use crate::telemetry::load::Load;
 use crate::telemetry::metrics::Metrics;
@@ -54,6 +56,7 @@ const PRODUCER_IDS_TIMEOUT: Duration = Duration::from_secs(10);
 /// A broker before it belongs to a cluster.
 pub(crate) struct Joining {
     pub(crate) config: BrokerConfig,
+    pub(crate) store: TierStore,
     pub(crate) origins: Origins,
     pub(crate) address: SocketAddr,
     /// The listeners for brokers, and for clients with Kafka's protocol.
@@ -215,7 +218,16 @@ impl Joining {
         let coordinators = Coordinators::new(&config.coordinators, group_bytes_max, &disk);
         let failover_ms = config.cluster.failover().map(millis);
         let lease = Lease::new(failover_ms, Arc::clone(self.metrics.replication()));
+        let metadata = Arc::new(Metadata::default());
         Ok(Arc::new(Shared {
+            tier: Tier::new(
+                &config,
+                self.store,
+                &identity,
+                &clock,
+                &metadata,
+                &partitions,
+            ),
             cluster_id: identity.cluster_id,
             node_id: me,
             directory: engine.dir_id(),
@@ -239,7 +251,7 @@ impl Joining {
             kafka_sessions: KafkaSessions::new(limits.in_flight_bytes_max),
             disk_turns: DiskTurns::new().map_err(StartError::Thread)?,
             controller_client,
-            metadata: Arc::new(Metadata::default()),
+            metadata,
             partitions,
             topic_settings,
             lease: Arc::new(lease),

@@ -45,7 +45,8 @@ pub(crate) use self::readings::{ApiDurations, Totals};
 pub(crate) use self::replication::ReplicationCounters;
 pub(crate) use self::scrape::{
     ClusterScrape, CompactionScrape, ControllerScrape, CoordinatorScrape, DurationBuckets,
-    GroupScrape, PartitionScrape, Scrape, StorageScrape, TransactionScrape, UnstableScrape,
+    GroupScrape, PartitionScrape, Scrape, StorageScrape, TierCounts, TierScrape, TransactionScrape,
+    UnstableScrape,
 };
 pub(crate) use self::tls::TlsMetrics;
 

@@ -4,6 +4,7 @@ mod cluster;
 mod compaction;
 mod coordinators;
 mod groups;
+mod tier;
 mod transactions;
 
 use std::fmt;
@@ -55,6 +56,8 @@ pub(crate) struct Scrape {
     pub(crate) groups: GroupScrape,
     /// The compacted topics on this broker.
     pub(crate) compaction: Vec<CompactionScrape>,
+    /// Tiered storage.
+    pub(crate) tier: TierScrape,
     /// The transactional ids that this broker coordinates.
     pub(crate) transactions: TransactionScrape,
 }
@@ -63,6 +66,7 @@ pub(crate) use self::cluster::{ClusterScrape, ControllerScrape};
 pub(crate) use self::compaction::CompactionScrape;
 pub(crate) use self::coordinators::CoordinatorScrape;
 pub(crate) use self::groups::GroupScrape;
+pub(crate) use self::tier::{TierCounts, TierScrape};
 pub(crate) use self::transactions::TransactionScrape;
 
 /// One partition.
@@ -172,6 +176,7 @@ impl Collector for Scrape {
         coordinators::encode(&self.coordinators, encoder)?;
         self.groups.encode(encoder, self.is_brief)?;
         compaction::encode(&self.compaction, encoder)?;
+        self.tier.encode(encoder)?;
         self.transactions.encode(encoder)
     }
 }

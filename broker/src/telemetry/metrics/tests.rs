@@ -194,6 +194,7 @@ fn the_state_of_the_moment_is_rendered() {
             loaded: 13,
             parked: 9,
         }],
+        tier: TierScrape::default(),
         transactions: TransactionScrape {
             states: vec![(TransactionState::Ongoing, 3); 2],
             oldest_seconds: 1.5,

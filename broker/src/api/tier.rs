@@ -1,0 +1,114 @@
+//! DescribeTier and CheckTier, and the same state for the metrics.
+
+use std::sync::Arc;
+
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::TopicId;
+use highwater_protocol::messages::{
+    CheckTierRequest, DescribeTierRequest, DescribeTierResponse, TierCheck,
+};
+use highwater_replica::refusal::Refusal;
+
+use super::{Answer, Call, Handle, refusal};
+use crate::resources::spawn;
+use crate::shared::Shared;
+use crate::shared::tier::store::NO_STORE;
+use crate::telemetry::metrics::TierScrape;
+
+impl Handle for DescribeTierRequest {
+    fn handle(self, call: Call<'_, Self>) -> Answer {
+        let (shared, turn) = (Arc::clone(call.shared), Arc::clone(&call.peer.disk_turn));
+        call.later(async move {
+            let _turn = turn.lock().await;
+            let described = spawn::blocking(move || describe(&shared, self.topic_id));
+            described
+                .await
+                .map_err(|error| refusal(ErrorCode::Internal, error.to_string()))
+        })
+    }
+}
+
+/// Waits for evictions that are under way.
+pub(crate) fn describe(shared: &Shared, topic: Option<TopicId>) -> DescribeTierResponse {
+    let (tier, mut keepers) = (&shared.tier, shared.tier.keepers());
+    keepers.retain(|keeper| topic.is_none_or(|topic| topic == keeper.partition().topic_id()));
+    keepers.sort_unstable_by_key(|keeper| keeper.partition().key());
+    let store = &tier.any_host.store;
+    let counts = store.counts();
+    DescribeTierResponse {
+        store: store.url.clone(),
+        store_problem: store_problem(shared, !keepers.is_empty()),
+        is_owner: !tier.owner.is_owned_elsewhere(),
+        catalog_time: tier.owner.catalog_time(),
+        puts: counts.puts,
+        gets: counts.gets,
+        lists: counts.lists,
+        deletes: counts.deletes,
+        replicas: keepers.iter().map(|keeper| keeper.status()).collect(),
+    }
+}
+
+fn store_problem(shared: &Shared, is_needed: bool) -> Option<String> {
+    match shared.tier.host() {
+        Some(host) => host.store.problem(),
+        None => is_needed.then(|| NO_STORE.to_owned()),
+    }
+}
+
+pub(super) fn scrape(shared: &Shared) -> TierScrape {
+    let (tier, keepers, now) = (&shared.tier, shared.tier.keepers(), shared.clock.now());
+    let mut scrape = TierScrape {
+        counts: tier.any_host.store.counts(),
+        is_failing: store_problem(shared, !keepers.is_empty()).is_some(),
+        is_owned_elsewhere: tier.owner.is_owned_elsewhere(),
+        cache_bytes: tier.reads.cache.bytes(),
+        ..TierScrape::default()
+    };
+    for keeper in keepers {
+        let replica = keeper.status();
+        scrape.problems.push(replica.problem);
+        if !replica.is_leader {
+            continue;
+        }
+        scrape.stored_bytes += replica.stored_bytes;
+        scrape.pending_bytes += replica.pending_bytes;
+        if let Some(since) = replica.pending_since.filter(|_| !replica.is_paused) {
+            let intervals = if replica.pending_bytes < tier.limits.small_bytes {
+                12
+            } else {
+                1
+            };
+            let due = keeper.partition().config().tier_upload_interval * intervals;
+            let age = now.millis().saturating_sub(since.millis()) as f64 / 1000.0;
+            scrape.overdue_seconds = scrape.overdue_seconds.max(age - due.as_secs_f64());
+        }
+    }
+    scrape
+}
+
+impl Handle for CheckTierRequest {
+    fn handle(self, call: Call<'_, Self>) -> Answer {
+        let shared = Arc::clone(call.shared);
+        call.later(async move {
+            let runtime = shared.tier.runtime()?;
+            let checked = spawn::returning(&runtime, check(shared, self)).await;
+            checked.map_err(|error| refusal(ErrorCode::Busy, error.to_string()))?
+        })
+    }
+}
+
+async fn check(shared: Arc<Shared>, request: CheckTierRequest) -> Result<TierCheck, Refusal> {
+    let (tier, key) = (&shared.tier, (request.topic_id, request.partition));
+    let unfit = |message: &str| refusal(ErrorCode::PreconditionFailed, message);
+    shared.leader(key, None)?;
+    let keeper = tier
+        .keeper(key)
+        .ok_or_else(|| unfit("the topic is not tiered"))?;
+    let host = tier.host().ok_or_else(|| unfit(NO_STORE))?;
+    // A check outlives its connection, so none may queue up.
+    let _turn = tier
+        .checks
+        .try_acquire()
+        .map_err(|_| refusal(ErrorCode::Busy, "too many checks are running"))?;
+    keeper.check(&**host, &tier.manifests, &request).await
+}

@@ -1,0 +1,157 @@
+//! Tiered storage on this broker. The steps are in `highwater_tier`, and `tasks/tier.rs` runs them.
+//!
+//! - `host` what the steps need; `store` requests to the store; `commits` those to the controller
+//! - `threads` the runtimes; `reads` the cache of readers; `owner` whose store it is
+
+pub(crate) mod commits;
+mod host;
+pub(crate) mod owner;
+pub(crate) mod reads;
+pub(crate) mod store;
+mod threads;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use highwater_config::{BrokerConfig, Tiered};
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::messages::TierCommit;
+use highwater_replica::key::Key;
+use highwater_replica::partition::Partition;
+use highwater_replica::partitions::Partitions;
+use highwater_replica::refusal::Refusal;
+use highwater_tier::{Keeper, Limits, Manifests};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+
+use self::commits::Commits;
+pub(crate) use self::host::{BrokerHost, with_slot};
+use self::owner::Owner;
+use self::reads::Reads;
+use self::store::TierStore;
+use self::threads::LazyThreads;
+use crate::cluster::identity::Identity;
+use crate::cluster::metadata::Metadata;
+use crate::resources::clock::Clock;
+use crate::resources::machine::Machine;
+
+/// A deep check holds blocks in memory.
+const CHECKS_AT_ONCE: usize = 16;
+
+/// The state of tiered storage. It has no threads and touches no store until a topic needs it.
+#[derive(Debug)]
+pub(crate) struct Tier {
+    pub(crate) manifests: Manifests,
+    pub(crate) reads: Reads,
+    pub(crate) owner: Arc<Owner>,
+    /// Also without a store, which retention does not need.
+    pub(crate) any_host: Arc<BrokerHost>,
+    pub(crate) limits: Limits,
+    pub(crate) checks: Semaphore,
+    partitions: Arc<Partitions>,
+    keepers: Mutex<BTreeMap<Key, Arc<Keeper>>>,
+    threads: LazyThreads,
+}
+
+/// After `tiered=off`, the pointer stays and the store must still be swept.
+fn needs_keeper(partition: &Partition) -> bool {
+    partition.config().tiered != Tiered::Off || partition.tier().is_some()
+}
+
+impl Tier {
+    pub(crate) fn new(
+        config: &BrokerConfig,
+        store: TierStore,
+        identity: &Identity,
+        clock: &Arc<Clock>,
+        metadata: &Arc<Metadata>,
+        partitions: &Arc<Partitions>,
+    ) -> Self {
+        let tier = &config.tier;
+        let owner = Arc::new(Owner::new(identity, tier));
+        let commits = Commits::new(Arc::clone(metadata), Arc::clone(partitions));
+        let cache_bytes = tier
+            .cache_bytes
+            .unwrap_or_else(|| Machine::take().memory_bytes / 16);
+        Self {
+            manifests: Manifests::default(),
+            reads: Reads::new(cache_bytes, tier.timeout),
+            any_host: Arc::new(BrokerHost::new(
+                store,
+                commits,
+                Arc::clone(&owner),
+                Arc::clone(clock),
+            )),
+            owner,
+            limits: Limits {
+                sweep_delay: tier.sweep_delay,
+                backoff_max: tier.timeout,
+                ..Limits::default()
+            },
+            partitions: Arc::clone(partitions),
+            checks: Semaphore::new(CHECKS_AT_ONCE),
+            keepers: Mutex::default(),
+            threads: LazyThreads::new("hw-tier", 0),
+        }
+    }
+
+    /// `None` if this broker has no store.
+    pub(crate) fn host(&self) -> Option<&Arc<BrokerHost>> {
+        self.any_host.store.url.as_ref().map(|_| &self.any_host)
+    }
+
+    /// The runtime for work with the store. The first call starts it.
+    pub(crate) fn runtime(&self) -> Result<Handle, Refusal> {
+        self.threads.handle().map_err(|message| Refusal {
+            code: ErrorCode::Busy,
+            message,
+        })
+    }
+
+    /// Ends all work. An unfinished round leaves only orphans.
+    pub(crate) async fn stop(&self) {
+        self.threads.stop().await;
+        self.any_host.store.stop().await;
+    }
+
+    /// See [`highwater_tier::Host::commit`]. Needs no store.
+    pub(crate) async fn commit(&self, commit: TierCommit, is_urgent: bool) -> Result<(), Refusal> {
+        self.any_host.commits.commit(commit, is_urgent).await
+    }
+
+    /// The keeper of a replica that is or was tiered.
+    pub(crate) fn keeper(&self, key: Key) -> Option<Arc<Keeper>> {
+        // The look-up is under the lock, so a replaced replica never displaces the keeper of its successor.
+        let mut keepers = self.keepers.lock();
+        let partition = self
+            .partitions
+            .online_one(key)
+            .filter(|one| needs_keeper(one))?;
+        if !keepers
+            .get(&key)
+            .is_some_and(|known| Arc::ptr_eq(known.partition(), &partition))
+        {
+            keepers.insert(key, Arc::new(Keeper::new(partition, self.limits)));
+        }
+        keepers.get(&key).cloned()
+    }
+
+    /// Those of all such replicas.
+    pub(crate) fn keepers(&self) -> Vec<Arc<Keeper>> {
+        let online = self.partitions.online();
+        let kept = online.iter().filter(|one| needs_keeper(one));
+        kept.filter_map(|one| self.keeper(one.key())).collect()
+    }
+
+    /// Frees the keepers and manifests of replicas that are gone.
+    pub(crate) fn forget_retired(&self) {
+        self.keepers.lock().retain(|key, keeper| {
+            let is_gone = keeper.partition().is_retired();
+            if is_gone {
+                self.manifests.forget(*key);
+            }
+            !is_gone
+        });
+    }
+}

@@ -1,0 +1,110 @@
+//! The tasks of tiered storage. They start when the cluster first has a tiered topic, and end with the tier's runtime.
+//!
+//! - `keepers` uploads, retention and eviction; `loads` for readers; `purges` of deleted topics; `catalog` for recovery
+
+mod catalog;
+mod keepers;
+mod loads;
+mod purges;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_coordination::cluster_image::ClusterImage;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::TopicId;
+use highwater_protocol::messages::{CommitTierRequest, CommitTierResponse, TierCommit};
+use highwater_replica::refusal::Refusal;
+use tracing::{error, info};
+
+use crate::resources::spawn;
+use crate::shared::Shared;
+use crate::shared::tier::store::NO_STORE;
+
+/// Time limit for the controller's response.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// Runs until the broker stops.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    tokio::join!(start_when_needed(&shared), send_commits(&shared));
+}
+
+fn is_needed(image: &ClusterImage) -> bool {
+    image.tier_purges().next().is_some()
+        || image.topics().any(|topic| {
+            // Turning it off gives every partition a pointer.
+            topic
+                .configs
+                .get("tiered")
+                .is_some_and(|word| word != "off")
+                || topic
+                    .partitions
+                    .iter()
+                    .take(1)
+                    .any(|first| first.tier.is_some())
+        })
+}
+
+async fn start_when_needed(shared: &Arc<Shared>) {
+    shared.metadata.until(is_needed).await;
+    let runtime = loop {
+        match shared.tier.runtime() {
+            Ok(runtime) => break runtime,
+            Err(refusal) => error!(
+                reason = refusal.message,
+                "cannot start tiered storage; trying again"
+            ),
+        }
+        tokio::time::sleep(ANSWER_MAX).await;
+    };
+    spawn::on(&runtime, keepers::visit(Arc::clone(shared)));
+    spawn::on(&runtime, keepers::tidy(Arc::clone(shared)));
+    let Some(store) = &shared.tier.any_host.store.url else {
+        return error!("the cluster has tiered topics, but {NO_STORE}");
+    };
+    spawn::on(&runtime, catalog::run(Arc::clone(shared)));
+    spawn::on(&runtime, loads::run(Arc::clone(shared)));
+    spawn::on(&runtime, purges::run(Arc::clone(shared)));
+    info!(store, "tiered storage started");
+}
+
+async fn send_commits(shared: &Shared) {
+    loop {
+        let batch = shared.tier.any_host.commits.next_batch().await;
+        let commits = batch.iter().map(|one| one.commit.clone()).collect();
+        let response = tell_controller(shared, commits, Vec::new()).await;
+        for (index, waiting) in batch.into_iter().enumerate() {
+            let outcome = match response
+                .as_ref()
+                .map(|response| response.decisions.get(index))
+            {
+                Ok(Some(decision)) if decision.error == ErrorCode::None => Ok(()),
+                Ok(Some(decision)) => Err(Refusal {
+                    code: decision.error,
+                    message: decision
+                        .message
+                        .clone()
+                        .unwrap_or_else(|| decision.error.to_string()),
+                }),
+                // Dropping the sender reports an unknown outcome.
+                Ok(None) => continue,
+                Err(refusal) => Err(refusal.clone()),
+            };
+            let _ = waiting.decided.send(outcome);
+        }
+    }
+}
+
+async fn tell_controller(
+    shared: &Shared,
+    commits: Vec<TierCommit>,
+    purged: Vec<TopicId>,
+) -> Result<CommitTierResponse, Refusal> {
+    let request = CommitTierRequest {
+        node_id: shared.node_id,
+        broker_epoch: shared.broker_epoch(),
+        commits,
+        purged,
+    };
+    shared.controller_client.call(request, ANSWER_MAX).await
+}

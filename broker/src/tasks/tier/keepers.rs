@@ -1,0 +1,160 @@
+//! Gives the keepers their turns. Appends do not signal them: two loops look at all replicas, and start a task where there is
+//! work. Visits wait for the store; tidying never does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt as _;
+use highwater_coordination::clock_watch::ClockWatch;
+use highwater_replica::key::Key;
+use highwater_tier::{Conditions, Keeper};
+use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+use crate::cluster::lease;
+use crate::resources::spawn;
+use crate::shared::Shared;
+use crate::shared::tier::with_slot;
+
+/// Visits with much to upload have slots of their own, so audits and small rounds do not wait for a backlog.
+const LONG_VISITS: usize = 8;
+const SHORT_VISITS: usize = 32;
+
+const VISIT_INTERVAL: Duration = Duration::from_millis(250);
+const TIDY_INTERVAL: Duration = Duration::from_secs(1);
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+
+/// With many replicas, a pause is this many times as long as the pass before it, but at most a millisecond for each replica.
+const PAUSE_FACTOR: u32 = 50;
+
+type Running = BTreeMap<Key, JoinHandle<()>>;
+
+fn is_disk_low(shared: &Shared) -> bool {
+    let enough = shared.config.storage.min_free_bytes.saturating_mul(2);
+    shared.disk.total_bytes() > 0 && shared.disk.free_bytes() < enough
+}
+
+fn conditions(shared: &Shared, keeper: &Keeper) -> Conditions {
+    let ((topic, index), image) = (keeper.partition().key(), shared.metadata.published().load());
+    let partition = image
+        .topic_by_id(topic)
+        .and_then(|topic| topic.partition(index));
+    Conditions {
+        is_disk_low: is_disk_low(shared),
+        is_moving: partition.is_some_and(|partition| !partition.adding.is_empty()),
+    }
+}
+
+fn is_due(shared: &Shared, keeper: &Keeper) -> bool {
+    // Without a lease, each round would only leave orphans.
+    keeper.is_due(&*shared.tier.any_host, conditions(shared, keeper)) && shared.lease.is_valid()
+}
+
+/// Looks at every keeper, and returns the pause before the next pass.
+fn pass(
+    shared: &Shared,
+    mut interval: Duration,
+    mut look: impl FnMut(Key, Arc<Keeper>),
+) -> Duration {
+    let (began, keepers) = (Instant::now(), shared.tier.keepers());
+    let longest = Duration::from_millis(keepers.len() as u64);
+    for keeper in keepers {
+        interval = interval.min(keeper.partition().config().tier_upload_interval / 2);
+        look(keeper.partition().key(), keeper);
+    }
+    (began.elapsed() * PAUSE_FACTOR)
+        .min(longest)
+        .max(interval)
+        .max(PAUSE_MIN)
+}
+
+/// Audits, rounds, verifications and sweeps. Never returns.
+pub(super) async fn visit(shared: Arc<Shared>) {
+    let slots = [SHORT_VISITS, LONG_VISITS].map(|count| Arc::new(Semaphore::new(count)));
+    let mut running = Running::new();
+    loop {
+        running.retain(|_, task| !task.is_finished());
+        shared.tier.forget_retired();
+        shared
+            .tier
+            .any_host
+            .store
+            .is_disk_low
+            .store(is_disk_low(&shared), Ordering::Relaxed);
+        let pause = pass(&shared, VISIT_INTERVAL, |key, keeper| {
+            if is_due(&shared, &keeper) {
+                let start =
+                    || spawn::here(visit_while_due(Arc::clone(&shared), keeper, slots.clone()));
+                running.entry(key).or_insert_with(start);
+            }
+        });
+        sleep(pause).await;
+    }
+}
+
+/// Under a backlog one round follows the other, each from the end of the queue.
+async fn visit_while_due(shared: Arc<Shared>, keeper: Arc<Keeper>, slots: [Arc<Semaphore>; 2]) {
+    let (tier, partition) = (&shared.tier, keeper.partition());
+    while is_due(&shared, &keeper) {
+        let stored = partition
+            .tier()
+            .unwrap_or_default()
+            .end
+            .max(partition.log().log_start());
+        let is_long = partition.leads_in().is_some()
+            && partition.log().bytes_from(stored) >= tier.limits.piece_bytes / 8;
+        let visit = async {
+            // Boxed, so that a task in the queue is small.
+            keeper
+                .visit(
+                    &*tier.any_host,
+                    &tier.manifests,
+                    conditions(&shared, &keeper),
+                )
+                .boxed()
+                .await;
+        };
+        with_slot(&slots[usize::from(is_long)], visit).await;
+        sleep(PAUSE_MIN).await;
+    }
+}
+
+/// Retention and eviction, with the precautions of `housekeeping.rs`: not without a lease, nor just after the clock was set.
+/// Never returns.
+pub(super) async fn tidy(shared: Arc<Shared>) {
+    let check_interval = shared.config.storage.retention_check_interval;
+    let mut clock = ClockWatch::new(lease::now(), shared.clock.now());
+    let mut running = Running::new();
+    loop {
+        while clock.jump(lease::now(), shared.clock.now()).is_some() {
+            // Housekeeping reports the jump within one interval, and promises another to correct it.
+            sleep(2 * check_interval).await;
+        }
+        running.retain(|_, task| !task.is_finished());
+        let pause = pass(&shared, TIDY_INTERVAL.min(check_interval), |key, keeper| {
+            if running.contains_key(&key) || !shared.lease.is_valid() {
+                return;
+            }
+            let mut work = tidy_one(Arc::clone(&shared), keeper).boxed();
+            // Most have nothing to do, and need no task.
+            if (&mut work).now_or_never().is_none() {
+                running.insert(key, spawn::here(work));
+            }
+        });
+        sleep(pause).await;
+    }
+}
+
+async fn tidy_one(shared: Arc<Shared>, keeper: Arc<Keeper>) {
+    let tier = &shared.tier;
+    keeper
+        .tidy(
+            &*tier.any_host,
+            &tier.manifests,
+            conditions(&shared, &keeper),
+        )
+        .await;
+}

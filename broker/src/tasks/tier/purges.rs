@@ -1,0 +1,139 @@
+//! The controller's broker deletes the objects of deleted topics.
+//!
+//! An upload of a former leader may land after the deletion. So a topic is forgotten only when a listing finds nothing,
+//! `tier.sweep.delay` after this broker first purged it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_protocol::ids::TopicId;
+use highwater_tier::{Host as _, purge};
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use super::tell_controller;
+use crate::mutant::{Mutant, is_on};
+use crate::shared::Shared;
+
+const INTERVAL: Duration = Duration::from_millis(200);
+
+/// Never returns.
+pub(super) async fn run(shared: Arc<Shared>) {
+    let (host, config) = (&*shared.tier.any_host, &shared.config.tier);
+    let delay = if is_on(Mutant::PurgeMissesLateUploads) {
+        Duration::ZERO
+    } else {
+        config.sweep_delay
+    };
+    // When the next purge is due, and from when on it can be the last.
+    let mut times = BTreeMap::<TopicId, (Instant, Instant)>::new();
+    loop {
+        sleep(INTERVAL).await;
+        let deleted: BTreeSet<TopicId> = shared.metadata.image().tier_purges().collect();
+        times.retain(|topic, _| deleted.contains(topic));
+        for topic in deleted {
+            if shared.controller.term().is_err() || !host.is_owner() {
+                break;
+            }
+            let now = Instant::now();
+            let (due, settled) = times.entry(topic).or_insert((now, now + delay));
+            if now < *due {
+                continue;
+            }
+            *due = now + config.timeout;
+            match purge(host, topic).await {
+                Ok(0) if now >= *settled => {
+                    match tell_controller(&shared, Vec::new(), vec![topic]).await {
+                        Ok(_) => info!(%topic, "a deleted topic is gone from the store"),
+                        Err(refusal) => {
+                            warn!(%topic, reason = refusal.message, "cannot report a purge; trying again later")
+                        }
+                    }
+                }
+                Ok(_) => *due = *settled,
+                Err(error) => {
+                    warn!(%topic, %error, "cannot remove a deleted topic from the store; trying again later")
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::ids::PartitionId;
+    use highwater_protocol::messages::{DeleteTopicsRequest, TierObject};
+    use highwater_tier::names;
+
+    use super::*;
+    use crate::EmbeddedBroker;
+    use crate::api::test_requests::create_topic;
+
+    #[tokio::test]
+    async fn an_upload_that_lands_after_the_deletion_is_purged_too() {
+        const DEADLINE: Duration = Duration::from_secs(60);
+        let mut broker = EmbeddedBroker::start().await.unwrap();
+        let shared = Arc::clone(broker.running().shared());
+        let created = shared
+            .controller_client
+            .call(create_topic("t", 1, &[("tiered", "on")]), DEADLINE);
+        let key = (
+            created.await.unwrap().topics[0].topic_id.unwrap(),
+            PartitionId::ZERO,
+        );
+        let name = names::name(
+            key,
+            TierObject {
+                round: 1,
+                index: 1,
+                nonce: 1,
+            },
+        );
+        let (host, path) = (
+            Arc::clone(&shared.tier.any_host),
+            broker.data_dir().join("tier").join(&name),
+        );
+        let until = async |is_so: &dyn Fn() -> bool| {
+            let began = Instant::now();
+            while !is_so() {
+                assert!(began.elapsed() < DEADLINE);
+                sleep(INTERVAL / 10).await;
+            }
+        };
+        until(&|| host.is_owner()).await;
+        host.put(&name, Vec::new()).await.unwrap();
+        let deletion = DeleteTopicsRequest {
+            topics: vec!["t".to_owned()],
+            ids: Vec::new(),
+        };
+        shared
+            .controller_client
+            .call(deletion, DEADLINE)
+            .await
+            .unwrap();
+        until(&|| !path.exists()).await;
+        let is_forgotten = shared
+            .metadata
+            .wait_for(|image| image.tier_purges().next().is_none(), 3 * INTERVAL);
+        assert!(!is_forgotten.await);
+
+        host.put(&name, Vec::new()).await.unwrap();
+        drop((shared, host));
+        broker.configure(|config| config.tier.sweep_delay = INTERVAL);
+        broker.restart().await.unwrap();
+        until(&|| {
+            broker
+                .running()
+                .shared()
+                .metadata
+                .image()
+                .tier_purges()
+                .next()
+                .is_none()
+        })
+        .await;
+        assert!(!path.exists());
+        broker.shutdown().await.unwrap();
+    }
+}
