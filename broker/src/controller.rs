@@ -23,6 +23,7 @@ mod quotas;
 mod replication_factor;
 mod silence;
 mod throttles;
+mod tier;
 mod topics;
 mod upkeep;
 

@@ -25,7 +25,9 @@ use highwater_protocol::ids::{
     BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, MetadataVersion, NodeId,
     PartitionId, ProducerId, StartNumber, TopicId, TopicName,
 };
-use highwater_protocol::messages::{BrokerEndpoint, ConfigEntry, Listener, ListenerSecurity};
+use highwater_protocol::messages::{
+    BrokerEndpoint, ConfigEntry, Listener, ListenerSecurity, TierPointer,
+};
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 
@@ -50,6 +52,7 @@ pub struct ClusterImage {
     deleted: DeletedTopics,
     security: SecurityImage,
     throttles: Throttles,
+    tier_purges: Arc<BTreeSet<TopicId>>,
 }
 
 impl Default for ClusterImage {
@@ -64,6 +67,7 @@ impl Default for ClusterImage {
             deleted: DeletedTopics::default(),
             security: SecurityImage::default(),
             throttles: Throttles::default(),
+            tier_purges: Arc::default(),
         }
     }
 }
@@ -113,6 +117,8 @@ pub struct PartitionImage {
     pub adding: Vec<NodeId>,
     /// Replicas that a move removes; among `replicas`.
     pub removing: Vec<NodeId>,
+    /// What the store has. It changes without a new partition epoch.
+    pub tier: Option<Arc<TierPointer>>,
 }
 
 /// A node of the cluster.
@@ -240,6 +246,11 @@ impl ClusterImage {
     #[must_use]
     pub fn throttles(&self) -> &Throttles {
         &self.throttles
+    }
+
+    /// The deleted topics of which the store may still have objects.
+    pub fn tier_purges(&self) -> impl Iterator<Item = TopicId> + '_ {
+        self.tier_purges.iter().copied()
     }
 
     /// The first producer id that has not been allocated.
@@ -523,6 +534,19 @@ impl ClusterImage {
                     self.throttles.set(throttle);
                 }
             }
+            MetadataRecord::TierChanged {
+                topic_id,
+                partition,
+                pointer,
+            } => self.topics.change_tier(*topic_id, *partition, pointer)?,
+            MetadataRecord::TierPurged { topic_id, is_done } => {
+                let purges = Arc::make_mut(&mut self.tier_purges);
+                if *is_done {
+                    purges.remove(topic_id);
+                } else {
+                    purges.insert(*topic_id);
+                }
+            }
             MetadataRecord::MetadataVersionRaised { version } => {
                 self.metadata_version = self.metadata_version.max(*version);
             }
@@ -577,10 +601,17 @@ impl ClusterImage {
             .deleted
             .in_order()
             .map(|id| MetadataRecord::TopicDeleted { id });
+        let purges = self
+            .tier_purges()
+            .map(|topic_id| MetadataRecord::TierPurged {
+                topic_id,
+                is_done: false,
+            });
         std::iter::once(version)
             .chain(cluster)
             .chain(std::iter::once(ids))
             .chain(deleted)
+            .chain(purges)
             .chain(removed)
             .chain(brokers)
             .chain(self.throttles.records())
@@ -664,8 +695,17 @@ impl TopicImage {
     }
 
     fn partition_records(&self) -> impl Iterator<Item = MetadataRecord> + '_ {
-        self.numbered()
-            .map(|(index, partition)| partition.record(self.id, index))
+        self.numbered().flat_map(|(index, partition)| {
+            let tier = partition
+                .tier
+                .as_deref()
+                .map(|pointer| MetadataRecord::TierChanged {
+                    topic_id: self.id,
+                    partition: index,
+                    pointer: pointer.clone(),
+                });
+            std::iter::once(partition.record(self.id, index)).chain(tier)
+        })
     }
 }
 

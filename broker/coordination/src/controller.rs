@@ -16,6 +16,7 @@
 //! - [`election`] elections on request
 //! - [`moves`] moves of replicas
 //! - [`throttles`] setting and removing throttles of moves
+//! - [`tier`] pointers to the records in the store
 //! - [`replication_factor`] the number of replicas of a topic
 //! - [`producer_ids`] blocks of producer ids
 //! - [`quorum_recovery`] the metadata of a new quorum when the old one is lost permanently
@@ -42,6 +43,7 @@ pub mod quotas;
 mod refusal;
 pub mod replication_factor;
 pub mod throttles;
+pub mod tier;
 pub mod topics;
 
 pub use brokers::{

@@ -87,4 +87,6 @@ highwater_protocol::mutants! {
     EarlyFencingEndsSession,
     /// A witness counts the time in which it stood still itself as the silence of others.
     OwnPauseCounts,
+    /// A former leader may move the pointer to the tier.
+    TierCommitUnfenced,
 }

@@ -271,6 +271,7 @@ impl<'a> PartitionChange<'a> {
             || elected.is_unclean
             || self.begins_epoch;
         let mut after = PartitionImage {
+            tier: before.tier.clone(),
             partition_epoch: before.partition_epoch,
             leader: elected.leader,
             leader_epoch: before.leader_epoch,

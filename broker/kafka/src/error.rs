@@ -249,6 +249,7 @@ const fn is_transient(error: ErrorCode) -> bool {
             | ErrorCode::NotEnoughReplicasAfterAppend
             | ErrorCode::DiskFull
             | ErrorCode::PartitionOffline
+            | ErrorCode::TierUnavailable
     )
 }
 
@@ -278,7 +279,10 @@ const fn in_produce(error: ErrorCode, version: i16) -> i16 {
 
 const fn in_fetch(error: ErrorCode, version: i16) -> i16 {
     match error {
-        ErrorCode::CorruptBatch | ErrorCode::PartitionOffline | ErrorCode::DiskFull => {
+        ErrorCode::CorruptBatch
+        | ErrorCode::TierUnavailable
+        | ErrorCode::PartitionOffline
+        | ErrorCode::DiskFull => {
             if version < 6 {
                 NOT_LEADER_OR_FOLLOWER
             } else {
@@ -425,7 +429,10 @@ const fn general(error: ErrorCode) -> i16 {
         ErrorCode::DuplicateSequence => general(ErrorCode::OutOfOrderSequence),
         ErrorCode::InvalidProducerEpoch => INVALID_PRODUCER_EPOCH,
 
-        ErrorCode::PartitionOffline | ErrorCode::DiskFull => KAFKA_STORAGE_ERROR,
+        ErrorCode::PartitionOffline | ErrorCode::DiskFull | ErrorCode::TierUnavailable => {
+            KAFKA_STORAGE_ERROR
+        }
+        ErrorCode::OffsetTiered => general(ErrorCode::OffsetNotAvailable),
 
         ErrorCode::CoordinatorLoading => COORDINATOR_LOAD_IN_PROGRESS,
         ErrorCode::CoordinatorUnavailable => COORDINATOR_NOT_AVAILABLE,

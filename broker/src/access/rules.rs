@@ -58,7 +58,7 @@ whole! {
     };
     AlterVotersRequest, DrainNodeRequest, RemoveNodeRequest, MoveReplicasRequest, ElectLeadersRequest,
     RaiseMetadataVersionRequest, AbortHangingTransactionRequest, CreateAclsRequest, DeleteAclsRequest,
-    AlterQuotasRequest, SetReplicasRequest
+    AlterQuotasRequest, SetReplicasRequest, DropTierRequest, CheckTierRequest
         => |request, rights| rights.check_change(&Json(request));
     DeleteUserRequest, RevokeTokenRequest, ReloadCertificatesRequest => |request, rights| rights.check_change(&Json(request));
     CreateTokenRequest => |request, rights| {
@@ -69,7 +69,7 @@ whole! {
     DiscoverRequest, RegisterBrokerRequest, BrokerHeartbeatRequest, AlterPartitionRequest, AllocateProducerIdsRequest,
     RaftAppendRequest, RaftVoteRequest, RaftSnapshotRequest, RaftProbeRequest, ReplicaLogsRequest, FencedMarkersRequest,
     VerifyTransactionRequest, CreateInternalTopicRequest, ForwardRequest, MeasureStorageRequest, ReportDeathRequest,
-    RaftResignRequest, WitnessRequest
+    RaftResignRequest, WitnessRequest, CommitTierRequest
         => |_, rights| rights.check_node(None);
 }
 
@@ -85,6 +85,19 @@ impl Guarded for m::DescribeLoadRequest {
         Ok(Some(Box::new(|rights, response| {
             let topics = &mut response.topics;
             topics.retain(|topic| rights.may(Describe, (Topic, &topic.name)));
+        })))
+    }
+}
+
+impl Guarded for m::DescribeTierRequest {
+    fn guard(&mut self, rights: &Rights<'_>) -> Guard<Self::Response> {
+        if rights.is_link() {
+            return rights.check_node(None).map(|()| None);
+        }
+        rights.check(Describe, CLUSTER)?;
+        Ok(Some(Box::new(|rights, response| {
+            let replicas = &mut response.replicas;
+            replicas.retain(|replica| rights.may_see(replica.topic_id));
         })))
     }
 }

@@ -64,7 +64,14 @@ impl ControllerRequest for JoinClusterRequest {
         controller.make_room_for(self.directory).await?;
         let request = self.clone();
         let (voters, _) = controller.quorum.members();
+        let has_private_store = controller.topic_settings.has_private_store();
         let join = controller.change_image(move |image| {
+            let is_new = image
+                .brokers()
+                .all(|(_, broker)| broker.directory != request.directory);
+            if has_private_store && is_new && image.topics().any(|topic| topic.is_tiered()) {
+                return Err(decide::tier::private_store());
+            }
             decide::check_no_voter(image, request.directory, &voters)?;
             decide::join_cluster(image, &request)
         });

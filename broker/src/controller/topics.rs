@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_config::Durability;
+use highwater_config::{Durability, Tiered, TopicConfig};
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_coordination::controller::internal_topics::ISR_MIN_KEY;
 use highwater_coordination::controller::{self as decide, ControllerError, CreateTopic, Decision};
@@ -40,6 +40,7 @@ impl Controller {
         let change = self.change(move |situation| {
             let (settings, image) = (&this.topic_settings, situation.image);
             let config = settings.complete_new(&mut asked.configs, image.metadata_version())?;
+            this.check_store(&config, image)?;
             let brokers = image.brokers();
             let active = brokers.filter(|(_, broker)| broker.is_active() && !broker.draining);
             let active = active.count();
@@ -77,6 +78,20 @@ impl Controller {
             info!(topic = request.name, id = %created.id, partitions = created.partitions, replicas = created.replicas, "topic created");
         }
         Ok(created)
+    }
+
+    fn check_store(
+        &self,
+        config: &TopicConfig,
+        image: &ClusterImage,
+    ) -> Result<(), ControllerError> {
+        if config.tiered != Tiered::Off
+            && self.topic_settings.has_private_store()
+            && image.brokers().len() > 1
+        {
+            return Err(decide::tier::private_store());
+        }
+        Ok(())
     }
 
     /// Counts new replicas, and rejects too many within a short time.
@@ -143,6 +158,9 @@ impl Controller {
             let (settings, topic) = (&this.topic_settings, known(situation.image, &asked)?);
             let in_force = situation.image.metadata_version();
             let config = settings.complete_changes(&topic.configs, &mut changes, in_force)?;
+            if !topic.is_tiered() {
+                this.check_store(&config, situation.image)?;
+            }
             let replicas = topic.replication_factor();
             let mut isr_min = settings.isr_min(&config, replicas);
             if changes.iter().any(|change| change.key == ISR_MIN_KEY) {
@@ -344,7 +362,10 @@ impl ControllerRequest for AlterConfigsRequest {
                         let stored = highwater_config::find(&change.key);
                         let key = stored.map_or(change.key.as_str(), |setting| setting.key);
                         let is_reset = change.value.is_none() && WITH_STORED_DEFAULT.contains(&key);
-                        is_reset || topic.configs.get(key) == change.value.as_ref()
+                        // Other spellings are stored as one of these.
+                        let is_respelled = key == "tiered"
+                            && !matches!(change.value.as_deref(), Some("on" | "off" | "paused"));
+                        is_reset || is_respelled || topic.configs.get(key) == change.value.as_ref()
                     };
                     wanted.changes.iter().all(is_so)
                 })

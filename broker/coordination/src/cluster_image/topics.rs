@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use highwater_protocol::ids::{TopicId, TopicName};
+use highwater_protocol::ids::{PartitionId, TopicId, TopicName};
 use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
-use highwater_protocol::messages::ConfigEntry;
+use highwater_protocol::messages::{ConfigEntry, TierPointer};
 use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::shared_map::SharedMap;
@@ -135,8 +135,32 @@ impl Topics {
             last_known_elr: last_known_elr.clone(),
             adding: adding.clone(),
             removing: removing.clone(),
+            tier: slot.tier.take(),
         };
         totals.count_replicas(slot, ADD);
+        Ok(())
+    }
+
+    pub(super) fn change_tier(
+        &mut self,
+        id: TopicId,
+        partition: PartitionId,
+        pointer: &TierPointer,
+    ) -> Result<(), ApplyError> {
+        let TopicImage {
+            name, partitions, ..
+        } = self.with_totals(id)?.0;
+        let unknown = || ApplyError::UnknownPartition {
+            topic: name.clone(),
+            partition,
+        };
+        let slot = partitions
+            .get_mut(partition.get() as usize)
+            .ok_or_else(unknown)?;
+        let order = |pointer: &TierPointer| (pointer.round, pointer.start);
+        if slot.tier.as_deref().map(order) <= Some(order(pointer)) {
+            slot.tier = Some(Arc::new(pointer.clone()));
+        }
         Ok(())
     }
 

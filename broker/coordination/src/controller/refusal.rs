@@ -70,6 +70,12 @@ pub enum ControllerError {
         /// What is wrong, and the remedy.
         problem: String,
     },
+    /// The change does not fit the state of tiered storage.
+    #[error("{problem}")]
+    Tier {
+        /// What is wrong, and the remedy.
+        problem: String,
+    },
     /// A topic with this name exists.
     #[error("topic {name} already exists")]
     TopicExists {
@@ -469,7 +475,9 @@ impl ControllerError {
             Self::AssignedPartitions { .. }
             | Self::AssignedReplicas { .. }
             | Self::Assigned { .. } => ErrorCode::InvalidReplicaAssignment,
-            Self::InSyncMin { .. } | Self::InternalSetting { .. } => ErrorCode::InvalidConfig,
+            Self::InSyncMin { .. } | Self::InternalSetting { .. } | Self::Tier { .. } => {
+                ErrorCode::InvalidConfig
+            }
             Self::UnknownNode { .. } => ErrorCode::UnknownNode,
             Self::NodeIdTaken { .. }
             | Self::VotesForgotten { .. }

@@ -212,7 +212,13 @@ impl TestCluster {
             let Some(old) = before.partition_of(topic.id, index) else {
                 continue;
             };
-            assert!(partition == old || partition.partition_epoch == old.partition_epoch + 1);
+            let with_tier = PartitionImage {
+                tier: partition.tier.clone(),
+                ..old.clone()
+            };
+            assert!(
+                *partition == with_tier || partition.partition_epoch == old.partition_epoch + 1
+            );
             assert!(partition.leader_epoch >= old.leader_epoch);
             let is_same = partition.leader_epoch == old.leader_epoch;
             assert!(!is_same || partition.leader == old.leader);

@@ -16,7 +16,7 @@ use crate::placement::{candidates, place};
 use crate::reassignment::{ReassignmentError, check_takes_replicas};
 
 use super::internal_topics::{check_not_internal, check_settings};
-use super::{ControllerError, Decision, topic};
+use super::{ControllerError, Decision, tier, topic};
 
 /// A topic to create. The caller has checked the settings.
 #[derive(Debug, Clone)]
@@ -105,8 +105,15 @@ pub fn delete_topic(
     if image.metadata_version() >= COORDINATORS {
         check_not_internal(name)?;
     }
-    let id = topic(image, name)?.id;
-    Ok(Decision::one(MetadataRecord::TopicDeleted { id }, id))
+    let topic = topic(image, name)?;
+    let mut records = vec![MetadataRecord::TopicDeleted { id: topic.id }];
+    if topic.was_tiered() {
+        records.push(MetadataRecord::TierPurged {
+            topic_id: topic.id,
+            is_done: false,
+        });
+    }
+    Ok(Decision::new(records, topic.id))
 }
 
 /// Adds partitions to a topic. The current number changes nothing and is not an error, so that a
@@ -201,11 +208,13 @@ pub fn alter_topic_config(
     if changes.is_empty() && !is_other_min {
         return Ok(Decision::nothing(topic.id));
     }
+    let pointers = tier::with_settings(topic, &changes)?;
     let mut records = vec![MetadataRecord::TopicConfigChanged {
         id: topic.id,
         isr_min,
         changes,
     }];
+    records.extend(pointers);
     let becomes_synced =
         durability == DurabilityChange::ToSynced && !mutant::is_on(Mutant::SyncedAtOnce);
     if becomes_synced {

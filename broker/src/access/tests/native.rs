@@ -279,11 +279,12 @@ impl Protocol for Native {
             | ApiKey::DescribeAcls
             | ApiKey::DescribeThrottles
             | ApiKey::DescribeQuotas => (of_cluster(Describe), example),
-            ApiKey::DescribeLoad => {
+            ApiKey::DescribeLoad | ApiKey::DescribeTier => {
                 let of_client = (of_cluster(Describe), example.clone());
                 return vec![of_client, (Rule::Node(OTHER), example)];
             }
             ApiKey::DescribeSettings => (of_cluster(DescribeConfigs), example),
+            ApiKey::DropTier | ApiKey::CheckTier => (of_cluster(Alter), example),
             ApiKey::AlterThrottles => (of_cluster(AlterConfigs), example),
             ApiKey::Balance => {
                 use m::BalanceAction::{Cancel, Plan, Run, Status};
@@ -340,6 +341,7 @@ impl Protocol for Native {
             | ApiKey::VerifyTransaction
             | ApiKey::CreateInternalTopic
             | ApiKey::MeasureStorage
+            | ApiKey::CommitTier
             | ApiKey::Witness
             | ApiKey::Forward => (Rule::Node(sender.unwrap_or(OTHER)), example),
         }]

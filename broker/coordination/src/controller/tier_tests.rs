@@ -1,0 +1,176 @@
+use highwater_protocol::messages::TierChange::{Adopt, Override, Round, Trim};
+use highwater_protocol::messages::{DropTierPartition, ManifestPlace, TierObject};
+
+use super::super::test_cluster::{TestCluster, node, nodes, replay};
+use super::super::{DurabilityChange, alter_topic_config, delete_topic};
+use super::*;
+
+fn tiered() -> TestCluster {
+    let mut cluster = TestCluster::of(2).with_topic("t", &[1, 2], 1);
+    assert!(set(&mut cluster, TIERED, "on"));
+    cluster
+}
+
+fn set(cluster: &mut TestCluster, key: &str, value: &str) -> bool {
+    let changes = vec![ConfigChange {
+        key: key.to_owned(),
+        value: Some(value.to_owned()),
+    }];
+    let decision = alter_topic_config(&cluster.image, "t", 1, changes, DurabilityChange::Nothing);
+    decision
+        .map(|decision| cluster.apply_records(decision.records))
+        .is_ok()
+}
+
+fn request(cluster: &TestCluster, changes: &[(TierChange, u64, u64, u64)]) -> CommitTierRequest {
+    let commits = changes.iter().map(|&(change, round, start, end)| {
+        let object = TierObject {
+            round,
+            index: 0,
+            nonce: end,
+        };
+        let pointer = TierPointer {
+            end: Offset::new(end),
+            manifest: Some(ManifestPlace {
+                object,
+                position: 0,
+                length: 1,
+                sha256: vec![0; 32].into(),
+            }),
+            ..TierPointer::empty(round, Offset::new(start))
+        };
+        TierCommit {
+            topic_id: cluster.id("t"),
+            partition: PartitionId::ZERO,
+            leader_epoch: cluster.partition("t").leader_epoch,
+            change,
+            pointer,
+        }
+    });
+    CommitTierRequest {
+        node_id: node(1),
+        broker_epoch: cluster.epoch(1),
+        commits: commits.collect(),
+        purged: Vec::new(),
+    }
+}
+
+fn send(cluster: &mut TestCluster, request: &CommitTierRequest) -> bool {
+    let reply = cluster.apply(commit_tier(&cluster.image, request));
+    reply
+        .decisions
+        .iter()
+        .all(|one| one.error == ErrorCode::None)
+}
+
+fn commit(cluster: &mut TestCluster, changes: &[(TierChange, u64, u64, u64)]) -> bool {
+    send(cluster, &request(cluster, changes))
+}
+
+/// Round, start and end, as a snapshot has them.
+fn stored(cluster: &TestCluster) -> (u64, u64, u64) {
+    let image = replay(&cluster.image.snapshot());
+    let pointer = pointer_of(
+        image
+            .partition_of(cluster.id("t"), PartitionId::ZERO)
+            .unwrap(),
+    );
+    (pointer.round, pointer.start.get(), pointer.end.get())
+}
+
+#[test]
+fn one_attempt_of_a_round_wins_and_a_former_leader_is_refused() {
+    let mut cluster = tiered();
+    assert!(commit(
+        &mut cluster,
+        &[(Round, 1, 0, 10), (Round, 1, 0, 10)]
+    ));
+    for refused in [
+        (Round, 1, 0, 12),
+        (Round, 3, 0, 12),
+        (Round, 2, 0, 9),
+        (Adopt, 1, 0, 12),
+    ] {
+        assert!(!commit(&mut cluster, &[refused]), "{refused:?}");
+    }
+    assert!(commit(&mut cluster, &[(Adopt, 3, 0, 12)]));
+    let late = request(&cluster, &[(Round, 4, 0, 20)]);
+    cluster.fence(1);
+    assert!(!send(&mut cluster, &late));
+    assert_eq!(stored(&cluster), (3, 0, 12));
+}
+
+#[test]
+fn a_trim_outlasts_the_round_that_it_overtakes() {
+    let mut cluster = tiered();
+    assert!(commit(&mut cluster, &[(Trim, 0, 4, 0), (Round, 1, 0, 10)]));
+    assert_eq!(stored(&cluster), (1, 4, 10));
+    assert!(commit(
+        &mut cluster,
+        &[(Trim, 1, 30, 0), (Round, 2, 4, 20), (Trim, 2, 5, 0)]
+    ));
+    assert_eq!(stored(&cluster), (2, 30, 30));
+    assert!(set(&mut cluster, TIERED, "off") && set(&mut cluster, TIERED, "on"));
+    assert!(!commit(&mut cluster, &[(Round, 3, 30, 40)]));
+    assert_eq!(stored(&cluster), (3, 30, 30));
+}
+
+#[test]
+fn only_a_drop_gives_stored_records_up() {
+    let mut cluster = tiered();
+    assert!(commit(&mut cluster, &[(Round, 1, 0, 10)]));
+    assert!(!set(&mut cluster, TIERED, "off") && !set(&mut cluster, "cleanup.policy", "compact"));
+    let kept = DropTierPartition {
+        partition: PartitionId::ZERO,
+        start: Offset::new(6),
+        round_min: 0,
+    };
+    let request = DropTierRequest {
+        topic_id: cluster.id("t"),
+        partitions: vec![kept],
+    };
+    assert!(drop_tier(&cluster.image, &request).is_err());
+    assert!(set(&mut cluster, TIERED, "paused"));
+    assert!(
+        drop_tier(
+            &cluster.image,
+            &DropTierRequest {
+                partitions: Vec::new(),
+                ..request
+            }
+        )
+        .is_err()
+    );
+    cluster.apply(drop_tier(&cluster.image, &request));
+    assert!(!commit(&mut cluster, &[(Round, 3, 6, 20)]));
+    assert_eq!(stored(&cluster), (2, 6, 6));
+}
+
+#[test]
+fn an_override_begins_an_unclean_epoch_that_no_log_has() {
+    let mut cluster = tiered();
+    assert!(commit(&mut cluster, &[(Override, 5, 0, 10)]));
+    let now = cluster.partition("t");
+    assert!(now.recovering && now.leader_epoch.get() >= EPOCHS_SKIPPED);
+    assert_eq!(
+        (&now.isr, pointer_of(now).last_epoch),
+        (&nodes(&[1]), Some(now.leader_epoch))
+    );
+}
+
+#[test]
+fn a_deleted_topic_is_remembered_until_it_is_purged() {
+    let mut cluster = tiered().with_topic("plain", &[1], 1);
+    let mut purge = request(&cluster, &[]);
+    purge.purged.push(cluster.id("t"));
+    for name in ["t", "plain"] {
+        cluster.apply(delete_topic(&cluster.image, name));
+    }
+    assert!(
+        replay(&cluster.image.snapshot())
+            .tier_purges()
+            .eq(purge.purged.clone())
+    );
+    send(&mut cluster, &purge);
+    assert_eq!(cluster.image.tier_purges().count(), 0);
+}
