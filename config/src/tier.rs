@@ -104,14 +104,14 @@ impl BrokerConfig {
                 relation(
                     &["tiered", "tier.store"],
                     "the brokers of a cluster need a store that they share; set `tier.store`",
-                )
+                );
             }
             _ => {}
         }
         match tier.endpoint.as_deref() {
             Some(url) if url.contains(['@', '?', '#']) => relation(&["tier.endpoint"], SECRET),
             Some(url) if !begins(url, &["https://", "http://"]) => {
-                relation(&["tier.endpoint"], "write https://HOST[:PORT]")
+                relation(&["tier.endpoint"], "write https://HOST[:PORT]");
             }
             _ => {}
         }
