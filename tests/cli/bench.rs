@@ -373,3 +373,15 @@ fn the_suite_starts_its_own_brokers_and_reports_their_costs() {
         assert!(number(row, "/broker_memory_bytes") > 0.0, "{row}");
     }
 }
+
+#[test]
+fn the_tier_is_compared_with_plain_topics_and_bare_streams() {
+    let report = bench("tier produce transfer --size 2MiB --warm=false");
+    assert_eq!(len(&report["figures"]), 9);
+    for at in 0..8 {
+        assert!(
+            number(&report, &format!("/figures/{at}/ratio")) > 0.0,
+            "{report}"
+        );
+    }
+}

@@ -1,7 +1,8 @@
-//! Backups in the buckets of real S3 servers, behind a faulty network. `.ci/buckets` installs the servers.
+//! Backups and tiered topics in the buckets of real S3 servers, behind a faulty network. `.ci/buckets` installs the servers.
 
 mod proxy;
 mod servers;
+mod tier;
 
 use std::process::Command;
 
@@ -13,12 +14,12 @@ use self::proxy::{Fault, Proxy, Way};
 use self::servers::{KEY_ID, REGION, SECRET, Server};
 
 #[test]
-fn backups_work_with_garage() {
+fn backups_and_tiered_topics_work_with_garage() {
     check(&Server::garage());
 }
 
 #[test]
-fn backups_work_with_seaweedfs() {
+fn backups_and_tiered_topics_work_with_seaweedfs() {
     check(&Server::seaweedfs());
 }
 
@@ -39,6 +40,7 @@ fn check(server: &Server) {
     scene.mistakes();
     scene.passing_faults();
     scene.failures_leave_nothing();
+    tier::check(&scene.proxy);
 }
 
 struct Scene {

@@ -14,6 +14,7 @@ mod exchange;
 mod logins;
 mod mirror;
 mod system_calls;
+mod tier;
 
 const BROKERS: usize = 3;
 

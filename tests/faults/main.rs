@@ -21,6 +21,7 @@ mod remedies;
 mod self_healing;
 mod slow_link;
 mod swarm;
+mod tier;
 mod version_one;
 mod wiped_disk;
 mod witnesses;

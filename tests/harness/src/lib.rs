@@ -19,6 +19,7 @@ pub mod rot;
 pub mod scene;
 pub mod secured;
 pub mod small_disk;
+pub mod tier;
 pub mod transactions;
 pub mod waiting;
 pub mod workload;

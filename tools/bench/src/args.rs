@@ -19,6 +19,7 @@ use crate::kafka::mirror::MirrorArgs;
 use crate::partitions::PartitionsArgs;
 use crate::peer::PeerArgs;
 use crate::suite::SuiteArgs;
+use crate::tier::TierArgs;
 use crate::transactions::TransactionsArgs;
 
 /// Measure throughput and latency, and compare them with the limits of this machine
@@ -38,6 +39,7 @@ Examples:
   highwater bench transactions --producers 16
   highwater bench kafka --size 256MiB
   highwater bench mirror --size 500MB
+  highwater bench tier --size 256MiB
   highwater bench compare ./highwater-0.1 ./highwater -- produce --records 1000000")]
 pub struct BenchArgs {
     #[command(subcommand)]
@@ -87,6 +89,9 @@ pub(crate) enum BenchCommand {
     /// Copy a topic with `highwater mirror`; compared with a reader of the source and a producer of
     /// the target
     Mirror(MirrorArgs),
+    /// Produce to a tiered topic, upload it, read it from the store, and add a replica; compared with
+    /// a topic that is not tiered, and with bare streams to the store
+    Tier(TierArgs),
     /// Run a workload with two programs or two sets of options in turn, and print the ratios
     Compare(CompareArgs),
     /// The second process of a limit

@@ -86,6 +86,11 @@ impl Cluster {
         process.map(BrokerProcess::pid)
     }
 
+    /// Addresses for clients.
+    pub(crate) fn seeds(&self) -> &[String] {
+        self.brokers.seeds()
+    }
+
     /// All node ids.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
         (1..=u32::from(BROKERS)).map(NodeId::new)

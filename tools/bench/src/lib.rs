@@ -51,6 +51,7 @@ mod result;
 mod scratch;
 mod suite;
 mod target;
+mod tier;
 mod tls;
 mod transactions;
 mod warm;
@@ -154,6 +155,10 @@ fn measure(args: BenchArgs, cleanup: &Cleanup, interrupt: &Interrupt) -> Result<
         BenchCommand::Mirror(args) => {
             let measured = kafka::mirror::measure_mirror(&args, cleanup)?;
             show(&measured, kafka::mirror::mirror_text, json)
+        }
+        BenchCommand::Tier(args) => {
+            let measured = tier::measure_tier(&args, cleanup)?;
+            show(&measured, tier::tier_text, json)
         }
         BenchCommand::Transactions(args) => {
             let measured = transactions::measure_transactions(&args, cleanup)?;

@@ -1,0 +1,53 @@
+//! Records that only the tier has: from the start, by time, and without aborted ones.
+
+use std::process::Stdio;
+
+use highwater_rig::number_of;
+use highwater_tests::command_line::{first_lines, wait};
+use highwater_tests::embedded;
+use highwater_tests::tier::until_evicted;
+use tokio::task::block_in_place;
+
+use super::{Runtime, driver, finish, start_with};
+
+/// The records and markers that `tiered.py` writes.
+const END: u64 = 3030;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn java_and_librdkafka_read_the_tier_across_a_failover() {
+    let store = tempfile::tempdir().unwrap();
+    let mut cluster = start_with(|config| {
+        config.tier.store = Some(format!("file://{}", store.path().display()));
+    })
+    .await;
+    finish(driver(Runtime::Python, "tiered.py write", &cluster)).await;
+    let admin = embedded::client(&cluster).await.admin();
+    let quick = [("tier.upload.interval", Some("100ms"))];
+    admin.alter_configs("tiered", quick).await.unwrap();
+    until_evicted(&admin, "tiered", END).await;
+
+    let readers = [
+        (Runtime::Java4, "Tiered.java"),
+        (Runtime::Python, "tiered.py read"),
+    ];
+    let mut readers = readers.map(|(runtime, words)| {
+        let mut reader = driver(runtime, words, &cluster);
+        reader
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap()
+    });
+    for reader in &mut readers {
+        assert_eq!(block_in_place(|| first_lines(reader, 1)), ["paused"]);
+    }
+    let leader = admin.describe_topic("tiered").await.unwrap().partitions[0].leader;
+    cluster.kill(number_of(leader.unwrap())).await.unwrap();
+    for reader in &mut readers {
+        drop(reader.stdin.take());
+    }
+    for reader in &mut readers {
+        assert!(block_in_place(|| wait(reader)).success());
+    }
+    cluster.shutdown().await.unwrap();
+}

@@ -1,0 +1,56 @@
+"""Writes transactions to a tiered topic with librdkafka, or reads them with a pause in the middle: `tiered.py write|read SERVERS`."""
+
+import sys
+
+from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
+
+STEP, SERVERS = sys.argv[1:3]
+TOPIC, RECORDS, FIRST_TIME = "tiered", 3000, 1_700_000_000_000
+COMMON = {"bootstrap.servers": SERVERS}
+
+
+def is_committed(number):
+    return number // 100 % 3 != 1
+
+
+def write():
+    settings = {"remote.storage.enable": "true", "local.retention.ms": "1000", "retention.ms": "-1"}
+    admin = AdminClient(COMMON)
+    admin.create_topics([NewTopic(TOPIC, 1, 3, config=settings)])[TOPIC].result()
+    producer = Producer(COMMON | {"transactional.id": "writer", "batch.size": 16384})
+    producer.init_transactions()
+    for first in range(0, RECORDS, 100):
+        producer.begin_transaction()
+        for number in range(first, first + 100):
+            producer.produce(TOPIC, f"{number:01000}", timestamp=FIRST_TIME + number)
+        producer.flush()
+        if is_committed(first):
+            producer.commit_transaction()
+        else:
+            producer.abort_transaction()
+
+
+def read():
+    # With a short queue, most records are fetched after the pause.
+    small = {"queued.max.messages.kbytes": 64, "max.partition.fetch.bytes": 65536, "fetch.queue.backoff.ms": 10}
+    consumer = Consumer(COMMON | small | {"group.id": "reader", "auto.offset.reset": "error"})
+
+    def expect(number):
+        message = consumer.poll(60)
+        assert message.error() is None, message.error()
+        assert int(message.value()) == number, (message.offset(), number)
+
+    assert consumer.get_watermark_offsets(TopicPartition(TOPIC, 0))[0] == 0
+    consumer.assign([TopicPartition(TOPIC, 0, 0)])
+    for number in filter(is_committed, range(RECORDS)):
+        expect(number)
+        if number == 500:
+            print("paused", flush=True)
+            sys.stdin.read()
+    consumer.assign(consumer.offsets_for_times([TopicPartition(TOPIC, 0, FIRST_TIME + 1234)]))
+    expect(1234)
+    consumer.close()
+
+
+{"write": write, "read": read}[STEP]()

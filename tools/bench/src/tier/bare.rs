@@ -1,0 +1,153 @@
+//! The limits of a store: streams without a broker.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use bytes::Bytes;
+use highwater_client::TopicId;
+use highwater_config::{LoadOptions, Switch};
+use highwater_objects::{Credentials, Error, Options, Store};
+use highwater_protocol::random::Random;
+use tokio::runtime::Runtime;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+
+use crate::pipelines::rate;
+use crate::scratch::Scratch;
+
+const STREAMS: u8 = 4;
+const PUT_BYTES: u32 = 64 << 20;
+const GET_BYTES: u64 = 8 << 20;
+
+/// A new prefix in the store.
+pub(super) struct BareStore {
+    store: Arc<Store>,
+    runtime: Runtime,
+    object: Bytes,
+}
+
+impl BareStore {
+    /// Takes the store from the settings for the brokers. No object is larger than a topic of `bytes`.
+    pub(super) fn open(settings: &[String], bytes: u64, scratch: &Scratch) -> Result<Self> {
+        let mut sets = settings.to_vec();
+        sets.retain(|setting| setting.starts_with("tier."));
+        let config = highwater_config::load(&LoadOptions {
+            sets,
+            ..LoadOptions::default()
+        })?
+        .config
+        .tier;
+        let directory = std::path::absolute(scratch.path("store"))?;
+        let url = config
+            .store
+            .unwrap_or(format!("file://{}", directory.display()));
+        let url = format!(
+            "{}/highwater-bench-{}",
+            url.trim_end_matches('/'),
+            TopicId::random()
+        );
+        let options = Options {
+            endpoint: config.endpoint,
+            region: config.region,
+            trust_file: config.trust_file.or_else(Options::system_trust_file),
+            credentials: Credentials::named(&config.credentials),
+            allow_http: config.allow_http == Switch::On,
+            patience: config.timeout,
+        };
+        let runtime = Runtime::new()?;
+        let store = Arc::new(runtime.block_on(async { Store::open(&url, &options) })?);
+        let mut random = Random::new(1);
+        let words = 0..bytes.min(PUT_BYTES.into()).div_ceil(8);
+        let object = words.flat_map(|_| random.bits().to_le_bytes()).collect();
+        Ok(Self {
+            store,
+            runtime,
+            object,
+        })
+    }
+
+    /// The setting for brokers.
+    pub(super) fn setting(&self) -> String {
+        format!("tier.store={}", self.store)
+    }
+
+    /// Bytes per second of PUTs, which include reading back, and of ranged GETs.
+    pub(super) fn transfer(&self, bytes: u64) -> Result<(f64, f64)> {
+        let length = self.object.len() as u64;
+        let (objects, parts) = (bytes.div_ceil(length), length.div_ceil(GET_BYTES));
+        let object = self.object.clone();
+        let put = self.in_streams(objects, move |store, at| {
+            let object = object.clone();
+            async move { store.put(&format!("bare/{at}"), object).await }
+        })?;
+        let get = self.in_streams(objects * parts, move |store, at| async move {
+            let (name, start) = (format!("bare/{}", at / parts), at % parts * GET_BYTES);
+            store
+                .get_range(&name, start..start + GET_BYTES)
+                .await
+                .map(drop)
+        })?;
+        Ok((rate(objects * length, put), rate(objects * length, get)))
+    }
+
+    fn in_streams<F>(&self, requests: u64, send: impl Fn(Arc<Store>, u64) -> F) -> Result<Duration>
+    where
+        F: Future<Output = Result<(), Error>> + Send + 'static,
+    {
+        self.runtime.block_on(async {
+            let began = Instant::now();
+            let mut running = JoinSet::new();
+            for at in 0..requests {
+                if running.len() == usize::from(STREAMS)
+                    && let Some(done) = running.join_next().await
+                {
+                    done??;
+                }
+                running.spawn(send(Arc::clone(&self.store), at));
+            }
+            running
+                .join_all()
+                .await
+                .into_iter()
+                .try_for_each(|done| done)?;
+            Ok(began.elapsed())
+        })
+    }
+
+    /// Does `work` beside one stream of PUTs at this rate.
+    pub(super) fn while_uploading<T>(
+        &self,
+        bytes_per_s: f64,
+        work: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
+        let Ok(period) = Duration::try_from_secs_f64(f64::from(PUT_BYTES) / bytes_per_s) else {
+            return work();
+        };
+        let (store, object) = (Arc::clone(&self.store), self.object.clone());
+        let (stop, mut stopped) = oneshot::channel::<()>();
+        let uploads = self.runtime.spawn(async move {
+            loop {
+                let next = tokio::time::Instant::now() + period;
+                store
+                    .put(&format!("bare/{}", TopicId::random()), object.clone())
+                    .await?;
+                if tokio::time::timeout_at(next, &mut stopped).await.is_ok() {
+                    return anyhow::Ok(());
+                }
+            }
+        });
+        let outcome = work();
+        drop(stop);
+        self.runtime.block_on(uploads)??;
+        outcome
+    }
+
+    /// Deletes everything below the prefix.
+    pub(super) fn clear(&self) -> Result<()> {
+        for name in self.runtime.block_on(self.store.list(1 << 20))? {
+            self.runtime.block_on(self.store.delete(&name))?;
+        }
+        Ok(())
+    }
+}
