@@ -222,9 +222,14 @@ pub(crate) fn names(release: &Path) -> Vec<String> {
 
 #[test]
 fn every_fixture_opens_whole_and_takes_new_records() {
-    // A format that no release has yet.
-    let unreleased = |name: &str| (releases_dir().join("metadata-4"), name.to_owned());
-    let mut waiting = vec![unreleased("kafka"), unreleased("journal")];
+    // Formats that no release has yet.
+    let unreleased = [
+        ("metadata-4", "kafka"),
+        ("metadata-4", "journal"),
+        ("metadata-5", "tiered"),
+    ];
+    let mut waiting =
+        Vec::from(unreleased.map(|(format, name)| (releases_dir().join(format), name.to_owned())));
     for release in releases() {
         for name in names(&release) {
             waiting.push((release.clone(), name));

@@ -445,6 +445,30 @@ fn record_journal(release: &Path) {
     story.pack(release, "journal", &story.nodes, &expected);
 }
 
+/// The formats of `metadata.version` 5.
+fn record_tiered(release: &Path) {
+    let mut story = Story::start(1);
+    let tiered = "-p 1 -c tiered=on -c tier.upload.interval=10ms -c local.retention.ms=1ms";
+    story.create("table", &format!("{tiered} -c cleanup.policy=compact"));
+    story.produce("table", "", &records(20, 20));
+    story.create("old", tiered);
+    story.produce("old", "--transaction writer", &records(40, 4));
+    fill_metadata_log(story.cluster.processes(), "old");
+    story.produce("old", "", &records(40, 4));
+    until("all records are evicted", || {
+        story.json("tier status old")["partitions"][0]["local_bytes"] == 0
+    });
+    let expected = json!({
+        "about": "One broker whose store, in its data directory, has evicted records and the copy of a compacted topic.",
+        "nodes": story.nodes,
+        "settings": SETTINGS,
+        "checks": [story.check_records("consume old -e --output json"), {"run": "tier check --deep", "after_loading": true}],
+        "then": [{"run": "produce old", "stdin": "later\n"}],
+    });
+    stop_cleanly(&mut story.cluster);
+    story.pack(release, "tiered", &story.nodes, &expected);
+}
+
 fn record_history(release: &Path) {
     let story = Story::start(1);
     story.run("verify run -d 6s --rate 100 --history history.jsonl");
@@ -459,6 +483,7 @@ fn record_this_build() {
     let release = releases_dir().join(std::env::var_os("RECORD_AS").expect("RECORD_AS"));
     let created = std::fs::create_dir(&release);
     created.unwrap_or_else(|error| panic!("{}: {error}", release.display()));
+    record_tiered(&release);
     record_clean(&release);
     record_killed(&release);
     record_cluster(&release);
