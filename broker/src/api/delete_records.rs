@@ -1,21 +1,25 @@
 //! DeleteRecords: deletes the records at the start of partitions, on all in-sync replicas.
+//!
+//! With tiered storage the log start is in the metadata, so the controller moves it, and no replica can lead without it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use highwater_coordination::partition_leader::AckState;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::Offset;
+use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::messages::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
-    DeleteRecordsResponse, DeleteRecordsTopicResult,
+    DeleteRecordsResponse, DeleteRecordsTopicResult, TierChange, TierCommit, TierPointer,
 };
 use highwater_replica::key::Key;
 use highwater_replica::partitions::not_leader;
 use highwater_replica::refusal::Refusal;
 use highwater_replica::storage_error;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::coordinated::check_not_internal;
 use super::{Answer, Call, Handle, refusal};
@@ -31,6 +35,15 @@ const FOLLOWERS_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A partition, its new log start, and whether the sender may be a restore. `None` means the high watermark.
 type Trim = (Key, Option<Offset>, bool);
+
+/// A deletion that the leader has accepted.
+#[derive(Debug, Clone, Copy)]
+struct Accepted {
+    epoch: LeaderEpoch,
+    before: Offset,
+    /// The log start that the followers must reach.
+    start: Offset,
+}
 
 impl Handle for DeleteRecordsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
@@ -52,17 +65,41 @@ async fn delete(
         };
         topic.partitions.iter().map(of_topic)
     });
-    let mut results = shared
+    let accepted = shared
         .disk_turns
-        .run_all(&shared, &own, trims.clone(), one)
+        .run_all(&shared, &own, trims.clone(), trim)
         .await?;
     let deadline = Instant::now() + FOLLOWERS_TIMEOUT;
-    for ((key, ..), result) in trims.zip(&mut results) {
-        if let Some(start) = result.log_start
-            && let Err(refusal) = followed(&shared, key, start, deadline).await
+    // Also after a local trim: tiering may have been turned on meanwhile, and a round may have read the records.
+    let mut tiered = BTreeMap::<Key, Accepted>::new();
+    for ((key, ..), accepted) in trims.clone().zip(&accepted) {
+        if let Ok(accepted) = accepted
+            && shared
+                .partitions
+                .online_one(key)
+                .is_some_and(|one| one.uses_tier())
+            && tiered
+                .get(&key)
+                .is_none_or(|other| other.before < accepted.before)
         {
-            *result = refused(key, refusal);
+            tiered.insert(key, *accepted);
         }
+    }
+    let commits = tiered
+        .iter()
+        .map(|(key, accepted)| commit(&shared, *key, *accepted, deadline));
+    let commits = join_all(commits).await;
+    let committed: BTreeMap<_, _> = tiered.into_keys().zip(commits).collect();
+    let mut results = Vec::with_capacity(accepted.len());
+    for ((key, ..), accepted) in trims.zip(accepted) {
+        let start = match (accepted, committed.get(&key)) {
+            (Err(refusal), _) => Err(refusal),
+            (Ok(_), Some(committed)) => committed.clone(),
+            (Ok(Accepted { start, .. }), None) => followed(&shared, key, start, deadline)
+                .await
+                .map(|()| start),
+        };
+        results.push(result(key, start));
     }
     let mut results = results.into_iter();
     let topics = request.topics.iter().map(|topic| DeleteRecordsTopicResult {
@@ -74,25 +111,60 @@ async fn delete(
     })
 }
 
-fn one(shared: &Shared, (key, before, may_restore): &Trim) -> DeleteRecordsPartitionResult {
-    match trim(shared, *key, *before, *may_restore) {
+fn result(key: Key, start: Result<Offset, Refusal>) -> DeleteRecordsPartitionResult {
+    match start {
         Ok(log_start) => DeleteRecordsPartitionResult {
             partition: key.1,
             error: ErrorCode::None,
             message: None,
             log_start: Some(log_start),
         },
-        Err(refusal) => refused(*key, refusal),
+        Err(refusal) => DeleteRecordsPartitionResult {
+            partition: key.1,
+            error: refusal.code,
+            message: Some(refusal.message),
+            log_start: None,
+        },
     }
 }
 
-fn refused(key: Key, refusal: Refusal) -> DeleteRecordsPartitionResult {
-    DeleteRecordsPartitionResult {
-        partition: key.1,
-        error: refusal.code,
-        message: Some(refusal.message),
-        log_start: None,
+/// Moves the start in the pointer, which needs no store. Returns the log start.
+async fn commit(
+    shared: &Shared,
+    key: Key,
+    accepted: Accepted,
+    deadline: Instant,
+) -> Result<Offset, Refusal> {
+    let partition = shared.leader(key, None)?;
+    let (pointer, start) = (partition.tier().unwrap_or_default(), accepted.before);
+    if pointer.start < start {
+        let manifest = shared.tier.manifests.cached(&partition);
+        let commit = TierCommit {
+            topic_id: key.0,
+            partition: key.1,
+            leader_epoch: accepted.epoch,
+            change: TierChange::Trim,
+            pointer: TierPointer {
+                start,
+                end: pointer.end.max(start),
+                bytes: manifest.map_or(pointer.bytes, |manifest| manifest.bytes_from(start)),
+                ..TierPointer::clone(&pointer)
+            },
+        };
+        let reason = match timeout_at(deadline, shared.tier.commit(commit, true)).await {
+            Ok(Ok(())) => return Ok(partition.log_start()),
+            _ if partition.leads_in() != Some(accepted.epoch) => {
+                return Err(not_leader(&partition));
+            }
+            Ok(Err(refused)) => refused.message,
+            Err(_) => "it has not answered".to_owned(),
+        };
+        // The codes between brokers mean nothing to a client.
+        let message =
+            format!("the controller has not confirmed the deletion ({reason}); try again");
+        return Err(refusal(ErrorCode::RequestTimedOut, message));
     }
+    Ok(partition.log_start())
 }
 
 /// Waits until all replicas that may be elected have the new log start.
@@ -122,13 +194,9 @@ async fn followed(
     }
 }
 
-fn trim(
-    shared: &Shared,
-    key: Key,
-    before: Option<Offset>,
-    may_restore: bool,
-) -> Result<Offset, Refusal> {
+fn trim(shared: &Shared, &(key, before, may_restore): &Trim) -> Result<Accepted, Refusal> {
     let partition = shared.leader(key, None)?;
+    let epoch = partition.leader_epoch();
     check_not_internal(partition.topic())?;
     // Kafka Streams deletes what its group has read, whose offsets are restored first. The restore could not verify the log.
     if !may_restore {
@@ -168,12 +236,21 @@ fn trim(
         );
         return Err(refusal(ErrorCode::OffsetOutOfRange, message));
     }
+    let accepted = |start| Accepted {
+        epoch,
+        before,
+        start,
+    };
+    // A local trim would leave a gap after the store's end if the controller refused.
+    if partition.uses_tier() {
+        return Ok(accepted(before));
+    }
     let trimmed = partition.log().trim_prefix(before);
     let start = trimmed.map_err(|error| storage_error::storage_refusal(&partition, &error))?;
     if !is_on(Mutant::TrimmedByLeaderAlone) {
         partition.announce_log_start();
     }
-    Ok(start)
+    Ok(accepted(start))
 }
 
 #[cfg(test)]

@@ -36,6 +36,10 @@ const WATCHING_MAX: usize = 64;
 /// all the time.
 const UNWATCHED_WAIT: Duration = Duration::from_millis(100);
 
+/// A fetch that wants records may wait this long for the store, even if it asks for less. Its client expects records
+/// below the high watermark at once, and might otherwise stop or spin.
+const LOAD_WAIT: Duration = Duration::from_millis(500);
+
 /// A fetch that was woken, and still lacks records, pauses for this many times the duration of the last read. Otherwise a
 /// fetch of thousands of partitions, one of them busy, would occupy its thread.
 const PAUSE: u32 = 4;
@@ -59,16 +63,23 @@ impl Handle for FetchRequest {
 fn fetch(
     shared: &Arc<Shared>,
     peer: &Peer,
-    request: FetchRequest,
+    mut request: FetchRequest,
     reply: Reply<FetchRequest>,
 ) -> Answer {
-    let wait = Wait::of(&request, peer);
+    let mut wait = Wait::of(&request, peer);
+    if wait.longest.is_zero() && !wait.is_for_follower {
+        // Only for a load, and only until there is any record.
+        (request.wait_ms_max, request.bytes_min) = (1, request.bytes_min.min(1));
+    }
     let mut fetch = match wait.fetches(shared).answer(request, lease::now()) {
         Ok(fetch) => fetch,
         Err(refusal) => return Answer::Now(reply.refuse(shared, refusal)),
     };
     let had_lease = shared.lease.is_valid();
-    let is_ready = fetch.is_enough();
+    if fetch.is_loading() {
+        wait.longest = wait.longest.max(LOAD_WAIT);
+    }
+    let is_ready = fetch.is_enough() || wait.longest.is_zero();
     if is_ready && fetch.is_resident() {
         return Answer::Now(respond(
             shared,
@@ -111,6 +122,7 @@ struct Wait {
     /// The consumer reads up to the last stable offset.
     is_committed: bool,
     longest: Duration,
+    connection: u64,
 }
 
 impl Wait {
@@ -122,12 +134,14 @@ impl Wait {
             is_choosy: request.bytes_min > 1 && !is_for_follower,
             is_committed: request.isolation == Isolation::ReadCommitted,
             longest: Duration::from_millis(request.wait_ms_max.min(WAIT_MS_MAX).into()),
+            connection: peer.connection,
         }
     }
 
     fn fetches(self, shared: &Shared) -> Fetches<'_> {
         Fetches {
             skips_empty_batches: self.is_for_kafka_client,
+            reader: self.connection,
             ..shared.fetches()
         }
     }

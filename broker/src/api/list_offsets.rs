@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
@@ -9,16 +10,18 @@ use highwater_protocol::messages::{
     ListOffsetsPartition, ListOffsetsPartitionResult, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResult, OffsetSpec,
 };
-use highwater_protocol::record_batch::{BatchHeader, TimestampType};
+use highwater_protocol::record_batch::BatchHeader;
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
 use highwater_replica::partitions::not_leader;
 use highwater_replica::refusal::Refusal;
 use highwater_replica::storage_error;
 use highwater_storage::{AbortedTransaction, Log, ReadError};
-use tokio::sync::Mutex;
+use highwater_tier::{Hit, Wanted, oldest_timestamp};
+use tokio::sync::{Mutex, Notify};
+use tokio::time::{Instant, timeout_at};
 
-use super::{Answer, Call, Handle};
+use super::{Answer, Call, Handle, pause};
 use crate::shared::Shared;
 
 /// Maximum number of different offsets of one partition that a request may look up. Clients need
@@ -31,32 +34,86 @@ const IN_MEMORY_MAX: usize = 1000;
 /// Maximum number of aborted batches that one look-up skips. The batch after them counts as waiting.
 const ABORTED_BATCHES_MAX: usize = 10_000;
 
+/// How long a request in Highwater's protocol waits for the store. The loads go on and its client asks again, while a longer
+/// wait would hide the lag of all other partitions in the request. Not all of Kafka's clients ask again, so they wait for
+/// `tier.timeout`.
+const STORE_WAIT: Duration = Duration::from_secs(2);
+
+/// Who waits for the store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Asker {
+    connection: u64,
+    deadline: Instant,
+}
+
 /// A look-up in one partition.
 type Lookup = (Key, Option<LeaderEpoch>, OffsetSpec);
 
 impl Handle for ListOffsetsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let shared = Arc::clone(call.shared);
+        let wait = match call.peer.kafka_listener {
+            Some(_) => shared.tier.reads.timeout,
+            None => shared.tier.reads.timeout.min(STORE_WAIT),
+        };
+        let asker = Asker {
+            connection: call.peer.connection,
+            deadline: Instant::now() + wait,
+        };
         if is_in_memory(&self) {
-            let results = lookups(&self).map(|lookup| one(&shared, &lookup));
+            let results = lookups(&self).map(|lookup| one(&shared, &(lookup, asker)));
             let response = respond(&self, results);
             return call.now(response);
         }
         let own = Arc::clone(&call.peer.disk_turn);
-        call.later(list(shared, own, self))
+        call.later(list(shared, own, asker, self))
     }
 }
 
 async fn list(
     shared: Arc<Shared>,
     own: Arc<Mutex<()>>,
+    asker: Asker,
     request: ListOffsetsRequest,
 ) -> Result<ListOffsetsResponse, Refusal> {
     check(&request)?;
-    let results = shared
-        .disk_turns
-        .run_all(&shared, &own, lookups(&request), one)
-        .await?;
+    let all = lookups(&request).map(|lookup| (lookup, asker));
+    let mut results = shared.disk_turns.run_all(&shared, &own, all, one).await?;
+    let (loaded, mut watches) = (Arc::new(Notify::new()), HashMap::new());
+    let mut is_over = false;
+    while !is_over {
+        let mut open: Vec<_> = lookups(&request)
+            .zip(&mut results)
+            .filter(|(_, result)| result.error == ErrorCode::TierUnavailable)
+            .collect();
+        if open.is_empty() {
+            break;
+        }
+        // The first repetition is at once: a load may have ended before the partition was watched.
+        if watches.is_empty() {
+            for ((key, ..), _) in &open {
+                watches.entry(*key).or_insert_with(|| {
+                    shared
+                        .partitions
+                        .online_one(*key)
+                        .map(|one| one.watch(&loaded))
+                });
+            }
+        } else {
+            let _ = timeout_at(asker.deadline, loaded.notified()).await;
+        }
+        let began = Instant::now();
+        is_over = began >= asker.deadline || shared.draining.is_cancelled();
+        let again: Vec<_> = open.iter().map(|(lookup, _)| (*lookup, asker)).collect();
+        let again = shared
+            .disk_turns
+            .run_all(&shared, &own, again.into_iter(), one)
+            .await?;
+        for ((_, result), new) in open.iter_mut().zip(again) {
+            **result = new;
+        }
+        pause(began, asker.deadline).await;
+    }
     Ok(respond(&request, results.into_iter()))
 }
 
@@ -125,10 +182,13 @@ fn check(request: &ListOffsetsRequest) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn one(shared: &Shared, (key, epoch, spec): &Lookup) -> ListOffsetsPartitionResult {
+fn one(
+    shared: &Shared,
+    ((key, epoch, spec), asker): &(Lookup, Asker),
+) -> ListOffsetsPartitionResult {
     let found = shared.leader(*key, *epoch).and_then(|partition| {
         let epoch = partition.leader_epoch();
-        let found = find(&partition, *spec)?;
+        let found = find(shared, &partition, *spec, *asker)?;
         // Checked after the look-up, so that a broker that was paused in between returns nothing
         // stale.
         if partition.leads_in() != Some(epoch) || !shared.lease.is_valid() {
@@ -168,13 +228,12 @@ fn age_ms(timestamp: Timestamp, now: Timestamp) -> u64 {
 
 type Found = (Option<Offset>, Option<Timestamp>);
 
-fn find(partition: &Partition, spec: OffsetSpec) -> Result<Found, Refusal> {
-    let log = partition.log();
-    let refusal = |error| storage_error::read_refusal(partition, &error);
-    let at = |found: Option<(Offset, Timestamp)>| match found {
-        Some((offset, timestamp)) => (Some(offset), Some(timestamp)),
-        None => (None, None),
-    };
+fn find(
+    shared: &Shared,
+    partition: &Arc<Partition>,
+    spec: OffsetSpec,
+    asker: Asker,
+) -> Result<Found, Refusal> {
     if !matches!(spec, OffsetSpec::Earliest | OffsetSpec::LogEnd)
         && !partition.high_watermark_is_known()
     {
@@ -183,27 +242,63 @@ fn find(partition: &Partition, spec: OffsetSpec) -> Result<Found, Refusal> {
             message: "the new leader does not know the high watermark yet; try again".to_owned(),
         });
     }
-    Ok(match spec {
-        OffsetSpec::Earliest => (Some(log.log_start()), None),
-        OffsetSpec::Latest => (Some(partition.high_watermark()), None),
-        OffsetSpec::LastStable => (Some(partition.last_stable()), None),
-        OffsetSpec::LogEnd => (Some(log.end()), None),
-        OffsetSpec::MaxTimestamp => at(log
-            .max_timestamp(partition.high_watermark())
-            .map_err(refusal)?),
-        OffsetSpec::At(time) => at(log
-            .offset_at_time(time, partition.high_watermark())
-            .map_err(refusal)?),
-        OffsetSpec::FromOffset(from) => at(first_waiting(log, from, partition.high_watermark())
-            .map_err(refusal)?
-            .map(|batch| {
-                let oldest = match batch.timestamp_type {
-                    TimestampType::Create => batch.base_timestamp,
-                    TimestampType::LogAppend => batch.max_timestamp,
-                };
-                (batch.base_offset.max(from).max(log.log_start()), oldest)
-            })),
-    })
+    let (wanted, from) = match spec {
+        OffsetSpec::Earliest => return Ok((Some(partition.log_start()), None)),
+        OffsetSpec::Latest => return Ok((Some(partition.high_watermark()), None)),
+        OffsetSpec::LastStable => return Ok((Some(partition.last_stable()), None)),
+        OffsetSpec::LogEnd => return Ok((Some(partition.log().end()), None)),
+        OffsetSpec::MaxTimestamp => (Wanted::Newest, Offset::ZERO),
+        OffsetSpec::At(time) => (Wanted::At(time), Offset::ZERO),
+        OffsetSpec::FromOffset(from) => (Wanted::First, from),
+    };
+    loop {
+        let local_start = partition.log().log_start();
+        let start = partition.log_start();
+        // The log follows the pointer's start with a delay, and would find deleted records.
+        if local_start < start {
+            let trimmed = partition.log().trim_prefix(start);
+            trimmed.map_err(|error| storage_error::storage_refusal(partition, &error))?;
+        }
+        let from = from.max(start);
+        let stored =
+            match shared
+                .tier
+                .look_up(partition, wanted, from..local_start, asker.connection)
+            {
+                Ok(Some(hit)) if wanted != Wanted::Newest => return Ok(Some(hit).unzip()),
+                Ok(stored) => stored,
+                // Lag must show while the store is down. The newest timestamp of the piece gives the least age.
+                Err(_) if wanted == Wanted::First && Instant::now() >= asker.deadline => {
+                    let manifest = shared.tier.manifests.cached(partition);
+                    return Ok((
+                        Some(from),
+                        manifest.and_then(|manifest| manifest.entry_at(from)?.newest),
+                    ));
+                }
+                Err(miss) => return Err(miss.into()),
+            };
+        let local = find_local(partition, wanted, from)
+            .map_err(|error| storage_error::read_refusal(partition, &error))?;
+        // Otherwise records were evicted between the two searches, and neither has seen them.
+        if partition.log().log_start() == local_start || !partition.uses_tier() {
+            let is_newer = local.unzip().1 > stored.unzip().1;
+            return Ok(if is_newer { local } else { stored }.unzip());
+        }
+    }
+}
+
+fn find_local(
+    partition: &Partition,
+    wanted: Wanted,
+    from: Offset,
+) -> Result<Option<Hit>, ReadError> {
+    let (log, end) = (partition.log(), partition.high_watermark());
+    match wanted {
+        Wanted::Newest => log.max_timestamp(end),
+        Wanted::At(time) => log.offset_at_time(time, end),
+        Wanted::First => Ok(first_waiting(log, from, end)?
+            .map(|batch| (batch.base_offset.max(from), oldest_timestamp(&batch)))),
+    }
 }
 
 /// The first batch from an offset on that a consumer has yet to handle. Aborted records wait for nobody, and many clients

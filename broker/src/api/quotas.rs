@@ -29,7 +29,7 @@ impl Handle for MeasureStorageRequest {
     }
 }
 
-/// The bytes of the logs that this broker leads, for each prefix.
+/// The bytes of the logs that this broker leads, for each prefix. Records count once, whether local or in the store.
 pub(crate) fn measure(shared: &Shared, request: &MeasureStorageRequest) -> MeasureStorageResponse {
     let places: BTreeMap<String, usize> = request.prefixes.iter().cloned().zip(0..).collect();
     let mut bytes = vec![0; request.prefixes.len()];
@@ -37,7 +37,7 @@ pub(crate) fn measure(shared: &Shared, request: &MeasureStorageRequest) -> Measu
         let topic = partition.topic().as_str();
         if partition.leads_in().is_some() && !is_internal(topic) {
             for (_, place) in prefixes(&places, topic) {
-                bytes[*place] += partition.log().size_bytes();
+                bytes[*place] += partition.retained_bytes();
             }
         }
     }

@@ -11,10 +11,12 @@ use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{RestoreBatchesRequest, RestoreBatchesResponse, StoredBatch};
 use highwater_protocol::record_batch::verify_batch;
 use highwater_protocol::restored_batch::verify_restored_batch;
+use highwater_replica::fetch::{TierRead, TierReads};
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
 use highwater_replica::refusal::Refusal;
 use highwater_replica::storage_error::read_refusal;
+use highwater_tier::Miss;
 use tokio::time::Instant;
 
 use super::acknowledgement::{Wait, acknowledged};
@@ -38,7 +40,9 @@ impl Handle for RestoreBatchesRequest {
         let (shared, own) = (Arc::clone(call.shared), Arc::clone(&call.peer.disk_turn));
         let deadline = Instant::now() + Duration::from_millis(self.timeout_ms.into());
         let key = (self.topic_id, self.partition);
-        let read = self.read_back.map(|from| (key, from, end));
+        let read = self
+            .read_back
+            .map(|from| (key, from, end, call.peer.connection));
         // The batches are in the log, and are not kept while the request waits.
         call.held = WAIT_BYTES;
         call.later(async move {
@@ -118,15 +122,28 @@ fn verify(mut records: &[u8], bytes_max: u32) -> Result<Option<Offset>, Refusal>
 
 fn read_back(
     shared: &Shared,
-    (key, from, end): &(Key, Offset, Offset),
+    (key, from, end, reader): &(Key, Offset, Offset, u64),
 ) -> Result<Vec<StoredBatch>, Refusal> {
     let partition = shared.leader(*key, None)?;
     let log = partition.log();
-    let slice = log
+    let local = log
         .read(*from, *end, READ_BACK_BYTES)
-        .and_then(|slice| log.bring_in(&slice).map(|()| slice))
-        .map_err(|error| read_refusal(&partition, &error))?;
-    let (mut rest, mut stored) = (&slice.records[..], Vec::new());
+        .and_then(|slice| log.bring_in(&slice).map(|()| slice.records));
+    let records = match local {
+        Err(_) if (partition.log_start()..log.log_start()).contains(from) => {
+            // The client asks again after a miss.
+            match shared
+                .tier
+                .read(&partition, *from, READ_BACK_BYTES, *reader)
+            {
+                TierRead::Records { records, .. } => records,
+                TierRead::Loading => return Err(Miss::Loading.into()),
+                TierRead::Unavailable(message) => return Err(Miss::Unavailable(message).into()),
+            }
+        }
+        local => local.map_err(|error| read_refusal(&partition, &error))?,
+    };
+    let (mut rest, mut stored) = (&records[..], Vec::new());
     while !rest.is_empty() {
         let header = verify_batch(rest).map_err(|error| Refusal {
             code: ErrorCode::CorruptBatch,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{
-    DescribeLoadRequest, LoadDetail, MoveProgress, PlannedMove, ReplicaLoad, TopicLoad,
+    DescribeLoadRequest, LoadDetail, MoveProgress, PlannedMove, ReplicaLoad, TierPointer, TopicLoad,
 };
 
 use super::Controller;
@@ -21,10 +21,9 @@ impl Controller {
     /// Sets the progress of moves that are under way.
     pub(super) async fn measure_moves(&self, moves: &mut [PlannedMove]) {
         let image = self.image();
-        let leader = |moving: &PlannedMove| {
-            let topic = image.topic(&moving.topic)?;
-            topic.partition(moving.partition)?.leader
-        };
+        let partition =
+            |moving: &PlannedMove| image.topic(&moving.topic)?.partition(moving.partition);
+        let leader = |moving: &PlannedMove| partition(moving)?.leader;
         let mut asked = BTreeMap::<NodeId, BTreeSet<String>>::new();
         for moving in &*moves {
             for node in added(moving).chain(leader(moving)) {
@@ -39,7 +38,10 @@ impl Controller {
         });
         let reports: Reports = join_all(reports).await.into_iter().flatten().collect();
         for moving in moves {
-            moving.progress = leader(moving).and_then(|leader| progress(moving, leader, &reports));
+            let tier = partition(moving).and_then(|partition| partition.tier.as_deref());
+            let tier = tier.filter(|tier| tier.has_records());
+            moving.progress =
+                leader(moving).and_then(|leader| progress(moving, leader, tier, &reports));
         }
     }
 
@@ -71,7 +73,25 @@ fn replica<'a>(topics: &'a [TopicLoad], moving: &PlannedMove) -> Option<&'a Repl
     replicas.find(|replica| replica.partition == moving.partition)
 }
 
-fn progress(moving: &PlannedMove, leader: NodeId, reports: &Reports) -> Option<MoveProgress> {
+/// The bytes that a new replica copies in all if it begins at the end of the store. The records that it lacks count with the
+/// average size of the stored ones.
+fn tail_bytes(source: &ReplicaLoad, copy: Option<&ReplicaLoad>, tier: &TierPointer) -> u64 {
+    let begun = copy.filter(|copy| copy.size_bytes > 0);
+    let (end, copied) = begun.map_or((tier.end, 0), |copy| (copy.log_end, copy.size_bytes));
+    let record_bytes = tier.bytes.div_ceil(tier.end.records_since(tier.start));
+    let missing = source
+        .log_end
+        .records_since(end)
+        .saturating_mul(record_bytes);
+    copied.saturating_add(missing.min(source.size_bytes))
+}
+
+fn progress(
+    moving: &PlannedMove,
+    leader: NodeId,
+    tier: Option<&TierPointer>,
+    reports: &Reports,
+) -> Option<MoveProgress> {
     let source = replica(reports.get(&leader)?, moving)?;
     let mut progress = MoveProgress {
         done_bytes: 0,
@@ -83,19 +103,20 @@ fn progress(moving: &PlannedMove, leader: NodeId, reports: &Reports) -> Option<M
         // A broker that has not created the replica yet has copied nothing.
         let copy = replica(reports.get(&node)?, moving);
         let rate = copy.map_or(0, |copy| copy.written_bytes_per_second);
+        let total = tier.map_or(source.size_bytes, |tier| tail_bytes(source, copy, tier));
         let done = match copy {
             // Retention and compaction leave replicas with different sizes.
-            Some(copy) if copy.log_end >= source.log_end => source.size_bytes,
-            Some(copy) => copy.size_bytes.min(source.size_bytes),
+            Some(copy) if copy.log_end >= source.log_end => total,
+            Some(copy) => copy.size_bytes.min(total),
             None => 0,
         };
         let gain = rate.saturating_sub(source.written_bytes_per_second);
-        let left_ms = match source.size_bytes - done {
+        let left_ms = match total - done {
             0 => Some(0),
             missing => missing.saturating_mul(1000).checked_div(gain),
         };
         progress.done_bytes = progress.done_bytes.saturating_add(done);
-        progress.total_bytes = progress.total_bytes.saturating_add(source.size_bytes);
+        progress.total_bytes = progress.total_bytes.saturating_add(total);
         progress.bytes_per_second = progress.bytes_per_second.saturating_add(rate);
         progress.left_ms = progress.left_ms.zip(left_ms).map(|(a, b)| a.max(b));
     }
@@ -137,6 +158,21 @@ mod tests {
     }
 
     #[test]
+    fn a_new_replica_of_a_tiered_partition_copies_only_the_tail() {
+        let replica = |bytes| report(1, bytes, 0).1.remove(0).replicas.remove(0);
+        let tier = TierPointer {
+            end: Offset::new(90),
+            bytes: 900,
+            ..TierPointer::default()
+        };
+        let mut halfway = replica(950);
+        halfway.size_bytes = 50;
+        for copy in [None, Some(replica(0)), Some(halfway)] {
+            assert_eq!(tail_bytes(&replica(1000), copy.as_ref(), &tier), 100);
+        }
+    }
+
+    #[test]
     fn the_slowest_new_replica_decides_the_time_left() {
         let moving = PlannedMove {
             topic: "orders".to_owned(),
@@ -149,7 +185,7 @@ mod tests {
         let with = |fourth: Option<(NodeId, Vec<TopicLoad>)>| {
             let reports = [report(1, 1000, 50), report(3, 800, 150)];
             let reports = reports.into_iter().chain(fourth).collect();
-            let progress = progress(&moving, NodeId::new(1), &reports)?;
+            let progress = progress(&moving, NodeId::new(1), None, &reports)?;
             assert_eq!(progress.total_bytes, 2000);
             Some((progress.done_bytes, progress.left_ms))
         };

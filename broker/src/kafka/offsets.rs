@@ -23,13 +23,16 @@ use super::{Call, Translate, epoch_number, known, offset_number};
 use crate::api::Answer;
 use crate::shared::Shared;
 
+/// In place of a time: the first offset on the leader's disk, and the last one in the store.
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
+
 /// The offset that a client wants, by the number that stands in place of a time. `None`: there is no such offset here.
 const fn spec(timestamp: i64, is_committed: bool) -> Option<m::OffsetSpec> {
     match timestamp {
         -1 if is_committed => Some(m::OffsetSpec::LastStable),
         -1 => Some(m::OffsetSpec::Latest),
-        // The first offset, and the first one that is not in tiered storage.
-        -2 | -4 => Some(m::OffsetSpec::Earliest),
+        -2 | EARLIEST_LOCAL => Some(m::OffsetSpec::Earliest),
         -3 => Some(m::OffsetSpec::MaxTimestamp),
         0.. => Some(m::OffsetSpec::At(Timestamp::from_millis(timestamp))),
         _ => None,
@@ -37,6 +40,7 @@ const fn spec(timestamp: i64, is_committed: bool) -> Option<m::OffsetSpec> {
 }
 
 struct Lookup {
+    timestamp: i64,
     leader_epoch: Option<LeaderEpoch>,
     spec: Option<m::OffsetSpec>,
     /// Whether the time, or the number in its place, has a meaning in the version of the request.
@@ -55,13 +59,24 @@ impl Lookup {
         partition_index: i32,
         (topic_id, found): &Found,
     ) -> ListOffsetsPartitionResponse {
-        let offset = found.offset.filter(|_| self.spec.is_some());
+        let here = shared.partitions.online_one((*topic_id, found.partition));
+        let pointer = here.as_ref().and_then(|here| here.tier());
+        let pointer = pointer.filter(|pointer| pointer.has_records());
+        let offset = match self.timestamp {
+            EARLIEST_LOCAL => found.offset.max(here.map(|here| here.log().log_start())),
+            LATEST_TIERED => pointer
+                .as_ref()
+                .map(|pointer| Offset::new(pointer.end.get() - 1)),
+            _ => found.offset.filter(|_| self.spec.is_some()),
+        };
         let leader_epoch = offset.and_then(|offset| match self.spec {
             // The end has no record yet.
             Some(m::OffsetSpec::Latest | m::OffsetSpec::LastStable) => Some(found.leader_epoch),
+            None => pointer?.last_epoch,
             // In a later epoch, the offset may be that of another record.
             _ => {
                 let led = shared.leader((*topic_id, found.partition), Some(found.leader_epoch));
+                // Unknown below the local log start. Clients then take the epoch from the first batch that they fetch.
                 led.ok()?.log().epoch_at(offset)
             }
         });
@@ -112,13 +127,13 @@ impl Translate for ListOffsetsRequest {
         let topics = self.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.into_iter().map(move |asked| {
                 let lookup = Lookup {
+                    timestamp: asked.timestamp,
                     leader_epoch: known(asked.current_leader_epoch).map(LeaderEpoch::new),
                     spec: spec(asked.timestamp, is_committed),
                     is_supported: match to.version {
                         0 => asked.timestamp >= -2,
-                        1..9 => asked.timestamp >= -4,
-                        // The last offset in tiered storage.
-                        _ => asked.timestamp >= -5,
+                        1..9 => asked.timestamp >= EARLIEST_LOCAL,
+                        _ => asked.timestamp >= LATEST_TIERED,
                     },
                     wants_list: to.version == 0 && asked.max_num_offsets > 0,
                 };

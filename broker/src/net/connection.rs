@@ -42,6 +42,7 @@ use crate::api::nodes::is_removed;
 use crate::api::{self, Answer, Peer, Response};
 use crate::auth::caller::Caller;
 use crate::auth::certificates::Credential;
+use crate::cluster::lease;
 use crate::kafka;
 use crate::net::handshake::linger;
 use crate::net::pace::{Direction, Pace};
@@ -724,6 +725,8 @@ impl Connection<'_> {
             self.receiving.restart();
             return false;
         }
+        let cache = &self.shared.tier.reads.cache;
+        let others_need = others_need || cache.is_held_up_by(self.peer.connection, lease::now());
         self.receiving
             .is_too_slow(self.outbox.taken, held, others_need, now)
     }

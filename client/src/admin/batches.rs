@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages as m;
 
@@ -57,6 +58,15 @@ impl Admin {
         let result = |response: m::FetchResponse| {
             let mut result = only(only(response.topics, &subject)?.partitions, &subject)?;
             check(&subject, result.error, result.message.take())?;
+            // Callers take an empty result for the end of what can be read.
+            if result.records.is_empty() && offset < result.last_stable {
+                let message = "the leader is still loading the records from tiered storage";
+                check(
+                    &subject,
+                    ErrorCode::TierUnavailable,
+                    Some(message.to_owned()),
+                )?;
+            }
             Ok(result)
         };
         let (name, request) = (topic_name(&topic.name)?, |_| request.clone());

@@ -33,7 +33,7 @@ pub(crate) fn scrape(shared: &Shared) -> Scrape {
         PartitionScrape {
             topic: partition.topic().clone(),
             partition: partition.partition().get(),
-            log_start: log.log_start().get(),
+            log_start: partition.log_start().get(),
             high_watermark: partition.high_watermark().get(),
             log_end: log.end().get(),
             durable_end: log.durable_end().get(),

@@ -11,6 +11,7 @@ use highwater_kafka::api::ApiKey;
 use highwater_kafka::error::codes::{FETCH_SESSION_ID_NOT_FOUND, NONE};
 use highwater_kafka::messages::fetch::{FetchRequest, FetchResponse};
 use highwater_protocol::messages::AclOperation;
+use highwater_replica::fetch::Fetches;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -91,7 +92,7 @@ pub(super) fn answer(
             _ => refuse(call, FETCH_SESSION_ID_NOT_FOUND),
         };
     }
-    if is_due(call.shared, &mut session, limits) || limits.wait_ms_max == 0 {
+    if is_due(call.shared, call.peer.connection, &mut session, limits) || limits.wait_ms_max == 0 {
         return read_pending(call.shared, call.peer, call.to, limits, session);
     }
     let held = session.size().bytes;
@@ -99,7 +100,7 @@ pub(super) fn answer(
     let (shared, to) = (Arc::clone(call.shared), call.to);
     let mut peer = call.peer.for_one_request();
     let answer = async move {
-        wait(&shared, &mut session, limits, &hurried).await;
+        wait(&shared, peer.connection, &mut session, limits, &hurried).await;
         let answer = read_pending(&shared, &mut peer, to, limits, session);
         match answer {
             Answer::Now(response) | Answer::Last(response) => response,
@@ -141,13 +142,23 @@ fn update(session: &mut Session, request: FetchRequest, call: &Call<'_>, limits:
     }
 }
 
-fn is_due(shared: &Shared, session: &mut Session, limits: Limits) -> bool {
+fn is_due(shared: &Shared, reader: u64, session: &mut Session, limits: Limits) -> bool {
     let bytes_min = limits.bytes_min.min(limits.bytes_max);
-    session.is_due(&shared.fetches(), limits.isolation, bytes_min, lease::now())
+    let fetches = Fetches {
+        reader,
+        ..shared.fetches()
+    };
+    session.is_due(&fetches, limits.isolation, bytes_min, lease::now())
 }
 
 /// Waits until the response is due, the time is over, or `hurried` reports that other connections need the memory.
-async fn wait(shared: &Shared, session: &mut Session, limits: Limits, hurried: &Notify) {
+async fn wait(
+    shared: &Shared,
+    reader: u64,
+    session: &mut Session,
+    limits: Limits,
+    hurried: &Notify,
+) {
     let deadline = Instant::now() + Duration::from_millis(limits.wait_ms_max.into());
     loop {
         let is_over = tokio::select! {
@@ -158,7 +169,7 @@ async fn wait(shared: &Shared, session: &mut Session, limits: Limits, hurried: &
             () = session.progressed() => false,
         };
         let began = Instant::now();
-        if is_due(shared, session, limits) || is_over {
+        if is_due(shared, reader, session, limits) || is_over {
             return;
         }
         pause(began, deadline).await;
@@ -185,6 +196,8 @@ fn read_pending(
     let plan = Plan::new(&shared.metadata.image(), (&rights, used), topics);
     let limits = Limits {
         wait_ms_max: 0,
+        // Nor does it wait for the store: new records in the other partitions would not wake it.
+        bytes_min: 0,
         ..limits
     };
     read(shared, peer, to, limits, plan, Some(session))

@@ -290,10 +290,12 @@ impl Session {
                 false => high_watermark,
             };
             if (end..=high_watermark).contains(&entry.asked.offset) {
-                let ends = [high_watermark, last_stable, partition.log().log_start()];
+                let ends = [high_watermark, last_stable, partition.log_start()];
                 return entry.sent != Some(ends.map(|offset| offset.get().cast_signed()));
             }
-            is_due |= bytes_min == 1 && entry.asked.offset < end;
+            // Records in the store may have to be loaded first.
+            let local = partition.log().log_start()..end;
+            is_due |= bytes_min == 1 && local.contains(&entry.asked.offset);
             if !is_due {
                 unread.push(Unread {
                     readable: partition.readable_bytes(),

@@ -98,12 +98,12 @@ pub(super) fn topics(
             let log = partition.log();
             // In this order, so that appends in between cannot put the high watermark beyond the end.
             let (log_start, high_watermark, log_end) =
-                (log.log_start(), partition.high_watermark(), log.end());
+                (partition.log_start(), partition.high_watermark(), log.end());
             let (size_bytes, is_leader) = (log.size_bytes(), partition.leads_in().is_some());
             topic.size_bytes += size_bytes;
             if is_leader {
                 topic.leaders += 1;
-                topic.led_bytes += size_bytes;
+                topic.led_bytes += partition.retained_bytes();
                 topic.led_records += high_watermark.records_since(log_start);
             }
             if detail == LoadDetail::Replicas {

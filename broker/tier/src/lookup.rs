@@ -1,0 +1,217 @@
+//! Finds records in the store: from the manifest to the index of a piece to one block.
+//!
+//! Like a read, a look-up never waits. The cache remembers how far it has come, so it continues when it is repeated, and
+//! measuring the lag of an idle group again and again costs no requests.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use highwater_coordination::moment::Moment;
+use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
+use highwater_protocol::record_batch::{BatchHeader, Batches, TimestampType};
+use highwater_replica::key::Key;
+use highwater_storage::{LOOKUP_BYTES_MAX, record_at_time};
+
+use crate::cache::{Cache, Miss, Reader, entry_at};
+use crate::index::Index;
+use crate::manifest::{Entry, Manifest};
+use crate::manifests::Manifests;
+use crate::mutant::{Mutant, is_on};
+
+/// How many look-ups are remembered, and for how long after their last use.
+const SEARCHES_MAX: usize = 1 << 16;
+const UNUSED_MS: u64 = 60_000;
+
+/// Which record is wanted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Wanted {
+    /// The first at or after a time.
+    At(Timestamp),
+    /// The first that is neither a marker nor aborted. It comes with the oldest timestamp of its batch.
+    First,
+    /// The first with the newest timestamp. There may be none if a newer one follows the offsets that are searched.
+    Newest,
+}
+
+/// The offset and the timestamp of a record.
+pub type Hit = (Offset, Timestamp);
+
+#[derive(Debug, Clone, Copy)]
+struct Search {
+    /// The offsets before this one were examined.
+    reached: Offset,
+    hit: Option<Hit>,
+    /// How much more may be decompressed, or skipped as aborted.
+    bytes_left: usize,
+    used: Moment,
+}
+
+/// By partition, the pointer's last epoch (which changes if other records take the same offsets), and first offset.
+#[derive(Debug, Default)]
+pub(crate) struct Searches(BTreeMap<(Key, Option<LeaderEpoch>, Offset, Wanted), Search>);
+
+impl Searches {
+    pub(crate) fn expire(&mut self, now: Moment) {
+        self.0
+            .retain(|_, search| now.millis_since(search.used) < UNUSED_MS);
+    }
+}
+
+impl Cache {
+    /// Finds a record among offsets that are in the store. May decompress as much as a look-up in a log.
+    ///
+    /// # Errors
+    /// Something must be loaded first.
+    pub fn look_up(
+        &self,
+        manifests: &Manifests,
+        reader: Reader<'_>,
+        wanted: Wanted,
+        offsets: Range<Offset>,
+    ) -> Result<Option<Hit>, Miss> {
+        if offsets.is_empty() {
+            return Ok(None);
+        }
+        let manifest = self.manifest(manifests, reader)?;
+        let epoch = reader
+            .partition
+            .tier()
+            .and_then(|pointer| pointer.last_epoch);
+        let id = (reader.partition.key(), epoch, offsets.start, wanted);
+        let mut search = self.searches.lock().0.get(&id).copied().unwrap_or(Search {
+            reached: offsets.start,
+            hit: None,
+            bytes_left: LOOKUP_BYTES_MAX,
+            used: reader.now,
+        });
+        search.used = reader.now;
+        let outcome = match wanted {
+            Wanted::At(time) => self.first(reader, &manifest, Some(time), offsets.end, &mut search),
+            Wanted::First => self.first(reader, &manifest, None, offsets.end, &mut search),
+            Wanted::Newest => self.newest(reader, &manifest, offsets.end, &mut search),
+        };
+        let mut searches = self.searches.lock();
+        if searches.0.len() >= SEARCHES_MAX {
+            searches.0.pop_first();
+        }
+        searches.0.insert(id, search);
+        drop(searches);
+        outcome?;
+        match search.hit {
+            Some((_, time)) if wanted == Wanted::Newest => {
+                self.look_up(manifests, reader, Wanted::At(time), offsets)
+            }
+            hit => Ok(hit.filter(|(offset, _)| *offset < offsets.end)),
+        }
+    }
+
+    fn first(
+        &self,
+        reader: Reader<'_>,
+        manifest: &Manifest,
+        time: Option<Timestamp>,
+        end: Offset,
+        search: &mut Search,
+    ) -> Result<(), Miss> {
+        while search.hit.is_none() && search.reached < end {
+            let entry = entry_at(manifest, search.reached)?;
+            if entry.piece.is_none() || entry.newest < time {
+                search.reached = entry.end;
+                continue;
+            }
+            let index = self.index(reader, entry, search.reached)?;
+            let mut blocks = index.blocks.iter();
+            let Some(block) =
+                blocks.find(|block| block.end > search.reached && block.newest >= time)
+            else {
+                search.reached = entry.end;
+                continue;
+            };
+            search.reached = search.reached.max(block.first);
+            let (_, bytes) = self.glance(reader, entry, search.reached)?;
+            let from = if is_on(Mutant::LookupBelowStart) {
+                block.first
+            } else {
+                search.reached
+            };
+            let batches = Batches::new(&bytes[..block.length as usize]).flatten();
+            let mut batches = batches.filter(|(header, _)| {
+                header.next_offset() > from && header.newest_timestamp() >= time
+            });
+            search.hit = batches.find_map(|(header, batch)| match time {
+                Some(time) => record_at_time(
+                    &header,
+                    bytes.slice_ref(batch),
+                    time,
+                    from,
+                    &mut search.bytes_left,
+                ),
+                None if header.is_control || header.record_count == 0 => None,
+                None if search.bytes_left > 0 && is_aborted(&header, &index) => {
+                    search.bytes_left = search.bytes_left.saturating_sub(batch.len());
+                    None
+                }
+                None => Some((header.base_offset.max(from), oldest_timestamp(&header))),
+            });
+            search.reached = block.end;
+        }
+        Ok(())
+    }
+
+    /// Finds only the timestamp.
+    fn newest(
+        &self,
+        reader: Reader<'_>,
+        manifest: &Manifest,
+        end: Offset,
+        search: &mut Search,
+    ) -> Result<(), Miss> {
+        while search.reached < end {
+            let entry = entry_at(manifest, search.reached)?;
+            let known = search.hit.map(|(_, time)| time);
+            // The newest record of the first piece may be deleted.
+            let is_partial = known.is_none() || entry.first < search.reached;
+            let newest = match is_partial && entry.newest > known {
+                true => self.newest_from(reader, entry, search.reached)?,
+                false => entry.newest,
+            };
+            search.hit = newest.max(known).map(|time| (entry.first, time));
+            search.reached = entry.end;
+        }
+        Ok(())
+    }
+
+    fn newest_from(
+        &self,
+        reader: Reader<'_>,
+        entry: &Entry,
+        from: Offset,
+    ) -> Result<Option<Timestamp>, Miss> {
+        let (index, bytes) = self.glance(reader, entry, from)?;
+        let batches = Batches::new(&bytes)
+            .flatten()
+            .filter(|(header, _)| header.next_offset() > from);
+        let later = index.blocks.iter().filter(|block| block.first > from);
+        let times = batches.filter_map(|(header, _)| header.newest_timestamp());
+        Ok(times.chain(later.filter_map(|block| block.newest)).max())
+    }
+}
+
+/// The timestamp of the first record of a batch.
+#[must_use]
+pub fn oldest_timestamp(batch: &BatchHeader) -> Timestamp {
+    match batch.timestamp_type {
+        TimestampType::Create => batch.base_timestamp,
+        TimestampType::LogAppend => batch.max_timestamp,
+    }
+}
+
+fn is_aborted(batch: &BatchHeader, index: &Index) -> bool {
+    let producer = batch.producer.filter(|_| batch.is_transactional);
+    producer.is_some_and(|producer| {
+        let mut aborted = index.aborted.iter();
+        aborted.any(|one| {
+            one.producer == producer.id && (one.first..one.marker).contains(&batch.base_offset)
+        })
+    })
+}
