@@ -190,6 +190,9 @@ impl Cluster {
         if self.plan.coordinated != Coordinated::Nothing {
             self.plan_timer(node, 1, Timer::Coordinators);
         }
+        if self.plan.tiering.is_some() {
+            self.plan_timer(node, 1, Timer::Tier);
+        }
         if self.plan.is_compacted() {
             self.plan_timer(node, 1, Timer::Clean);
         }

@@ -25,16 +25,17 @@ use crate::client::Client;
 use crate::clock::Clock;
 use crate::invariants::Oracle;
 use crate::lone_faults::LoneFaults;
-use crate::message::{CLIENTS, Envelope, Message, Sender};
+use crate::message::{CLIENTS, Envelope, Message, STORE, Sender};
 use crate::network::Network;
 use crate::node::{Node, Operation, Turn, node_id, number_of};
 use crate::plan::{Faults, Plan};
 use crate::quorum::Quorum;
 use crate::schedule::{Event, Schedule, Timer};
+use crate::store::Store;
 use crate::trace::Trace;
 
 /// Time limit for the cluster to form, and to converge after all faults, in ms.
-const SETTLE_MS: u64 = 20_000;
+pub(crate) const SETTLE_MS: u64 = 20_000;
 /// Time between two checks for convergence, in ms.
 const LOOK_MS: u64 = 50;
 
@@ -49,6 +50,7 @@ pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     pub(crate) network: Network,
     pub(crate) quorum: Quorum,
+    pub(crate) store: Store,
     pub(crate) clients: Vec<Client>,
     pub(crate) oracle: Oracle,
     /// Durability of each topic.
@@ -92,6 +94,7 @@ impl Cluster {
             nodes,
             network: Network::default(),
             quorum: Quorum::new(),
+            store: Store::default(),
             clients: Vec::new(),
             oracle: Oracle::without(plan.unchecked),
             durability: BTreeMap::new(),
@@ -135,12 +138,22 @@ impl Cluster {
         self.is_faulty = false;
         self.is_healing = true;
         self.heal();
+        let has_tiers = self.plan.tiering.is_some();
+        if has_tiers {
+            self.check_recovery(false);
+            if self.dice.one_in(2) && !self.heal_without_store() {
+                return;
+            }
+        }
         if self.settle("everything comes together", Self::has_converged) {
             self.check_converged();
+            if has_tiers && !self.oracle.is_broken() {
+                self.check_tiers();
+            }
         }
     }
 
-    fn settle(&mut self, what: &'static str, done: fn(&mut Self) -> bool) -> bool {
+    pub(crate) fn settle(&mut self, what: &'static str, done: fn(&mut Self) -> bool) -> bool {
         let deadline = self.now + SETTLE_MS;
         while self.now < deadline {
             self.run_until(self.now + LOOK_MS);
@@ -156,7 +169,7 @@ impl Cluster {
         false
     }
 
-    fn run_until(&mut self, end: u64) {
+    pub(crate) fn run_until(&mut self, end: u64) {
         self.schedule.at(end, Event::Mend(0));
         while let Some((time, event)) = self.schedule.pop() {
             self.now = self.now.max(time);
@@ -275,7 +288,7 @@ impl Cluster {
     pub(crate) fn answer(&mut self, from: usize, (to, life, call): Sender, body: Message) {
         self.outbox.push(Envelope {
             from,
-            from_life: self.nodes[from].life,
+            from_life: self.nodes.get(from).map_or(0, |node| node.life),
             to,
             to_life: Some(life),
             call,
@@ -294,6 +307,18 @@ impl Cluster {
             calm
         };
         for envelope in std::mem::take(&mut self.outbox) {
+            let faults = match self.plan.tiering {
+                Some(store) if self.is_faulty && [envelope.from, envelope.to].contains(&STORE) => {
+                    Faults {
+                        loss: store.loss,
+                        duplicates: store.duplicates,
+                        stale: store.stale,
+                        delay_ms: store.delay_ms,
+                        ..calm
+                    }
+                }
+                _ => faults,
+            };
             for delay in self.network.delays(&envelope, &faults, &mut self.dice) {
                 let event = Event::Deliver(Box::new(envelope.clone()));
                 self.schedule.at(self.now + delay, event);
@@ -302,6 +327,9 @@ impl Cluster {
     }
 
     fn deliver(&mut self, envelope: Envelope) {
+        if envelope.to == STORE {
+            return self.store_hears(envelope);
+        }
         if envelope.to >= CLIENTS {
             self.client_hears(envelope);
             return;
@@ -368,7 +396,11 @@ impl Cluster {
             Message::MarkersWritten(response) => {
                 self.on_delivered(node, call, Some(response));
             }
+            Message::FromStore(answer) => self.on_tier_answer(node, call, Some(answer)),
+            Message::CommitTier(request) => self.enqueue(node, Turn::CommitTier(sender, request)),
+            Message::TierCommitted(index) => self.on_tier_committed(node, call, index),
             Message::Produced(_)
+            | Message::ToStore(_)
             | Message::Records(_)
             | Message::Counted(_)
             | Message::Grouped(_) => {}
@@ -393,6 +425,8 @@ impl Cluster {
             Timer::ReportDeath => self.report_death(node),
             Timer::Upkeep => self.keep_up(node),
             Timer::StopAnyway => self.stop_now(node),
+            Timer::Tier => self.tick_tier(node),
+            Timer::TierWait(call) => self.on_tier_answer(node, call, None),
             Timer::Clean => self.clean(node),
             Timer::Coordinators => self.tick_coordinators(node),
             Timer::Load(kind, index) => self.load_coordinator(node, kind, index),
@@ -475,6 +509,9 @@ impl Cluster {
         let index = self.quorum.index();
         self.note(format_args!("metadata {index}: {}", Summary(records)));
         self.oracle.on_committed(&before, &after, &self.durability);
+        if self.plan.tiering.is_some() {
+            self.check_pointers(&after);
+        }
         self.has_new_metadata = true;
     }
 
@@ -564,6 +601,19 @@ impl fmt::Display for Summary<'_> {
                     shutting_down,
                     ..
                 } => write!(f, "{node_id} fenced {fenced} stopping {shutting_down}; ")?,
+                MetadataRecord::TierChanged {
+                    topic_id,
+                    partition,
+                    pointer,
+                } => write!(
+                    f,
+                    "{}/{partition} tier {}..{} of {:?} in round {}; ",
+                    topic_id.into_bytes()[0],
+                    pointer.start,
+                    pointer.end,
+                    pointer.last_epoch,
+                    pointer.round
+                )?,
                 other => write!(f, "{other:?}; ")?,
             }
         }

@@ -272,6 +272,13 @@ impl Cluster {
                     decide::alter_partition(image, request).map_err(|error| error.code())?;
                 split(decision, Reply::Altered)
             }
+            Turn::CommitTier(_, request) => {
+                let decision =
+                    decide::tier::commit_tier(image, request).map_err(|error| error.code())?;
+                split(decision, |response| {
+                    Reply::TierCommitted(response.decisions[0].error == ErrorCode::None)
+                })
+            }
             Turn::Silence(suspicion, agreed) => {
                 let decision = self.ask_policy(node, |policy, now| {
                     policy.decide_silence(now, suspicion, agreed)
@@ -304,6 +311,9 @@ impl Cluster {
                 let mut configs = vec![durability(topic.durability)];
                 if topic.is_compacted {
                     configs.append(&mut self.plan.compaction_settings());
+                }
+                if let Some(tiering) = &self.plan.tiering {
+                    configs.append(&mut tiering.settings());
                 }
                 let command = CreateTopic {
                     id: *id,
@@ -340,6 +350,7 @@ impl Cluster {
                 };
                 records_of(decide::drain_node(image, &request).ok())
             }
+            Operation::DropTier { topic } => self.drop_tier(image, topic).unwrap_or_default(),
             Operation::Unclean { key } => self.elect_unclean(image, *key),
         }
     }
@@ -413,6 +424,13 @@ impl Cluster {
             (Turn::Alter(from, _), Reply::Altered(response)) => {
                 self.answer(node, from, Message::Altered(Ok(response)));
             }
+            (Turn::CommitTier(from, _), Reply::TierCommitted(is_accepted)) => {
+                self.answer(
+                    node,
+                    from,
+                    Message::TierCommitted(is_accepted.then_some(index)),
+                );
+            }
             (Turn::Death(from, _), Reply::DeathNoted(response)) => {
                 self.answer(node, from, Message::DeathNoted(Ok(response)));
             }
@@ -439,6 +457,7 @@ impl Cluster {
             Turn::Register(from, _) => (from, Message::Registered(Err(code))),
             Turn::Death(from, _) => (from, Message::DeathNoted(Err(code))),
             Turn::Heartbeat(from, _) => (from, Message::Heard(Err(code))),
+            Turn::CommitTier(from, _) => (from, Message::TierCommitted(None)),
             Turn::Alter(from, _) => (from, Message::Altered(Err(code))),
             Turn::Upkeep(tick) => {
                 let what = format!("{tick:?} is refused: {code:?}");

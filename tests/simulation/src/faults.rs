@@ -34,6 +34,8 @@ impl Cluster {
             (Fault::Handover, faults.handover_every),
             (Fault::Isolate, faults.isolate_every),
             (Fault::Lone, faults.lone_every),
+            (Fault::StoreOutage, faults.store_outage_every),
+            (Fault::Tiering, faults.tiering_every),
         ] {
             self.plan_fault(fault, every);
         }
@@ -103,6 +105,12 @@ impl Cluster {
             Fault::Handover => self.strike_handover(node),
             Fault::Isolate => self.isolate(node),
             Fault::Lone => self.strike_alone(node),
+            Fault::StoreOutage => {
+                let length = self.dice.below(every);
+                self.note(format_args!("the store is down for {length}"));
+                self.store.down_until = self.now + length;
+            }
+            Fault::Tiering => self.strike_tiering(),
         }
     }
 
@@ -328,12 +336,16 @@ impl Cluster {
             if partition.offline_reason().is_some() || !partition.high_watermark_is_known() {
                 continue;
             }
-            let (start, end) = (partition.log().log_start(), partition.high_watermark());
+            let (start, end) = (partition.log_start(), partition.high_watermark());
             let to = start.get() + end.get().saturating_sub(start.get()) * share / 100;
             // A deletion that fails half-way may have deleted some records.
             let name = Name(partition.key());
             self.note(format_args!("{node} trims {name} to {to}"));
             self.oracle.on_trimmed(partition.key(), to);
+            if partition.uses_tier() {
+                self.trim_tier(node, &partition, Offset::new(to));
+                continue;
+            }
             let _ = partition.log().trim_prefix(Offset::new(to));
             partition.announce_log_start();
             self.touched.push((node, partition.key()));
@@ -345,6 +357,7 @@ impl Cluster {
         self.note(format_args!("faults are over"));
         self.network.mend_all();
         self.quorum.frozen_until = 0;
+        self.store.down_until = 0;
         for node in 0..self.nodes.len() {
             self.nodes[node].paused_until = 0;
             self.nodes[node].held_back_until = 0;

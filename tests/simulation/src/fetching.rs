@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{FetchRequest, FetchResponse};
 use highwater_replica::fetch::Fetch;
 use highwater_replica::fetcher::{Fetcher, Next, Received, Sent, Situation};
@@ -250,6 +251,9 @@ impl Cluster {
             );
             let (start, end) = (replica.log().log_start(), replica.log().end());
             let took = matches!(applied.outcome, Followed::Took | Followed::Failed(_));
+            self.oracle.tier_use.resumes +=
+                usize::from(one.result.error == ErrorCode::OffsetTiered && start > before);
+            let took = took && one.result.error != ErrorCode::OffsetTiered;
             let taken_in = TakenIn {
                 restarted: start < before || (start == end && (start != before || may_begin_anew)),
                 records: if took {

@@ -13,6 +13,7 @@
 //! - `counters` what clients see of coordinators: G8, G9
 //! - `groups` consumer groups and their offsets: G1, G2, G3, G5, G6, G8
 //! - `transactions` X1 to X9
+//! - `tiers` tiered storage: Y1 to Y6
 //! - `liveness` recovery after all faults: R17, R18, R19
 
 mod compaction;
@@ -25,11 +26,13 @@ mod producers;
 mod records;
 mod sessions;
 mod standing;
+mod tiers;
 mod transactions;
 mod watermark;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use highwater_protocol::ids::{
     BrokerEpoch, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence,
 };
@@ -37,6 +40,8 @@ use highwater_protocol::messages::IsrProposal;
 use highwater_protocol::record_batch::{BatchHeader, batch_crc};
 use highwater_replica::key::Key;
 use highwater_storage::{Durability, Log};
+
+pub use tiers::TierUse;
 
 /// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,6 +129,7 @@ pub(crate) struct Truth {
     transactions: transactions::History,
     /// The leader epoch that began with the last unclean election. `u32::MAX`: the election is under way.
     unclean_epoch: u32,
+    stored: tiers::Stored,
 }
 
 /// See the module.
@@ -158,6 +164,9 @@ pub(crate) struct Oracle {
     pub(crate) fenced_early: usize,
     /// What is known about transactions in all partitions.
     decisions: transactions::Decisions,
+    /// Every object that a broker has sent to the store.
+    objects: BTreeMap<String, Bytes>,
+    pub(crate) tier_use: TierUse,
 }
 
 impl Oracle {

@@ -16,6 +16,7 @@
 //! - `transactor` producers with transactions; `verification` the leaders' questions to coordinators; `markers` the ends of
 //!   transactions in partitions
 //! - `cleaner` the compaction of logs; `journal` the journals of brokers
+//! - `tiering` tiered storage on brokers; `store` its object store
 //! - `coordinators` the coordinators on brokers; `members` consumer groups; `counters` a small state machine in place of
 //!   the groups, whose clients notice more
 //! - `faults` the faults; `lone_faults` one at a time, with limits on its effect; `watch` and `invariants` the checks
@@ -47,6 +48,8 @@ mod replicas;
 mod replication;
 mod schedule;
 mod serving;
+mod store;
+mod tiering;
 pub mod trace;
 mod transactor;
 mod verification;
@@ -55,7 +58,7 @@ mod witnesses;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-pub use invariants::Violation;
+pub use invariants::{TierUse, Violation};
 pub use journal::JournalUse;
 
 use cluster::Cluster;
@@ -95,6 +98,8 @@ pub struct Outcome {
     pub fenced_early: usize,
     /// What the journals have done.
     pub journal: JournalUse,
+    /// What tiered storage has done.
+    pub tier: TierUse,
     /// Elapsed virtual time in ms.
     pub virtual_ms: u64,
 }
@@ -152,6 +157,7 @@ pub fn run_plan(seed: u64, plan: Plan, is_printed: bool) -> Outcome {
         compacted: cluster.oracle.compacted,
         fenced_early: cluster.oracle.fenced_early,
         journal: cluster.journal_use(),
+        tier: cluster.oracle.tier_use,
         virtual_ms: cluster.now,
     }
 }

@@ -75,6 +75,9 @@ fn main() -> ExitCode {
                 outcome.trace_lines,
                 outcome.trace_hash
             );
+            if arguments.focus == Some(Focus::Tiers) {
+                println!("{:?}", outcome.tier);
+            }
         }
         if outcome.violation.is_some() {
             failures += 1;
@@ -115,6 +118,7 @@ fn break_rule(name: &str) -> bool {
     use highwater_coordination::transactions::mutant as transactions;
     use highwater_replica::mutant as replica;
     use highwater_storage::mutant as storage;
+    use highwater_tier::mutant as tier;
     fn among<M: Copy + std::fmt::Debug>(name: &str, all: &[M], switch_on: fn(Option<M>)) -> bool {
         let found = all.iter().find(|mutant| format!("{mutant:?}") == name);
         switch_on(found.copied());
@@ -125,4 +129,5 @@ fn break_rule(name: &str) -> bool {
         || among(name, &transactions::Mutant::ALL, transactions::switch_on)
         || among(name, &replica::Mutant::ALL, replica::switch_on)
         || among(name, &storage::Mutant::ALL, storage::switch_on)
+        || among(name, &tier::Mutant::ALL, tier::switch_on)
 }

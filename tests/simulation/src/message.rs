@@ -8,14 +8,15 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{
     Acks, AlterPartitionRequest, AlterPartitionResponse, BrokerHeartbeatRequest,
-    BrokerHeartbeatResponse, CommitInTransaction, FencedMarkersRequest, FetchRequest,
-    FetchResponse, Isolation, RegisterBrokerRequest, RegisterBrokerResponse, ReportDeathRequest,
-    ReportDeathResponse, WriteMarkersResponse,
+    BrokerHeartbeatResponse, CommitInTransaction, CommitTierRequest, FencedMarkersRequest,
+    FetchRequest, FetchResponse, Isolation, RegisterBrokerRequest, RegisterBrokerResponse,
+    ReportDeathRequest, ReportDeathResponse, WriteMarkersResponse,
 };
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::counters::{CounterReply, CounterRequest};
 use highwater_replica::key::Key;
 
+use crate::store;
 use crate::witnesses::{Ping, Question, Testimony};
 
 /// A partition in the trace.
@@ -29,6 +30,8 @@ impl std::fmt::Display for Name {
 
 /// Addresses from this number on belong to clients, lower ones to brokers.
 pub(crate) const CLIENTS: usize = 100;
+/// The address of the object store, after those of all clients.
+pub(crate) const STORE: usize = 999;
 
 /// A message in transit.
 #[derive(Debug, Clone)]
@@ -90,6 +93,11 @@ pub(crate) enum Message {
     Transacted(Result<Box<transactions::Reply>, ErrorCode>),
     WriteMarkers(FencedMarkersRequest),
     MarkersWritten(WriteMarkersResponse),
+    ToStore(store::Request),
+    FromStore(store::Answer),
+    CommitTier(CommitTierRequest),
+    /// The index of the metadata that shows the commit; `None` if it was refused.
+    TierCommitted(Option<usize>),
 }
 
 impl Message {
@@ -150,6 +158,11 @@ impl Message {
             Self::Transacted(_) => "transacted",
             Self::WriteMarkers(_) => "write markers",
             Self::MarkersWritten(_) => "markers written",
+            Self::ToStore(_) => "request to the store",
+            Self::FromStore(_) => "answer of the store",
+            Self::CommitTier(_) => "commit tier",
+            Self::TierCommitted(Some(_)) => "tier committed",
+            Self::TierCommitted(None) => "tier not committed",
         }
     }
 }

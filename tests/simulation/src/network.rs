@@ -68,8 +68,8 @@ impl Network {
         };
         for _ in 0..copies {
             let lost = match envelope.body {
-                Message::Altered(_) => faults.lost_decisions,
-                Message::Alter(_) => faults.lost_proposals,
+                Message::Altered(_) | Message::TierCommitted(_) => faults.lost_decisions,
+                Message::Alter(_) | Message::CommitTier(_) => faults.lost_proposals,
                 _ => 0,
             };
             let mut delay = 1 + dice.below(faults.delay_ms);

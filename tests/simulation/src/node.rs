@@ -20,8 +20,8 @@ use highwater_protocol::ids::{
 };
 use highwater_protocol::messages::{
     Acks, AlterPartitionRequest, AlterPartitionResponse, BrokerHeartbeatRequest,
-    BrokerHeartbeatResponse, ConfigChange, CoordinatorKind, IsrProposal, RegisterBrokerRequest,
-    RegisterBrokerResponse, ReportDeathRequest, ReportDeathResponse,
+    BrokerHeartbeatResponse, CommitTierRequest, ConfigChange, CoordinatorKind, IsrProposal,
+    RegisterBrokerRequest, RegisterBrokerResponse, ReportDeathRequest, ReportDeathResponse,
 };
 use highwater_replica::counters::Counters;
 use highwater_replica::key::Key;
@@ -121,6 +121,7 @@ pub(crate) enum Turn {
     Death(Sender, ReportDeathRequest),
     Heartbeat(Sender, BrokerHeartbeatRequest),
     Alter(Sender, AlterPartitionRequest),
+    CommitTier(Sender, CommitTierRequest),
     /// A suspect, and the witnesses that have given it up.
     Silence(Suspicion, Vec<Incarnation>),
     Upkeep(Tick),
@@ -134,6 +135,8 @@ pub(crate) enum Reply {
     DeathNoted(ReportDeathResponse),
     Heard(Judged),
     Altered(AlterPartitionResponse),
+    /// Whether the commit was accepted.
+    TierCommitted(bool),
     Ticked(Ticked),
     Nothing,
 }
@@ -149,6 +152,7 @@ pub(crate) enum Operation {
     Elect { key: Key, node: NodeId },
     Drain { node: NodeId, drain: bool },
     Unclean { key: Key },
+    DropTier { topic: String },
     CreateCoordinators { kind: CoordinatorKind },
 }
 

@@ -7,6 +7,10 @@ use highwater_protocol::messages::{ConfigEntry, CoordinatorKind};
 use highwater_storage::Durability;
 use highwater_storage::sim_disk::Dice;
 
+mod tiers;
+
+pub use tiers::TierPlan;
+
 /// The plan of one run.
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -53,6 +57,8 @@ pub struct Plan {
     pub older_brokers: usize,
     /// How logs are compacted.
     pub cleaning: Cleaning,
+    /// Tiered storage. Only [`Focus::Tiers`] has it.
+    pub tiering: Option<TierPlan>,
     /// An invariant that is not checked, to see what follows from its violation.
     pub unchecked: Option<&'static str>,
 }
@@ -200,6 +206,10 @@ pub struct Faults {
     pub isolate_every: u64,
     /// A single fault happens if the cluster has recovered from the last one. No other fault may be enabled.
     pub lone_every: u64,
+    /// The store of tiered storage is down for a while.
+    pub store_outage_every: u64,
+    /// An operator changes `tiered`, or drops the tier of a topic.
+    pub tiering_every: u64,
     /// Maximum extra time that the commit of an early fencing takes, in ms.
     pub fencing_ms: u64,
     /// Maximum time for which a process or machine stays down or suspended, in ms.
@@ -233,6 +243,8 @@ pub enum Focus {
     Silences,
     /// A calm network and one fault at a time, whose effect is limited.
     LoneFaults,
+    /// Tiered storage with a faulty store.
+    Tiers,
 }
 
 impl Plan {
@@ -285,6 +297,7 @@ impl Plan {
                 tombstones_ms: [0, 100, 500][of_cleaning.below(3) as usize],
                 lag_max_ms: [50, 300, 10_000][of_cleaning.below(3) as usize],
             },
+            tiering: None,
             unchecked: None,
         };
         plan.add_operators(seed);
@@ -401,6 +414,7 @@ impl Plan {
                 plan.faults.down_ms = 100;
             }
             Focus::Handovers => plan.add_handovers(&mut dice),
+            Focus::Tiers => plan.add_tiers(&mut dice),
             Focus::NoWitnesses => {}
             Focus::Silences => plan.add_silences(&mut dice),
             Focus::LoneFaults => {

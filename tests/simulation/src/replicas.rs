@@ -8,7 +8,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use highwater_config::BrokerConfig;
 use highwater_coordination::cluster_image::ClusterImage;
-use highwater_replica::fetch::{FetchSessions, Fetches};
+use highwater_replica::fetch::{FetchSessions, Fetches, TierReads};
 use highwater_replica::following::Following;
 use highwater_replica::key::Key;
 use highwater_replica::leaders::Leaders;
@@ -23,6 +23,7 @@ use crate::fetching::Link;
 use crate::message::Name;
 use crate::node::{incarnation, node_id, number_of};
 use crate::plan::Plan;
+use crate::tiering::Tiering;
 
 /// Maximum number of record bytes in a response.
 const FRAME_BYTES_MAX: u32 = 1 << 20;
@@ -41,6 +42,7 @@ pub(crate) struct Replicas {
     pub(crate) sessions: FetchSessions,
     /// The metadata that has been fully applied.
     pub(crate) published: ArcSwap<ClusterImage>,
+    pub(crate) tiering: Option<Tiering>,
 }
 
 impl Replicas {
@@ -69,6 +71,7 @@ impl Replicas {
             led: BTreeMap::new(),
             sessions: FetchSessions::default(),
             published: ArcSwap::default(),
+            tiering: plan.tiering.map(|plan| Tiering::new(plan, node, life)),
         }
     }
 
@@ -84,6 +87,11 @@ impl Replicas {
             bytes_max: FRAME_BYTES_MAX,
             lag_time_max: Duration::from_millis(plan.lag_ms),
             skips_empty_batches: false,
+            tier: self
+                .tiering
+                .as_ref()
+                .map(|tiering| &*tiering.shared as &dyn TierReads),
+            reader: 0,
         }
     }
 

@@ -83,6 +83,10 @@ pub(crate) enum Timer {
     Load(CoordinatorKind, PartitionId),
     /// The coordinator of a transaction is asked again to add a partition.
     Verify(u64),
+    /// Keepers do what is due.
+    Tier,
+    /// A step of tiered storage waits no longer for this call.
+    TierWait(u64),
 }
 
 /// A kind of fault.
@@ -108,6 +112,8 @@ pub(crate) enum Fault {
     Handover,
     Isolate,
     Lone,
+    StoreOutage,
+    Tiering,
 }
 
 /// See the module.

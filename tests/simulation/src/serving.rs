@@ -118,11 +118,31 @@ impl Cluster {
         offset: Offset,
         isolation: Isolation,
     ) {
+        let answer = self.serve_read(node, from.0, key, offset, isolation);
+        self.answer(node, from, Message::Records(answer));
+    }
+
+    /// The records for a reader, and the log start.
+    pub(crate) fn serve_read(
+        &mut self,
+        node: usize,
+        reader: usize,
+        key: Key,
+        mut offset: Offset,
+        isolation: Isolation,
+    ) -> Result<(Bytes, Offset), ErrorCode> {
+        let tiered = self.plan.tiering.and_then(|_| self.replica(node, key));
+        if let Some(replica) = &tiered {
+            // Sets the clock of the cache.
+            self.tiering(node);
+            offset = offset.max(replica.log_start());
+        }
         let now = self.moment(node);
         let bytes_max = 200 + self.dice.below(2000) as u32;
         let request = read_request(key, offset, isolation, bytes_max);
         let process = self.nodes[node].running();
-        let fetches = process.replicas.fetches(&self.plan, node);
+        let mut fetches = process.replicas.fetches(&self.plan, node);
+        fetches.reader = reader as u64;
         let answer = fetches.answer(request, now).map(|mut fetch| {
             fetch.bring_in();
             fetch.finish(fetches.sessions).topics
@@ -149,7 +169,15 @@ impl Cluster {
         if let Ok((records, _)) = &answer {
             self.oracle.on_shown(key, records);
         }
-        self.answer(node, from, Message::Records(answer));
+        if let Some(replica) = &tiered {
+            let records = answer
+                .as_ref()
+                .map(|(records, _)| records)
+                .map_err(|code| *code);
+            self.oracle.on_tier_read(replica, offset, records);
+            self.run_tasks(node);
+        }
+        answer
     }
 }
 

@@ -80,6 +80,13 @@ impl Cluster {
                 && process.broker_epoch == Oracle::registration(&image, *member);
             if is_this_life && !process.is_offline(key) {
                 self.oracle.check_complete(key, *member);
+                // After an unclean election, the log is made to agree with the tier when its replica takes over.
+                if self.plan.tiering.is_some()
+                    && let Some(replica) = process.replicas.partitions.online_one(key)
+                    && (!partition.recovering || replica.leads_in() == Some(partition.leader_epoch))
+                {
+                    self.oracle.check_tier_member(number_of(*member), &replica);
+                }
             }
         }
     }

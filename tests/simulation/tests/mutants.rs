@@ -36,6 +36,7 @@ use highwater_replica::mutant::{self as replica, Mutant as ReplicaMutant};
 use highwater_simulation::plan::{Focus, Plan};
 use highwater_simulation::run_plan;
 use highwater_storage::mutant::{self as storage, Mutant as StorageMutant};
+use highwater_tier::mutant::{self as tier, Mutant as TierMutant};
 
 /// Each mutant must be detected within this number of seeds.
 const SEEDS: u64 = 200;
@@ -89,6 +90,25 @@ const OF_TRANSACTIONS: [TransactionMutant; 7] = [
     TransactionMutant::NothingHeld,
 ];
 
+/// The rules of tiered storage that the simulation reaches. `tests/mutants` names a test for each of the others.
+const OF_TIERS: [TierMutant; 7] = [
+    TierMutant::UploadBeyondStable,
+    TierMutant::NamesRepeat,
+    TierMutant::SweepRunningRound,
+    TierMutant::CopyAppendedPastSettled,
+    TierMutant::TrimMakesNoRound,
+    TierMutant::BlockNotVerified,
+    TierMutant::TierHidesAborted,
+];
+
+/// The same for the replicas of tiered partitions.
+const OF_TIERED_REPLICAS: [ReplicaMutant; 4] = [
+    ReplicaMutant::EvictedBeforeCommit,
+    ReplicaMutant::ResumedWithoutProducers,
+    ReplicaMutant::UnconfirmedFollowerContinued,
+    ReplicaMutant::TakeOverIgnoresTier,
+];
+
 #[test]
 fn every_broken_rule_is_noticed_within_200_seeds() {
     // Here, because a mutant is on for the whole process.
@@ -106,6 +126,7 @@ fn every_broken_rule_is_noticed_within_200_seeds() {
             Mutant::LeaseOutlastsVouch
             | Mutant::VouchedAfterGivingUp
             | Mutant::OneWitnessSuffices => Some(Focus::Silences),
+            Mutant::TierCommitUnfenced => Some(Focus::Tiers),
             Mutant::OwnPauseCounts => Some(Focus::LoneFaults),
             _ => None,
         };
@@ -138,6 +159,12 @@ fn every_broken_rule_is_noticed_within_200_seeds() {
             _ => Focus::Transactions,
         };
         unnoticed.extend(survivor(mutant, transactions::switch_on, Some(focus)));
+    }
+    for mutant in OF_TIERS {
+        unnoticed.extend(survivor(mutant, tier::switch_on, Some(Focus::Tiers)));
+    }
+    for mutant in OF_TIERED_REPLICAS {
+        unnoticed.extend(survivor(mutant, replica::switch_on, Some(Focus::Tiers)));
     }
     assert!(
         unnoticed.is_empty(),

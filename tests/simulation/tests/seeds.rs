@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use highwater_simulation::plan::{Focus, Plan};
-use highwater_simulation::{Outcome, run, run_plan};
+use highwater_simulation::{Outcome, TierUse, run, run_plan};
 
 /// Number of seeds, unless `SIMULATION_SEEDS` names others, such as `1000..5000`.
 const SEEDS: u64 = 100;
@@ -14,6 +14,8 @@ const SEEDS: u64 = 100;
 const SEEDS_TWICE_MAX: u64 = 20;
 /// One in this many seeds is also run with each focus on witnesses.
 const SEEDS_PER_FOCUSED: u64 = 25;
+/// One in this many is run with tiered storage.
+const SEEDS_PER_TIERED: u64 = 12;
 
 fn seeds() -> Range<u64> {
     let named = std::env::var("SIMULATION_SEEDS").ok();
@@ -115,6 +117,33 @@ fn no_broker_that_is_fenced_early_has_a_lease() {
 fn a_lone_fault_moves_only_a_dead_leader_and_does_so_quickly() {
     let plan_of = |seed| Plan::with(seed, Focus::LoneFaults);
     assert_early_fencings(plan_of, " --focus lone-faults");
+}
+
+#[test]
+fn no_seed_with_tiered_storage_breaks_a_rule() {
+    let seeds = seeds();
+    let count = ((seeds.end - seeds.start) / SEEDS_PER_TIERED).max(10);
+    let plan_of = |seed| Plan::with(seed, Focus::Tiers);
+    let outcomes = run_all(seeds.start..seeds.start + count, plan_of, " --focus tiers");
+    let assert_more = |what: &str, least: u64, of: fn(&TierUse) -> usize| {
+        let sum: usize = outcomes.iter().map(|one| of(&one.tier)).sum();
+        println!("{count} seeds with tiered storage: {sum} {what}");
+        assert!(sum as u64 > least, "too few {what}");
+    };
+    assert_more("rounds", 5 * count, |tier| tier.rounds);
+    assert_more("rounds of copies", 0, |tier| tier.copies);
+    assert_more("trims", 0, |tier| tier.trims);
+    assert_more("evictions", 2 * count, |tier| tier.evictions);
+    assert_more("resumes", count / 4, |tier| tier.resumes);
+    assert_more("cold reads", 5 * count, |tier| tier.cold_reads);
+    assert_more("deleted objects", count, |tier| tier.swept);
+    assert_more("recovered batches", 20 * count, |tier| tier.recovered);
+    assert_more("runs that healed without the store", 0, |tier| {
+        tier.has_healed_without_store.into()
+    });
+    let first = outcomes.iter().min_by_key(|one| one.seed).unwrap();
+    let again = run_plan(first.seed, plan_of(first.seed), false);
+    assert_eq!(first.trace_hash, again.trace_hash);
 }
 
 #[test]

@@ -63,7 +63,10 @@ impl Oracle {
             let (header, batch) = batch.map_err(|error| error.to_string())?;
             let fact = Fact::of(&header, batch);
             if !truth.is_compacted {
-                found.facts.push(fact);
+                // A gap in the tier, whose records were deleted before it was turned on.
+                let is_gap =
+                    header.is_filler() && fact.next <= truth.trimmed_to.min(truth.stored.reached);
+                found.facts.extend((!is_gap).then_some(fact));
                 continue;
             }
             let records = keyed_records(&header, batch)?;

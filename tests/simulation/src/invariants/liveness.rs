@@ -115,9 +115,11 @@ impl Cluster {
     }
 
     /// A short description of the state.
-    pub(crate) fn describe(&self) -> String {
+    pub(crate) fn describe(&mut self) -> String {
+        let mut text = self
+            .tier_backlog()
+            .map_or(String::new(), |backlog| backlog + "; ");
         let image = self.quorum.image();
-        let mut text = String::new();
         for (node, broker) in image.brokers() {
             let machine = &self.nodes[number_of(node)];
             let process = machine.process.as_ref();
@@ -184,7 +186,11 @@ impl Oracle {
                         .is_some_and(|(of, first, _)| (of, first) == (*writer, *sequence))
                 };
                 match offset {
-                    Some(offset) if offset.get() < shadow.start => false,
+                    Some(offset) if offset.get() < shadow.start => truth
+                        .stored
+                        .batches
+                        .get(&offset.get())
+                        .is_some_and(|fact| !has(fact)),
                     Some(offset) => !shadow.starting_at(offset.get()).is_some_and(has),
                     None => shadow.start == 0 && !shadow.batches.iter().any(has),
                 }

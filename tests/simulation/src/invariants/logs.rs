@@ -194,6 +194,8 @@ impl Oracle {
             }
             let before = last.map(|last| (last.epoch, last.base));
             let is_trimmed = self.truths.get(&key).is_some_and(|truth| truth.is_trimmed);
+            // The batch before the first one of a log may be in the store.
+            let may_be_first = (1..=self.truth(key).stored.reached).contains(&fact.base);
             let known = self
                 .truth(key)
                 .appended
@@ -203,7 +205,10 @@ impl Oracle {
             if known != *fact {
                 let what = format!("broker {node} has {fact:?}, its leader appended {known:?}");
                 self.broken("R4", what);
-            } else if known_before != before && !is_trimmed {
+            } else if known_before != before
+                && !is_trimmed
+                && !(may_be_first && known_before.and(before).is_none())
+            {
                 let what = format!(
                     "broker {node} has {fact:?} after {before:?}, others after {known_before:?}"
                 );

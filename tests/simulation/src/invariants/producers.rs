@@ -17,7 +17,7 @@ use highwater_protocol::record_batch::BatchHeader;
 use highwater_replica::key::Key;
 use highwater_replica::partition::Appended;
 
-use super::{Fact, Oracle, Writer};
+use super::{Fact, Oracle, Shadow, Writer};
 use crate::node::Waiting;
 
 /// The correct verdict on a batch, according to the log.
@@ -38,9 +38,25 @@ impl Oracle {
     fn producers_known_from(&self, key: Key) -> Option<u32> {
         match self.truths.get(&key) {
             Some(truth) if truth.is_trimmed => None,
+            // The elected log may have been restarted at the end of the tier.
+            Some(truth) if truth.is_unclean && truth.stored.reached > 0 => None,
             Some(truth) if truth.is_compacted => Some(truth.unclean_epoch),
             _ => Some(0),
         }
+    }
+
+    /// The batches of a replica and the stored ones before them, newest first.
+    fn both_tiers<'a>(
+        &'a self,
+        key: Key,
+        shadow: &'a Shadow,
+    ) -> impl Iterator<Item = &'a Fact> + Clone {
+        let stored = self
+            .truths
+            .get(&key)
+            .into_iter()
+            .flat_map(|truth| truth.stored.batches.range(..shadow.start));
+        stored.map(|(_, fact)| fact).chain(&shadow.batches).rev()
     }
 
     /// A batch was appended to a log.
@@ -52,7 +68,7 @@ impl Oracle {
         let Some((from, shadow)) = self.producers_known_from(key).zip(shadow) else {
             return;
         };
-        let others = shadow.batches.iter().rev().skip(1);
+        let others = self.both_tiers(key, shadow).skip(1);
         let others = others.take_while(|fact| fact.epoch >= from);
         let mut own = others.filter(|fact| fact.producer.is_some_and(|((of, _), ..)| of == id));
         let Some(((_, last_epoch), ..)) = own.clone().find_map(|fact| fact.producer) else {
@@ -62,6 +78,7 @@ impl Oracle {
         let last = own
             .find(|fact| !fact.is_marker())
             .and_then(|fact| fact.producer);
+        drop(own);
         let last = last.filter(|((_, of), ..)| *of == epoch);
         // An unclean election may have lost the batches before or after a marker, which says nothing about their numbers.
         if last.is_none() && epoch == last_epoch && self.is_unclean(key) {
@@ -90,7 +107,7 @@ impl Oracle {
         let Some(shadow) = self.shadows.get(&(node, key)) else {
             return Some(Verdict::Append);
         };
-        let batches = shadow.batches.iter().rev();
+        let batches = self.both_tiers(key, shadow);
         let own = batches
             .take_while(|fact| fact.epoch >= from)
             .filter_map(|fact| {

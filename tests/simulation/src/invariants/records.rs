@@ -135,6 +135,15 @@ impl Oracle {
             Err(error) => return self.broken("R8", format!("a reader got no batch: {error}")),
         };
         let truth = self.truth(key);
+        if let Some(stored) = facts
+            .iter()
+            .find_map(|fact| truth.stored.contradiction(fact))
+        {
+            return self.broken(
+                "Y4",
+                format!("a reader was shown {facts:?}, {stored:?} is stored"),
+            );
+        }
         if truth.is_unclean {
             return;
         }

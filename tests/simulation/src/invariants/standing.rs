@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_coordination::cluster_image::{BrokerImage, ClusterImage};
+use highwater_coordination::cluster_image::{BrokerImage, ClusterImage, PartitionImage};
 use highwater_protocol::ids::TopicId;
 use highwater_replica::key::Key;
 use highwater_storage::Durability;
@@ -65,8 +65,13 @@ impl Oracle {
             }
             let was = partition_in(before, key);
             let goes_back = was.is_some_and(|was| {
+                // The pointer has its own rounds.
+                let same_tier = PartitionImage {
+                    tier: now.tier.clone(),
+                    ..was.clone()
+                };
                 was.leader_epoch > now.leader_epoch
-                    || (was != now && was.partition_epoch >= now.partition_epoch)
+                    || (same_tier != *now && was.partition_epoch >= now.partition_epoch)
             });
             if goes_back {
                 self.broken("R4", format!("{was:?} becomes {now:?}"));

@@ -43,6 +43,10 @@ impl Oracle {
         let Some(leader) = leader else {
             return;
         };
+        // A leader that takes over knows that the stored records are committed.
+        if now <= self.truth(key).stored.reached {
+            return;
+        }
         // The first check after a start sees the stored high watermark, which has not moved.
         if before == 0 && now == leader.high_watermark().get() && !leader.high_watermark_is_known()
         {
