@@ -204,6 +204,13 @@ impl Cluster {
             Arc::clone(&process.image),
             process.replicas.partitions.online(),
         );
+        if self.dice.one_in(3) {
+            // In a tiered log, this only finishes an old segment.
+            for partition in online.iter().filter(|one| one.uses_tier()) {
+                let _ = partition.apply_retention(self.wall(node));
+                self.touched.push((node, partition.key()));
+            }
+        }
         let tiering = self.tiering(node);
         tiering
             .keepers
