@@ -225,9 +225,10 @@ impl Host for SimHost {
 
     async fn commit(&self, commit: TierCommit, _is_urgent: bool) -> Result<(), Refusal> {
         let answer = self.wait(Wait::Commit(commit)).await;
-        answer
-            .map(drop)
-            .ok_or_else(|| Refusal::new(ErrorCode::NotController, "refused or timed out"))
+        answer.map(drop).ok_or_else(|| Refusal {
+            code: ErrorCode::NotController,
+            message: "refused or timed out".to_owned(),
+        })
     }
 
     async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
