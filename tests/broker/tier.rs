@@ -1,6 +1,7 @@
 //! Tiered storage on embedded brokers, with a directory as the store.
 
 mod life;
+mod owners;
 mod reads;
 mod settings;
 

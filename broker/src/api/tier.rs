@@ -28,7 +28,7 @@ impl Handle for DescribeTierRequest {
     }
 }
 
-/// Waits for evictions that are under way.
+/// Looks at every replica, which is too much for a network thread.
 pub(crate) fn describe(shared: &Shared, topic: Option<TopicId>) -> DescribeTierResponse {
     let (tier, mut keepers) = (&shared.tier, shared.tier.keepers());
     keepers.retain(|keeper| topic.is_none_or(|topic| topic == keeper.partition().topic_id()));
@@ -50,7 +50,7 @@ pub(crate) fn describe(shared: &Shared, topic: Option<TopicId>) -> DescribeTierR
 
 fn store_problem(shared: &Shared, is_needed: bool) -> Option<String> {
     match shared.tier.host() {
-        Some(host) => host.store.problem(),
+        Some(host) => host.store.problem().or_else(|| shared.tier.owner.problem()),
         None => is_needed.then(|| NO_STORE.to_owned()),
     }
 }

@@ -144,6 +144,11 @@ impl Tier {
         kept.filter_map(|one| self.keeper(one.key())).collect()
     }
 
+    /// Forgets what the keepers know about the store.
+    pub(crate) fn reset_keepers(&self) {
+        self.keepers.lock().clear();
+    }
+
     /// Frees the keepers and manifests of replicas that are gone.
     pub(crate) fn forget_retired(&self) {
         self.keepers.lock().retain(|key, keeper| {

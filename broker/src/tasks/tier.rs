@@ -1,8 +1,10 @@
 //! The tasks of tiered storage. They start when the cluster first has a tiered topic, and end with the tier's runtime.
 //!
-//! - `keepers` uploads, retention and eviction; `loads` for readers; `purges` of deleted topics; `catalog` for recovery
+//! - `keepers` uploads, retention and eviction; `loads` for readers; `purges` of deleted topics
+//! - `claims` to the store; `catalog` for recovery
 
 mod catalog;
+mod claims;
 mod keepers;
 mod loads;
 mod purges;
@@ -62,6 +64,7 @@ async fn start_when_needed(shared: &Arc<Shared>) {
     let Some(store) = &shared.tier.any_host.store.url else {
         return error!("the cluster has tiered topics, but {NO_STORE}");
     };
+    spawn::on(&runtime, claims::run(Arc::clone(shared)));
     spawn::on(&runtime, catalog::run(Arc::clone(shared)));
     spawn::on(&runtime, loads::run(Arc::clone(shared)));
     spawn::on(&runtime, purges::run(Arc::clone(shared)));

@@ -18,6 +18,18 @@ pub enum Credentials {
     Platform,
 }
 
+impl Credentials {
+    /// `environment`, `platform`, or else the path of a file.
+    #[must_use]
+    pub fn named(source: &str) -> Self {
+        match source {
+            "environment" => Self::Environment,
+            "platform" => Self::Platform,
+            path => Self::File(path.into()),
+        }
+    }
+}
+
 /// The text of a file of variables, or `None` for the environment.
 pub(crate) struct Variables(Option<Secret>);
 

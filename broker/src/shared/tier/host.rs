@@ -94,7 +94,7 @@ impl Host for BrokerHost {
     }
 
     async fn confirm_owner(&self) -> Result<(), StoreError> {
-        self.owner.confirm(self).await
+        self.owner.confirm(self).await.map(drop)
     }
 
     fn is_owner(&self) -> bool {

@@ -98,11 +98,7 @@ fn options(config: &TierConfig) -> Options {
             .trust_file
             .clone()
             .or_else(Options::system_trust_file),
-        credentials: match config.credentials.as_str() {
-            "environment" => Credentials::Environment,
-            "platform" => Credentials::Platform,
-            path => Credentials::File(path.into()),
-        },
+        credentials: Credentials::named(&config.credentials),
         allow_http: config.allow_http == Switch::On,
         patience: config.timeout,
     }

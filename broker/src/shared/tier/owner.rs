@@ -1,0 +1,141 @@
+//! What this broker knows about the owner of the store. It writes, deletes and evicts only while that is its cluster.
+
+use std::time::Duration;
+
+use highwater_config::TierConfig;
+use highwater_protocol::ids::{ClusterId, QuorumGeneration, Timestamp};
+use highwater_tier::StoreError;
+use highwater_tier::owner::{self, Claim, Standing};
+use parking_lot::Mutex;
+
+use super::BrokerHost;
+use crate::cluster::identity::Identity;
+use crate::cluster::lease::BootTime;
+
+const UNCLAIMED: &str = "the store has no claim of this cluster: make sure that `tier.store` is the same store on all brokers, \
+    that it is mounted, and that they may write to it";
+
+/// How long the controller may take to claim a store before that is a problem.
+const CLAIM_WITHIN: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(crate) struct Owner {
+    cluster: ClusterId,
+    generation: QuorumGeneration,
+    /// How long a look counts as recent.
+    pub(crate) interval: Duration,
+    /// One look at a time, so an older result never replaces a newer one.
+    turn: tokio::sync::Mutex<()>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The result of the latest look that succeeded, and when it began.
+    seen: Option<(Standing, BootTime)>,
+    unclaimed_since: Option<BootTime>,
+    catalog_time: Option<Timestamp>,
+    catalog_error: Option<String>,
+}
+
+impl Owner {
+    pub(super) fn new(identity: &Identity, config: &TierConfig) -> Self {
+        Self {
+            cluster: identity.cluster_id,
+            generation: identity.quorum,
+            interval: config.catalog_interval / 5,
+            turn: tokio::sync::Mutex::default(),
+            state: Mutex::default(),
+        }
+    }
+
+    /// `None` before the first look. A store that fails changes nothing.
+    pub(crate) fn standing(&self) -> Option<Standing> {
+        self.state.lock().seen.map(|(standing, _)| standing)
+    }
+
+    pub(crate) fn is_owner(&self) -> bool {
+        matches!(self.standing(), Some(Standing::Ours(_)))
+    }
+
+    pub(crate) fn is_owned_elsewhere(&self) -> bool {
+        matches!(self.standing(), Some(Standing::Foreign(_)))
+    }
+
+    /// Why a store that answers, and has no other owner, is not in order.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let state = self.state.lock();
+        let overdue = state
+            .unclaimed_since
+            .filter(|since| since.elapsed() > CLAIM_WITHIN.min(5 * self.interval));
+        overdue
+            .map(|_| UNCLAIMED.to_owned())
+            .or_else(|| state.catalog_error.clone())
+    }
+
+    /// When this broker last wrote the catalog.
+    pub(crate) fn catalog_time(&self) -> Option<Timestamp> {
+        self.state.lock().catalog_time
+    }
+
+    /// Notes when the catalog was written, that this broker need not write it, or why it could not.
+    pub(crate) fn on_catalog(&self, outcome: Result<Option<Timestamp>, String>) {
+        let mut state = self.state.lock();
+        state.catalog_error = outcome.clone().err();
+        state.catalog_time = outcome.ok().flatten().or(state.catalog_time);
+    }
+
+    /// Reads the claims.
+    pub(crate) async fn look(&self, host: &BrokerHost) -> Result<Standing, StoreError> {
+        self.look_within(host, Duration::ZERO).await
+    }
+
+    async fn look_within(
+        &self,
+        host: &BrokerHost,
+        age_max: Duration,
+    ) -> Result<Standing, StoreError> {
+        let _turn = self.turn.lock().await;
+        let seen = self.state.lock().seen;
+        if let Some((standing, _)) = seen.filter(|(_, at)| at.elapsed() < age_max) {
+            return Ok(standing);
+        }
+        let began = BootTime::now();
+        let standing = Standing::of(&owner::newest(host).await?, self.cluster, self.generation);
+        let mut state = self.state.lock();
+        state.seen = Some((standing, began));
+        state.unclaimed_since = matches!(standing, Standing::Unclaimed | Standing::Inherited)
+            .then(|| state.unclaimed_since.unwrap_or(began));
+        Ok(standing)
+    }
+
+    /// The claim of this cluster, if a recent look has shown that it holds.
+    pub(crate) async fn confirm(&self, host: &BrokerHost) -> Result<Claim, StoreError> {
+        match self.look_within(host, self.interval).await? {
+            Standing::Ours(claim) => Ok(claim),
+            Standing::Foreign(claim) => Err(StoreError::Failed(format!(
+                "the store is owned by another cluster ({}): run `highwater doctor`",
+                claim.cluster
+            ))),
+            _ => Err(StoreError::Failed(UNCLAIMED.to_owned())),
+        }
+    }
+
+    /// Claims the store unless it has an owner.
+    pub(crate) async fn claim(&self, host: &BrokerHost) -> Result<Standing, StoreError> {
+        let newest = owner::newest(host).await?;
+        if let Standing::Unclaimed | Standing::Inherited =
+            Standing::of(&newest, self.cluster, self.generation)
+        {
+            owner::claim_after(host, &newest, self.cluster, self.generation).await?;
+        }
+        self.look(host).await
+    }
+
+    /// Claims the store, whoever owns it.
+    pub(crate) async fn take_over(&self, host: &BrokerHost) -> Result<Claim, StoreError> {
+        owner::take_over(host, self.cluster, self.generation).await?;
+        self.look(host).await?;
+        self.confirm(host).await
+    }
+}

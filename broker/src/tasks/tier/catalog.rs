@@ -1,0 +1,165 @@
+//! The controller's broker writes the catalog: soon after topics change, and at every interval. It does so even if nothing has
+//! changed, because a fresh catalog tells a recovery that this cluster is alive.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use highwater_config::RESTORE_ID;
+use highwater_coordination::cluster_image::ClusterImage;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{NodeId, Timestamp};
+use highwater_protocol::messages as m;
+use highwater_tier::TierError;
+use highwater_tier::catalog::{self, Catalog};
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+
+use crate::api::cluster_client::ClusterClient;
+use crate::shared::Shared;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Few enough that their offsets fit into one response.
+const GROUPS_AT_ONCE: usize = 32;
+
+/// Changes with the topics and their settings, but not with leaders and pointers.
+fn digest(image: &ClusterImage) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for topic in image.topics() {
+        (topic.id, &topic.configs, topic.partitions.len()).hash(&mut hasher);
+    }
+    hasher.finish()
+}
+
+/// Never returns.
+pub(super) async fn run(shared: Arc<Shared>) {
+    let (owner, interval) = (&shared.tier.owner, shared.config.tier.catalog_interval);
+    let client = ClusterClient::new(&shared, &Handle::current());
+    let mut last: Option<(u64, Instant)> = None;
+    loop {
+        sleep(CHECK_INTERVAL.min(interval / 10)).await;
+        if shared.controller.term().is_err() || !owner.is_owner() {
+            owner.on_catalog(Ok(None));
+            continue;
+        }
+        let (topics, began) = (digest(&shared.metadata.image()), Instant::now());
+        if last.is_some_and(|(known, due)| known == topics && began < due) {
+            continue;
+        }
+        let outcome = write(&shared, &client)
+            .await
+            .map_err(|error| format!("cannot write the catalog: {error}"));
+        match &outcome {
+            Ok(_) => last = Some((topics, began + interval)),
+            Err(message) => warn!("{message}"),
+        }
+        owner.on_catalog(outcome);
+        // Topics that keep changing must not fill the store.
+        sleep(interval / 30).await;
+    }
+}
+
+/// Returns the time of the catalog; `None` during a recovery, whose half-restored state must not become the newest catalog.
+async fn write(shared: &Shared, client: &ClusterClient) -> Result<Option<Timestamp>, TierError> {
+    let host = &*shared.tier.any_host;
+    let earlier = catalog::list(host).await?;
+    if earlier
+        .last()
+        .is_some_and(|last| last.cluster != shared.cluster_id)
+        && has_locked_topic(&shared.metadata.image())
+    {
+        return Ok(None);
+    }
+    let (groups, is_complete) = groups(client).await;
+    let claim = shared.tier.owner.confirm(host).await?;
+    let now = shared.clock.now();
+    let catalog = Catalog {
+        groups,
+        is_complete,
+        ..Catalog::of(&shared.controller.image(), now)
+    };
+    catalog::write(host, claim, &earlier, catalog).await?;
+    if let Err(error) = catalog::prune(host, &earlier).await {
+        warn!(%error, "cannot delete old catalogs; trying again later");
+    }
+    Ok(Some(now))
+}
+
+fn has_locked_topic(image: &ClusterImage) -> bool {
+    image
+        .topics()
+        .any(|topic| topic.configs.contains_key(RESTORE_ID))
+}
+
+/// The leader of each partition of the groups' topic.
+fn coordinators(image: &ClusterImage) -> Vec<Option<NodeId>> {
+    let topic = image.topic(m::CoordinatorKind::Group.topic());
+    topic.map_or_else(Vec::new, |topic| {
+        topic.partitions.iter().map(|one| one.leader).collect()
+    })
+}
+
+/// The groups with offsets, and whether these are all.
+async fn groups(client: &ClusterClient) -> (Vec<m::OffsetFetchGroupResult>, bool) {
+    let leaders = coordinators(&client.image());
+    let mut asking = BTreeMap::new();
+    for &node in leaders.iter().flatten() {
+        asking.insert(node, groups_of(client, node));
+    }
+    let answers = join_all(asking.into_values()).await;
+    // A group that has moved may be in two answers, or in none.
+    let is_stable = !leaders.contains(&None) && leaders == coordinators(&client.image());
+    let is_complete = is_stable && answers.iter().all(|(_, is_complete)| *is_complete);
+    let groups = answers.into_iter().flat_map(|(groups, _)| groups);
+    let groups: BTreeMap<_, _> = groups
+        .map(|group| (group.group_id.clone(), group))
+        .collect();
+    (groups.into_values().collect(), is_complete)
+}
+
+async fn groups_of(client: &ClusterClient, node: NodeId) -> (Vec<m::OffsetFetchGroupResult>, bool) {
+    let mut found = Vec::new();
+    let Ok(listed) = client
+        .ask(node, &m::ListGroupsRequest { states: Vec::new() })
+        .await
+    else {
+        return (found, false);
+    };
+    let mut is_complete = listed.loading == 0;
+    for some in listed.groups.chunks(GROUPS_AT_ONCE) {
+        let groups = some
+            .iter()
+            .map(|group| m::OffsetFetchGroup {
+                group_id: group.group_id.clone(),
+                topics: None,
+            })
+            .collect();
+        let Ok(answer) = client
+            .ask(
+                node,
+                &m::OffsetFetchRequest {
+                    groups,
+                    stable_only: false,
+                },
+            )
+            .await
+        else {
+            return (found, false);
+        };
+        is_complete &= answer
+            .groups
+            .iter()
+            .all(|group| group.error == ErrorCode::None);
+        found.extend(
+            answer
+                .groups
+                .into_iter()
+                .filter(|group| !group.topics.is_empty()),
+        );
+    }
+    (found, is_complete)
+}

@@ -1,0 +1,94 @@
+//! Every broker watches the claims to the store, and only the controller's broker makes one. So a broker whose store is not the
+//! controller's finds none, and uploads nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_coordination::cluster_image::ClusterImage;
+use highwater_protocol::ids::PartitionId;
+use highwater_tier::owner::Standing;
+use highwater_tier::{Host as _, StoreError, names};
+use tokio::time::sleep;
+use tracing::{error, warn};
+
+use crate::shared::Shared;
+
+/// Bounds of the pause while the store fails or has no owner.
+const RETRY_MIN: Duration = Duration::from_millis(10);
+const RETRY_MAX: Duration = Duration::from_secs(5);
+
+const SAMPLES_MAX: usize = 8;
+
+/// Never returns.
+pub(super) async fn run(shared: Arc<Shared>) {
+    let interval = shared.tier.owner.interval;
+    let (mut retry, mut last, mut own) = (RETRY_MIN, None, None);
+    loop {
+        let seen = look(&shared).await;
+        let is_news = last.as_ref() != Some(&seen);
+        match &seen {
+            // Another owner may have changed the store in between, so every leader must audit it again.
+            Ok(Standing::Ours(claim))
+                if own.replace(*claim).is_some_and(|before| before != *claim) =>
+            {
+                shared.tier.reset_keepers()
+            }
+            Ok(Standing::Foreign(claim)) if is_news => error!(
+                owner = %claim.cluster,
+                "another cluster owns the store, so this broker uploads, evicts and sweeps nothing; run `highwater doctor`"
+            ),
+            Err(error) if is_news => warn!(%error, "cannot use the store; trying again"),
+            _ => {}
+        }
+        let is_settled = matches!(seen, Ok(Standing::Ours(_) | Standing::Foreign(_)));
+        retry = if is_settled {
+            RETRY_MIN
+        } else {
+            RETRY_MAX.min(2 * retry)
+        };
+        last = Some(seen);
+        sleep(if is_settled {
+            interval
+        } else {
+            retry.min(interval)
+        })
+        .await;
+    }
+}
+
+async fn look(shared: &Shared) -> Result<Standing, StoreError> {
+    let (owner, host) = (&shared.tier.owner, &*shared.tier.any_host);
+    match owner.look(host).await? {
+        standing if shared.controller.term().is_err() => Ok(standing),
+        Standing::Inherited => owner.claim(host).await,
+        Standing::Unclaimed if !is_other_store(shared).await? => owner.claim(host).await,
+        standing => Ok(standing),
+    }
+}
+
+/// Whether the cluster has manifests, and they are not in this store. A second store would split the records between the two.
+async fn is_other_store(shared: &Shared) -> Result<bool, StoreError> {
+    let names = some_manifests(&shared.controller.image());
+    for name in &names {
+        match shared.tier.any_host.get(name, 0..1).await {
+            Err(StoreError::NotFound) => {}
+            read => return read.map(|_| false),
+        }
+    }
+    Ok(!names.is_empty())
+}
+
+fn some_manifests(image: &ClusterImage) -> Vec<String> {
+    let names = image.topics().flat_map(|topic| {
+        (0..)
+            .zip(topic.partitions.iter())
+            .filter_map(|(index, partition)| {
+                let place = partition.tier.as_ref()?.manifest.as_ref()?;
+                Some(names::name(
+                    (topic.id, PartitionId::new(index)),
+                    place.object,
+                ))
+            })
+    });
+    names.take(SAMPLES_MAX).collect()
+}

@@ -1,0 +1,318 @@
+//! What a recovery needs besides records: topics, group offsets, rules and quotas. No passwords or tokens.
+//!
+//! A catalog is an envelope named `catalog/<claim>.<serial>.<time>.<nonce>.<cluster id>`. The first two order the catalogs, whatever
+//! the clocks say.
+
+use highwater_coordination::cluster_image::ClusterImage;
+use highwater_protocol::ids::{
+    ClusterId, LeaderEpoch, PartitionId, ProducerId, Timestamp, TopicId, TopicName,
+};
+use highwater_protocol::internal_topics::is_internal;
+use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
+use highwater_protocol::messages::{
+    Acl, ConfigEntry, OffsetFetchGroupResult, Quota, TierObject, TierPointer,
+};
+use highwater_replica::key::Key;
+
+use crate::envelope::{BYTES_MAX, Payload, open, seal, stored};
+use crate::error::TierError;
+use crate::host::Host;
+use crate::load::verified;
+use crate::mutant::{Mutant, is_on};
+use crate::owner::Claim;
+
+const KEPT_MS: i64 = 24 * 3_600_000;
+/// This many are kept at any age, because a clock may be wrong.
+const KEPT_MIN: usize = 24;
+
+stored! {
+    /// The state of a cluster at one time.
+    pub struct Catalog {
+        /// No offset in it was committed later.
+        pub written: Timestamp,
+        /// Whether `groups` has all groups with offsets.
+        pub is_complete: bool,
+        /// No producer had this id or a higher one.
+        pub producer_id_next: ProducerId,
+        /// All but the internal ones, tiered or not.
+        pub topics: Vec<CatalogTopic>,
+        /// Deleted topics of which the store may still have objects.
+        pub purges: Vec<TopicId>,
+        /// The committed offsets.
+        pub groups: Vec<OffsetFetchGroupResult>,
+        /// The access rules.
+        pub acls: Vec<Acl>,
+        /// The quotas.
+        pub quotas: Vec<Quota>,
+    }
+}
+
+stored! {
+    /// A topic in a catalog.
+    pub struct CatalogTopic {
+        /// Its id.
+        pub id: TopicId,
+        /// Its name.
+        pub name: TopicName,
+        /// Replicas of each partition.
+        pub replicas: u16,
+        /// Its own settings.
+        pub configs: Vec<ConfigEntry>,
+        /// In order.
+        pub partitions: Vec<CatalogPartition>,
+    }
+}
+
+stored! {
+    /// A partition in a catalog.
+    pub struct CatalogPartition {
+        /// Its leader epoch.
+        pub leader_epoch: LeaderEpoch,
+        /// It has trims and drops that no manifest has.
+        pub pointer: Option<TierPointer>,
+    }
+}
+
+impl Payload for Catalog {
+    const KIND: [u8; 4] = *b"HWtc";
+
+    fn is_valid(&self, _: TierObject) -> bool {
+        self.topics.iter().all(|topic| {
+            let mut pointers = topic
+                .partitions
+                .iter()
+                .filter_map(|one| one.pointer.as_ref());
+            (1..=PARTITIONS_PER_TOPIC_MAX as usize).contains(&topic.partitions.len())
+                && !is_internal(topic.name.as_str())
+                && pointers.all(|pointer| pointer.start <= pointer.end && pointer.round < 1 << 63)
+        })
+    }
+}
+
+impl Catalog {
+    /// The catalog of an image, without groups.
+    #[must_use]
+    pub fn of(image: &ClusterImage, written: Timestamp) -> Self {
+        let topics = image
+            .topics()
+            .filter(|topic| !is_internal(topic.name.as_str()));
+        let topics = topics.map(|topic| {
+            let configs = topic.configs.clone().into_iter();
+            let partitions = topic.partitions.iter().map(|one| CatalogPartition {
+                leader_epoch: one.leader_epoch,
+                pointer: one.tier.as_deref().cloned(),
+            });
+            CatalogTopic {
+                id: topic.id,
+                name: topic.name.clone(),
+                replicas: topic.replication_factor(),
+                configs: configs
+                    .map(|(key, value)| ConfigEntry { key, value })
+                    .collect(),
+                partitions: partitions.collect(),
+            }
+        });
+        Self {
+            written,
+            is_complete: false,
+            producer_id_next: image.producer_id_next(),
+            topics: topics.collect(),
+            purges: image.tier_purges().collect(),
+            groups: Vec::new(),
+            acls: image.security().acls().iter().collect(),
+            quotas: image.security().quotas().iter().collect(),
+        }
+    }
+}
+
+/// A catalog in a listing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Listed {
+    /// The number of its writer's claim.
+    pub owner: u64,
+    /// Counts the catalogs.
+    pub serial: u64,
+    /// [`Catalog::written`]
+    pub written: Timestamp,
+    /// Its writer.
+    pub cluster: ClusterId,
+    nonce: u64,
+    bytes: u64,
+}
+
+impl Listed {
+    /// The name of its object.
+    #[must_use]
+    pub fn name(&self) -> String {
+        let Self {
+            owner,
+            serial,
+            cluster,
+            nonce,
+            ..
+        } = self;
+        let time = self.written.millis();
+        format!("catalog/{owner:06}.{serial:012}.{time}.{nonce:016x}.{cluster}")
+    }
+
+    fn parse(name: &str, bytes: u64) -> Option<Self> {
+        let mut parts = name.strip_prefix("catalog/")?.split('.');
+        let listed = Self {
+            owner: parts.next()?.parse().ok()?,
+            serial: parts.next()?.parse().ok()?,
+            written: Timestamp::from_millis(parts.next()?.parse().ok()?),
+            nonce: u64::from_str_radix(parts.next()?, 16).ok()?,
+            cluster: parts.next()?.parse().ok()?,
+            bytes,
+        };
+        (listed.serial < 1 << 62 && listed.name() == name).then_some(listed)
+    }
+
+    /// Its name in the terms of an envelope.
+    fn place(&self) -> (Key, TierObject) {
+        let object = TierObject {
+            round: self.serial,
+            index: self.owner as u32,
+            nonce: self.nonce,
+        };
+        (
+            (
+                TopicId::from_bytes(self.cluster.into_bytes()),
+                PartitionId::ZERO,
+            ),
+            object,
+        )
+    }
+}
+
+/// The catalogs in the store, oldest first.
+///
+/// # Errors
+/// The store fails.
+pub async fn list(host: &impl Host) -> Result<Vec<Listed>, TierError> {
+    let objects = host.list("catalog/").await?;
+    let mut listed: Vec<_> = objects
+        .iter()
+        .filter_map(|(name, bytes)| Listed::parse(name, *bytes))
+        .collect();
+    listed.sort_unstable();
+    Ok(listed)
+}
+
+/// Reads a catalog.
+///
+/// # Errors
+/// The store fails, or the catalog is lost or has a later format.
+pub async fn load(host: &impl Host, listed: &Listed) -> Result<Catalog, TierError> {
+    let ((key, object), range) = (listed.place(), 0..listed.bytes.min(BYTES_MAX.into()));
+    verified(host, &listed.name(), range, |bytes| {
+        open(key, object, bytes)
+    })
+    .await
+}
+
+/// Writes the catalog that follows the `earlier` ones. If it is too large to be read, its groups are left out.
+///
+/// # Errors
+/// The store fails, or the rest is too large as well.
+pub async fn write(
+    host: &impl Host,
+    claim: Claim,
+    earlier: &[Listed],
+    mut catalog: Catalog,
+) -> Result<(), TierError> {
+    let listed = Listed {
+        // If the claims were deleted, their numbers have begun again.
+        owner: earlier
+            .iter()
+            .rfind(|one| one.cluster == claim.cluster)
+            .map_or(0, |one| one.owner)
+            .max(claim.number),
+        serial: earlier.iter().map(|one| one.serial).max().unwrap_or(0) + 1,
+        written: catalog.written,
+        cluster: claim.cluster,
+        nonce: host.random(),
+        bytes: 0,
+    };
+    let (key, object) = listed.place();
+    loop {
+        let sealed = seal(key, object, &catalog);
+        if sealed.len() <= BYTES_MAX as usize {
+            return Ok(host.put(&listed.name(), vec![sealed]).await?);
+        }
+        if catalog.groups.is_empty() {
+            return Err(TierError::Store(
+                "the catalog exceeds 64 MiB: delete topics or access rules".to_owned(),
+            ));
+        }
+        tracing::warn!(
+            "the catalog would exceed 64 MiB, so it lacks the group offsets: delete groups that are not used"
+        );
+        (catalog.groups, catalog.is_complete) = (Vec::new(), false);
+    }
+}
+
+/// Deletes the catalogs that are older than a day. The last one of each owner stays: its successor may have been a mistake.
+///
+/// # Errors
+/// The store fails, or has another owner.
+pub async fn prune(host: &impl Host, listed: &[Listed]) -> Result<(), TierError> {
+    let oldest = host.now().millis().saturating_sub(KEPT_MS);
+    for pair in listed
+        .windows(2)
+        .take(listed.len().saturating_sub(KEPT_MIN))
+    {
+        let is_last = pair[0].owner != pair[1].owner && !is_on(Mutant::FormerOwnersCatalogPruned);
+        if pair[0].written.millis() < oldest && !is_last {
+            host.confirm_owner().await?;
+            host.delete(&pair[0].name()).await?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::ids::QuorumGeneration;
+
+    use super::*;
+    use crate::testing::{HOUR, Memory, run};
+
+    fn write_as(host: &Memory, number: u64) -> Catalog {
+        let claim = Claim {
+            number,
+            cluster: ClusterId::from_bytes([number as u8; 16]),
+            generation: QuorumGeneration::ZERO,
+        };
+        let (earlier, catalog) = (
+            run(list(host)).unwrap(),
+            Catalog::of(&ClusterImage::default(), host.now()),
+        );
+        run(write(host, claim, &earlier, catalog.clone())).unwrap();
+        run(prune(host, &earlier)).unwrap();
+        catalog
+    }
+
+    #[test]
+    fn a_catalog_reads_back_unless_a_byte_has_changed() {
+        let host = Memory::default();
+        let (written, listed) = (write_as(&host, 1), run(list(&host)).unwrap()[0]);
+        for position in 0..listed.bytes as usize {
+            assert_eq!(run(load(&host, &listed)).unwrap(), written);
+            host.damage(&listed.name(), position);
+            assert!(run(load(&host, &listed)).unwrap_err().is_damage());
+            host.damage(&listed.name(), position);
+        }
+    }
+
+    #[test]
+    fn a_day_of_catalogs_is_kept_and_the_last_of_each_owner() {
+        let host = Memory::default();
+        for serial in 1..=100 {
+            host.pass(HOUR / 2);
+            write_as(&host, if serial <= 5 { 1 } else { 2 });
+        }
+        let serials = run(list(&host)).unwrap().into_iter().map(|one| one.serial);
+        assert!(serials.eq([5].into_iter().chain(52..=100)));
+    }
+}

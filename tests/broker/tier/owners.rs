@@ -1,0 +1,66 @@
+//! A broker writes only to the store of its own cluster.
+
+use highwater_client::NodeId;
+use highwater_tests::embedded::{client_of, start_broker};
+use highwater_tests::tier::{until_evicted, until_replicas};
+use highwater_tests::waiting::eventually;
+
+use super::{TOPIC, assert_reads, folder, start, tiered, use_store, write};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_cluster_leaves_the_store_alone_while_the_first_renews_its_catalog() {
+    let (dir, first, _) = start(&[]).await;
+    let count =
+        |folder: &str| std::fs::read_dir(dir.path().join(folder)).map_or(0, Iterator::count);
+    eventually("there is a catalog", || async {
+        count("store/catalog") > 0
+    })
+    .await;
+    let second = start_broker(|config| use_store(config, dir.path()))
+        .await
+        .unwrap();
+    let client = client_of(&second).await;
+    let admin = client.admin();
+    admin.create_topic(tiered(1, &[])).await.unwrap();
+    write(&client, 0..100).await;
+    let before = count("store/catalog");
+    eventually("there are more", || async {
+        count("store/catalog") > before + 1
+    })
+    .await;
+
+    let tier = admin.describe_tier(NodeId::new(1), None).await.unwrap();
+    assert_eq!((tier.is_owner, tier.puts, tier.deletes), (false, 0, 0));
+    assert!(!folder(&client, dir.path()).await.exists());
+    assert_reads(&client, 0..100).await;
+    for broker in [first, second] {
+        broker.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_without_claims_is_used_only_if_it_has_the_records() {
+    let (dir, mut broker, client) = start(&[]).await;
+    let (admin, other) = (client.admin(), dir.path().join("other"));
+    write(&client, 0..10).await;
+    until_evicted(&admin, TOPIC, 10).await;
+    broker.configure(|config| use_store(config, &other));
+    broker.restart().await.unwrap();
+    write(&client, 10..20).await;
+    eventually("it is reported", || async {
+        let tier = admin.describe_tier(NodeId::new(1), None).await;
+        tier.is_ok_and(|tier| {
+            tier.store_problem
+                .is_some_and(|why| why.contains("the same store"))
+        })
+    })
+    .await;
+    assert!(!other.exists());
+
+    std::fs::remove_dir_all(dir.path().join("store/owners")).unwrap();
+    broker.configure(|config| use_store(config, dir.path()));
+    broker.restart().await.unwrap();
+    until_replicas(&admin, TOPIC, |one| one.stored_end.get() == 20).await;
+    assert_reads(&client, 0..20).await;
+    broker.shutdown().await.unwrap();
+}
