@@ -35,10 +35,7 @@ fn is_needed(image: &ClusterImage) -> bool {
     image.tier_purges().next().is_some()
         || image.topics().any(|topic| {
             // Turning it off gives every partition a pointer.
-            topic
-                .configs
-                .get("tiered")
-                .is_some_and(|word| word != "off")
+            topic.is_tiered()
                 || topic
                     .partitions
                     .iter()

@@ -5,7 +5,7 @@
 
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::{
-    ClusterId, LeaderEpoch, PartitionId, ProducerId, Timestamp, TopicId, TopicName,
+    ClusterId, LeaderEpoch, Offset, PartitionId, ProducerId, Timestamp, TopicId, TopicName,
 };
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
@@ -30,6 +30,10 @@ stored! {
     pub struct Catalog {
         /// No offset in it was committed later.
         pub written: Timestamp,
+        /// `tier.catalog.interval` of its writer.
+        pub interval_ms: u64,
+        /// The retention of topics without their own. That of another cluster might delete their records.
+        pub defaults: Vec<ConfigEntry>,
         /// Whether `groups` has all groups with offsets.
         pub is_complete: bool,
         /// No producer had this id or a higher one.
@@ -68,6 +72,8 @@ stored! {
     pub struct CatalogPartition {
         /// Its leader epoch.
         pub leader_epoch: LeaderEpoch,
+        /// Its high watermark after the group offsets were read, if it is tiered and its leader has answered.
+        pub end: Option<Offset>,
         /// It has trims and drops that no manifest has.
         pub pointer: Option<TierPointer>,
     }
@@ -90,7 +96,7 @@ impl Payload for Catalog {
 }
 
 impl Catalog {
-    /// The catalog of an image, without groups.
+    /// The part of a catalog that is in an image.
     #[must_use]
     pub fn of(image: &ClusterImage, written: Timestamp) -> Self {
         let topics = image
@@ -100,6 +106,7 @@ impl Catalog {
             let configs = topic.configs.clone().into_iter();
             let partitions = topic.partitions.iter().map(|one| CatalogPartition {
                 leader_epoch: one.leader_epoch,
+                end: None,
                 pointer: one.tier.as_deref().cloned(),
             });
             CatalogTopic {
@@ -114,6 +121,8 @@ impl Catalog {
         });
         Self {
             written,
+            interval_ms: 0,
+            defaults: Vec::new(),
             is_complete: false,
             producer_id_next: image.producer_id_next(),
             topics: topics.collect(),

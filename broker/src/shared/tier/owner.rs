@@ -114,7 +114,7 @@ impl Owner {
         match self.look_within(host, self.interval).await? {
             Standing::Ours(claim) => Ok(claim),
             Standing::Foreign(claim) => Err(StoreError::Failed(format!(
-                "the store is owned by another cluster ({}): run `highwater doctor`",
+                "the store is owned by another cluster ({}): set another `tier.store`, or undo its recovery with `highwater tier recover --take-back`",
                 claim.cluster
             ))),
             _ => Err(StoreError::Failed(UNCLAIMED.to_owned())),

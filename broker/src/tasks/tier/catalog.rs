@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use highwater_config::RESTORE_ID;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{NodeId, Timestamp};
+use highwater_protocol::ids::{NodeId, PartitionId, Timestamp};
 use highwater_protocol::messages as m;
 use highwater_tier::TierError;
 use highwater_tier::catalog::{self, Catalog};
@@ -75,18 +75,49 @@ async fn write(shared: &Shared, client: &ClusterClient) -> Result<Option<Timesta
         return Ok(None);
     }
     let (groups, is_complete) = groups(client).await;
-    let claim = shared.tier.owner.confirm(host).await?;
-    let now = shared.clock.now();
-    let catalog = Catalog {
+    let (config, now, image) = (
+        &shared.config,
+        shared.clock.now(),
+        shared.controller.image(),
+    );
+    let defaults = ["retention.ms", "retention.bytes"].map(|key| m::ConfigEntry {
+        key: key.to_owned(),
+        value: config.value(key).unwrap_or_default(),
+    });
+    let mut catalog = Catalog {
+        interval_ms: config.tier.catalog_interval.as_millis() as u64,
+        defaults: defaults.into(),
         groups,
         is_complete,
-        ..Catalog::of(&shared.controller.image(), now)
+        ..Catalog::of(&image, now)
     };
+    add_ends(client, &image, &mut catalog).await;
+    let claim = shared.tier.owner.confirm(host).await?;
     catalog::write(host, claim, &earlier, catalog).await?;
     if let Err(error) = catalog::prune(host, &earlier).await {
         warn!(%error, "cannot delete old catalogs; trying again later");
     }
     Ok(Some(now))
+}
+
+/// What a consumer wrote before it committed its offset lies before these ends.
+async fn add_ends(client: &ClusterClient, image: &ClusterImage, catalog: &mut Catalog) {
+    let (mut wanted, mut ends) = (Vec::new(), Vec::new());
+    for topic in &mut catalog.topics {
+        if image
+            .topic_by_id(topic.id)
+            .is_some_and(|topic| topic.is_tiered())
+        {
+            for (index, partition) in (0..).zip(&mut topic.partitions) {
+                wanted.push(((topic.id, PartitionId::new(index)), m::OffsetSpec::Latest));
+                ends.push(&mut partition.end);
+            }
+        }
+    }
+    let found = client.list_offsets(&wanted).await;
+    for (end, found) in ends.into_iter().zip(found) {
+        *end = found.and_then(|found| found.offset);
+    }
 }
 
 fn has_locked_topic(image: &ClusterImage) -> bool {
