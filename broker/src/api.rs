@@ -61,6 +61,7 @@ mod test_peer;
 pub(crate) mod test_requests;
 mod throttles;
 pub(crate) mod tier;
+mod tier_recovery;
 pub(crate) mod transactions;
 mod verification;
 mod witness;

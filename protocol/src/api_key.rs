@@ -439,4 +439,10 @@ apis! {
     /// Check or repair the tier of a partition.
     CheckTier = 103, versions 1..=1, CheckTierRequest => CheckTierResponse,
         asked by Clients, answered by Leader, repeat Harmless, needs Recovery;
+    /// Read the store of a lost cluster, or take it over.
+    RecoverTier = 104, versions 1..=1, RecoverTierRequest => RecoverTierResponse,
+        asked by Clients, answered by AnyBroker, repeat Harmless, needs Recovery;
+    /// Create a topic of a lost cluster again.
+    RecoverTopic = 105, versions 1..=1, RecoverTopicRequest => RecoverTopicResponse,
+        asked by Clients, answered by Controller, repeat Harmless, needs Recovery;
 }

@@ -51,6 +51,7 @@ mod restore_batches;
 mod set_replicas;
 mod throttles;
 mod tier;
+mod tier_recovery;
 mod tokens;
 mod transaction_markers;
 mod transactions;
@@ -108,6 +109,7 @@ pub use restore_batches::*;
 pub use set_replicas::*;
 pub use throttles::*;
 pub use tier::*;
+pub use tier_recovery::*;
 pub use tokens::*;
 pub use transaction_markers::{
     FencedPartition, MarkerFence, TransactionMarker, TransactionMarkerResult,

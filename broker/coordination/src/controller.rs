@@ -44,6 +44,7 @@ mod refusal;
 pub mod replication_factor;
 pub mod throttles;
 pub mod tier;
+pub mod tier_recovery;
 pub mod topics;
 
 pub use brokers::{

@@ -58,8 +58,9 @@ whole! {
     };
     AlterVotersRequest, DrainNodeRequest, RemoveNodeRequest, MoveReplicasRequest, ElectLeadersRequest,
     RaiseMetadataVersionRequest, AbortHangingTransactionRequest, CreateAclsRequest, DeleteAclsRequest,
-    AlterQuotasRequest, SetReplicasRequest, DropTierRequest, CheckTierRequest
+    AlterQuotasRequest, SetReplicasRequest, DropTierRequest, CheckTierRequest, RecoverTierRequest
         => |request, rights| rights.check_change(&Json(request));
+    RecoverTopicRequest => |request, rights| rights.check_change(&Json(&request.topic));
     DeleteUserRequest, RevokeTokenRequest, ReloadCertificatesRequest => |request, rights| rights.check_change(&Json(request));
     CreateTokenRequest => |request, rights| {
         rights.check_change(&json!({ "name": request.name, "user": request.user, "expires": request.expires }))

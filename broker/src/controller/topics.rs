@@ -12,7 +12,8 @@ use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
 use highwater_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, ConfigChange, CreatePartitionsRequest,
     CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest,
-    DeleteTopicsResponse, MorePartitions, NewTopic, NewTopicResult, TopicResult,
+    DeleteTopicsResponse, MorePartitions, NewTopic, NewTopicResult, RecoverTopicRequest,
+    RecoverTopicResponse, TopicResult,
 };
 use highwater_protocol::metadata_version::ASSIGNED_REPLICAS;
 use highwater_replica::refusal::Refusal;
@@ -34,6 +35,7 @@ impl Controller {
     async fn create_topic(
         self: &Arc<Self>,
         request: &NewTopic,
+        lost: Option<RecoverTopicRequest>,
         validate_only: bool,
     ) -> Result<TopicCreated, ChangeError> {
         let (mut asked, this) = (request.clone(), Arc::clone(self));
@@ -55,7 +57,9 @@ impl Controller {
             });
             settings.check_replicas(&config, replicas)?;
             let command = CreateTopic {
-                id: TopicId::random(),
+                id: lost
+                    .as_ref()
+                    .map_or_else(TopicId::random, |lost| lost.topic_id),
                 name: &asked.name,
                 partitions,
                 replicas,
@@ -63,7 +67,10 @@ impl Controller {
                 configs: asked.configs.clone(),
                 assigned,
             };
-            let decision = decide::create_topic(image, &command)?;
+            let decision = match &lost {
+                Some(lost) => decide::tier_recovery::recover_topic(image, &command, lost)?,
+                None => decide::create_topic(image, &command)?,
+            };
             if !validate_only {
                 this.limit_creation_rate(partitions, replicas, situation.now_ms)?;
             }
@@ -230,7 +237,9 @@ impl ControllerRequest for CreateTopicsRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let mut topics = Vec::with_capacity(self.topics.len());
         for topic in self.topics {
-            let outcome = controller.create_topic(&topic, self.validate_only).await;
+            let outcome = controller
+                .create_topic(&topic, None, self.validate_only)
+                .await;
             let outcome = or_elsewhere(outcome, topics.is_empty())?;
             topics.push(match outcome {
                 Ok(created) => NewTopicResult {
@@ -274,6 +283,17 @@ impl ControllerRequest for CreateTopicsRequest {
             let mut created = response.topics.iter().filter_map(|topic| topic.topic_id);
             created.all(|id| image.topic_by_id(id).is_some())
         }))
+    }
+}
+
+impl ControllerRequest for RecoverTopicRequest {
+    const IS_OPTIONAL: bool = true;
+
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
+        let (topic, validate_only) = (self.topic.clone(), self.validate_only);
+        let created = controller.create_topic(&topic, Some(self), validate_only);
+        let replicas = created.await?.replicas;
+        Ok(RecoverTopicResponse { replicas })
     }
 }
 

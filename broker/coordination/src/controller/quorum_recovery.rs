@@ -19,7 +19,7 @@ use crate::cluster_image::{ApplyError, ClusterImage};
 pub(super) const EPOCHS_SKIPPED: u32 = 1 << 20;
 
 /// More producer ids, or entries of the metadata log, than there can have been without this node's knowledge.
-const IDS_SKIPPED: u64 = 1 << 40;
+pub(super) const IDS_SKIPPED: u64 = 1 << 40;
 
 /// Distance between the last numbers that are known of the lost quorum and the first ones of its successor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

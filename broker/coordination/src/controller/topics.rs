@@ -107,7 +107,7 @@ pub fn delete_topic(
     }
     let topic = topic(image, name)?;
     let mut records = vec![MetadataRecord::TopicDeleted { id: topic.id }];
-    if topic.was_tiered() {
+    if topic.was_tiered() && !topic.is_being_recovered() {
         records.push(MetadataRecord::TierPurged {
             topic_id: topic.id,
             is_done: false,

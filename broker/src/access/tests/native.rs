@@ -284,7 +284,9 @@ impl Protocol for Native {
                 return vec![of_client, (Rule::Node(OTHER), example)];
             }
             ApiKey::DescribeSettings => (of_cluster(DescribeConfigs), example),
-            ApiKey::DropTier | ApiKey::CheckTier => (of_cluster(Alter), example),
+            ApiKey::DropTier | ApiKey::CheckTier | ApiKey::RecoverTier | ApiKey::RecoverTopic => {
+                (of_cluster(Alter), example)
+            }
             ApiKey::AlterThrottles => (of_cluster(AlterConfigs), example),
             ApiKey::Balance => {
                 use m::BalanceAction::{Cancel, Plan, Run, Status};
