@@ -27,6 +27,11 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
         WrongBytesAreDamage => &["bytes_that_change_on_the_way_are_no_damage"],
         BlockNotVerified => &["every_changed_or_missing_byte_is_noticed"],
         ForeignObjectAccepted => &["an_envelope_is_bound_to_its_name_and_version"],
+        TiedClaimOwns => &["only_the_highest_claim_without_a_rival_owns_the_store"],
+        FormerOwnersCatalogPruned => &["a_day_of_catalogs_is_kept_and_the_last_of_each_owner"],
+        RecoveryForgetsDeletions => &["a_recovery_has_the_last_round_and_the_last_deletion"],
+        RecoveryKeepsAborted => &["a_copy_comes_back_without_aborted_records"],
+        RecoverySkipsWork => &["groups_go_back_to_a_time_whose_records_are_all_stored"],
         LostPieceEvicted => &["lost_pieces_are_kept_locally_until_they_are_repaired"],
     }
 }

@@ -40,6 +40,7 @@ pub fn object(data: &[u8]) {
             assert_eq!(index.block_at(block.first), Some(at));
         }
     }
+    accepted::<crate::catalog::Catalog>(data);
     if let Some(page) = accepted::<Vec<Entry>>(data) {
         let sum = Entry::of_page(&page, piece);
         assert!(sum.first < sum.end);

@@ -215,6 +215,8 @@ impl Keeper {
 
     fn is_step_due(&self, step: Step, host: &impl Host, conditions: Conditions) -> bool {
         if !host.is_owner() || self.partition.is_retired() || self.partition.is_offline() {
+            // Another owner may write rounds and sweep in the meantime.
+            self.state.lock().audited = None;
             return false;
         }
         let (view, now) = (self.view(), host.moment());

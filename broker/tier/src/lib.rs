@@ -9,10 +9,12 @@
 //! - `load` verified reads; `manifests` those that a broker has in memory; `listing` what the store has of a partition
 //! - `keeper` the work for one replica: audit, rounds, retention, eviction, sweep, check and repair
 //! - `cache` the blocks that readers need; `lookup` finds stored records by time and by epoch
+//! - `owner` whose store it is; `catalog` topics and group offsets; `recover` what a lost cluster gets back
 //! - `fuzzing` what must hold of any bytes; `mutant` rules broken on purpose
 #![forbid(unsafe_code)]
 
 mod cache;
+pub mod catalog;
 mod envelope;
 mod error;
 pub mod fuzzing;
@@ -26,6 +28,8 @@ mod manifest;
 mod manifests;
 pub mod mutant;
 pub mod names;
+pub mod owner;
+pub mod recover;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -33,6 +37,7 @@ mod tests;
 
 pub use cache::{Cache, CacheLimits, Load, Miss, Reader};
 pub use error::TierError;
+pub use highwater_replica::refusal::Refusal;
 pub use host::{Host, Limits, StoreError};
 pub use index::{AbortedRange, Block, Index};
 pub use keeper::{Conditions, Keeper};

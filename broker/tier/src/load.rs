@@ -55,7 +55,7 @@ pub(crate) async fn get(
     })
 }
 
-async fn verified<T>(
+pub(crate) async fn verified<T>(
     host: &impl Host,
     name: &str,
     range: Range<u64>,

@@ -49,4 +49,14 @@ highwater_protocol::mutants! {
     TierHidesAborted,
     /// A look-up finds deleted records.
     LookupBelowStart,
+    /// Two clusters that claim a store at once both use it.
+    TiedClaimOwns,
+    /// A new owner deletes the last catalog of its predecessor.
+    FormerOwnersCatalogPruned,
+    /// A recovery brings records back that were deleted after the last round.
+    RecoveryForgetsDeletions,
+    /// The aborted records of a copy come back as committed ones.
+    RecoveryKeepsAborted,
+    /// Groups get their newest offsets, although what they had produced by then was not uploaded.
+    RecoverySkipsWork,
 }

@@ -33,7 +33,7 @@ impl Keeper {
             {
                 Ok(()) => self.evict(host, conditions).await,
                 Err(error) => {
-                    tracing::debug!(topic = %self.partition.topic(), %error, "retention is tried again")
+                    tracing::debug!(topic = %self.partition.topic(), %error, "retention is tried again");
                 }
             }
         }

@@ -43,7 +43,7 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ),
     (
         "cli",
-        "broker client config console coordination diagnosis kafka objects storage protocol verify rig security bench conformance terminal",
+        "broker client config console coordination diagnosis kafka objects storage protocol verify rig security bench conformance terminal tier",
     ),
     ("highwater", "cli"),
     (
