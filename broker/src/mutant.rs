@@ -96,4 +96,8 @@ highwater_protocol::mutants! {
     FetchSessionMissesRecords,
     /// The first partition of a fetch session fills every response.
     FetchSessionStarves,
+    /// A deleted topic is forgotten while an upload of its former leader may still land.
+    PurgeMissesLateUploads,
+    /// `remote.storage.enable` turns tiering on with `tier.store = auto`, after which no second broker can join.
+    KafkaTiersToDataDirectory,
 }

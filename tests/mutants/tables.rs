@@ -276,6 +276,8 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         FetchSessionsUnbounded => &["fetch_sessions_are_limited_in_memory_and_number"],
         FetchSessionKeepsRight => &["a_fetch_session_loses_a_right_that_is_withdrawn"],
         FetchSessionMissesRecords => &["a_fetch_session_reports_only_news"],
+        PurgeMissesLateUploads => &["an_upload_that_lands_after_the_deletion_is_purged_too"],
+        KafkaTiersToDataDirectory => &["kafkas_name_does_not_tier_into_the_data_directory"],
         FetchSessionStarves => &["the_partitions_of_a_fetch_session_take_turns"],
         ListsShowAll | LoadShowsAll => &["lists_have_only_what_the_caller_may_see"],
         ClassicGroupsOpen => &["access::tests::kafka::every_api_needs_exactly_its_rule"],

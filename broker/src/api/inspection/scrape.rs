@@ -15,7 +15,7 @@ use highwater_storage::{EngineStats, SYNC_LATENCY_BOUNDS_US};
 use crate::shared::Shared;
 use crate::telemetry::metrics::{
     ClusterScrape, CompactionScrape, CoordinatorScrape, DurationBuckets, GroupScrape,
-    PartitionScrape, Scrape, StorageScrape, TransactionScrape, UnstableScrape,
+    PartitionScrape, Scrape, StorageScrape, TierScrape, TransactionScrape, UnstableScrape,
 };
 
 /// Only the part of the state that has counters.
@@ -44,6 +44,7 @@ pub(crate) fn scrape(shared: &Shared) -> Scrape {
     });
     Scrape {
         is_brief: false,
+        tier: crate::api::tier::scrape(shared),
         topics: shared.metadata.image().topics().len() as u64,
         partitions: partitions.collect(),
         partitions_offline: shared.partitions.offline_count() as u64,

@@ -130,6 +130,49 @@ fn check_tier() {
 }
 
 #[test]
+fn recover_tier() {
+    let request = RecoverTierRequest {
+        step: RecoveryStep::Read,
+        name: "name".into(),
+        position: 3,
+        length: 4,
+    };
+    let response = RecoverTierResponse {
+        objects: vec![ListedObject {
+            name: "name".into(),
+            bytes: 2,
+        }],
+        bytes: Some(vec![9; 2].into()),
+    };
+    check(104, &request, &response);
+}
+
+#[test]
+fn recover_topic() {
+    let request = RecoverTopicRequest {
+        topic_id: TopicId::from_bytes([7; 16]),
+        topic: NewTopic {
+            name: "name".into(),
+            partitions: Some(2),
+            replicas: Some(3),
+            configs: vec![ConfigEntry {
+                key: "key".into(),
+                value: "valu".into(),
+            }],
+            assigned: Vec::new(),
+        },
+        partitions: vec![RecoveredPartition {
+            leader_epoch: LeaderEpoch::new(1),
+            pointer: Some(pointer()),
+        }],
+        producer_id_next: ProducerId::new(4),
+        validate_only: true,
+    };
+    let response = RecoverTopicResponse { replicas: 1 };
+    check(105, &request, &response);
+}
+
+#[test]
 fn records() {
     let record = MetadataRecord::TierChanged {
         topic_id: TopicId::from_bytes([7; 16]),
