@@ -32,6 +32,13 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
         RecoveryForgetsDeletions => &["a_recovery_has_the_last_round_and_the_last_deletion"],
         RecoveryKeepsAborted => &["a_copy_comes_back_without_aborted_records"],
         RecoverySkipsWork => &["groups_go_back_to_a_time_whose_records_are_all_stored"],
+        CacheForgetsResponses | CacheDropsUnread => {
+            &["unread_blocks_and_those_in_responses_keep_their_memory"]
+        }
+        LoadsNotInTurns => &["connections_take_turns_at_loading"],
+        ReadersWaitForEver => &["readers_get_an_error_while_the_store_hangs"],
+        TierHidesAborted => &["stored_records_come_with_their_aborted_transactions"],
+        LookupBelowStart => &["a_lookup_finds_no_deleted_record"],
         LostPieceEvicted => &["lost_pieces_are_kept_locally_until_they_are_repaired"],
     }
 }

@@ -22,6 +22,10 @@ use crate::telemetry::metrics::{
 pub(crate) fn counters(shared: &Shared) -> Scrape {
     Scrape {
         storage: Some(storage(&shared.engine.stats())),
+        tier: TierScrape {
+            counts: shared.tier.any_host.store.counts(),
+            ..TierScrape::default()
+        },
         ..Scrape::default()
     }
 }

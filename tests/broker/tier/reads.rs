@@ -1,0 +1,38 @@
+//! Clients notice nothing of an eviction.
+
+use highwater_client::{Offset, OffsetSpec, PartitionId, Timestamp};
+use highwater_tests::embedded::kill_and_restart;
+use highwater_tests::tier::until_evicted;
+
+use super::{TOPIC, assert_reads, start, write};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lookups_and_trims_cover_both_tiers() {
+    let (_dir, mut broker, client) = start(&[]).await;
+    let admin = client.admin();
+    write(&client, 0..200).await;
+    until_evicted(&admin, TOPIC, 200).await;
+    admin
+        .alter_configs(TOPIC, [("tiered", Some("paused"))])
+        .await
+        .unwrap();
+    write(&client, 200..250).await;
+    for start in [0, 70, 220] {
+        let before = Some(Offset::new(start));
+        admin
+            .delete_records(TOPIC, PartitionId::ZERO, before)
+            .await
+            .unwrap();
+        kill_and_restart(&mut broker).await;
+        for spec in [
+            OffsetSpec::Earliest,
+            OffsetSpec::AtTime(Timestamp::from_millis(1)),
+        ] {
+            assert_eq!(
+                admin.list_offsets(TOPIC, spec).await.unwrap()[0].offset,
+                before
+            );
+        }
+        assert_reads(&client, start..250).await;
+    }
+}
