@@ -121,7 +121,7 @@ impl<'a> Board<'a> {
                 board.add(Partition {
                     topic,
                     partition,
-                    size: sizes.of_partition(now),
+                    size: sizes.of_partition(owner, now),
                     before: replicas.clone(),
                     replicas,
                 });

@@ -4,8 +4,13 @@ use std::collections::BTreeMap;
 
 use highwater_protocol::ids::NodeId;
 
-use crate::cluster_image::{ClusterImage, PartitionImage};
+use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
 use crate::node_loads::NodeLoads;
+use crate::reassignment::partitions_of;
+
+/// A new replica of a tiered partition copies only what the store lacks: a few pieces, while uploads keep up. What it
+/// receives later, it can evict when its disk runs low.
+const TAIL_BYTES_MAX: u64 = 256 << 20;
 
 /// Estimates the size of a replica as the average size of all replicas on the leader of its partition.
 #[derive(Debug, Clone)]
@@ -28,23 +33,32 @@ impl ReplicaSizes {
         Self { average }
     }
 
-    /// Estimated size of a replica of the partition, in bytes.
-    pub(crate) fn of_partition(&self, partition: &PartitionImage) -> u64 {
+    /// Estimated size of a new replica of the partition, in bytes.
+    pub(crate) fn of_partition(&self, topic: &TopicImage, partition: &PartitionImage) -> u64 {
+        let resumes = partition
+            .tier
+            .as_ref()
+            .is_some_and(|tier| tier.has_records())
+            && topic
+                .configs
+                .get("tiered")
+                .is_some_and(|value| value == "on");
         partition
             .leader
             .and_then(|leader| self.average.get(&leader))
             .copied()
             .unwrap_or(0)
+            .min(if resumes { TAIL_BYTES_MAX } else { u64::MAX })
     }
 
     /// Bytes that moves under way bring to each node. The part that has already arrived is counted again: it is better
     /// to place too little on a disk than too much.
     pub(crate) fn coming(&self, image: &ClusterImage) -> BTreeMap<NodeId, u64> {
         let mut coming = BTreeMap::new();
-        for partition in image.all_partitions() {
+        for (topic, _, partition) in partitions_of(image) {
             for node in &partition.adding {
                 if !partition.isr.contains(node) {
-                    *coming.entry(*node).or_default() += self.of_partition(partition);
+                    *coming.entry(*node).or_default() += self.of_partition(topic, partition);
                 }
             }
         }

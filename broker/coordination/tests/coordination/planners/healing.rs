@@ -2,8 +2,8 @@
 
 use highwater_coordination::healing::{HealingPlan, HealingSettings, plan_healing, replicas_left};
 use highwater_coordination::reassignment::{MovesBegun, ReplicaTarget, moves_in_flight};
-use highwater_protocol::ids::NodeId;
-use highwater_protocol::messages::MoveReason;
+use highwater_protocol::ids::{NodeId, Offset, PartitionId};
+use highwater_protocol::messages::{ConfigChange, MoveReason, TierPointer};
 use highwater_protocol::metadata_record::MetadataRecord;
 use proptest::prelude::*;
 
@@ -197,6 +197,37 @@ fn no_disk_is_filled_by_what_comes_together() {
     // Moves under way still need their space.
     cluster.begin_all(&first.begin);
     assert!(plan(&cluster, &SETTINGS, AFTER_MS).begin.is_empty());
+}
+
+#[test]
+fn a_tiered_replica_needs_room_for_its_tail_alone() {
+    let mut cluster = Cluster::without_racks(3).with_topic("a", &[&[1, 2]]);
+    cluster.lose(1, 0);
+    cluster.load(2).log_bytes = 20 << 30;
+    cluster.load(3).disk_total_bytes = 1 << 30;
+    cluster.load(3).disk_free_bytes = 1 << 30;
+    let id = cluster.image.topic("a").unwrap().id;
+    for (tiered, stored, moves) in [("on", 0, 0), ("on", 9, 1), ("paused", 9, 0)] {
+        let changes = vec![ConfigChange {
+            key: "tiered".to_owned(),
+            value: Some(tiered.to_owned()),
+        }];
+        cluster.apply(&MetadataRecord::TopicConfigChanged {
+            id,
+            isr_min: 1,
+            changes,
+        });
+        let pointer = TierPointer {
+            end: Offset::new(stored),
+            ..TierPointer::default()
+        };
+        cluster.apply(&MetadataRecord::TierChanged {
+            topic_id: id,
+            partition: PartitionId::ZERO,
+            pointer,
+        });
+        assert_eq!(plan(&cluster, &SETTINGS, AFTER_MS).begin.len(), moves);
+    }
 }
 
 #[test]
