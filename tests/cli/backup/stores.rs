@@ -2,8 +2,11 @@
 
 use std::fs;
 
-use highwater_tests::command_line::Broker;
+use highwater_tests::command_line::{Broker, launches, start_cluster};
+use highwater_tests::waiting::retry;
+use serde_json::Value;
 
+use crate::output::{Outcome as _, Text as _};
 use crate::shell::{Cli as _, Shell};
 
 #[test]
@@ -31,4 +34,37 @@ fn a_store_has_the_files_of_a_directory() {
     sh.refuses(&format!("backup create {url}.tar.gz"), 64, "not a tar");
     sh.refuses("backup create c --store-region r", 64, "for a bucket");
     sh.refuses("backup create s4://b", 64, "begins with s3://");
+}
+
+#[test]
+fn a_tiered_topic_is_restored_with_or_without_a_store() {
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let sh = Shell::new(&dir, &broker.address);
+    sh.ok(
+        "topic create t -p 1 -c tiered=on -c tier.upload.interval=10ms -c local.retention.ms=1ms",
+    );
+    sh.feed("produce t", "a\nb\n");
+    retry("the eviction", || {
+        let run = sh.run("tier status t -o json");
+        let status: Value = run.stdout.parse().unwrap_or_default();
+        (status["partitions"][0]["replicas"][0]["local_start"] == 2)
+            .then_some(())
+            .ok_or(run)
+    });
+    sh.ok("backup create b");
+    sh.ok("backup restore b --as copy");
+    assert_eq!(sh.values("copy"), "0:a,1:b,");
+
+    // Brokers with seeds have no store by default.
+    let cluster = start_cluster(launches(dir.path(), 3, &[]));
+    let address = cluster.seeds()[0].clone();
+    let sh = Shell::new(&dir, &address);
+    sh.ok("cluster health --wait healthy --timeout 55s");
+    sh.refuses("backup restore b -c tiered=on", 1, "needs a store");
+    let report = sh.run("backup restore b -o json").json_with_status(2);
+    report["warnings"][0]
+        .as_str()
+        .unwrap()
+        .assert_has("without tiered storage");
+    assert_eq!(sh.values("t"), "0:a,1:b,");
 }

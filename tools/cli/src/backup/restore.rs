@@ -37,6 +37,16 @@ const REQUEST_BYTES_MAX: u64 = 4 << 20;
 
 const RETENTION: &str = "retention.ms";
 
+const TIERED: &str = "tiered";
+
+/// A cluster without a store refuses the first, and one with an earlier `metadata.version` all of them.
+const TIER_SETTINGS: [&str; 4] = [
+    TIERED,
+    "tier.upload.interval",
+    "local.retention.ms",
+    "local.retention.bytes",
+];
+
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The topics must not exist. Producers and consumers wait until the restore is complete and verified. After an
@@ -78,6 +88,8 @@ struct Target<'a> {
     partitions: Vec<Scanned>,
     /// An earlier run has created it.
     exists: bool,
+    /// The cluster refuses its [`TIER_SETTINGS`].
+    is_untiered: bool,
 }
 
 struct Restore<'a> {
@@ -195,6 +207,7 @@ impl<'a> Restore<'a> {
                 restore_id: first_bytes.map_or(0, u64::from_be_bytes),
                 partitions: Vec::new(),
                 exists: false,
+                is_untiered: false,
             }
         });
         let targets: Vec<_> = targets.collect();
@@ -215,8 +228,7 @@ impl<'a> Restore<'a> {
             let name = &target.name;
             match self.admin.describe_configs(name, Some(&[RESTORE_ID])).await {
                 Err(error) if error.broker_code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-                    self.create(&target, self.new_topic(&target).validate_only())
-                        .await?;
+                    self.validate(&mut target, warnings).await?;
                 }
                 found => match found?.first() {
                     Some(id) if id.value == target.restore_id.to_string() => target.exists = true,
@@ -250,10 +262,38 @@ impl<'a> Restore<'a> {
         Ok(open)
     }
 
+    /// Checks that a topic can be created, if need be without tiered storage.
+    async fn validate(
+        &self,
+        target: &mut Target<'_>,
+        warnings: &mut Vec<String>,
+    ) -> Result<(), Failure> {
+        let topic = self.new_topic(target).validate_only();
+        let Err(error) = self.admin.create_topic(topic).await else {
+            return Ok(());
+        };
+        target.is_untiered = !error.is_retriable();
+        self.create(target, self.new_topic(target).validate_only())
+            .await?;
+        let was_tiered = target
+            .entry
+            .settings
+            .get(TIERED)
+            .is_some_and(|value| value != "off");
+        if target.is_untiered && was_tiered && !self.overrides.contains_key(TIERED) {
+            warnings.push(format!(
+                "topic {} is restored without tiered storage ({error})",
+                target.name
+            ));
+        }
+        Ok(())
+    }
+
     fn new_topic(&self, target: &Target<'_>) -> NewTopic {
         let mut settings = target.entry.settings.clone();
         let is_dropped = |name: &str| self.drops_texts || self.overrides.contains_key(name);
         settings.retain(|key, _| kafka::of_text_key(key).is_none_or(|of| !is_dropped(of.name)));
+        settings.retain(|key, _| !(target.is_untiered && TIER_SETTINGS.contains(&key.as_str())));
         settings.extend(self.overrides.clone());
         let topic = NewTopic::new(&target.name)
             .partitions(target.entry.partitions.len() as u32)
