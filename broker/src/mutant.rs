@@ -96,6 +96,14 @@ highwater_protocol::mutants! {
     FetchSessionMissesRecords,
     /// The first partition of a fetch session fills every response.
     FetchSessionStarves,
+    /// A fetch session answers at once, without records, while they are loaded from the store.
+    FetchSessionSkipsLoad,
+    /// The same for a fetch that asks for no wait.
+    FetchSkipsLoad,
+    /// Eviction frees a storage quota, so the store grows without a limit.
+    QuotaIgnoresStore,
+    /// A deletion of records leaves those in the store readable.
+    DeletionSparesStore,
     /// A deleted topic is forgotten while an upload of its former leader may still land.
     PurgeMissesLateUploads,
     /// `remote.storage.enable` turns tiering on with `tier.store = auto`, after which no second broker can join.

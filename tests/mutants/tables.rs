@@ -278,6 +278,11 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         FetchSessionMissesRecords => &["a_fetch_session_reports_only_news"],
         PurgeMissesLateUploads => &["an_upload_that_lands_after_the_deletion_is_purged_too"],
         KafkaTiersToDataDirectory => &["kafkas_name_does_not_tier_into_the_data_directory"],
+        FetchSessionSkipsLoad => &["a_load_wakes_a_fetch_session"],
+        FetchSkipsLoad => &["a_fetch_without_a_wait_waits_for_the_store"],
+        QuotaIgnoresStore | DeletionSparesStore => {
+            &["offsets_quotas_and_deletions_cover_both_tiers"]
+        }
         FetchSessionStarves => &["the_partitions_of_a_fetch_session_take_turns"],
         ListsShowAll | LoadShowsAll => &["lists_have_only_what_the_caller_may_see"],
         ClassicGroupsOpen => &["access::tests::kafka::every_api_needs_exactly_its_rule"],

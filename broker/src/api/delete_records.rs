@@ -137,7 +137,7 @@ async fn commit(
 ) -> Result<Offset, Refusal> {
     let partition = shared.leader(key, None)?;
     let (pointer, start) = (partition.tier().unwrap_or_default(), accepted.before);
-    if pointer.start < start {
+    if pointer.start < start && !is_on(Mutant::DeletionSparesStore) {
         let manifest = shared.tier.manifests.cached(&partition);
         let commit = TierCommit {
             topic_id: key.0,

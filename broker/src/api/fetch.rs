@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use super::{Answer, Call, Handle, Peer, Reply, Response};
 use crate::cluster::lease;
+use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 
 /// Longest time in ms for which a fetch may wait. Clients wait for seconds, and a wrong value must not keep a
@@ -76,7 +77,7 @@ fn fetch(
         Err(refusal) => return Answer::Now(reply.refuse(shared, refusal)),
     };
     let had_lease = shared.lease.is_valid();
-    if fetch.is_loading() {
+    if fetch.is_loading() && !is_on(Mutant::FetchSkipsLoad) {
         wait.longest = wait.longest.max(LOAD_WAIT);
     }
     let is_ready = fetch.is_enough() || wait.longest.is_zero();
@@ -365,3 +366,7 @@ fn fence(topics: &mut [FetchTopicResult]) {
         result.aborted = Vec::new();
     }
 }
+
+#[cfg(test)]
+#[path = "tier_read_tests.rs"]
+mod tests;

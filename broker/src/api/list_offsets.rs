@@ -256,7 +256,7 @@ fn find(
         let start = partition.log_start();
         // The log follows the pointer's start with a delay, and would find deleted records.
         if local_start < start {
-            let trimmed = partition.log().trim_prefix(start);
+            let trimmed = partition.trim_to_tier();
             trimmed.map_err(|error| storage_error::storage_refusal(partition, &error))?;
         }
         let from = from.max(start);

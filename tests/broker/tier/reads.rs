@@ -20,13 +20,13 @@ async fn lookups_and_trims_cover_both_tiers() {
     for start in [0, 70, 220] {
         let before = Some(Offset::new(start));
         admin
-            .delete_records(TOPIC, PartitionId::ZERO, before)
+            .delete_records(TOPIC, &[(PartitionId::ZERO, before)])
             .await
             .unwrap();
         kill_and_restart(&mut broker).await;
         for spec in [
             OffsetSpec::Earliest,
-            OffsetSpec::AtTime(Timestamp::from_millis(1)),
+            OffsetSpec::At(Timestamp::from_millis(1)),
         ] {
             assert_eq!(
                 admin.list_offsets(TOPIC, spec).await.unwrap()[0].offset,

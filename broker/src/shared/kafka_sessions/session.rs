@@ -295,7 +295,8 @@ impl Session {
             }
             // Records in the store may have to be loaded first.
             let local = partition.log().log_start()..end;
-            is_due |= bytes_min == 1 && local.contains(&entry.asked.offset);
+            is_due |= bytes_min == 1
+                && (local.contains(&entry.asked.offset) || is_on(Mutant::FetchSessionSkipsLoad));
             if !is_due {
                 unread.push(Unread {
                     readable: partition.readable_bytes(),
