@@ -34,6 +34,8 @@ use crate::mutant::{Mutant, is_on};
 
 mod slots;
 mod streams;
+#[cfg(test)]
+mod tests;
 
 use slots::{Loaded, Need, Slots, Spot, Work};
 use streams::Streams;

@@ -1,0 +1,100 @@
+//! The cache under load, and with a damaged block.
+
+use super::*;
+use crate::names;
+use crate::testing::{Fixture, MINUTE, run};
+
+/// 200 evicted batches of 100 bytes, in blocks of three. A load has up to two blocks.
+fn evicted(bytes: u64) -> (Fixture, Cache) {
+    let it = Fixture::new();
+    it.append(200);
+    it.upload();
+    it.evict();
+    it.host.world().gets = 0;
+    (
+        it,
+        Cache::new(CacheLimits {
+            bytes,
+            load_bytes: 600,
+            loads_max: 8,
+            timeout: MINUTE,
+        }),
+    )
+}
+
+fn read(it: &Fixture, cache: &Cache, reader: u64, offset: u64) -> TierRead {
+    cache.read(
+        &it.manifests,
+        it.partition(),
+        Offset::new(offset),
+        300,
+        reader,
+        it.host.moment(),
+    )
+}
+
+/// One round trip to the store.
+fn load(it: &Fixture, cache: &Cache) -> Vec<Result<(), TierError>> {
+    it.host.pass(Duration::from_millis(50));
+    let loads = cache.take_loads(it.host.moment()).into_iter();
+    assert!(cache.bytes() <= cache.limits.bytes);
+    loads
+        .map(|load| run(cache.load(&*it.host, &it.manifests, load)))
+        .collect()
+}
+
+/// The round trips until each reader has read its offsets.
+fn trips(it: &Fixture, cache: &Cache, readers: impl IntoIterator<Item = (u64, u64)>) -> usize {
+    let mut readers: Vec<_> = (0..).zip(readers).collect();
+    let done = (0..1000).find(|_| {
+        readers.retain_mut(|(id, (at, end))| {
+            while at < end
+                && let TierRead::Records { next, .. } = read(it, cache, *id, *at)
+            {
+                *at = next.get();
+            }
+            at < end
+        });
+        load(it, cache);
+        readers.is_empty()
+    });
+    done.unwrap()
+}
+
+#[test]
+fn readers_share_loads_and_only_sequential_ones_read_ahead() {
+    let (it, cache) = evicted(1 << 20);
+    trips(&it, &cache, [(0, 1); 20]);
+    assert_eq!(it.host.world().gets, 2, "an index and a block");
+    // One at a time, the 20 indexes and 80 blocks would take 100.
+    let trips = trips(&it, &cache, [(0, 200)]);
+    assert!(trips <= 25, "{trips}");
+}
+
+#[test]
+fn more_readers_than_blocks_all_get_their_records() {
+    let (it, cache) = evicted(4000);
+    trips(&it, &cache, (0..200).map(|at| (at, 200.min(at + 10))));
+    it.host.pass(2 * MINUTE);
+    load(&it, &cache);
+    assert_eq!(cache.bytes(), 0);
+}
+
+#[test]
+fn a_damaged_block_spoils_no_other() {
+    let (it, cache) = evicted(1 << 20);
+    let object = it.manifest().entries[5].object().unwrap();
+    let name = names::name(it.partition().key(), object);
+    it.host.damage(&name, 400);
+    trips(&it, &cache, [(0, 53), (56, 60)]);
+    assert_eq!(read(&it, &cache, 0, 53), TierRead::Loading);
+    let mut errors = (0..10)
+        .flat_map(|_| load(&it, &cache))
+        .filter_map(Result::err);
+    assert!(errors.any(|error| error.is_damage()));
+    it.host.pass(MINUTE);
+    assert!(matches!(read(&it, &cache, 0, 53), TierRead::Unavailable(why) if why.contains(&name)));
+    // The bit is right again.
+    it.host.damage(&name, 400);
+    trips(&it, &cache, [(53, 56)]);
+}
