@@ -12,7 +12,7 @@ mod capture;
 mod create;
 mod cut;
 mod ends;
-mod groups;
+pub(crate) mod groups;
 mod manifest;
 pub(crate) mod packing;
 mod refill;
@@ -114,7 +114,7 @@ fn point_in_time(until: Option<Moment>) -> Result<Option<Timestamp>, Failure> {
 }
 
 /// Repeats a request while brokers fail over, or have not applied the newest metadata yet.
-async fn patiently<T>(
+pub(crate) async fn patiently<T>(
     patience: Duration,
     request: impl AsyncFn() -> Result<T, AdminError>,
 ) -> Result<T, AdminError> {

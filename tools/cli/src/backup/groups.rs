@@ -14,7 +14,7 @@ use super::{AT_ONCE, patiently};
 use crate::exit::{Exit, Failure};
 
 /// The offsets of one group, each with its metadata.
-pub(super) type Offsets = BTreeMap<PartitionName, (Offset, Option<String>)>;
+pub(crate) type Offsets = BTreeMap<PartitionName, (Offset, Option<String>)>;
 
 fn without(error: AdminError) -> Failure {
     Failure::from(error).hint("--no-groups makes a backup without offsets")
@@ -130,7 +130,7 @@ pub(super) fn collect(
 
 /// Removes the offsets that an earlier run has committed, because consumers may be waiting at them by now. Any other offset in
 /// a locked topic is a reset, not progress, and is replaced. Fails if a group that needs offsets has members.
-pub(super) async fn missing(
+pub(crate) async fn missing(
     admin: &Admin,
     all: BTreeMap<String, Offsets>,
 ) -> Result<Vec<(String, Offsets)>, Failure> {
@@ -154,7 +154,7 @@ pub(super) async fn missing(
 }
 
 /// Commits offsets without leader epochs: those of the old cluster would look like a truncation to consumers.
-pub(super) async fn commit(
+pub(crate) async fn commit(
     admin: &Admin,
     groups: &[(String, Offsets)],
     patience: Duration,
