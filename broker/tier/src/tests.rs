@@ -15,6 +15,7 @@ mod audits;
 mod copies;
 mod objects;
 mod reads;
+mod recoveries;
 mod repairs;
 mod rounds;
 

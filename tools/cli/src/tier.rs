@@ -2,6 +2,7 @@
 
 mod check;
 mod drop;
+mod recover;
 mod status;
 
 use std::collections::BTreeSet;
@@ -42,6 +43,8 @@ enum TierVerb {
     Repair(check::RepairArgs),
     /// Turn tiered storage off for a topic, and give up the records that are not local
     Drop(drop::DropArgs),
+    /// Bring a lost cluster's topics and groups back from its store
+    Recover(recover::RecoverArgs),
 }
 
 /// Runs the command.
@@ -52,6 +55,7 @@ pub(crate) async fn run(args: &TierArgs) -> Outcome {
         TierVerb::Check(args) => check::check(args, &session).await,
         TierVerb::Repair(args) => check::repair(args, &session).await,
         TierVerb::Drop(args) => drop::run(args, &session).await,
+        TierVerb::Recover(args) => recover::run(args, &session).await,
     }
 }
 

@@ -11,7 +11,7 @@ const README_BYTES_MAX: usize = 7_000;
 const MANUAL_BYTES_MAX: usize = 170_000;
 
 /// The pages that a user reads through. The others are for look-up, or for those who change the code.
-const MANUAL: [&str; 14] = [
+const MANUAL: [&str; 15] = [
     "README.md",
     "CHANGELOG.md",
     "docs/CLIENT.md",
@@ -24,6 +24,7 @@ const MANUAL: [&str; 14] = [
     "docs/CONSOLE.md",
     "docs/INSTALL.md",
     "docs/BACKUP.md",
+    "docs/TIERED-STORAGE.md",
     "docs/MONITORING.md",
     "docs/BENCHMARKS.md",
 ];

@@ -1,0 +1,156 @@
+//! What comes back from the store alone.
+
+use highwater_config::CleanupPolicy;
+use highwater_coordination::cluster_image::ClusterImage;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::LeaderEpoch;
+use highwater_protocol::messages::{self as m, ConfigEntry, TierPointer};
+use highwater_protocol::record_batch::Batches;
+use highwater_protocol::restored_batch::verify_restored_batch;
+use highwater_protocol::transaction_record::TransactionResult::{Abort, Commit};
+use highwater_replica::test_replica::{
+    begin_transaction, end_transaction, guard_for, transactional,
+};
+
+use super::*;
+use crate::catalog::{Catalog, CatalogPartition, CatalogTopic};
+use crate::recover::{Found, Positions, Refill, find};
+
+/// The present state, with a group that is five records behind.
+fn catalog(it: &Fixture) -> Catalog {
+    let (end, now) = (it.partition().high_watermark(), it.host.now());
+    let policy = if it.pointer().is_copy {
+        "compact"
+    } else {
+        "delete"
+    };
+    let entry = |(key, value): (&str, &str)| ConfigEntry {
+        key: key.into(),
+        value: value.into(),
+    };
+    let topic = CatalogTopic {
+        id: key().0,
+        name: it.partition().topic().clone(),
+        replicas: 1,
+        configs: [("tiered", "on"), ("cleanup.policy", policy)]
+            .map(entry)
+            .into(),
+        partitions: vec![CatalogPartition {
+            leader_epoch: LeaderEpoch::ZERO,
+            end: Some(end),
+            pointer: Some(it.pointer()),
+        }],
+    };
+    let offset = Offset::new(end.get() - 5);
+    let committed = Some(m::CommittedOffset {
+        offset,
+        leader_epoch: None,
+        metadata: None,
+        committed_at: now,
+    });
+    let partitions = vec![m::OffsetFetchPartition {
+        partition: key().1,
+        error: ErrorCode::None,
+        committed,
+    }];
+    let group = m::OffsetFetchGroupResult {
+        group_id: "billing".into(),
+        error: ErrorCode::None,
+        message: None,
+        topics: vec![m::OffsetFetchTopic {
+            topic_id: key().0,
+            partitions,
+        }],
+    };
+    Catalog {
+        topics: vec![topic],
+        groups: vec![group],
+        is_complete: true,
+        ..Catalog::of(&ClusterImage::default(), now)
+    }
+}
+
+fn found(it: &Fixture, catalog: &Catalog) -> Found {
+    let topic = &catalog.topics[0];
+    run(find(&*it.host, topic, key(), &topic.partitions[0])).unwrap()
+}
+
+#[test]
+fn a_recovery_has_the_last_round_and_the_last_deletion() {
+    let it = Fixture::uploaded(10);
+    let old = catalog(&it);
+    it.append(30);
+    it.upload();
+    let newest = found(&it, &old);
+    assert_eq!(
+        (
+            newest.pointer,
+            newest.leader_epoch.get(),
+            newest.warnings.len()
+        ),
+        (it.pointer(), 1, 0)
+    );
+
+    it.trim(15);
+    it.lose(&it.piece(2));
+    let trimmed = found(&it, &catalog(&it));
+    assert_eq!(trimmed.pointer, it.pointer());
+    assert!(trimmed.warnings[0].contains("10 offsets, the first at 20"));
+    it.lose(&it.head());
+    let headless = found(&it, &catalog(&it));
+    assert_eq!(headless.pointer, it.pointer());
+    assert!(headless.warnings[0].contains("tier repair"));
+
+    it.host.set_pointer(&TierPointer::empty(3, Offset::new(15)));
+    assert_eq!(found(&it, &catalog(&it)).pointer, it.pointer());
+}
+
+#[test]
+fn a_copy_comes_back_without_aborted_records() {
+    let it = Fixture::new();
+    it.append(3);
+    for (producer, result) in [(8, Abort), (9, Commit)] {
+        let batch = transactional(producer, 0, 2);
+        begin_transaction(it.partition(), &batch, guard_for(it.partition(), &batch)).unwrap();
+        it.append(12);
+        end_transaction(it.partition(), producer, 1, result);
+    }
+    it.replica.log().trim_prefix(Offset::new(2)).unwrap();
+    it.configure(|config| config.cleanup_policy = CleanupPolicy::Compact);
+    it.upload();
+    let copy = found(&it, &catalog(&it)).manifest;
+    let read = || {
+        let (mut refill, mut next, mut offsets) =
+            (Refill::new(key(), &copy), Offset::ZERO, Vec::new());
+        while next < copy.end {
+            for batch in Batches::new(&run(refill.after(&*it.host, next)).unwrap()) {
+                let header = verify_restored_batch(batch.unwrap().1, u32::MAX).unwrap();
+                assert_eq!(header.base_offset, next);
+                offsets.extend((next.get()..).take(header.record_count as usize));
+                next = header.next_offset();
+            }
+        }
+        (offsets, refill.lost)
+    };
+    let kept: Vec<_> = (2..3).chain(5..17).chain(18..32).collect();
+    assert_eq!(read(), (kept.clone(), 0));
+    it.host.damage(&it.piece(0), 80);
+    assert_eq!(read(), (kept[2..].to_vec(), 4), "only one block is lost");
+}
+
+#[test]
+fn groups_go_back_to_a_time_whose_records_are_all_stored() {
+    let it = Fixture::uploaded(10);
+    let older = catalog(&it);
+    it.append(8);
+    let newer = catalog(&it);
+    let all = [(key(), found(&it, &newer))].into();
+    let mut positions = Positions::default();
+    for (catalog, is_done, offset) in [(newer, false, 10), (older, true, 5)] {
+        assert_eq!(positions.rewind(&catalog, &all), is_done);
+        assert_eq!(
+            positions.all[&("billing".to_owned(), key())].offset.get(),
+            offset
+        );
+    }
+}

@@ -1,0 +1,125 @@
+//! A cluster comes back from its store, and a drill leaves a live one alone.
+
+use super::*;
+
+const CATALOGS: &str = "tier.catalog.interval=1s";
+
+fn empty(dir: &Path, name: &str) -> Broker {
+    Broker::start_in(
+        &dir.join(name),
+        &["--set", &store_in(dir), "--set", CATALOGS],
+    )
+}
+
+/// Waits until a drill reports something.
+fn drill(cli: &impl Cli, is_so: impl Fn(&Value) -> bool) -> Value {
+    retry("the store has it", || {
+        let run = cli.run("tier recover --dry-run -o json");
+        Some(run.stdout.parse().unwrap_or_default())
+            .filter(&is_so)
+            .ok_or(run)
+    })
+}
+
+#[test]
+fn a_lost_cluster_comes_back_on_fewer_brokers() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("old");
+    fs::create_dir(&data).unwrap();
+    let cluster = start_cluster(launches(
+        &data,
+        3,
+        &[&store_in(dir.path()), CATALOGS, "retention.ms=400d"],
+    ));
+    let old = At(cluster.seeds()[0].clone());
+    old.ok("cluster health --wait healthy --timeout 55s");
+    old.ok(&format!("{CREATE} -r 3 -c min.insync.replicas=2"));
+    old.ok("topic create keys -p 1 -c tiered=on -c tier.upload.interval=100ms -c cleanup.policy=compact");
+    old.ok("topic create plain -p 1");
+    old.ok("quota set --topic-prefix team. storage-bytes=1GiB");
+    old.ok("acl allow alice read --topic t");
+    old.feed("produce keys -K :", "a:1\nb:2\n");
+    upload(&old, dir.path());
+    old.ok("group reset billing --topic t --to 4 -y");
+    drill(&old, |report| {
+        report["groups"] == json!(["billing"]) && len(&report["warnings"]) == 1
+    });
+    drop(cluster);
+    fs::remove_dir_all(&data).unwrap();
+
+    let new = empty(dir.path(), "new");
+    let report = new.run("tier recover -o json").json_with_status(2);
+    report["warnings"]
+        .to_string()
+        .assert_has_all(&["plain was not tiered", "1 replica instead of 3"]);
+    new.feed("produce t", lines(10..12));
+    assert_eq!(new.ok("consume t -e"), lines(0..12));
+    assert_eq!(new.ok("consume keys -e"), "1\n2\n");
+    assert_eq!(
+        new.json("group describe billing -o json")["partitions"][0]["committed_offset"],
+        4
+    );
+    new.ok("apply --export").assert_has("400d");
+    new.prints("quota list", "team.");
+    new.prints("acl list", "alice");
+    reaches(&new, "stored_end", 12);
+    new.ok("tier check --deep");
+    new.refuses("tier recover", 1, "no recovery to continue");
+}
+
+#[test]
+fn only_force_takes_the_store_of_a_live_cluster_and_that_can_be_undone() {
+    let dir = tempfile::tempdir().unwrap();
+    let (live, staging) = (empty(dir.path(), "live"), empty(dir.path(), "staging"));
+    staging.refuses("tier recover", 5, "no intact catalog");
+    live.ok(CREATE);
+    upload(&live, dir.path());
+    live.ok("group reset billing --topic t --to 4 -y");
+    drill(&staging, |report| report["groups"] == json!(["billing"]));
+    staging.refuses("tier recover", 1, "is alive");
+    staging.refuses("tier recover --take-back", 1, "never owned");
+    assert_eq!(
+        fs::read_dir(dir.path().join("store/owners"))
+            .unwrap()
+            .count(),
+        1
+    );
+
+    staging.ok("tier recover --force");
+    assert_eq!(staging.ok("consume t -e"), lines(0..10));
+    until("the former owner knows", || {
+        live.run("tier check").stderr.contains("--take-back")
+    });
+    drop(staging);
+    live.ok("tier recover --take-back");
+    live.feed("produce t", lines(10..12));
+    reaches(&live, "stored_end", 12);
+    live.ok("tier check --deep");
+}
+
+#[test]
+fn an_interrupted_recovery_is_continued() {
+    let dir = tempfile::tempdir().unwrap();
+    let old = empty(dir.path(), "old");
+    old.ok(&format!("{CREATE} -c cleanup.policy=compact"));
+    let value = "x".repeat(100_000);
+    for _ in 0..3 {
+        old.feed("produce t -k key", format!("{value}\n").repeat(8));
+    }
+    drill(&old, |report| {
+        report["topics"][0]["partitions"][0]["end"] == 24
+    });
+    drop(old);
+
+    let new = empty(dir.path(), "new");
+    new.ok("quota set --for-client highwater-cli produce-bytes=100KiB");
+    let mut first = new.start_printing("tier recover --force");
+    until("the topic exists", || {
+        len(&new.json("topic list -o json")) == 1
+    });
+    first.kill().unwrap();
+    first.wait().unwrap();
+    new.ok("quota set --for-client highwater-cli produce-bytes=1GiB");
+    new.ok("tier recover");
+    assert_eq!(new.ok("consume t -e").lines().count(), 24);
+}

@@ -1,0 +1,169 @@
+//! `highwater tier recover`
+//!
+//! Every step can be repeated, so the same command continues. No topic is unlocked before all are complete, and until then
+//! the cluster changes nothing in the store but its owner.
+
+mod plan;
+mod remote;
+mod write;
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use highwater_client::Admin;
+use highwater_protocol::ids::ClusterId;
+use highwater_protocol::messages::{RECOVERY_ID, RESTORE_ID, RecoveryStep};
+use highwater_tier::{TierError, catalog, owner};
+use serde_json::json;
+
+use self::plan::Plan;
+use self::remote::Remote;
+use crate::backup::patiently;
+use crate::connect::Session;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::output::{note, short_duration};
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Run it in a cluster without topics that has the lost one's tier.store. It first watches the store for one and
+a half tier.catalog.interval, and refuses if the owner is alive. Producers and consumers wait until it is
+complete. After an interruption, the same command continues. The exit status is 2 if something is lacking.
+
+Examples:
+  highwater tier recover --dry-run
+  highwater tier recover")]
+pub(super) struct RecoverArgs {
+    /// Show what would come back, without changing anything. Safe on the store of a live cluster
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not wait for signs of life: take the store even from a live cluster
+    #[arg(long)]
+    force: bool,
+    /// Give groups their newest offsets, although they may skip work whose results were not uploaded
+    #[arg(long)]
+    newest_offsets: bool,
+    /// Undo a recovery by another cluster: only make this one the owner of its store again
+    #[arg(long, conflicts_with_all = ["dry_run", "force", "newest_offsets"])]
+    take_back: bool,
+}
+
+fn of_store(error: impl Into<TierError>) -> Failure {
+    Failure::new(Exit::Error, "TierUnavailable", error.into().to_string())
+}
+
+pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
+    let remote = Remote {
+        admin: session.admin(),
+        patience: session.timeout,
+        began: Instant::now(),
+    };
+    let cluster = remote.admin.describe_cluster().await?.cluster_id;
+    // Directly, so that a refusal keeps its exit status.
+    remote.ask(RecoveryStep::List, "owners/", 0..0).await?;
+    if args.take_back {
+        return take_back(&remote, cluster, session).await;
+    }
+    if args.dry_run {
+        let mut plan = Plan::read(&remote, None).await?;
+        plan.survey(&remote, args).await?;
+        return plan.report(args, session);
+    }
+    let owners = owner::newest(&remote).await.map_err(of_store)?;
+    let is_owner = matches!(&owners[..], [only] if only.cluster == cluster);
+    let topics = remote.admin.list_topics().await?;
+    let mut continues = false;
+    for topic in topics.iter().filter(|_| is_owner) {
+        continues = continues || is_locked(&remote.admin, &topic.name, session.timeout).await?;
+    }
+    if let Some(topic) = topics.first().filter(|_| !continues) {
+        let message = format!(
+            "this cluster has topics, such as {}, and no recovery to continue",
+            topic.name
+        );
+        return Err(Failure::new(Exit::Error, "cluster_not_empty", message)
+            .hint("start a cluster on empty data directories; if another one has taken this one's store, add --take-back"));
+    }
+    let mut plan = Plan::read(&remote, Some(cluster)).await?;
+    if !continues {
+        plan.validate(&remote).await?;
+        let interval = Duration::from_millis(plan.catalog.interval_ms);
+        if !is_owner && !args.force {
+            watch(&remote, interval).await?;
+        }
+        remote.ask(RecoveryStep::TakeOver, "", 0..0).await?;
+        // Brokers look at the owner five times in an interval.
+        let pause = interval * 2 / 5;
+        note(format_args!(
+            "this cluster owns the store; waiting {} for the former owner to stop",
+            short_duration(pause)
+        ));
+        tokio::time::sleep(pause).await;
+        if !matches!(&owner::newest(&remote).await.map_err(of_store)?[..], [only] if only.cluster == cluster)
+        {
+            return Err(is_alive(
+                "another cluster has claimed the store in the meantime",
+            ));
+        }
+        plan = Plan::read(&remote, Some(cluster)).await?;
+    }
+    let done = async {
+        plan.survey(&remote, args).await?;
+        plan.write(&remote).await
+    };
+    done.await.map_err(|failure| Failure {
+        message: format!(
+            "{}; the recovery is not complete, and the same command continues it",
+            failure.message
+        ),
+        ..failure
+    })?;
+    plan.report(args, session)
+}
+
+async fn is_locked(admin: &Admin, topic: &str, patience: Duration) -> Result<bool, Failure> {
+    let settings = patiently(patience, || {
+        admin.describe_configs(topic, Some(&[RESTORE_ID]))
+    })
+    .await?;
+    let id = RECOVERY_ID.to_string();
+    Ok(settings.iter().any(|one| one.value == id))
+}
+
+fn is_alive(message: &str) -> Failure {
+    Failure::new(Exit::Error, "store_in_use", message)
+        .hint("for a drill, use --dry-run or a copy of the store; --force takes the store from that cluster")
+}
+
+/// Fails if a new catalog appears. The age of the last one proves nothing, because clocks may differ.
+async fn watch(remote: &Remote, interval: Duration) -> Result<(), Failure> {
+    let time = short_duration(interval * 3 / 2);
+    note(format_args!(
+        "watching the store for {time}, to be sure that its owner is gone; --force skips that"
+    ));
+    let before = catalog::list(remote).await.map_err(of_store)?.pop();
+    for _ in 0..15 {
+        tokio::time::sleep(interval / 10).await;
+        if catalog::list(remote).await.map_err(of_store)?.pop() != before {
+            return Err(is_alive(
+                "the cluster that owns the store is alive: it has just written a catalog",
+            ));
+        }
+    }
+    Ok(())
+}
+
+async fn take_back(remote: &Remote, cluster: ClusterId, session: &Session) -> Outcome {
+    let claims = owner::claims(remote).await.map_err(of_store)?;
+    if !claims.is_empty() && claims.iter().all(|claim| claim.cluster != cluster) {
+        let failure = Failure::new(
+            Exit::Error,
+            "store_in_use",
+            "this cluster has never owned the store",
+        );
+        return Err(failure.hint("give it a tier.store of its own"));
+    }
+    remote.ask(RecoveryStep::TakeOver, "", 0..0).await?;
+    let text =
+        "this cluster owns the store again; `highwater tier check` shows what was changed there\n";
+    session.reply(&json!({ "taken_back": true }), &text)
+}

@@ -1,0 +1,229 @@
+//! What a recovery brings back, and what it lacks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use highwater_protocol::ids::{ClusterId, PartitionId, TopicId};
+use highwater_protocol::messages::{RESTORE_ID, RecoveryStep};
+use highwater_tier::TierError;
+use highwater_tier::catalog::{self, Catalog, CatalogTopic, Listed};
+use highwater_tier::recover::{Found, Positions, find};
+use serde_json::json;
+
+use super::remote::Remote;
+use super::{RecoverArgs, of_store};
+use crate::connect::Session;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::moment::format_timestamp;
+use crate::output::{Table, bytes, count, printable};
+
+/// Fewer than a broker accepts.
+pub(super) const AT_ONCE: usize = 8;
+
+pub(super) struct Plan {
+    pub(super) catalog: Catalog,
+    /// The earlier catalogs of the same cluster, oldest first.
+    older: Vec<Listed>,
+    brokers: u16,
+    pub(super) found: BTreeMap<(TopicId, PartitionId), Found>,
+    pub(super) positions: Positions,
+    pub(super) warnings: Vec<String>,
+}
+
+/// Removes catalogs from the end of the list until one verifies.
+async fn next(
+    remote: &Remote,
+    listed: &mut Vec<Listed>,
+    warnings: &mut Vec<String>,
+) -> Result<Option<Catalog>, Failure> {
+    while let Some(one) = listed.pop() {
+        match catalog::load(remote, &one).await {
+            Ok(catalog) => {
+                listed.retain(|older| older.cluster == one.cluster);
+                return Ok(Some(catalog));
+            }
+            Err(error) if error.is_damage() => {
+                warnings.push(format!("{} cannot be read, and is skipped", one.name()))
+            }
+            Err(error) => return Err(of_store(error)),
+        }
+    }
+    Ok(None)
+}
+
+impl Plan {
+    /// Reads the newest catalog that the cluster `own` has not written.
+    pub(super) async fn read(remote: &Remote, own: Option<ClusterId>) -> Result<Self, Failure> {
+        let (mut older, mut warnings) =
+            (catalog::list(remote).await.map_err(of_store)?, Vec::new());
+        older.retain(|one| Some(one.cluster) != own);
+        let catalog = next(remote, &mut older, &mut warnings)
+            .await?
+            .ok_or_else(|| {
+                Failure::new(
+                    Exit::NotFound,
+                    "no_catalog",
+                    "the store has no intact catalog of another cluster",
+                )
+                .hint("tier.store must be that of the lost cluster, with the same prefix")
+            })?;
+        Ok(Self {
+            catalog,
+            older,
+            brokers: u16::try_from(remote.admin.active_brokers().await?.len()).unwrap_or(u16::MAX),
+            found: BTreeMap::new(),
+            positions: Positions::default(),
+            warnings,
+        })
+    }
+
+    pub(super) fn replicas(&self, topic: &CatalogTopic) -> u16 {
+        topic.replicas.min(self.brokers)
+    }
+
+    /// Finds the pointers, and the offsets of groups.
+    pub(super) async fn survey(
+        &mut self,
+        remote: &Remote,
+        args: &RecoverArgs,
+    ) -> Result<(), Failure> {
+        let searches = self.catalog.topics.iter().flat_map(|topic| {
+            topic.keyed().map(move |(key, known)| async move {
+                let mut found = find(remote, topic, key, known).await?;
+                if !found.pointer.is_copy {
+                    found.manifest.entries = Vec::new();
+                }
+                Ok::<_, TierError>((key, found))
+            })
+        });
+        let found = stream::iter(searches).buffer_unordered(AT_ONCE);
+        self.found = found.try_collect().await.map_err(of_store)?;
+        for topic in &self.catalog.topics {
+            let (name, replicas) = (&topic.name, self.replicas(topic));
+            if !topic.is_tiered() {
+                self.warnings
+                    .push(format!("topic {name} was not tiered, and is empty"));
+            }
+            if replicas < topic.replicas {
+                let (now, before) = (count(replicas.into(), "replica"), topic.replicas);
+                self.warnings.push(format!(
+                    "topic {name} has {now} instead of {before}, for lack of brokers"
+                ));
+            }
+            if topic.setting(RESTORE_ID).is_some() {
+                self.warnings.push(format!(
+                    "topic {name} was being restored from a backup, and stays locked"
+                ));
+            }
+            for (key, _) in topic.keyed() {
+                let own = self.found[&key].warnings.iter();
+                self.warnings
+                    .extend(own.map(|warning| format!("{name}/{} {warning}", key.1)));
+            }
+        }
+        self.find_strangers(remote).await;
+        self.find_positions(remote, args.newest_offsets).await
+    }
+
+    async fn find_strangers(&mut self, remote: &Remote) {
+        let tiered = self.catalog.topics.iter().filter(|topic| topic.is_tiered());
+        let known: BTreeSet<_> = tiered.map(|topic| topic.id.to_string()).collect();
+        match remote.ask(RecoveryStep::ListTopics, "", 0..0).await {
+            Ok(listed) => {
+                for one in listed
+                    .objects
+                    .iter()
+                    .filter(|one| !known.contains(&one.name))
+                {
+                    let is_deleted = one
+                        .name
+                        .parse()
+                        .is_ok_and(|id| self.catalog.purges.contains(&id));
+                    let whose = if is_deleted {
+                        "a deleted topic"
+                    } else {
+                        "no tiered topic of the catalog"
+                    };
+                    self.warnings.push(format!(
+                        "{} below {}/ belong to {whose}",
+                        bytes(one.bytes),
+                        one.name
+                    ));
+                }
+            }
+            Err(error) => self.warnings.push(format!(
+                "the store was not searched for unknown topics: {error}"
+            )),
+        }
+    }
+
+    async fn find_positions(&mut self, remote: &Remote, takes_newest: bool) -> Result<(), Failure> {
+        let positions = &mut self.positions;
+        let mut is_done = positions.rewind(&self.catalog, &self.found);
+        while !(is_done || takes_newest && positions.has_all_groups)
+            && let Some(older) = next(remote, &mut self.older, &mut self.warnings).await?
+        {
+            is_done = positions.rewind(&older, &self.found);
+        }
+        if !positions.has_all_groups {
+            self.warnings
+                .push("no catalog has all groups, so some may lack their offsets".to_owned());
+        }
+        let ahead = positions
+            .all
+            .iter()
+            .filter(|(_, position)| !position.is_covered);
+        for group in ahead.map(|((group, _), _)| group).collect::<BTreeSet<_>>() {
+            self.warnings.push(format!(
+                "group {group:?} may skip work whose results were not uploaded"
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) fn report(&self, args: &RecoverArgs, session: &Session) -> Outcome {
+        let (catalog, positions) = (&self.catalog, &self.positions.all);
+        let groups: BTreeSet<_> = positions.keys().map(|(group, _)| group).collect();
+        let as_of = positions.values().map(|position| position.written).min();
+        let topics = catalog.topics.iter().map(|topic| {
+            let partitions = topic.keyed().map(|(key, _)| {
+                let pointer = &self.found[&key].pointer;
+                json!({ "partition": key.1, "start": pointer.start, "end": pointer.end, "bytes": pointer.bytes })
+            });
+            json!({
+                "name": topic.name, "topic_id": topic.id, "replicas": self.replicas(topic),
+                "partitions": partitions.collect::<Vec<_>>(),
+            })
+        });
+        let value = json!({
+            "recovered": !args.dry_run, "catalog_time": catalog.written, "topics": topics.collect::<Vec<_>>(),
+            "groups": groups, "offsets_time": as_of, "warnings": self.warnings,
+        });
+        let stored = |topic: &CatalogTopic| {
+            let sizes = topic.keyed().map(|(key, _)| self.found[&key].pointer.bytes);
+            bytes(sizes.fold(0, u64::saturating_add))
+        };
+        let rows = Table::of(&catalog.topics[..])
+            .text("TOPIC", |topic| topic.name.to_string())
+            .number("PARTITIONS", |topic| topic.partitions.len().to_string())
+            .number("STORED", |topic| stored(topic));
+        let mut text = format!(
+            "{rows}\n{} {} as of {}, and {} as of {}\n\
+             Partitions end at their last uploads, so a transaction may be there in part. Passwords and tokens are not in the store.\n",
+            if args.dry_run {
+                "would recover"
+            } else {
+                "recovered"
+            },
+            count(catalog.topics.len() as u64, "topic"),
+            format_timestamp(catalog.written),
+            count(groups.len() as u64, "group"),
+            format_timestamp(as_of.unwrap_or(catalog.written)),
+        );
+        for warning in &self.warnings {
+            text += &format!("warning: {}\n", printable(warning));
+        }
+        session.reply(&value, &text)?;
+        Ok(Exit::ok_or_findings(self.warnings.is_empty()))
+    }
+}

@@ -1,0 +1,116 @@
+//! The store, read through the brokers.
+
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use highwater_client::{Admin, AdminError, ErrorCode, Timestamp};
+use highwater_coordination::moment::Moment;
+use highwater_protocol::messages::{
+    RECOVERY_READ_BYTES_MAX, RecoverTierRequest, RecoverTierResponse, RecoveryStep, TierCommit,
+};
+use highwater_tier::{Host, Refusal, StoreError};
+
+const READS_ONLY: &str = "a recovery only reads the store";
+
+pub(super) struct Remote {
+    pub(super) admin: Admin,
+    pub(super) patience: Duration,
+    pub(super) began: Instant,
+}
+
+impl Remote {
+    pub(super) async fn ask(
+        &self,
+        step: RecoveryStep,
+        name: &str,
+        range: Range<u64>,
+    ) -> Result<RecoverTierResponse, AdminError> {
+        let request = RecoverTierRequest {
+            step,
+            name: name.to_owned(),
+            position: range.start,
+            length: (range.end - range.start) as u32,
+        };
+        let began = Instant::now();
+        loop {
+            match self.admin.ask_any_broker(&request).await {
+                Err(error) if error.is_retriable() && began.elapsed() < self.patience => {}
+                result => return result,
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+}
+
+fn failed(error: impl std::fmt::Display) -> StoreError {
+    StoreError::Failed(error.to_string())
+}
+
+impl Host for Remote {
+    async fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
+        let mut bytes = Vec::new();
+        for from in range.clone().step_by(RECOVERY_READ_BYTES_MAX as usize) {
+            let to = range
+                .end
+                .min(from.saturating_add(RECOVERY_READ_BYTES_MAX.into()));
+            let part = self
+                .ask(RecoveryStep::Read, name, from..to)
+                .await
+                .map_err(failed)?;
+            bytes.extend_from_slice(&part.bytes.ok_or(StoreError::NotFound)?);
+        }
+        Ok(bytes.into())
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, StoreError> {
+        let listed = self
+            .ask(RecoveryStep::List, prefix, 0..0)
+            .await
+            .map_err(failed)?;
+        Ok(listed
+            .objects
+            .into_iter()
+            .map(|one| (one.name, one.bytes))
+            .collect())
+    }
+
+    async fn put(&self, _: &str, _: Vec<Bytes>) -> Result<(), StoreError> {
+        Err(failed(READS_ONLY))
+    }
+
+    async fn delete(&self, _: &str) -> Result<(), StoreError> {
+        Err(failed(READS_ONLY))
+    }
+
+    async fn commit(&self, _: TierCommit, _: bool) -> Result<(), Refusal> {
+        Err(Refusal {
+            code: ErrorCode::InvalidRequest,
+            message: READS_ONLY.to_owned(),
+        })
+    }
+
+    async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        work()
+    }
+
+    async fn confirm_owner(&self) -> Result<(), StoreError> {
+        Err(failed(READS_ONLY))
+    }
+
+    fn is_owner(&self) -> bool {
+        false
+    }
+
+    fn now(&self) -> Timestamp {
+        crate::moment::now()
+    }
+
+    fn moment(&self) -> Moment {
+        Moment::from_millis(self.began.elapsed().as_millis() as u64)
+    }
+
+    fn random(&self) -> u64 {
+        uuid::Uuid::new_v4().as_u64_pair().1
+    }
+}

@@ -1,0 +1,189 @@
+//! Creates the topics locked, fills the compacted ones, restores groups, rules and quotas, and unlocks the topics.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use highwater_client::{Offset, PartitionId, PartitionName, TopicDescription};
+use highwater_config::kafka;
+use highwater_protocol::messages::{
+    ConfigEntry, NewTopic, RECOVERY_ID, RESTORE_ID, RecoverTopicRequest, RecoveredPartition,
+};
+use highwater_tier::catalog::CatalogTopic;
+use highwater_tier::recover::Refill;
+
+use super::plan::{AT_ONCE, Plan};
+use super::remote::Remote;
+use super::{is_locked, of_store};
+use crate::backup::{groups, patiently};
+use crate::exit::Failure;
+
+const ISR_MIN: &str = "min.insync.replicas";
+
+impl Plan {
+    /// Checks that this cluster accepts the topics, before it takes the store.
+    pub(super) async fn validate(&self, remote: &Remote) -> Result<(), Failure> {
+        for topic in &self.catalog.topics {
+            self.create(remote, topic, true).await?;
+        }
+        Ok(())
+    }
+
+    async fn create(
+        &self,
+        remote: &Remote,
+        topic: &CatalogTopic,
+        validate_only: bool,
+    ) -> Result<(), Failure> {
+        let (mut configs, replicas) = (topic.configs.clone(), self.replicas(topic));
+        if topic.setting(ISR_MIN).and_then(|value| value.parse().ok()) > Some(replicas) {
+            configs.retain(|one| {
+                one.key != ISR_MIN
+                    && kafka::of_text_key(&one.key).is_none_or(|of| of.name != ISR_MIN)
+            });
+        }
+        // Without these, this cluster's defaults would decide what the store has of the topic.
+        let lock = RECOVERY_ID.to_string();
+        for (key, value) in [
+            (RESTORE_ID, lock.as_str()),
+            ("tiered", "off"),
+            ("cleanup.policy", "delete"),
+        ] {
+            if topic.setting(key).is_none() {
+                configs.push(ConfigEntry {
+                    key: key.to_owned(),
+                    value: value.to_owned(),
+                });
+            }
+        }
+        let partitions = topic.keyed().map(|(key, known)| {
+            let found = self.found.get(&key);
+            RecoveredPartition {
+                leader_epoch: found.map_or(known.leader_epoch, |found| found.leader_epoch),
+                pointer: found
+                    .map(|found| found.pointer.clone())
+                    .filter(|one| one.round > 0 || one.end > Offset::ZERO),
+            }
+        });
+        let request = RecoverTopicRequest {
+            topic_id: topic.id,
+            topic: NewTopic {
+                name: topic.name.to_string(),
+                partitions: Some(topic.partitions.len() as u32),
+                replicas: Some(replicas),
+                configs,
+                assigned: Vec::new(),
+            },
+            partitions: partitions.collect(),
+            producer_id_next: self.catalog.producer_id_next,
+            validate_only,
+        };
+        patiently(remote.patience, || remote.admin.ask_any_broker(&request)).await?;
+        Ok(())
+    }
+
+    pub(super) async fn write(&mut self, remote: &Remote) -> Result<(), Failure> {
+        let (admin, patience) = (&remote.admin, remote.patience);
+        let existing = admin.list_topics().await?;
+        let mut locked = BTreeMap::new();
+        for topic in &self.catalog.topics {
+            if existing.iter().all(|one| one.topic_id != topic.id) {
+                self.create(remote, topic, false).await?;
+            }
+            let name = topic.name.as_str();
+            if is_locked(admin, name, patience).await? {
+                self.keep_retention(remote, topic).await?;
+                locked.insert(
+                    topic.id,
+                    patiently(patience, || admin.describe_topic(name)).await?,
+                );
+            }
+        }
+
+        // Before the records: consumers that join from now on find their offsets, and wait there.
+        let mut offsets: BTreeMap<String, groups::Offsets> = BTreeMap::new();
+        for ((group, (id, partition)), position) in &self.positions.all {
+            if let Some(topic) = locked.get(id) {
+                let at = PartitionName::new(topic.name.as_str(), *partition);
+                offsets
+                    .entry(group.clone())
+                    .or_default()
+                    .insert(at, (position.offset, position.metadata.clone()));
+            }
+        }
+        let offsets = groups::missing(admin, offsets).await;
+        let offsets = offsets.map_err(|failure| {
+            failure.hint("consumers must be stopped until their groups have offsets")
+        })?;
+        groups::commit(admin, &offsets, patience).await?;
+
+        let fills = self
+            .found
+            .keys()
+            .filter_map(|(id, partition)| Some(self.fill(remote, locked.get(id)?, *partition)));
+        let lost: Vec<_> = stream::iter(fills).buffered(AT_ONCE).try_collect().await?;
+        self.warnings.extend(lost.into_iter().flatten());
+
+        for some in self.catalog.acls.chunks(100) {
+            patiently(patience, || admin.create_acls(some.to_vec())).await?;
+        }
+        for some in self.catalog.quotas.chunks(100) {
+            patiently(patience, || admin.alter_quotas(some.to_vec())).await?;
+        }
+        for topic in locked.values() {
+            patiently(patience, || {
+                admin.alter_configs(&topic.name, [(RESTORE_ID, None::<&str>)])
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Gives a topic the lost cluster's default retention, if this cluster has another.
+    async fn keep_retention(&self, remote: &Remote, topic: &CatalogTopic) -> Result<(), Failure> {
+        let (admin, name) = (&remote.admin, topic.name.as_str());
+        let now = patiently(remote.patience, || admin.describe_configs(name, None)).await?;
+        for old in &self.catalog.defaults {
+            let is_same = now
+                .iter()
+                .any(|one| one.key == old.key && one.value == old.value);
+            if !is_same && topic.setting(&old.key).is_none() {
+                patiently(remote.patience, || {
+                    admin.alter_configs(name, [(&old.key, Some(&old.value))])
+                })
+                .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until a partition is ready, and appends its copy if it has one. Returns what that lacks.
+    async fn fill(
+        &self,
+        remote: &Remote,
+        topic: &TopicDescription,
+        partition: PartitionId,
+    ) -> Result<Option<String>, Failure> {
+        let (admin, key, name) = (&remote.admin, (topic.topic_id, partition), &topic.name);
+        let append = async |batches: Bytes| {
+            let send =
+                || admin.restore_batches(topic, partition, RECOVERY_ID, batches.clone(), None);
+            patiently(remote.patience, send).await.map(|log| log.end)
+        };
+        let (mut end, copy) = (append(Bytes::new()).await?, &self.found[&key].manifest);
+        if !copy.is_copy {
+            return Ok(None);
+        }
+        let mut refill = Refill::new(key, copy);
+        while end < copy.end {
+            end = append(refill.after(remote, end).await.map_err(of_store)?).await?;
+        }
+        if copy.start > Offset::ZERO {
+            admin
+                .delete_records(name, &[(partition, Some(copy.start))])
+                .await?;
+        }
+        let lost = refill.lost;
+        Ok((lost > 0).then(|| format!("{name}/{partition} lacks {lost} offsets, so keys may be missing or have older values")))
+    }
+}
