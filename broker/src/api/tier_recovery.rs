@@ -58,7 +58,7 @@ async fn answer(
     let (mut listed, mut bytes) = (BTreeMap::new(), None);
     match request.step {
         RecoveryStep::List if is_of_tier(name) => {
-            listed.extend(host.list(name).await.map_err(unavailable)?)
+            listed.extend(host.list(name).await.map_err(unavailable)?);
         }
         RecoveryStep::Read
             if is_of_tier(name) && (1..=RECOVERY_READ_BYTES_MAX).contains(&request.length) =>
