@@ -29,6 +29,8 @@ pub struct Found {
     pub leader_epoch: LeaderEpoch,
     /// The manifest; empty if there is none.
     pub manifest: Manifest,
+    /// Newer manifests cannot be used, and a sweep would delete the pieces that only they name.
+    pub gives_up: bool,
     /// What is lacking.
     pub warnings: Vec<String>,
 }
@@ -111,10 +113,11 @@ pub async fn find(
         (pointer.start, pointer.end) = (old.start, pointer.end.max(old.start));
         pointer.bytes = manifest.bytes_from(old.start);
     }
-    if listing.highest_round() > pointer.round {
+    found.gives_up = listing.highest_round() > pointer.round;
+    if found.gives_up {
         found
             .warnings
-            .push("has newer manifests that cannot be used, and lacks their records".to_owned());
+            .push("has newer manifests that cannot be used; their records are given up".to_owned());
     }
     // Otherwise the first audit would take those for a conflict.
     pointer.round = pointer.round.max(old.round).max(listing.highest_round());
@@ -232,7 +235,7 @@ fn fill(out: &mut Vec<u8>, mut next: Offset, end: Offset) {
 /// The offset of a group in a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Position {
-    /// At most the end of the recovered partition.
+    /// Within the recovered partition.
     pub offset: Offset,
     /// What the group has committed with it.
     pub metadata: Option<String>,
@@ -276,8 +279,13 @@ impl Positions {
                         && let Some((committed, now)) =
                             one.committed.as_ref().zip(found.get(&place.1))
                     {
+                        // A group may have been reset to an earlier offset. Before the start, a consumer might jump to the end.
+                        let newer = self
+                            .all
+                            .get(&place)
+                            .map_or(now.pointer.end, |newer| newer.offset);
                         let position = Position {
-                            offset: committed.offset.min(now.pointer.end),
+                            offset: committed.offset.min(newer).max(now.pointer.start),
                             metadata: committed.metadata.clone(),
                             written: catalog.written,
                             is_covered,

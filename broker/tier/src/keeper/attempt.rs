@@ -208,7 +208,10 @@ impl<'a, H: Host> Attempt<'a, H> {
         let place = place_of(self.object(HEAD), position as u64, &sealed);
         let footer = footer(last_length(&parts), place.length);
         parts.extend([sealed, footer]);
+        // After an outage of the store, a recovery may have taken it over.
+        self.host.confirm_owner().await?;
         self.put(HEAD, parts).await?;
+        self.host.confirm_owner().await?;
         self.check_leader()?;
         let pointer = manifest.pointer(place.clone());
         keeper

@@ -101,6 +101,12 @@ fn a_recovery_has_the_last_round_and_the_last_deletion() {
     assert_eq!(headless.pointer, it.pointer());
     assert!(headless.warnings[0].contains("tier repair"));
 
+    let mut positions = Positions::default();
+    positions.rewind(&old, &[(key(), headless)].into());
+    assert_eq!(positions.all.pop_first().unwrap().1.offset.get(), 15);
+    it.host.world().objects.insert(it.head(), "damaged".into());
+    assert!(found(&it, &old).gives_up);
+
     it.host.set_pointer(&TierPointer::empty(3, Offset::new(15)));
     assert_eq!(found(&it, &catalog(&it)).pointer, it.pointer());
 }

@@ -36,7 +36,7 @@ pub(super) struct RecoverArgs {
     /// Show what would come back, without changing anything. Safe on the store of a live cluster
     #[arg(long)]
     dry_run: bool,
-    /// Do not wait for signs of life: take the store even from a live cluster
+    /// Take the store at once, even from a live cluster, and give up the records of damaged manifests
     #[arg(long)]
     force: bool,
     /// Give groups their newest offsets, although they may skip work whose results were not uploaded
@@ -88,7 +88,7 @@ pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
         plan.validate(&remote).await?;
         let interval = Duration::from_millis(plan.catalog.interval_ms);
         if !is_owner && !args.force {
-            watch(&remote, interval).await?;
+            watch(&remote, &owners, interval).await?;
         }
         remote.ask(RecoveryStep::TakeOver, "", 0..0).await?;
         // Brokers look at the owner five times in an interval.
@@ -108,6 +108,11 @@ pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
     }
     let done = async {
         plan.survey(&remote, args).await?;
+        if !args.force && plan.found.values().any(|found| found.gives_up) {
+            let message = "the newest manifests of some partitions cannot be used, and their records would be deleted";
+            return Err(Failure::error(message)
+                .hint("--dry-run names them: restore their objects, or add --force"));
+        }
         plan.write(&remote).await
     };
     done.await.map_err(|failure| Failure {
@@ -135,12 +140,24 @@ fn is_alive(message: &str) -> Failure {
 }
 
 /// Fails if a new catalog appears. The age of the last one proves nothing, because clocks may differ.
-async fn watch(remote: &Remote, interval: Duration) -> Result<(), Failure> {
+async fn watch(
+    remote: &Remote,
+    owners: &[owner::Claim],
+    interval: Duration,
+) -> Result<(), Failure> {
     let time = short_duration(interval * 3 / 2);
     note(format_args!(
         "watching the store for {time}, to be sure that its owner is gone; --force skips that"
     ));
     let before = catalog::list(remote).await.map_err(of_store)?.pop();
+    if owners
+        .iter()
+        .any(|claim| before.is_none_or(|last| last.cluster != claim.cluster))
+    {
+        return Err(is_alive(
+            "another cluster has begun a recovery from this store",
+        ));
+    }
     for _ in 0..15 {
         tokio::time::sleep(interval / 10).await;
         if catalog::list(remote).await.map_err(of_store)?.pop() != before {
