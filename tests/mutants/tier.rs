@@ -39,6 +39,7 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
         ReadersWaitForEver => &["readers_get_an_error_while_the_store_hangs"],
         TierHidesAborted => &["stored_records_come_with_their_aborted_transactions"],
         LookupBelowStart => &["a_lookup_finds_no_deleted_record"],
+        DamagedOrphanPreferred => &["a_head_that_failed_its_read_back_is_passed_over"],
         LostPieceEvicted => &["lost_pieces_are_kept_locally_until_they_are_repaired"],
     }
 }
