@@ -5,13 +5,14 @@ use std::ops::Range;
 
 use futures_util::future::try_join_all;
 use highwater_protocol::ids::TopicId;
-use highwater_protocol::messages::{TierObject, TierPointer};
+use highwater_protocol::messages::{ManifestPlace, TierObject, TierPointer};
 use highwater_replica::key::Key;
 
 use crate::error::TierError;
 use crate::host::{Host, StoreError};
-use crate::load::{Trailer, discover, get, resolve, unless_lost};
+use crate::load::{Trailer, discover, get, resolve, unless_lost, verify_piece};
 use crate::manifest::{Entry, Manifest};
+use crate::mutant::{Mutant, is_on};
 use crate::names::{self, HEAD};
 
 const DELETES_AT_ONCE: usize = 16;
@@ -86,6 +87,7 @@ impl Listing {
     }
 
     /// The newest manifest of these rounds that verifies. Of several attempts at a round, that of the latest leader counts.
+    /// A head with damaged batches counts only if neither its round nor the one before has a better one.
     pub(crate) async fn newest(
         &self,
         host: &impl Host,
@@ -94,21 +96,51 @@ impl Listing {
         let mut found = Vec::new();
         let mut lowest = rounds.start;
         for (&object, &size) in self.sizes.iter().rev() {
-            if object.index == HEAD && (lowest..rounds.end).contains(&object.round) {
-                let head = discover::<Manifest>(host, self.key, (object, size), Trailer::Manifest);
-                if let Some(head) = head.await? {
-                    lowest = object.round;
-                    found.push(head);
-                }
+            if object.index != HEAD || !(lowest..rounds.end).contains(&object.round) {
+                continue;
             }
-        }
-        found.sort_by_key(|(manifest, _)| {
+            let head = discover::<Manifest>(host, self.key, (object, size), Trailer::Manifest);
+            let Some((manifest, place)) = head.await? else {
+                continue;
+            };
+            // A head whose read-back has failed stays in the store, and may have absorbed intact pieces.
+            let own = manifest
+                .entries
+                .last()
+                .filter(|last| last.object() == Some(object));
+            let mut is_intact = true;
+            if let Some(own) = own.filter(|_| !is_on(Mutant::DamagedOrphanPreferred)) {
+                is_intact = unless_lost(verify_piece(host, self.key, own).await)?.is_some();
+            }
+            if is_intact {
+                lowest = object.round;
+            } else if found.is_empty() {
+                lowest = object.round.saturating_sub(1);
+            }
             let is_whole = manifest
                 .objects()
                 .all(|object| self.sizes.contains_key(&object));
-            (manifest.writer, is_whole, manifest.end, manifest.start)
-        });
-        let Some((mut manifest, place)) = found.pop() else {
+            let is_older = found
+                .first()
+                .is_some_and(|(_, _, first): &(_, _, ManifestPlace)| {
+                    first.object.round > object.round
+                });
+            let is_good = is_intact && (is_whole || !is_older);
+            let rank = (
+                is_good,
+                object.round,
+                manifest.writer,
+                is_whole,
+                manifest.end,
+                manifest.start,
+            );
+            found.push((rank, manifest, place));
+        }
+        found.sort_by_key(|(rank, ..)| *rank);
+        let Some((_, mut manifest, place)) = found
+            .pop()
+            .filter(|(.., place)| place.object.round >= rounds.start)
+        else {
             return Ok(None);
         };
         resolve(host, self.key, &mut manifest, None).await?;

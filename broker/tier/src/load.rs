@@ -16,6 +16,7 @@ use crate::names;
 
 /// Wrong bytes count as damage only if this many reads return the same ones. Otherwise they were changed on the way.
 const READS: usize = 3;
+const BLOCKS_AT_ONCE: usize = 8;
 
 /// The wrong answers to one question.
 #[derive(Default)]
@@ -133,6 +134,19 @@ pub async fn load_blocks(
         Ok(bytes.clone())
     })
     .await
+}
+
+/// Reads all of a piece.
+pub(crate) async fn verify_piece(
+    host: &impl Host,
+    key: Key,
+    entry: &Entry,
+) -> Result<(), TierError> {
+    let index = load_index(host, key, entry).await?;
+    for blocks in index.blocks.chunks(BLOCKS_AT_ONCE) {
+        load_blocks(host, key, entry, blocks).await?;
+    }
+    Ok(())
 }
 
 /// Loads a manifest with its pages. A page that is lost becomes one entry, whose piece is missing.

@@ -59,4 +59,6 @@ highwater_protocol::mutants! {
     RecoveryKeepsAborted,
     /// Groups get their newest offsets, although what they had produced by then was not uploaded.
     RecoverySkipsWork,
+    /// A failed attempt with damaged batches wins over the intact round before it.
+    DamagedOrphanPreferred,
 }

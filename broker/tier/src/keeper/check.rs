@@ -15,7 +15,7 @@ use super::{Conditions, Keeper, Step, View, millis};
 use crate::error::TierError;
 use crate::host::Host;
 use crate::listing::Listing;
-use crate::load::{load_blocks, load_head, load_index, load_manifest, resolve, unless_lost};
+use crate::load::{load_head, load_manifest, resolve, unless_lost, verify_piece};
 use crate::manifest::{Entry, Manifest};
 use crate::manifests::Manifests;
 use crate::names;
@@ -24,7 +24,6 @@ use crate::names;
 const PIECES_MAX: u64 = 32;
 const FULL_PIECES_MAX: u64 = 2;
 const UNKNOWN_NAMES_MAX: usize = 100;
-const BLOCKS_AT_ONCE: usize = 8;
 
 fn fault(kind: TierFaultKind, name: String, offsets: Range<Offset>) -> TierFault {
     TierFault {
@@ -145,14 +144,6 @@ impl Keeper {
         Ok(check.run().await?)
     }
 
-    async fn read_piece(&self, host: &impl Host, entry: &Entry) -> Result<(), TierError> {
-        let index = load_index(host, self.partition.key(), entry).await?;
-        for blocks in index.blocks.chunks(BLOCKS_AT_ONCE) {
-            load_blocks(host, self.partition.key(), entry, blocks).await?;
-        }
-        Ok(())
-    }
-
     /// Reads a lost object again: it may have been put back, or the fault may have been on the way.
     pub(super) async fn recheck(&self, host: &impl Host) -> Result<(), TierError> {
         let view = self.view();
@@ -171,7 +162,7 @@ impl Keeper {
             .iter()
             .find(is_meant)
         {
-            is_back = unless_lost(self.read_piece(host, entry).await)?.is_some();
+            is_back = unless_lost(verify_piece(host, self.partition.key(), entry).await)?.is_some();
         }
         let has_entries =
             view.head() == Some(object) || manifest.pages.iter().any(|page| is_meant(&page));
@@ -301,7 +292,7 @@ impl<H: Host> Check<'_, H> {
                     .confirm(self.host, object, entry.object_bytes())
                     .await;
                 if reads && result.is_ok() {
-                    result = keeper.read_piece(self.host, entry).await;
+                    result = verify_piece(self.host, keeper.partition.key(), entry).await;
                 }
                 result
                     .err()

@@ -160,3 +160,18 @@ fn groups_go_back_to_a_time_whose_records_are_all_stored() {
         );
     }
 }
+
+#[test]
+fn a_head_that_failed_its_read_back_is_passed_over() {
+    let it = Fixture::uploaded(10);
+    it.host.world().holds_commits = true;
+    it.append(1);
+    it.upload();
+    it.host.damage(it.names().last().unwrap(), 80);
+    let newest = run(newest_manifest(&*it.host, key())).unwrap().unwrap();
+    assert_eq!(newest.0, it.pointer());
+    assert_eq!(
+        found(&it, &catalog(&it)).pointer.manifest,
+        it.pointer().manifest
+    );
+}
