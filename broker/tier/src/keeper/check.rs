@@ -218,6 +218,16 @@ impl<H: Host> Check<'_, H> {
                 self.repair(manifest).await?;
             }
         }
+        // Each further request would salvage the manifest again. It must be repaired first.
+        let is_open = self.manifest_faults > 0
+            && self
+                .found
+                .faults
+                .first()
+                .is_some_and(|first| !first.is_repaired);
+        if is_open && self.manifests.of(key, &self.view.pointer).is_none() {
+            self.found.next = None;
+        }
         if self.request.from == Offset::ZERO {
             for name in self.listing.unknown.into_iter().take(UNKNOWN_NAMES_MAX) {
                 self.found.faults.push(fault(
