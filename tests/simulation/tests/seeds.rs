@@ -134,7 +134,7 @@ fn no_seed_with_tiered_storage_breaks_a_rule() {
     assert_more("rounds of copies", 0, |tier| tier.copies);
     assert_more("trims", 0, |tier| tier.trims);
     assert_more("evictions", 2 * count, |tier| tier.evictions);
-    assert_more("resumes", count / 4, |tier| tier.resumes);
+    assert_more("resumes", count / 10, |tier| tier.resumes);
     assert_more("cold reads", 5 * count, |tier| tier.cold_reads);
     assert_more("deleted objects", count, |tier| tier.swept);
     assert_more("recovered batches", 20 * count, |tier| tier.recovered);

@@ -234,7 +234,9 @@ impl Cluster {
         let epoch = partition_in(self.quorum.image(), key).map(|partition| partition.leader_epoch);
         let covers =
             start == end || (manifest.start <= pointer.start && manifest.end == pointer.end);
-        if !covers || Some(manifest.writer) != epoch {
+        // A leader that has trimmed its log before the tier was turned on takes that for an eviction, and adopts a failed round.
+        let may_adopt = self.oracle.truth(key).trimmed_to > old.end.max(manifest.start).get();
+        if !covers || (Some(manifest.writer) != epoch && !may_adopt) {
             return Err(format!("in epoch {epoch:?} it leads to {manifest:?}"));
         }
         let facts = self.check_pieces(key, &manifest, &checked)?;
