@@ -1,5 +1,7 @@
 //! `highwater tier`, with a directory as the store. `tests/faults/remedies/tier.rs` has the findings, and conflicts.
 
+mod recover;
+
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};

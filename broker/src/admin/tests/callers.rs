@@ -238,7 +238,7 @@ async fn the_load_has_the_requested_parts_and_only_topics_that_the_caller_may_se
 #[tokio::test]
 async fn the_tier_has_only_topics_that_the_caller_may_see() {
     let world = World::start(SecurityMode::On, |config| {
-        config.topic_defaults.tiered = highwater_config::Tiered::On
+        config.topic_defaults.tiered = highwater_config::Tiered::On;
     });
     let world = world.await;
     let (local, began) = (local_token(&world.broker), Instant::now());

@@ -258,9 +258,10 @@ async fn a_tiered_topic_shows_what_is_in_the_store() {
     let console = console_of([broker.address()]);
     let browser = Browser::new(&console);
     let page = browser
-        .sees("/topics/orders/partitions", "Oldest pending State 0 0 7")
+        .sees("/topics/orders/partitions", "Pending0 B")
         .await;
-    page.says(200, "Tiered storage");
+    // Partition 0 is local from offset 0, and stored to offset 7.
+    page.says(200, "Oldest pendingState007");
     browser
         .sees_no("/topics/plain/partitions", "Tiered storage")
         .await;

@@ -59,11 +59,8 @@ async fn a_response_that_is_missing_passes_no_check() {
     let codes = unchecked(&well, |s| s.transactions.as_mut().unwrap().loading = 1);
     assert_eq!(codes, ["transaction-stuck"]);
     let codes = unchecked(&well, |s| {
-        s.tiers
-            .as_mut()
-            .unwrap()
-            .missing
-            .push((NodeId::new(2), LATE))
+        let tiers = s.tiers.as_mut().unwrap();
+        tiers.missing.push((NodeId::new(2), LATE));
     });
     let of_tiers = crate::checks().map(|check| check.code);
     assert_eq!(
