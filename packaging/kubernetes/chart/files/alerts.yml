@@ -140,6 +140,66 @@ groups:
           description: "One broker leads more than twice as many partitions as another, and at least 10 more."
           remedy: "After a restart this passes within `leader.balance.interval`. Otherwise elect the preferred leaders, and if that does not help, use `highwater balance run`."
           command: "highwater partition elect"
+      - alert: HighwaterTierStoreFailing
+        expr: "highwater_tier_store_failing == 1 or highwater_tier_problems{problem=\"store\"} > 0 or highwater_tier_problems{problem=\"unverified\"} > 0"
+        for: 5m
+        labels:
+          severity: warning
+          code: tier-store-failing
+        annotations:
+          summary: "A broker cannot use the store{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          description: "Tiered topics are not uploaded or evicted, so the disk fills, and records that are only in the store cannot be read."
+          remedy: "Bring the store back, or correct `tier.store`, `tier.endpoint` and the credentials. All brokers need the same store, so a directory must be shared. Uploads continue by themselves."
+          command: "highwater tier status"
+          documentation: "docs/TIERED-STORAGE.md#failures"
+      - alert: HighwaterTierOwnedElsewhere
+        expr: "highwater_tier_owned_elsewhere == 1"
+        for: 1m
+        labels:
+          severity: warning
+          code: tier-owned-elsewhere
+        annotations:
+          summary: "Another cluster owns the store{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          description: "This cluster no longer uploads, evicts or deletes anything there, and the owner may delete records that it needs."
+          remedy: "If two clusters were given the same store, set another `tier.store` here and restart the brokers. If a recovery has taken the store by mistake, stop that cluster, and run `highwater tier recover --take-back` here."
+          command: "highwater tier status"
+          documentation: "docs/TIERED-STORAGE.md#recovery"
+      - alert: HighwaterTierConflict
+        expr: "highwater_tier_problems{problem=\"conflict\"} > 0"
+        for: 1m
+        labels:
+          severity: warning
+          code: tier-conflict
+        annotations:
+          summary: "The store contradicts the local logs{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          description: "The store is newer than the metadata, as after the restore of a data directory. Uploads and retention wait for your decision, and nothing is deleted."
+          remedy: "To keep the stored records and discard the local ones, run `highwater tier repair TOPIC --use-store`. To keep only the local ones, run `highwater tier drop TOPIC`."
+          command: "highwater tier status"
+          documentation: "docs/TIERED-STORAGE.md#failures"
+      - alert: HighwaterTierDamaged
+        expr: "highwater_tier_problems{problem=\"damaged\"} > 0"
+        for: 1m
+        labels:
+          severity: warning
+          code: tier-damaged
+        annotations:
+          summary: "Objects in the store are missing or damaged{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          description: "Readers wait at their records, unless the leader still has them."
+          remedy: "Put the objects back, or run `highwater tier repair TOPIC`, which uploads what the leader still has. `highwater tier repair TOPIC --give-up` lets readers skip the rest. Make sure that no lifecycle rule of the bucket deletes objects."
+          command: "highwater tier status"
+          documentation: "docs/TIERED-STORAGE.md#check-and-repair"
+      - alert: HighwaterTierBehind
+        expr: "highwater_tier_upload_overdue_seconds > 600"
+        for: 5m
+        labels:
+          severity: warning
+          code: tier-behind
+        annotations:
+          summary: "Uploads are behind{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          description: "Records should have been in the store 10 minutes ago. They cannot be evicted, and would be lost with the cluster."
+          remedy: "If an open transaction holds them back, end it with `highwater txn abort ID`; `highwater txn hanging` finds those without an id. Otherwise cure the other findings about the store, or raise `tier.upload.rate`."
+          command: "highwater tier status"
+          documentation: "docs/TIERED-STORAGE.md#failures"
       - alert: HighwaterDiskLow
         expr: "highwater_disk_low == 1"
         for: 1m
