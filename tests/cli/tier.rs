@@ -127,7 +127,7 @@ fn the_status_shows_both_tiers_and_a_drop_keeps_the_local_one() {
 
 #[test]
 fn damage_is_repaired_from_the_log_or_given_up() {
-    let (_dir, broker, objects) = uploaded();
+    let (dir, broker, objects) = uploaded();
     broker.prints("tier check --deep", "1 partition: 0 faults");
     fs::write(objects.join("notes.txt"), "not ours").unwrap();
     broker.prints("tier check", "notes.txt");
@@ -146,7 +146,7 @@ fn damage_is_repaired_from_the_log_or_given_up() {
 
     broker.ok(EVICT);
     reaches(&broker, "local_start", 10);
-    fs::remove_file(newest(&objects)).unwrap();
+    fs::rename(&objects, dir.path().join("lost")).unwrap();
     broker.run("tier check").exits_with(2, "missing");
     broker.refuses("tier repair t", 1, "--give-up");
     broker.refuses("tier repair t --use-store", 1, "--give-up");

@@ -16,7 +16,7 @@ pub(super) fn tiered(topic: NewTopic) -> NewTopic {
         .config("tiered", "on")
         .config("tier.upload.interval", "1s")
         .config("local.retention.ms", "2s")
-        .config("segment.bytes", "1MiB")
+        .config("segment.bytes", "2MiB")
 }
 
 /// What the leaders have moved to the store.
