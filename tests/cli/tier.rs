@@ -178,6 +178,7 @@ fn repair_and_drop_consider_every_replica() {
     let objects = upload(&cli, dir.path());
     reaches(&cli, "local_start", 10);
     fs::remove_file(newest(&objects)).unwrap();
+    cli.run("tier check").exits_with(2, ": 1 fault\n");
     cli.refuses("tier repair t --give-up", 1, "partition elect t/0 --to 2");
     cli.ok("topic config t set tiered=paused");
     elect(2);

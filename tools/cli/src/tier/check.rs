@@ -1,5 +1,7 @@
 //! `highwater tier check` and `highwater tier repair`
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
 use highwater_client::{
@@ -217,6 +219,15 @@ async fn visit(
     checked
 }
 
+/// An object with a manifest and records has a fault for each. The later one is that of the records.
+fn distinct(found: &TierCheck) -> Vec<&TierFault> {
+    let mut seen = BTreeSet::new();
+    let mut faults: Vec<&TierFault> = found.faults.iter().rev().collect();
+    faults.retain(|fault| fault.name.is_empty() || seen.insert(fault.name.clone()));
+    faults.reverse();
+    faults
+}
+
 fn show(checked: &Checked, session: &Session) -> Outcome {
     let mut rows =
         Rows::new(&["PARTITION", "FAULT", "OFFSETS", "RESOLVED", "OBJECT"].map(Column::Text));
@@ -224,7 +235,7 @@ fn show(checked: &Checked, session: &Session) -> Outcome {
     for (name, found) in checked {
         objects = objects.saturating_add(found.objects);
         size = size.saturating_add(found.bytes);
-        for fault in &found.faults {
+        for fault in distinct(found) {
             faults += 1;
             rows.push([
                 name.to_string(),
@@ -253,7 +264,7 @@ fn show(checked: &Checked, session: &Session) -> Outcome {
             "partition": name.partition,
             "objects": found.objects,
             "bytes": found.bytes,
-            "faults": found.faults,
+            "faults": distinct(found),
         })
     });
     session.reply(&values.collect::<Value>(), &text)
