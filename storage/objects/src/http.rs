@@ -211,7 +211,9 @@ fn host_and_port(uri: &Uri) -> String {
 async fn compare(mut body: Incoming, mut with: Comparison) -> Result<(), Fault> {
     while let Some(frame) = body.frame().await {
         if !with.expected.take(&frame?.into_data().unwrap_or_default()) {
-            return Err(Error::Differs.into());
+            // The connection can be used again if the rest is short enough to read.
+            read(body, ANSWER_BYTES_MAX).await?.ok_or(Error::Differs)?;
+            return Ok(());
         }
     }
     with.is_same
