@@ -86,7 +86,7 @@ impl Threads {
         {
             // If it is refused, the thread keeps its priority.
             builder.on_thread_start(move || {
-                _ = rustix::process::setpriority_process(None, own + nice)
+                _ = rustix::process::setpriority_process(None, own + nice);
             });
         }
         let runtime = builder

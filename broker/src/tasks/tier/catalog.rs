@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use highwater_config::RESTORE_ID;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, PartitionId, Timestamp};
+use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages as m;
 use highwater_tier::TierError;
 use highwater_tier::catalog::{self, Catalog};
@@ -70,7 +70,7 @@ async fn write(shared: &Shared, client: &ClusterClient) -> Result<Option<Timesta
     if earlier
         .last()
         .is_some_and(|last| last.cluster != shared.cluster_id)
-        && has_locked_topic(&shared.metadata.image())
+        && !is_recovered(&shared.metadata.image())
     {
         return Ok(None);
     }
@@ -120,10 +120,12 @@ async fn add_ends(client: &ClusterClient, image: &ClusterImage, catalog: &mut Ca
     }
 }
 
-fn has_locked_topic(image: &ClusterImage) -> bool {
+/// Without topics, the recovery has not begun, or was given up.
+fn is_recovered(image: &ClusterImage) -> bool {
     image
         .topics()
-        .any(|topic| topic.configs.contains_key(RESTORE_ID))
+        .any(|topic| !is_internal(topic.name.as_str()))
+        && !image.topics().any(|topic| topic.is_being_recovered())
 }
 
 /// The leader of each partition of the groups' topic.

@@ -31,7 +31,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
             Ok(Standing::Ours(claim))
                 if own.replace(*claim).is_some_and(|before| before != *claim) =>
             {
-                shared.tier.reset_keepers()
+                shared.tier.reset_keepers();
             }
             Ok(Standing::Foreign(claim)) if is_news => error!(
                 owner = %claim.cluster,

@@ -47,13 +47,13 @@ pub(super) async fn run(shared: Arc<Shared>) {
                     match tell_controller(&shared, Vec::new(), vec![topic]).await {
                         Ok(_) => info!(%topic, "a deleted topic is gone from the store"),
                         Err(refusal) => {
-                            warn!(%topic, reason = refusal.message, "cannot report a purge; trying again later")
+                            warn!(%topic, reason = refusal.message, "cannot report a purge; trying again later");
                         }
                     }
                 }
                 Ok(_) => *due = *settled,
                 Err(error) => {
-                    warn!(%topic, %error, "cannot remove a deleted topic from the store; trying again later")
+                    warn!(%topic, %error, "cannot remove a deleted topic from the store; trying again later");
                 }
             }
         }
