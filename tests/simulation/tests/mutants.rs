@@ -90,23 +90,23 @@ const OF_TRANSACTIONS: [TransactionMutant; 7] = [
     TransactionMutant::NothingHeld,
 ];
 
-/// The rules of tiered storage that the simulation reaches. `tests/mutants` names a test for each of the others.
-const OF_TIERS: [TierMutant; 7] = [
-    TierMutant::UploadBeyondStable,
-    TierMutant::NamesRepeat,
-    TierMutant::SweepRunningRound,
-    TierMutant::CopyAppendedPastSettled,
-    TierMutant::TrimMakesNoRound,
-    TierMutant::BlockNotVerified,
-    TierMutant::TierHidesAborted,
+/// The rules of tiered storage that the simulation reaches, each with the seed to try first.
+const OF_TIERS: [(TierMutant, u64); 7] = [
+    (TierMutant::UploadBeyondStable, 1),
+    (TierMutant::NamesRepeat, 0),
+    (TierMutant::SweepRunningRound, 1),
+    (TierMutant::CopyAppendedPastSettled, 17),
+    (TierMutant::TrimMakesNoRound, 9),
+    (TierMutant::BlockNotVerified, 12),
+    (TierMutant::TierHidesAborted, 4),
 ];
 
 /// The same for the replicas of tiered partitions.
-const OF_TIERED_REPLICAS: [ReplicaMutant; 4] = [
-    ReplicaMutant::EvictedBeforeCommit,
-    ReplicaMutant::ResumedWithoutProducers,
-    ReplicaMutant::UnconfirmedFollowerContinued,
-    ReplicaMutant::TakeOverIgnoresTier,
+const OF_TIERED_REPLICAS: [(ReplicaMutant, u64); 4] = [
+    (ReplicaMutant::EvictedBeforeCommit, 0),
+    (ReplicaMutant::ResumedWithoutProducers, 19),
+    (ReplicaMutant::UnconfirmedFollowerContinued, 30),
+    (ReplicaMutant::TakeOverIgnoresTier, 1),
 ];
 
 #[test]
@@ -160,11 +160,16 @@ fn every_broken_rule_is_noticed_within_200_seeds() {
         };
         unnoticed.extend(survivor(mutant, transactions::switch_on, Some(focus)));
     }
-    for mutant in OF_TIERS {
-        unnoticed.extend(survivor(mutant, tier::switch_on, Some(Focus::Tiers)));
+    for (mutant, seed) in OF_TIERS {
+        unnoticed.extend(survivor_from(seed, mutant, tier::switch_on, Focus::Tiers));
     }
-    for mutant in OF_TIERED_REPLICAS {
-        unnoticed.extend(survivor(mutant, replica::switch_on, Some(Focus::Tiers)));
+    for (mutant, seed) in OF_TIERED_REPLICAS {
+        unnoticed.extend(survivor_from(
+            seed,
+            mutant,
+            replica::switch_on,
+            Focus::Tiers,
+        ));
     }
     assert!(
         unnoticed.is_empty(),
@@ -202,10 +207,21 @@ fn survivor<M: Copy + std::fmt::Debug>(
     switch_on: fn(Option<M>),
     focus: Option<Focus>,
 ) -> Option<String> {
-    let focus = focus.unwrap_or(Focus::NoWitnesses);
+    survivor_from(0, mutant, switch_on, focus.unwrap_or(Focus::NoWitnesses))
+}
+
+/// The same, beginning with the seed `first`.
+fn survivor_from<M: Copy + std::fmt::Debug>(
+    first: u64,
+    mutant: M,
+    switch_on: fn(Option<M>),
+    focus: Focus,
+) -> Option<String> {
     let run = |seed| run_plan(seed, Plan::with(seed, focus), false);
     switch_on(Some(mutant));
-    let found = (0..SEEDS).find_map(|seed| Some((seed, run(seed).violation?)));
+    let found = (first..SEEDS)
+        .chain(0..first)
+        .find_map(|seed| Some((seed, run(seed).violation?)));
     switch_on(None);
     if let Some((seed, violation)) = &found {
         let (rule, what) = (&violation.rule, &violation.what);

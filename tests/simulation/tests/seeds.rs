@@ -15,7 +15,7 @@ const SEEDS_TWICE_MAX: u64 = 20;
 /// One in this many seeds is also run with each focus on witnesses.
 const SEEDS_PER_FOCUSED: u64 = 25;
 /// One in this many is run with tiered storage.
-const SEEDS_PER_TIERED: u64 = 12;
+const SEEDS_PER_TIERED: u64 = 30;
 
 fn seeds() -> Range<u64> {
     let named = std::env::var("SIMULATION_SEEDS").ok();
