@@ -43,7 +43,7 @@ async fn next(
                 return Ok(Some(catalog));
             }
             Err(error) if error.is_damage() => {
-                warnings.push(format!("{} cannot be read, and is skipped", one.name()))
+                warnings.push(format!("{} cannot be read, and is skipped", one.name()));
             }
             Err(error) => return Err(of_store(error)),
         }
