@@ -14,9 +14,9 @@ const DEADLINE: Duration = Duration::from_secs(10);
 pub(super) fn tiered(topic: NewTopic) -> NewTopic {
     topic
         .config("tiered", "on")
-        .config("tier.upload.interval", "1s")
+        .config("tier.upload.interval", "250ms")
         .config("local.retention.ms", "2s")
-        .config("segment.bytes", "2MiB")
+        .config("segment.ms", "2s")
 }
 
 /// What the leaders have moved to the store.
