@@ -94,18 +94,18 @@ const OF_TRANSACTIONS: [TransactionMutant; 7] = [
 const OF_TIERS: [(TierMutant, u64); 7] = [
     (TierMutant::UploadBeyondStable, 1),
     (TierMutant::NamesRepeat, 0),
-    (TierMutant::SweepRunningRound, 1),
+    (TierMutant::SweepRunningRound, 25),
     (TierMutant::CopyAppendedPastSettled, 17),
     (TierMutant::TrimMakesNoRound, 9),
     (TierMutant::BlockNotVerified, 12),
     (TierMutant::TierHidesAborted, 4),
 ];
 
-/// The same for the replicas of tiered partitions.
-const OF_TIERED_REPLICAS: [(ReplicaMutant, u64); 4] = [
+/// The same for the replicas of tiered partitions. `UnconfirmedFollowerContinued` has its own test: the local log of a leader
+/// rarely starts within the diverged records of a follower.
+const OF_TIERED_REPLICAS: [(ReplicaMutant, u64); 3] = [
     (ReplicaMutant::EvictedBeforeCommit, 0),
     (ReplicaMutant::ResumedWithoutProducers, 19),
-    (ReplicaMutant::UnconfirmedFollowerContinued, 30),
     (ReplicaMutant::TakeOverIgnoresTier, 1),
 ];
 

@@ -404,7 +404,7 @@ impl Cluster {
 
     /// Reads the records that the leader has only in the store.
     fn read_through(&mut self, key: Key) {
-        let (mut offset, deadline) = (Offset::ZERO, self.now + SETTLE_MS);
+        let (mut offset, mut deadline) = (Offset::ZERO, self.now + SETTLE_MS);
         while !self.oracle.is_broken() {
             if let Some((node, leader)) = self.leader_of(key) {
                 if offset.max(leader.log_start()) >= leader.log().log_start() {
@@ -414,7 +414,8 @@ impl Cluster {
                     self.serve_read(node, 0, key, offset, Isolation::ReadUncommitted)
                     && let Some((last, _)) = Batches::new(&records).flatten().last()
                 {
-                    offset = last.next_offset();
+                    // Other readers may hold all of a small cache for seconds at a time.
+                    (offset, deadline) = (last.next_offset(), self.now + SETTLE_MS);
                     continue;
                 }
             }
