@@ -17,6 +17,9 @@ use crate::mutant::{Mutant, is_on};
 
 const TIERED: &str = "tiered";
 
+/// Leaves room for all later rounds.
+const ROUND_MAX: u64 = 1 << 62;
+
 /// What a topic has in the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Use {
@@ -238,6 +241,7 @@ pub(super) fn with_settings(
     if !topic.is_tiered() || Use::of(&after) == Use::of(&topic.configs) {
         return Ok(Vec::new());
     }
+    check_recovered(topic)?;
     if topic
         .partitions
         .iter()
@@ -264,6 +268,14 @@ pub fn drop_tier(
     request: &DropTierRequest,
 ) -> Result<Decision<DropTierResponse>, ControllerError> {
     let topic = topic_by_id(image, request.topic_id)?;
+    check_recovered(topic)?;
+    if request
+        .partitions
+        .iter()
+        .any(|one| one.round_min > ROUND_MAX)
+    {
+        return Err(refused(format!("no round is above {ROUND_MAX}")));
+    }
     let name = &topic.name;
     if topic
         .configs
@@ -315,6 +327,17 @@ pub fn private_store() -> ControllerError {
          directory: stop that broker, copy the folder's content to a bucket, and set `tier.store` on all brokers"
             .to_owned(),
     )
+}
+
+/// Until a recovery is complete, the copy of a compacted topic has records that no log has.
+fn check_recovered(topic: &TopicImage) -> Result<(), ControllerError> {
+    if !topic.is_being_recovered() {
+        return Ok(());
+    }
+    let name = &topic.name;
+    Err(refused(format!(
+        "topic {name} is being recovered: complete `highwater tier recover` first"
+    )))
 }
 
 fn refused(problem: String) -> ControllerError {

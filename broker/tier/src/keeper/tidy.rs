@@ -21,14 +21,9 @@ impl Keeper {
         if let Some(epoch) = view.leads_in
             && let Some(trimmed) = self.retained(host, manifests, &view)
         {
+            // Urgent: a commit that waits could delete records after the retention was raised.
             match self
-                .commit(
-                    host,
-                    epoch,
-                    TierChange::Trim,
-                    trimmed,
-                    conditions.is_disk_low,
-                )
+                .commit(host, epoch, TierChange::Trim, trimmed, true)
                 .await
             {
                 Ok(()) => self.evict(host, conditions).await,
