@@ -38,7 +38,7 @@ pub(super) async fn check(proxy: &Proxy) {
     drop(cluster);
     let mut cluster = ClusterProcess::start(1, &settings);
     retry("the lost cluster counts as gone", || {
-        let recovery = run(&cluster, "tier recover --yes", "");
+        let recovery = run(&cluster, "tier recover", "");
         (recovery.status == 0).then_some(()).ok_or(recovery)
     });
     for fault in [Fault::Stall, Fault::Cut] {
