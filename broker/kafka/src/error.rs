@@ -432,7 +432,7 @@ const fn general(error: ErrorCode) -> i16 {
         ErrorCode::PartitionOffline | ErrorCode::DiskFull | ErrorCode::TierUnavailable => {
             KAFKA_STORAGE_ERROR
         }
-        ErrorCode::OffsetTiered => general(ErrorCode::OffsetNotAvailable),
+        ErrorCode::OffsetTiered => UNKNOWN_SERVER_ERROR,
 
         ErrorCode::CoordinatorLoading => COORDINATOR_LOAD_IN_PROGRESS,
         ErrorCode::CoordinatorUnavailable => COORDINATOR_NOT_AVAILABLE,
