@@ -26,8 +26,8 @@ public class Tiered {
                     System.in.readAllBytes();
                 }
             }
-            consumer.seek(PARTITION, consumer.offsetsForTimes(Map.of(PARTITION, FIRST_TIME + 1234)).get(PARTITION).offset());
-            check(next(consumer), 1234);
+            consumer.seek(PARTITION, consumer.offsetsForTimes(Map.of(PARTITION, FIRST_TIME + 77)).get(PARTITION).offset());
+            check(next(consumer), 77);
         }
         try (Admin admin = Admin.create(Map.<String, Object>of("bootstrap.servers", arguments[0]))) {
             long end = offset(admin, OffsetSpec.latest());

@@ -48,8 +48,9 @@ def read():
         if number == 500:
             print("paused", flush=True)
             sys.stdin.read()
-    consumer.assign(consumer.offsets_for_times([TopicPartition(TOPIC, 0, FIRST_TIME + 1234)]))
-    expect(1234)
+    # Before the first marker, which has the present time and so ends every search.
+    consumer.assign(consumer.offsets_for_times([TopicPartition(TOPIC, 0, FIRST_TIME + 77)]))
+    expect(77)
     consumer.close()
 
 

@@ -456,7 +456,7 @@ fn record_tiered(release: &Path) {
     fill_metadata_log(story.cluster.processes(), "old");
     story.produce("old", "", &records(40, 4));
     until("all records are evicted", || {
-        story.json("tier status old")["partitions"][0]["local_bytes"] == 0
+        story.json("tier status old")["partitions"][0]["replicas"][0]["local_bytes"] == 0
     });
     let expected = json!({
         "about": "One broker whose store, in its data directory, has evicted records and the copy of a compacted topic.",
