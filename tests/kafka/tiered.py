@@ -2,19 +2,19 @@
 
 import sys
 
-from confluent_kafka import Consumer, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka import Consumer, Producer, TopicPartition  # type: ignore[import-not-found]
+from confluent_kafka.admin import AdminClient, NewTopic  # type: ignore[import-not-found]
 
 STEP, SERVERS = sys.argv[1:3]
 TOPIC, RECORDS, FIRST_TIME = "tiered", 3000, 1_700_000_000_000
 COMMON = {"bootstrap.servers": SERVERS}
 
 
-def is_committed(number):
+def is_committed(number: int) -> bool:
     return number // 100 % 3 != 1
 
 
-def write():
+def write() -> None:
     settings = {"remote.storage.enable": "true", "local.retention.ms": "1000", "retention.ms": "-1"}
     admin = AdminClient(COMMON)
     admin.create_topics([NewTopic(TOPIC, 1, 3, config=settings)])[TOPIC].result()
@@ -31,12 +31,12 @@ def write():
             producer.abort_transaction()
 
 
-def read():
+def read() -> None:
     # With a short queue, most records are fetched after the pause.
     small = {"queued.max.messages.kbytes": 64, "max.partition.fetch.bytes": 65536, "fetch.queue.backoff.ms": 10}
     consumer = Consumer(COMMON | small | {"group.id": "reader", "auto.offset.reset": "error"})
 
-    def expect(number):
+    def expect(number: int) -> None:
         message = consumer.poll(60)
         assert message.error() is None, message.error()
         assert int(message.value()) == number, (message.offset(), number)
