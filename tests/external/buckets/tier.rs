@@ -39,7 +39,8 @@ pub(super) async fn check(proxy: &Proxy) {
     let mut cluster = ClusterProcess::start(1, &settings);
     retry("the lost cluster counts as gone", || {
         let recovery = run(&cluster, "tier recover", "");
-        (recovery.status == 0).then_some(()).ok_or(recovery)
+        // It warns of the replicas that one broker cannot have.
+        (recovery.status == 2).then_some(()).ok_or(recovery)
     });
     for fault in [Fault::Stall, Fault::Cut] {
         // Empties the cache.
