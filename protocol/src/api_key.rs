@@ -443,6 +443,6 @@ apis! {
     RecoverTier = 104, versions 1..=1, RecoverTierRequest => RecoverTierResponse,
         asked by Clients, answered by AnyBroker, repeat Harmless, needs Recovery;
     /// Create a topic of a lost cluster again.
-    RecoverTopic = 105, versions 1..=1, RecoverTopicRequest => RecoverTopicResponse,
+    RecoverTopic = 105, versions 1..=2, RecoverTopicRequest => RecoverTopicResponse,
         asked by Clients, answered by Controller, repeat Harmless, needs Recovery;
 }

@@ -1,12 +1,13 @@
 //! The frames and records of tiered storage.
 
+use highwater_protocol::codec::ApiVersion;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::*;
 use highwater_protocol::messages::*;
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::TIERED;
 
-use super::messages::check;
+use super::messages::{check, check_in};
 use super::metadata_records::check_since;
 
 fn pointer() -> TierPointer {
@@ -170,6 +171,7 @@ fn recover_topic() {
     };
     let response = RecoverTopicResponse { replicas: 1 };
     check(105, &request, &response);
+    check_in(ApiVersion(2), 105, &request, &response);
 }
 
 #[test]
