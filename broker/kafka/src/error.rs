@@ -265,7 +265,11 @@ const fn in_produce(error: ErrorCode, version: i16) -> i16 {
         | ErrorCode::FencedLeaderEpoch
         | ErrorCode::UnknownLeaderEpoch
         | ErrorCode::EpochAhead => NOT_LEADER_OR_FOLLOWER,
-        ErrorCode::PartitionOffline | ErrorCode::DiskFull if version < 4 => NOT_LEADER_OR_FOLLOWER,
+        ErrorCode::PartitionOffline | ErrorCode::DiskFull | ErrorCode::TierUnavailable
+            if version < 4 =>
+        {
+            NOT_LEADER_OR_FOLLOWER
+        }
         // Producers do not know Kafka's code for quotas. For them, the storage of the topic is full.
         ErrorCode::QuotaExceeded => in_produce(ErrorCode::DiskFull, version),
         ErrorCode::Unsupported => UNSUPPORTED_FOR_MESSAGE_FORMAT,
