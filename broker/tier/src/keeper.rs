@@ -46,7 +46,7 @@ pub struct Conditions {
 pub struct Keeper {
     partition: Arc<Partition>,
     limits: Limits,
-    /// Held by whoever writes or deletes objects.
+    /// Serializes writes and deletions of objects.
     turn: tokio::sync::Mutex<()>,
     state: Mutex<State>,
 }

@@ -132,7 +132,7 @@ impl Owner {
         self.look(host).await
     }
 
-    /// Claims the store, whoever owns it.
+    /// Claims the store, regardless of its current owner.
     pub(crate) async fn take_over(&self, host: &BrokerHost) -> Result<Claim, StoreError> {
         owner::take_over(host, self.cluster, self.generation).await?;
         self.look(host).await?;

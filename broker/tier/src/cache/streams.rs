@@ -12,7 +12,7 @@ use super::Reader;
 /// Bytes of read-ahead for each byte that was read in sequence.
 const GROWTH: u64 = 8;
 
-/// A reader that pauses for this long begins anew.
+/// Idle time after which the read-ahead of a reader is reset.
 const PAUSE_MS_MAX: u64 = 5_000;
 
 /// Further readers get no read-ahead.
