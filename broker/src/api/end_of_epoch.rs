@@ -48,8 +48,8 @@ fn find(
     asked: &EndOfEpochPartition,
 ) -> Result<Option<EpochEnd>, Refusal> {
     let partition = shared.leader(key, asked.leader_epoch)?;
-    // An epoch that is only in the store is said to end at the local log start. That is never too early, so no reader of
-    // its records is told of a truncation.
+    // An evicted epoch is reported to end at the local log start. That is never before its real end, so consumers detect
+    // no false truncation.
     let end = partition.log().end_offset_for(asked.epoch);
     // Checked after the look-up, so that a broker that was paused in between returns nothing stale.
     if !shared.lease.is_valid() {
