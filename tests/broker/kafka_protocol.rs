@@ -342,7 +342,13 @@ async fn a_connection_has_one_fetch_session_in_every_version() {
         let idle = client.ask(&next(session, 1), version);
         assert_eq!((idle.session_id, idle.responses.len()), (session, 0));
         client.ask(&produce(id, 9, -1, &batch(&["a"])), 9);
-        let fetched = client.ask(&next(session, 2), version);
+        // The acknowledgement may be sent before the session is told of the record.
+        let waiting = FetchRequest {
+            max_wait_ms: 10_000,
+            min_bytes: 1,
+            ..next(session, 2)
+        };
+        let fetched = client.ask(&waiting, version);
         let result = &fetched.responses[0].partitions[0];
         assert_eq!(result.high_watermark, end + 1, "{version}");
         assert!(!result.records.as_ref().unwrap().is_empty(), "{version}");

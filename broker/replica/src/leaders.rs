@@ -39,6 +39,8 @@ impl Leaders<'_> {
                 let is_replaced = found.is_offline() && !is_on(Mutant::OfflineLeaderAnswers);
                 let Some(now) = found.leads_in().filter(|_| !is_replaced) else {
                     return Err(match found.offline_reason() {
+                        // The deletion is published, and confirmed to its client, before the replicas are removed.
+                        _ if self.image.load().was_deleted(key.0) => self.absent(key),
                         Some(reason) => offline(key, &reason),
                         None => not_leader(&found),
                     });

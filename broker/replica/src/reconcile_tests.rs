@@ -3,6 +3,7 @@
 use highwater_config::BrokerConfig;
 use highwater_coordination::cluster_image::BrokerImage;
 use highwater_coordination::partition_leader::FollowerFetch;
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{
     BrokerEpoch, DirectoryId, LeaderEpoch, Offset, StartNumber, Timestamp, TopicId,
 };
@@ -598,6 +599,22 @@ fn the_leadership_of_a_deleted_topic_is_given_up() {
     // An earlier image that is applied late does not bring it back.
     broker.change(&[partition(2, ME, &[ME, OTHER], &[ME, OTHER])]);
     assert_eq!(broker.held().unwrap().leads_in(), None);
+}
+
+#[test]
+fn a_deleted_topic_is_unknown_before_its_replicas_are_removed() {
+    let broker = Broker::holding(partition(1, ME, &[ME], &[ME]));
+    broker.give_up_for(&broker.image, &MetadataRecord::TopicDeleted { id: TOPIC });
+    let leaders = crate::leaders::Leaders {
+        node: ME,
+        partitions: &broker.reconcile.deps.partitions,
+        image: &broker.reconcile.latest,
+    };
+    assert!(broker.held().is_some());
+    assert_eq!(
+        leaders.find(key(), None).unwrap_err().code,
+        ErrorCode::UnknownTopicId
+    );
 }
 
 /// The thread that takes roles may be the first to apply an image. Giving up leaderships must not end its new role as a
