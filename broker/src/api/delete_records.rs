@@ -41,8 +41,8 @@ type Trim = (Key, Option<Offset>, bool);
 struct Accepted {
     epoch: LeaderEpoch,
     before: Offset,
-    /// The log start that the followers must reach.
-    start: Offset,
+    /// The log start that the followers must reach. `None`: only the controller deletes, and refuses if tiering is off by then.
+    start: Option<Offset>,
 }
 
 impl Handle for DeleteRecordsRequest {
@@ -74,10 +74,11 @@ async fn delete(
     let mut tiered = BTreeMap::<Key, Accepted>::new();
     for ((key, ..), accepted) in trims.clone().zip(&accepted) {
         if let Ok(accepted) = accepted
-            && shared
-                .partitions
-                .online_one(key)
-                .is_some_and(|one| one.uses_tier())
+            && (accepted.start.is_none()
+                || shared
+                    .partitions
+                    .online_one(key)
+                    .is_some_and(|one| one.uses_tier()))
             && tiered
                 .get(&key)
                 .is_none_or(|other| other.before < accepted.before)
@@ -95,9 +96,12 @@ async fn delete(
         let start = match (accepted, committed.get(&key)) {
             (Err(refusal), _) => Err(refusal),
             (Ok(_), Some(committed)) => committed.clone(),
-            (Ok(Accepted { start, .. }), None) => followed(&shared, key, start, deadline)
-                .await
-                .map(|()| start),
+            (Ok(Accepted { start, before, .. }), None) => {
+                let start = start.unwrap_or(before);
+                followed(&shared, key, start, deadline)
+                    .await
+                    .map(|()| start)
+            }
         };
         results.push(result(key, start));
     }
@@ -243,14 +247,14 @@ fn trim(shared: &Shared, &(key, before, may_restore): &Trim) -> Result<Accepted,
     };
     // A local trim would leave a gap after the store's end if the controller refused.
     if partition.uses_tier() {
-        return Ok(accepted(before));
+        return Ok(accepted(None));
     }
     let trimmed = partition.log().trim_prefix(before);
     let start = trimmed.map_err(|error| storage_error::storage_refusal(&partition, &error))?;
     if !is_on(Mutant::TrimmedByLeaderAlone) {
         partition.announce_log_start();
     }
-    Ok(accepted(start))
+    Ok(accepted(Some(start)))
 }
 
 #[cfg(test)]
