@@ -474,7 +474,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "Interval at which topics, settings and group offsets are written to the store, for `highwater tier recover`. Brokers check five times as often that their cluster still owns the store."
 
     "tier.sweep.delay" => Broker tier.sweep_delay, time(10, 30 * DAY), "1h";
-    "Time for which an object stays in the store after it was replaced or has expired. It should exceed the longest request to the store, and `tier.catalog.interval`."
+    "Time for which an object stays in the store after it was replaced or has expired. It should exceed the longest request to the store, and five times `tier.catalog.interval`."
 
     "replica.lag.time.max" => Broker replication.lag_time_max, time(200, HOUR), "10s",
         aliases ["replica.lag.time.max.ms"];

@@ -4,6 +4,7 @@
 //! the clocks say.
 
 use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordination::moment::Moment;
 use highwater_protocol::ids::{
     ClusterId, LeaderEpoch, Offset, PartitionId, ProducerId, Timestamp, TopicId, TopicName,
 };
@@ -19,11 +20,14 @@ use crate::error::TierError;
 use crate::host::Host;
 use crate::load::verified;
 use crate::mutant::{Mutant, is_on};
-use crate::owner::Claim;
+use crate::owner::{self, Claim};
 
 const KEPT_MS: i64 = 24 * 3_600_000;
 /// This many are kept at any age, because a clock may be wrong.
 const KEPT_MIN: usize = 24;
+
+/// A controller may see a late catalog of its predecessor, and after a pause those of its successor.
+const TWIN_SIGHTINGS: u32 = 3;
 
 stored! {
     /// The state of a cluster at one time.
@@ -220,44 +224,83 @@ pub async fn load(host: &impl Host, listed: &Listed) -> Result<Catalog, TierErro
     .await
 }
 
-/// Writes the catalog that follows the `earlier` ones. If it is too large to be read, its groups are left out.
-///
-/// # Errors
-/// The store fails, or the rest is too large as well.
-pub async fn write(
-    host: &impl Host,
+/// Writes the catalogs of one controller, during one term and under one claim.
+#[derive(Debug)]
+pub struct Writer {
     claim: Claim,
-    earlier: &[Listed],
-    mut catalog: Catalog,
-) -> Result<(), TierError> {
-    let listed = Listed {
-        // If the claims were deleted, their numbers have begun again.
-        owner: earlier
-            .iter()
-            .rfind(|one| one.cluster == claim.cluster)
-            .map_or(0, |one| one.owner)
-            .max(claim.number),
-        serial: earlier.iter().map(|one| one.serial).max().unwrap_or(0) + 1,
-        written: catalog.written,
-        cluster: claim.cluster,
-        nonce: host.random(),
-        bytes: 0,
-    };
-    let (key, object) = listed.place();
-    loop {
-        let sealed = seal(key, object, &catalog);
-        if sealed.len() <= BYTES_MAX as usize {
-            return Ok(host.put(&listed.name(), vec![sealed]).await?);
+    nonce: u64,
+    /// The newest catalog of another writer at the last sighting, and the time of that.
+    other: Option<(Option<Listed>, Moment)>,
+    sightings: u32,
+}
+
+impl Writer {
+    /// A writer that has not seen the store yet.
+    pub fn new(host: &impl Host, claim: Claim) -> Self {
+        Self {
+            claim,
+            nonce: host.random(),
+            other: None,
+            sightings: 0,
         }
-        if catalog.groups.is_empty() {
+    }
+
+    /// Whether another writer keeps adding catalogs. A cluster on copied data directories has the same claim, so nothing else reveals it.
+    fn has_twin(&mut self, listed: &[Listed], now: Moment, interval_ms: u64) -> bool {
+        let newest = listed.iter().rfind(|one| one.nonce != self.nonce).copied();
+        let (known, at) = *self.other.get_or_insert((newest, now));
+        if newest > known && now.millis_since(at) >= interval_ms / 2 {
+            self.other = Some((newest, now));
+            self.sightings += 1;
+        }
+        self.sightings >= TWIN_SIGHTINGS && !is_on(Mutant::TwinUnnoticed)
+    }
+
+    /// Writes the catalog that follows the `earlier` ones. If it is too large to be read, its groups are left out.
+    ///
+    /// # Errors
+    /// The store fails, or the rest is too large as well. A copy of the cluster writes catalogs too, so the claim is suspended.
+    pub async fn write(
+        &mut self,
+        host: &impl Host,
+        earlier: &[Listed],
+        mut catalog: Catalog,
+    ) -> Result<(), TierError> {
+        let claim = self.claim;
+        if self.has_twin(earlier, host.moment(), catalog.interval_ms) {
             return Err(TierError::Store(
-                "the catalog exceeds 64 MiB: delete topics or access rules".to_owned(),
+                owner::suspend(host, claim).await?.exclusion(),
             ));
         }
-        tracing::warn!(
-            "the catalog would exceed 64 MiB, so it lacks the group offsets: delete groups that are not used"
-        );
-        (catalog.groups, catalog.is_complete) = (Vec::new(), false);
+        let listed = Listed {
+            // If the claims were deleted, their numbers have begun again.
+            owner: earlier
+                .iter()
+                .rfind(|one| one.cluster == claim.cluster)
+                .map_or(0, |one| one.owner)
+                .max(claim.number),
+            serial: earlier.iter().map(|one| one.serial).max().unwrap_or(0) + 1,
+            written: catalog.written,
+            cluster: claim.cluster,
+            nonce: self.nonce,
+            bytes: 0,
+        };
+        let (key, object) = listed.place();
+        loop {
+            let sealed = seal(key, object, &catalog);
+            if sealed.len() <= BYTES_MAX as usize {
+                return Ok(host.put(&listed.name(), vec![sealed]).await?);
+            }
+            if catalog.groups.is_empty() {
+                return Err(TierError::Store(
+                    "the catalog exceeds 64 MiB: delete topics or access rules".to_owned(),
+                ));
+            }
+            tracing::warn!(
+                "the catalog would exceed 64 MiB, so it lacks the group offsets: delete groups that are not used"
+            );
+            (catalog.groups, catalog.is_complete) = (Vec::new(), false);
+        }
     }
 }
 
@@ -287,19 +330,42 @@ mod tests {
     use super::*;
     use crate::testing::{HOUR, Memory, run};
 
-    fn write_as(host: &Memory, number: u64) -> Catalog {
-        let claim = Claim {
+    fn claim(number: u64) -> Claim {
+        Claim {
             number,
             cluster: ClusterId::from_bytes([number as u8; 16]),
             generation: QuorumGeneration::ZERO,
-        };
+        }
+    }
+
+    fn write_as(host: &Memory, number: u64) -> Catalog {
+        write_by(host, &mut Writer::new(host, claim(number))).unwrap()
+    }
+
+    fn write_by(host: &Memory, writer: &mut Writer) -> Result<Catalog, TierError> {
         let (earlier, catalog) = (
             run(list(host)).unwrap(),
             Catalog::of(&ClusterImage::default(), host.now()),
         );
-        run(write(host, claim, &earlier, catalog.clone())).unwrap();
-        run(prune(host, &earlier)).unwrap();
-        catalog
+        run(writer.write(host, &earlier, catalog.clone()))?;
+        run(prune(host, &earlier))?;
+        Ok(catalog)
+    }
+
+    #[test]
+    fn a_twin_suspends_the_claim_but_a_change_of_controllers_does_not() {
+        let host = Memory::default();
+        let mut writer = Writer::new(&host, claim(1));
+        for others in [5, 1, 0, 0, 5, 0] {
+            for _ in 0..others {
+                write_as(&host, 1);
+            }
+            write_by(&host, &mut writer).unwrap();
+        }
+        write_as(&host, 1);
+        write_by(&host, &mut writer).unwrap_err();
+        let newest = run(owner::newest(&host)).unwrap();
+        assert!(newest[0].number == 2 && newest[0].cluster != claim(1).cluster);
     }
 
     #[test]

@@ -8,7 +8,7 @@
 //! - `names` of objects; `envelope` the frame of everything but batches; `index` of a piece; `manifest` of a partition
 //! - `load` verified reads; `manifests` those that a broker has in memory; `listing` what the store has of a partition
 //! - `keeper` the work for one replica: audit, rounds, retention, eviction, sweep, check and repair
-//! - `cache` the blocks that readers need; `lookup` finds stored records by time and by epoch
+//! - `cache` the blocks that readers need; `lookup` finds stored records by time
 //! - `owner` whose store it is; `catalog` topics and group offsets; `recover` what a lost cluster gets back
 //! - `fuzzing` what must hold of any bytes; `mutant` rules broken on purpose
 #![forbid(unsafe_code)]

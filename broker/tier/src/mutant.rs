@@ -51,6 +51,8 @@ highwater_protocol::mutants! {
     LookupBelowStart,
     /// Two clusters that claim a store at once both use it.
     TiedClaimOwns,
+    /// A cluster and its copy both go on using the store.
+    TwinUnnoticed,
     /// A new owner deletes the last catalog of its predecessor.
     FormerOwnersCatalogPruned,
     /// A recovery brings records back that were deleted after the last round.

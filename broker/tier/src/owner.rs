@@ -7,6 +7,9 @@ use highwater_protocol::ids::{ClusterId, QuorumGeneration};
 use crate::host::{Host, StoreError};
 use crate::mutant::{Mutant, is_on};
 
+/// The cluster of a claim that only ends the one before it.
+const NOBODY: ClusterId = ClusterId::from_bytes([0; 16]);
+
 /// A cluster's claim to the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Claim {
@@ -32,6 +35,19 @@ pub enum Standing {
 }
 
 impl Claim {
+    /// What it means for the other clusters, and the remedy.
+    #[must_use]
+    pub fn exclusion(self) -> String {
+        if self.cluster == NOBODY {
+            return "this cluster and a copy of its data directories have used the store at the same time: stop the copy, and run \
+                    `highwater tier recover --take-back` in the original".to_owned();
+        }
+        format!(
+            "the store is owned by another cluster ({}): set another `tier.store`, or undo its recovery with `highwater tier recover --take-back`",
+            self.cluster
+        )
+    }
+
     fn name(self) -> String {
         format!(
             "owners/{:06}.{}.{}",
@@ -114,6 +130,11 @@ pub async fn claim_after(
     };
     host.put(&claim.name(), Vec::new()).await?;
     Ok(claim)
+}
+
+/// Ends a claim that two clusters share. Neither can tell which is the original, so the operator decides.
+pub(crate) async fn suspend(host: &impl Host, shared: Claim) -> Result<Claim, StoreError> {
+    claim_after(host, &[shared], NOBODY, QuorumGeneration::ZERO).await
 }
 
 /// Makes the cluster the owner, unless it is already.

@@ -163,7 +163,7 @@ wire_struct! {
         pub store: Option<String>;
         /// Why the store cannot be used.
         pub store_problem: Option<String>;
-        /// This cluster is known to own the store.
+        /// No other cluster is known to own the store.
         pub is_owner: bool;
         /// When this broker last wrote the catalog.
         pub catalog_time: Option<Timestamp>;

@@ -1,11 +1,14 @@
 //! A broker writes only to the store of its own cluster.
 
+use std::time::Duration;
+
 use highwater_client::NodeId;
 use highwater_tests::embedded::{client_of, start_broker};
 use highwater_tests::tier::{until_evicted, until_replicas};
 use highwater_tests::waiting::eventually;
 
 use super::{TOPIC, assert_reads, folder, start, tiered, use_store, write};
+use crate::topic_crash_points::copy_dir;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_cluster_leaves_the_store_alone_while_the_first_renews_its_catalog() {
@@ -63,4 +66,33 @@ async fn a_store_without_claims_is_used_only_if_it_has_the_records() {
     until_replicas(&admin, TOPIC, |one| one.stored_end.get() == 20).await;
     assert_reads(&client, 0..20).await;
     broker.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drill_on_a_copied_data_directory_is_stopped_before_it_deletes_anything() {
+    let (dir, mut original, client) = start(&[]).await;
+    write(&client, 0..10).await;
+    until_evicted(&client.admin(), TOPIC, 10).await;
+    original.kill().await.unwrap();
+    copy_dir(original.data_dir(), &dir.path().join("copy"));
+    original.restart().await.unwrap();
+    let copy = start_broker(|config| {
+        use_store(config, dir.path());
+        config.data_dir = dir.path().join("copy");
+        config.tier.sweep_delay = Duration::from_secs(3600);
+    });
+    let copy = copy.await.unwrap();
+    let drill = client_of(&copy).await.admin();
+    drill.delete_topic(TOPIC).await.unwrap();
+    for admin in [drill, client.admin()] {
+        eventually("neither owns the store", || async {
+            let tier = admin.describe_tier(NodeId::new(1), None).await;
+            tier.is_ok_and(|tier| !tier.is_owner)
+        })
+        .await;
+    }
+    assert_reads(&client, 0..10).await;
+    for broker in [original, copy] {
+        broker.shutdown().await.unwrap();
+    }
 }

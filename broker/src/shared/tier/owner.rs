@@ -113,10 +113,7 @@ impl Owner {
     pub(crate) async fn confirm(&self, host: &BrokerHost) -> Result<Claim, StoreError> {
         match self.look_within(host, self.interval).await? {
             Standing::Ours(claim) => Ok(claim),
-            Standing::Foreign(claim) => Err(StoreError::Failed(format!(
-                "the store is owned by another cluster ({}): set another `tier.store`, or undo its recovery with `highwater tier recover --take-back`",
-                claim.cluster
-            ))),
+            Standing::Foreign(claim) => Err(StoreError::Failed(claim.exclusion())),
             _ => Err(StoreError::Failed(UNCLAIMED.to_owned())),
         }
     }

@@ -13,7 +13,8 @@ use highwater_protocol::ids::{NodeId, PartitionId, Timestamp};
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages as m;
 use highwater_tier::TierError;
-use highwater_tier::catalog::{self, Catalog};
+use highwater_tier::catalog::{self, Catalog, Writer};
+use highwater_tier::owner::Standing;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
@@ -40,17 +41,22 @@ pub(super) async fn run(shared: Arc<Shared>) {
     let (owner, interval) = (&shared.tier.owner, shared.config.tier.catalog_interval);
     let client = ClusterClient::new(&shared, &Handle::current());
     let mut last: Option<(u64, Instant)> = None;
+    let mut writer = None;
     loop {
         sleep(CHECK_INTERVAL.min(interval / 10)).await;
-        if shared.controller.term().is_err() || !owner.is_owner() {
+        let (Ok(term), Some(Standing::Ours(claim))) = (shared.controller.term(), owner.standing())
+        else {
             owner.on_catalog(Ok(None));
             continue;
-        }
+        };
+        writer.take_if(|(of, _)| *of != (term, claim));
+        let (_, writer) = writer
+            .get_or_insert_with(|| ((term, claim), Writer::new(&*shared.tier.any_host, claim)));
         let (topics, began) = (digest(&shared.metadata.image()), Instant::now());
         if last.is_some_and(|(known, due)| known == topics && began < due) {
             continue;
         }
-        let outcome = write(&shared, &client)
+        let outcome = write(&shared, &client, writer)
             .await
             .map_err(|error| format!("cannot write the catalog: {error}"));
         match &outcome {
@@ -64,7 +70,11 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 /// Returns the time of the catalog; `None` during a recovery, whose half-restored state must not become the newest catalog.
-async fn write(shared: &Shared, client: &ClusterClient) -> Result<Option<Timestamp>, TierError> {
+async fn write(
+    shared: &Shared,
+    client: &ClusterClient,
+    writer: &mut Writer,
+) -> Result<Option<Timestamp>, TierError> {
     let host = &*shared.tier.any_host;
     let earlier = catalog::list(host).await?;
     if earlier
@@ -92,8 +102,8 @@ async fn write(shared: &Shared, client: &ClusterClient) -> Result<Option<Timesta
         ..Catalog::of(&image, now)
     };
     add_ends(client, &image, &mut catalog).await;
-    let claim = shared.tier.owner.confirm(host).await?;
-    catalog::write(host, claim, &earlier, catalog).await?;
+    shared.tier.owner.confirm(host).await?;
+    writer.write(host, &earlier, catalog).await?;
     if let Err(error) = catalog::prune(host, &earlier).await {
         warn!(%error, "cannot delete old catalogs; trying again later");
     }

@@ -34,9 +34,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
                 shared.tier.reset_keepers();
             }
             Ok(Standing::Foreign(claim)) if is_news => error!(
-                owner = %claim.cluster,
-                "another cluster owns the store, so this broker uploads, evicts and sweeps nothing; set another `tier.store`, \
-                 or undo its recovery with `highwater tier recover --take-back`"
+                "this broker uploads, evicts and sweeps nothing, because {}",
+                claim.exclusion()
             ),
             Err(error) if is_news => warn!(%error, "cannot use the store; trying again"),
             _ => {}

@@ -1,7 +1,7 @@
 //! The controller's broker deletes the objects of deleted topics.
 //!
 //! An upload of a former leader may land after the deletion. So a topic is forgotten only when a listing finds nothing,
-//! `tier.sweep.delay` after this broker first purged it.
+//! `tier.sweep.delay` after this broker learned of the deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,6 +26,12 @@ pub(super) async fn run(shared: Arc<Shared>) {
     } else {
         config.sweep_delay
     };
+    // A copy of the cluster is noticed before it deletes anything. A private store has no such risk, and its disk may be full.
+    let first = if shared.config.has_private_store() {
+        Duration::ZERO
+    } else {
+        delay
+    };
     // When the next purge is due, and from when on it can be the last.
     let mut times = BTreeMap::<TopicId, (Instant, Instant)>::new();
     loop {
@@ -37,7 +43,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
                 break;
             }
             let now = Instant::now();
-            let (due, settled) = times.entry(topic).or_insert((now, now + delay));
+            let (due, settled) = times.entry(topic).or_insert((now + first, now + delay));
             if now < *due {
                 continue;
             }

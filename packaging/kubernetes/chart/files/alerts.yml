@@ -161,7 +161,7 @@ groups:
         annotations:
           summary: "Another cluster owns the store{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "This cluster no longer uploads, evicts or deletes anything there, and the owner may delete records that it needs."
-          remedy: "If two clusters were given the same store, set another `tier.store` here and restart the brokers. If a recovery has taken the store by mistake, stop that cluster, and run `highwater tier recover --take-back` here."
+          remedy: "If two clusters were given the same store, set another `tier.store` here and restart the brokers. If a recovery has taken the store by mistake, or a copy of the data directories uses it, stop that cluster, and run `highwater tier recover --take-back` here."
           command: "highwater tier status"
           documentation: "docs/TIERED-STORAGE.md#recovery"
       - alert: HighwaterTierConflict

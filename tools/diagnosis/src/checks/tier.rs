@@ -36,7 +36,7 @@ pub(super) const CHECKS: &[Check] = &[
         code: "tier-owned-elsewhere",
         title: "Another cluster owns the store",
         meaning: "This cluster no longer uploads, evicts or deletes anything there, and the owner may delete records that it needs.",
-        remedy: "If two clusters were given the same store, set another `tier.store` here and restart the brokers. If a recovery has taken the store by mistake, stop that cluster, and run `highwater tier recover --take-back` here.",
+        remedy: "If two clusters were given the same store, set another `tier.store` here and restart the brokers. If a recovery has taken the store by mistake, or a copy of the data directories uses it, stop that cluster, and run `highwater tier recover --take-back` here.",
         see: Some("TIERED-STORAGE.md#recovery"),
         alert: alert("highwater_tier_owned_elsewhere == 1", 1),
         judge: Judge::Survey(|survey| {
