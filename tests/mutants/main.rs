@@ -17,6 +17,7 @@ use std::process::Command;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
 use highwater_broker::mutant::Mutant as BrokerMutant;
+use highwater_coordination::controller::tier::mutant::Mutant as PointerMutant;
 use highwater_coordination::groups::mutant::Mutant as GroupMutant;
 use highwater_coordination::transactions::mutant::Mutant as TransactionMutant;
 use highwater_quorum::mutant::Mutant as QuorumMutant;
@@ -147,6 +148,11 @@ fn each_broken_rule_of_replicas_is_noticed() {
 #[test]
 fn each_broken_rule_of_tiered_storage_is_noticed() {
     hunt("highwater_tier", &TierMutant::ALL, tier::tests_of);
+    hunt(
+        "highwater_coordination",
+        &PointerMutant::ALL,
+        tier::of_pointers,
+    );
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The tests that must detect each mutant of tiered storage.
 
+use highwater_coordination::controller::tier::mutant::Mutant as PointerMutant;
 use highwater_tier::mutant::Mutant;
 
 pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
@@ -42,5 +43,18 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
         LookupBelowStart => &["a_lookup_finds_no_deleted_record"],
         DamagedOrphanPreferred => &["a_head_that_failed_its_read_back_is_passed_over"],
         LostPieceEvicted => &["lost_pieces_are_kept_locally_until_they_are_repaired"],
+    }
+}
+
+pub(crate) fn of_pointers(mutant: PointerMutant) -> &'static [&'static str] {
+    use PointerMutant::*;
+    match mutant {
+        RoundSkipped | StoredEndGoesBack => {
+            &["one_attempt_of_a_round_wins_and_a_former_leader_is_refused"]
+        }
+        RoundUndoesTrim => &["a_trim_outlasts_the_round_that_it_overtakes"],
+        SettingDropsRecords | CommitAfterDrop => &["only_a_drop_gives_stored_records_up"],
+        OverrideKeepsLogs => &["an_override_begins_an_unclean_epoch_that_no_log_has"],
+        DroppedDuringRecovery => &["a_topic_keeps_its_tier_while_it_is_recovered"],
     }
 }

@@ -1,5 +1,7 @@
 //! Pointers to the tier: leaders move them, and turning tiered storage off empties them.
 
+pub mod mutant;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_protocol::error_code::ErrorCode;
@@ -10,10 +12,11 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::metadata_record::MetadataRecord;
 
+use self::mutant::{Mutant, is_on};
 use super::quorum_recovery::EPOCHS_SKIPPED;
 use super::{ControllerError, Decision, registered_broker, topic_by_id};
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant as simulated;
 
 const TIERED: &str = "tiered";
 
@@ -89,7 +92,10 @@ pub fn commit_tier(
         if pointer == old {
             return Ok(pointer);
         }
-        if commit.change == TierChange::Override && !pointer.is_copy {
+        if commit.change == TierChange::Override
+            && !pointer.is_copy
+            && !is_on(Mutant::OverrideKeepsLogs)
+        {
             give_up_logs(now, &mut pointer)?;
             records.push(now.record(topic_id, partition));
         }
@@ -122,7 +128,9 @@ fn pointer_of(partition: &PartitionImage) -> TierPointer {
 }
 
 fn check_leader(now: &PartitionImage, node: NodeId, epoch: LeaderEpoch) -> Result<(), Refused> {
-    if (now.leader, now.leader_epoch) == (Some(node), epoch) || is_on(Mutant::TierCommitUnfenced) {
+    if (now.leader, now.leader_epoch) == (Some(node), epoch)
+        || simulated::is_on(simulated::Mutant::TierCommitUnfenced)
+    {
         return Ok(());
     }
     Err((ErrorCode::NotLeader, "the leader epoch is over"))
@@ -136,7 +144,7 @@ fn moved(old: &TierPointer, commit: &TierCommit, used: Use) -> Result<TierPointe
     } else {
         Use::Records
     };
-    if used != meant {
+    if used != meant && !is_on(Mutant::CommitAfterDrop) {
         return Err((ErrorCode::Busy, "the topic's settings have changed"));
     }
     if is_trim {
@@ -157,16 +165,20 @@ fn moved(old: &TierPointer, commit: &TierCommit, used: Use) -> Result<TierPointe
     if new.manifest == old.manifest {
         return Ok(old.clone());
     }
-    if new.round <= old.round || (commit.change == TierChange::Round && new.round - old.round > 1) {
+    if new.round <= old.round
+        || (commit.change == TierChange::Round
+            && new.round - old.round > 1
+            && !is_on(Mutant::RoundSkipped))
+    {
         return Err((ErrorCode::PreconditionFailed, "another round was committed"));
     }
-    if old.has_records() && new.end < old.end {
+    if old.has_records() && new.end < old.end && !is_on(Mutant::StoredEndGoesBack) {
         return Err((
             ErrorCode::PreconditionFailed,
             "the manifest lacks stored records",
         ));
     }
-    Ok(if new.is_copy {
+    Ok(if new.is_copy || is_on(Mutant::RoundUndoesTrim) {
         new.clone()
     } else {
         trimmed(new.clone(), old.start)
@@ -246,6 +258,7 @@ pub(super) fn with_settings(
         .partitions
         .iter()
         .any(|one| pointer_of(one).has_records())
+        && !is_on(Mutant::SettingDropsRecords)
     {
         let name = &topic.name;
         return Err(refused(format!(
@@ -331,7 +344,7 @@ pub fn private_store() -> ControllerError {
 
 /// Until a recovery is complete, the copy of a compacted topic has records that no log has.
 fn check_recovered(topic: &TopicImage) -> Result<(), ControllerError> {
-    if !topic.is_being_recovered() {
+    if !topic.is_being_recovered() || is_on(Mutant::DroppedDuringRecovery) {
         return Ok(());
     }
     let name = &topic.name;
@@ -345,5 +358,4 @@ fn refused(problem: String) -> ControllerError {
 }
 
 #[cfg(test)]
-#[path = "tier_tests.rs"]
 mod tests;

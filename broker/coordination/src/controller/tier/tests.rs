@@ -1,7 +1,12 @@
+use highwater_protocol::ids::ProducerId;
 use highwater_protocol::messages::TierChange::{Adopt, Override, Round, Trim};
-use highwater_protocol::messages::{DropTierPartition, ManifestPlace, TierObject};
+use highwater_protocol::messages::{
+    ConfigEntry, DropTierPartition, ManifestPlace, NewTopic, RECOVERY_ID, RESTORE_ID,
+    RecoverTopicRequest, RecoveredPartition, TierObject,
+};
 
-use super::super::test_cluster::{TestCluster, node, nodes, replay};
+use super::super::test_cluster::{TestCluster, node, nodes, plain_topic, replay};
+use super::super::tier_recovery::recover_topic;
 use super::super::{DurabilityChange, alter_topic_config, delete_topic};
 use super::*;
 
@@ -141,6 +146,9 @@ fn only_a_drop_gives_stored_records_up() {
         )
         .is_err()
     );
+    let mut last_round = request.clone();
+    last_round.partitions[0].round_min = u64::MAX;
+    assert!(drop_tier(&cluster.image, &last_round).is_err());
     cluster.apply(drop_tier(&cluster.image, &request));
     assert!(!commit(&mut cluster, &[(Round, 3, 6, 20)]));
     assert_eq!(stored(&cluster), (2, 6, 6));
@@ -173,4 +181,68 @@ fn a_deleted_topic_is_remembered_until_it_is_purged() {
     );
     send(&mut cluster, &purge);
     assert_eq!(cluster.image.tier_purges().count(), 0);
+}
+
+#[test]
+fn a_topic_keeps_its_tier_while_it_is_recovered() {
+    let mut cluster = TestCluster::of(1);
+    let mut command = plain_topic(9, "t", 1, 1);
+    let configs = [
+        (TIERED, "paused".to_owned()),
+        (RESTORE_ID, RECOVERY_ID.to_string()),
+    ];
+    command.configs = configs
+        .map(|(key, value)| ConfigEntry {
+            key: key.to_owned(),
+            value,
+        })
+        .into();
+    let request = RecoverTopicRequest {
+        topic_id: command.id,
+        topic: NewTopic {
+            name: "t".to_owned(),
+            partitions: None,
+            replicas: None,
+            configs: Vec::new(),
+            assigned: Vec::new(),
+        },
+        partitions: vec![RecoveredPartition {
+            leader_epoch: LeaderEpoch::new(3),
+            pointer: Some(TierPointer::empty(4, Offset::new(7))),
+        }],
+        producer_id_next: ProducerId::new(5),
+        validate_only: false,
+    };
+    let faults: [fn(&mut RecoverTopicRequest); 4] = [
+        |it| it.partitions.clear(),
+        |it| it.partitions[0].leader_epoch = LeaderEpoch::new(1 << 30),
+        |it| it.partitions[0].pointer = Some(TierPointer::empty(u64::MAX, Offset::ZERO)),
+        |it| it.producer_id_next = ProducerId::new(1 << 62),
+    ];
+    for fault in faults {
+        let mut wrong = request.clone();
+        fault(&mut wrong);
+        assert!(
+            recover_topic(&cluster.image, &command, &wrong).is_err(),
+            "{wrong:?}"
+        );
+    }
+    for _ in 0..2 {
+        cluster.apply(recover_topic(&cluster.image, &command, &request));
+    }
+    assert_eq!(
+        cluster.partition("t").leader_epoch.get(),
+        3 + EPOCHS_SKIPPED
+    );
+    let kept = DropTierPartition {
+        partition: PartitionId::ZERO,
+        start: Offset::ZERO,
+        round_min: 0,
+    };
+    let drop = DropTierRequest {
+        topic_id: command.id,
+        partitions: vec![kept],
+    };
+    assert!(drop_tier(&cluster.image, &drop).is_err() && !set(&mut cluster, TIERED, "off"));
+    assert_eq!(stored(&cluster), (4, 7, 7));
 }
