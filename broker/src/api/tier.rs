@@ -110,5 +110,10 @@ async fn check(shared: Arc<Shared>, request: CheckTierRequest) -> Result<TierChe
         .checks
         .try_acquire()
         .map_err(|_| refusal(ErrorCode::Busy, "too many checks are running"))?;
+    // A store that has just been emptied or replaced must not pass for lost objects.
+    tier.owner
+        .look(host)
+        .await
+        .map_err(highwater_tier::TierError::from)?;
     keeper.check(&**host, &tier.manifests, &request).await
 }

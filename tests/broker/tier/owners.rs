@@ -96,3 +96,35 @@ async fn a_drill_on_a_copied_data_directory_is_stopped_before_it_deletes_anythin
         broker.shutdown().await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_is_written_in_place_of_a_mount_that_has_vanished() {
+    let (dir, mut broker, client) = start(&[]).await;
+    broker.configure(|config| config.tier.catalog_interval = Duration::from_secs(3600));
+    broker.restart().await.unwrap();
+    let (admin, store, away) = (
+        client.admin(),
+        dir.path().join("store"),
+        dir.path().join("away"),
+    );
+    write(&client, 0..10).await;
+    until_evicted(&admin, TOPIC, 10).await;
+    let objects = folder(&client, dir.path()).await;
+    std::fs::rename(&store, &away).unwrap();
+    write(&client, 10..20).await;
+    eventually("it is reported", || async {
+        let tier = admin.describe_tier(NodeId::new(1), None).await;
+        tier.is_ok_and(|tier| {
+            tier.store_problem
+                .is_some_and(|why| why.contains("mounted"))
+        })
+    })
+    .await;
+    assert!(!objects.exists());
+    // A catalog may have been on its way.
+    let _ = std::fs::remove_dir_all(&store);
+    std::fs::rename(&away, &store).unwrap();
+    until_evicted(&admin, TOPIC, 20).await;
+    assert_reads(&client, 0..20).await;
+    broker.shutdown().await.unwrap();
+}

@@ -15,7 +15,7 @@ use tokio::task::JoinError;
 
 use super::commits::Commits;
 use super::owner::Owner;
-use super::store::TierStore;
+use super::store::{TierStore, is_of_cluster};
 use crate::cluster::lease;
 use crate::resources::clock::Clock;
 use crate::resources::spawn;
@@ -60,7 +60,12 @@ impl BrokerHost {
 
 impl Host for BrokerHost {
     async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), StoreError> {
-        self.store.put(name, parts).await
+        if !self.store.is_directory() || is_of_cluster(name) {
+            return self.store.put(name, parts).await;
+        }
+        self.confirm_owner().await?;
+        self.store.put(name, parts).await?;
+        self.confirm_owner().await
     }
 
     async fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {

@@ -111,7 +111,12 @@ impl Owner {
 
     /// The claim of this cluster, if a recent look has shown that it holds.
     pub(crate) async fn confirm(&self, host: &BrokerHost) -> Result<Claim, StoreError> {
-        match self.look_within(host, self.interval).await? {
+        let age_max = if host.store.is_directory() {
+            Duration::ZERO
+        } else {
+            self.interval
+        };
+        match self.look_within(host, age_max).await? {
             Standing::Ours(claim) => Ok(claim),
             Standing::Foreign(claim) => Err(StoreError::Failed(claim.exclusion())),
             _ => Err(StoreError::Failed(UNCLAIMED.to_owned())),

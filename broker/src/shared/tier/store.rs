@@ -111,7 +111,7 @@ fn opened(store: Option<&Renewing>) -> Result<Arc<Store>, Error> {
 }
 
 /// These objects show that the cluster is alive, so they never wait for those of partitions.
-fn is_of_cluster(name: &str) -> bool {
+pub(super) fn is_of_cluster(name: &str) -> bool {
     name.starts_with("owners/") || name.starts_with("catalog/")
 }
 
@@ -138,6 +138,13 @@ impl TierStore {
             timeout: tier.timeout,
             record: Mutex::default(),
         })
+    }
+
+    /// A mount can vanish at any time, and leaves a directory that accepts writes. Looking at its claims costs next to nothing.
+    pub(super) fn is_directory(&self) -> bool {
+        self.url
+            .as_ref()
+            .is_some_and(|url| url.starts_with("file:"))
     }
 
     pub(super) async fn stop(&self) {

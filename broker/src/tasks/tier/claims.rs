@@ -8,7 +8,7 @@ use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::PartitionId;
 use highwater_tier::owner::Standing;
 use highwater_tier::{Host as _, StoreError, names};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until};
 use tracing::{error, warn};
 
 use crate::shared::Shared;
@@ -47,12 +47,17 @@ pub(super) async fn run(shared: Arc<Shared>) {
             RETRY_MAX.min(2 * retry)
         };
         last = Some(seen);
-        sleep(if is_settled {
-            interval
-        } else {
-            retry.min(interval)
-        })
-        .await;
+        let due = Instant::now()
+            + if is_settled {
+                interval
+            } else {
+                retry.min(interval)
+            };
+        // An upload may find the claims gone in the meantime.
+        let standing = shared.tier.owner.standing();
+        while Instant::now() < due && shared.tier.owner.standing() == standing {
+            sleep_until(due.min(Instant::now() + RETRY_MAX)).await;
+        }
     }
 }
 
