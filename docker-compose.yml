@@ -214,6 +214,7 @@ services:
     profiles:
       - tiered
     restart: unless-stopped
+    stop_grace_period: 60s
     security_opt:
       - no-new-privileges:true
     environment:

@@ -52,6 +52,6 @@ pub use membership::recovery::{LostQuorum, QuorumRecoveryError};
 pub use server::embedded::{EmbeddedBroker, EmbeddedError};
 pub use server::embedded_cluster::EmbeddedCluster;
 pub use server::opening::check_security_mode;
-pub use server::{Broker, RunningBroker, ShutdownError, StartError};
+pub use server::{Broker, RunningBroker, ShutdownError, StartError, check_store};
 pub use shared::readiness::StartProgress;
 pub use telemetry::recent_log::RecentLog;

@@ -216,6 +216,18 @@ struct Started {
     shared: Arc<Shared>,
 }
 
+fn open_store(config: &BrokerConfig) -> Result<TierStore, StartError> {
+    TierStore::new(config).map_err(|error| StartError::Store(error.to_string()))
+}
+
+/// Checks the settings of the store as a start does. Sends nothing.
+///
+/// # Errors
+/// [`StartError::Store`]
+pub fn check_store(config: &BrokerConfig) -> Result<(), StartError> {
+    open_store(config).map(drop)
+}
+
 impl Broker {
     /// Starts a broker, and returns when it serves clients. The broker has its own threads, so any
     /// runtime may call this.
@@ -463,8 +475,7 @@ impl Control {
     async fn start(launch: Launch, control: &mut Option<Self>) -> Result<Started, StartError> {
         let began = Instant::now();
         let (mut config, readiness) = (launch.config, launch.progress.0);
-        let store =
-            TierStore::new(&config).map_err(|error| StartError::Store(error.to_string()))?;
+        let store = open_store(&config)?;
         let metrics = Arc::new(Metrics::new());
         let certificates = Certificates::load(&config, Arc::clone(metrics.tls()))?;
         if let Some(certificates) = &certificates {

@@ -198,3 +198,17 @@ fn repair_and_drop_consider_every_replica() {
         10
     );
 }
+
+#[test]
+fn a_store_that_would_stop_the_start_fails_the_check_of_the_settings() {
+    let run = run_args(&[
+        "config",
+        "check",
+        "--set",
+        "tier.store=s3://b/../x",
+        "-o",
+        "json",
+    ]);
+    let report: Value = run.stdout.parse().unwrap();
+    assert_eq!(report["valid"], false, "{report}");
+}

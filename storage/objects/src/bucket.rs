@@ -34,7 +34,7 @@ impl Bucket {
     pub(crate) async fn put(&self, name: &str, parts: &[Bytes]) -> Result<(), Error> {
         let path = self.path(name)?;
         let payload = parts.iter().cloned().collect();
-        ours(self.client.put(&path, payload).await).map(drop)
+        of_bucket(self.client.put(&path, payload).await).map(drop)
     }
 
     /// Whether the object has exactly these bytes.
@@ -76,7 +76,7 @@ impl Bucket {
         let (mut names, mut empty_pages) = (BTreeMap::new(), 0);
         let mut options = PaginatedListOptions::default();
         while empty_pages < EMPTY_PAGES_MAX {
-            let page = ours(self.client.list_paginated(prefix, options.clone()).await)?;
+            let page = of_bucket(self.client.list_paginated(prefix, options.clone()).await)?;
             let before = names.len();
             for object in page.result.objects {
                 let path: &str = object.location.as_ref();
@@ -108,4 +108,15 @@ impl Bucket {
 
 fn ours<T>(result: object_store::Result<T>) -> Result<T, Error> {
     result.map_err(|error| Error::of_library(&error))
+}
+
+/// For a request that needs no object to exist.
+fn of_bucket<T>(result: object_store::Result<T>) -> Result<T, Error> {
+    ours(result).map_err(|error| match error {
+        Error::NotFound => Error::Refused {
+            status: 404,
+            code: "Not Found".to_owned(),
+        },
+        other => other,
+    })
 }

@@ -20,7 +20,7 @@ pub enum Error {
     #[error("the store returns other bytes than were written")]
     Differs,
     /// The server has answered with an error.
-    #[error("the server answers with status {status} ({code})")]
+    #[error("the server answers with status {status} ({code}){}", hint(code))]
     Refused {
         /// The HTTP status.
         status: u16,
@@ -46,6 +46,9 @@ impl Error {
         if let Some(own) = causes(error).find_map(|cause| cause.downcast_ref::<Self>()) {
             return own.clone();
         }
+        if matches!(error, object_store::Error::InvalidPath { .. }) {
+            return Self::Failed("the store cannot be listed, because the name of an object has `//`, `..` or a control character: remove that object".into());
+        }
         let answer = causes(error).find_map(|cause| cause.downcast_ref::<RetryError>());
         let Some(status) = answer.and_then(RetryError::status) else {
             return Self::bad_answer();
@@ -60,6 +63,13 @@ impl Error {
             status: status.as_u16(),
             code: code.to_owned(),
         }
+    }
+}
+
+fn hint(code: &str) -> &'static str {
+    match code {
+        "AuthorizationHeaderMalformed" | "PermanentRedirect" => "; check the region",
+        _ => "",
     }
 }
 

@@ -83,7 +83,11 @@ fn run_check(args: &CheckArgs, json: bool) -> Outcome {
         Ok(mut loaded) => match highwater_broker::check_security_mode(&loaded.config) {
             Ok(warning) => {
                 loaded.warnings.extend(warning);
-                (Vec::new(), loaded.warnings)
+                let store = highwater_broker::check_store(&loaded.config).err();
+                (
+                    Vec::from_iter(store.map(|error| error.to_string())),
+                    loaded.warnings,
+                )
             }
             Err(unchosen) => (fault_lines(&unchosen), loaded.warnings),
         },

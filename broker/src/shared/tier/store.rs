@@ -62,6 +62,8 @@ struct Record {
     problem: Option<String>,
     /// The same for listings.
     list_error: Option<StoreError>,
+    /// The same for deletions, and when. They are rare, so other requests would hide it.
+    delete_error: Option<(StoreError, Instant)>,
 }
 
 /// Spaces the beginnings of uploads by their sizes.
@@ -157,7 +159,16 @@ impl TierStore {
 
     /// Why the latest request has failed, if it has.
     pub(crate) fn problem(&self) -> Option<String> {
-        self.record.lock().problem.clone()
+        let record = self.record.lock();
+        // A deletion that is still needed is repeated well within this time.
+        let undeleted = record
+            .delete_error
+            .as_ref()
+            .filter(|(_, at)| at.elapsed() < 10 * self.timeout);
+        record
+            .problem
+            .clone()
+            .or(undeleted.map(|(error, _)| format!("cannot delete objects: {error}")))
     }
 
     /// Notes the outcome of a request. Its time limit ends what the retries of a bucket do not: a trickle, or a mount that hangs.
@@ -255,13 +266,29 @@ impl TierStore {
         let _turn = self.deletes.acquire().await;
         let work = async { opened(self.objects.as_ref())?.delete(name).await };
         self.record.lock().counts.deletes += 1;
-        self.request(0, Box::pin(work)).await
+        let deleted = self.request(0, Box::pin(work)).await;
+        self.record.lock().delete_error =
+            deleted.clone().err().map(|error| (error, Instant::now()));
+        deleted
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_refused_deletion_is_reported_until_one_succeeds() {
+        let (dir, mut config) = (tempfile::tempdir().unwrap(), BrokerConfig::default());
+        config.tier.store = Some(format!("file://{}", dir.path().display()));
+        let store = TierStore::new(&config).unwrap();
+        store.put("a/b", Vec::new()).await.unwrap();
+        store.delete("a").await.unwrap_err();
+        store.list("a/").await.unwrap();
+        assert!(store.problem().unwrap().starts_with("cannot delete"));
+        store.delete("a/b").await.unwrap();
+        assert_eq!(store.problem(), None);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn uploads_keep_the_rate_and_save_nothing_up() {

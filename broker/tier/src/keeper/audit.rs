@@ -151,7 +151,7 @@ impl Keeper {
         // A round begins only after the one before was committed.
         let mut is_stale = highest > round + 1;
         let mut why = "none of the newer manifests verifies";
-        let mut remedy = "restore them in the store";
+        let mut remedy = "restore the `.head` objects of the later rounds, or remove them if no broker wrote them";
         if let Some((pointer, newer)) = listing.newest(host, round + 1..u64::MAX).await? {
             let agrees = self.agrees_with(host, view, &newer).await?;
             // The next round may be a failed attempt, unless eviction or a sweep has acted on it, or it has records that

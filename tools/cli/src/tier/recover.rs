@@ -180,6 +180,9 @@ async fn take_back(remote: &Remote, cluster: ClusterId, session: &Session) -> Ou
         return Err(failure.hint("give it a tier.store of its own"));
     }
     remote.ask(RecoveryStep::TakeOver, "", 0..0).await?;
+    if claims.is_empty() {
+        note("warning: the store had no claim at all; make sure that tier.store is the right one");
+    }
     let text =
         "this cluster owns the store again; `highwater tier check` shows what was changed there\n";
     session.reply(&json!({ "taken_back": true }), &text)
