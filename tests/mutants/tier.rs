@@ -30,6 +30,7 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
         ForeignObjectAccepted => &["an_envelope_is_bound_to_its_name_and_version"],
         TiedClaimOwns => &["only_the_highest_claim_without_a_rival_owns_the_store"],
         TwinUnnoticed => &["a_twin_suspends_the_claim_but_a_change_of_controllers_does_not"],
+        FooterUnchecked => &["a_damaged_footer_costs_no_record"],
         FormerOwnersCatalogPruned => &["a_day_of_catalogs_is_kept_and_the_last_of_each_owner"],
         RecoveryForgetsDeletions => &["a_recovery_has_the_last_round_and_the_last_deletion"],
         RecoveryKeepsAborted => &["a_copy_comes_back_without_aborted_records"],

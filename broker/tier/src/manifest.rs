@@ -6,7 +6,7 @@ use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::messages::{ManifestPlace, TierObject, TierPointer};
 use ring::digest::{SHA256, digest};
 
-use crate::envelope::{self, FOOTER_BYTES, Payload, stored};
+use crate::envelope::{self, Payload, stored};
 use crate::index::PIECE_BYTES_MAX;
 use crate::names::{FIRST_PAGE, HEAD};
 
@@ -122,13 +122,9 @@ impl Entry {
             .is_some_and(|object| object.index >= FIRST_PAGE)
     }
 
-    /// Its object has at least this size.
+    /// Readers need this much of its object, but not the footer.
     pub(crate) fn object_bytes(&self) -> u64 {
-        let rest = if self.is_page() {
-            0
-        } else {
-            self.bytes + FOOTER_BYTES
-        };
+        let rest = if self.is_page() { 0 } else { self.bytes };
         self.piece
             .map_or(0, |piece| u64::from(piece.index_bytes) + rest)
     }

@@ -33,6 +33,8 @@ highwater_protocol::mutants! {
     WrongBytesAreDamage,
     /// The checksum of a block is not compared.
     BlockNotVerified,
+    /// A check passes a manifest that a recovery would not find.
+    FooterUnchecked,
     /// An object is accepted under another name than its own.
     ForeignObjectAccepted,
     /// The leader evicts records whose piece it knows to be lost.

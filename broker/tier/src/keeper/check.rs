@@ -15,9 +15,12 @@ use super::{Conditions, Keeper, Step, View, millis};
 use crate::error::TierError;
 use crate::host::Host;
 use crate::listing::Listing;
-use crate::load::{load_head, load_manifest, resolve, unless_lost, verify_piece};
+use crate::load::{
+    Trailer, discover, load_head, load_manifest, resolve, unless_lost, verify_piece,
+};
 use crate::manifest::{Entry, Manifest};
 use crate::manifests::Manifests;
+use crate::mutant::{Mutant, is_on};
 use crate::names;
 
 /// One request reads or repairs up to this many pieces, and the bytes of a few full ones.
@@ -259,10 +262,23 @@ impl<H: Host> Check<'_, H> {
             Ok(()) => load_head(host, key, place).await,
             Err(error) => Err(error),
         };
-        let (errors, rest) = match head {
+        let (mut errors, rest) = match head {
             Ok(mut head) => (resolve(host, key, &mut head, None).await?, Some(head)),
             Err(error) => (vec![error], None),
         };
+        // A recovery has no pointer, and finds the manifest by the footer.
+        if let (Some(_), Some(&size)) = (&rest, self.listing.sizes.get(&place.object))
+            && !is_on(Mutant::FooterUnchecked)
+            && discover::<Manifest>(host, key, (place.object, size), Trailer::Manifest)
+                .await?
+                .is_none()
+        {
+            let name = names::name(key, place.object);
+            errors.push(TierError::Damaged {
+                name,
+                reason: "its footer is wrong",
+            });
+        }
         for error in errors {
             self.found
                 .faults

@@ -93,3 +93,26 @@ fn damage_that_a_reader_finds_is_reported_until_the_object_is_back() {
     it.wait(5 * MINUTE);
     assert_eq!(it.problem(), TierProblem::None);
 }
+
+#[test]
+fn a_damaged_footer_costs_no_record() {
+    let it = Fixture::uploaded(30);
+    it.append(5);
+    it.assert_swept();
+    let (all, head, piece) = (it.replica.bytes(), it.head(), it.piece(1));
+    it.evict();
+    let last = |name: &String| it.host.world().objects[name].len() - 1;
+    let cut = last(&piece);
+    it.host
+        .world()
+        .objects
+        .get_mut(&piece)
+        .unwrap()
+        .truncate(cut);
+    it.host.damage(&head, last(&head));
+    assert_eq!(it.check(true, GiveUp), [(Damaged, true)]);
+    assert_eq!(it.check(true, Check), []);
+    assert!(it.stored().unwrap() == all);
+    let found = run(newest_manifest(&*it.host, key())).unwrap().unwrap();
+    assert_eq!(found.0, it.pointer());
+}
