@@ -194,7 +194,7 @@ impl Found {
                 Ok(next) => next,
                 // Decided after the read, which an eviction may have overtaken.
                 Err(ReadError::OutOfRange { .. }) if partition.is_evicted(bounds.offset) => {
-                    self.read_tier(fetches, &partition, bounds, &mut result)?
+                    self.read_tier(fetches, &partition, bounds, &mut result)
                 }
                 Err(ReadError::OutOfRange { requested, .. }) => {
                     return Err(out_of_range(requested));

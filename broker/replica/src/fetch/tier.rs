@@ -12,7 +12,6 @@ use highwater_protocol::record_batch::Batches;
 use super::Fetches;
 use super::look::{Bounds, Found, without_records};
 use crate::partition::Partition;
-use crate::refusal::Refusal;
 use crate::storage_error::read_refusal;
 
 /// Most offers in an answer, and most bytes of logs that are scanned for them. The follower syncs several files for each,
@@ -69,9 +68,9 @@ impl Found {
         partition: &Arc<Partition>,
         bounds: Bounds,
         result: &mut FetchPartitionResult,
-    ) -> Result<Option<Bounds>, Refusal> {
+    ) -> Option<Bounds> {
         if bounds.offset >= bounds.end {
-            return Ok(None);
+            return None;
         }
         let read = match fetches.tier {
             Some(tier) => tier.read(partition, bounds.offset, bounds.room(), fetches.reader),
@@ -85,7 +84,8 @@ impl Found {
             TierRead::Unavailable(reason) => {
                 let (topic, partition) = (partition.topic(), partition.partition());
                 let message = format!("topic {topic} partition {partition}: {reason}");
-                return Err(Refusal::new(ErrorCode::TierUnavailable, message));
+                // The fetch still waits, because Kafka's clients repeat it without a pause.
+                (result.error, result.message) = (ErrorCode::TierUnavailable, Some(message));
             }
             TierRead::Records {
                 mut records,
@@ -94,7 +94,7 @@ impl Found {
                 mut aborted,
             } => {
                 if let Some(after) = bounds.skipping(empty_until) {
-                    return Ok(Some(after));
+                    return Some(after);
                 }
                 if next > bounds.end {
                     // The last stable offset of a new leader may be before the end of the tier.
@@ -109,7 +109,7 @@ impl Found {
                 (result.records, result.aborted) = (records, aborted);
             }
         }
-        Ok(None)
+        None
     }
 
     /// The result for a follower that must resume. Without a `place` it wants no records, and gets no offer.

@@ -505,6 +505,7 @@ fn consumers_get_evicted_records_from_the_tier_or_wait_for_them() {
     );
 
     let down = TierRead::Unavailable("down".to_owned());
+    assert!(!look(&a, &down, request(1, Isolation::ReadUncommitted)).is_enough());
     let errors =
         [1, 2, 7].map(|offset| consume(&a, &down, offset, Isolation::ReadUncommitted).error);
     assert_eq!(
