@@ -220,10 +220,14 @@ pub fn tiered_after(
             after => after,
         }
     };
+    let was_disabled = own
+        .get(&format!("{KAFKA_TEXT_PREFIX}{COPY_DISABLE}"))
+        .is_some_and(is_true);
     match (asked(REMOTE_STORAGE), asked(COPY_DISABLE), now) {
         (Some(false), ..) => Some(Tiered::Off),
         (None, _, Tiered::Off) | (None, None, _) | (_, None, Tiered::Paused) => None,
         (_, Some(true), _) => Some(Tiered::Paused),
+        (_, None, Tiered::Off) if was_disabled => Some(Tiered::Paused),
         _ => Some(Tiered::On),
     }
 }
@@ -467,6 +471,9 @@ mod tests {
                 "{now} {own:?} {changes:?}"
             );
         }
+        let own = BTreeMap::from_iter(to_native(COPY_DISABLE, "true").unwrap());
+        let changes = BTreeMap::from([(format!("kafka.{REMOTE_STORAGE}"), yes.map(str::to_owned))]);
+        assert_eq!(tiered_after(Off, &own, &changes, false), Some(Paused));
     }
 
     #[test]

@@ -329,6 +329,13 @@ pub(super) fn changes<'a>(
         changes.extend(keys.into_iter().map(|key| (key.to_owned(), None)));
         if let Some(text) = text {
             let overrides = kafka::to_native(name, text).map_err(invalid)?;
+            // Without a store it has no effect, and is dropped like other such settings.
+            if overrides.is_empty()
+                && kafka::flag(name, Tiered::Off).is_some()
+                && shared.config.tier.store.is_some()
+            {
+                return Err(invalid(format!("{name} must be true or false")));
+            }
             changes.extend(overrides.into_iter().map(|(key, value)| (key, Some(value))));
         }
     }

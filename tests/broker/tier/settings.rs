@@ -76,6 +76,7 @@ async fn kafkas_name_counts_only_when_it_is_set_with_a_store() {
         assert_eq!(replace(&broker, configs), NONE);
         assert_eq!(state(&broker, TOPIC).await, expected);
     }
+    assert_ne!(replace(&broker, &[("remote.storage.enable", "1")]), NONE);
     admin
         .alter_configs(TOPIC, [("tier.upload.interval", Some("10ms"))])
         .await
