@@ -210,5 +210,5 @@ fn a_store_that_would_stop_the_start_fails_the_check_of_the_settings() {
         "json",
     ]);
     let report: Value = run.stdout.parse().unwrap();
-    assert_eq!(report["valid"], false, "{report}");
+    assert_eq!(report["ok"], false, "{report}");
 }

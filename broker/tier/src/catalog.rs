@@ -36,7 +36,7 @@ stored! {
         pub written: Timestamp,
         /// `tier.catalog.interval` of its writer.
         pub interval_ms: u64,
-        /// The retention of topics without their own. That of another cluster might delete their records.
+        /// The settings of topics without their own. Those of another cluster might delete their records.
         pub defaults: Vec<ConfigEntry>,
         /// Whether `groups` has all groups with offsets.
         pub is_complete: bool,

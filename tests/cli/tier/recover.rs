@@ -29,7 +29,12 @@ fn a_lost_cluster_comes_back_on_fewer_brokers() {
     let cluster = start_cluster(launches(
         &data,
         3,
-        &[&store_in(dir.path()), CATALOGS, "retention.ms=400d"],
+        &[
+            &store_in(dir.path()),
+            CATALOGS,
+            "retention.ms=400d",
+            "delete.retention.ms=33d",
+        ],
     ));
     let old = At(cluster.seeds()[0].clone());
     old.ok("cluster health --wait healthy --timeout 55s");
@@ -59,7 +64,7 @@ fn a_lost_cluster_comes_back_on_fewer_brokers() {
         new.json("group describe billing -o json")["partitions"][0]["committed_offset"],
         4
     );
-    new.ok("apply --export").assert_has("400d");
+    new.ok("apply --export").assert_has_all(&["400d", "33d"]);
     new.prints("quota list", "team.");
     new.prints("acl list", "alice");
     reaches(&new, "stored_end", 12);
@@ -122,4 +127,29 @@ fn an_interrupted_recovery_is_continued() {
     new.ok("quota set --for-client highwater-cli produce-bytes=1GiB");
     new.ok("tier recover");
     assert_eq!(new.ok("consume t -e").lines().count(), 24);
+}
+
+#[test]
+fn an_owner_that_has_not_recovered_the_topics_does_not_hide_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let old = empty(dir.path(), "old");
+    old.ok(CREATE);
+    upload(&old, dir.path());
+    drill(&old, |report| report["topics"][0]["name"] == "t");
+    drop(old);
+    fs::remove_dir_all(dir.path().join("store/owners")).unwrap();
+
+    let hasty = empty(dir.path(), "hasty");
+    hasty.ok(CREATE);
+    until("it is reported", || {
+        hasty
+            .run("tier status -o json")
+            .stdout
+            .contains("topics of another cluster")
+    });
+    hasty.refuses("tier recover", 1, "kafka.auto.create.topics");
+    drop(hasty);
+    let new = empty(dir.path(), "new");
+    new.ok("tier recover --force");
+    assert_eq!(new.ok("consume t -e"), lines(0..10));
 }

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use highwater_config::topic_settings;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, PartitionId, Timestamp};
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages as m;
 use highwater_tier::TierError;
-use highwater_tier::catalog::{self, Catalog, Writer};
+use highwater_tier::catalog::{self, Catalog, Listed, Writer};
 use highwater_tier::owner::Standing;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
@@ -26,6 +27,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Few enough that their offsets fit into one response.
 const GROUPS_AT_ONCE: usize = 32;
+
+/// Defaults that a recovery does not pass on: they apply only when a topic is created, or depend on the number of brokers.
+const NOT_INHERITED: [&str; 3] = ["tiered", "cleanup.policy", "min.insync.replicas"];
 
 /// Changes with the topics and their settings, but not with leaders and pointers.
 fn digest(image: &ClusterImage) -> u64 {
@@ -77,11 +81,7 @@ async fn write(
 ) -> Result<Option<Timestamp>, TierError> {
     let host = &*shared.tier.any_host;
     let earlier = catalog::list(host).await?;
-    if earlier
-        .last()
-        .is_some_and(|last| last.cluster != shared.cluster_id)
-        && !is_recovered(&shared.metadata.image())
-    {
+    if !may_follow(shared, &earlier).await? {
         return Ok(None);
     }
     let (groups, is_complete) = groups(client).await;
@@ -90,13 +90,18 @@ async fn write(
         shared.clock.now(),
         shared.controller.image(),
     );
-    let defaults = ["retention.ms", "retention.bytes"].map(|key| m::ConfigEntry {
-        key: key.to_owned(),
-        value: config.value(key).unwrap_or_default(),
+    let keys = topic_settings()
+        .map(|setting| setting.key)
+        .filter(|key| !NOT_INHERITED.contains(key));
+    let defaults = keys.filter_map(|key| {
+        Some(m::ConfigEntry {
+            key: key.to_owned(),
+            value: config.topic_defaults.value(key)?,
+        })
     });
     let mut catalog = Catalog {
         interval_ms: config.tier.catalog_interval.as_millis() as u64,
-        defaults: defaults.into(),
+        defaults: defaults.collect(),
         groups,
         is_complete,
         ..Catalog::of(&image, now)
@@ -130,12 +135,33 @@ async fn add_ends(client: &ClusterClient, image: &ClusterImage, catalog: &mut Ca
     }
 }
 
-/// Without topics, the recovery has not begun, or was given up.
-fn is_recovered(image: &ClusterImage) -> bool {
-    image
-        .topics()
-        .any(|topic| !is_internal(topic.name.as_str()))
-        && !image.topics().any(|topic| topic.is_being_recovered())
+/// Whether this cluster's catalog may become the newest. It must not hide the topics of a cluster that it has not recovered.
+async fn may_follow(shared: &Shared, earlier: &[Listed]) -> Result<bool, TierError> {
+    let image = shared.metadata.image();
+    if earlier.iter().any(|one| one.cluster == shared.cluster_id) {
+        return Ok(true);
+    }
+    let is_empty = image.topics().all(|topic| is_internal(topic.name.as_str()));
+    if !earlier.is_empty() && (is_empty || image.topics().any(|topic| topic.is_being_recovered())) {
+        return Ok(false);
+    }
+    for listed in earlier.iter().rev() {
+        let topics = match catalog::load(&*shared.tier.any_host, listed).await {
+            Err(error) if error.is_damage() => continue,
+            loaded => loaded?.topics,
+        };
+        if topics.is_empty()
+            || topics
+                .iter()
+                .any(|topic| image.topic_by_id(topic.id).is_some())
+        {
+            break;
+        }
+        let message = "the store has the topics of another cluster: complete `highwater tier recover`, or give them up by removing \
+                       the folder `catalog`";
+        return Err(TierError::Store(message.to_owned()));
+    }
+    Ok(true)
 }
 
 /// The leader of each partition of the groups' topic.

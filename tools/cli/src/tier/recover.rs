@@ -75,13 +75,8 @@ pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
     for topic in topics.iter().filter(|_| is_owner) {
         continues = continues || is_locked(&remote.admin, &topic.name, session.timeout).await?;
     }
-    if let Some(topic) = topics.first().filter(|_| !continues) {
-        let message = format!(
-            "this cluster has topics, such as {}, and no recovery to continue",
-            topic.name
-        );
-        return Err(Failure::new(Exit::Error, "cluster_not_empty", message)
-            .hint("start a cluster on empty data directories; if another one has taken this one's store, add --take-back"));
+    if !continues {
+        check_empty(&remote.admin).await?;
     }
     let mut plan = Plan::read(&remote, Some(cluster)).await?;
     if !continues {
@@ -89,6 +84,7 @@ pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
         let interval = Duration::from_millis(plan.catalog.interval_ms);
         if !is_owner && !args.force {
             watch(&remote, &owners, interval).await?;
+            check_empty(&remote.admin).await?;
         }
         remote.ask(RecoveryStep::TakeOver, "", 0..0).await?;
         // Brokers look at the owner five times in an interval.
@@ -104,6 +100,7 @@ pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
                 "another cluster has claimed the store in the meantime",
             ));
         }
+        check_empty(&remote.admin).await?;
         plan = Plan::read(&remote, Some(cluster)).await?;
     }
     let done = async {
@@ -123,6 +120,19 @@ pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
         ..failure
     })?;
     plan.report(args, session)
+}
+
+async fn check_empty(admin: &Admin) -> Result<(), Failure> {
+    let Some(topic) = admin.list_topics().await?.into_iter().next() else {
+        return Ok(());
+    };
+    let message = format!(
+        "this cluster has topics, such as {}, and no recovery to continue",
+        topic.name
+    );
+    Err(Failure::new(Exit::Error, "cluster_not_empty", message).hint(
+        "use a cluster without topics, with kafka.auto.create.topics=off so that clients create none; if another cluster has \
+         taken this one's store, add --take-back"))
 }
 
 async fn is_locked(admin: &Admin, topic: &str, patience: Duration) -> Result<bool, Failure> {

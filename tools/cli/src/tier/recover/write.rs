@@ -7,7 +7,8 @@ use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use highwater_client::{Offset, PartitionId, PartitionName, TopicDescription};
 use highwater_config::kafka;
 use highwater_protocol::messages::{
-    ConfigEntry, NewTopic, RECOVERY_ID, RESTORE_ID, RecoverTopicRequest, RecoveredPartition,
+    ConfigEntry, ConfigSource, NewTopic, RECOVERY_ID, RESTORE_ID, RecoverTopicRequest,
+    RecoveredPartition,
 };
 use highwater_tier::catalog::CatalogTopic;
 use highwater_tier::recover::Refill;
@@ -92,7 +93,7 @@ impl Plan {
             }
             let name = topic.name.as_str();
             if is_locked(admin, name, patience).await? {
-                self.keep_retention(remote, topic).await?;
+                self.keep_defaults(remote, topic).await?;
                 locked.insert(
                     topic.id,
                     patiently(patience, || admin.describe_topic(name)).await?,
@@ -139,20 +140,22 @@ impl Plan {
         Ok(())
     }
 
-    /// Gives a topic the lost cluster's default retention, if this cluster has another.
-    async fn keep_retention(&self, remote: &Remote, topic: &CatalogTopic) -> Result<(), Failure> {
+    /// Gives a topic the lost cluster's defaults, where this cluster has others.
+    async fn keep_defaults(&self, remote: &Remote, topic: &CatalogTopic) -> Result<(), Failure> {
         let (admin, name) = (&remote.admin, topic.name.as_str());
         let now = patiently(remote.patience, || admin.describe_configs(name, None)).await?;
-        for old in &self.catalog.defaults {
-            let is_same = now
-                .iter()
-                .any(|one| one.key == old.key && one.value == old.value);
-            if !is_same && topic.setting(&old.key).is_none() {
-                patiently(remote.patience, || {
-                    admin.alter_configs(name, [(&old.key, Some(&old.value))])
-                })
-                .await?;
-            }
+        let differing = self.catalog.defaults.iter().filter(|old| {
+            now.iter().any(|one| {
+                one.key == old.key && one.value != old.value && one.source != ConfigSource::Topic
+            })
+        });
+        // In one change, because some settings limit each other.
+        let changes: Vec<_> = differing.map(|old| (&old.key, Some(&old.value))).collect();
+        if !changes.is_empty() {
+            patiently(remote.patience, || {
+                admin.alter_configs(name, changes.clone())
+            })
+            .await?;
         }
         Ok(())
     }
