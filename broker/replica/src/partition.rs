@@ -357,12 +357,16 @@ impl Partition {
     /// # Errors
     /// A refusal with `code` while the topic is being restored.
     pub fn check_live(&self, code: ErrorCode) -> Result<(), Refusal> {
-        if self.config.load().restore_id.is_none() {
-            return Ok(());
-        }
+        let (state, command) = match self.config.load().restore_id {
+            None => return Ok(()),
+            Some(highwater_protocol::messages::RECOVERY_ID) => {
+                ("recovered from the store", "tier recover")
+            }
+            Some(_) => ("restored from a backup", "backup restore"),
+        };
+        let topic = &self.topic;
         let message = format!(
-            "topic {} is being restored from a backup, and opens when `highwater backup restore` is complete",
-            self.topic
+            "topic {topic} is being {state}, and opens when `highwater {command}` is complete"
         );
         Err(Refusal { code, message })
     }

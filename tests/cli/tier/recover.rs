@@ -124,6 +124,9 @@ fn an_interrupted_recovery_is_continued() {
     });
     first.kill().unwrap();
     first.wait().unwrap();
+    until("it is reported", || {
+        new.run("tier status").stderr.contains("topics are locked")
+    });
     new.ok("quota set --for-client highwater-cli produce-bytes=1GiB");
     new.ok("tier recover");
     assert_eq!(new.ok("consume t -e").lines().count(), 24);

@@ -137,20 +137,28 @@ pub(crate) async fn missing(
     let check = async |(group, mut offsets): (String, Offsets)| {
         let committed = admin.group_offsets(&group).await?;
         offsets.retain(|at, (offset, _)| committed.get(at).is_none_or(|one| one.offset != *offset));
-        let has_members = match admin.describe_group(&group).await {
-            Err(error) if error.broker_code() == Some(ErrorCode::GroupNotFound) => false,
-            described => !described?.members.is_empty(),
-        };
-        if has_members && !offsets.is_empty() {
-            let message = format!("group {group:?} has members, so its offsets cannot be restored");
-            return Err(Failure::new(Exit::Error, "GroupNotEmpty", message)
-                .hint("stop its consumers and run the command again, or add --no-groups"));
+        if !offsets.is_empty() {
+            check_idle(admin, &group).await?;
         }
         Ok((!offsets.is_empty()).then_some((group, offsets)))
     };
     let checks = stream::iter(all).map(check).buffered(AT_ONCE);
     let checked: Vec<_> = checks.try_collect().await?;
     Ok(checked.into_iter().flatten().collect())
+}
+
+/// Fails if the group has members.
+pub(crate) async fn check_idle(admin: &Admin, group: &str) -> Result<(), Failure> {
+    let has_members = match admin.describe_group(group).await {
+        Err(error) if error.broker_code() == Some(ErrorCode::GroupNotFound) => false,
+        described => !described?.members.is_empty(),
+    };
+    if has_members {
+        let message = format!("group {group:?} has members, so its offsets cannot be restored");
+        return Err(Failure::new(Exit::Error, "GroupNotEmpty", message)
+            .hint("stop its consumers and run the command again, or add --no-groups"));
+    }
+    Ok(())
 }
 
 /// Commits offsets without leader epochs: those of the old cluster would look like a truncation to consumers.

@@ -162,7 +162,7 @@ fn show(args: &DropArgs, cuts: &[Cut], session: &Session) -> Outcome {
     };
     let rows = Table::of(cuts)
         .number("PARTITION", |cut| cut.partition.to_string())
-        .number("START", |cut| cut.start_offset.to_string())
+        .number("NEW START", |cut| cut.start_offset.to_string())
         .number(lost, |cut| cut.records_lost.to_string());
     let value = json!({ "topic": args.topic, "dropped": !args.dry_run, "partitions": cuts });
     session.reply(

@@ -26,7 +26,7 @@ use crate::output::{note, short_duration};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Run it in a cluster without topics that has the lost one's tier.store. It first watches the store for one and
-a half tier.catalog.interval, and refuses if the owner is alive. Producers and consumers wait until it is
+a half tier.catalog.interval, and refuses if the owner is alive. Stop the clients until it is
 complete. After an interruption, the same command continues. The exit status is 2 if something is lacking.
 
 Examples:
@@ -135,7 +135,11 @@ async fn check_empty(admin: &Admin) -> Result<(), Failure> {
          taken this one's store, add --take-back"))
 }
 
-async fn is_locked(admin: &Admin, topic: &str, patience: Duration) -> Result<bool, Failure> {
+pub(super) async fn is_locked(
+    admin: &Admin,
+    topic: &str,
+    patience: Duration,
+) -> Result<bool, Failure> {
     let settings = patiently(patience, || {
         admin.describe_configs(topic, Some(&[RESTORE_ID]))
     })

@@ -1,13 +1,17 @@
 //! `highwater tier status`
 
 use std::collections::BTreeSet;
+use std::future::ready;
+use std::time::Duration;
 
 use clap::Args;
+use futures_util::stream::{self, StreamExt as _};
 use highwater_client::{NodeId, PartitionName, TierReplica};
 use highwater_diagnosis::TierPartition;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::recover::is_locked;
 use crate::connect::Session;
 use crate::exit::{Exit, Outcome};
 use crate::output::{Table, bytes, note, or_dash, short_duration};
@@ -48,6 +52,18 @@ pub(super) async fn run(args: &StatusArgs, session: &Session) -> Outcome {
             }
             rows.push((name, found));
         }
+    }
+    let admin = session.admin();
+    let locks = topics
+        .iter()
+        .map(|topic| is_locked(&admin, &topic.name, Duration::ZERO));
+    // Not every user who may see the status may read the settings.
+    if stream::iter(locks)
+        .buffered(16)
+        .any(|lock| ready(matches!(lock, Ok(true))))
+        .await
+    {
+        problems.push("topics are locked until `highwater tier recover` is complete".to_owned());
     }
     let brokers = tiers.brokers.iter();
     let stores: BTreeSet<_> = brokers

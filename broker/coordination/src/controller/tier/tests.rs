@@ -245,4 +245,6 @@ fn a_topic_keeps_its_tier_while_it_is_recovered() {
     };
     assert!(drop_tier(&cluster.image, &drop).is_err() && !set(&mut cluster, TIERED, "off"));
     assert_eq!(stored(&cluster), (4, 7, 7));
+    cluster.apply(delete_topic(&cluster.image, "t"));
+    assert!(recover_topic(&cluster.image, &command, &request).is_err());
 }

@@ -104,6 +104,9 @@ impl Plan {
                 self.warnings
                     .push(format!("topic {name} was not tiered, and is empty"));
             }
+            if topic.setting("tiered") == Some("paused") && !self.catalog.groups.is_empty() {
+                self.warnings.push(format!("topic {name} was paused, so groups may skip work whose results were written to it"));
+            }
             if replicas < topic.replicas {
                 let (now, before) = (count(replicas.into(), "replica"), topic.replicas);
                 self.warnings.push(format!(

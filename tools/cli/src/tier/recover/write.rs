@@ -20,12 +20,18 @@ use crate::backup::{groups, patiently};
 use crate::exit::Failure;
 
 const ISR_MIN: &str = "min.insync.replicas";
+const STOP_CONSUMERS: &str = "consumers must be stopped until their groups have offsets";
 
 impl Plan {
-    /// Checks that this cluster accepts the topics, before it takes the store.
+    /// Checks that this cluster accepts the topics and offsets, before it takes the store.
     pub(super) async fn validate(&self, remote: &Remote) -> Result<(), Failure> {
         for topic in &self.catalog.topics {
             self.create(remote, topic, true).await?;
+        }
+        for group in &self.catalog.groups {
+            groups::check_idle(&remote.admin, &group.group_id)
+                .await
+                .map_err(|failure| failure.hint(STOP_CONSUMERS))?;
         }
         Ok(())
     }
@@ -113,9 +119,7 @@ impl Plan {
             }
         }
         let offsets = groups::missing(admin, offsets).await;
-        let offsets = offsets.map_err(|failure| {
-            failure.hint("consumers must be stopped until their groups have offsets")
-        })?;
+        let offsets = offsets.map_err(|failure| failure.hint(STOP_CONSUMERS))?;
         groups::commit(admin, &offsets, patience).await?;
 
         let fills = self
