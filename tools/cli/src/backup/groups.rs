@@ -140,7 +140,7 @@ pub(crate) async fn missing(
         if !offsets.is_empty() {
             check_idle(admin, &group).await?;
         }
-        Ok((!offsets.is_empty()).then_some((group, offsets)))
+        Ok::<_, Failure>((!offsets.is_empty()).then_some((group, offsets)))
     };
     let checks = stream::iter(all).map(check).buffered(AT_ONCE);
     let checked: Vec<_> = checks.try_collect().await?;
