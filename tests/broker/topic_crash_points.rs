@@ -21,7 +21,7 @@ fn delete(client: &mut RawClient, name: &str) {
     assert_eq!(response.topics[0].error, ErrorCode::None);
 }
 
-pub(crate) fn copy_dir(from: &Path, to: &Path) {
+fn copy_dir(from: &Path, to: &Path) {
     std::fs::create_dir(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();

@@ -1,5 +1,6 @@
 //! A broker writes only to the store of its own cluster.
 
+use std::process::Command;
 use std::time::Duration;
 
 use highwater_client::NodeId;
@@ -8,7 +9,6 @@ use highwater_tests::tier::{until_evicted, until_replicas};
 use highwater_tests::waiting::eventually;
 
 use super::{TOPIC, assert_reads, folder, start, tiered, use_store, write};
-use crate::topic_crash_points::copy_dir;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_cluster_leaves_the_store_alone_while_the_first_renews_its_catalog() {
@@ -74,7 +74,12 @@ async fn a_drill_on_a_copied_data_directory_is_stopped_before_it_deletes_anythin
     write(&client, 0..10).await;
     until_evicted(&client.admin(), TOPIC, 10).await;
     original.kill().await.unwrap();
-    copy_dir(original.data_dir(), &dir.path().join("copy"));
+    let copied = Command::new("cp")
+        .arg("-a")
+        .arg(original.data_dir())
+        .arg(dir.path().join("copy"))
+        .status();
+    assert!(copied.unwrap().success());
     original.restart().await.unwrap();
     let copy = start_broker(|config| {
         use_store(config, dir.path());
