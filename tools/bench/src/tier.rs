@@ -190,7 +190,7 @@ fn produce(
 fn transfer(args: &TierArgs, store: &BareStore, cleanup: &Cleanup) -> Result<Vec<Vec<Sample>>> {
     let cache = format!("tier.cache.bytes={CACHE_BYTES}");
     let run = |_| {
-        let (bare_upload, bare_read) = store.transfer(args.size)?;
+        let [bare_upload, bare_read, relayed] = store.transfer(args.size)?;
         store.clear()?;
         let cluster = start(args, &[&store.setting(), UNPACED, &cache], cleanup)?;
         let topic = Topic::create(&cluster, "moved", "paused")?;
@@ -213,6 +213,12 @@ fn transfer(args: &TierArgs, store: &BareStore, cleanup: &Cleanup) -> Result<Vec
                 bare_upload / 1e6,
             ),
             ("read, MB/s", read / 1e6, "4 bare streams", bare_read / 1e6),
+            (
+                "read, MB/s",
+                read / 1e6,
+                "the same, relayed to a reader",
+                relayed / 1e6,
+            ),
             (
                 "200 readers, MB above idle",
                 memory / 1e6,

@@ -1,16 +1,21 @@
 //! The limits of a store: streams without a broker.
 
+use std::hint::black_box;
+use std::io::Read as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use bytes::Bytes;
+use crc32c::crc32c;
 use highwater_client::TopicId;
 use highwater_config::{LoadOptions, Switch};
 use highwater_objects::{Credentials, Error, Options, Store};
 use highwater_protocol::random::Random;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
-use tokio::sync::oneshot;
+use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
 
 use crate::pipelines::rate;
@@ -72,8 +77,8 @@ impl BareStore {
         format!("tier.store={}", self.store)
     }
 
-    /// Bytes per second of PUTs, which include reading back, and of ranged GETs.
-    pub(super) fn transfer(&self, bytes: u64) -> Result<(f64, f64)> {
+    /// Bytes per second of PUTs, which include reading back, of ranged GETs, and of such GETs on their way to a reader.
+    pub(super) fn transfer(&self, bytes: u64) -> Result<[f64; 3]> {
         let length = self.object.len() as u64;
         let (objects, parts) = (bytes.div_ceil(length), length.div_ceil(GET_BYTES));
         let object = self.object.clone();
@@ -81,14 +86,24 @@ impl BareStore {
             let object = object.clone();
             async move { store.put(&format!("bare/{at}"), object).await }
         })?;
-        let get = self.in_streams(objects * parts, move |store, at| async move {
+        let read = move |store: Arc<Store>, at: u64| async move {
             let (name, start) = (format!("bare/{}", at / parts), at % parts * GET_BYTES);
-            store
-                .get_range(&name, start..start + GET_BYTES)
-                .await
-                .map(drop)
+            store.get_range(&name, start..start + GET_BYTES).await
+        };
+        let get = self.in_streams(objects * parts, move |store, at| async move {
+            read(store, at).await.map(drop)
         })?;
-        Ok((rate(objects * length, put), rate(objects * length, get)))
+        let socket = Arc::new(Mutex::new(self.runtime.block_on(connect_to_reader())?));
+        let relay = self.in_streams(objects * parts, move |store, at| {
+            let socket = Arc::clone(&socket);
+            async move {
+                let bytes = read(store, at).await?;
+                black_box(crc32c(&bytes));
+                let sent = socket.lock().await.write_all(&bytes).await;
+                sent.map_err(|error| Error::Failed(error.to_string()))
+            }
+        })?;
+        Ok([put, get, relay].map(|took| rate(objects * length, took)))
     }
 
     fn in_streams<F>(&self, requests: u64, send: impl Fn(Arc<Store>, u64) -> F) -> Result<Duration>
@@ -150,4 +165,18 @@ impl BareStore {
         }
         Ok(())
     }
+}
+
+/// A loopback connection whose other end only computes checksums.
+async fn connect_to_reader() -> Result<TcpStream> {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let sender = TcpStream::connect(listener.local_addr()?).await?;
+    let (mut receiver, _) = listener.accept()?;
+    std::thread::spawn(move || {
+        let mut buffer = vec![0; 1 << 20];
+        while let Ok(length @ 1..) = receiver.read(&mut buffer) {
+            black_box(crc32c(&buffer[..length]));
+        }
+    });
+    Ok(sender)
 }
