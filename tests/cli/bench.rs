@@ -377,8 +377,8 @@ fn the_suite_starts_its_own_brokers_and_reports_their_costs() {
 #[test]
 fn the_tier_is_compared_with_plain_topics_and_bare_streams() {
     let report = bench("tier produce transfer --size 2MiB --warm=false");
-    assert_eq!(len(&report["figures"]), 9);
-    for at in 0..8 {
+    assert_eq!(len(&report["figures"]), 10);
+    for at in 0..9 {
         assert!(
             number(&report, &format!("/figures/{at}/ratio")) > 0.0,
             "{report}"
