@@ -132,10 +132,11 @@ async fn a_listing_is_sorted_and_ends() {
     let store = answering(&pages).await;
     assert_eq!(store.list(9).await.unwrap(), ["a", "c"]);
     assert_eq!(store.list(1).await.unwrap(), ["c"]);
+    let store = answering(&[page(&["p/../a"], "")]).await;
+    assert_says(&store.list(9).await.unwrap_err(), "remove that object");
     let long = "x".repeat(100_000);
     for reply in [
         page(&["p/a"], "again"),
-        page(&["p/../a"], ""),
         page(&[long.as_str()], ""),
         page(&[], &long),
         ok("<"),
