@@ -342,7 +342,7 @@ async fn a_connection_has_one_fetch_session_in_every_version() {
         let idle = client.ask(&next(session, 1), version);
         assert_eq!((idle.session_id, idle.responses.len()), (session, 0));
         client.ask(&produce(id, 9, -1, &batch(&["a"])), 9);
-        // The acknowledgement may be sent before the session is told of the record.
+        // The produce response can precede the notification of the fetch session.
         let waiting = FetchRequest {
             max_wait_ms: 10_000,
             min_bytes: 1,
