@@ -323,22 +323,6 @@ pub(super) fn changes<'a>(
     replaces: bool,
 ) -> Result<Vec<m::ConfigChange>, Refused> {
     let invalid = |message: String| (INVALID_CONFIG, message);
-    let mut changes: BTreeMap<String, Option<String>> = BTreeMap::new();
-    for (name, text) in wanted {
-        let keys = kafka::native_keys(name).map_err(invalid)?;
-        changes.extend(keys.into_iter().map(|key| (key.to_owned(), None)));
-        if let Some(text) = text {
-            let overrides = kafka::to_native(name, text).map_err(invalid)?;
-            // Without a store it has no effect, and is dropped like other such settings.
-            if overrides.is_empty()
-                && kafka::flag(name, Tiered::Off).is_some()
-                && shared.config.tier.store.is_some()
-            {
-                return Err(invalid(format!("{name} must be true or false")));
-            }
-            changes.extend(overrides.into_iter().map(|(key, value)| (key, Some(value))));
-        }
-    }
     let (image, none) = (shared.metadata.image(), BTreeMap::new());
     let (own, now) = match image.topic(topic) {
         Some(topic) => (
@@ -351,6 +335,19 @@ pub(super) fn changes<'a>(
     let may_tier = shared.config.tier.store.is_some()
         || now != Tiered::Off
         || is_on(Mutant::KafkaTiersToDataDirectory);
+    let mut changes: BTreeMap<String, Option<String>> = BTreeMap::new();
+    for (name, text) in wanted {
+        let keys = kafka::native_keys(name).map_err(invalid)?;
+        changes.extend(keys.into_iter().map(|key| (key.to_owned(), None)));
+        if let Some(text) = text {
+            let overrides = kafka::to_native(name, text).map_err(invalid)?;
+            // An invalid value is dropped only where the setting has no effect.
+            if overrides.is_empty() && kafka::flag(name, Tiered::Off).is_some() && may_tier {
+                return Err(invalid(format!("{name} must be true or false")));
+            }
+            changes.extend(overrides.into_iter().map(|(key, value)| (key, Some(value))));
+        }
+    }
     if image.metadata_version() < TIERED {
         changes.retain(|key, _| !key.starts_with("local.retention."));
     } else if may_tier && let Some(tiered) = kafka::tiered_after(now, own, &changes, replaces) {

@@ -146,6 +146,7 @@ async fn a_cluster_needs_a_store_that_its_brokers_share() {
         .create_topic(tiered(1, &[]))
         .await
         .unwrap();
+    assert_ne!(replace(&first, &[("remote.storage.enable", "1")]), NONE);
     let second = start_broker(|config| {
         config.node_id = Some(highwater_client::NodeId::new(2));
         config.seeds = vec![first.address().to_string()];
