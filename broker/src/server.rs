@@ -353,6 +353,8 @@ impl RunningBroker {
     /// Adds the steps of this much time to the history of the load, to test that old events no longer count.
     pub fn age_load(&self, by: Duration) {
         let shared = &self.started.shared;
+        // These reach the metrics up to a second late, and would then count as new.
+        crate::tasks::group_watch::count_rebalances(shared);
         let step_ms = u128::from(highwater_protocol::messages::LOAD_STEP_MS);
         for _ in 0..by.as_millis() / step_ms {
             crate::api::inspection::load::step(shared, shared.clock.now());

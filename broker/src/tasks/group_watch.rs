@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::groups::{GroupUse, Groups};
+use highwater_coordination::groups::GroupUse;
 use highwater_coordination::long_ids;
-use highwater_protocol::ids::Timestamp;
+use highwater_protocol::ids::{LeaderEpoch, Timestamp};
 use highwater_protocol::messages::OffsetSpec;
 use highwater_replica::key::Key;
 use tokio::runtime::Handle;
@@ -49,13 +49,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let (mut served, mut unchanged) = (Vec::new(), 0u64);
     loop {
         ticks.tick().await;
-        let mut serving = Vec::new();
-        for shard in shared.coordinators.groups().all() {
-            if let Some(rebalances) = shard.take(Groups::take_rebalances) {
-                shared.metrics.coordinators().rebalanced(&rebalances);
-                serving.push((shard.partition().key(), shard.epoch()));
-            }
-        }
+        let serving = count_rebalances(&shared);
         unchanged = if serving == served { unchanged + 1 } else { 0 };
         served = serving;
         if unchanged < LAG_AFTER_CHANGE || unchanged.is_multiple_of(LAG_EVERY) {
@@ -63,6 +57,17 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             shared.coordinators.set_lags(lags);
         }
     }
+}
+
+/// Adds the new rebalances to the metrics. Returns the shards that serve.
+pub(crate) fn count_rebalances(shared: &Shared) -> Vec<(Key, LeaderEpoch)> {
+    let metrics = shared.metrics.coordinators();
+    let shards = shared.coordinators.groups().all();
+    let serving = shards.iter().filter_map(|shard| {
+        shard.take(|groups| metrics.rebalanced(&groups.take_rebalances()))?;
+        Some((shard.partition().key(), shard.epoch()))
+    });
+    serving.collect()
 }
 
 /// The partitions that the metrics have room for.
