@@ -14,7 +14,7 @@ use tempfile::NamedTempFile;
 use tokio::sync::Semaphore;
 
 use crate::Error;
-use crate::buffer::{Expected, MAPPED_BYTES_MIN, mapped};
+use crate::buffer::{BUFFERS, Expected, MAPPED_BYTES_MIN};
 
 /// A mount that hangs holds no more threads than this.
 const THREADS_MAX: usize = 64;
@@ -91,9 +91,9 @@ impl Directory {
                 return Ok(None);
             }
             if length >= MAPPED_BYTES_MIN {
-                let mut map = mapped(length)?;
-                file.read_exact_at(&mut map, range.start)?;
-                return Ok(Some(Bytes::from_owner(map)));
+                let mut buffer = BUFFERS.take(length)?;
+                file.read_exact_at(buffer.as_mut(), range.start)?;
+                return Ok(Some(Bytes::from_owner(buffer)));
             }
             let mut bytes = vec![0_u8; length as usize];
             file.read_exact_at(&mut bytes, range.start)?;

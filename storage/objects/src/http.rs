@@ -28,7 +28,7 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
-use crate::buffer::{Expected, MAPPED_BYTES_MIN, mapped};
+use crate::buffer::{BUFFERS, Expected, MAPPED_BYTES_MIN};
 use crate::error::{Error, causes};
 use crate::stall::Watched;
 
@@ -225,18 +225,18 @@ async fn compare(mut body: Incoming, mut with: Comparison) -> Result<(), Fault> 
 async fn read(mut body: Incoming, bytes_max: u64) -> hyper::Result<Option<Bytes>> {
     let announced = body.size_hint().lower();
     if (MAPPED_BYTES_MIN..=bytes_max).contains(&announced)
-        && let Ok(mut map) = mapped(announced)
+        && let Ok(mut buffer) = BUFFERS.take(announced)
     {
         let mut length = 0;
         while let Some(frame) = body.frame().await {
             let data = frame?.into_data().unwrap_or_default();
-            let Some(room) = map.get_mut(length..length + data.len()) else {
+            let Some(room) = buffer.as_mut().get_mut(length..length + data.len()) else {
                 return Ok(None);
             };
             room.copy_from_slice(&data);
             length += data.len();
         }
-        return Ok(Some(Bytes::from_owner(map).slice(..length)));
+        return Ok(Some(Bytes::from_owner(buffer).slice(..length)));
     }
     let mut bytes = Vec::new();
     if announced > bytes_max || bytes.try_reserve_exact(announced as usize).is_err() {
