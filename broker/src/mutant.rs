@@ -106,6 +106,10 @@ highwater_protocol::mutants! {
     DeletionSparesStore,
     /// A deleted topic is forgotten while an upload of its former leader may still land.
     PurgeMissesLateUploads,
+    /// Uploads go to the directory that a mount has left behind.
+    VanishedMountWritten,
+    /// That directory is claimed if nothing was uploaded yet.
+    VanishedMountClaimed,
     /// `remote.storage.enable` turns tiering on with `tier.store = auto`, after which no second broker can join.
     KafkaTiersToDataDirectory,
 }

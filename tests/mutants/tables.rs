@@ -276,6 +276,9 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         FetchSessionsUnbounded => &["fetch_sessions_are_limited_in_memory_and_number"],
         FetchSessionKeepsRight => &["a_fetch_session_loses_a_right_that_is_withdrawn"],
         FetchSessionMissesRecords => &["a_fetch_session_reports_only_news"],
+        VanishedMountWritten | VanishedMountClaimed => {
+            &["a_mount_that_has_vanished_is_neither_claimed_nor_written_to"]
+        }
         PurgeMissesLateUploads => &["an_upload_that_lands_after_the_deletion_is_purged_too"],
         KafkaTiersToDataDirectory => &["kafkas_name_does_not_tier_into_the_data_directory"],
         FetchSessionSkipsLoad => &["a_load_wakes_a_fetch_session"],

@@ -29,6 +29,10 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
         BlockNotVerified => &["every_changed_or_missing_byte_is_noticed"],
         ForeignObjectAccepted => &["an_envelope_is_bound_to_its_name_and_version"],
         TiedClaimOwns => &["only_the_highest_claim_without_a_rival_owns_the_store"],
+        LiveQuorumSucceeded => &["a_recovered_quorum_succeeds_only_a_silent_one"],
+        CatalogSortedByClaimAlone => {
+            &["the_newest_catalog_sorts_last_after_the_claims_were_deleted"]
+        }
         TwinUnnoticed => &["a_twin_suspends_the_claim_but_a_change_of_controllers_does_not"],
         FooterUnchecked => &["a_damaged_footer_costs_no_record"],
         FormerOwnersCatalogPruned => &["a_day_of_catalogs_is_kept_and_the_last_of_each_owner"],

@@ -18,7 +18,7 @@ use highwater_replica::key::Key;
 use crate::envelope::{BYTES_MAX, Payload, open, seal, stored};
 use crate::error::TierError;
 use crate::host::Host;
-use crate::load::verified;
+use crate::load::{unless_lost, verified};
 use crate::mutant::{Mutant, is_on};
 use crate::owner::{self, Claim};
 
@@ -275,9 +275,12 @@ impl Writer {
         let listed = Listed {
             // If the claims were deleted, their numbers have begun again.
             owner: earlier
-                .iter()
-                .rfind(|one| one.cluster == claim.cluster)
-                .map_or(0, |one| one.owner)
+                .last()
+                .filter(|_| !is_on(Mutant::CatalogSortedByClaimAlone))
+                .map_or(0, |last| {
+                    last.owner
+                        .saturating_add((last.cluster != claim.cluster).into())
+                })
                 .max(claim.number),
             serial: earlier.iter().map(|one| one.serial).max().unwrap_or(0) + 1,
             written: catalog.written,
@@ -301,6 +304,42 @@ impl Writer {
             );
             (catalog.groups, catalog.is_complete) = (Vec::new(), false);
         }
+    }
+}
+
+/// Watches the catalogs after `quorum recover`. If that ran on a copy of the data directories, the former quorum still writes them.
+#[derive(Debug, Default)]
+pub struct Succession {
+    /// The newest catalog at the first look, and the end of the watch.
+    first: Option<(Option<Listed>, Moment)>,
+}
+
+impl Succession {
+    /// Whether the former quorum is gone: no catalog has appeared since the first call, for 1.5 of its intervals.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn is_due(
+        &mut self,
+        host: &impl Host,
+        own_interval_ms: u64,
+    ) -> Result<bool, TierError> {
+        let now = host.moment();
+        let newest = list(host).await?.pop();
+        if let Some((first, until)) = self.first {
+            return Ok(now >= until && (newest == first || is_on(Mutant::LiveQuorumSucceeded)));
+        }
+        let mut interval_ms = own_interval_ms;
+        if let Some(listed) = &newest
+            && let Some(catalog) = unless_lost(load(host, listed).await)?
+        {
+            interval_ms = interval_ms.max(catalog.interval_ms);
+        }
+        self.first = Some((
+            newest,
+            host.moment().plus_millis(interval_ms.saturating_mul(3) / 2),
+        ));
+        Ok(false)
     }
 }
 
@@ -366,6 +405,37 @@ mod tests {
         write_by(&host, &mut writer).unwrap_err();
         let newest = run(owner::newest(&host)).unwrap();
         assert!(newest[0].number == 2 && newest[0].cluster != claim(1).cluster);
+    }
+
+    #[test]
+    fn a_recovered_quorum_succeeds_only_a_silent_one() {
+        for is_alive in [false, true] {
+            let (host, mut succession) = (Memory::default(), Succession::default());
+            write_as(&host, 1);
+            let hourly = [0, 1, 2, 3, 4].map(|hour| {
+                if is_alive && hour == 1 {
+                    write_as(&host, 1);
+                }
+                let is_due = run(succession.is_due(&host, 3_600_000)).unwrap();
+                host.pass(HOUR);
+                is_due
+            });
+            assert_eq!(hourly, [false, false, !is_alive, !is_alive, !is_alive]);
+        }
+    }
+
+    #[test]
+    fn the_newest_catalog_sorts_last_after_the_claims_were_deleted() {
+        let host = Memory::default();
+        for number in [2, 1, 1] {
+            write_as(&host, number);
+        }
+        let listed = run(list(&host)).unwrap().into_iter();
+        assert!(
+            listed
+                .map(|one| (one.owner, one.serial))
+                .eq([(2, 1), (3, 2), (3, 3)])
+        );
     }
 
     #[test]

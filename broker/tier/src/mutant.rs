@@ -55,6 +55,10 @@ highwater_protocol::mutants! {
     TiedClaimOwns,
     /// A cluster and its copy both go on using the store.
     TwinUnnoticed,
+    /// A copy of a live cluster takes its store after `quorum recover`.
+    LiveQuorumSucceeded,
+    /// After the claims were deleted, an old catalog hides all new ones.
+    CatalogSortedByClaimAlone,
     /// A new owner deletes the last catalog of its predecessor.
     FormerOwnersCatalogPruned,
     /// A recovery brings records back that were deleted after the last round.

@@ -35,10 +35,16 @@ pub enum Standing {
 }
 
 impl Claim {
+    /// Whether it only stops a cluster and its copy.
+    #[must_use]
+    pub fn is_suspension(self) -> bool {
+        self.cluster == NOBODY
+    }
+
     /// What it means for the other clusters, and the remedy.
     #[must_use]
     pub fn exclusion(self) -> String {
-        if self.cluster == NOBODY {
+        if self.is_suspension() {
             return "this cluster and a copy of its data directories have used the store at the same time: stop the copy, and run \
                     `highwater tier recover --take-back` in the original".to_owned();
         }

@@ -119,6 +119,9 @@ pub async fn find(
             .warnings
             .push("has newer manifests that cannot be used; their records are given up".to_owned());
     }
+    // A sweep would delete a copy that is only out of reach.
+    found.gives_up |=
+        is_copy && old.is_copy && old.manifest.is_some() && pointer.manifest.is_none();
     // Otherwise the first audit would take those for a conflict.
     pointer.round = pointer.round.max(old.round).max(listing.highest_round());
     found.leader_epoch = known.leader_epoch.max(manifest.writer);

@@ -156,3 +156,61 @@ fn an_owner_that_has_not_recovered_the_topics_does_not_hide_them() {
     new.ok("tier recover --force");
     assert_eq!(new.ok("consume t -e"), lines(0..10));
 }
+
+#[test]
+fn a_recovered_quorum_goes_on_with_its_store() {
+    let dir = tempfile::tempdir().unwrap();
+    let old = empty(dir.path(), "data");
+    old.ok(CREATE);
+    upload(&old, dir.path());
+    old.ok(EVICT);
+    reaches(&old, "local_start", 10);
+    drop(old);
+    let data = dir.path().join("data");
+    run_args(&[
+        "quorum",
+        "recover",
+        "--accept-metadata-loss",
+        "--force",
+        "--data-dir",
+        data.to_str().unwrap(),
+    ])
+    .ok();
+
+    let new = empty(dir.path(), "data");
+    until("there is a leader", || {
+        new.run("partition elect --unclean --offline --accept-data-loss");
+        new.json("topic describe t -o json")["partitions"][0]["leader"] == 1
+    });
+    new.feed("produce t", lines(10..12));
+    reaches(&new, "local_start", 12);
+    assert_eq!(new.ok("consume t -e"), lines(0..12));
+    assert_eq!(files(&dir.path().join("store/owners"), "").len(), 2);
+    new.http("GET", "/metrics", "")
+        .1
+        .assert_has("highwater_tier_pending_bytes 0");
+}
+
+#[test]
+fn a_recovery_does_not_give_up_a_copy_that_is_out_of_reach() {
+    let dir = tempfile::tempdir().unwrap();
+    let old = empty(dir.path(), "old");
+    old.ok(&format!("{CREATE} -c cleanup.policy=compact"));
+    old.feed("produce t -k key", lines(0..10));
+    let leader = reaches(&old, "stored_end", 10);
+    let catalogs = || files(&dir.path().join("store/catalog"), "").len();
+    let before = catalogs();
+    until("a catalog has the pointer", || catalogs() > before + 2);
+    drop(old);
+    let objects = dir
+        .path()
+        .join("store")
+        .join(leader["topic_id"].as_str().unwrap());
+    fs::rename(&objects, dir.path().join("away")).unwrap();
+
+    let new = empty(dir.path(), "new");
+    new.refuses("tier recover", 1, "restore their objects, or add --force");
+    fs::rename(dir.path().join("away"), &objects).unwrap();
+    new.ok("tier recover");
+    assert_eq!(new.ok("consume t -e"), lines(0..10));
+}

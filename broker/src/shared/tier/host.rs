@@ -17,6 +17,7 @@ use super::commits::Commits;
 use super::owner::Owner;
 use super::store::{TierStore, is_of_cluster};
 use crate::cluster::lease;
+use crate::mutant::{Mutant, is_on};
 use crate::resources::clock::Clock;
 use crate::resources::spawn;
 
@@ -60,7 +61,8 @@ impl BrokerHost {
 
 impl Host for BrokerHost {
     async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), StoreError> {
-        if !self.store.is_directory() || is_of_cluster(name) {
+        if !self.store.is_directory() || is_of_cluster(name) || is_on(Mutant::VanishedMountWritten)
+        {
             return self.store.put(name, parts).await;
         }
         self.confirm_owner().await?;

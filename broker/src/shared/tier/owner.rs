@@ -15,6 +15,9 @@ use crate::cluster::lease::BootTime;
 const UNCLAIMED: &str = "the store has no claim of this cluster: make sure that `tier.store` is the same store on all brokers, \
     that it is mounted, and that they may write to it";
 
+const INHERITED: &str = "the store belongs to the quorum before `quorum recover`, and is claimed if no catalog appears for 1.5 \
+    times `tier.catalog.interval`. If that quorum is certainly gone, `highwater tier recover --take-back` claims it at once";
+
 /// How long the controller may take to claim a store before that is a problem.
 const CLAIM_WITHIN: Duration = Duration::from_secs(5);
 
@@ -68,8 +71,9 @@ impl Owner {
         let overdue = state
             .unclaimed_since
             .filter(|since| since.elapsed() > CLAIM_WITHIN.min(5 * self.interval));
+        let is_inherited = matches!(state.seen, Some((Standing::Inherited, _)));
         overdue
-            .map(|_| UNCLAIMED.to_owned())
+            .map(|_| if is_inherited { INHERITED } else { UNCLAIMED }.to_owned())
             .or_else(|| state.catalog_error.clone())
     }
 
@@ -119,7 +123,8 @@ impl Owner {
         match self.look_within(host, age_max).await? {
             Standing::Ours(claim) => Ok(claim),
             Standing::Foreign(claim) => Err(StoreError::Failed(claim.exclusion())),
-            _ => Err(StoreError::Failed(UNCLAIMED.to_owned())),
+            Standing::Inherited => Err(StoreError::Failed(INHERITED.to_owned())),
+            Standing::Unclaimed => Err(StoreError::Failed(UNCLAIMED.to_owned())),
         }
     }
 

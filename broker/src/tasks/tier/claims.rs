@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::PartitionId;
+use highwater_tier::catalog::Succession;
 use highwater_tier::owner::Standing;
 use highwater_tier::{Host as _, StoreError, names};
 use tokio::time::{Instant, sleep_until};
 use tracing::{error, warn};
 
+use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 
 /// Bounds of the pause while the store fails or has no owner.
@@ -23,8 +25,9 @@ const SAMPLES_MAX: usize = 8;
 pub(super) async fn run(shared: Arc<Shared>) {
     let interval = shared.tier.owner.interval;
     let (mut retry, mut last, mut own) = (RETRY_MIN, None, None);
+    let mut succession = Succession::default();
     loop {
-        let seen = look(&shared).await;
+        let seen = look(&shared, &mut succession, own.is_some()).await;
         let is_news = last.as_ref() != Some(&seen);
         match &seen {
             // Another owner may have changed the store in between, so every leader must audit it again.
@@ -61,18 +64,31 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-async fn look(shared: &Shared) -> Result<Standing, StoreError> {
+async fn look(
+    shared: &Shared,
+    succession: &mut Succession,
+    was_owner: bool,
+) -> Result<Standing, StoreError> {
     let (owner, host) = (&shared.tier.owner, &*shared.tier.any_host);
     match owner.look(host).await? {
         standing if shared.controller.term().is_err() => Ok(standing),
-        Standing::Inherited => owner.claim(host).await,
-        Standing::Unclaimed if !is_other_store(shared).await? => owner.claim(host).await,
+        Standing::Inherited if may_inherit(shared, succession).await? => owner.claim(host).await,
+        Standing::Unclaimed if !is_other_store(shared, was_owner).await? => owner.claim(host).await,
         standing => Ok(standing),
     }
 }
 
-/// Whether the cluster has manifests, and they are not in this store. A second store would split the records between the two.
-async fn is_other_store(shared: &Shared) -> Result<bool, StoreError> {
+async fn may_inherit(shared: &Shared, succession: &mut Succession) -> Result<bool, StoreError> {
+    if shared.config.has_private_store() {
+        return Ok(true);
+    }
+    let interval_ms = shared.config.tier.catalog_interval.as_millis() as u64;
+    let is_due = succession.is_due(&*shared.tier.any_host, interval_ms).await;
+    is_due.map_err(|error| StoreError::Failed(error.to_string()))
+}
+
+/// Whether the cluster has used a store, and this one has none of its manifests. A second store would split the records.
+async fn is_other_store(shared: &Shared, was_owner: bool) -> Result<bool, StoreError> {
     let names = some_manifests(&shared.controller.image());
     for name in &names {
         match shared.tier.any_host.get(name, 0..1).await {
@@ -80,7 +96,7 @@ async fn is_other_store(shared: &Shared) -> Result<bool, StoreError> {
             read => return read.map(|_| false),
         }
     }
-    Ok(!names.is_empty())
+    Ok(!names.is_empty() || (was_owner && !is_on(Mutant::VanishedMountClaimed)))
 }
 
 fn some_manifests(image: &ClusterImage) -> Vec<String> {
@@ -96,4 +112,24 @@ fn some_manifests(image: &ClusterImage) -> Vec<String> {
             })
     });
     names.take(SAMPLES_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::EmbeddedBroker;
+
+    #[tokio::test]
+    async fn a_mount_that_has_vanished_is_neither_claimed_nor_written_to() {
+        let broker = EmbeddedBroker::start().await.unwrap();
+        let (shared, store) = (broker.running().shared(), broker.data_dir().join("tier"));
+        let host = &*shared.tier.any_host;
+        shared.tier.owner.claim(host).await.unwrap();
+        host.put("first", Vec::new()).await.unwrap();
+        std::fs::rename(&store, store.with_extension("away")).unwrap();
+        host.put("second", Vec::new()).await.unwrap_err();
+        assert!(is_other_store(shared, true).await.unwrap());
+        assert!(!store.exists());
+        broker.shutdown().await.unwrap();
+    }
 }

@@ -40,6 +40,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
         times.retain(|topic, _| deleted.contains(topic));
         for topic in deleted {
             if shared.controller.term().is_err() || !host.is_owner() {
+                // Otherwise a suspended copy would purge as soon as the original takes the store back.
+                times.clear();
                 break;
             }
             let now = Instant::now();

@@ -187,7 +187,8 @@ impl Keeper {
         }
         let message = format!(
             "the store is at round {highest} and the metadata at round {round}, and {why}. To keep the stored records, \
-             {remedy}; to keep only the local ones, run `highwater tier drop`"
+             {remedy}; to keep only the local ones, run `highwater tier drop`. If a copy of this cluster wrote the later \
+             rounds, remove their objects instead"
         );
         let error = TierError::refused(ErrorCode::TierUnavailable, &message);
         let mut state = self.state.lock();

@@ -94,23 +94,19 @@ pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
             short_duration(pause)
         ));
         tokio::time::sleep(pause).await;
-        if !matches!(&owner::newest(&remote).await.map_err(of_store)?[..], [only] if only.cluster == cluster)
-        {
-            return Err(is_alive(
-                "another cluster has claimed the store in the meantime",
-            ));
-        }
+        check_owner(&remote, cluster).await?;
         check_empty(&remote.admin).await?;
         plan = Plan::read(&remote, Some(cluster)).await?;
     }
     let done = async {
         plan.survey(&remote, args).await?;
+        check_owner(&remote, cluster).await?;
         if !args.force && plan.found.values().any(|found| found.gives_up) {
             let message = "the newest manifests of some partitions cannot be used, and their records would be deleted";
             return Err(Failure::error(message)
                 .hint("--dry-run names them: restore their objects, or add --force"));
         }
-        plan.write(&remote).await
+        plan.write(&remote, cluster).await
     };
     done.await.map_err(|failure| Failure {
         message: format!(
@@ -120,6 +116,18 @@ pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
         ..failure
     })?;
     plan.report(args, session)
+}
+
+/// Also shows that objects which seemed missing were not on a mount that has vanished.
+async fn check_owner(remote: &Remote, cluster: ClusterId) -> Result<(), Failure> {
+    match &owner::newest(remote).await.map_err(of_store)?[..] {
+        [only] if only.cluster == cluster => Ok(()),
+        [] => Err(Failure::error("the store has lost this cluster's claim")
+            .hint("check that it is mounted")),
+        _ => Err(is_alive(
+            "another cluster has claimed the store in the meantime",
+        )),
+    }
 }
 
 async fn check_empty(admin: &Admin) -> Result<(), Failure> {
@@ -163,6 +171,11 @@ async fn watch(
     note(format_args!(
         "watching the store for {time}, to be sure that its owner is gone; --force skips that"
     ));
+    if owners.iter().any(|claim| claim.is_suspension()) {
+        return Err(is_alive(
+            "a cluster and its copy have both used the store: remove the catalogs and objects written since the copy started",
+        ));
+    }
     let before = catalog::list(remote).await.map_err(of_store)?.pop();
     if owners
         .iter()

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use highwater_client::{Offset, PartitionId, PartitionName, TopicDescription};
 use highwater_config::kafka;
+use highwater_protocol::ids::ClusterId;
 use highwater_protocol::messages::{
     ConfigEntry, ConfigSource, NewTopic, RECOVERY_ID, RESTORE_ID, RecoverTopicRequest,
     RecoveredPartition,
@@ -15,7 +16,7 @@ use highwater_tier::recover::Refill;
 
 use super::plan::{AT_ONCE, Plan};
 use super::remote::Remote;
-use super::{is_locked, of_store};
+use super::{check_owner, is_locked, of_store};
 use crate::backup::{groups, patiently};
 use crate::exit::Failure;
 
@@ -89,7 +90,11 @@ impl Plan {
         Ok(())
     }
 
-    pub(super) async fn write(&mut self, remote: &Remote) -> Result<(), Failure> {
+    pub(super) async fn write(
+        &mut self,
+        remote: &Remote,
+        cluster: ClusterId,
+    ) -> Result<(), Failure> {
         let (admin, patience) = (&remote.admin, remote.patience);
         let existing = admin.list_topics().await?;
         let mut locked = BTreeMap::new();
@@ -127,6 +132,7 @@ impl Plan {
             .keys()
             .filter_map(|(id, partition)| Some(self.fill(remote, locked.get(id)?, *partition)));
         let lost: Vec<_> = stream::iter(fills).buffered(AT_ONCE).try_collect().await?;
+        check_owner(remote, cluster).await?;
         self.warnings.extend(lost.into_iter().flatten());
 
         for some in self.catalog.acls.chunks(100) {
