@@ -97,6 +97,33 @@ fn top_restores_the_terminal_after_a_key_and_after_a_signal() {
 }
 
 #[test]
+fn a_bundle_has_no_credentials_of_a_failing_store() {
+    let dir = tempfile::tempdir().unwrap();
+    let (keys, path) = (dir.path().join("keys"), dir.path().join("bundle.tar.gz"));
+    let text = "AWS_ACCESS_KEY_ID=planted-id\nAWS_SECRET_ACCESS_KEY=planted-key\n";
+    highwater_security::Secret::new(text.to_owned())
+        .write(&keys)
+        .unwrap();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let settings = [
+        "log.level=debug",
+        "tier.store=s3://silent",
+        "tier.timeout=1s",
+        &format!("tier.endpoint=http://{}", silent.local_addr().unwrap()),
+        &format!("tier.credentials={}", keys.display()),
+    ];
+    let flags = settings.map(|setting| ["--set", setting]);
+    let broker = Broker::start_in(&dir.path().join("data"), flags.as_flattened());
+    broker.ok("topic create t -p 1 -c tiered=on");
+    highwater_tests::waiting::until("the store fails", || {
+        broker.run("doctor").stdout.contains("cannot use the store")
+    });
+    broker.ok(&format!("support bundle {}", path.display()));
+    let all: String = unpacked(&path).into_values().collect();
+    assert!(all.contains("s3://silent") && !all.contains("planted"));
+}
+
+#[test]
 fn a_bundle_has_no_secret_and_no_record() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");

@@ -177,6 +177,14 @@ fn repair_and_drop_consider_every_replica() {
     elect(1);
     let objects = upload(&cli, dir.path());
     reaches(&cli, "local_start", 10);
+    until("all replicas know the end", || {
+        let status: Value = cli
+            .run("tier status t -o json")
+            .stdout
+            .parse()
+            .unwrap_or_default();
+        (0..3).all(|at| status["partitions"][0]["replicas"][at]["high_watermark"] == 10)
+    });
     fs::remove_file(newest(&objects)).unwrap();
     cli.run("tier check").exits_with(2, ": 1 fault\n");
     cli.refuses("tier repair t --give-up", 1, "partition elect t/0 --to 2");
@@ -187,7 +195,7 @@ fn repair_and_drop_consider_every_replica() {
     cli.prints("tier check --deep", "0 faults");
 
     cluster.stop(2).unwrap();
-    cli.refuses("tier drop t --timeout 2s", 3, "broker 3 has not reported");
+    cli.refuses("tier drop t --timeout 6s", 3, "broker 3 has not reported");
     until("it is no longer paused", || {
         cli.run("tier status t").stdout.contains(" ok\n")
     });

@@ -26,6 +26,11 @@ async fn a_second_cluster_leaves_the_store_alone_while_the_first_renews_its_cata
     let admin = client.admin();
     admin.create_topic(tiered(1, &[])).await.unwrap();
     write(&client, 0..100).await;
+    eventually("it has seen the owner", || async {
+        let tier = admin.describe_tier(NodeId::new(1), None).await;
+        tier.is_ok_and(|tier| !tier.is_owner)
+    })
+    .await;
     let before = count("store/catalog");
     eventually("there are more", || async {
         count("store/catalog") > before + 1

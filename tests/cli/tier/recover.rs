@@ -75,7 +75,15 @@ fn a_lost_cluster_comes_back_on_fewer_brokers() {
 #[test]
 fn only_force_takes_the_store_of_a_live_cluster_and_that_can_be_undone() {
     let dir = tempfile::tempdir().unwrap();
-    let (live, staging) = (empty(dir.path(), "live"), empty(dir.path(), "staging"));
+    // A cluster whose catalog is half an interval late counts as gone.
+    let args = [
+        "--set",
+        &store_in(dir.path()),
+        "--set",
+        "tier.catalog.interval=6s",
+    ];
+    let live = Broker::start_in(&dir.path().join("live"), &args);
+    let staging = empty(dir.path(), "staging");
     staging.refuses("tier recover", 5, "no intact catalog");
     live.ok(CREATE);
     upload(&live, dir.path());
