@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rustix::fs::{FallocateFlags, FsWord};
 
 use crate::error::IoError;
+use crate::folios::{self, FOLIO_BYTES};
 use crate::layout::{SegmentFileKind, SegmentName, parse_segment_name};
 use crate::links::explain;
 use crate::map::{Map, MapWriter};
@@ -29,6 +30,8 @@ use crate::mutant::{Mutant, is_on};
 /// and copying, or than several smaller writes. Below this size the system call and the partial pages cost more than a
 /// copy into prefaulted pages.
 pub(crate) const WRITE_BYTES_MIN: usize = 4 << 10;
+
+static ZEROS: [u8; FOLIO_BYTES] = [0; FOLIO_BYTES];
 
 /// Linux's `IOV_MAX`.
 const PIECES_MAX: usize = 1024;
@@ -359,9 +362,10 @@ impl FsFile {
     }
 
     /// Writes the bytes of an append, and notes how far it got if it fails. File and map share the page cache: the map
-    /// shows what is written to the file.
-    fn write_tail(&self, mut pieces: &mut [IoSlice<'_>], mut at: u64) -> io::Result<()> {
-        while !pieces.is_empty() {
+    /// shows what is written to the file. What the pieces have beyond the `append` is padding, and may be left out.
+    fn write_tail(&self, mut pieces: &mut [IoSlice<'_>], append: Range<usize>) -> io::Result<()> {
+        let mut at = append.start as u64;
+        while at < append.end as u64 {
             let some = &pieces[..pieces.len().min(PIECES_MAX)];
             let error = match rustix::io::pwritev(&self.file, some, at).map_err(io::Error::from) {
                 Ok(0) => io::ErrorKind::WriteZero.into(),
@@ -412,7 +416,6 @@ impl FsFile {
     }
 
     fn write_zeros(&self, range: Range<u64>) -> io::Result<()> {
-        static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
         let mut position = range.start;
         while position < range.end {
             let step = (range.end - position).min(ZEROS.len() as u64);
@@ -459,8 +462,8 @@ impl DiskFile for FsFile {
     }
 
     fn store(&self, writer: &mut MapWriter, bytes: &[u8], finish: Finish<'_>) -> io::Result<()> {
-        let position = writer.position() as u64;
-        self.clear_leftover(position)?;
+        let position = writer.position();
+        self.clear_leftover(position as u64)?;
         if writer.takes_stores() && self.store_mapped(writer, bytes, finish)? {
             return Ok(());
         }
@@ -468,16 +471,23 @@ impl DiskFile for FsFile {
         if let Some(finish) = finish {
             finish(&mut copy);
         }
-        self.write_tail(&mut [IoSlice::new(&copy)], position)?;
+        self.write_tail(&mut [IoSlice::new(&copy)], position..position + copy.len())?;
         // This has overwritten whatever a refused store had left.
         self.leftover_end.store(0, Ordering::Relaxed);
         Ok(())
     }
 
     fn write_pieces(&self, writer: &mut MapWriter, pieces: &mut [IoSlice<'_>]) -> io::Result<()> {
-        let position = writer.position() as u64;
-        self.clear_leftover(position)?;
-        self.write_tail(pieces, position)
+        let position = writer.position();
+        self.clear_leftover(position as u64)?;
+        let append = position..position + pieces.iter().map(|piece| piece.len()).sum::<usize>();
+        let padding = folios::padding(&append, writer.writable());
+        // A file that takes no stores would need new space for the zeros.
+        if padding > 0 && *folios::ARE_LARGE && writer.takes_stores() {
+            let zeros = [IoSlice::new(&ZEROS[..padding])];
+            return self.write_tail(&mut [&*pieces, &zeros].concat(), append);
+        }
+        self.write_tail(pieces, append)
     }
 
     fn sync_mapped(&self, map: &Map, range: Range<usize>) -> io::Result<()> {

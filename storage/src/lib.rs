@@ -43,6 +43,7 @@ mod epoch_checkpoint;
 mod error;
 mod file_range;
 mod flush;
+mod folios;
 pub mod fuzzing;
 mod guards;
 mod identity;

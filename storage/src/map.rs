@@ -339,6 +339,11 @@ impl MapWriter {
         self.map.published.load(Ordering::Relaxed)
     }
 
+    /// The end of the allocated space.
+    pub(crate) fn writable(&self) -> usize {
+        self.map.writable.load(Ordering::Acquire)
+    }
+
     /// See [`Map::takes_stores`].
     #[must_use]
     pub fn takes_stores(&self) -> bool {
@@ -351,7 +356,7 @@ impl MapWriter {
     /// If the file has no space there yet.
     fn tail(&mut self, length: usize) -> &mut [u8] {
         let start = self.map.published.load(Ordering::Relaxed);
-        let writable = self.map.writable.load(Ordering::Acquire);
+        let writable = self.writable();
         let room = writable.checked_sub(start);
         assert!(
             room.is_some_and(|room| length <= room),

@@ -39,6 +39,8 @@ highwater_protocol::mutants! {
     RemountIgnored,
     /// What a failed append has written stays in the file: after a shorter append, recovery finds refused batches.
     LeftoverStays,
+    /// The zeros after an append extend the file beyond its allocated space.
+    PaddingBeyondAllocation,
     /// A copy of a data directory proves that the last incarnation has ended: a running broker is fenced within its lease.
     CopyProvesDeath,
     /// Recovery does not record evidence against a clean end of the last incarnation before it removes that evidence.

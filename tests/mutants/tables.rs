@@ -34,6 +34,7 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         SnapshotKeepsOneBatch => &["producers_outlive_the_deletion_of_their_batches"],
         RecordsNotCompared => &["the_same_numbers_with_other_records_are_no_repetition"],
         BootOfTheStart => &["starts_that_are_killed_do_not_turn_a_power_loss_into_a_process_crash"],
+        PaddingBeyondAllocation => &["only_the_first_append_to_an_allocated_folio_is_padded"],
         LeftoverStays => &["what_a_failed_append_left_is_cleared_before_the_next"],
         RemountIgnored => &["a_remount_is_no_process_crash_however_many_starts_follow"],
         CopyProvesDeath => &["a_copy_or_another_boot_proves_no_death"],

@@ -1,0 +1,68 @@
+//! Makes the page cache keep busy segments in large folios.
+//!
+//! The kernel allocates, maps and writes back a folio at nearly the same cost whatever its size, but makes none larger than
+//! the write that creates it. So the first append to reach a stretch of [`FOLIO_BYTES`] fills the rest of it with zeros. They
+//! replace zeros, so the content of the file does not depend on them.
+
+use std::ops::Range;
+use std::sync::LazyLock;
+
+use crate::mutant::{Mutant, is_on};
+
+pub(crate) const FOLIO_BYTES: usize = 128 << 10;
+
+/// A segment with fewer bytes may belong to one of many idle logs, which should take little memory.
+const BUSY_BYTES_MIN: usize = 4 * FOLIO_BYTES;
+
+/// Without large folios, the zeros would only cost time.
+pub(crate) static ARE_LARGE: LazyLock<bool> = LazyLock::new(|| {
+    std::fs::read_to_string("/proc/sys/kernel/osrelease").is_ok_and(|text| are_large_in(&text))
+});
+
+/// Whether this release of Linux has large folios on both ext4 and XFS.
+fn are_large_in(release: &str) -> bool {
+    let mut numbers = release
+        .split(|c: char| !c.is_ascii_digit())
+        .map_while(|number| number.parse::<u32>().ok());
+    (numbers.next(), numbers.next()) >= (Some(6), Some(16))
+}
+
+/// The number of zeros to write after an append. They never pass the `allocated` space, so they need none.
+pub(crate) fn padding(append: &Range<usize>, allocated: usize) -> usize {
+    let end = append.end.next_multiple_of(FOLIO_BYTES);
+    let is_first = append.start.next_multiple_of(FOLIO_BYTES) < end;
+    let has_room = end <= allocated || is_on(Mutant::PaddingBeyondAllocation);
+    // Larger appends create large folios anyway, and the sync of each would write its zeros to the disk.
+    let is_small = append.len() <= FOLIO_BYTES / 2;
+    if is_first && is_small && has_room && append.start >= BUSY_BYTES_MIN {
+        end - append.end
+    } else {
+        0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_append_to_an_allocated_folio_is_padded() {
+        let at = BUSY_BYTES_MIN + FOLIO_BYTES;
+        let end = at + FOLIO_BYTES;
+        assert_eq!(padding(&(at - 9..at + 1), end), FOLIO_BYTES - 1);
+        assert_eq!(padding(&(at..at + 9), end), FOLIO_BYTES - 9);
+        assert_eq!(padding(&(at..at + 9), end - 1), 0);
+        for append in [0..9, at - 9..at, at + 1..at + 9, at..end - 1] {
+            assert_eq!(padding(&append, end), 0, "{append:?}");
+        }
+    }
+
+    #[test]
+    fn releases_are_compared_by_number() {
+        let releases = ["6.16-rc1", "10.0.1\n", "6.8.0-45-generic", "5.19.0", ""];
+        assert_eq!(
+            releases.map(are_large_in),
+            [true, true, false, false, false]
+        );
+    }
+}
