@@ -22,6 +22,9 @@ use crate::pages::allocation_end;
 /// Pages are prefaulted in steps of this size, so that one busy log does not delay others.
 const PREFAULT_STEP: u64 = 2 << 20;
 
+/// Beyond this size the window grows slowly: prefaulted pages are dirty, and many logs may never need theirs.
+const PREFAULT_EAGER_BYTES: u64 = 512 << 10;
+
 /// A sync of fewer bytes leaves their pages mapped, because readers would pay more for the faults than it saves.
 const UNMAPPED_BYTES_MIN: usize = 128 << 10;
 
@@ -135,7 +138,14 @@ impl Tail {
             return 0;
         }
         let most = self.sizes.prefault_ahead;
-        if self.busy { most } else { position.min(most) }
+        if self.busy {
+            most
+        } else {
+            position
+                .min(PREFAULT_EAGER_BYTES)
+                .max(position / 8)
+                .min(most)
+        }
     }
 
     /// Size of the mapped address space, which is the maximal size of the segment.

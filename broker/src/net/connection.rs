@@ -87,6 +87,9 @@ const SHARED_WRITE_BYTES: usize = 4 << 10;
 /// A produce request of this size is taken for one of many. Nagle's algorithm is useful for smaller ones, which it merges.
 const PIPELINED_BYTES_MIN: usize = 8 << 10;
 
+/// The commit of a request of this size begins at once, so the disk works while the next requests are appended.
+const OWN_COMMIT_BYTES: usize = 64 << 10;
+
 /// Number of connections so far.
 static OPENED: AtomicU64 = AtomicU64::new(0);
 
@@ -405,9 +408,9 @@ impl Connection<'_> {
     /// Handles complete frames until none is left, too much is in flight, or this connection's turn
     /// is over. Returns whether no frame is left.
     fn handle_frames(&mut self, turn_bytes: &mut usize) -> Result<bool, End> {
-        // The appends of all these requests share one commit of the journal. No response is sent earlier anyway.
+        // The appends of small requests share one commit of the journal. No response is sent earlier anyway.
         let shared = self.shared;
-        let _gathering = shared.engine.gather();
+        let mut gathering = shared.engine.gather();
         let mut is_exhausted = false;
         while !is_exhausted && self.may_read() && *turn_bytes < TURN_BYTES {
             let frame = match self.next_allowed() {
@@ -464,6 +467,10 @@ impl Connection<'_> {
                     self.outbox.push(response);
                     self.is_closing = true;
                 }
+            }
+            if frame_bytes >= OWN_COMMIT_BYTES {
+                drop(gathering);
+                gathering = shared.engine.gather();
             }
             self.all_overlap &= !std::mem::take(&mut self.peer.has_unappended);
             *turn_bytes += std::mem::take(&mut self.peer.decompressed);
