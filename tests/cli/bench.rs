@@ -70,6 +70,10 @@ fn with_tls_the_brokers_and_the_limit_are_encrypted() {
     has_numbers(&report, &WORKLOAD_FIELDS);
     assert_eq!(report["tls"], true);
     assert_eq!(report["limit_method"], "map", "sendfile cannot encrypt");
+    has_numbers(
+        &bench("produce --tls --records 2000"),
+        &["/checked_limit_bytes_per_s"],
+    );
 }
 
 #[test]

@@ -46,6 +46,8 @@ pub(crate) struct MeasuredLimit {
     /// The faster method of `sink` or `source`.
     pub(crate) method: Option<Method>,
     pub(crate) latency: Option<Percentiles>,
+    /// Beside `sink` with TLS: [`pipelines::checked_sink`].
+    pub(crate) checked_bytes_per_s: Option<f64>,
     /// The rate at which a plain file was written right afterwards. It shows whether the memory is warm.
     pub(crate) plain_write_bytes_per_s: f64,
 }
@@ -96,10 +98,13 @@ impl Limit {
             }
             Limit::Alone => throughput(produce::alone(scratch, args, cleanup)?),
         };
+        let checked =
+            (self == Limit::Sink && args.tls).then(|| pipelines::checked_sink(scratch, bytes));
         Ok(MeasuredLimit {
             bytes_per_s,
             method,
             latency,
+            checked_bytes_per_s: checked.transpose()?,
             plain_write_bytes_per_s: disk::sequential_write(scratch, PIPELINE_BYTES_MIN)?,
         })
     }

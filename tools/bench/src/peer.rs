@@ -16,12 +16,14 @@ use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 use highwater_storage::map::Map;
 
+use crate::payload::Payload;
 use crate::relay;
 use crate::scratch::Scratch;
 use crate::tls::{self, Stream};
 
 /// Bytes that are handed to the kernel at once; fits into the second level cache.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
+const RECORD_BYTES: usize = 1 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Arguments of the hidden `bench peer`.
@@ -46,6 +48,8 @@ pub(crate) struct PeerArgs {
 pub(crate) enum Role {
     /// Sends the same buffer over and over.
     Send,
+    /// Copies records of 1 KiB into batches, and sends each after computing its checksum.
+    SendBatches,
     /// Sends a file that is mapped into memory.
     SendMap,
     /// Sends a file with `sendfile`; not with TLS.
@@ -71,6 +75,10 @@ pub(crate) fn run_peer(args: &PeerArgs) -> Result<()> {
     };
     let outcome = match args.role {
         Role::Send => wait_for_go(&mut stream).and_then(|()| send(&mut stream, args.bytes)),
+        Role::SendBatches => {
+            let payload = Payload::new(RECORD_BYTES);
+            wait_for_go(&mut stream).and_then(|()| send_batches(&mut stream, payload, args.bytes))
+        }
         Role::SendMap => {
             let map = mapped(&open()?, args.bytes).context("mapping the file")?;
             wait_for_go(&mut stream).and_then(|()| send_map(&mut stream, &map))
@@ -116,6 +124,23 @@ pub(crate) fn send(stream: &mut dyn Write, bytes: u64) -> io::Result<()> {
         let chunk = usize::try_from(left).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
         stream.write_all(&buffer[..chunk])?;
         left -= chunk as u64;
+    }
+    Ok(())
+}
+
+fn send_batches(stream: &mut dyn Write, mut payload: Payload, mut left: u64) -> io::Result<()> {
+    let mut batch = Vec::new();
+    while left > 0 {
+        batch.clear();
+        for value in payload.next_many(CHUNK_BYTES / RECORD_BYTES) {
+            // The usual size of a record's other fields.
+            batch.extend_from_slice(&[0; 9]);
+            batch.extend_from_slice(value);
+        }
+        batch.truncate(usize::try_from(left).unwrap_or(usize::MAX));
+        std::hint::black_box(crc32c::crc32c(&batch));
+        stream.write_all(&batch)?;
+        left -= batch.len() as u64;
     }
     Ok(())
 }

@@ -11,6 +11,7 @@
 use std::fmt;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -20,6 +21,9 @@ use serde::Serialize;
 
 use crate::peer::{CHUNK_BYTES, Peer, Role, send};
 use crate::scratch::Scratch;
+
+/// The default of `flush.max.delay`.
+const SYNC_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How a pipeline moves its bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -116,6 +120,35 @@ pub(crate) fn sink(scratch: &Scratch, bytes: u64) -> Result<Pipeline> {
         return Ok(written);
     }
     Ok(written.faster(measure(Method::Splice, splice_to_file)?))
+}
+
+/// Bytes per second of `sink` with the work that no producer and broker can leave out: batches, checksums at both ends, and
+/// syncs in the background.
+pub(crate) fn checked_sink(scratch: &Scratch, bytes: u64) -> Result<f64> {
+    let file = &scratch.allocated_file("sink", bytes)?;
+    let mut peer = Peer::start(scratch, Role::SendBatches, bytes, None)?;
+    let elapsed = thread::scope(|scope| {
+        let ((running, ended), start) = (mpsc::channel::<()>(), Instant::now());
+        let syncs = scope.spawn(move || {
+            let mut due = start + SYNC_INTERVAL;
+            while ended.recv_timeout(due - Instant::now()) == Err(RecvTimeoutError::Timeout) {
+                due = Instant::now() + SYNC_INTERVAL;
+                file.sync_data().context("fdatasync")?;
+            }
+            anyhow::Ok(())
+        });
+        receive(&mut peer, bytes, |chunk, position| {
+            std::hint::black_box(crc32c::crc32c(chunk));
+            file.write_all_at(chunk, position)
+                .context("writing the file of the sink")
+        })?;
+        let elapsed = start.elapsed();
+        drop(running);
+        syncs.join().ok().context("the syncing thread panicked")??;
+        anyhow::Ok(elapsed)
+    })?;
+    scratch.remove_file("sink")?;
+    Ok(rate(bytes, elapsed))
 }
 
 /// A file in the page cache sent over one loopback stream and received.

@@ -100,6 +100,12 @@ pub(crate) fn workload_text(report: &WorkloadReport) -> String {
     if report.tls {
         notes.push_str("All connections use TLS, also those of the limit.\n");
     }
+    if let Some(checked) = report.checked_limit_bytes_per_s {
+        let share = checked / report.limit_bytes_per_s;
+        notes += &format!(
+            "With batches, checksums and background syncs, the bare stream has a ratio of {share:.2}.\n"
+        );
+    }
     if let Some(acls) = report.acls {
         let acls = count(acls.into(), "ACL");
         notes.push_str(&format!("The user has {acls} and quotas.\n"));

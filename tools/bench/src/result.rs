@@ -78,6 +78,8 @@ pub(crate) struct WorkloadReport {
     pub(crate) limit_method: Option<Method>,
     pub(crate) limit_bytes_per_s: f64,
     pub(crate) ratio: f64,
+    /// Beside `sink` with TLS: its rate with batches, checksums and background syncs.
+    pub(crate) checked_limit_bytes_per_s: Option<f64>,
     /// The rate at which a plain file was written before the runs: several times lower on cold memory.
     pub(crate) plain_write_bytes_per_s: f64,
     pub(crate) latency_us: Percentiles,
@@ -141,6 +143,9 @@ impl WorkloadReport {
             limit_method: Method::most_frequent(&methods),
             limit_bytes_per_s,
             ratio: bytes_per_s / limit_bytes_per_s,
+            checked_limit_bytes_per_s: median(
+                runs.iter().filter_map(|run| run.limit.checked_bytes_per_s),
+            ),
             plain_write_bytes_per_s: median_by(runs, |run| run.limit.plain_write_bytes_per_s)?,
             latency_us,
             limit_latency_us,
