@@ -108,6 +108,10 @@ async fn a_directory_is_a_store() {
     let large = Bytes::from(vec![7_u8; (32 << 20) + 1]);
     store.put("c", large.clone()).await.unwrap();
     assert!(store.get_range("c", 1..1 << 20).await.unwrap() == large[1..1 << 20]);
+    // A shorter read gets the same buffer, and nothing of its former bytes.
+    let shorter = Bytes::from(vec![8_u8; 1_040_000]);
+    store.put("a", shorter.clone()).await.unwrap();
+    assert!(store.get_range("a", 0..1 << 20).await.unwrap() == shorter);
     store.put("b/x/y", "hello".into()).await.unwrap();
     store.put("a", Bytes::new()).await.unwrap();
     assert_eq!(store.list(9).await.unwrap(), ["a", "b/x/y", "c"]);

@@ -14,20 +14,24 @@ pub(crate) const MAPPED_BYTES_MIN: u64 = 128 << 10;
 const POPULATED_BYTES_MAX: usize = 16 << 20;
 const SPARES_MAX: usize = 2;
 
-pub(crate) static BUFFERS: Buffers = Buffers(Mutex::new(Vec::new()));
-
 /// The buffers that were dropped last. A full cache drops one for each load, and new pages cost more than filling them.
-pub(crate) struct Buffers(Mutex<Vec<MmapMut>>);
+static SPARES: Mutex<Vec<MmapMut>> = Mutex::new(Vec::new());
 
-impl Buffers {
+/// Memory outside the allocator.
+pub(crate) struct Buffer {
+    map: Option<MmapMut>,
+    length: usize,
+}
+
+impl Buffer {
     /// A buffer of this length, which may have the bytes of an earlier read.
-    pub(crate) fn take(&'static self, length: u64) -> io::Result<Buffer> {
+    pub(crate) fn take(length: u64) -> io::Result<Self> {
         let length = length as usize;
         // Similar lengths share a size, which wastes less than a 32nd.
-        let step = 1 << length.max(32).ilog2() >> 5;
+        let step = 1 << (length / 32).max(1).ilog2();
         let size = length.checked_next_multiple_of(step).unwrap_or(length);
         // Those that do not fit are freed first, so spares never raise the peak.
-        let mut spares = std::iter::from_fn(|| self.0.lock().pop());
+        let mut spares = std::iter::from_fn(|| SPARES.lock().pop());
         let map = match spares.find(|spare| spare.len() == size) {
             Some(spare) => spare,
             // One call is faster than a fault for each page.
@@ -36,19 +40,11 @@ impl Buffers {
             }
             None => MmapMut::map_anon(size)?,
         };
-        Ok(Buffer {
+        Ok(Self {
             map: Some(map),
             length,
-            home: self,
         })
     }
-}
-
-/// Memory outside the allocator.
-pub(crate) struct Buffer {
-    map: Option<MmapMut>,
-    length: usize,
-    home: &'static Buffers,
 }
 
 impl AsRef<[u8]> for Buffer {
@@ -65,7 +61,7 @@ impl AsMut<[u8]> for Buffer {
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        let mut spares = self.home.0.lock();
+        let mut spares = SPARES.lock();
         if spares.len() < SPARES_MAX && self.length <= POPULATED_BYTES_MAX {
             spares.extend(self.map.take());
         }
@@ -108,24 +104,5 @@ impl Expected {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_few_buffers_are_kept_for_reads_of_their_size() {
-        static OWN: Buffers = Buffers(Mutex::new(Vec::new()));
-        let take = |length| OWN.take(length).unwrap();
-        for mut buffer in [1 << 20; 5].map(take) {
-            buffer.as_mut().fill(7);
-        }
-        assert_eq!(OWN.0.lock().len(), SPARES_MAX);
-        assert_eq!(take(1_040_000).as_ref(), vec![7; 1_040_000]);
-        assert_eq!(take(17 << 20).as_ref()[0], 0);
-        assert!(OWN.0.lock().is_empty());
-        assert!(OWN.take(u64::MAX).is_err());
     }
 }

@@ -14,7 +14,7 @@ use tempfile::NamedTempFile;
 use tokio::sync::Semaphore;
 
 use crate::Error;
-use crate::buffer::{BUFFERS, Expected, MAPPED_BYTES_MIN};
+use crate::buffer::{Buffer, Expected, MAPPED_BYTES_MIN};
 
 /// A mount that hangs holds no more threads than this.
 const THREADS_MAX: usize = 64;
@@ -91,7 +91,7 @@ impl Directory {
                 return Ok(None);
             }
             if length >= MAPPED_BYTES_MIN {
-                let mut buffer = BUFFERS.take(length)?;
+                let mut buffer = Buffer::take(length)?;
                 file.read_exact_at(buffer.as_mut(), range.start)?;
                 return Ok(Some(Bytes::from_owner(buffer)));
             }

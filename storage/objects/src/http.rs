@@ -28,7 +28,7 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
-use crate::buffer::{BUFFERS, Expected, MAPPED_BYTES_MIN};
+use crate::buffer::{Buffer, Expected, MAPPED_BYTES_MIN};
 use crate::error::{Error, causes};
 use crate::stall::Watched;
 
@@ -225,7 +225,7 @@ async fn compare(mut body: Incoming, mut with: Comparison) -> Result<(), Fault> 
 async fn read(mut body: Incoming, bytes_max: u64) -> hyper::Result<Option<Bytes>> {
     let announced = body.size_hint().lower();
     if (MAPPED_BYTES_MIN..=bytes_max).contains(&announced)
-        && let Ok(mut buffer) = BUFFERS.take(announced)
+        && let Ok(mut buffer) = Buffer::take(announced)
     {
         let mut length = 0;
         while let Some(frame) = body.frame().await {
