@@ -310,11 +310,18 @@ impl Writer {
 /// Watches the catalogs after `quorum recover`. If that ran on a copy of the data directories, the former quorum still writes them.
 #[derive(Debug, Default)]
 pub struct Succession {
-    /// The newest catalog at the first look, and the end of the watch.
-    first: Option<(Option<Listed>, Moment)>,
+    /// The newest catalog at the first look, and how long to watch, in ms.
+    first: Option<(Option<Listed>, u64)>,
+    /// Since when the store has been in reach.
+    since: Option<Moment>,
 }
 
 impl Succession {
+    /// Restarts the time, because nobody writes catalogs while the store is out of reach.
+    pub fn interrupt(&mut self) {
+        self.since = None;
+    }
+
     /// Whether the former quorum is gone: no catalog has appeared since the first call, for 1.5 of its intervals.
     ///
     /// # Errors
@@ -326,8 +333,10 @@ impl Succession {
     ) -> Result<bool, TierError> {
         let now = host.moment();
         let newest = list(host).await?.pop();
-        if let Some((first, until)) = self.first {
-            return Ok(now >= until && (newest == first || is_on(Mutant::LiveQuorumSucceeded)));
+        let since = *self.since.get_or_insert(host.moment());
+        if let Some((first, wait_ms)) = self.first {
+            return Ok(now >= since.plus_millis(wait_ms)
+                && (newest == first || is_on(Mutant::LiveQuorumSucceeded)));
         }
         let mut interval_ms = own_interval_ms;
         if let Some(listed) = &newest
@@ -335,10 +344,7 @@ impl Succession {
         {
             interval_ms = interval_ms.max(catalog.interval_ms);
         }
-        self.first = Some((
-            newest,
-            host.moment().plus_millis(interval_ms.saturating_mul(3) / 2),
-        ));
+        self.first = Some((newest, interval_ms.saturating_mul(3) / 2));
         Ok(false)
     }
 }
@@ -421,6 +427,8 @@ mod tests {
                 is_due
             });
             assert_eq!(hourly, [false, false, !is_alive, !is_alive, !is_alive]);
+            succession.interrupt();
+            assert!(!run(succession.is_due(&host, 3_600_000)).unwrap());
         }
     }
 

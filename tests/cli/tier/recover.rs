@@ -186,10 +186,7 @@ fn a_recovered_quorum_goes_on_with_its_store() {
     .ok();
 
     let new = empty(dir.path(), "data");
-    until("there is a leader", || {
-        new.run("partition elect --unclean --offline --accept-data-loss");
-        new.json("topic describe t -o json")["partitions"][0]["leader"] == 1
-    });
+    reaches(&new, "local_start", 10);
     new.feed("produce t", lines(10..12));
     reaches(&new, "local_start", 12);
     assert_eq!(new.ok("consume t -e"), lines(0..12));

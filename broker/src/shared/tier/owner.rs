@@ -16,7 +16,8 @@ const UNCLAIMED: &str = "the store has no claim of this cluster: make sure that 
     that it is mounted, and that they may write to it";
 
 const INHERITED: &str = "the store belongs to the quorum before `quorum recover`, and is claimed if no catalog appears for 1.5 \
-    times `tier.catalog.interval`. If that quorum is certainly gone, `highwater tier recover --take-back` claims it at once";
+    times `tier.catalog.interval`. If this lasts longer, that quorum has written one: make sure that it is gone, and run \
+    `highwater tier recover --take-back`";
 
 /// How long the controller may take to claim a store before that is a problem.
 const CLAIM_WITHIN: Duration = Duration::from_secs(5);

@@ -107,6 +107,8 @@ async fn write(
         ..Catalog::of(&image, now)
     };
     add_ends(client, &image, &mut catalog).await;
+    // After the listing, so that a former owner never follows the catalog of its successor.
+    shared.tier.owner.look(host).await?;
     shared.tier.owner.confirm(host).await?;
     writer.write(host, &earlier, catalog).await?;
     if let Err(error) = catalog::prune(host, &earlier).await {

@@ -28,6 +28,9 @@ pub(super) async fn run(shared: Arc<Shared>) {
     let mut succession = Succession::default();
     loop {
         let seen = look(&shared, &mut succession, own.is_some()).await;
+        if seen != Ok(Standing::Inherited) {
+            succession.interrupt();
+        }
         let is_news = last.as_ref() != Some(&seen);
         match &seen {
             // Another owner may have changed the store in between, so every leader must audit it again.

@@ -167,15 +167,15 @@ async fn watch(
     owners: &[owner::Claim],
     interval: Duration,
 ) -> Result<(), Failure> {
+    if owners.iter().any(|claim| claim.is_suspension()) {
+        let message = "a cluster and its copy have both used the store, so its newest state may be the copy's";
+        return Err(Failure::new(Exit::Error, "store_in_use", message).hint(
+            "--force accepts that; to go back instead, move all objects away that were written since the copy started, also in `owners`"));
+    }
     let time = short_duration(interval * 3 / 2);
     note(format_args!(
         "watching the store for {time}, to be sure that its owner is gone; --force skips that"
     ));
-    if owners.iter().any(|claim| claim.is_suspension()) {
-        return Err(is_alive(
-            "a cluster and its copy have both used the store: remove the catalogs and objects written since the copy started",
-        ));
-    }
     let before = catalog::list(remote).await.map_err(of_store)?.pop();
     if owners
         .iter()

@@ -127,12 +127,10 @@ impl Plan {
         let offsets = offsets.map_err(|failure| failure.hint(STOP_CONSUMERS))?;
         groups::commit(admin, &offsets, patience).await?;
 
-        let fills = self
-            .found
-            .keys()
-            .filter_map(|(id, partition)| Some(self.fill(remote, locked.get(id)?, *partition)));
+        let fills = self.found.keys().filter_map(|(id, partition)| {
+            Some(self.fill(remote, cluster, locked.get(id)?, *partition))
+        });
         let lost: Vec<_> = stream::iter(fills).buffered(AT_ONCE).try_collect().await?;
-        check_owner(remote, cluster).await?;
         self.warnings.extend(lost.into_iter().flatten());
 
         for some in self.catalog.acls.chunks(100) {
@@ -174,6 +172,7 @@ impl Plan {
     async fn fill(
         &self,
         remote: &Remote,
+        cluster: ClusterId,
         topic: &TopicDescription,
         partition: PartitionId,
     ) -> Result<Option<String>, Failure> {
@@ -189,7 +188,12 @@ impl Plan {
         }
         let mut refill = Refill::new(key, copy);
         while end < copy.end {
-            end = append(refill.after(remote, end).await.map_err(of_store)?).await?;
+            let lost = refill.lost;
+            let batches = refill.after(remote, end).await.map_err(of_store)?;
+            if refill.lost > lost {
+                check_owner(remote, cluster).await?;
+            }
+            end = append(batches).await?;
         }
         if copy.start > Offset::ZERO {
             admin
