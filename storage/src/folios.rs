@@ -27,7 +27,7 @@ fn are_large_in(release: &str) -> bool {
     (numbers.next(), numbers.next()) >= (Some(6), Some(16))
 }
 
-/// The number of zeros to write after an append. They never pass the `allocated` space, so they need none.
+/// The number of zeros to write after an append. They never pass the `allocated` space.
 pub(crate) fn padding(append: &Range<usize>, allocated: usize) -> usize {
     let end = append.end.next_multiple_of(FOLIO_BYTES);
     let is_first = append.start.next_multiple_of(FOLIO_BYTES) < end;

@@ -62,6 +62,8 @@ pub(crate) enum Role {
 
 /// Runs as the child. A connection that the parent closed is the normal end.
 pub(crate) fn run_peer(args: &PeerArgs) -> Result<()> {
+    // Before the clock starts.
+    let payload = Payload::new(RECORD_BYTES);
     let socket = TcpStream::connect(args.connect).context("the bench is gone")?;
     socket.set_nodelay(true)?;
     let mut stream = match &args.tls {
@@ -76,7 +78,6 @@ pub(crate) fn run_peer(args: &PeerArgs) -> Result<()> {
     let outcome = match args.role {
         Role::Send => wait_for_go(&mut stream).and_then(|()| send(&mut stream, args.bytes)),
         Role::SendBatches => {
-            let payload = Payload::new(RECORD_BYTES);
             wait_for_go(&mut stream).and_then(|()| send_batches(&mut stream, payload, args.bytes))
         }
         Role::SendMap => {

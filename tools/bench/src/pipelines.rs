@@ -125,6 +125,13 @@ pub(crate) fn sink(scratch: &Scratch, bytes: u64) -> Result<Pipeline> {
 /// Bytes per second of `sink` with the work that no producer and broker can leave out: batches, checksums at both ends, and
 /// syncs in the background.
 pub(crate) fn checked_sink(scratch: &Scratch, bytes: u64) -> Result<f64> {
+    // Small writes stay in the processor's cache, and large ones make large folios.
+    let small = checked_sink_with(scratch, bytes, CHUNK_BYTES / 8)?;
+    Ok(small.max(checked_sink_with(scratch, bytes, CHUNK_BYTES)?))
+}
+
+fn checked_sink_with(scratch: &Scratch, bytes: u64, write_bytes: usize) -> Result<f64> {
+    let mut buffer = vec![0; write_bytes];
     let file = &scratch.allocated_file("sink", bytes)?;
     let mut peer = Peer::start(scratch, Role::SendBatches, bytes, None)?;
     let elapsed = thread::scope(|scope| {
@@ -137,11 +144,16 @@ pub(crate) fn checked_sink(scratch: &Scratch, bytes: u64) -> Result<f64> {
             }
             anyhow::Ok(())
         });
-        receive(&mut peer, bytes, |chunk, position| {
-            std::hint::black_box(crc32c::crc32c(chunk));
-            file.write_all_at(chunk, position)
-                .context("writing the file of the sink")
-        })?;
+        peer.go()?;
+        for position in (0..bytes).step_by(write_bytes) {
+            buffer.truncate(usize::try_from(bytes - position)?);
+            peer.stream()
+                .read_exact(&mut buffer)
+                .context("receiving from the peer")?;
+            std::hint::black_box(crc32c::crc32c(&buffer));
+            file.write_all_at(&buffer, position)
+                .context("writing the file of the sink")?;
+        }
         let elapsed = start.elapsed();
         drop(running);
         syncs.join().ok().context("the syncing thread panicked")??;

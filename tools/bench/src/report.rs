@@ -103,7 +103,7 @@ pub(crate) fn workload_text(report: &WorkloadReport) -> String {
     if let Some(checked) = report.checked_limit_bytes_per_s {
         let share = checked / report.limit_bytes_per_s;
         notes += &format!(
-            "With batches, checksums and background syncs, the bare stream has a ratio of {share:.2}.\n"
+            "With batches of 1 KiB records, checksums and background syncs, one bare stream has a ratio of {share:.2}.\n"
         );
     }
     if let Some(acls) = report.acls {
