@@ -89,7 +89,7 @@ fn only_force_takes_the_store_of_a_live_cluster_and_that_can_be_undone() {
     upload(&live, dir.path());
     live.ok("group reset billing --topic t --to 4 -y");
     drill(&staging, |report| report["groups"] == json!(["billing"]));
-    staging.refuses("tier recover", 1, "is alive");
+    staging.refuses("tier recover --give-up", 1, "is alive");
     staging.refuses("tier recover --take-back", 1, "never owned");
     assert_eq!(
         fs::read_dir(dir.path().join("store/owners"))
@@ -214,8 +214,14 @@ fn a_recovery_does_not_give_up_a_copy_that_is_out_of_reach() {
     fs::rename(&objects, dir.path().join("away")).unwrap();
 
     let new = empty(dir.path(), "new");
-    new.refuses("tier recover", 1, "restore their objects, or add --force");
+    new.refuses("tier recover --force", 1, "or add --give-up");
     fs::rename(dir.path().join("away"), &objects).unwrap();
     new.ok("tier recover");
     assert_eq!(new.ok("consume t -e"), lines(0..10));
+
+    drop(new);
+    fs::remove_dir_all(&objects).unwrap();
+    let last = empty(dir.path(), "last");
+    last.run("tier recover --force --give-up")
+        .exits_with(2, "has lost its manifest");
 }

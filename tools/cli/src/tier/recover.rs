@@ -36,14 +36,17 @@ pub(super) struct RecoverArgs {
     /// Show what would come back, without changing anything. Safe on the store of a live cluster
     #[arg(long)]
     dry_run: bool,
-    /// Take the store at once, even from a live cluster, and give up the records of damaged manifests
+    /// Take the store at once, even from a live cluster
     #[arg(long)]
     force: bool,
+    /// Go on despite missing or damaged manifests, and lose their records permanently
+    #[arg(long)]
+    give_up: bool,
     /// Give groups their newest offsets, although they may skip work whose results were not uploaded
     #[arg(long)]
     newest_offsets: bool,
     /// Undo a recovery by another cluster: only make this one the owner of its store again
-    #[arg(long, conflicts_with_all = ["dry_run", "force", "newest_offsets"])]
+    #[arg(long, conflicts_with_all = ["dry_run", "force", "give_up", "newest_offsets"])]
     take_back: bool,
 }
 
@@ -101,10 +104,10 @@ pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
     let done = async {
         plan.survey(&remote, args).await?;
         check_owner(&remote, cluster).await?;
-        if !args.force && plan.found.values().any(|found| found.gives_up) {
+        if !args.give_up && plan.found.values().any(|found| found.gives_up) {
             let message = "the newest manifests of some partitions cannot be used, and their records would be deleted";
             return Err(Failure::error(message)
-                .hint("--dry-run names them: restore their objects, or add --force"));
+                .hint("--dry-run names them: restore their objects, or add --give-up"));
         }
         plan.write(&remote, cluster).await
     };
