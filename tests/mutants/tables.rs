@@ -280,6 +280,7 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         VanishedMountWritten | VanishedMountClaimed => {
             &["a_mount_that_has_vanished_is_neither_claimed_nor_written_to"]
         }
+        FormerOwnerHidesCatalog => &["a_former_owner_writes_no_catalog_during_its_recovery"],
         PurgeMissesLateUploads => &["an_upload_that_lands_after_the_deletion_is_purged_too"],
         KafkaTiersToDataDirectory => &["kafkas_name_does_not_tier_into_the_data_directory"],
         FetchSessionSkipsLoad => &["a_load_wakes_a_fetch_session"],

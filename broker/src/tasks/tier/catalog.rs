@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use crate::api::cluster_client::ClusterClient;
+use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -140,11 +141,14 @@ async fn add_ends(client: &ClusterClient, image: &ClusterImage, catalog: &mut Ca
 /// Whether this cluster's catalog may become the newest. It must not hide the topics of a cluster that it has not recovered.
 async fn may_follow(shared: &Shared, earlier: &[Listed]) -> Result<bool, TierError> {
     let image = shared.metadata.image();
-    if earlier.iter().any(|one| one.cluster == shared.cluster_id) {
+    let is_own = |one: &Listed| one.cluster == shared.cluster_id;
+    if earlier.last().is_none_or(is_own)
+        || (is_on(Mutant::FormerOwnerHidesCatalog) && earlier.iter().any(is_own))
+    {
         return Ok(true);
     }
     let is_empty = image.topics().all(|topic| is_internal(topic.name.as_str()));
-    if !earlier.is_empty() && (is_empty || image.topics().any(|topic| topic.is_being_recovered())) {
+    if is_empty || image.topics().any(|topic| topic.is_being_recovered()) {
         return Ok(false);
     }
     for listed in earlier.iter().rev() {
@@ -233,4 +237,44 @@ async fn groups_of(client: &ClusterClient, node: NodeId) -> (Vec<m::OffsetFetchG
         );
     }
     (found, is_complete)
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::ids::{ClusterId, QuorumGeneration};
+    use highwater_tier::owner::Claim;
+
+    use super::*;
+    use crate::EmbeddedBroker;
+    use crate::api::test_requests::create_topic;
+
+    #[tokio::test]
+    async fn a_former_owner_writes_no_catalog_during_its_recovery() {
+        const DEADLINE: Duration = Duration::from_secs(60);
+        let broker = EmbeddedBroker::start().await.unwrap();
+        let shared = broker.running().shared();
+        let (host, mut listed) = (&*shared.tier.any_host, Vec::<Listed>::new());
+        for (number, cluster) in [(1, shared.cluster_id), (2, ClusterId::from_bytes([7; 16]))] {
+            assert!(may_follow(shared, &listed).await.unwrap());
+            let claim = Claim {
+                number,
+                cluster,
+                generation: QuorumGeneration::ZERO,
+            };
+            let empty = Catalog::of(&ClusterImage::default(), shared.clock.now());
+            let mut writer = Writer::new(host, claim);
+            writer.write(host, &listed, empty).await.unwrap();
+            listed = catalog::list(host).await.unwrap();
+        }
+        assert!(!may_follow(shared, &listed).await.unwrap());
+
+        let lock = m::RECOVERY_ID.to_string();
+        let request = create_topic("t", 1, &[(m::RESTORE_ID, lock.as_str())]);
+        let created = shared.controller_client.call(request, DEADLINE);
+        created.await.unwrap();
+        let exists = |image: &ClusterImage| image.topic("t").is_some();
+        assert!(shared.metadata.wait_for(exists, DEADLINE).await);
+        assert!(!may_follow(shared, &listed).await.unwrap());
+        broker.shutdown().await.unwrap();
+    }
 }

@@ -98,7 +98,10 @@ impl Plan {
         let (admin, patience) = (&remote.admin, remote.patience);
         let existing = admin.list_topics().await?;
         let mut locked = BTreeMap::new();
-        for topic in &self.catalog.topics {
+        // Only the lock of a recovery holds catalogs back, so topics with that of a restore come last.
+        let mut topics: Vec<_> = self.catalog.topics.iter().collect();
+        topics.sort_by_key(|topic| topic.setting(RESTORE_ID).is_some());
+        for topic in topics {
             if existing.iter().all(|one| one.topic_id != topic.id) {
                 self.create(remote, topic, false).await?;
             }
