@@ -12,7 +12,7 @@ use object_store::{GetOptions, ObjectStoreExt as _};
 
 use crate::Error;
 use crate::buffer::Expected;
-use crate::http::{BytesMax, Comparison};
+use crate::http::{BytesMax, Comparison, Page};
 use crate::location::NAME_BYTES_MAX;
 use crate::providers::Client;
 
@@ -75,6 +75,7 @@ impl Bucket {
         let prefix = Some(below.as_str()).filter(|prefix| !prefix.is_empty());
         let (mut names, mut empty_pages) = (BTreeMap::new(), 0);
         let mut options = PaginatedListOptions::default();
+        options.extensions.insert(Page);
         while empty_pages < EMPTY_PAGES_MAX {
             let page = of_bucket(self.client.list_paginated(prefix, options.clone()).await)?;
             let before = names.len();

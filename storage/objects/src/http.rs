@@ -46,6 +46,10 @@ pub(crate) struct Comparison {
     pub(crate) is_same: Arc<AtomicBool>,
 }
 
+/// The extension of a request for a page of a listing.
+#[derive(Clone, Copy)]
+pub(crate) struct Page;
+
 type Sender = SendRequest<HttpRequestBody>;
 
 /// An [`Error`] is final. Anything else is a fault of the connection, and worth a retry.
@@ -107,6 +111,7 @@ impl Http {
     ) -> Result<HttpResponse, Fault> {
         let uri = request.uri().clone();
         let bytes_max = request.extensions().get::<BytesMax>().copied();
+        let is_page = request.extensions().get::<Page>().is_some();
         let comparison = request.extensions_mut().remove::<Comparison>();
         *request.uri_mut() = uri
             .path_and_query()
@@ -140,6 +145,7 @@ impl Http {
             Some(comparison) => compare(body, comparison).await.map(|()| Bytes::new())?,
             None => read(body, bytes_max).await?.ok_or(excess)?,
         };
+        let body = if is_page { escape_keys(&body) } else { body };
         // After a refusal, the server may not have read all of the request.
         if head.status.is_success() {
             self.idle.lock().push((origin.to_owned(), sender));
@@ -188,6 +194,23 @@ impl Http {
         let stream = stream.map_err(|error| handshake_fault(host, error))?;
         Ok(Box::new(stream))
     }
+}
+
+/// The library refuses a whole page if one key has a part that is empty, `.` or `..`, so such parts are percent-encoded.
+fn escape_keys(page: &[u8]) -> Bytes {
+    let mut escaped = String::with_capacity(page.len());
+    for text in String::from_utf8_lossy(page).split_inclusive("<Key>") {
+        let (key, rest) = text.split_at(text.find("</Key>").unwrap_or(0));
+        for part in key.split_inclusive('/') {
+            if matches!(part.trim_end_matches('/'), "" | "." | "..") {
+                escaped.push_str(&part.replace('.', "%2E").replace('/', "%2F"));
+            } else {
+                escaped.push_str(part);
+            }
+        }
+        escaped.push_str(rest);
+    }
+    escaped.into()
 }
 
 fn handshake_fault(host: &str, error: io::Error) -> Fault {

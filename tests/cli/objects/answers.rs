@@ -132,7 +132,9 @@ async fn a_listing_is_sorted_and_ends() {
     let store = answering(&pages).await;
     assert_eq!(store.list(9).await.unwrap(), ["a", "c"]);
     assert_eq!(store.list(1).await.unwrap(), ["c"]);
-    let store = answering(&[page(&["p/../a"], "")]).await;
+    let store = answering(&[page(&["p/../a", "p/a//b", "p/c"], "")]).await;
+    assert_eq!(store.list(9).await.unwrap(), ["%2E%2E%2Fa", "a/%2Fb", "c"]);
+    let store = answering(&[page(&["p/a&#9;b"], "")]).await;
     assert_says(&store.list(9).await.unwrap_err(), "remove that object");
     let long = "x".repeat(100_000);
     for reply in [
