@@ -57,10 +57,13 @@ fn store_problem(shared: &Shared, is_needed: bool) -> Option<String> {
 
 pub(super) fn scrape(shared: &Shared) -> TierScrape {
     let (tier, keepers, now) = (&shared.tier, shared.tier.keepers(), shared.clock.now());
+    let image = shared.metadata.image();
+    let recovering = image.topics().filter(|topic| topic.is_being_recovered());
     let mut scrape = TierScrape {
         counts: tier.any_host.store.counts(),
         is_failing: store_problem(shared, !keepers.is_empty()).is_some(),
         is_owned_elsewhere: tier.owner.is_owned_elsewhere(),
+        recovering_topics: recovering.count() as u64,
         cache_bytes: tier.reads.cache.bytes(),
         ..TierScrape::default()
     };

@@ -134,6 +134,7 @@ fn an_interrupted_recovery_is_continued() {
     first.wait().unwrap();
     until("it is reported", || {
         new.run("tier status").stderr.contains("topics are locked")
+            && new.run("doctor -o json").stdout.contains("1 locked topic")
     });
     new.ok("quota set --for-client highwater-cli produce-bytes=1GiB");
     new.ok("tier recover");

@@ -9,6 +9,7 @@ use highwater_broker::EmbeddedBroker;
 use highwater_client::{NewTopic, ProducerRecord, TierReplica};
 use highwater_config::BrokerConfig;
 use highwater_diagnosis::Survey;
+use highwater_protocol::messages::{RECOVERY_ID, RESTORE_ID};
 use highwater_tests::command_line::run_command;
 use highwater_tests::rot::files;
 use tempfile::TempDir;
@@ -94,6 +95,19 @@ async fn two_clusters_are_given_one_store() {
     broker.restart().await.unwrap();
     patient.operator.sees_cured("tier-owned-elsewhere").await;
     upload(&patient, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_has_left_a_topic_locked() {
+    let (_broker, patient) = Patient::start(|_| {}).await;
+    let operator = &patient.operator;
+    let locked = orders().config(RESTORE_ID, RECOVERY_ID.to_string());
+    patient.create(locked).await;
+    let finding = operator.finds("tier-recovering", "1 locked topic").await;
+    operator
+        .follows(&finding, "highwater topic delete TOPIC", &[ORDERS])
+        .await;
+    operator.sees_cured("tier-recovering").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

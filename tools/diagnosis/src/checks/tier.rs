@@ -8,7 +8,7 @@ use crate::check::{Check, Judge, Seen, Severity, WARNING, alert, despite};
 use crate::finding::Subject;
 use crate::survey::tiers::is_owned_elsewhere;
 use crate::survey::{Part, Survey};
-use crate::text::{argument, bytes, short_duration};
+use crate::text::{argument, bytes, count, short_duration};
 
 /// Uploads that are this late are a finding.
 const OVERDUE_SECONDS: f64 = 600.0;
@@ -51,6 +51,15 @@ pub(super) const CHECKS: &[Check] = &[
                 ))
             })
         }),
+        ..TIER
+    },
+    Check {
+        code: "tier-recovering",
+        title: "A recovery from the store is not complete",
+        meaning: "Its topics refuse producers and consumers, and the cluster writes no catalog.",
+        remedy: "Unless it is still running, continue it with `highwater tier recover`. To give it up, run `highwater topic delete TOPIC` for each locked topic, which keeps its objects for another cluster.",
+        see: Some("TIERED-STORAGE.md#recovery"),
+        judge: Judge::Survey(|survey| despite(of_brokers(survey, recovering)?, survey.loads_gap())),
         ..TIER
     },
     Check {
@@ -131,6 +140,12 @@ fn failing(survey: &Survey, node: NodeId, broker: &DescribeTierResponse) -> Opti
     let why = broker.store_problem.as_deref().or(of_replica)?;
     let text = format!("cannot use the store: {why}{}", room(survey, node));
     Some(Seen::broker(node, &text))
+}
+
+fn recovering(survey: &Survey, node: NodeId, _: &DescribeTierResponse) -> Option<Seen> {
+    let reading = survey.loads.get(&node)?.as_ref().ok()?;
+    let topics = count(reading.present("tier_recovering_topics")?, "locked topic");
+    Some(Seen::broker(node, &format!("reports {topics}")))
 }
 
 fn behind(survey: &Survey, node: NodeId, broker: &DescribeTierResponse) -> Option<Seen> {

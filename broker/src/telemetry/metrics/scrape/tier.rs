@@ -26,6 +26,7 @@ pub(crate) struct TierScrape {
     pub(crate) counts: TierCounts,
     pub(crate) is_failing: bool,
     pub(crate) is_owned_elsewhere: bool,
+    pub(crate) recovering_topics: u64,
     pub(crate) cache_bytes: u64,
     pub(crate) stored_bytes: u64,
     pub(crate) pending_bytes: u64,
@@ -44,6 +45,8 @@ impl TierScrape {
             help,
             u64::from(self.is_owned_elsewhere),
         )?;
+        let help = "Topics that are locked until a recovery from the store is complete";
+        encoder.gauge("tier_recovering_topics", help, self.recovering_topics)?;
         let help = "Memory for records that were read from the store";
         encoder.gauge("tier_cache_bytes", help, self.cache_bytes)?;
         let help = "Bytes in the store, of the partitions that this broker leads";
