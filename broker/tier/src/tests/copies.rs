@@ -82,6 +82,22 @@ fn a_copy_is_replaced_from_another_log_but_not_while_that_is_filled() {
 }
 
 #[test]
+fn a_shorter_log_replaces_a_copy_unless_the_topic_is_paused() {
+    let lost = compacted(Fixture::new(), 20);
+    lost.upload();
+    let it = lost.successor();
+    it.replica.lead(2, &[1], 1);
+    let it = compacted(it, 5);
+    it.configure(|config| config.tiered = Tiered::Paused);
+    it.host.set_pointer(&lost.pointer());
+    it.assert_swept();
+    assert_eq!(it.pointer(), lost.pointer());
+    it.configure(|config| config.tiered = Tiered::On);
+    it.upload();
+    it.assert_stores_log();
+}
+
+#[test]
 fn a_lost_copy_is_written_again() {
     let mut it = compacted(Fixture::new(), 30);
     it.upload();
