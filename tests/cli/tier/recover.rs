@@ -1,5 +1,8 @@
 //! A cluster comes back from its store, and a drill leaves a live one alone.
 
+use highwater_protocol::ids::{ClusterId, QuorumGeneration};
+use highwater_tests::command_line::run_command;
+
 use super::*;
 
 const CATALOGS: &str = "tier.catalog.interval=1s";
@@ -110,8 +113,8 @@ fn only_force_takes_the_store_of_a_live_cluster_and_that_can_be_undone() {
     live.ok("tier check --deep");
 }
 
-#[test]
-fn an_interrupted_recovery_is_continued() {
+/// An empty cluster whose quota slows the recovery of the 24 records of a compacted topic.
+fn throttled() -> (TempDir, Broker) {
     let dir = tempfile::tempdir().unwrap();
     let old = empty(dir.path(), "old");
     old.ok(&format!("{CREATE} -c cleanup.policy=compact"));
@@ -126,6 +129,29 @@ fn an_interrupted_recovery_is_continued() {
 
     let new = empty(dir.path(), "new");
     new.ok("quota set --for-client highwater-cli produce-bytes=100KiB");
+    (dir, new)
+}
+
+#[test]
+fn a_recovery_takes_no_vanished_mount_for_lost_keys() {
+    let (dir, new) = throttled();
+    let (store, away) = (dir.path().join("store"), dir.path().join("away"));
+    let mut command = new.command("tier recover --force");
+    let first = std::thread::spawn(move || run_command(&mut command, b""));
+    until("the topic exists", || {
+        len(&new.json("topic list -o json")) == 1
+    });
+    fs::rename(&store, &away).unwrap();
+    new.ok("quota set --for-client highwater-cli produce-bytes=1GiB");
+    first.join().unwrap().fails_with(1, "this cluster's claim");
+    fs::rename(&away, &store).unwrap();
+    new.ok("tier recover");
+    assert_eq!(new.ok("consume t -e").lines().count(), 24);
+}
+
+#[test]
+fn an_interrupted_recovery_is_continued() {
+    let (_dir, new) = throttled();
     let mut first = new.start_printing("tier recover --force");
     until("the topic exists", || {
         len(&new.json("topic list -o json")) == 1
@@ -149,9 +175,14 @@ fn an_owner_that_has_not_recovered_the_topics_does_not_hide_them() {
     upload(&old, dir.path());
     drill(&old, |report| report["topics"][0]["name"] == "t");
     drop(old);
-    fs::remove_dir_all(dir.path().join("store/owners")).unwrap();
 
-    let hasty = empty(dir.path(), "hasty");
+    let (hasty, owners) = (empty(dir.path(), "hasty"), dir.path().join("store/owners"));
+    let nobody = ClusterId::from_bytes([0; 16]);
+    let suspension = format!("000002.{nobody}.{}", QuorumGeneration::ZERO);
+    fs::write(owners.join(suspension), "").unwrap();
+    hasty.refuses("tier recover", 1, "a cluster and its copy");
+
+    fs::remove_dir_all(owners).unwrap();
     hasty.ok(CREATE);
     until("it is reported", || {
         hasty

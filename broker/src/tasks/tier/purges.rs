@@ -70,9 +70,9 @@ pub(super) async fn run(shared: Arc<Shared>) {
 
 #[cfg(test)]
 mod tests {
-    use highwater_protocol::ids::PartitionId;
+    use highwater_protocol::ids::{ClusterId, PartitionId, QuorumGeneration};
     use highwater_protocol::messages::{DeleteTopicsRequest, TierObject};
-    use highwater_tier::names;
+    use highwater_tier::{names, owner};
 
     use super::*;
     use crate::EmbeddedBroker;
@@ -125,6 +125,21 @@ mod tests {
             .metadata
             .wait_for(|image| image.tier_purges().next().is_none(), 3 * INTERVAL);
         assert!(!is_forgotten.await);
+
+        // The next purge is an hour away. A suspension resets the times, and in a private store the first one is due at once.
+        host.put(&name, Vec::new()).await.unwrap();
+        let (nobody, began) = (ClusterId::from_bytes([0; 16]), Instant::now());
+        while path.exists() {
+            assert!(began.elapsed() < DEADLINE);
+            owner::take_over(&*host, nobody, QuorumGeneration::ZERO)
+                .await
+                .unwrap();
+            let refusal = host.confirm_owner().await.unwrap_err().to_string();
+            assert!(refusal.contains("stop the copy"), "{refusal}");
+            sleep(2 * INTERVAL).await;
+            shared.tier.owner.take_over(&host).await.unwrap();
+            sleep(2 * INTERVAL).await;
+        }
 
         host.put(&name, Vec::new()).await.unwrap();
         drop((shared, host));
