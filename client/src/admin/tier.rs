@@ -1,14 +1,12 @@
 //! Tiered storage: its state, checks and repairs.
 
-use std::time::Duration;
-
 use highwater_protocol::ids::{NodeId, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{
     self as m, DescribeTierResponse, DropTierPartition, TierAction, TierCheck,
 };
 
+use super::Admin;
 use super::offsets::topic_name;
-use super::{Admin, ClusterDescription, PerBroker};
 use crate::error::AdminError;
 
 impl Admin {
@@ -26,20 +24,6 @@ impl Admin {
     ) -> Result<DescribeTierResponse, AdminError> {
         self.ask_broker(node, &m::DescribeTierRequest { topic_id })
             .await
-    }
-
-    /// [`Self::describe_tier`] of all brokers of `cluster`, including fenced ones. Each has `timeout` to respond.
-    ///
-    /// # Cancel safety
-    /// Dropping the future only discards the responses.
-    pub async fn describe_tiers(
-        &self,
-        cluster: &ClusterDescription,
-        topic_id: Option<TopicId>,
-        timeout: Duration,
-    ) -> PerBroker<DescribeTierResponse> {
-        let request = m::DescribeTierRequest { topic_id };
-        self.ask_each(cluster, request, timeout).await
     }
 
     /// Has the leader check all objects of a partition, and treat their faults as `action` says. With `deep` it reads every
