@@ -75,16 +75,6 @@ async fn assert_reads(client: &Client, numbers: Range<u64>) {
     );
 }
 
-/// Takes the store away, or brings it back.
-fn toggle_store(dir: &Path) {
-    let (store, away) = (dir.join("store"), dir.join("away"));
-    if !away.exists() {
-        std::fs::write(&away, "not a directory").unwrap();
-    }
-    let (here, exchange) = (rustix::fs::CWD, rustix::fs::RenameFlags::EXCHANGE);
-    rustix::fs::renameat_with(here, &store, here, &away, exchange).unwrap();
-}
-
 /// The folder with the objects of the partition.
 async fn folder(client: &Client, dir: &Path) -> PathBuf {
     let topic = client.admin().describe_topic(TOPIC).await.unwrap();

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use highwater_client::{NodeId, PartitionId, TierAction};
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_security::Secret;
 use highwater_tests::embedded::{
@@ -10,10 +11,11 @@ use highwater_tests::embedded::{
 };
 use highwater_tests::health::{Health, index};
 use highwater_tests::http::metric;
-use highwater_tests::tier::{until_evicted, until_replicas};
-use highwater_tests::waiting::{DEADLINE, eventually, until_topic};
+use highwater_tests::raw::RawClient;
+use highwater_tests::tier::{toggle_store, until_evicted, until_replicas};
+use highwater_tests::waiting::{DEADLINE, eventually, retry, until_topic};
 
-use super::{TOPIC, assert_reads, folder, start, tiered, toggle_store, use_store, write};
+use super::{TOPIC, assert_reads, folder, start, tiered, use_store, write};
 
 fn bytes_in(folder: &Path) -> u64 {
     let files = std::fs::read_dir(folder).unwrap().flatten();
@@ -136,7 +138,7 @@ async fn retention_and_deletion_reach_the_store() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_that_is_down_stops_neither_a_start_nor_producers() {
+async fn a_store_that_is_down_stops_producers_only_when_the_disk_is_full() {
     let (dir, mut broker, client) = start(&[]).await;
     let admin = client.admin();
     write(&client, 0..100).await;
@@ -144,6 +146,19 @@ async fn a_store_that_is_down_stops_neither_a_start_nor_producers() {
     toggle_store(dir.path());
     broker.restart().await.unwrap();
     write(&client, 100..300).await;
+
+    let topic = admin.describe_topic(TOPIC).await.unwrap().topic_id;
+    broker.configure(|config| config.storage.min_free_bytes = 1 << 50);
+    broker.restart().await.unwrap();
+    let mut raw = RawClient::hello(broker.address());
+    let message = retry("the full disk is reported", || {
+        match raw.offer(topic, PartitionId::ZERO, b"refused").unwrap_err() {
+            refused if refused.code == ErrorCode::DiskFull => Ok(refused.message),
+            other => Err(other),
+        }
+    });
+    drop(raw);
+    assert!(message.contains("storage.min.free.bytes"), "{message}");
     let is_failing = || metric::<u64>(broker.admin_address(), "tier_store_failing");
     eventually("it is reported", || async { is_failing().await == Some(1) }).await;
     until_replicas(&admin, TOPIC, |one| {
@@ -155,6 +170,10 @@ async fn a_store_that_is_down_stops_neither_a_start_nor_producers() {
     until_evicted(&admin, TOPIC, 300).await;
     assert_eq!(is_failing().await, Some(0));
     assert_reads(&client, 0..300).await;
+    broker.configure(|config| config.storage.min_free_bytes = 0);
+    broker.restart().await.unwrap();
+    write(&client, 300..310).await;
+    assert_reads(&client, 0..310).await;
     broker.shutdown().await.unwrap();
 }
 

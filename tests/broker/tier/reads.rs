@@ -1,10 +1,10 @@
 //! Clients notice nothing of an eviction.
 
-use highwater_client::{Offset, OffsetSpec, PartitionId, Timestamp};
+use highwater_client::{Offset, OffsetSpec, PartitionId, ProducerRecord, Timestamp};
 use highwater_tests::embedded::kill_and_restart;
 use highwater_tests::tier::until_evicted;
 
-use super::{TOPIC, assert_reads, start, write};
+use super::{TOPIC, assert_reads, start, value, write};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lookups_and_trims_cover_both_tiers() {
@@ -35,4 +35,24 @@ async fn lookups_and_trims_cover_both_tiers() {
         }
         assert_reads(&client, start..250).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn aborted_records_stay_hidden_after_their_eviction() {
+    let (_dir, broker, client) = start(&[]).await;
+    let mut producer = client.transactional("writer").build().await.unwrap();
+    for (number, commits) in [(0, true), (99, false), (1, true)] {
+        let transaction = producer.begin().await.unwrap();
+        let record = ProducerRecord::new(TOPIC, value(number));
+        transaction.send(record).await.unwrap();
+        if commits {
+            transaction.commit().await.unwrap();
+        } else {
+            transaction.abort().await.unwrap();
+        }
+    }
+    // Three records and their markers.
+    until_evicted(&client.admin(), TOPIC, 6).await;
+    assert_reads(&client, 0..2).await;
+    broker.shutdown().await.unwrap();
 }

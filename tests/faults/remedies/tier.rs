@@ -12,6 +12,7 @@ use highwater_diagnosis::Survey;
 use highwater_protocol::messages::{RECOVERY_ID, RESTORE_ID};
 use highwater_tests::command_line::run_command;
 use highwater_tests::rot::files;
+use highwater_tests::tier::toggle_store;
 use tempfile::TempDir;
 
 use super::{MINUTE_MS, Patient};
@@ -62,18 +63,14 @@ async fn upload(patient: &Patient, end: u64) {
 async fn the_store_goes_away_and_comes_back() {
     let (dir, _broker, patient) = start().await;
     patient.is_well().await;
-    let (store, away) = (dir.path().join("store"), dir.path().join("away"));
-    fs::write(&away, "not a directory").unwrap();
-    let (here, exchange) = (rustix::fs::CWD, rustix::fs::RenameFlags::EXCHANGE);
-    let swap = || rustix::fs::renameat_with(here, &store, here, &away, exchange).unwrap();
-    swap();
+    toggle_store(dir.path());
     patient.write("orders", 1).await;
     let finding = patient
         .operator
         .finds("tier-store-failing", "Its disk has")
         .await;
     finding.advises("Bring the store back");
-    swap();
+    toggle_store(dir.path());
     patient.operator.sees_cured("tier-store-failing").await;
     reaches(&patient, |one| one.stored_end.get() == 2).await;
 }

@@ -1,4 +1,6 @@
-//! Waiting for tiered storage.
+//! Waiting for tiered storage, and outages of its store.
+
+use std::path::Path;
 
 use highwater_client::{Admin, TierReplica};
 
@@ -25,4 +27,14 @@ pub async fn until_replicas(admin: &Admin, topic: &str, is_so: impl Fn(&TierRepl
 /// Waits until no replica of a topic has records before `end` on its disk.
 pub async fn until_evicted(admin: &Admin, topic: &str, end: u64) {
     until_replicas(admin, topic, |replica| replica.local_start.get() >= end).await;
+}
+
+/// Takes the folder `store` of `dir` away, or brings it back.
+pub fn toggle_store(dir: &Path) {
+    let (store, away) = (dir.join("store"), dir.join("away"));
+    if !away.exists() {
+        std::fs::write(&away, "not a directory").expect("a file is written");
+    }
+    let (here, exchange) = (rustix::fs::CWD, rustix::fs::RenameFlags::EXCHANGE);
+    rustix::fs::renameat_with(here, &store, here, &away, exchange).expect("the store exists");
 }

@@ -72,6 +72,24 @@ fn readers_share_loads_and_only_sequential_ones_read_ahead() {
 }
 
 #[test]
+fn a_cold_read_takes_two_gets_besides_those_of_the_manifest() {
+    let (mut it, cache) = evicted(1 << 20);
+    trips(&it, &cache, [(55, 56)]);
+    assert_eq!(it.host.world().gets, 2, "an index and a block");
+
+    let pages = it.manifest().pages.len();
+    assert!(pages > 0);
+    it.restart();
+    it.host.world().gets = 0;
+    trips(&it, &Cache::new(cache.limits), [(55, 56)]);
+    assert_eq!(
+        it.host.world().gets,
+        3 + pages,
+        "also the head and its pages"
+    );
+}
+
+#[test]
 fn more_readers_than_blocks_all_get_their_records() {
     let (it, cache) = evicted(4000);
     trips(&it, &cache, (0..200).map(|at| (at, 200.min(at + 10))));
