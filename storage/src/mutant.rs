@@ -151,6 +151,8 @@ highwater_protocol::mutants! {
     SlowCommitBlocksCaller,
     /// The file of a deleted segment is shortened while it is mapped.
     MappedFileShrunk,
+    /// Deleted segments are freed at a fixed pace, however many of them wait.
+    FreeingFallsBehind,
     /// The file of a deleted segment is shortened although it has another name.
     LinkedFileShrunk,
     /// A log is created without a fence: replay writes the entries of its predecessor into it.

@@ -20,8 +20,10 @@ use crate::segment::Segment;
 /// A socket may still refer to pages of the file, and a cut inside a folio would zero its rest. This is a multiple of the
 /// largest folio where pages have 4 KiB.
 const STEP_BYTES: u64 = 4 << 20;
-/// The pause after a step, as a multiple of its duration.
+/// The longest pause after a step, as a multiple of its duration.
 const PAUSE: u32 = 3;
+/// The pause while logs wait for their turn to be synced.
+const SYNCS_PASS: Duration = Duration::from_millis(2);
 /// A stop of the engine waits for a pause.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// The longest time for which a deleted segment keeps its space.
@@ -49,6 +51,31 @@ pub fn keep_whole(file: &File) -> io::Result<()> {
         Some(Err(_)) => HAS_UNLOCKED_MAP.store(true, Ordering::SeqCst),
     }
     Ok(())
+}
+
+/// How far a file is from being freed at once, in percent: the less slack, the faster the steps. At a fixed pace they would
+/// fall behind a fast producer.
+#[derive(Debug, Clone, Copy)]
+struct Slack(u32);
+
+impl Slack {
+    fn of(age: Duration, files_waiting: usize) -> Self {
+        if is_on(Mutant::FreeingFallsBehind) {
+            return Self(100);
+        }
+        let by_age = 100 * age.as_millis() / KEPT_MAX.as_millis();
+        let used = by_age.max((100 * files_waiting / FILES_MAX) as u128);
+        Self(100 - used.min(100) as u32)
+    }
+
+    /// Whether the next step can wait until the disk has caught up with the syncs.
+    fn lets_syncs_pass(self) -> bool {
+        self.0 > 25
+    }
+
+    fn pause_after(self, step: Duration) -> Duration {
+        (step * PAUSE).min(PAUSE_MAX) * self.0 / 100
+    }
 }
 
 /// The file of a deleted segment.
@@ -79,8 +106,11 @@ impl Deleted {
     pub(crate) fn free(self, shared: &Shared) {
         while self.since.elapsed() < KEPT_MAX && self.has_room() && !shared.shrink.is_stopped() {
             let began = Instant::now();
-            if self.step() {
-                std::thread::sleep((began.elapsed() * PAUSE).min(PAUSE_MAX));
+            let slack = Slack::of(self.since.elapsed(), shared.shrink.len());
+            if slack.lets_syncs_pass() && shared.flush.has_requests() {
+                std::thread::sleep(SYNCS_PASS);
+            } else if self.step() {
+                std::thread::sleep(slack.pause_after(began.elapsed()));
             } else if self.since.elapsed() < GRACE || self.segment.strong_count() > 0 {
                 std::thread::sleep(PAUSE_MAX);
             } else {
@@ -166,6 +196,19 @@ mod tests {
             assert!(began.elapsed() < KEPT_MAX, "the file is not shrunk");
             std::thread::sleep(PAUSE_MAX);
         }
+    }
+
+    #[test]
+    fn steps_speed_up_as_files_age_or_pile_up() {
+        let pace = |age, files| {
+            let slack = Slack::of(age, files);
+            let pause = slack.pause_after(Duration::from_millis(4));
+            (slack.lets_syncs_pass(), pause.as_millis())
+        };
+        assert_eq!(pace(Duration::ZERO, 0), (true, 12));
+        assert_eq!(pace(KEPT_MAX / 2, 1), (true, 6));
+        assert_eq!(pace(GRACE, FILES_MAX * 3 / 4), (false, 3));
+        assert_eq!(pace(KEPT_MAX * 2, 0), (false, 0));
     }
 
     #[test]

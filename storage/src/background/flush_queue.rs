@@ -110,6 +110,11 @@ pub(crate) struct FlushQueue {
 }
 
 impl FlushQueue {
+    /// Whether a log waits for a flush thread.
+    pub(crate) fn has_requests(&self) -> bool {
+        !self.state.lock().requests.is_empty()
+    }
+
     pub(crate) fn request(&self, log: Arc<Log>) {
         let mut state = self.state.lock();
         if !state.stopped {
