@@ -32,11 +32,16 @@ use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::MetadataExt;
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicUsize, Ordering, compiler_fence};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use memmap2::{Advice, MmapOptions, MmapRaw, UncheckedAdvice};
 
 use crate::{pages, shrink};
+
+/// Larger ranges are synced in pieces. Whatever else needs the disk waits for one piece: other syncs, and the allocation of
+/// space, which blocks appends meanwhile.
+const SYNC_BYTES_MAX: usize = 8 << 20;
 
 /// A mapped file: see the module documentation.
 pub struct Map {
@@ -260,7 +265,9 @@ impl Map {
         if range.is_empty() {
             return Ok(());
         }
-        self.raw.flush_range(range.start, range.end - range.start)
+        let page = page_bytes();
+        pages::pieces(range, SYNC_BYTES_MAX / page, page)
+            .try_for_each(|(piece, _)| self.raw.flush_range(piece.start, piece.len()))
     }
 }
 
@@ -270,6 +277,36 @@ pub fn page_bytes() -> usize {
     // SAFETY: the call has no preconditions.
     let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
     bytes.unsigned_abs() as usize
+}
+
+/// Asks for time slices of this length for the calling thread and those that it starts. Since Linux 6.12, a thread with
+/// shorter slices runs sooner after it wakes up, but gets no more time. Policy, priority and other settings stay.
+///
+/// # Errors
+/// The system call is not allowed.
+pub fn request_time_slice(slice: Duration) -> io::Result<()> {
+    let mut attributes = scheduling()?;
+    if attributes.sched_policy != libc::SCHED_OTHER.unsigned_abs() {
+        return Ok(());
+    }
+    attributes.sched_runtime = slice.subsec_nanos().into();
+    // SAFETY: the call only reads the struct, whose size the kernel has filled in.
+    match unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+fn scheduling() -> io::Result<libc::sched_attr> {
+    // SAFETY: the struct has only integers, and the call writes at most the size that it is given.
+    unsafe {
+        let mut attributes: libc::sched_attr = std::mem::zeroed();
+        let size = size_of_val(&attributes);
+        match libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, size, 0) {
+            0 => Ok(attributes),
+            _ => Err(io::Error::last_os_error()),
+        }
+    }
 }
 
 fn numbers_of(file: &File) -> Option<(u64, u64)> {
@@ -557,6 +594,21 @@ extern "C" fn on_bus_error(signal: libc::c_int, info: *mut libc::siginfo_t, _: *
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn new_threads_inherit_the_time_slice_and_the_priority_stays() {
+        let on_own_thread = std::thread::spawn(|| {
+            // SAFETY: the call has no preconditions, and affects only this thread.
+            let nice = unsafe { libc::nice(1) };
+            let is_supported = scheduling().unwrap().sched_runtime > 0;
+            request_time_slice(Duration::from_micros(250)).unwrap();
+            let inherited = std::thread::spawn(scheduling).join().unwrap().unwrap();
+            assert_eq!(inherited.sched_nice, nice);
+            let is_usual = inherited.sched_policy == libc::SCHED_OTHER.unsigned_abs();
+            assert_eq!(inherited.sched_runtime == 250_000, is_supported && is_usual);
+        });
+        on_own_thread.join().unwrap();
+    }
 
     #[test]
     fn readers_see_what_was_published_and_keep_it() {

@@ -5,6 +5,7 @@ mod log_lines;
 use std::io::IsTerminal as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use highwater_broker::{Broker, RecentLog, StartProgress};
@@ -27,6 +28,10 @@ const HINT_TARGET: &str = "highwater_cli::broker::hint";
 
 /// The log target of the audit log, if that has no file.
 const AUDIT_TARGET: &str = "highwater::audit";
+
+/// A request passes through several threads. With the default slice, each may wait milliseconds for a core that another
+/// program keeps busy.
+const TIME_SLICE: Duration = Duration::from_micros(300);
 
 /// Arguments of `highwater broker`.
 #[derive(Debug, Default, Args)]
@@ -121,6 +126,9 @@ pub(crate) fn run(args: &BrokerArgs) -> Outcome {
     start_logging(&loaded)?;
     for warning in loaded.warnings.iter().chain(&overridden) {
         tracing::warn!("{warning}");
+    }
+    if let Err(error) = highwater_storage::map::request_time_slice(TIME_SLICE) {
+        tracing::debug!(%error, "cannot shorten the time slices");
     }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
