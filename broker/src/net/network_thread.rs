@@ -55,8 +55,7 @@ impl NetworkThread {
     /// How many threads a broker has. In a cluster it leaves one core to its fetchers. With two cores, producers and followers
     /// then share a thread, which saves two wake-ups for each append.
     pub(crate) fn count(config: &BrokerConfig, cores: usize) -> usize {
-        let auto = cores - usize::from(cores > 1 && config.seeds.len() > 1);
-        config.network.threads.unwrap_or(auto)
+        config.network.threads.unwrap_or(own_cores(config, cores))
     }
 
     /// Starts a thread that serves connections until `stop` is cancelled.
@@ -103,6 +102,11 @@ impl NetworkThread {
     }
 }
 
+/// The cores besides the one that fetchers need in a cluster; at least one.
+fn own_cores(config: &BrokerConfig, cores: usize) -> usize {
+    cores - usize::from(cores > 1 && config.seeds.len() > 1)
+}
+
 /// Starts a task for each connection that is handed over, until `stop` is cancelled.
 async fn serve_all(
     shared: &Arc<Shared>,
@@ -113,7 +117,7 @@ async fn serve_all(
     tokio::spawn(Arc::clone(&doorbell).answer());
     let turns = Arc::new(Notify::new());
     spawn::here(keep_near_timer(Arc::clone(&turns)));
-    if shared.config.network.spin == Switch::On && cores() > 1 {
+    if shared.config.network.spin == Switch::On && own_cores(&shared.config, cores()) > 1 {
         let activity = Arc::clone(&activity);
         tokio::spawn(async move { activity.spin(SPIN).await });
     }
