@@ -162,6 +162,11 @@ impl From<SendError> for Failure {
                     .exit(Exit::Timeout)
                     .hint("`highwater quota list` shows the quotas")
             }
+            SendError::DeliveryTimedOut { .. } if broker_code == Some(ErrorCode::DiskFull) => {
+                Self::error(text)
+                    .exit(Exit::Timeout)
+                    .hint("`highwater doctor` shows which disk is full, and what to do")
+            }
             SendError::DeliveryTimedOut { .. } => Self::error(text)
                 .exit(Exit::Timeout)
                 .hint("the broker may be busy: try again, or with a larger --timeout"),

@@ -163,9 +163,11 @@ async fn may_follow(shared: &Shared, earlier: &[Listed]) -> Result<bool, TierErr
         {
             break;
         }
-        let message = "the store has the topics of another cluster: complete `highwater tier recover`, or give them up by removing \
-                       the folder `catalog`";
-        return Err(TierError::Store(message.to_owned()));
+        return Err(TierError::Store(format!(
+            "the store has the topics of another cluster: complete `highwater tier recover`, or give them up by removing \
+             the objects in the folder `catalog` whose names end with {}",
+            listed.cluster
+        )));
     }
     Ok(true)
 }
