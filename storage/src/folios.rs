@@ -11,6 +11,9 @@ use crate::mutant::{Mutant, is_on};
 
 pub(crate) const FOLIO_BYTES: usize = 128 << 10;
 
+/// The largest folio that faults usually create. It depends on the read-ahead of the device.
+const MAPPED_FOLIO_BYTES: usize = 512 << 10;
+
 /// A segment with fewer bytes may belong to one of many idle logs, which should take little memory.
 const BUSY_BYTES_MIN: usize = 4 * FOLIO_BYTES;
 
@@ -25,6 +28,12 @@ fn are_large_in(release: &str) -> bool {
         .split(|c: char| !c.is_ascii_digit())
         .map_while(|number| number.parse::<u32>().ok());
     (numbers.next(), numbers.next()) >= (Some(6), Some(16))
+}
+
+/// Extends a range to the folios that its sync may write. Unmapped, each costs appends one fault; write-protected, one for each page.
+pub(crate) fn around(range: &Range<usize>) -> Range<usize> {
+    let unit = if *ARE_LARGE { MAPPED_FOLIO_BYTES } else { 1 };
+    range.start / unit * unit..range.end.next_multiple_of(unit)
 }
 
 /// The number of zeros to write after an append. They never pass the `allocated` space.

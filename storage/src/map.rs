@@ -240,15 +240,15 @@ impl Map {
         })
     }
 
-    /// Removes the whole pages of a published range from the page table; the page cache keeps them, dirty or not. A sync
+    /// Removes the whole pages of a range from the page table; the page cache keeps them, dirty or not. A sync
     /// would otherwise write-protect them one by one, and interrupt the other cores for each.
     pub(crate) fn unmap_pages(&self, range: Range<usize>) {
         let page = page_bytes();
         let start = range.start.next_multiple_of(page);
-        let end = range.end.min(self.published()) / page * page;
+        let end = range.end.min(self.length) / page * page;
         if self.file.is_some() && start < end {
-            // SAFETY: the next access maps the same bytes of the file again. Only a diverted store has private pages, and
-            // it changes no page that ends before the published end.
+            // SAFETY: the next access maps the same bytes of the file again. Only a diverted store has private pages: their
+            // published bytes equal the file's, and the others are discarded anyway.
             let _ = unsafe {
                 self.raw
                     .unchecked_advise_range(UncheckedAdvice::DontNeed, start, end - start)

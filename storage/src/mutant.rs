@@ -153,6 +153,8 @@ highwater_protocol::mutants! {
     MappedFileShrunk,
     /// Deleted segments are freed at a fixed pace, however many of them wait.
     FreeingFallsBehind,
+    /// A slow log allocates as far ahead as a fast one.
+    SlowLogAllocatesFar,
     /// The file of a deleted segment is shortened although it has another name.
     LinkedFileShrunk,
     /// A log is created without a fence: replay writes the entries of its predecessor into it.

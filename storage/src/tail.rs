@@ -11,12 +11,15 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
 use crate::disk::{Disk, DiskFile, WRITE_BYTES_MIN};
 use crate::error::{IoError, is_disk_full};
+use crate::folios;
 use crate::map::{Map, page_bytes};
+use crate::mutant::{Mutant, is_on};
 use crate::pages::allocation_end;
 
 /// Pages are prefaulted in steps of this size, so that one busy log does not delay others.
@@ -27,6 +30,10 @@ const PREFAULT_EAGER_BYTES: u64 = 512 << 10;
 
 /// A sync of fewer bytes leaves their pages mapped, because readers would pay more for the faults than it saves.
 const UNMAPPED_BYTES_MIN: usize = 128 << 10;
+
+/// A log that needs more space within this time gets [`FAST_STEPS`] steps at once.
+const FAST_GROWTH: Duration = Duration::from_secs(2);
+const FAST_STEPS: u64 = 6;
 
 /// So many small appends in a row go back to the map. Mixed sizes would otherwise pay for both prefaults and writes.
 const SMALL_IN_A_ROW: u8 = 4;
@@ -55,6 +62,8 @@ pub(crate) struct Tail {
     is_closed: Mutex<bool>,
     /// End of the allocated space. Only grows until the tail is closed.
     allocated: AtomicU64,
+    /// When the background thread last allocated space.
+    grown_at: Mutex<Option<Instant>>,
     /// End of the prefaulted pages.
     prefaulted: AtomicU64,
     /// The published end at which the background thread is to be woken.
@@ -115,6 +124,7 @@ impl Tail {
             writes_left: AtomicU8::new(0),
             is_closed: Mutex::new(false),
             allocated: AtomicU64::new(published),
+            grown_at: Mutex::new(None),
             prefaulted: AtomicU64::new(published),
             wake_at: AtomicU64::new(published),
             synced_room: AtomicU64::new(0),
@@ -129,6 +139,18 @@ impl Tail {
             most
         } else {
             position.clamp(self.sizes.allocation_min, most)
+        }
+    }
+
+    /// The size of an allocation in the background. Each costs a sync of the file, so a fast log takes larger ones.
+    fn next_step(&self, ahead: u64, now: Instant) -> u64 {
+        let last = self.grown_at.lock().replace(now);
+        if last.is_some_and(|last| now - last < FAST_GROWTH || is_on(Mutant::SlowLogAllocatesFar)) {
+            (FAST_STEPS * ahead)
+                .min(self.sizes.allocation_max)
+                .max(ahead)
+        } else {
+            ahead
         }
     }
 
@@ -222,7 +244,8 @@ impl Tail {
             let published = self.map.published() as u64;
             let ahead = self.allocation_ahead(published);
             if self.allocated.load(Ordering::Relaxed) < published + ahead / 2 {
-                match self.grow(path, published + ahead / 2, published + ahead) {
+                let step = self.next_step(ahead, Instant::now());
+                match self.grow(path, published + ahead / 2, published + step) {
                     Ok(()) => {}
                     Err(error) if error.is_disk_full() => {}
                     Err(error) => return Err(error),
@@ -287,7 +310,7 @@ impl Tail {
     /// Makes a published range durable.
     pub(crate) fn sync(&self, range: Range<usize>) -> io::Result<()> {
         if self.needs_prefaults() && range.len() >= UNMAPPED_BYTES_MIN {
-            self.map.unmap_pages(range.clone());
+            self.map.unmap_pages(folios::around(&range));
         }
         self.file.sync_mapped(&self.map, range)
     }
@@ -323,4 +346,23 @@ pub(crate) fn to_usize(position: u64) -> usize {
 pub(crate) struct Prepared {
     pub(crate) path: PathBuf,
     pub(crate) tail: Tail,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sim_disk::SimDisk;
+    use crate::testing;
+
+    #[test]
+    fn only_a_log_that_grows_fast_allocates_far_ahead() {
+        let disk = SimDisk::new();
+        let sizes = testing::start(&disk).shared.sizes();
+        let (most, now) = (sizes.allocation_max, Instant::now());
+        let tail = Tail::create(&disk, Path::new("/data/tail"), 4096, 1, sizes, false).unwrap();
+        assert_eq!(tail.next_step(10, now), 10);
+        assert_eq!(tail.next_step(10, now), 10 * FAST_STEPS);
+        assert_eq!(tail.next_step(most / 2, now), most);
+        assert_eq!(tail.next_step(10, now + FAST_GROWTH), 10);
+    }
 }

@@ -105,6 +105,7 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         CheckpointAtEveryTimer => &["the_timer_writes_the_checkpoint_once_a_log_has_no_new_bytes"],
         SlowCommitBlocksCaller => &["a_gathering_commits_only_while_the_journal_is_quick_and_free"],
         FreeingFallsBehind => &["steps_speed_up_as_files_age_or_pile_up"],
+        SlowLogAllocatesFar => &["only_a_log_that_grows_fast_allocates_far_ahead"],
         MappedFileShrunk => &["a_mapped_file_is_not_shrunk"],
         LinkedFileShrunk => &["a_file_with_another_name_is_not_shrunk"],
         CommitNotAwaited => {

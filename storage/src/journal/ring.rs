@@ -323,11 +323,11 @@ impl Ring {
         }
     }
 
-    /// Drops released pins, and requests a sync for those that hold more than half of the ring.
+    /// Drops released pins, and requests a sync for those that hold more than three quarters of the ring.
     fn review_pins(&mut self) {
         self.drop_released_pins();
         for pin in self.pins.iter_mut().take(PINS_ASKED) {
-            if self.head - pin.at > self.bytes / 2 {
+            if self.head - pin.at > self.bytes / 4 * 3 {
                 pin.ask();
             }
         }
