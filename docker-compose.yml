@@ -7,7 +7,7 @@
 #
 # (`docker compose` does the same.) Every broker has its own name, number, rack and volume; all else
 # is the same. Any setting can be added under `environment`: `highwater config explain KEY` names its
-# variable.
+# variable. `down` needs the same `--profile` options as `up`.
 #
 # Clients are told one address of each broker: its name here and its port. Containers of this network
 # resolve it, so a client in one needs nothing more. On the host, the same ports are published on the

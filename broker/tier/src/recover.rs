@@ -98,9 +98,10 @@ pub async fn find(
                 .push("has lost its manifest; an older one is used if there is any".to_owned());
             newest = listing.newest(host, 0..old.round).await?;
         } else if newest.is_none() {
-            found
-                .warnings
-                .push("has lost its manifest, which `highwater tier repair` rebuilds".to_owned());
+            found.warnings.push(
+                "has lost its manifest; reads and uploads wait for `highwater tier repair`"
+                    .to_owned(),
+            );
         }
     }
     match newest.filter(|(pointer, _)| pointer.is_copy == is_copy) {

@@ -164,8 +164,8 @@ async fn may_follow(shared: &Shared, earlier: &[Listed]) -> Result<bool, TierErr
             break;
         }
         return Err(TierError::Store(format!(
-            "the store has the topics of another cluster: complete `highwater tier recover`, or give them up by removing \
-             the objects in the folder `catalog` whose names end with {}",
+            "the store has the topics of another cluster: recover them in a cluster without topics and set another \
+             `tier.store` here, or give them up by removing the objects in the folder `catalog` whose names end with {}",
             listed.cluster
         )));
     }

@@ -39,7 +39,7 @@ pub(super) struct RecoverArgs {
     /// Take the store at once, even from a live cluster
     #[arg(long)]
     force: bool,
-    /// Go on despite missing or damaged manifests, and lose their records permanently
+    /// Go on despite damaged manifests that `tier repair` cannot rebuild, and lose their records permanently
     #[arg(long)]
     give_up: bool,
     /// Give groups their newest offsets, although they may skip work whose results were not uploaded
@@ -113,7 +113,7 @@ pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
     };
     done.await.map_err(|failure| Failure {
         message: format!(
-            "{}; the recovery is not complete, and the same command continues it",
+            "{}; the recovery is not complete, and can be continued with `highwater tier recover`",
             failure.message
         ),
         ..failure

@@ -57,7 +57,7 @@ pub(super) const CHECKS: &[Check] = &[
         code: "tier-recovering",
         title: "A recovery from the store is not complete",
         meaning: "Its topics refuse producers and consumers, and the cluster writes no catalog.",
-        remedy: "Unless it is still running, continue it with `highwater tier recover`. To give it up, run `highwater topic delete TOPIC` for each locked topic, which keeps its objects for another cluster.",
+        remedy: "Unless it is still running, continue it with `highwater tier recover`. To give it up, run `highwater topic delete TOPIC` for each locked topic, which keeps its objects for another cluster, and set another `tier.store` here.",
         see: Some("TIERED-STORAGE.md#recovery"),
         judge: Judge::Survey(|survey| despite(of_brokers(survey, recovering)?, survey.loads_gap())),
         ..TIER
