@@ -46,6 +46,7 @@ pub(crate) mod nodes;
 mod open_transactions;
 mod produce;
 mod producer_turns;
+mod queues;
 pub(crate) mod quotas;
 mod raft;
 mod reload_certificates;
@@ -94,6 +95,7 @@ use self::gaps::Gaps;
 use self::login::Login;
 pub(crate) use self::metadata::reachable_host;
 pub(crate) use self::producer_turns::ProducerTurns;
+use self::queues::UsedQueues;
 pub(crate) use self::reply::Reply;
 use self::reply::Sender;
 pub(crate) use self::response::{Repeatable, Response};
@@ -159,6 +161,8 @@ pub(crate) struct Peer {
     pub(crate) decompressed: usize,
     /// Held by the connection's request that waits for disk operations, or runs them.
     pub(crate) disk_turn: Arc<tokio::sync::Mutex<()>>,
+    /// Ends the leases of the connection's workers when it is dropped.
+    pub(crate) queues: Arc<UsedQueues>,
     /// The order of requests with batches of transactions.
     pub(crate) producer_turns: ProducerTurns,
     /// The protocol of transactions in the present request.
@@ -204,10 +208,24 @@ impl Peer {
             payers: self.payers.clone(),
             client: self.client.clone(),
             disk_turn: Arc::clone(&self.disk_turn),
+            queues: Arc::clone(&self.queues),
             transactions: self.transactions,
             kafka_listener: self.kafka_listener.clone(),
             ..Self::default()
         }
+    }
+
+    fn client_name(&self) -> String {
+        self.client
+            .as_ref()
+            .map(|client| client.name.clone())
+            .unwrap_or_default()
+    }
+
+    fn client_host(&self) -> String {
+        self.remote
+            .map(|address| address.ip().to_canonical().to_string())
+            .unwrap_or_default()
     }
 
     /// Whose the present request is.
@@ -465,7 +483,7 @@ pub(crate) struct Call<'a, R: Request> {
 }
 
 impl<R: Answered> Call<'_, R> {
-    /// Passes to the handler what the rule of the API leaves of the request. There is no other way to a handler.
+    /// Passes to the handler what the rule of the API leaves of the request. A caller's request has no other way there.
     fn guarded(mut self, mut request: R) -> Answer {
         if self.shared.config.security_mode() == SecurityMode::Off {
             return request.answer(self);

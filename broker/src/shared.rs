@@ -23,6 +23,7 @@ use highwater_replica::key::Key;
 use highwater_replica::leaders::Leaders;
 use highwater_replica::partition::Partition;
 use highwater_replica::partitions::Partitions;
+use highwater_replica::queues::LedQueues;
 use highwater_replica::refusal::Refusal;
 use highwater_replica::topic_settings::TopicSettings;
 use highwater_storage::Engine;
@@ -92,6 +93,8 @@ pub(crate) struct Shared {
     pub(crate) tier: Tier,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) coordinators: Coordinators,
+    /// The queues of the partitions that this broker leads.
+    pub(crate) queues: LedQueues,
     /// Fetch sessions of the followers.
     pub(crate) fetch_sessions: FetchSessions,
     /// Fetch sessions of Kafka's clients.
@@ -176,7 +179,7 @@ impl Shared {
         self.leaders().find(key, epoch)
     }
 
-    fn leaders(&self) -> Leaders<'_> {
+    pub(crate) fn leaders(&self) -> Leaders<'_> {
         Leaders {
             node: self.node_id,
             partitions: &self.partitions,

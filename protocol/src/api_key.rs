@@ -445,4 +445,32 @@ apis! {
     /// Create a topic of a lost cluster again.
     RecoverTopic = 105, versions 1..=2, RecoverTopicRequest => RecoverTopicResponse,
         asked by Clients, answered by Controller, repeat Harmless, needs Recovery;
+
+    /// Create, change or delete a queue.
+    AlterQueue = 110, versions 1..=1, AlterQueueRequest => AlterQueueResponse,
+        asked by Clients, answered by Coordinator, repeat Never, needs Recovery;
+    /// A queue with its workers and unfinished records.
+    DescribeQueue = 111, versions 1..=1, DescribeQueueRequest => DescribeQueueResponse,
+        asked by Clients, answered by Coordinator, repeat Freely, needs Recovery;
+    /// The queues that this broker coordinates.
+    ListQueues = 112, versions 1..=1, ListQueuesRequest => ListQueuesResponse,
+        asked by Clients, answered by AnyBroker, repeat Freely, needs Recovery;
+    /// Join a queue, stay in it, and leave it.
+    QueueHeartbeat = 113, versions 1..=1, QueueHeartbeatRequest => QueueHeartbeatResponse,
+        asked by Clients, answered by Coordinator, repeat Harmless, needs Recovery;
+    /// Lease records of a queue.
+    Lease = 114, versions 1..=1, LeaseRequest => LeaseResponse,
+        asked by Clients, answered by Leader, repeat Never, needs Recovery;
+    /// Accept, retry, reject or renew leased records.
+    Settle = 115, versions 1..=1, SettleRequest => SettleResponse,
+        asked by Clients, answered by Leader, repeat Harmless, needs Recovery;
+    /// Between brokers: a leader takes over a queue's state.
+    LoadQueue = 116, versions 1..=1, LoadQueueRequest => LoadQueueResponse,
+        asked by Brokers(_), answered by Coordinator, repeat Never, needs Hello;
+    /// Between brokers: a leader stores a queue's state.
+    StoreQueue = 117, versions 1..=1, StoreQueueRequest => StoreQueueResponse,
+        asked by Brokers(_), answered by Coordinator, repeat Never, needs Hello;
+    /// Between brokers: append to a dead-letter topic.
+    AppendDeadLetters = 118, versions 1..=1, AppendDeadLettersRequest => AppendDeadLettersResponse,
+        asked by Brokers(_), answered by Leader, repeat Never, needs Hello;
 }

@@ -239,6 +239,15 @@ error_codes! {
     OffsetTiered = 170, Fail;
     /// The store of tiered records fails, or has returned wrong bytes.
     TierUnavailable = 171, BackOff;
+
+    /// The worker does not hold the lease of a record.
+    LeaseLost = 180, Fail;
+    /// A queue with this name exists.
+    QueueExists = 181, Fail;
+    /// The queue has as many unfinished records as it may; nothing was changed.
+    QueueFull = 182, BackOff;
+    /// For leaders: the state of the queue was reset, deleted or loaded again.
+    QueueFenced = 183, Fail;
 }
 
 impl ErrorCode {

@@ -7,7 +7,8 @@
 //!   [`batch_builder`] making one, [`compression`] the codecs; [`compacted_batch`] what compaction leaves of one,
 //!   [`control_batch`] those that brokers write themselves
 //! - [`metadata_record`] what the metadata log is made of; [`shard_record`] the format of the records of coordinators,
-//!   [`transaction_record`] those of transactions, [`group_record`] those of groups
+//!   [`transaction_record`] those of transactions, [`group_record`] those of groups, [`queue_record`] those of queues
+//! - [`queue_settings`] the settings of a queue, and the headers of its dead letters
 //! - [`partitioner`] which partition a key belongs to; [`internal_topics`] the topics of coordinators
 //! - [`principal`] who is at the other end of a connection
 //! - [`units`] durations and sizes as people write them; [`text`] files as people save them, [`properties`] Java's
@@ -44,6 +45,8 @@ pub mod partitioner;
 pub mod principal;
 pub mod producer_owner;
 pub mod properties;
+pub mod queue_record;
+pub mod queue_settings;
 #[doc(hidden)]
 pub mod random;
 pub mod record;

@@ -80,11 +80,14 @@ pub const JOURNAL: MetadataVersion = MetadataVersion::new(4);
 /// The version that introduces tiered storage. An older build would take evicted records for deleted.
 pub const TIERED: MetadataVersion = MetadataVersion::new(5);
 
+/// The version that introduces queues. An older coordinator could not read their records, and its groups would stop.
+pub const QUEUES: MetadataVersion = MetadataVersion::new(6);
+
 impl MetadataVersions {
     /// What this build knows.
     pub const KNOWN: Self = Self {
         lowest: MetadataVersion::FIRST,
-        highest: TIERED,
+        highest: QUEUES,
     };
 
     /// Whether the build can work with this version.

@@ -13,6 +13,7 @@
 //! | `classic` | clients with Kafka's classic protocol, and the change of a group between the protocols |
 //! | `upkeep`, `deletion` | what is due without a request |
 //! | `describe`, `rebalances` | what operators see |
+//! | `queues` | the requests for [`Queues`], which share the names and the log of groups |
 //! | `consistency` | what always holds, for tests |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +30,7 @@ use highwater_protocol::messages::{
 
 use crate::long_ids;
 use crate::moment::Moment;
+use crate::queues::Queues;
 use crate::shard::{At, Decision, Machine, ShardRecord, ShardRefusal, Ticket, UnreadableRecord};
 
 mod assignment;
@@ -47,6 +49,7 @@ pub mod mutant;
 mod offsets;
 mod origin;
 mod pattern;
+mod queues;
 mod rebalances;
 mod request;
 mod stored;
@@ -58,6 +61,7 @@ mod upkeep;
 pub use consistency::Inconsistency;
 pub use describe::{GroupGauges, GroupUse};
 pub use highwater_protocol::group_record::GroupRecord;
+pub use highwater_protocol::queue_record::OffsetsRecord;
 pub use rebalances::{RebalanceReason, Rebalances};
 pub use request::{GroupReply, GroupRequest};
 pub use subscription::SubscriptionChanges;
@@ -83,7 +87,7 @@ pub struct GroupSettings {
     pub offsets_retention_ms: u64,
     /// `group.assignment.interval`: minimum time between two assignments of a group, in ms.
     pub assignment_interval_ms: u64,
-    /// Maximum size of all groups of a shard, in bytes. Their memory is about twice as much.
+    /// Maximum size of all groups of a shard, in bytes. Their memory is about twice as much. Queues get half as much besides.
     pub bytes_max: usize,
 }
 
@@ -106,6 +110,7 @@ pub struct Groups {
     weight: usize,
     /// Size of what all groups have stored, in bytes.
     stored_bytes: usize,
+    queues: Queues,
     producers: Producers,
     /// The group that holds each request.
     held: BTreeMap<Ticket, GroupId>,
@@ -197,7 +202,21 @@ impl Groups {
         request: GroupRequest,
         turn: &mut Turn<'_>,
     ) -> Result<Option<GroupReply>, ShardRefusal> {
+        if self.creates_group(&request)
+            && request.group_id().is_some_and(|id| self.queues.exists(id))
+        {
+            return Err(refusal(
+                ErrorCode::InconsistentGroupProtocol,
+                "a queue has this name",
+            ));
+        }
         Ok(Some(match request {
+            GroupRequest::Queue(request) => {
+                GroupReply::Queue(Box::new(self.ask_queues(*request, turn)?))
+            }
+            GroupRequest::Delete(name) if self.queues.exists(&name) => {
+                self.delete_queue(name, turn)?
+            }
             GroupRequest::Heartbeat {
                 request,
                 client_name,
@@ -434,8 +453,10 @@ impl Groups {
             }
             self.drop_if_empty(group_id);
         }
+        let of_groups = turn.records.into_iter().map(OffsetsRecord::Group);
+        let of_queues = turn.queue_records.into_iter().map(OffsetsRecord::Queue);
         Decision {
-            records: turn.records,
+            records: of_groups.chain(of_queues).collect(),
             replies: turn.replies,
             ..Decision::default()
         }
@@ -446,7 +467,7 @@ impl Machine for Groups {
     type Settings = GroupSettings;
     type Request = GroupRequest;
     type Reply = GroupReply;
-    type Record = GroupRecord;
+    type Record = OffsetsRecord;
 
     fn new(settings: &GroupSettings) -> Self {
         Self {
@@ -454,6 +475,7 @@ impl Machine for Groups {
             groups: BTreeMap::new(),
             weight: 0,
             stored_bytes: 0,
+            queues: Queues::new(settings.bytes_max / 2),
             producers: Producers::default(),
             held: BTreeMap::new(),
             alarms: BTreeSet::new(),
@@ -492,7 +514,11 @@ impl Machine for Groups {
         self.conclude(turn, group_id.as_deref())
     }
 
-    fn apply(&mut self, record: GroupRecord) {
+    fn apply(&mut self, record: OffsetsRecord) {
+        let record = match record {
+            OffsetsRecord::Group(record) => record,
+            OffsetsRecord::Queue(record) => return self.queues.apply(record),
+        };
         self.rebalances.written();
         let group_id = match self.groups.get_key_value(record.group_id()) {
             Some((group_id, _)) => Arc::clone(group_id),
@@ -570,6 +596,10 @@ impl Machine for Groups {
             self.drop_if_empty(&group_id);
             self.last_decided.push(group_id);
         }
+        // Only a decision that is not full has room for their tombstones.
+        if !turn.is_full(0) {
+            turn.queue_records = self.queues.tick(at);
+        }
         self.conclude(turn, None)
     }
 
@@ -640,7 +670,7 @@ fn not_written() -> ShardRefusal {
     )
 }
 
-impl ShardRecord for GroupRecord {
+impl ShardRecord for OffsetsRecord {
     fn key(&self) -> Bytes {
         Self::key(self)
     }

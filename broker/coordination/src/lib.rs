@@ -29,6 +29,7 @@
 //! - [`lease`] until when a broker may answer clients
 //! - [`witness`] when a broker vouches for another one, and when it gives it up
 //! - [`groups`] consumer groups: members, their assignments, and committed offsets
+//! - [`queues`] queues: leases of single records, and their stored state
 //! - [`shard`] coordinators of groups and transactions: what they promise each other and their host
 //! - [`transactions`] the coordinator of transactions
 //! - [`moment`] time, as an input
@@ -62,6 +63,7 @@ pub mod partition_follower;
 pub mod partition_health;
 pub mod partition_leader;
 pub mod placement;
+pub mod queues;
 pub mod quorum_members;
 pub mod quotas;
 pub mod reassignment;

@@ -9,6 +9,7 @@
 //! - `fetch` how a leader answers fetches, `leaders` how requests find the partitions that it leads
 //! - `following` the followed partitions, by leader; `fetcher` how a follower fetches from one of them
 //! - `shard` a coordinator on a partition that this broker leads; `shards` all coordinators of one kind
+//! - `queues` the queues of the partitions that this broker leads
 //! - `by_topic` groups partitions by topic, as messages have them
 //! - `refusal` why a request is refused; `storage_error` the codes of failures
 //! - `progress`, `dirty_keys` wake the tasks that wait for a partition; `volume` counts the readable bytes
@@ -30,6 +31,7 @@ pub mod panics;
 pub mod partition;
 pub mod partitions;
 pub mod progress;
+pub mod queues;
 pub mod reconcile;
 pub mod refusal;
 pub mod shard;

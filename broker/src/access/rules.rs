@@ -1,9 +1,10 @@
 //! The rule of every API of Highwater's own protocol. `docs/reference/PERMISSIONS.md` has them as a table.
 //!
-//! Here are the requests that are allowed or refused as a whole. Those with a result for each part are in `topics` and
-//! `coordinators`.
+//! Here are the requests that are allowed or refused as a whole. Those with a result for each part are in `topics`,
+//! `coordinators` and `queues`.
 
 mod coordinators;
+mod queues;
 mod topics;
 
 use std::fmt;
@@ -70,7 +71,7 @@ whole! {
     DiscoverRequest, RegisterBrokerRequest, BrokerHeartbeatRequest, AlterPartitionRequest, AllocateProducerIdsRequest,
     RaftAppendRequest, RaftVoteRequest, RaftSnapshotRequest, RaftProbeRequest, ReplicaLogsRequest, FencedMarkersRequest,
     VerifyTransactionRequest, CreateInternalTopicRequest, ForwardRequest, MeasureStorageRequest, ReportDeathRequest,
-    RaftResignRequest, WitnessRequest, CommitTierRequest
+    RaftResignRequest, WitnessRequest, CommitTierRequest, LoadQueueRequest, StoreQueueRequest, AppendDeadLettersRequest
         => |_, rights| rights.check_node(None);
 }
 

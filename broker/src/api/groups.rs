@@ -51,12 +51,10 @@ impl CoordinatorRequest for m::GroupHeartbeatRequest {
     }
 
     fn parts(self, peer: &Peer) -> Vec<(String, GroupRequest)> {
-        let client_name = peer.client.as_ref().map(|client| client.name.clone());
-        let client_host = peer.remote.map(|address| address.ip().to_canonical());
         let group = self.group_id.clone();
         let part = GroupRequest::Heartbeat {
-            client_name: client_name.unwrap_or_default(),
-            client_host: client_host.map_or_else(String::new, |host| host.to_string()),
+            client_name: peer.client_name(),
+            client_host: peer.client_host(),
             request: self,
         };
         vec![(group, part)]
@@ -201,53 +199,70 @@ impl CoordinatorRequest for m::OffsetDeleteRequest {
 /// Every broker lists the groups that it coordinates itself.
 impl Handle for m::ListGroupsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let now = Now::of(call.shared);
-        let shards = call.shared.coordinators.groups().all();
-        let begun: Vec<_> = shards
-            .iter()
-            .map(|one| (one.index(), one.epoch()))
-            .collect();
-        let leaders = leaders(now.image(), m::CoordinatorKind::Group);
-        let mut loading = not_begun(&leaders, call.shared.node_id, &begun);
-        let (mut accepted, mut reply_bytes) = (Vec::new(), 0);
-        let mut wanted = self.states;
-        wanted.sort_unstable_by_key(|state| *state as u8);
-        wanted.dedup();
-        for shard in shards {
-            let states = wanted.clone();
-            match ask(call.shared, &shard, GroupRequest::List { states }, &now) {
-                Err(refusal) if refusal.code == ErrorCode::CoordinatorLoading => loading += 1,
-                asked => {
-                    reply_bytes += asked.as_ref().map_or(0, |asked| asked.reply_bytes);
-                    accepted.push(asked);
-                }
-            }
-            if reply_bytes > REPLY_BYTES_MAX {
-                let message = "too many groups: list those in some states only";
-                return call.refuse(refusal(ErrorCode::InvalidRequest, message));
-            }
-        }
-        let shared = Arc::clone(call.shared);
-        let outcomes = outcomes(&shared, accepted, Duration::ZERO);
+        let mut states = self.states;
+        states.sort_unstable_by_key(|state| *state as u8);
+        states.dedup();
+        let listing = list(call.shared, &GroupRequest::List { states }, |outcome| {
+            reply!(outcome, List)
+        });
         call.later(async move {
-            let outcomes = outcomes.await;
-            if !shared.lease.is_valid() {
-                return Err(not_coordinator());
-            }
-            let mut groups = Vec::new();
-            for outcome in outcomes {
-                match reply!(outcome, List) {
-                    Ok(listed) => groups.extend(listed),
-                    // Another broker is loading them, or they cannot be read now. The other groups are listed.
-                    Err(Refusal {
-                        code: ErrorCode::NotCoordinator | ErrorCode::CoordinatorUnavailable,
-                        ..
-                    }) => loading += 1,
-                    Err(refusal) => return Err(refusal),
-                }
-            }
-            groups.sort_unstable_by(|a: &m::ListedGroup, b| a.group_id.cmp(&b.group_id));
+            let (mut groups, loading) = listing?.await?;
+            groups.sort_unstable_by(|a, b| a.group_id.cmp(&b.group_id));
             Ok(m::ListGroupsResponse { groups, loading })
         })
     }
+}
+
+/// The entries of a list, and the number of coordinators whose entries are missing.
+type Listed<T> = Result<(Vec<T>, u32), Refusal>;
+
+/// Asks every coordinator of groups on this broker for a list, at once.
+pub(super) fn list<T: Send>(
+    shared: &Arc<Shared>,
+    request: &GroupRequest,
+    take: fn(Outcome<Groups>) -> Result<Vec<T>, Refusal>,
+) -> Result<impl Future<Output = Listed<T>> + Send + use<T>, Refusal> {
+    let now = Now::of(shared);
+    let shards = shared.coordinators.groups().all();
+    let begun: Vec<_> = shards
+        .iter()
+        .map(|one| (one.index(), one.epoch()))
+        .collect();
+    let leaders = leaders(now.image(), m::CoordinatorKind::Group);
+    let mut loading = not_begun(&leaders, shared.node_id, &begun);
+    let (mut accepted, mut reply_bytes) = (Vec::new(), 0);
+    for shard in shards {
+        match ask(shared, &shard, request.clone(), &now) {
+            Err(refusal) if refusal.code == ErrorCode::CoordinatorLoading => loading += 1,
+            asked => {
+                reply_bytes += asked.as_ref().map_or(0, |asked| asked.reply_bytes);
+                accepted.push(asked);
+            }
+        }
+        if reply_bytes > REPLY_BYTES_MAX {
+            let message = "too many groups: list those in some states only";
+            return Err(refusal(ErrorCode::InvalidRequest, message));
+        }
+    }
+    let shared = Arc::clone(shared);
+    let outcomes = outcomes(&shared, accepted, Duration::ZERO);
+    Ok(async move {
+        let outcomes = outcomes.await;
+        if !shared.lease.is_valid() {
+            return Err(not_coordinator());
+        }
+        let mut all = Vec::new();
+        for outcome in outcomes {
+            match take(outcome) {
+                Ok(listed) => all.extend(listed),
+                // Another broker is loading them, or they cannot be read now. The other groups are listed.
+                Err(Refusal {
+                    code: ErrorCode::NotCoordinator | ErrorCode::CoordinatorUnavailable,
+                    ..
+                }) => loading += 1,
+                Err(refusal) => return Err(refusal),
+            }
+        }
+        Ok((all, loading))
+    })
 }

@@ -21,14 +21,20 @@ use crate::cluster::peers::Peers;
 /// admin endpoint asks of coordinators and leaders.
 pub(crate) const fn is_wrapped(api: ApiKey) -> bool {
     use ApiKey::{
-        AbortHangingTransaction, AbortTransaction, DeleteGroups, JoinCluster, OffsetCommit,
+        AbortHangingTransaction, AbortTransaction, AlterQueue, DeleteGroups, JoinCluster,
+        OffsetCommit,
     };
     matches!(
         (api.asked_by(), api.answered_by()),
         (AskedBy::Clients, AnsweredBy::Controller)
     ) || matches!(
         api,
-        JoinCluster | OffsetCommit | DeleteGroups | AbortTransaction | AbortHangingTransaction
+        JoinCluster
+            | OffsetCommit
+            | DeleteGroups
+            | AlterQueue
+            | AbortTransaction
+            | AbortHangingTransaction
     )
 }
 

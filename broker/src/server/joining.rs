@@ -13,6 +13,7 @@ use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_quorum::{Quorum, QuorumOptions, SNAPSHOT_ENTRIES, raft_dir};
 use highwater_replica::fetch::FetchSessions;
 use highwater_replica::partitions::Partitions;
+use highwater_replica::queues::LedQueues;
 use highwater_replica::topic_settings::TopicSettings;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -248,6 +249,7 @@ impl Joining {
             controller,
             producer_ids,
             fetch_sessions: FetchSessions::default(),
+            queues: LedQueues::default(),
             kafka_sessions: KafkaSessions::new(limits.in_flight_bytes_max),
             disk_turns: DiskTurns::new().map_err(StartError::Thread)?,
             controller_client,

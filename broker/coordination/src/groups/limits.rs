@@ -191,7 +191,7 @@ pub(super) fn check_keys(group_id: &str, offsets: usize) -> Result<(), ShardRefu
 }
 
 /// Checks the length of another id or name.
-pub(super) fn check_name(what: &str, name: &str) -> Result<(), ShardRefusal> {
+pub(crate) fn check_name(what: &str, name: &str) -> Result<(), ShardRefusal> {
     match name.len() {
         1..=ID_BYTES_MAX => Ok(()),
         length => Err(refusal(

@@ -19,6 +19,7 @@ use super::limits;
 use super::subscription::SubscriptionChanges;
 use super::transactions::TransactionEnd;
 use crate::moment::Moment;
+use crate::queues::{QueueReply, QueueRequest};
 use crate::shard::ShardRefusal;
 
 /// A request to a shard. A client's request that names several groups becomes one request for each of them.
@@ -102,6 +103,8 @@ pub enum GroupRequest {
     JoinClassicOnly(ClassicJoin),
     /// Lists the members of a group that use the classic protocol.
     ClassicMembers(String),
+    /// A request about queues.
+    Queue(Box<QueueRequest>),
 }
 
 impl GroupRequest {
@@ -121,7 +124,7 @@ impl GroupRequest {
             Self::LeaveClassic(request) => &request.group_id,
             Self::DescribeClassic(group_id) | Self::ClassicMembers(group_id) => group_id,
             Self::CommitClassic { request, .. } => &request.group_id,
-            Self::List { .. } | Self::EndTransaction(_) => return None,
+            Self::List { .. } | Self::EndTransaction(_) | Self::Queue(_) => return None,
         })
     }
 }
@@ -161,6 +164,8 @@ pub enum GroupReply {
     Refused(ShardRefusal),
     /// The ids of the members.
     ClassicMembers(BTreeSet<String>),
+    /// The response about queues.
+    Queue(Box<QueueReply>),
 }
 
 impl GroupReply {
@@ -203,6 +208,7 @@ impl GroupReply {
                 let members = joined.members.iter();
                 members.map(|member| 200 + member.metadata.len()).sum()
             }
+            Self::Queue(reply) => reply.bytes(),
             Self::SyncClassic(synced) => synced.assignment.len(),
             Self::DescribeClassic(description) => {
                 let members = description.members.iter();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::GroupRecord;
+use highwater_protocol::queue_record::QueueRecord;
 
 use super::limits::{STEP_BYTES_MAX, record_bytes};
 use super::rebalances::RebalanceReason;
@@ -30,6 +31,7 @@ pub(super) struct Turn<'a> {
     /// Identifies the topics of the cluster and their partitions.
     pub(super) topics_hash: u64,
     pub(super) records: Vec<GroupRecord>,
+    pub(super) queue_records: Vec<QueueRecord>,
     pub(super) replies: Vec<(Ticket, GroupReply)>,
     /// Requests that are held from now on.
     pub(super) held: Vec<Ticket>,
@@ -57,6 +59,7 @@ impl<'a> Turn<'a> {
             settings,
             topics_hash,
             records: Vec::new(),
+            queue_records: Vec::new(),
             replies: Vec::new(),
             held: Vec::new(),
             wake: None,

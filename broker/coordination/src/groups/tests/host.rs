@@ -200,7 +200,9 @@ impl Host {
             let bytes: usize = batch.iter().map(size).sum();
             assert!(bytes <= DECISION_BYTES_MAX, "a decision of {bytes} bytes");
             for (record, entry) in records.into_iter().zip(&batch) {
-                assert!(limits::record_bytes(&record) >= size(entry));
+                if let OffsetsRecord::Group(record) = &record {
+                    assert!(limits::record_bytes(record) >= size(entry));
+                }
                 self.groups.apply(record);
             }
             self.appended += batch.len();
@@ -254,7 +256,7 @@ impl Host {
                 continue;
             }
             has_older.insert(key);
-            groups.apply(<GroupRecord as ShardRecord>::decode(key, value.as_ref()).unwrap());
+            groups.apply(OffsetsRecord::decode(key, value.as_ref()).unwrap());
         }
         groups
     }

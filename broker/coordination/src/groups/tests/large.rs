@@ -11,6 +11,7 @@ use highwater_protocol::limits::REQUEST_ELEMENTS_MAX;
 use highwater_protocol::messages::{
     GroupHeartbeatRequest, GroupIntent, GroupState, OffsetFetchGroup, OffsetFetchRequest,
 };
+use highwater_protocol::queue_record::OffsetsRecord;
 
 use super::host::Host;
 use super::readers::{GROUP, REBALANCE_MS, heartbeat, joining, request, subscription};
@@ -103,20 +104,20 @@ fn very_different_subscriptions_are_assigned_quickly() {
     for pattern in [None, Some(".*")] {
         let mut host = Host::new(&topics);
         let group_id = || GROUP.to_owned();
-        host.groups.apply(GroupRecord::Group {
+        host.groups.apply(OffsetsRecord::Group(GroupRecord::Group {
             group_id: group_id(),
             value: Some(GroupValue {
                 epoch: GroupEpoch::new(1),
                 ..new_group()
             }),
-        });
+        }));
         let began = processor_time();
         for number in 0..MEMBERS_MAX {
-            host.groups.apply(GroupRecord::Member {
+            host.groups.apply(OffsetsRecord::Group(GroupRecord::Member {
                 group_id: group_id(),
                 member_id: format!("m-{number}"),
                 value: Some(Box::new(member(number, &names, pattern))),
-            });
+            }));
         }
         let loading = processor_time() - began;
         let stored = &host.groups.groups[GROUP].stored;

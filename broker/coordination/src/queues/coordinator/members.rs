@@ -1,0 +1,221 @@
+//! Workers and their assignments. Partitions are shared, so nothing is handed over or stored: workers join a new coordinator
+//! again, and keep their leases meanwhile.
+
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{GroupEpoch, PartitionId, TopicName};
+use highwater_protocol::messages::{
+    AlterQueueRequest, PartitionsOfTopic, QueueAction, QueueHeartbeatRequest,
+    QueueHeartbeatResponse, QueueKind, QueueMember,
+};
+
+use super::alter::TOPICS_MAX;
+use super::{Queue, Queues, TOPIC_BYTES, Turn, not_found};
+use crate::cluster_image::TopicImage;
+use crate::groups::limits::{MEMBERS_MAX, check_name};
+use crate::moment::Moment;
+use crate::queues::refusal;
+use crate::shard::ShardRefusal;
+
+/// A worker gets all partitions up to this number. Beyond it, it gets more only if the workers would not cover them.
+const ASSIGNED_MAX: usize = 256;
+
+#[derive(Debug, Clone)]
+pub(super) struct Member {
+    pub(super) shown: QueueMember,
+    /// It serves whatever topics the queue has.
+    serves_all: bool,
+    pub(super) until: Moment,
+}
+
+impl Member {
+    pub(super) fn bytes(&self) -> usize {
+        let assigned = self
+            .shown
+            .assigned
+            .iter()
+            .map(|topic| size_of_val(&topic.partitions[..]));
+        1024 + self.shown.topics.len() * TOPIC_BYTES + assigned.sum::<usize>()
+    }
+}
+
+impl Queues {
+    pub(super) fn heartbeat(
+        &mut self,
+        request: QueueHeartbeatRequest,
+        client: (String, String),
+        turn: &mut Turn<'_>,
+    ) -> Result<QueueHeartbeatResponse, ShardRefusal> {
+        let (name, id) = (request.queue.clone(), request.member_id.clone());
+        check_name("member id", &id)?;
+        if request.is_leaving {
+            if let Some(queue) = self.queues.get_mut(&name) {
+                queue.members.remove(&id);
+            }
+            return Ok(QueueHeartbeatResponse {
+                epoch: GroupEpoch::ZERO,
+                interval_ms: 0,
+                topics: Vec::new(),
+                assigned: Vec::new(),
+            });
+        }
+        let mut member = self.member(request, client)?;
+        let cluster = turn.at.cluster;
+        let stored = self.value(&name).filter(|_| self.exists(&name));
+        if member.serves_all {
+            let topics = stored.ok_or_else(not_found)?.topics.iter();
+            member.shown.topics = topics.map(|topic| topic.name.clone()).collect();
+        }
+        let topics: Vec<&TopicImage> = member
+            .shown
+            .topics
+            .iter()
+            .filter_map(|name| Some(&**cluster.topic(name.as_str())?))
+            .collect();
+        let is_new = |name: &TopicName| {
+            stored.is_none_or(|value| {
+                value
+                    .topics
+                    .binary_search_by(|one| one.name.cmp(name))
+                    .is_err()
+            })
+        };
+        let add_topics: Vec<_> = topics
+            .iter()
+            .map(|topic| topic.name.clone())
+            .filter(is_new)
+            .collect();
+        let settings = match (stored, add_topics.first()) {
+            (Some(value), None) => value.definition.parse()?,
+            (Some(value), Some(topic)) if value.definition.kind == QueueKind::Created => {
+                return Err(refusal(
+                    ErrorCode::InvalidRequest,
+                    format!("the queue does not read topic {topic}"),
+                ));
+            }
+            _ => {
+                let change = AlterQueueRequest {
+                    add_topics,
+                    ..AlterQueueRequest::new(&name, QueueAction::Share)
+                };
+                self.alter(change, turn)?.definition.parse()?
+            }
+        };
+        let queue = self.queues.entry(name).or_default();
+        let assigned = assign(queue, &id, &topics);
+        if assigned != member.shown.assigned || member.shown.epoch == GroupEpoch::ZERO {
+            member.shown.epoch = GroupEpoch::new(member.shown.epoch.get() + 1);
+            member.shown.assigned.clone_from(&assigned);
+        }
+        let growth = member
+            .bytes()
+            .saturating_sub(queue.members.get(&id).map_or(0, Member::bytes));
+        if growth > 0 && self.member_bytes + growth > self.bytes_max / 4 {
+            return Err(refusal(
+                ErrorCode::GroupFull,
+                "the workers of all queues use their share of the coordinator's memory",
+            ));
+        }
+        self.member_bytes += growth;
+        member.until = turn.at.now.plus_millis(settings.session_ms.into());
+        let epoch = member.shown.epoch;
+        queue.members.insert(id, member);
+        let topics = topics.iter().map(|topic| topic.name.clone()).collect();
+        Ok(QueueHeartbeatResponse {
+            epoch,
+            interval_ms: settings.heartbeat_ms,
+            topics,
+            assigned,
+        })
+    }
+
+    /// The sender of a heartbeat, with its new subscription.
+    fn member(
+        &self,
+        request: QueueHeartbeatRequest,
+        (client_name, client_host): (String, String),
+    ) -> Result<Member, ShardRefusal> {
+        let members = self.queues.get(&request.queue).map(|queue| &queue.members);
+        let mut member = match members.and_then(|members| members.get(&request.member_id)) {
+            Some(member) if request.epoch <= member.shown.epoch => member.clone(),
+            Some(_) => {
+                return Err(refusal(
+                    ErrorCode::FencedMemberEpoch,
+                    "the worker never had this epoch: join again",
+                ));
+            }
+            None if request.epoch != GroupEpoch::ZERO => {
+                return Err(refusal(
+                    ErrorCode::UnknownMember,
+                    "the coordinator does not know the worker: join again",
+                ));
+            }
+            None if members.is_some_and(|members| members.len() >= MEMBERS_MAX) => {
+                return Err(refusal(
+                    ErrorCode::GroupFull,
+                    format!("the queue has {MEMBERS_MAX} workers, which is the limit"),
+                ));
+            }
+            None => Member {
+                shown: QueueMember {
+                    member_id: request.member_id,
+                    rack: None,
+                    client_name,
+                    client_host,
+                    epoch: GroupEpoch::ZERO,
+                    topics: Vec::new(),
+                    assigned: Vec::new(),
+                },
+                serves_all: true,
+                until: Moment::default(),
+            },
+        };
+        if let Some(rack) = request.rack {
+            check_name("rack", &rack)?;
+            member.shown.rack = Some(rack);
+        }
+        if let Some(mut topics) = request.topics {
+            if topics.len() > TOPICS_MAX {
+                return Err(refusal(
+                    ErrorCode::InvalidRequest,
+                    format!("a worker can subscribe to at most {TOPICS_MAX} topics"),
+                ));
+            }
+            topics.sort_unstable();
+            topics.dedup();
+            (member.shown.topics, member.serves_all) = (topics, false);
+        }
+        Ok(member)
+    }
+}
+
+/// The subscribers of a topic begin at evenly spaced partitions, and each goes on at least to where the next one begins.
+fn assign(queue: &Queue, id: &str, topics: &[&TopicImage]) -> Vec<PartitionsOfTopic> {
+    let total: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
+    let share = |topic: &&TopicImage| {
+        let (count, mut rank, mut subscribers) = (topic.partitions.len(), 0, 1);
+        for (other, member) in queue
+            .members
+            .iter()
+            .take_while(|_| total > ASSIGNED_MAX && count > 1)
+        {
+            if other != id && member.shown.topics.binary_search(&topic.name).is_ok() {
+                subscribers += 1;
+                rank += usize::from(other.as_str() < id);
+            }
+        }
+        let length = count
+            .div_ceil(subscribers)
+            .max(count * ASSIGNED_MAX / total)
+            .min(count);
+        let indexes = (rank * count / subscribers..).take(length);
+        let mut partitions: Vec<_> = indexes
+            .map(|index| PartitionId::new((index % count) as u32))
+            .collect();
+        partitions.sort_unstable();
+        PartitionsOfTopic {
+            topic_id: topic.id,
+            partitions,
+        }
+    };
+    topics.iter().map(share).collect()
+}

@@ -1,0 +1,245 @@
+//! The unfinished records of a queue in one partition, and the counts that follow from them.
+//!
+//! They are a sorted vector without indexes, which would double its memory. Searches scan it, guided by the counts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
+use std::ops::Range;
+
+use highwater_protocol::ids::Offset;
+use highwater_protocol::messages::QueueReport;
+
+/// Identifies a worker while a partition is loaded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Holder(pub NonZeroU32);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum State {
+    Ready,
+    Leased,
+    Waiting,
+    /// An earlier record of its key is not committed as done.
+    Blocked,
+    /// Its dead letter is not committed.
+    Dead,
+    /// Done, but not committed as such.
+    Done,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Entry {
+    pub(super) offset: Offset,
+    /// The end of the lease or the wait, in monotonic ms. If it is dead or done: the serial of the first write that says so.
+    pub(super) due: u64,
+    /// Hash of the key. Keys with equal hashes share their order.
+    pub(super) key: Option<NonZeroU32>,
+    /// Who has leased it last since the load.
+    pub(super) holder: Option<Holder>,
+    /// Deliveries, including the present one.
+    pub(super) attempts: u16,
+    pub(super) state: State,
+    /// The last attempt ended without a verdict, as in a crash.
+    pub(super) is_suspect: bool,
+    /// The wait is a back-off, or an embargo after a load.
+    pub(super) is_backing_off: bool,
+    /// The last lease was given before the load.
+    pub(super) is_adopted: bool,
+}
+
+const _: () = assert!(size_of::<Entry>() == 32);
+
+impl Entry {
+    pub(super) const fn new(offset: Offset) -> Self {
+        Self {
+            offset,
+            due: 0,
+            key: None,
+            holder: None,
+            attempts: 0,
+            state: State::Ready,
+            is_suspect: false,
+            is_backing_off: false,
+            is_adopted: false,
+        }
+    }
+
+    pub(super) const fn wait_until(&mut self, due: u64, now: u64) {
+        self.due = due;
+        self.state = if due > now {
+            State::Waiting
+        } else {
+            State::Ready
+        };
+    }
+
+    pub(super) const fn has_timer(&self) -> bool {
+        matches!(self.state, State::Leased | State::Waiting)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Entries {
+    list: Vec<Entry>,
+    counts: [u32; 6],
+    /// Number of entries of each key. All but the first are blocked.
+    keys: BTreeMap<NonZeroU32, u32>,
+    leases: BTreeMap<Holder, u32>,
+    /// For each state, an offset before which no entry has it.
+    lowest: [u64; 6],
+    /// No timer ends earlier.
+    pub(super) next_due: u64,
+}
+
+impl std::ops::Deref for Entries {
+    type Target = [Entry];
+
+    fn deref(&self) -> &[Entry] {
+        &self.list
+    }
+}
+
+impl Entries {
+    pub(super) const fn count(&self, state: State) -> u32 {
+        self.counts[state as usize]
+    }
+
+    pub(super) const fn leases(&self) -> &BTreeMap<Holder, u32> {
+        &self.leases
+    }
+
+    pub(super) const fn report(&self) -> QueueReport {
+        QueueReport {
+            ready: self.count(State::Ready),
+            leased: self.count(State::Leased),
+            waiting: self.count(State::Waiting),
+            blocked: self.count(State::Blocked),
+            dead: self.count(State::Dead),
+            is_full: false,
+            dead_letter_error: None,
+            holders: Vec::new(),
+        }
+    }
+
+    /// The index of the first entry at or after an offset.
+    fn index(&self, offset: u64) -> usize {
+        self.list
+            .partition_point(|entry| entry.offset.get() < offset)
+    }
+
+    /// The indexes of the entries from `first` to `last`.
+    pub(super) fn between(&self, first: Offset, last: Offset) -> Range<usize> {
+        self.index(first.get())..self.index(last.get().saturating_add(1))
+    }
+
+    /// The index of the first entry in a state, from an offset on.
+    pub(super) fn find(&mut self, state: State, from: Offset) -> Option<usize> {
+        if self.count(state) == 0 {
+            return None;
+        }
+        let lowest = self.lowest[state as usize];
+        let start = self.index(lowest.max(from.get()));
+        let index = start
+            + self.list[start..]
+                .iter()
+                .position(|entry| entry.state == state)?;
+        if from.get() <= lowest {
+            self.lowest[state as usize] = self.list[index].offset.get();
+        }
+        Some(index)
+    }
+
+    /// Adds an entry. If it is not the last by offset, it must have no key, and [`Self::sort`] must follow.
+    pub(super) fn push(&mut self, mut entry: Entry) {
+        if let Some(key) = entry.key {
+            let count = self.keys.entry(key).or_default();
+            *count += 1;
+            if *count > 1 {
+                entry.state = State::Blocked;
+            }
+        }
+        if self.list.len() == self.list.capacity() {
+            self.list.reserve_exact(self.list.len() / 8 + 16);
+        }
+        self.enter(&entry);
+        self.list.push(entry);
+    }
+
+    pub(super) fn sort(&mut self) {
+        self.list.sort_by_key(|entry| entry.offset);
+    }
+
+    /// Changes an entry, but not its offset or key.
+    pub(super) fn change(&mut self, index: usize, change: impl FnOnce(&mut Entry)) {
+        let mut entry = self.list[index];
+        self.counts[entry.state as usize] -= 1;
+        if let (State::Leased, Some(holder)) = (entry.state, entry.holder) {
+            decrement(&mut self.leases, holder);
+        }
+        let was_blocked = entry.state == State::Blocked;
+        change(&mut entry);
+        // It was not the first of its key, so its end must not free the next one.
+        if was_blocked
+            && entry.state == State::Done
+            && let Some(key) = entry.key.take()
+        {
+            decrement(&mut self.keys, key);
+        }
+        self.enter(&entry);
+        self.list[index] = entry;
+    }
+
+    fn enter(&mut self, entry: &Entry) {
+        let state = entry.state as usize;
+        if self.counts[state] == 0 || entry.offset.get() < self.lowest[state] {
+            self.lowest[state] = entry.offset.get();
+        }
+        self.counts[state] += 1;
+        if entry.has_timer() {
+            self.next_due = self.next_due.min(entry.due);
+        }
+        if let (State::Leased, Some(holder)) = (entry.state, entry.holder) {
+            *self.leases.entry(holder).or_default() += 1;
+        }
+    }
+
+    /// Removes what the write with this serial has stored as done, and frees the next record of each key.
+    pub(super) fn remove_done(&mut self, serial: u64, now: u64) {
+        let Some(first) = self.find(State::Done, Offset::ZERO) else {
+            return;
+        };
+        let mut freed = BTreeSet::new();
+        let is_stored = |entry: &mut Entry| entry.state == State::Done && entry.due <= serial;
+        for entry in self.list.extract_if(first.., is_stored) {
+            self.counts[State::Done as usize] -= 1;
+            freed.extend(entry.key.filter(|key| decrement(&mut self.keys, *key)));
+        }
+        for index in first..self.list.len() {
+            if freed.is_empty() {
+                break;
+            }
+            let entry = &self.list[index];
+            if entry.state == State::Blocked && entry.key.is_some_and(|key| freed.remove(&key)) {
+                self.change(index, |entry| entry.wait_until(entry.due, now));
+            }
+        }
+        let length = self.list.len();
+        if self.list.capacity() > length + length / 4 + 2048 {
+            self.list.shrink_to(length + length / 8);
+        }
+    }
+}
+
+/// Returns whether the count is still above zero.
+fn decrement<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) -> bool {
+    match counts.entry(key) {
+        std::collections::btree_map::Entry::Occupied(mut count) if *count.get() > 1 => {
+            *count.get_mut() -= 1;
+            true
+        }
+        std::collections::btree_map::Entry::Occupied(count) => {
+            count.remove();
+            false
+        }
+        std::collections::btree_map::Entry::Vacant(_) => false,
+    }
+}

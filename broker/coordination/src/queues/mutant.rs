@@ -1,0 +1,26 @@
+//! Rules of queues that tests can break on purpose ([`highwater_protocol::mutants`]).
+
+highwater_protocol::mutants! {
+    /// A settlement is answered before its write is committed.
+    SettledBeforeCommit,
+    /// The coordinator accepts the writes of an earlier load.
+    LoadDoesNotFence,
+    /// The coordinator accepts a write although it has lost the one before.
+    BaseNotChecked,
+    /// The pages of a write with an unknown outcome are not sent again.
+    UnconfirmedPageForgotten,
+    /// The next record of a key is ready before its predecessor is committed as done.
+    KeyFreedEarly,
+    /// After a load, a record with a key is ready although a worker may still hold it.
+    KeyFreedByLoad,
+    /// A dead record is done before its dead letter is committed.
+    DoneBeforeDeadLetter,
+    /// The state is not cut where an unclean election has cut the log.
+    NextSurvivesTruncation,
+    /// A verdict on an earlier lease ends the present one.
+    LateVerdictCounts,
+    /// A record that has crashed workers is delivered with others.
+    SuspectNotAlone,
+    /// A partition takes new records beyond the room that the coordinator has granted.
+    RoomIgnored,
+}

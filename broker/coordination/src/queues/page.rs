@@ -1,0 +1,172 @@
+//! The stored form of the unfinished records among 1,024 offsets: runs of consecutive records in the same state.
+//!
+//! ```text
+//! u8  flags       which of the fields follow; 0x40: suspect; 0x80: the wait is a back-off
+//! u16 gap         0x01  offsets since the previous run, or the start of the page
+//! u16 more        0x02  records after the first
+//! u16 attempts    0x04  attempts that have ended
+//! i64 not before  0x08  in ms since 1970
+//! u32 key         0x10  its hash
+//! u16, UTF-8      0x20  the record is dead, for this reason
+//! ```
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes};
+use highwater_protocol::ids::Offset;
+use highwater_protocol::messages::QueuePage;
+
+use super::Time;
+use super::entries::{Entry, State};
+
+pub(super) const OFFSETS: u64 = 1024;
+
+/// Longest reason of a dead record, in bytes.
+pub(super) const REASON_BYTES_MAX: usize = 512;
+
+const GAP: u8 = 0x01;
+const MORE: u8 = 0x02;
+const ATTEMPTS: u8 = 0x04;
+const NOT_BEFORE: u8 = 0x08;
+const KEY: u8 = 0x10;
+const DEAD: u8 = 0x20;
+const SUSPECT: u8 = 0x40;
+const BACKING_OFF: u8 = 0x80;
+
+/// What is stored of a record. Leases are not.
+#[derive(PartialEq)]
+struct Stored<'a> {
+    attempts: u16,
+    due: Option<u64>,
+    key: Option<NonZeroU32>,
+    dead: Option<&'a str>,
+    marks: u8,
+}
+
+pub(super) fn encode(
+    number: u64,
+    entries: &[Entry],
+    reasons: &BTreeMap<Offset, Arc<str>>,
+    time: Time,
+) -> QueuePage {
+    let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+    let stored = |entry: &Entry| {
+        let waits =
+            matches!(entry.state, State::Waiting | State::Blocked) && entry.due > time.now.millis();
+        Stored {
+            attempts: entry.attempts - u16::from(entry.state == State::Leased),
+            due: waits.then_some(entry.due),
+            key: entry.key,
+            dead: (entry.state == State::Dead)
+                .then(|| reasons.get(&entry.offset).map_or("", |reason| reason)),
+            marks: flag(entry.is_suspect, SUSPECT)
+                | flag(waits && entry.is_backing_off, BACKING_OFF),
+        }
+    };
+    let (mut out, mut end) = (Vec::new(), number * OFFSETS);
+    let mut entries = entries
+        .iter()
+        .filter(|entry| entry.state != State::Done)
+        .peekable();
+    while let Some(first) = entries.next() {
+        let (run, gap, mut more) = (stored(first), (first.offset.get() - end) as u16, 0);
+        end = first.offset.get() + 1;
+        while entries
+            .next_if(|next| next.offset.get() == end && stored(next) == run)
+            .is_some()
+        {
+            (end, more) = (end + 1, more + 1);
+        }
+        let flags = out.len();
+        out.put_u8(run.marks);
+        for (number, flag) in [(gap, GAP), (more, MORE), (run.attempts, ATTEMPTS)] {
+            if number > 0 {
+                out[flags] |= flag;
+                out.put_u16(number);
+            }
+        }
+        if let Some(due) = run.due {
+            out[flags] |= NOT_BEFORE;
+            out.put_i64(
+                time.wall
+                    .millis()
+                    .saturating_add_unsigned(due - time.now.millis()),
+            );
+        }
+        if let Some(key) = run.key {
+            out[flags] |= KEY;
+            out.put_u32(key.get());
+        }
+        if let Some(reason) = run.dead {
+            out[flags] |= DEAD;
+            out.put_u16(reason.len() as u16);
+            out.put_slice(reason.as_bytes());
+        }
+    }
+    QueuePage {
+        number,
+        runs: Bytes::from(out),
+    }
+}
+
+/// Calls `each` with every record of a page and the reason of a dead one, in ascending order. `None`: the page is malformed.
+pub(super) fn decode(
+    number: u64,
+    mut runs: &[u8],
+    time: Time,
+    mut each: impl FnMut(Entry, &str),
+) -> Option<()> {
+    let base = number
+        .checked_mul(OFFSETS)
+        .filter(|base| *base < Offset::MAX.get())?;
+    let mut end = 0;
+    while let Ok(flags) = runs.try_get_u8() {
+        let has = |flag: u8| flags & flag != 0;
+        let mut number = |flag| {
+            if has(flag) {
+                runs.try_get_u16().ok()
+            } else {
+                Some(0)
+            }
+        };
+        let first = end + u64::from(number(GAP)?);
+        end = Some(first + 1 + u64::from(number(MORE)?)).filter(|end| *end <= OFFSETS)?;
+        let mut entry = Entry {
+            attempts: number(ATTEMPTS)?,
+            is_suspect: has(SUSPECT),
+            is_backing_off: has(BACKING_OFF),
+            ..Entry::new(Offset::ZERO)
+        };
+        if has(NOT_BEFORE) {
+            entry.wait_until(
+                time.moment_of(runs.try_get_i64().ok()?).millis(),
+                time.now.millis(),
+            );
+        }
+        if has(KEY) {
+            entry.key = NonZeroU32::new(runs.try_get_u32().ok()?);
+        }
+        let mut reason = "";
+        if has(DEAD) {
+            let length = usize::from(runs.try_get_u16().ok()?);
+            reason = str::from_utf8(
+                runs.split_off(..length)
+                    .filter(|_| length <= REASON_BYTES_MAX)?,
+            )
+            .ok()?;
+            (entry.state, entry.due) = (State::Dead, 0);
+        }
+        for offset in first..end {
+            each(
+                Entry {
+                    offset: Offset::new(base + offset),
+                    ..entry
+                },
+                reason,
+            );
+        }
+    }
+    Some(())
+}

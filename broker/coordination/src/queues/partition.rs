@@ -1,0 +1,317 @@
+//! The state of a queue in one partition, as its leader has it.
+//!
+//! `next` is the first offset that the queue has not looked at. Every record before it is done, unless it has an entry.
+//!
+//! - here: new records, leases, and the passing of time
+//! - `settle` the verdicts of workers, and dead records
+//! - `store` the load from the coordinator, and the writes to it
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
+use highwater_protocol::messages::LeasedRange;
+use highwater_protocol::queue_settings::QueueSettings;
+
+use super::entries::{Entries, Entry, Holder, State};
+use super::mutant::{Mutant, is_on};
+use super::page;
+use crate::moment::Moment;
+
+mod settle;
+mod store;
+
+pub use settle::{Dead, check_settlements};
+pub use store::Serial;
+
+use settle::Failure;
+
+/// With so many changed pages, no record is added until they are stored. So a write fits into a request and a batch.
+const DIRTY_PAGES_MAX: usize = 10_000;
+
+/// Least time between two scans for timers, in ms.
+const TIMER_STEP_MS: u64 = 10;
+
+/// The present, by both clocks.
+#[derive(Debug, Clone, Copy)]
+pub struct Time {
+    /// For leases and waits.
+    pub now: Moment,
+    /// For what is stored, and for timestamps of records.
+    pub wall: Timestamp,
+}
+
+impl Time {
+    /// When the wall clock reaches this time in ms; now, if it has.
+    #[must_use]
+    pub fn moment_of(self, wall: i64) -> Moment {
+        let ahead = wall.saturating_sub(self.wall.millis());
+        self.now.plus_millis(ahead.try_into().unwrap_or(0))
+    }
+}
+
+/// A record that the queue looks at for the first time.
+#[derive(Debug, Clone, Copy)]
+pub struct Seen {
+    /// Its offset.
+    pub offset: Offset,
+    /// The hash of its key, if it has to keep its order.
+    pub key: Option<NonZeroU32>,
+    /// The end of its delay.
+    pub not_before: Moment,
+}
+
+/// The leases of one request, through all of its partitions.
+#[derive(Debug, Default)]
+pub struct Grant {
+    /// Number of records that are still wanted.
+    pub wanted: u32,
+    /// Number of records that were leased.
+    pub taken: u32,
+    /// The only record is a suspect.
+    pub is_alone: bool,
+    /// The leases in the present partition.
+    pub leases: Vec<LeasedRange>,
+}
+
+/// The state of a queue in one partition.
+#[derive(Debug)]
+pub struct QueuePartition {
+    settings: Arc<QueueSettings>,
+    token: u64,
+    generation: u64,
+    /// Most entries, as granted by the coordinator.
+    room: u32,
+    next: Offset,
+    entries: Entries,
+    reasons: BTreeMap<Offset, Arc<str>>,
+    reason_bytes: usize,
+    /// The last suspect that each worker got.
+    alone: BTreeMap<Holder, Offset>,
+    dead_total: u64,
+    expired_total: u64,
+    /// Pages that have changed since the last write began.
+    dirty: BTreeSet<u64>,
+    writes: store::Writes,
+}
+
+impl QueuePartition {
+    /// The settings in force.
+    #[must_use]
+    pub const fn settings(&self) -> &Arc<QueueSettings> {
+        &self.settings
+    }
+
+    /// The token of the load.
+    #[must_use]
+    pub const fn token(&self) -> u64 {
+        self.token
+    }
+
+    /// The first offset that the queue has not looked at.
+    #[must_use]
+    pub const fn next(&self) -> Offset {
+        self.next
+    }
+
+    /// The number of leases of each worker that has any.
+    #[must_use]
+    pub const fn leases(&self) -> &BTreeMap<Holder, u32> {
+        self.entries.leases()
+    }
+
+    /// How many records can be added.
+    #[must_use]
+    pub fn room_left(&self) -> usize {
+        match self.dirty.len() + self.writes.pages() {
+            _ if is_on(Mutant::RoomIgnored) => usize::MAX,
+            DIRTY_PAGES_MAX.. => 0,
+            _ => (self.room as usize).saturating_sub(self.entries.len()),
+        }
+    }
+
+    /// Whether new records are needed for so many leases.
+    #[must_use]
+    pub fn lacks(&self, records: u32) -> bool {
+        self.entries.count(State::Ready) < records
+            && self.room_left() > 0
+            && !self.settings.is_paused
+    }
+
+    /// Looks at the offsets from `next` to before `end`, as far as there is room. `records` are those among them that are to
+    /// be delivered, in ascending order; earlier ones are ignored.
+    pub fn admit(&mut self, records: impl Iterator<Item = Seen>, end: Offset, now: Moment) {
+        let (next, mut room) = (self.next, self.room_left());
+        for seen in records.filter(|seen| seen.offset >= next) {
+            if room == 0 {
+                self.next = seen.offset;
+                return;
+            }
+            room -= 1;
+            let mut entry = Entry {
+                key: seen.key,
+                ..Entry::new(seen.offset)
+            };
+            entry.wait_until(seen.not_before.millis(), now.millis());
+            self.entries.push(entry);
+            self.touch(seen.offset);
+        }
+        self.next = next.max(end);
+    }
+
+    /// How many more records a worker may lease. Accepts count until they are committed, so leasing stops without a
+    /// coordinator.
+    #[must_use]
+    pub fn leasable(&self, holder: Holder) -> u32 {
+        let has_suspect = self
+            .alone
+            .get(&holder)
+            .is_some_and(|offset| holds(&self.entries, holder, *offset));
+        if self.settings.is_paused || has_suspect {
+            return 0;
+        }
+        let open = self.entries.count(State::Leased) + self.entries.count(State::Done);
+        self.settings.leased_max.saturating_sub(open)
+    }
+
+    /// The first record from an offset on that can be leased.
+    pub fn first_ready(&mut self, from: Offset) -> Option<Offset> {
+        let index = self.entries.find(State::Ready, from)?;
+        let entry = &self.entries[index];
+        self.is_known(entry).then_some(entry.offset)
+    }
+
+    /// A record with a key is leased only once it is stored, so that the next leader knows which keys may be in use.
+    fn is_known(&self, entry: &Entry) -> bool {
+        entry.key.is_none() || entry.offset < self.writes.stored_next
+    }
+
+    /// Leases the ready records of a batch, the lowest offsets first.
+    pub fn lease(
+        &mut self,
+        holder: Holder,
+        (batch, epoch): (RangeInclusive<Offset>, LeaderEpoch),
+        grant: &mut Grant,
+        now: Moment,
+    ) {
+        let mut leasable = self.leasable(holder);
+        let due = now.millis() + u64::from(self.settings.lease_ms);
+        for index in self.entries.between(*batch.start(), *batch.end()) {
+            let entry = self.entries[index];
+            if leasable == 0 || grant.wanted == 0 || !self.is_known(&entry) {
+                break;
+            }
+            let attempt = entry.attempts.saturating_add(1);
+            let is_alone = entry.is_suspect
+                && attempt >= self.settings.attempts - 1
+                && !is_on(Mutant::SuspectNotAlone);
+            if entry.state != State::Ready || is_alone && grant.taken > 0 {
+                continue;
+            }
+            self.entries.change(index, |entry| {
+                (entry.state, entry.due, entry.attempts) = (State::Leased, due, attempt);
+                (entry.holder, entry.is_adopted) = (Some(holder), false);
+            });
+            (leasable, grant.wanted, grant.taken) =
+                (leasable - 1, grant.wanted - 1, grant.taken + 1);
+            match grant.leases.last_mut() {
+                Some(run)
+                    if (run.last.next(), run.attempt, run.epoch)
+                        == (entry.offset, attempt, epoch) =>
+                {
+                    run.last = entry.offset
+                }
+                _ => grant.leases.push(LeasedRange {
+                    first: entry.offset,
+                    last: entry.offset,
+                    attempt,
+                    epoch,
+                }),
+            }
+            if is_alone {
+                self.alone
+                    .retain(|holder, offset| holds(&self.entries, *holder, *offset));
+                self.alone.insert(holder, entry.offset);
+                (grant.is_alone, grant.wanted) = (true, 0);
+            }
+        }
+    }
+
+    /// Finishes the records among these offsets that the log no longer has, so that they block no key. Leased and dead ones
+    /// come to their own end. Returns their number.
+    pub fn forget(
+        &mut self,
+        offsets: RangeInclusive<Offset>,
+        is_gone: impl Fn(Offset) -> bool,
+    ) -> u64 {
+        let mut count = 0;
+        for index in self.entries.between(*offsets.start(), *offsets.end()) {
+            let entry = &self.entries[index];
+            if matches!(entry.state, State::Ready | State::Waiting | State::Blocked)
+                && is_gone(entry.offset)
+            {
+                self.finish(index);
+                count += 1;
+            }
+        }
+        count
+    }
+
+    /// Ends the leases and waits that are over, and counts the records before the log start as expired.
+    pub fn on_tick(&mut self, log_start: Offset, now: Moment) {
+        if now.millis() >= self.entries.next_due {
+            self.end_timers(now);
+        }
+        self.expired_total += self.forget(Offset::ZERO..=log_start, |offset| offset < log_start);
+        self.expired_total += log_start.get().saturating_sub(self.next.get());
+        self.next = self.next.max(log_start);
+    }
+
+    fn end_timers(&mut self, now: Moment) {
+        self.entries.next_due = u64::MAX;
+        for index in 0..self.entries.len() {
+            let entry = self.entries[index];
+            match entry.state {
+                _ if !entry.has_timer() => {}
+                _ if entry.due > now.millis() => {
+                    self.entries.next_due = self.entries.next_due.min(entry.due)
+                }
+                State::Leased => self.fail(
+                    index,
+                    Failure::Silent("the lease of the last attempt ran out"),
+                    now,
+                ),
+                _ => self
+                    .entries
+                    .change(index, |entry| entry.state = State::Ready),
+            }
+        }
+        self.entries.next_due = self.entries.next_due.max(now.millis() + TIMER_STEP_MS);
+    }
+
+    fn finish(&mut self, index: usize) {
+        self.conclude(index, State::Done);
+    }
+
+    /// Gives an entry a state that counts from the next write on.
+    fn conclude(&mut self, index: usize, state: State) {
+        let Serial(serial) = self.sync();
+        self.entries
+            .change(index, |entry| (entry.state, entry.due) = (state, serial));
+        self.touch(self.entries[index].offset);
+    }
+
+    fn touch(&mut self, offset: Offset) {
+        let page = offset.get() / page::OFFSETS;
+        if self.dirty.last() != Some(&page) {
+            self.dirty.insert(page);
+        }
+    }
+}
+
+fn holds(entries: &Entries, holder: Holder, offset: Offset) -> bool {
+    let mut found = entries[entries.between(offset, offset)].iter();
+    found.any(|entry| entry.state == State::Leased && entry.holder == Some(holder))
+}

@@ -1,0 +1,268 @@
+//! A request for leases. The waiting is the caller's.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use highwater_coordination::moment::Moment;
+use highwater_coordination::queues::{Grant, Time};
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::group_record::TopicPartition;
+use highwater_protocol::messages::{LeaseRequest, LeaseResponse, LeasedPartition};
+
+use super::scan::{Pass, Stop};
+use super::served::{Known, Phase, Served};
+use super::{LedQueue, Worker};
+use crate::dirty_keys::DirtyKeys;
+use crate::fetch::Fetches;
+use crate::key::Key;
+use crate::refusal::Refusal;
+
+/// What the caller does after a look.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// Respond.
+    Respond,
+    /// Look again when [`Poll::marks`] has a mark.
+    Wait,
+    /// The same, even if the request does not want to wait: state or records are being loaded.
+    Load,
+    /// The same, but only briefly: a partition has an error on which the client must act.
+    Fail,
+    /// Look again on a thread that may block.
+    Block,
+}
+
+/// A request for leases that is being answered.
+#[derive(Debug)]
+pub struct Poll {
+    queue: Arc<LedQueue>,
+    worker: Worker,
+    records_max: u32,
+    bytes_max: u32,
+    /// The partitions to look at.
+    pending: BTreeSet<Key>,
+    marks: Arc<DirtyKeys>,
+    /// The partitions that know of this poll.
+    joined: BTreeMap<Key, (Arc<Served>, Known)>,
+    errors: BTreeMap<Key, Refusal>,
+    response: LeaseResponse,
+    began: Moment,
+    looked: Moment,
+}
+
+impl Poll {
+    /// Begins to answer a request.
+    pub fn new(queue: Arc<LedQueue>, worker: Worker, request: &LeaseRequest, now: Moment) -> Self {
+        Self {
+            queue,
+            worker,
+            records_max: request.records_max,
+            bytes_max: request.bytes_max,
+            pending: request
+                .partitions
+                .iter()
+                .map(|at| (at.topic_id, at.partition))
+                .collect(),
+            marks: Arc::default(),
+            joined: BTreeMap::new(),
+            errors: BTreeMap::new(),
+            response: LeaseResponse {
+                throttle_ms: 0,
+                waited_ms: 0,
+                lease_ms: 0,
+                is_alone: false,
+                partitions: Vec::new(),
+            },
+            began: now,
+            looked: now,
+        }
+    }
+
+    /// Marked when it is this poll's turn in a partition.
+    pub fn marks(&self) -> &DirtyKeys {
+        &self.marks
+    }
+
+    /// Leases what is ready. Unless it `may_block`, it neither waits for the disk nor works for long.
+    pub fn look(&mut self, fetches: &Fetches<'_>, may_block: bool, time: Time) -> Step {
+        self.looked = time.now;
+        self.pending.append(&mut self.marks.take());
+        let mut keys: Vec<Key> = std::mem::take(&mut self.pending).into_iter().collect();
+        // Every partition is the first in its turn, so that a busy one starves no other.
+        let first = self.queue.polls.fetch_add(1, Ordering::Relaxed) % keys.len().max(1);
+        keys.rotate_left(first);
+        let grant = Grant {
+            wanted: self.records_max,
+            ..Grant::default()
+        };
+        let bytes_left = self.bytes_max.min(fetches.bytes_max / 2).max(1) as usize;
+        let mut pass = Pass {
+            fetches,
+            may_block,
+            time,
+            grant,
+            bytes_left,
+            work: 0,
+        };
+        let mut step = Step::Wait;
+        for key in keys {
+            if pass.grant.wanted == 0 || pass.bytes_left == 0 {
+                break;
+            }
+            self.errors.remove(&key);
+            match self.look_at(key, &mut pass) {
+                Ok(()) => {}
+                Err(Stop::Left) => return Step::Respond,
+                Err(Stop::Loading) if step == Step::Wait => step = Step::Load,
+                Err(Stop::Loading) => {}
+                Err(Stop::Blocks) => {
+                    self.pending.insert(key);
+                    // Otherwise partitions that are in memory would starve this one.
+                    if pass.grant.taken == 0 && !may_block {
+                        pass.work = usize::MAX;
+                    }
+                }
+                Err(Stop::Refused(refusal)) => {
+                    if !matches!(
+                        refusal.code,
+                        ErrorCode::TierUnavailable
+                            | ErrorCode::CoordinatorUnavailable
+                            | ErrorCode::QueueFull
+                    ) {
+                        step = Step::Fail;
+                    }
+                    self.errors.insert(key, refusal);
+                }
+            }
+        }
+        match step {
+            _ if !self.response.partitions.is_empty() || self.records_max == 0 => Step::Respond,
+            _ if !self.pending.is_empty() => Step::Block,
+            step => step,
+        }
+    }
+
+    fn look_at(&mut self, key: Key, pass: &mut Pass<'_>) -> Result<(), Stop> {
+        let (at, now) = (at(key), pass.time.now);
+        let (served, known) = match self.joined.get(&key) {
+            Some(joined) => joined.clone(),
+            None => {
+                let served = self.queue.serve(pass.fetches.leaders, at, now)?;
+                let mut state = served.state.lock();
+                let known = state.hear(&self.worker, now)?;
+                state.polls.push_back((known, Arc::clone(&self.marks)));
+                drop(state);
+                self.joined.entry(key).or_insert((served, known)).clone()
+            }
+        };
+        let mut state = served.state.lock();
+        if !state.knows(&self.worker, &known) {
+            return Err(Stop::Left);
+        }
+        let (token, settings) = match &mut state.phase {
+            Phase::Serving(machine) if machine.is_confirmed(known.current_from) => {
+                machine.on_tick(served.partition.log_start(), now);
+                (machine.token(), Arc::clone(machine.settings()))
+            }
+            Phase::Serving(_) => {
+                self.queue.marks.mark(key);
+                return Err(Stop::Loading);
+            }
+            Phase::Loading(_, None) => return Err(Stop::Loading),
+            Phase::Loading(_, Some(refusal)) | Phase::Over(Some(refusal)) => {
+                return Err(refusal.clone().into());
+            }
+            Phase::Over(None) => {
+                self.joined.remove(&key);
+                self.marks.mark(key);
+                return Err(Stop::Loading);
+            }
+        };
+        drop(state);
+        let (records, scanned) = pass.scan(&served, known.holder, &settings);
+        if served
+            .state
+            .lock()
+            .machine()
+            .is_some_and(|machine| machine.wants_write(now))
+        {
+            self.queue.marks.mark(key);
+        }
+        let leases = std::mem::take(&mut pass.grant.leases);
+        if leases.is_empty() {
+            return scanned;
+        }
+        let response = &mut self.response;
+        if response.partitions.is_empty() || settings.lease_ms < response.lease_ms {
+            response.lease_ms = settings.lease_ms;
+        }
+        response.is_alone = pass.grant.is_alone;
+        response.partitions.push(LeasedPartition {
+            at,
+            error: ErrorCode::None,
+            message: None,
+            token,
+            leases,
+            records,
+        });
+        Ok(())
+    }
+
+    /// The response. Before it is sent, the broker's lease must be checked.
+    pub fn finish(mut self) -> LeaseResponse {
+        let mut partitions = std::mem::take(&mut self.response.partitions);
+        for (key, refusal) in std::mem::take(&mut self.errors) {
+            // The failure of a load may have passed without a mark.
+            let is_loaded = self
+                .joined
+                .get(&key)
+                .is_some_and(|(served, _)| served.state.lock().machine().is_some());
+            if !(is_loaded && refusal.code == ErrorCode::CoordinatorUnavailable) {
+                partitions.push(Self::refused(at(key), refusal));
+            }
+        }
+        let waited_ms = self.looked.millis_since(self.began).saturating_sub(1);
+        LeaseResponse {
+            waited_ms: waited_ms.try_into().unwrap_or(u32::MAX),
+            partitions,
+            ..self.response
+        }
+    }
+
+    /// The result for a partition with an error.
+    pub fn refused(at: TopicPartition, refusal: Refusal) -> LeasedPartition {
+        LeasedPartition {
+            at,
+            error: refusal.code,
+            message: Some(refusal.message),
+            token: 0,
+            leases: Vec::new(),
+            records: Bytes::new(),
+        }
+    }
+}
+
+impl Drop for Poll {
+    fn drop(&mut self) {
+        for (served, _) in self.joined.values() {
+            let mut state = served.state.lock();
+            if let Some(index) = state
+                .polls
+                .iter()
+                .rposition(|(_, marks)| Arc::ptr_eq(marks, &self.marks))
+            {
+                state.polls.remove(index);
+            }
+            served.changed(&mut state, self.looked);
+        }
+    }
+}
+
+const fn at((topic_id, partition): Key) -> TopicPartition {
+    TopicPartition {
+        topic_id,
+        partition,
+    }
+}

@@ -1,0 +1,491 @@
+//! One queue in one partition, for one load: its workers, and the requests that wait for it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use highwater_coordination::groups::limits::MEMBERS_MAX;
+use highwater_coordination::moment::Moment;
+use highwater_coordination::queues::{Holder, QueuePartition, Serial, Time};
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::group_record::TopicPartition;
+use highwater_protocol::ids::{LeaderEpoch, Offset};
+use highwater_protocol::messages::{
+    Isolation, LoadQueueRequest, LoadQueueResponse, LostRange, QueueHolder, QueueWrite,
+    SettlePartition, Verdict,
+};
+use highwater_protocol::queue_settings::QueueSettings;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::dead_letters::Delivery;
+use super::{Errand, LedQueue, RETRY_MS, Worker, epochs};
+use crate::dirty_keys::DirtyKeys;
+use crate::key::Key;
+use crate::partition::Partition;
+use crate::partitions::not_leader;
+use crate::progress::Watch;
+use crate::refusal::Refusal;
+
+/// A state or a worker that is unused for this time is forgotten, in ms.
+const IDLE_MS: u64 = 60_000;
+
+/// Most holders in a report.
+const HOLDERS_MAX: usize = 100;
+
+/// The result of a worker's verdicts in one partition.
+#[derive(Debug)]
+pub struct Settled {
+    /// Records whose verdict was ignored.
+    pub lost: Vec<LostRange>,
+    /// Duration of renewed leases, in ms.
+    pub lease_ms: u32,
+}
+
+/// Yields the result once it is committed. Before it is sent, the broker's lease must be checked.
+pub type Settling = oneshot::Receiver<Result<Settled, Refusal>>;
+
+type Answer = oneshot::Sender<Result<Settled, Refusal>>;
+
+/// One queue in one partition.
+#[derive(Debug)]
+pub struct Served {
+    pub(super) queue: Arc<str>,
+    pub(super) partition: Arc<Partition>,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) state: Mutex<State>,
+    marks: Arc<DirtyKeys>,
+    /// Marks the partition's progress, and counts against the limit of the broker.
+    _held: (Watch, Arc<()>),
+}
+
+#[derive(Debug)]
+pub(super) enum Phase {
+    /// The load may begin at this time; `None` while it is in flight. With the reason why the last one failed.
+    Loading(Option<Moment>, Option<Refusal>),
+    Serving(Box<QueuePartition>),
+    /// For this reason; `None` if it only has to be loaded again.
+    Over(Option<Refusal>),
+}
+
+#[derive(Debug)]
+pub(super) struct State {
+    pub(super) phase: Phase,
+    workers: BTreeMap<Arc<str>, Known>,
+    last_holder: NonZeroU32,
+    /// The polls that wait, in the order of their turns.
+    pub(super) polls: VecDeque<(Known, Arc<DirtyKeys>)>,
+    /// Verdicts that wait for the load, and results that wait for their write.
+    early: Vec<(Worker, SettlePartition, Answer)>,
+    unconfirmed: VecDeque<(Serial, Settled, Answer)>,
+    /// With a fixed delay: until then, the record at `next` is too young.
+    pub(super) young_until: Moment,
+    pub(super) delivery: Delivery,
+    used_at: Moment,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Known {
+    pub(super) holder: Holder,
+    /// A new worker waits for this write, so that it sees a reset or a setting that was made before it started.
+    pub(super) current_from: Serial,
+    connection: u64,
+    heard_at: Moment,
+}
+
+impl State {
+    pub(super) fn machine(&mut self) -> Option<&mut QueuePartition> {
+        match &mut self.phase {
+            Phase::Serving(machine) => Some(machine),
+            Phase::Loading(..) | Phase::Over(_) => None,
+        }
+    }
+
+    /// Notes a request of a worker.
+    pub(super) fn hear(&mut self, worker: &Worker, now: Moment) -> Result<Known, Refusal> {
+        self.used_at = now;
+        if let Some(known) = self.workers.get_mut(&worker.member_id) {
+            (known.connection, known.heard_at) = (worker.connection, now);
+            return Ok(*known);
+        }
+        if self.workers.len() >= 2 * MEMBERS_MAX {
+            return Err(Refusal::new(
+                ErrorCode::Busy,
+                "too many workers have used the partition in the last minute",
+            ));
+        }
+        self.last_holder = self.last_holder.checked_add(1).unwrap_or(NonZeroU32::MIN);
+        let known = Known {
+            holder: Holder(self.last_holder),
+            current_from: self.machine().map(QueuePartition::sync).unwrap_or_default(),
+            connection: worker.connection,
+            heard_at: now,
+        };
+        self.workers.insert(Arc::clone(&worker.member_id), known);
+        Ok(known)
+    }
+
+    /// Whether a worker has neither left nor been forgotten since it was known like this.
+    pub(super) fn knows(&self, worker: &Worker, known: &Known) -> bool {
+        self.workers
+            .get(&worker.member_id)
+            .is_some_and(|now| now.holder == known.holder)
+    }
+}
+
+impl Served {
+    pub(super) fn new(
+        queue: &LedQueue,
+        partition: Arc<Partition>,
+        counted: Arc<()>,
+        now: Moment,
+    ) -> Self {
+        Self {
+            queue: Arc::clone(&queue.name),
+            epoch: partition.leader_epoch(),
+            marks: Arc::clone(&queue.marks),
+            _held: (partition.mark_progress(&queue.marks), counted),
+            partition,
+            state: Mutex::new(State {
+                phase: Phase::Loading(Some(now), None),
+                workers: BTreeMap::new(),
+                last_holder: NonZeroU32::MIN,
+                polls: VecDeque::new(),
+                early: Vec::new(),
+                unconfirmed: VecDeque::new(),
+                young_until: now,
+                delivery: Delivery::default(),
+                used_at: now,
+            }),
+        }
+    }
+
+    /// The partition.
+    pub fn key(&self) -> Key {
+        self.partition.key()
+    }
+
+    fn at(&self) -> TopicPartition {
+        let (topic_id, partition) = self.key();
+        TopicPartition {
+            topic_id,
+            partition,
+        }
+    }
+
+    /// Whether the leader epoch lasts. What was read from the log before is valid then.
+    pub(super) fn leads(&self) -> bool {
+        self.partition.leads_in() == Some(self.epoch) && !self.partition.is_offline()
+    }
+
+    /// Whether requests may use it. Ends it if its leader epoch is over.
+    pub(super) fn is_current(&self) -> bool {
+        let leads = self.leads();
+        let mut state = self.state.lock();
+        if !leads {
+            self.end(&mut state, None);
+        }
+        !matches!(state.phase, Phase::Over(_))
+    }
+
+    fn end(&self, state: &mut State, reason: Option<Refusal>) {
+        let unknown = || {
+            Refusal::new(
+                ErrorCode::NotLeader,
+                "the queue is being loaded again; the verdict may count all the same",
+            )
+        };
+        let early = state.early.drain(..).map(|(.., to)| to);
+        for to in early.chain(state.unconfirmed.drain(..).map(|(.., to)| to)) {
+            let _ = to.send(Err(reason.clone().unwrap_or_else(unknown)));
+        }
+        for (_, marks) in state.polls.drain(..) {
+            marks.mark(self.key());
+        }
+        state.phase = Phase::Over(reason);
+    }
+
+    /// The end of what the queue may deliver.
+    pub(super) fn readable_end(&self, settings: &QueueSettings) -> Offset {
+        match settings.isolation {
+            Isolation::ReadCommitted => self.partition.last_stable(),
+            Isolation::ReadUncommitted => self.partition.high_watermark(),
+        }
+    }
+
+    /// After a change: asks for a write if one is due, and wakes the next poll that may get a record. Only one is woken, and
+    /// passes the turn on when it ends.
+    pub(super) fn changed(&self, state: &mut State, now: Moment) {
+        if state
+            .machine()
+            .is_some_and(|machine| machine.wants_write(now))
+        {
+            self.marks.mark(self.key());
+        }
+        self.wake(state, now);
+    }
+
+    fn wake(&self, state: &mut State, now: Moment) {
+        let (Phase::Serving(machine), false) = (&mut state.phase, state.polls.is_empty()) else {
+            return;
+        };
+        let has_new = now >= state.young_until
+            && machine.room_left() > 0
+            && machine.next() < self.readable_end(machine.settings());
+        if !has_new && machine.first_ready(Offset::ZERO).is_none() {
+            return;
+        }
+        let may_lease = |known: &Known| {
+            machine.is_confirmed(known.current_from) && machine.leasable(known.holder) > 0
+        };
+        let index = state.polls.iter().position(|(known, _)| may_lease(known));
+        if let Some(poll) = index.and_then(|index| state.polls.remove(index)) {
+            poll.1.mark(self.key());
+            state.polls.push_back(poll);
+        }
+    }
+
+    pub(super) fn settle(&self, worker: &Worker, asked: SettlePartition, now: Moment) -> Settling {
+        let (to, settling) = oneshot::channel();
+        let mut state = self.state.lock();
+        self.apply(&mut state, (worker.clone(), asked, to), now);
+        self.changed(&mut state, now);
+        settling
+    }
+
+    fn apply(
+        &self,
+        state: &mut State,
+        (worker, mut asked, to): (Worker, SettlePartition, Answer),
+        now: Moment,
+    ) {
+        let result = match (state.hear(&worker, now), &mut state.phase) {
+            (Err(refusal), _) => Err(refusal),
+            (_, Phase::Loading(..)) => return state.early.push((worker, asked, to)),
+            (_, Phase::Over(reason)) => Err(reason
+                .clone()
+                .unwrap_or_else(|| not_leader(&self.partition))),
+            (Ok(known), Phase::Serving(machine)) => {
+                let mut lost = self.take_gone(&mut asked, machine.token());
+                match machine.settle(known.holder, asked.token, &asked.settlements, now) {
+                    Ok(others) => {
+                        lost.extend(others);
+                        lost.sort_by_key(|range| range.first);
+                        let settled = Settled {
+                            lost,
+                            lease_ms: machine.settings().lease_ms,
+                        };
+                        let is_change = asked
+                            .settlements
+                            .iter()
+                            .any(|one| !matches!(one.verdict, Verdict::Renew | Verdict::Return));
+                        let serial = if is_change {
+                            machine.sync()
+                        } else {
+                            Serial::default()
+                        };
+                        if !machine.is_confirmed(serial) {
+                            return state.unconfirmed.push_back((serial, settled, to));
+                        }
+                        Ok(settled)
+                    }
+                    Err(refusal) => Err(refusal.into()),
+                }
+            }
+        };
+        let _ = to.send(result);
+    }
+
+    /// Takes out the verdicts on records that the log no longer has.
+    fn take_gone(&self, asked: &mut SettlePartition, token: u64) -> Vec<LostRange> {
+        let is_older = asked.token.is_some_and(|own| own < token);
+        let gone = asked.settlements.extract_if(.., |one| match one.verdict {
+            Verdict::Redrive => one.lease.first < self.partition.log_start(),
+            _ => is_older && !epochs::has_records_of(self.partition.log(), &one.lease),
+        });
+        gone.map(|one| LostRange {
+            first: one.lease.first,
+            last: one.lease.last,
+        })
+        .collect()
+    }
+
+    pub(super) fn leave(&self, member_id: &str, verdict: Verdict, now: Moment) {
+        let mut state = self.state.lock();
+        let Some(Known { holder, .. }) = state.workers.remove(member_id) else {
+            return;
+        };
+        for (_, marks) in state
+            .polls
+            .iter()
+            .filter(|(known, _)| known.holder == holder)
+        {
+            marks.mark(self.key());
+        }
+        if let Some(machine) = state.machine() {
+            machine.release(holder, Some(verdict), now);
+            machine.sync();
+        }
+        self.changed(&mut state, now);
+    }
+
+    pub(super) fn disconnect(&self, connection: u64, now: Moment) {
+        let state = &mut *self.state.lock();
+        if let Phase::Serving(machine) = &mut state.phase {
+            for known in state
+                .workers
+                .values()
+                .filter(|known| known.connection == connection)
+            {
+                machine.release(known.holder, None, now);
+            }
+        }
+        self.changed(state, now);
+    }
+
+    /// Lets time pass. Returns whether a write is due.
+    pub(super) fn upkeep(&self, now: Moment) -> bool {
+        let state = &mut *self.state.lock();
+        state.early.retain(|(.., to)| !to.is_closed());
+        state.unconfirmed.retain(|(.., to)| !to.is_closed());
+        if !state.polls.is_empty() {
+            state.used_at = now;
+        }
+        let Phase::Serving(machine) = &mut state.phase else {
+            if now.millis_since(state.used_at) >= IDLE_MS {
+                self.end(state, None);
+            }
+            return false;
+        };
+        machine.on_tick(self.partition.log_start(), now);
+        let wants_write = machine.wants_write(now);
+        self.wake(state, now);
+        wants_write
+    }
+
+    /// Begins the load, or an append of dead letters, if it is due.
+    pub(super) fn errand(self: &Arc<Self>, now: Moment) -> Option<Errand> {
+        let state = &mut *self.state.lock();
+        match &mut state.phase {
+            Phase::Loading(due, _) => {
+                // The previous leader may have looked further than this one's high watermark, or may still be leasing.
+                let is_alone = self.partition.with_leader(|leader| {
+                    leader.is_some_and(|leader| {
+                        leader.high_watermark_is_known() && !leader.may_have_rival()
+                    })
+                });
+                due.take_if(|due| is_alone && *due <= now)?;
+                let request = LoadQueueRequest {
+                    queue: self.queue.to_string(),
+                    at: self.at(),
+                    leader_epoch: self.epoch,
+                    earliest: self.partition.log_start(),
+                    latest: self.partition.last_stable(),
+                    by_time: None,
+                };
+                Some(Errand::Load(Arc::clone(self), request))
+            }
+            Phase::Serving(machine) => Some(Errand::DeadLetters(
+                Arc::clone(self),
+                state.delivery.begin(machine, now)?,
+            )),
+            Phase::Over(_) => None,
+        }
+    }
+
+    pub(super) fn on_loaded(
+        &self,
+        result: Result<(Arc<QueueSettings>, LoadQueueResponse), Refusal>,
+        time: Time,
+    ) {
+        let machine = result.and_then(|(settings, loaded)| {
+            let end = epochs::common_end(self.partition.log(), &loaded.progress)
+                .min(self.partition.high_watermark());
+            Ok(QueuePartition::load(&loaded, settings, end, time)?)
+        });
+        if !self.is_current() {
+            return;
+        }
+        let mut state = self.state.lock();
+        match machine {
+            Ok(machine) => state.phase = Phase::Serving(Box::new(machine)),
+            Err(Refusal { code, message })
+                if code.is_retriable()
+                    && !matches!(
+                        code,
+                        ErrorCode::NotLeader | ErrorCode::UnknownTopicOrPartition
+                    ) =>
+            {
+                let code = if code == ErrorCode::QueueFull {
+                    code
+                } else {
+                    ErrorCode::CoordinatorUnavailable
+                };
+                let reason = Refusal::new(
+                    code,
+                    format!("the queue cannot be loaded from its coordinator: {message}"),
+                );
+                state.phase = Phase::Loading(Some(time.now.plus_millis(RETRY_MS)), Some(reason));
+                return;
+            }
+            Err(refusal) => self.end(&mut state, Some(refusal)),
+        }
+        for early in std::mem::take(&mut state.early) {
+            self.apply(&mut state, early, time.now);
+        }
+        self.marks.mark(self.key());
+    }
+
+    /// Begins a write, if one is due. That of an idle state is its last.
+    pub(super) fn write(&self, time: Time) -> Option<QueueWrite> {
+        let state = &mut *self.state.lock();
+        let Phase::Serving(machine) = &mut state.phase else {
+            return None;
+        };
+        let epochs = epochs::before(self.partition.log(), machine.next());
+        if !machine.wants_write(time.now) || !self.leads() {
+            return None;
+        }
+        let is_last = time.now.millis_since(state.used_at) >= IDLE_MS && machine.is_idle(time.now);
+        let mut write = machine.write(self.at(), epochs, is_last, time);
+        write.report.dead_letter_error = state
+            .delivery
+            .error
+            .clone()
+            .filter(|_| write.report.dead > 0);
+        state.workers.retain(|id, known| {
+            let leased = machine.leases().get(&known.holder).copied();
+            if let Some(leased) = leased.filter(|_| write.report.holders.len() < HOLDERS_MAX) {
+                write.report.holders.push(QueueHolder {
+                    member_id: id.to_string(),
+                    leased,
+                });
+            }
+            leased.is_some() || time.now.millis_since(known.heard_at) < IDLE_MS
+        });
+        if is_last {
+            self.end(state, None);
+        }
+        Some(write)
+    }
+
+    pub(super) fn on_stored(&self, settings: Arc<QueueSettings>, room: u32, now: Moment) {
+        let state = &mut *self.state.lock();
+        let Phase::Serving(machine) = &mut state.phase else {
+            return;
+        };
+        // The delay may have changed, or the wall clock.
+        state.young_until = now;
+        machine.on_stored(settings, room, now);
+        let confirmed = state
+            .unconfirmed
+            .partition_point(|(serial, ..)| machine.is_confirmed(*serial));
+        for (_, settled, to) in state.unconfirmed.drain(..confirmed) {
+            let _ = to.send(Ok(settled));
+        }
+    }
+
+    pub(super) fn on_fenced(&self) {
+        self.end(&mut self.state.lock(), None);
+    }
+}

@@ -1,0 +1,266 @@
+//! The task of a queue on a partition leader. It runs on the network thread of the first worker: passing each verdict to
+//! another thread would cost more than its write.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordination::queues::Time;
+use highwater_protocol::api_key::Request;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::group_record::TopicPartition;
+use highwater_protocol::ids::{NodeId, PartitionId, TopicName};
+use highwater_protocol::internal_topics::partition_of_id;
+use highwater_protocol::messages as m;
+use highwater_replica::queues::{DeadLetters, Errand, LedQueue, Served};
+use highwater_replica::refusal::Refusal;
+use highwater_transport::RequestError;
+use tokio::sync::oneshot;
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::api::{Answer, Answered, Call, Handle, Peer, Reply, Response, refusal};
+use crate::cluster::lease;
+use crate::resources::spawn;
+use crate::shared::Shared;
+
+/// Leases and waits end at most this much late.
+const TICK: Duration = Duration::from_millis(100);
+
+/// Time limit for a response of another broker.
+const TIMEOUT: Duration = Duration::from_secs(8);
+
+pub(super) fn time(shared: &Shared) -> Time {
+    Time {
+        now: lease::now(),
+        wall: shared.clock.now(),
+    }
+}
+
+/// Runs the errands of a queue until it is no longer used.
+pub(super) async fn run(shared: Arc<Shared>, queue: Arc<LedQueue>) {
+    let mut in_flight = FuturesUnordered::new();
+    let mut ticks = interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let is_tick = tokio::select! {
+            biased;
+            _ = ticks.tick() => true,
+            Some(()) = in_flight.next() => false,
+            () = queue.marks().marked() => false,
+        };
+        if is_tick && in_flight.is_empty() && shared.queues.retire(&queue) {
+            return;
+        }
+        for errand in queue.due(is_tick, time(&shared)) {
+            in_flight.push(carry_out(&shared, &queue, errand));
+        }
+        tokio::task::coop::consume_budget().await;
+    }
+}
+
+async fn carry_out(shared: &Arc<Shared>, queue: &LedQueue, errand: Errand) {
+    let coordinator = |image: &ClusterImage| {
+        let topic = image.topic(m::CoordinatorKind::Group.topic())?;
+        topic
+            .partition(partition_of_id(queue.name(), topic.partitions.len() as u32))?
+            .leader
+    };
+    match errand {
+        Errand::Load(served, request) => {
+            let loaded = Box::pin(load(shared, coordinator, request)).await;
+            queue.on_loaded(&served, loaded, time(shared));
+        }
+        Errand::Store(request) => {
+            let stored = ask(shared, coordinator, request).await;
+            queue.on_stored(stored.ok(), lease::now());
+        }
+        Errand::DeadLetters(served, topic) => {
+            let appended = Box::pin(append(shared, &served, &topic)).await;
+            queue.on_dead_letters(&served, appended, lease::now());
+        }
+    }
+}
+
+async fn load(
+    shared: &Arc<Shared>,
+    coordinator: impl Fn(&ClusterImage) -> Option<NodeId> + Copy,
+    request: m::LoadQueueRequest,
+) -> Result<m::LoadQueueResponse, Refusal> {
+    if shared
+        .metadata
+        .image()
+        .topic(m::CoordinatorKind::Group.topic())
+        .is_none()
+    {
+        return Err(refusal(
+            ErrorCode::CoordinatorUnavailable,
+            "the cluster has no groups or queues yet",
+        ));
+    }
+    let loaded = ask(shared, coordinator, request.clone()).await?;
+    let Some(start) = loaded.start_time else {
+        return Ok(loaded);
+    };
+    let TopicPartition {
+        topic_id,
+        partition,
+    } = request.at;
+    let partitions = vec![m::ListOffsetsPartition {
+        partition,
+        leader_epoch: Some(request.leader_epoch),
+        spec: m::OffsetSpec::At(start),
+    }];
+    let found = ask_here(
+        shared,
+        m::ListOffsetsRequest {
+            topics: vec![m::ListOffsetsTopic {
+                topic_id,
+                partitions,
+            }],
+        },
+    )
+    .await?;
+    let found = &found.topics[0].partitions[0];
+    check(found.error, found.message.as_deref())?;
+    ask(
+        shared,
+        coordinator,
+        m::LoadQueueRequest {
+            by_time: Some(found.offset.unwrap_or(request.latest)),
+            ..request
+        },
+    )
+    .await
+}
+
+async fn append(
+    shared: &Arc<Shared>,
+    served: &Arc<Served>,
+    name: &TopicName,
+) -> Result<DeadLetters, Refusal> {
+    let topic = shared.metadata.image().topic(name.as_str()).cloned();
+    let topic = topic.ok_or_else(|| {
+        refusal(
+            ErrorCode::UnknownTopicOrPartition,
+            format!("there is no topic {name}"),
+        )
+    })?;
+    let bytes_max = shared
+        .topic_settings
+        .in_force(&topic.configs)
+        .max_message_bytes
+        .min(shared.config.network.batch_bytes_max());
+    let partition = PartitionId::new(served.dead_letter_partition(topic.partitions.len() as u32));
+    let reading = {
+        let (shared, served) = (Arc::clone(shared), Arc::clone(served));
+        spawn::blocking(move || {
+            served.dead_letters(&shared.fetches(), bytes_max as usize, shared.clock.now())
+        })
+    };
+    let letters = reading
+        .await
+        .map_err(|error| refusal(ErrorCode::Internal, error.to_string()))??;
+    if !letters.records.is_empty() {
+        let request = m::AppendDeadLettersRequest {
+            at: TopicPartition {
+                topic_id: topic.id,
+                partition,
+            },
+            records: letters.records.clone(),
+        };
+        ask(
+            shared,
+            |image| image.topic_by_id(topic.id)?.partition(partition)?.leader,
+            request,
+        )
+        .await?;
+    }
+    Ok(letters)
+}
+
+impl Handle for m::AppendDeadLettersRequest {
+    fn handle(self, mut call: Call<'_, Self>) -> Answer {
+        call.held = self.records.len();
+        let partitions = vec![m::ProducePartition {
+            partition: self.at.partition,
+            leader_epoch: None,
+            records: self.records,
+        }];
+        let request = m::ProduceRequest {
+            acks: m::Acks::All,
+            timeout_ms: TIMEOUT.as_millis() as u32 - 1000,
+            topics: vec![m::ProduceTopic {
+                topic_id: self.at.topic_id,
+                partitions,
+            }],
+            transactional_id: None,
+        };
+        let shared = Arc::clone(call.shared);
+        call.later(async move {
+            let response = ask_here(&shared, request).await?;
+            let result = &response.topics[0].partitions[0];
+            check(result.error, result.message.as_deref())?;
+            Ok(m::AppendDeadLettersResponse {
+                base_offset: result.base_offset,
+            })
+        })
+    }
+}
+
+fn check(error: ErrorCode, message: Option<&str>) -> Result<(), Refusal> {
+    match error {
+        ErrorCode::None => Ok(()),
+        code => Err(refusal(code, message.unwrap_or_default())),
+    }
+}
+
+/// Asks the leader that `find` names. One that is paused never responds, so the request fails as soon as it is replaced.
+async fn ask<R>(
+    shared: &Arc<Shared>,
+    find: impl Fn(&ClusterImage) -> Option<NodeId>,
+    request: R,
+) -> Result<R::Response, Refusal>
+where
+    R: Answered + Request<Response: Send> + Sync,
+{
+    let unavailable = |message: String| refusal(ErrorCode::CoordinatorUnavailable, message);
+    let node = find(&shared.metadata.image())
+        .ok_or_else(|| unavailable("its partition has no leader".to_owned()))?;
+    if node == shared.node_id {
+        return ask_here(shared, request).await;
+    }
+    tokio::select! {
+        biased;
+        answer = shared.coordinators.peers()?.call(node, &request, TIMEOUT) => answer.map_err(|error| match error {
+            RequestError::Refused { code, message } => Refusal { code, message },
+            error => unavailable(format!("broker {node} does not respond: {error}")),
+        }),
+        () = shared.metadata.until(|image| find(image) != Some(node)) => Err(unavailable("its leader has changed".to_owned())),
+    }
+}
+
+/// Passes a request of this broker's own to its handler. It has no caller, so no rule of access applies.
+async fn ask_here<R: Answered + Request<Response: Send>>(
+    shared: &Arc<Shared>,
+    request: R,
+) -> Result<R::Response, Refusal> {
+    let (done, outcome) = oneshot::channel();
+    let reply = Reply::translated(move |_, result| {
+        let _ = done.send(result);
+        Response::none()
+    });
+    let answer = request.answer(Call {
+        shared,
+        peer: &mut Peer::default(),
+        reply,
+        held: 0,
+    });
+    if let Answer::Later(work, _) = answer {
+        work.await;
+    }
+    outcome
+        .await
+        .unwrap_or_else(|_| Err(refusal(ErrorCode::Internal, "the request was not answered")))
+}

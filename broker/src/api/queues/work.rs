@@ -1,0 +1,237 @@
+//! Lease and Settle. `highwater_replica::queues` decides; here are the waiting and the broker's own lease, without which another
+//! leader may be leasing the same records.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use highwater_coordination::groups::limits::ID_BYTES_MAX;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::messages::{
+    LeaseRequest, LeaseResponse, QuotaLimit, SettleRequest, SettleResponse, SettledPartition,
+    Verdict,
+};
+use highwater_replica::fetch::Fetches;
+use highwater_replica::queues::{LedQueue, Poll, Step, Worker};
+use highwater_replica::refusal::Refusal;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::errands::{self, time};
+use crate::api::{Answer, Call, Handle, Peer, refusal};
+use crate::cluster::lease;
+use crate::resources::spawn;
+use crate::shared::Shared;
+
+/// Longest wait for records. A worker that is silent for twice as long is forgotten.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// A request may wait this long for a load, even if it asks for less.
+const LOAD_WAIT: Duration = Duration::from_millis(500);
+
+/// An error is held this long, because Kafka's clients repeat the request without a pause.
+const ERROR_WAIT: Duration = Duration::from_millis(50);
+
+/// Time limit for verdicts to be committed.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Memory that each partition of a waiting request takes.
+const PARTITION_BYTES: usize = 512;
+
+/// The queues that a connection has used.
+#[derive(Debug, Default)]
+pub(crate) struct UsedQueues(Mutex<Used>);
+
+#[derive(Debug, Default)]
+struct Used {
+    shared: Weak<Shared>,
+    connection: u64,
+    queues: Vec<Weak<LedQueue>>,
+}
+
+impl Drop for Used {
+    fn drop(&mut self) {
+        // The workers of a broker that stops have not failed.
+        if self
+            .shared
+            .upgrade()
+            .is_some_and(|shared| !shared.draining.is_cancelled())
+        {
+            for queue in self.queues.iter().filter_map(Weak::upgrade) {
+                queue.disconnect(self.connection, lease::now());
+            }
+        }
+    }
+}
+
+fn open(
+    shared: &Arc<Shared>,
+    peer: &Peer,
+    name: &str,
+    member_id: &str,
+) -> Result<(Arc<LedQueue>, Worker), Refusal> {
+    if ![name, member_id]
+        .iter()
+        .all(|id| (1..=ID_BYTES_MAX).contains(&id.len()))
+    {
+        return Err(refusal(
+            ErrorCode::InvalidRequest,
+            format!("the names of a queue and its worker must have 1 to {ID_BYTES_MAX} bytes"),
+        ));
+    }
+    let (queue, is_new) = shared.queues.open(name)?;
+    if is_new {
+        spawn::here(errands::run(Arc::clone(shared), Arc::clone(&queue)));
+    }
+    let mut used = peer.queues.0.lock();
+    if !used
+        .queues
+        .iter()
+        .any(|known| known.as_ptr() == Arc::as_ptr(&queue))
+    {
+        (used.shared, used.connection) = (Arc::downgrade(shared), peer.connection);
+        used.queues.retain(|known| known.strong_count() > 0);
+        used.queues.push(Arc::downgrade(&queue));
+    }
+    Ok((
+        queue,
+        Worker {
+            member_id: Arc::from(member_id),
+            connection: peer.connection,
+        },
+    ))
+}
+
+fn no_lease() -> Refusal {
+    refusal(ErrorCode::NotLeader, "this broker's session is over")
+}
+
+impl Handle for LeaseRequest {
+    fn handle(self, mut call: Call<'_, Self>) -> Answer {
+        let poll = match open(call.shared, call.peer, &self.queue, &self.member_id) {
+            Ok((queue, worker)) => Poll::new(queue, worker, &self, lease::now()),
+            Err(refusal) => return call.refuse(refusal),
+        };
+        let (shared, payers, reader) = (
+            Arc::clone(call.shared),
+            call.peer.payers.clone(),
+            call.peer.connection,
+        );
+        let hurried = Arc::clone(&call.peer.waiting_fetches);
+        call.held += self.partitions.len() * PARTITION_BYTES;
+        call.later(async move {
+            let mut response = wait(&shared, poll, &self, (reader, &hurried)).await?;
+            let bytes = response
+                .partitions
+                .iter()
+                .map(|one| one.records.len())
+                .sum();
+            shared.metrics.fetched(bytes);
+            payers.charge(QuotaLimit::FetchBytes, bytes);
+            response.throttle_ms = payers.throttle_ms(QuotaLimit::FetchBytes);
+            Ok(response)
+        })
+    }
+}
+
+/// Looks until there are records, the time is over, or `hurried` reports that other connections need the request's memory.
+async fn wait(
+    shared: &Arc<Shared>,
+    mut poll: Poll,
+    request: &LeaseRequest,
+    (reader, hurried): (u64, &Notify),
+) -> Result<LeaseResponse, Refusal> {
+    // `None` without the broker's lease, before or after the look.
+    let look = move |shared: &Shared, poll: &mut Poll, may_block| {
+        let fetches = Fetches {
+            reader,
+            ..shared.fetches()
+        };
+        let step = shared
+            .lease
+            .is_valid()
+            .then(|| poll.look(&fetches, may_block, time(shared)));
+        step.filter(|_| shared.lease.is_valid())
+    };
+    let began = Instant::now();
+    let mut deadline = began + Duration::from_millis(request.wait_ms_max.into()).min(WAIT_MAX);
+    let mut step = look(shared, &mut poll, false);
+    loop {
+        match step {
+            None | Some(Step::Respond) => break,
+            Some(Step::Block) if Instant::now() > deadline + LOAD_WAIT => break,
+            Some(Step::Block) => {
+                let shared = Arc::clone(shared);
+                let looked = spawn::blocking(move || (look(&shared, &mut poll, true), poll)).await;
+                (step, poll) =
+                    looked.map_err(|error| refusal(ErrorCode::Internal, error.to_string()))?;
+                continue;
+            }
+            Some(Step::Load) => deadline = deadline.max(began + LOAD_WAIT),
+            Some(Step::Fail) => deadline = deadline.min(began + ERROR_WAIT),
+            Some(Step::Wait) => {}
+        }
+        tokio::select! {
+            biased;
+            () = shared.draining.cancelled() => break,
+            () = hurried.notified() => break,
+            () = sleep_until(deadline) => break,
+            () = poll.marks().marked() => step = look(shared, &mut poll, false),
+        }
+    }
+    let mut response = poll.finish();
+    if step.is_none() || !shared.lease.is_valid() {
+        response.partitions = request
+            .partitions
+            .iter()
+            .map(|at| Poll::refused(*at, no_lease()))
+            .collect();
+    }
+    Ok(response)
+}
+
+impl Handle for SettleRequest {
+    fn handle(self, mut call: Call<'_, Self>) -> Answer {
+        if !matches!(self.leaving, None | Some(Verdict::Retry | Verdict::Return)) {
+            return call.refuse(refusal(
+                ErrorCode::InvalidRequest,
+                "a worker leaves with Retry or Return",
+            ));
+        }
+        let (queue, worker) = match open(call.shared, call.peer, &self.queue, &self.member_id) {
+            Ok(opened) => opened,
+            Err(refusal) => return call.refuse(refusal),
+        };
+        let (shared, now) = (Arc::clone(call.shared), lease::now());
+        call.held += self.partitions.len() * PARTITION_BYTES;
+        let partitions = self.partitions.into_iter();
+        let settling: Vec<_> = partitions
+            .map(|asked| {
+                (
+                    asked.at,
+                    queue.settle(shared.leaders(), &worker, asked, now),
+                )
+            })
+            .collect();
+        if let Some(verdict) = self.leaving {
+            queue.leave(&self.member_id, verdict, now);
+        }
+        call.later(async move {
+            let deadline = Instant::now() + SETTLE_TIMEOUT;
+            let late = || refusal(ErrorCode::RequestTimedOut, "the queue's coordinator has not confirmed the verdict; it may count all the same");
+            let (mut partitions, mut lease_ms) = (Vec::new(), None);
+            for (at, settling) in settling {
+                let settled = async { timeout_at(deadline, settling?).await.ok().and_then(Result::ok).ok_or_else(late)? }.await;
+                let (error, message, lost) = match settled.and_then(|one| shared.lease.is_valid().then_some(one).ok_or_else(no_lease)) {
+                    Ok(settled) => {
+                        lease_ms = Some(settled.lease_ms.min(lease_ms.unwrap_or(u32::MAX)));
+                        (ErrorCode::None, None, settled.lost)
+                    }
+                    Err(refusal) => (refusal.code, Some(refusal.message), Vec::new()),
+                };
+                partitions.push(SettledPartition { at, error, message, lost });
+            }
+            Ok(SettleResponse { lease_ms: lease_ms.unwrap_or(0), partitions })
+        })
+    }
+}

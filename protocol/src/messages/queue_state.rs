@@ -1,0 +1,178 @@
+//! LoadQueue, StoreQueue and AppendDeadLetters: what the leader of a partition sends for its queues.
+
+use bytes::Bytes;
+
+use crate::codec::wire_struct;
+use crate::error_code::ErrorCode;
+use crate::group_record::TopicPartition;
+use crate::ids::{LeaderEpoch, Offset, Timestamp};
+
+use super::{EpochEnd, QueueDefinition};
+
+wire_struct! {
+    /// Takes over the state of a queue in a partition, and fences its previous holder.
+    pub struct LoadQueueRequest {
+        /// The queue.
+        pub queue: String;
+        /// The partition.
+        pub at: TopicPartition;
+        /// The sender's leader epoch.
+        pub leader_epoch: LeaderEpoch;
+        /// The log start.
+        pub earliest: Offset;
+        /// The last stable offset.
+        pub latest: Offset;
+        /// The offset of a previous response's `start_time`.
+        pub by_time: Option<Offset>;
+    }
+}
+
+wire_struct! {
+    /// The state.
+    pub struct LoadQueueResponse {
+        /// The queue's settings.
+        pub definition: QueueDefinition;
+        /// If set, nothing was loaded: repeat the request with the offset of this time.
+        pub start_time: Option<Timestamp>;
+        /// Identifies this load. It is higher than all earlier ones.
+        pub token: u64;
+        /// Lower tokens are from before the last reset.
+        pub generation: u64;
+        /// Most unfinished records that the partition may have.
+        pub room: u32;
+        /// The position.
+        pub progress: QueueProgress;
+        /// All unfinished records.
+        pub pages: Vec<QueuePage>;
+    }
+}
+
+wire_struct! {
+    /// The position of a queue in a partition.
+    pub struct QueueProgress {
+        /// The first offset that the queue has not looked at.
+        pub next: Offset;
+        /// The last leader epochs of the log before `next`, the newest first.
+        pub epochs: Vec<EpochEnd>;
+        /// Number of unfinished records before `next`.
+        pub unfinished: u32;
+        /// Records that were rejected or have used up their attempts.
+        pub dead_total: u64;
+        /// Records that were deleted before they were done.
+        pub expired_total: u64;
+        /// Whether it is certain that no worker holds a lease.
+        pub is_idle: bool;
+    }
+}
+
+wire_struct! {
+    /// The unfinished records among 1,024 offsets.
+    pub struct QueuePage {
+        /// The first offset, divided by 1,024.
+        pub number: u64;
+        /// The records; empty if there are none.
+        pub runs: Bytes;
+    }
+}
+
+wire_struct! {
+    /// Stores what has changed, and asks for the settings.
+    pub struct StoreQueueRequest {
+        /// The queue.
+        pub queue: String;
+        /// Each is decided by itself.
+        pub partitions: Vec<QueueWrite>;
+    }
+}
+
+wire_struct! {
+    /// A write for one partition.
+    pub struct QueueWrite {
+        /// The partition.
+        pub at: TopicPartition;
+        /// The token of the load.
+        pub token: u64;
+        /// Serial of the last confirmed write that had a position; 0 for the load.
+        pub base: u64;
+        /// Counts the writes since the load.
+        pub serial: u64;
+        /// The position; `None` if nothing has changed since `base`.
+        pub progress: Option<QueueProgress>;
+        /// Every page that has changed since `base`.
+        pub pages: Vec<QueuePage>;
+        /// For operators. It is not stored.
+        pub report: QueueReport;
+    }
+}
+
+wire_struct! {
+    /// The unfinished records of a partition, by state.
+    pub struct QueueReport {
+        /// Can be leased.
+        pub ready: u32;
+        /// Are with workers.
+        pub leased: u32;
+        /// Wait for the end of a back-off or a delay.
+        pub waiting: u32;
+        /// Wait for an earlier record of their key.
+        pub blocked: u32;
+        /// Wait for their dead letter.
+        pub dead: u32;
+        /// Whether the partition has as many unfinished records as it may.
+        pub is_full: bool;
+        /// Why dead letters cannot be written.
+        pub dead_letter_error: Option<String>;
+        /// Up to 100 workers with leases.
+        pub holders: Vec<QueueHolder>;
+    }
+}
+
+wire_struct! {
+    /// A worker with leases.
+    pub struct QueueHolder {
+        /// The worker.
+        pub member_id: String;
+        /// Number of its leases.
+        pub leased: u32;
+    }
+}
+
+wire_struct! {
+    /// The results.
+    pub struct StoreQueueResponse {
+        /// The queue's settings, if a write has succeeded.
+        pub definition: Option<QueueDefinition>;
+        /// In the order of the request.
+        pub partitions: Vec<QueueWriteResult>;
+    }
+}
+
+wire_struct! {
+    /// The result for one partition.
+    pub struct QueueWriteResult {
+        /// `None`, or the error.
+        pub error: ErrorCode;
+        /// The error message.
+        pub message: Option<String>;
+        /// Most unfinished records that the partition may have.
+        pub room: u32;
+    }
+}
+
+wire_struct! {
+    /// Appends dead letters, and waits for all in-sync replicas.
+    pub struct AppendDeadLettersRequest {
+        /// A partition of the dead-letter topic.
+        pub at: TopicPartition;
+        /// One or more batches.
+        pub records: Bytes;
+    }
+}
+
+wire_struct! {
+    /// They are committed.
+    pub struct AppendDeadLettersResponse {
+        /// Offset of the first one.
+        pub base_offset: Option<Offset>;
+    }
+}
