@@ -1,4 +1,4 @@
-//! Administration: topics, their settings and offsets, consumer groups, transactions, and the cluster.
+//! Administration: topics, their settings and offsets, consumer groups, queues, transactions, and the cluster.
 
 mod acls;
 mod batches;
@@ -10,7 +10,9 @@ mod handovers;
 mod identities;
 mod load;
 mod offsets;
+mod queues;
 mod quotas;
+mod redrive;
 mod requests;
 mod settings;
 mod throttles;
@@ -43,6 +45,8 @@ pub use highwater_protocol::views::{
 };
 pub use identities::UserChange;
 pub use load::{ClusterRates, LoadQuery, TopicTotals, sum_current, sum_history, sum_topics};
+pub use queues::{NewQueue, QueueList};
+pub use redrive::{Redrive, Redriven};
 pub use settings::{ClusterSettings, ComparedSetting, SettingValue};
 pub use transactions::{OpenTransaction, OpenTransactions, TransactionList};
 pub use types::{

@@ -23,6 +23,7 @@ use crate::coordinators::Coordinators;
 use crate::error::{ConnectError, RequestError};
 use crate::metadata::{LookupError, Metadata, Topic};
 use crate::producer::{ProducerBuilder, TransactionalProducerBuilder};
+use crate::queue::JobsBuilder;
 use crate::reader::ReaderBuilder;
 use crate::retry::Backoff;
 use crate::successor;
@@ -276,6 +277,11 @@ impl Client {
     /// Creates a builder for a member of a consumer group.
     pub fn consumer(&self, group: impl Into<String>) -> ConsumerBuilder {
         ConsumerBuilder::new(Arc::clone(&self.core), group.into())
+    }
+
+    /// Creates a builder for a worker of a queue.
+    pub fn queue(&self, name: impl Into<String>) -> JobsBuilder {
+        JobsBuilder::new(Arc::clone(&self.core), name.into())
     }
 
     /// The administration interface.

@@ -5,6 +5,7 @@
 
 mod admin;
 mod consume;
+mod queue;
 mod read;
 mod send;
 mod transaction;
@@ -12,6 +13,7 @@ mod transaction;
 pub use admin::AdminError;
 pub use consume::ConsumeError;
 pub use highwater_transport::{ConnectError, RequestError};
+pub use queue::QueueError;
 pub use read::ReadError;
 pub use send::{CloseError, PartlyEnqueued, Rejected, SendError, Undelivered};
 pub use transaction::TransactionError;

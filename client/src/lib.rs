@@ -66,6 +66,8 @@
 //! - [`Consumer`] reads as a member of a consumer group: each partition belongs to one member, and
 //!   offsets are committed. [`Commit`] decides whether records can be repeated or skipped after a
 //!   failure.
+//! - [`Jobs`] is a worker of a queue: any number of workers share its records one by one, and accept,
+//!   retry or reject each.
 //! - [`Admin`] creates, describes, configures and deletes topics, lists offsets, deletes records,
 //!   and administers consumer groups and the cluster: its quorum, nodes, replicas and leaders.
 //!
@@ -111,6 +113,7 @@ mod metadata;
 pub mod moment;
 mod platform;
 mod producer;
+mod queue;
 pub mod range;
 mod reader;
 #[cfg(feature = "serde")]
@@ -139,6 +142,7 @@ pub use admin::{
     PerBroker, ReplicaLoad, SettingValue, TopicLoad, TopicTotals, sum_current, sum_history,
     sum_topics,
 };
+pub use admin::{NewQueue, QueueList, Redrive, Redriven};
 pub use client::{Client, ClientBuilder};
 pub use config::{ClientConfig, ClientConfigError, ClientSettings, Profiles};
 pub use consumer::{
@@ -146,8 +150,8 @@ pub use consumer::{
     RevokedPartitions,
 };
 pub use error::{
-    AdminError, CloseError, ConnectError, ConsumeError, PartlyEnqueued, ReadError, Rejected,
-    RequestError, SendError, TransactionError, Undelivered,
+    AdminError, CloseError, ConnectError, ConsumeError, PartlyEnqueued, QueueError, ReadError,
+    Rejected, RequestError, SendError, TransactionError, Undelivered,
 };
 #[cfg(feature = "serde")]
 pub use json::JsonValue;
@@ -157,6 +161,7 @@ pub use producer::{
     ProducerBuilder, ProducerRecord, RecordSlices, Settled, Transaction, TransactionalProducer,
     TransactionalProducerBuilder,
 };
+pub use queue::{Job, Jobs, JobsBuilder, Settling};
 pub use reader::{
     OutOfRange, PartitionSelector, ReadBatch, ReadRecord, Reader, ReaderBuilder, Records, Start,
     Until,
@@ -177,6 +182,10 @@ pub use highwater_protocol::messages::{
     ScramHash, TokenDescription, UserDescription,
 };
 pub use highwater_protocol::messages::{
+    AlterQueueRequest, ConfigChange, DescribeQueueRequest, DescribeQueueResponse, ListedQueue,
+    QueueAction, QueueDefinition, QueueKind,
+};
+pub use highwater_protocol::messages::{
     DescribeQuotasResponse as QuotaList, MoveThrottle, Quota, QuotaEntity, QuotaLimit, ThrottleKind,
 };
 pub use highwater_protocol::messages::{
@@ -185,6 +194,9 @@ pub use highwater_protocol::messages::{
 };
 pub use highwater_protocol::record::{Headers, Record, RecordRef};
 pub use highwater_protocol::transaction_record::TransactionResult;
+pub use highwater_protocol::views::{
+    QueueCounts, QueueMemberView, QueuePartitionView, QueueSettingView, QueueView,
+};
 pub use highwater_security::Secret;
 pub use highwater_security::tls::{ClientTls, KeyFiles, TlsFileError};
 pub use highwater_transport::Credentials;

@@ -1,8 +1,9 @@
-//! Groups and transactions as operators see them. The admin endpoint, the client and the command line collect the responses
+//! Groups, queues and transactions as operators see them. The admin endpoint, the client and the command line collect the responses
 //! in their own ways; what follows from them, and its JSON, is defined here.
 
 mod groups;
 mod hanging;
+mod queues;
 mod reset;
 mod transactions;
 
@@ -11,6 +12,7 @@ pub use groups::{
     GroupView, MemberView, lag_records,
 };
 pub use hanging::{HangingTransaction, OpenInPartitions};
+pub use queues::{QueueCounts, QueueMemberView, QueuePartitionView, QueueSettingView, QueueView};
 pub use reset::{Bounds, OutsideOfPartition, Reset, ResetOffset};
 pub use transactions::{
     TransactionDescription, TransactionPages, TransactionSummary, TransactionView,

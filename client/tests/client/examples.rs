@@ -28,6 +28,8 @@ mod graceful_stop;
 mod json_values;
 #[path = "../../examples/rebuild_table.rs"]
 mod rebuild_table;
+#[path = "../../examples/work_queue.rs"]
+mod work_queue;
 
 /// A broker that has a topic with these records.
 async fn broker_with(topic: &str, values: &[&str]) -> (EmbeddedBroker, String, Client) {
@@ -137,4 +139,20 @@ async fn values_can_be_json() {
 #[tokio::test]
 async fn applications_can_be_tested_with_a_broker() {
     soon(embedded_broker::words_are_counted()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_worker_accepts_addresses_and_rejects_the_rest() {
+    let (_broker, address, client) = broker_with("signups", &["ann@example.org", "bob"]).await;
+    let admin = client.admin();
+    let is_done = |queue: highwater_client::QueueView| {
+        queue.counts.dead_total == 1 && queue.counts.backlog() == 0
+    };
+    let done = async {
+        while !admin.describe_queue("mail").await.is_ok_and(is_done) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    soon(work_queue::run(&address, done)).await.unwrap();
+    assert_eq!(values(&client, "mail.dead").await, ["bob"]);
 }
