@@ -63,7 +63,8 @@ fn every_message_is_documented_as_it_is() {
 
 #[test]
 fn no_message_was_forgotten() {
-    let mut declared = 0;
+    // `PartitionRef` is declared with the records of groups.
+    let mut declared = 1;
     for entry in std::fs::read_dir(protocol().join("src/messages")).unwrap() {
         let source = std::fs::read_to_string(entry.unwrap().path()).unwrap();
         declared += source.matches("wire_struct! {").count();

@@ -16,10 +16,10 @@ use crate::frame::{
     FrameReader, REQUEST_HEADER_BYTES, RESPONSE_HEADER_BYTES, decode_body, decode_error_message,
     decode_request_header, decode_response_header,
 };
-use crate::group_record::GroupRecord;
 use crate::ids::Timestamp;
 use crate::metadata_record::MetadataRecord;
 use crate::metadata_version::MetadataVersions;
+use crate::queue_record::OffsetsRecord;
 use crate::record::{BatchRecords, RecordIter, RecordLimits, records_ref};
 use crate::record_batch::{Batches, first_batch, seal, verify_batch, verify_producer_batch};
 use crate::transaction_record::TransactionRecord;
@@ -161,7 +161,7 @@ pub fn metadata_record(data: &[u8]) {
 /// On a bug.
 pub fn group_record(data: &[u8]) {
     if let Some((key, value)) = key_and_value(data)
-        && let Ok(record) = GroupRecord::decode(&key, value.as_ref())
+        && let Ok(record) = OffsetsRecord::decode(&key, value.as_ref())
     {
         assert_eq!((record.key(), record.value()), (key, value), "{record:?}");
     }

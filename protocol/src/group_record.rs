@@ -56,7 +56,8 @@ impl Wire for TopicPartition {
             since: 1,
             doc,
         };
-        schema.add_struct("TopicPartition", "A partition of a topic.", |schema| {
+        // The schema's `TopicPartition` has the name of its topic.
+        schema.add_struct("PartitionRef", "A partition of a topic.", |schema| {
             vec![
                 field("topic_id", TopicId::describe(schema), "The topic."),
                 field("partition", PartitionId::describe(schema), "The partition."),

@@ -14,6 +14,7 @@ mod identity_messages;
 mod load_messages;
 mod messages;
 mod metadata_records;
+mod queue_messages;
 mod tier_messages;
 mod transaction_messages;
 
