@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use highwater_coordination::active_controller::ActiveController;
+use highwater_coordination::groups::GroupSettings;
 use highwater_coordination::lease::{LeaseChange, after_heartbeat};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::IncarnationId;
@@ -16,6 +17,7 @@ use highwater_replica::reconcile::{OpenedPartition, damaged};
 use highwater_storage::{Engine, OpenError, OpenedLog, PartitionMeta};
 
 use crate::cluster::{Cluster, directory, partitions};
+use crate::coordinators::Coordinators;
 use crate::message::Message;
 use crate::node::{Node, Process, Renewal, Wish, incarnation, node_id};
 use crate::plan::Coordinated;
@@ -72,6 +74,12 @@ impl Cluster {
             ActiveController::new(node_id(node), incarnation(node, life), self.plan.policy);
         let metadata = (index, image);
         let mut process = Process::new(life, Arc::clone(&engine), replicas, metadata, policy);
+        if self.plan.queue.is_some_and(|queue| queue.is_cramped) {
+            process.groups = Coordinators::new(GroupSettings {
+                bytes_max: 16_000,
+                ..GroupSettings::default()
+            });
+        }
         self.note(format_args!(
             "{node} starts life {life} with metadata {index}"
         ));

@@ -27,6 +27,7 @@ use crate::message::{CLIENTS, Envelope, Message, Name};
 use crate::plan::Coordinated;
 use crate::schedule::Event;
 use crate::transactor::Transactor;
+use crate::workers::{QueueOperator, QueueWorker};
 
 /// Maximum number of batches that a producer has in flight in one partition.
 const IN_FLIGHT: usize = 4;
@@ -130,6 +131,8 @@ pub(crate) enum Client {
     Counter(CounterClient),
     Member(Box<Member>),
     Transactor(Box<Transactor>),
+    Worker(QueueWorker),
+    Operator(QueueOperator),
 }
 
 impl Cluster {
@@ -178,6 +181,7 @@ impl Cluster {
             };
             self.clients.push(client);
         }
+        self.add_queue_clients();
         for number in 0..self.clients.len() {
             self.schedule
                 .at(self.now + 1 + number as u64, Event::Client(number));
@@ -204,13 +208,11 @@ impl Cluster {
                     }
                 }
             }
-            Client::Reader(reader) => {
-                if !keys.is_empty() && !keys.contains(&reader.key) {
-                    reader.key = keys[self.dice.below(keys.len() as u64) as usize];
-                    (reader.position, reader.call) = (Offset::ZERO, None);
-                }
+            Client::Reader(reader) if !keys.is_empty() && !keys.contains(&reader.key) => {
+                reader.key = keys[self.dice.below(keys.len() as u64) as usize];
+                (reader.position, reader.call) = (Offset::ZERO, None);
             }
-            Client::Counter(_) | Client::Member(_) | Client::Transactor(_) => {}
+            _ => {}
         }
     }
 
@@ -231,7 +233,14 @@ impl Cluster {
             Client::Counter(_) => self.count(number),
             Client::Member(_) => self.member_acts(number),
             Client::Transactor(_) => self.transactor_acts(number),
+            Client::Worker(_) => self.worker_acts(number),
+            Client::Operator(_) => self.operator_acts(number),
         }
+    }
+
+    /// Whether the records of a partition need keys.
+    pub(crate) fn has_keys(&self, key: Key) -> bool {
+        self.oracle.is_compacted(key) || self.plan.queue.is_some()
     }
 
     fn lane(&mut self, number: usize, lane: usize) -> &mut Lane {
@@ -243,8 +252,9 @@ impl Cluster {
 
     /// Sends pending batches in order, and a new one if there is room and the faults are not over.
     fn produce(&mut self, number: usize, lane: usize) {
-        let records = 1 + self.dice.below(3);
-        let bytes = 10 + self.dice.below(500);
+        let is_wide = self.plan.queue.is_some_and(|queue| queue.is_wide);
+        let records = 1 + self.dice.below(if is_wide { 60 } else { 3 });
+        let bytes = 10 + self.dice.below(if is_wide { 20 } else { 500 });
         let (is_healing, now) = (self.is_healing, self.now);
         let lane_of = self.lane(number, lane);
         let mut calls = lane_of.unacked.iter().filter_map(|one| one.call);
@@ -262,7 +272,7 @@ impl Cluster {
                 (node, self.nodes[node].life)
             }
         };
-        let is_compacted = self.oracle.is_compacted(key);
+        let has_keys = self.has_keys(key);
         let Client::Producer { id, lanes, acks } = &mut self.clients[number] else {
             return;
         };
@@ -274,7 +284,7 @@ impl Cluster {
         let is_in_window = oldest.is_none_or(|oldest| lane_of.next_number - oldest.number < WINDOW);
         if lane_of.unacked.len() < most && is_in_window && !is_healing {
             let writer = (*id, lane_of.epoch);
-            let keys = match is_compacted {
+            let keys = match has_keys {
                 true => Keys::Mixed,
                 false => Keys::Nothing,
             };
@@ -338,8 +348,11 @@ impl Cluster {
 
     pub(crate) fn client_hears(&mut self, envelope: Envelope) {
         let number = envelope.to - CLIENTS;
-        if let Client::Transactor(_) = self.clients[number] {
-            return self.transactor_hears(envelope);
+        match self.clients[number] {
+            Client::Transactor(_) => return self.transactor_hears(envelope),
+            Client::Worker(_) => return self.worker_hears(envelope),
+            Client::Operator(_) => return self.operator_hears(envelope),
+            _ => {}
         }
         match envelope.body {
             Message::Counted(_) => return self.on_counted(&envelope),
@@ -408,7 +421,7 @@ impl Cluster {
         self.clients.iter().all(|client| match client {
             Client::Producer { lanes, .. } => lanes.iter().all(|lane| lane.unacked.is_empty()),
             Client::Transactor(transactor) => transactor.is_done(),
-            Client::Reader(_) | Client::Counter(_) | Client::Member(_) => true,
+            _ => true,
         })
     }
 }

@@ -96,7 +96,7 @@ impl Cluster {
             quorum: Quorum::new(),
             store: Store::default(),
             clients: Vec::new(),
-            oracle: Oracle::without(plan.unchecked),
+            oracle: Oracle::new(&plan),
             durability: BTreeMap::new(),
             is_faulty: false,
             is_healing: false,
@@ -145,7 +145,9 @@ impl Cluster {
                 return;
             }
         }
-        if self.settle("everything comes together", Self::has_converged) {
+        if self.settle("everything comes together", Self::has_converged)
+            && (self.plan.queue.is_none() || self.drain_queue())
+        {
             self.check_converged();
             if has_tiers && !self.oracle.is_broken() {
                 self.check_tiers();
@@ -214,6 +216,7 @@ impl Cluster {
             self.answer_coordinated(node);
             self.send_markers(node);
             self.answer_markers(node);
+            self.drive_queue(node, false);
             self.end_of_power(node);
         }
         self.flush_outbox();
@@ -399,11 +402,15 @@ impl Cluster {
             Message::FromStore(answer) => self.on_tier_answer(node, call, Some(answer)),
             Message::CommitTier(request) => self.enqueue(node, Turn::CommitTier(sender, request)),
             Message::TierCommitted(index) => self.on_tier_committed(node, call, index),
-            Message::Produced(_)
-            | Message::ToStore(_)
+            Message::Work(worker, work) => self.on_work(node, sender, worker, work),
+            body @ (Message::Produced(_) | Message::Grouped(_)) => {
+                self.end_errand(node, call, Some(body));
+            }
+            Message::ToStore(_)
             | Message::Records(_)
             | Message::Counted(_)
-            | Message::Grouped(_) => {}
+            | Message::Leased(_)
+            | Message::Settled(_) => {}
         }
     }
 
@@ -427,6 +434,8 @@ impl Cluster {
             Timer::StopAnyway => self.stop_now(node),
             Timer::Tier => self.tick_tier(node),
             Timer::TierWait(call) => self.on_tier_answer(node, call, None),
+            Timer::Queue => self.tick_queue(node),
+            Timer::QueueErrand(call) => self.end_errand(node, call, None),
             Timer::Clean => self.clean(node),
             Timer::Coordinators => self.tick_coordinators(node),
             Timer::Load(kind, index) => self.load_coordinator(node, kind, index),
@@ -473,7 +482,7 @@ impl Cluster {
     }
 
     /// Whether all topics exist. Creates the missing ones.
-    fn has_topics(&mut self) -> bool {
+    pub(crate) fn has_topics(&mut self) -> bool {
         let image = self.image();
         let mut has_all = true;
         for number in 0..self.plan.topics.len() {

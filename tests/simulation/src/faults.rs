@@ -36,6 +36,7 @@ impl Cluster {
             (Fault::Lone, faults.lone_every),
             (Fault::StoreOutage, faults.store_outage_every),
             (Fault::Tiering, faults.tiering_every),
+            (Fault::Strand, faults.strand_every),
         ] {
             self.plan_fault(fault, every);
         }
@@ -102,6 +103,7 @@ impl Cluster {
             Fault::Settings => self.strike_settings(),
             Fault::Exile => self.strike_exile(),
             Fault::GiveUp => self.give_up_what_is_lost(false),
+            Fault::Strand => self.strand(),
             Fault::Handover => self.strike_handover(node),
             Fault::Isolate => self.isolate(node),
             Fault::Lone => self.strike_alone(node),
@@ -184,6 +186,34 @@ impl Cluster {
         let extra_ms = [timeout_ms, 2 * timeout_ms][self.dice.below(2) as usize];
         let length = timeout_ms + self.dice.below(extra_ms);
         self.cut_for(length, links.collect());
+    }
+
+    /// Takes the next step to an unclean election that loses committed records.
+    fn strand(&mut self) {
+        let image = self.image();
+        let key = self.some_partition();
+        let Some((key, topic)) = key.and_then(|key| Some((key, image.topic_by_id(key.0)?))) else {
+            return;
+        };
+        let Some((leader, partition)) = Self::leader_in(&image, key).zip(topic.partition(key.1))
+        else {
+            return;
+        };
+        if topic.isr_min > 1 {
+            if self.may_lose_coordinators() {
+                let topic = topic.name.as_str().to_owned();
+                self.operate(Operation::Minimum { topic, isr_min: 1 });
+            }
+        } else if partition.isr.len() == 1 {
+            self.pause(leader, 2 * self.plan.session_ms);
+        } else {
+            let followers = partition.isr.iter().map(|node| (number_of(*node), leader));
+            self.cut_for(8 * self.plan.lag_ms, followers.collect());
+        }
+    }
+
+    fn may_lose_coordinators(&self) -> bool {
+        self.plan.queue.is_some_and(|queue| queue.loses_state)
     }
 
     fn cut_for(&mut self, length: u64, links: Vec<(usize, usize)>) {
@@ -395,7 +425,8 @@ impl Cluster {
                     isr_min: replicas as u16,
                 });
             }
-            if partition.leader.is_some() || (!is_patient && is_internal(topic.name.as_str())) {
+            let is_spared = is_internal(topic.name.as_str()) && !self.may_lose_coordinators();
+            if partition.leader.is_some() || (!is_patient && is_spared) {
                 continue;
             }
             let mut candidates = partition.isr.iter().chain(&partition.elr);

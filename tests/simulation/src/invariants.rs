@@ -14,6 +14,7 @@
 //! - `groups` consumer groups and their offsets: G1, G2, G3, G5, G6, G8
 //! - `transactions` X1 to X9
 //! - `tiers` tiered storage: Y1 to Y6
+//! - `queues` U1 to U7
 //! - `liveness` recovery after all faults: R17, R18, R19
 
 mod compaction;
@@ -23,6 +24,7 @@ mod liveness;
 mod logs;
 mod members;
 mod producers;
+mod queues;
 mod records;
 mod sessions;
 mod standing;
@@ -41,6 +43,9 @@ use highwater_protocol::record_batch::{BatchHeader, batch_crc};
 use highwater_replica::key::Key;
 use highwater_storage::{Durability, Log};
 
+use crate::plan::Plan;
+
+pub use queues::QueueUse;
 pub use tiers::TierUse;
 
 /// A violated invariant.
@@ -167,13 +172,14 @@ pub(crate) struct Oracle {
     /// Every object that a broker has sent to the store.
     objects: BTreeMap<String, Bytes>,
     pub(crate) tier_use: TierUse,
+    pub(crate) queue: queues::Ledger,
 }
 
 impl Oracle {
-    /// An oracle that checks every invariant but this one.
-    pub(crate) fn without(unchecked: Option<&'static str>) -> Self {
+    pub(crate) fn new(plan: &Plan) -> Self {
         Self {
-            unchecked,
+            unchecked: plan.unchecked,
+            queue: queues::Ledger::new(plan.queue),
             ..Self::default()
         }
     }

@@ -19,6 +19,7 @@
 //! - `tiering` tiered storage on brokers; `store` its object store
 //! - `coordinators` the coordinators on brokers; `members` consumer groups; `counters` a small state machine in place of
 //!   the groups, whose clients notice more
+//! - `queues` a queue on brokers; `workers` its clients
 //! - `faults` the faults; `lone_faults` one at a time, with limits on its effect; `watch` and `invariants` the checks
 //! - [`trace`] the log of a run
 #![forbid(unsafe_code)]
@@ -43,6 +44,7 @@ mod message;
 mod network;
 mod node;
 pub mod plan;
+mod queues;
 mod quorum;
 mod replicas;
 mod replication;
@@ -55,10 +57,11 @@ mod transactor;
 mod verification;
 mod watch;
 mod witnesses;
+mod workers;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-pub use invariants::{TierUse, Violation};
+pub use invariants::{QueueUse, TierUse, Violation};
 pub use journal::JournalUse;
 
 use cluster::Cluster;
@@ -100,6 +103,8 @@ pub struct Outcome {
     pub journal: JournalUse,
     /// What tiered storage has done.
     pub tier: TierUse,
+    /// What the queue has done.
+    pub queue: QueueUse,
     /// Elapsed virtual time in ms.
     pub virtual_ms: u64,
 }
@@ -158,6 +163,7 @@ pub fn run_plan(seed: u64, plan: Plan, is_printed: bool) -> Outcome {
         fenced_early: cluster.oracle.fenced_early,
         journal: cluster.journal_use(),
         tier: cluster.oracle.tier_use,
+        queue: cluster.oracle.queue.used,
         virtual_ms: cluster.now,
     }
 }

@@ -75,6 +75,9 @@ fn main() -> ExitCode {
                 outcome.trace_lines,
                 outcome.trace_hash
             );
+            if arguments.focus == Some(Focus::Queues) {
+                println!("{:?}", outcome.queue);
+            }
             if arguments.focus == Some(Focus::Tiers) {
                 println!("{:?}", outcome.tier);
             }
@@ -115,6 +118,7 @@ fn report(outcome: &Outcome, is_short: bool) {
 fn break_rule(name: &str) -> bool {
     use highwater_coordination::groups::mutant as groups;
     use highwater_coordination::mutant as coordination;
+    use highwater_coordination::queues::mutant as queues;
     use highwater_coordination::transactions::mutant as transactions;
     use highwater_replica::mutant as replica;
     use highwater_storage::mutant as storage;
@@ -126,6 +130,7 @@ fn break_rule(name: &str) -> bool {
     }
     among(name, &coordination::Mutant::ALL, coordination::switch_on)
         || among(name, &groups::Mutant::ALL, groups::switch_on)
+        || among(name, &queues::Mutant::ALL, queues::switch_on)
         || among(name, &transactions::Mutant::ALL, transactions::switch_on)
         || among(name, &replica::Mutant::ALL, replica::switch_on)
         || among(name, &storage::Mutant::ALL, storage::switch_on)

@@ -9,13 +9,15 @@ use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{
     Acks, AlterPartitionRequest, AlterPartitionResponse, BrokerHeartbeatRequest,
     BrokerHeartbeatResponse, CommitInTransaction, CommitTierRequest, FencedMarkersRequest,
-    FetchRequest, FetchResponse, Isolation, RegisterBrokerRequest, RegisterBrokerResponse,
-    ReportDeathRequest, ReportDeathResponse, WriteMarkersResponse,
+    FetchRequest, FetchResponse, Isolation, LeaseResponse, LostRange, RegisterBrokerRequest,
+    RegisterBrokerResponse, ReportDeathRequest, ReportDeathResponse, WriteMarkersResponse,
 };
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::counters::{CounterReply, CounterRequest};
 use highwater_replica::key::Key;
+use highwater_replica::queues::Worker;
 
+use crate::queues::Work;
 use crate::store;
 use crate::witnesses::{Ping, Question, Testimony};
 
@@ -98,6 +100,10 @@ pub(crate) enum Message {
     CommitTier(CommitTierRequest),
     /// The index of the metadata that shows the commit; `None` if it was refused.
     TierCommitted(Option<usize>),
+    Work(Worker, Work),
+    Leased(LeaseResponse),
+    /// The lost leases, and the duration of renewed ones.
+    Settled(Result<(Vec<LostRange>, u32), ErrorCode>),
 }
 
 impl Message {
@@ -146,6 +152,7 @@ impl Message {
             Self::Group { request, .. } => match **request {
                 GroupRequest::Heartbeat { .. } => "heartbeat of a member",
                 GroupRequest::Commit(_) | GroupRequest::CommitClassic { .. } => "commit",
+                GroupRequest::Queue(_) => "request about the queue",
                 _ => "question about a group",
             },
             Self::Grouped(_) => "grouped",
@@ -163,6 +170,12 @@ impl Message {
             Self::CommitTier(_) => "commit tier",
             Self::TierCommitted(Some(_)) => "tier committed",
             Self::TierCommitted(None) => "tier not committed",
+            Self::Work(_, Work::Lease(_)) => "lease",
+            Self::Work(_, Work::Settle(_)) => "settle",
+            Self::Work(_, Work::Leave(_)) => "leave",
+            Self::Work(_, Work::HangUp) => "hang up",
+            Self::Leased(_) => "leased",
+            Self::Settled(_) => "settled",
         }
     }
 }

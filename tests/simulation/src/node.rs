@@ -38,6 +38,7 @@ use crate::coordinators::Coordinators;
 use crate::fetching::{Link, Poll};
 use crate::markers::{Errand, Marking};
 use crate::message::Sender;
+use crate::queues::Queueing;
 use crate::quorum::Leadership;
 use crate::replicas::Replicas;
 use crate::verification::Unverified;
@@ -233,6 +234,7 @@ pub(crate) struct Process {
     pub(crate) marking: Vec<Marking>,
     /// What waits until a coordinator has added a partition to a transaction.
     pub(crate) unverified: BTreeMap<u64, Unverified>,
+    pub(crate) queueing: Queueing,
     /// The last field: when a process dies, its engine ends first, so that the files of an unfinished pass stay.
     pub(crate) cleaner: Cleaner,
 }
@@ -340,6 +342,7 @@ impl Process {
             arrivals: Arc::default(),
             marking: Vec::new(),
             unverified: BTreeMap::new(),
+            queueing: Queueing::default(),
             cleaner: Cleaner::default(),
         }
     }

@@ -7,8 +7,10 @@ use highwater_protocol::messages::{ConfigEntry, CoordinatorKind};
 use highwater_storage::Durability;
 use highwater_storage::sim_disk::Dice;
 
+mod queues;
 mod tiers;
 
+pub use queues::QueuePlan;
 pub use tiers::TierPlan;
 
 /// The plan of one run.
@@ -57,8 +59,10 @@ pub struct Plan {
     pub older_brokers: usize,
     /// How logs are compacted.
     pub cleaning: Cleaning,
-    /// Tiered storage. Only [`Focus::Tiers`] has it.
+    /// Tiered storage. Only [`Focus::Tiers`] and [`Focus::Queues`] have it.
     pub tiering: Option<TierPlan>,
+    /// A queue. Only [`Focus::Queues`] has one.
+    pub queue: Option<QueuePlan>,
     /// An invariant that is not checked, to see what follows from its violation.
     pub unchecked: Option<&'static str>,
 }
@@ -200,6 +204,8 @@ pub struct Faults {
     pub exile_every: u64,
     /// An operator does not wait for the complete replicas of a partition, which are all down.
     pub give_up_every: u64,
+    /// A leader loses its followers, or stands still once it commits without them.
+    pub strand_every: u64,
     /// A running broker loses its leaderships, and its metadata is held back.
     pub handover_every: u64,
     /// A broker loses its links to all other brokers, or to all but one, for one to three failover timeouts.
@@ -245,6 +251,8 @@ pub enum Focus {
     LoneFaults,
     /// Tiered storage with a faulty store.
     Tiers,
+    /// A queue with workers, while its leaders change often.
+    Queues,
 }
 
 impl Plan {
@@ -298,6 +306,7 @@ impl Plan {
                 lag_max_ms: [50, 300, 10_000][of_cleaning.below(3) as usize],
             },
             tiering: None,
+            queue: None,
             unchecked: None,
         };
         plan.add_operators(seed);
@@ -415,6 +424,7 @@ impl Plan {
             }
             Focus::Handovers => plan.add_handovers(&mut dice),
             Focus::Tiers => plan.add_tiers(&mut dice),
+            Focus::Queues => plan.add_queue(&mut dice),
             Focus::NoWitnesses => {}
             Focus::Silences => plan.add_silences(&mut dice),
             Focus::LoneFaults => {

@@ -87,6 +87,10 @@ pub(crate) enum Timer {
     Tier,
     /// A step of tiered storage waits no longer for this call.
     TierWait(u64),
+    /// The queue does what is due.
+    Queue,
+    /// The queue waits no longer for this call.
+    QueueErrand(u64),
 }
 
 /// A kind of fault.
@@ -109,6 +113,7 @@ pub(crate) enum Fault {
     Settings,
     Exile,
     GiveUp,
+    Strand,
     Handover,
     Isolate,
     Lone,

@@ -105,7 +105,9 @@ impl Cluster {
                 let high_watermark = waiting.partition.high_watermark();
                 self.oracle.on_ack(key, &waiting, high_watermark);
             }
-            let client = (waiting.client, 0, waiting.call);
+            // Brokers produce dead letters.
+            let life = self.nodes.get(waiting.client).map_or(0, |node| node.life);
+            let client = (waiting.client, life, waiting.call);
             self.answer(node, client, Message::Produced(answer));
         }
     }

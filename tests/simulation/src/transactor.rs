@@ -261,7 +261,7 @@ impl Cluster {
             let at = self.dice.below(keys.len() as u64) as usize;
             let records = 1 + self.dice.below(3);
             let bytes = 10 + self.dice.below(300);
-            let keys_of_records = match self.oracle.is_compacted(keys[at]) {
+            let keys_of_records = match self.has_keys(keys[at]) {
                 // Some batches stay for long, with their markers.
                 true if self.dice.one_in(4) => Keys::Mixed,
                 true => Keys::Shared,

@@ -19,6 +19,7 @@ use highwater_coordination::partition_leader::{
     AckState, Departure, FollowerFetch, PartitionLeader, PartitionView, ReplicaView, TakeOver,
     WrittenMeans,
 };
+use highwater_coordination::queues::mutant::{self as queues, Mutant as QueueMutant};
 use highwater_coordination::transactions::mutant::{
     self as transactions, Mutant as TransactionMutant,
 };
@@ -109,6 +110,16 @@ const OF_TIERED_REPLICAS: [(ReplicaMutant, u64); 3] = [
     (ReplicaMutant::TakeOverIgnoresTier, 1),
 ];
 
+/// The same for queues. `tests/mutants` names a test for each of the others.
+const OF_QUEUES: [(QueueMutant, u64); 6] = [
+    (QueueMutant::SettledBeforeCommit, 0),
+    (QueueMutant::LoadDoesNotFence, 0),
+    (QueueMutant::UnconfirmedPageForgotten, 0),
+    (QueueMutant::KeyFreedEarly, 0),
+    (QueueMutant::DoneBeforeDeadLetter, 0),
+    (QueueMutant::NextSurvivesTruncation, 0),
+];
+
 #[test]
 fn every_broken_rule_is_noticed_within_200_seeds() {
     // Here, because a mutant is on for the whole process.
@@ -159,6 +170,14 @@ fn every_broken_rule_is_noticed_within_200_seeds() {
             _ => Focus::Transactions,
         };
         unnoticed.extend(survivor(mutant, transactions::switch_on, Some(focus)));
+    }
+    for (mutant, seed) in OF_QUEUES {
+        unnoticed.extend(survivor_from(
+            seed,
+            mutant,
+            queues::switch_on,
+            Focus::Queues,
+        ));
     }
     for (mutant, seed) in OF_TIERS {
         unnoticed.extend(survivor_from(seed, mutant, tier::switch_on, Focus::Tiers));

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use highwater_simulation::plan::{Focus, Plan};
-use highwater_simulation::{Outcome, TierUse, run, run_plan};
+use highwater_simulation::{Outcome, QueueUse, TierUse, run, run_plan};
 
 /// Number of seeds, unless `SIMULATION_SEEDS` names others, such as `1000..5000`.
 const SEEDS: u64 = 100;
@@ -16,6 +16,8 @@ const SEEDS_TWICE_MAX: u64 = 20;
 const SEEDS_PER_FOCUSED: u64 = 25;
 /// One in this many is run with tiered storage.
 const SEEDS_PER_TIERED: u64 = 30;
+/// One in this many is run with a queue.
+const SEEDS_PER_QUEUED: u64 = 20;
 
 fn seeds() -> Range<u64> {
     let named = std::env::var("SIMULATION_SEEDS").ok();
@@ -141,6 +143,30 @@ fn no_seed_with_tiered_storage_breaks_a_rule() {
     assert_more("runs that healed without the store", 0, |tier| {
         tier.has_healed_without_store.into()
     });
+    let first = outcomes.iter().min_by_key(|one| one.seed).unwrap();
+    let again = run_plan(first.seed, plan_of(first.seed), false);
+    assert_eq!(first.trace_hash, again.trace_hash);
+}
+
+#[test]
+fn no_seed_with_a_queue_breaks_a_rule() {
+    let seeds = seeds();
+    let count = ((seeds.end - seeds.start) / SEEDS_PER_QUEUED).max(8);
+    let plan_of = |seed| Plan::with(seed, Focus::Queues);
+    let outcomes = run_all(seeds.start..seeds.start + count, plan_of, " --focus queues");
+    let assert_more = |what: &str, least: u64, of: fn(&QueueUse) -> usize| {
+        let sum: usize = outcomes.iter().map(|one| of(&one.queue)).sum();
+        println!("{count} seeds with a queue: {sum} {what}");
+        assert!(sum as u64 > least, "too few {what}");
+    };
+    assert_more("loads", 2 * count, |queue| queue.loads);
+    assert_more("accepts", 20 * count, |queue| queue.accepted);
+    assert_more("repeated deliveries", 5 * count, |queue| queue.repeated);
+    assert_more("deliveries in the order of a key", count, |queue| {
+        queue.ordered
+    });
+    assert_more("lost leases", 0, |queue| queue.lost);
+    assert_more("dead letters", count, |queue| queue.dead_letters);
     let first = outcomes.iter().min_by_key(|one| one.seed).unwrap();
     let again = run_plan(first.seed, plan_of(first.seed), false);
     assert_eq!(first.trace_hash, again.trace_hash);

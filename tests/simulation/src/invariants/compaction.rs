@@ -57,11 +57,12 @@ impl Oracle {
 
     /// The batches in a response, or in a part of a log, that end behind `from`.
     pub(super) fn facts_in(&mut self, key: Key, bytes: &[u8], from: u64) -> Result<Found, String> {
-        let truth = self.truth(key);
+        let truth = self.truths.entry(key).or_default();
         let mut found = Found::default();
         for batch in Batches::new(bytes) {
             let (header, batch) = batch.map_err(|error| error.to_string())?;
             let fact = Fact::of(&header, batch);
+            self.queue.on_batch(key, fact, batch);
             if !truth.is_compacted {
                 // A gap in the tier, whose records were deleted before it was turned on.
                 let is_gap =

@@ -69,6 +69,7 @@ impl Oracle {
 
     /// The high watermark of a replica moved forward.
     pub(super) fn on_committed_up_to(&mut self, node: usize, key: Key, from: u64, to: u64) {
+        self.commit_dead_letters(node, key, from, to);
         let Some(shadow) = self.shadows.get(&(node, key)) else {
             return;
         };

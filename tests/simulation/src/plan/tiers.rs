@@ -31,7 +31,7 @@ pub struct TierPlan {
     pub(crate) listing_ms: u64,
 }
 
-fn pick<T: Copy>(dice: &mut Dice, choices: &[T]) -> T {
+pub(super) fn pick<T: Copy>(dice: &mut Dice, choices: &[T]) -> T {
     choices[dice.below(choices.len() as u64) as usize]
 }
 
