@@ -3,6 +3,7 @@
 mod damage;
 mod faults;
 mod packed;
+pub(crate) mod queues;
 mod stores;
 mod transactions;
 
@@ -278,6 +279,7 @@ fn the_documented_rights_suffice_on_a_closed_cluster() {
     admin("produce orders");
     admin("topic trim orders --before 1 -y");
     admin("group reset billing --topic orders --to end -y");
+    admin("queue create mail --topic orders");
     admin("user create op --generate op");
     operator("backup create b --topic orders").fails(4);
     admin("acl allow op read,describe-configs --topic orders");
@@ -291,4 +293,12 @@ fn the_documented_rights_suffice_on_a_closed_cluster() {
     operator("backup restore b --as copy").ok();
     assert_eq!(operator("consume copy -o start -e").ok(), "b\n");
     assert!(admin("group describe billing").contains("copy"));
+
+    admin("queue delete mail -y");
+    admin("topic delete copy -y");
+    operator("backup restore b --as copy").fails(4);
+    admin("acl allow op read,alter-configs --group mail");
+    admin("acl allow op write --topic mail.dead");
+    operator("backup restore b --as copy").ok();
+    assert!(admin("queue describe mail").contains("copy"));
 }

@@ -1,4 +1,4 @@
-//! What a recovery needs besides records: topics, group offsets, rules and quotas. No passwords or tokens.
+//! What a recovery needs besides records: topics, group offsets, queues, rules and quotas. No passwords or tokens.
 //!
 //! A catalog is an envelope named `catalog/<claim>.<serial>.<time>.<nonce>.<cluster id>`. The first two order the catalogs, whatever
 //! the clocks say.
@@ -21,6 +21,7 @@ use crate::host::Host;
 use crate::load::{unless_lost, verified};
 use crate::mutant::{Mutant, is_on};
 use crate::owner::{self, Claim};
+use crate::queues::SavedQueue;
 
 const KEPT_MS: i64 = 24 * 3_600_000;
 /// This many are kept at any age, because a clock may be wrong.
@@ -38,7 +39,7 @@ stored! {
         pub interval_ms: u64,
         /// The settings of topics without their own. Those of another cluster might delete their records.
         pub defaults: Vec<ConfigEntry>,
-        /// Whether `groups` has all groups with offsets.
+        /// Whether `groups` has all groups with offsets, and `queues` all queues.
         pub is_complete: bool,
         /// No producer had this id or a higher one.
         pub producer_id_next: ProducerId,
@@ -52,6 +53,8 @@ stored! {
         pub acls: Vec<Acl>,
         /// The quotas.
         pub quotas: Vec<Quota>,
+        /// The queues, as of the same time as the offsets.
+        pub queues: Vec<SavedQueue> = since 2,
     }
 }
 
@@ -85,6 +88,11 @@ stored! {
 
 impl Payload for Catalog {
     const KIND: [u8; 4] = *b"HWtc";
+    const VERSION_MAX: u16 = 2;
+
+    fn version(&self) -> u16 {
+        if self.queues.is_empty() { 1 } else { 2 }
+    }
 
     fn is_valid(&self, _: TierObject) -> bool {
         self.topics.iter().all(|topic| {
@@ -134,6 +142,7 @@ impl Catalog {
             groups: Vec::new(),
             acls: image.security().acls().iter().collect(),
             quotas: image.security().quotas().iter().collect(),
+            queues: Vec::new(),
         }
     }
 }
@@ -256,7 +265,7 @@ impl Writer {
         self.sightings >= TWIN_SIGHTINGS && !is_on(Mutant::TwinUnnoticed)
     }
 
-    /// Writes the catalog that follows the `earlier` ones. If it is too large to be read, its groups are left out.
+    /// Writes the catalog that follows the `earlier` ones. If it is too large to be read, its groups are left out, and then its queues.
     ///
     /// # Errors
     /// The store fails, or the rest is too large as well. A copy of the cluster writes catalogs too, so the claim is suspended.
@@ -294,14 +303,17 @@ impl Writer {
             if sealed.len() <= BYTES_MAX as usize {
                 return Ok(host.put(&listed.name(), vec![sealed]).await?);
             }
-            if catalog.groups.is_empty() {
+            if catalog.groups.is_empty() && catalog.queues.is_empty() {
                 return Err(TierError::Store(
                     "the catalog exceeds 64 MiB: delete topics or access rules".to_owned(),
                 ));
             }
             tracing::warn!(
-                "the catalog would exceed 64 MiB, so it lacks the group offsets: delete groups that are not used"
+                "the catalog would exceed 64 MiB, so it lacks group offsets or queues: delete those that are not used"
             );
+            if catalog.groups.is_empty() {
+                catalog.queues.clear();
+            }
             (catalog.groups, catalog.is_complete) = (Vec::new(), false);
         }
     }

@@ -11,7 +11,8 @@ use highwater_replica::key::Key;
 
 use crate::mutant::{Mutant, is_on};
 
-const VERSION: ApiVersion = ApiVersion(1);
+/// The version in which every envelope has the protocol's types.
+pub(crate) const VERSION: ApiVersion = ApiVersion(1);
 /// No larger envelope is loaded. The largest one is the index of a piece that consists of aborted transactions.
 pub(crate) const BYTES_MAX: u32 = 64 << 20;
 /// A piece or head ends with the lengths of its index and its manifest, so that both are found without a pointer.
@@ -31,15 +32,21 @@ pub(crate) fn require(holds: bool, reason: &'static str) -> Result<(), Flaw> {
 /// What an envelope holds.
 pub(crate) trait Payload: Wire {
     const KIND: [u8; 4];
+    const VERSION_MAX: u16 = 1;
+
+    /// The lowest version that can hold it, so that older builds read as much as possible.
+    fn version(&self) -> u16 {
+        1
+    }
 
     /// Whether the fields agree with each other. All later arithmetic relies on it.
     fn is_valid(&self, object: TierObject) -> bool;
 }
 
-fn head(kind: [u8; 4], key: Key, object: TierObject) -> Encoder {
+fn head(kind: [u8; 4], version: u16, key: Key, object: TierObject) -> Encoder {
     let mut out = Encoder::new();
     out.put_raw(&kind);
-    VERSION.0.encode(&mut out, VERSION);
+    version.encode(&mut out, VERSION);
     key.0.encode(&mut out, VERSION);
     key.1.encode(&mut out, VERSION);
     object.encode(&mut out, VERSION);
@@ -53,28 +60,31 @@ pub(crate) fn with_checksum(bytes: &[u8]) -> Bytes {
 }
 
 pub(crate) fn seal<T: Payload>(key: Key, object: TierObject, payload: &T) -> Bytes {
-    let mut out = head(T::KIND, key, object);
-    payload.encode(&mut out, VERSION);
+    let mut out = head(T::KIND, payload.version(), key, object);
+    payload.encode(&mut out, ApiVersion(payload.version()));
     with_checksum(&out.into_bytes())
 }
 
 pub(crate) fn open<T: Payload>(key: Key, object: TierObject, bytes: &Bytes) -> Result<T, Flaw> {
-    let head = head(T::KIND, key, object).into_bytes();
+    let version = bytes
+        .get(4..6)
+        .map_or(0, |two| u16::from_be_bytes([two[0], two[1]]));
+    let head = head(T::KIND, version, key, object).into_bytes();
     require(bytes.len() >= head.len() + 4, "it is too short")?;
     let (body, crc) = bytes.split_at(bytes.len() - 4);
     require(
         crc == crc32c::crc32c(body).to_be_bytes(),
         "a checksum does not match",
     )?;
-    let version = u16::from_be_bytes([body[4], body[5]]);
-    if body.starts_with(&T::KIND) && version > VERSION.0 {
+    if body.starts_with(&T::KIND) && version > T::VERSION_MAX {
         return Err(Flaw::Version(version));
     }
     let is_ours = body.starts_with(&head) || is_on(Mutant::ForeignObjectAccepted);
     require(is_ours, "it was written under another name")?;
     let mut input = Decoder::new(bytes.slice(head.len()..body.len()));
-    let payload = T::decode(&mut input, VERSION).ok();
+    let payload = T::decode(&mut input, ApiVersion(version)).ok();
     payload
+        .filter(|payload| payload.version() == version)
         .filter(|payload| input.remaining() == 0 && payload.is_valid(object))
         .ok_or(Flaw::Wrong("its fields contradict each other"))
 }
@@ -86,9 +96,10 @@ pub(crate) fn footer(index_bytes: u32, manifest_bytes: u32) -> Bytes {
         .into()
 }
 
-/// Declares a struct that is stored as its fields, in their order and in the encoding of the protocol.
+/// Declares a struct that is stored as its fields, in their order and in the encoding of the protocol. A payload's field with
+/// `= since N` is only in envelopes from that version on.
 macro_rules! stored {
-    ($(#[$meta:meta])* pub struct $name:ident { $($(#[$doc:meta])* $vis:vis $field:ident: $ty:ty,)* }) => {
+    ($(#[$meta:meta])* pub struct $name:ident { $($(#[$doc:meta])* $vis:vis $field:ident: $ty:ty $(= since $since:literal)?,)* }) => {
         $(#[$meta])*
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub struct $name { $($(#[$doc])* $vis $field: $ty,)* }
@@ -96,16 +107,17 @@ macro_rules! stored {
         const _: () = {
             use highwater_protocol::codec::{ApiVersion, DecodeError, Decoder, Encoder, Wire};
             use highwater_protocol::schema::{Schema, Type};
+            use $crate::envelope::VERSION;
 
             impl Wire for $name {
                 const SIZE_MIN: usize = 0 $(+ <$ty as Wire>::SIZE_MIN)*;
 
-                fn encode(&self, out: &mut Encoder, version: ApiVersion) {
-                    $(self.$field.encode(out, version);)*
+                fn encode(&self, out: &mut Encoder, _version: ApiVersion) {
+                    $($(if _version.0 >= $since)? { self.$field.encode(out, VERSION); })*
                 }
 
-                fn decode(input: &mut Decoder, version: ApiVersion) -> Result<Self, DecodeError> {
-                    Ok(Self { $($field: Wire::decode(input, version)?,)* })
+                fn decode(input: &mut Decoder, _version: ApiVersion) -> Result<Self, DecodeError> {
+                    Ok(Self { $($field: $(if _version.0 < $since { <$ty>::default() } else)? { Wire::decode(input, VERSION)? },)* })
                 }
 
                 // It is in no message, so it is opaque to the protocol's schema.

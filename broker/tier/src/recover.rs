@@ -1,4 +1,4 @@
-//! What a lost cluster gets back from its store: pointers, the batches of compacted logs, and the offsets of groups.
+//! What a lost cluster gets back from its store: pointers, the batches of compacted logs, the offsets of groups, and queues.
 //! Nothing here writes to the store.
 
 use std::collections::BTreeMap;
@@ -19,6 +19,7 @@ use crate::listing::Listing;
 use crate::load::{load_blocks, load_index, load_manifest, unless_lost};
 use crate::manifest::{Entry, Manifest};
 use crate::mutant::{Mutant, is_on};
+use crate::queues::SavedQueue;
 
 /// What the store has of a partition.
 #[derive(Debug, Default)]
@@ -249,11 +250,13 @@ pub struct Position {
     pub is_covered: bool,
 }
 
-/// Collects the offsets of groups from catalogs, newest first.
+/// Collects the offsets of groups and the state of queues from catalogs, newest first.
 #[derive(Debug, Default)]
 pub struct Positions {
     /// By group and partition.
     pub all: BTreeMap<(String, Key), Position>,
+    /// By name, each with what [`Position::is_covered`] says of a group.
+    pub queues: BTreeMap<String, (SavedQueue, bool)>,
     /// A catalog had all groups, so those that only older ones have were deleted.
     pub has_all_groups: bool,
 }
@@ -299,7 +302,18 @@ impl Positions {
                 }
             }
         }
+        for queue in &catalog.queues {
+            match self.queues.get_mut(&queue.name) {
+                Some((newer, covered)) if !*covered => *covered = newer.rewind(queue) && is_covered,
+                None if !self.has_all_groups => {
+                    let is_covered = is_covered || queue.positions.is_empty();
+                    self.queues
+                        .insert(queue.name.clone(), (queue.clone(), is_covered));
+                }
+                _ => {}
+            }
+        }
         self.has_all_groups |= catalog.is_complete;
-        catalog.is_complete && (is_covered || self.all.is_empty())
+        catalog.is_complete && (is_covered || self.all.is_empty() && self.queues.is_empty())
     }
 }

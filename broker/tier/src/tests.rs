@@ -14,6 +14,7 @@ use crate::{Conditions, Host, TierError, names, newest_manifest};
 mod audits;
 mod copies;
 mod objects;
+mod queues;
 mod reads;
 mod recoveries;
 mod repairs;

@@ -17,14 +17,14 @@ fn sha256(bytes: &[u8]) -> String {
 }
 
 /// Writes a manifest with a valid seal.
-fn forge(backup: &Path, manifest: &Value) {
+pub(super) fn forge(backup: &Path, manifest: &Value) {
     let text = manifest.to_string();
     let seal = format!("{}  manifest.json\n", sha256(text.as_bytes()));
     fs::write(backup.join("manifest.json"), text).unwrap();
     fs::write(backup.join("manifest.sha256"), seal).unwrap();
 }
 
-fn manifest_of(backup: &Path) -> Value {
+pub(super) fn manifest_of(backup: &Path) -> Value {
     serde_json::from_slice(&fs::read(backup.join("manifest.json")).unwrap()).unwrap()
 }
 

@@ -4,6 +4,7 @@ use highwater_protocol::ids::{ClusterId, QuorumGeneration};
 use highwater_tests::command_line::run_command;
 
 use super::*;
+use crate::backup::queues;
 
 const CATALOGS: &str = "tier.catalog.interval=1s";
 
@@ -73,6 +74,25 @@ fn a_lost_cluster_comes_back_on_fewer_brokers() {
     reaches(&new, "stored_end", 12);
     new.ok("tier check --deep");
     new.refuses("tier recover", 1, "no recovery to continue");
+}
+
+#[test]
+fn a_queue_comes_back_with_its_unfinished_records() {
+    let dir = tempfile::tempdir().unwrap();
+    let old = empty(dir.path(), "old");
+    old.ok(&format!("{CREATE} mail.dead"));
+    queues::fill(|line, input| old.feed(line, input));
+    let catalogs = || files(&dir.path().join("store/catalog"), "").len();
+    let before = catalogs();
+    until("a catalog has the last state", || catalogs() > before + 1);
+    drill(&old, |report| {
+        report["queues"] == json!(["mail"]) && len(&report["warnings"]) == 0
+    });
+    drop(old);
+
+    let new = empty(dir.path(), "new");
+    new.prints("tier recover --force", "1 queue");
+    queues::assert_continues(&new);
 }
 
 #[test]

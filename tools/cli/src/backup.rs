@@ -15,6 +15,7 @@ mod ends;
 pub(crate) mod groups;
 mod manifest;
 pub(crate) mod packing;
+pub(crate) mod queues;
 mod refill;
 mod restore;
 mod scan;
@@ -43,7 +44,7 @@ const AT_ONCE: usize = 8;
 /// Arguments of `highwater backup`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A backup has the committed records of topics, their settings, and the offsets of consumer groups. A restore
+A backup has the committed records of topics, their settings and queues, and the offsets of groups. A restore
 creates new topics in which every record has its old offset. `highwater apply --export` saves users, ACLs and quotas.
 
 Examples:

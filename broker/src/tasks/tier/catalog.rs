@@ -1,7 +1,7 @@
 //! The controller's broker writes the catalog: soon after topics change, and at every interval. It does so even if nothing has
 //! changed, because a fresh catalog tells a recovery that this cluster is alive.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,9 +13,11 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, PartitionId, Timestamp};
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages as m;
+use highwater_protocol::metadata_version::QUEUES;
 use highwater_tier::TierError;
 use highwater_tier::catalog::{self, Catalog, Listed, Writer};
 use highwater_tier::owner::Standing;
+use highwater_tier::queues::SavedQueue;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
@@ -28,6 +30,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Few enough that their offsets fit into one response.
 const GROUPS_AT_ONCE: usize = 32;
+
+/// Most bytes of the unfinished records of queues in a catalog.
+const PAGE_BYTES_MAX: usize = 8 << 20;
 
 /// Defaults that a recovery does not pass on: they apply only when a topic is created, or depend on the number of brokers.
 const NOT_INHERITED: [&str; 3] = ["tiered", "cleanup.policy", "min.insync.replicas"];
@@ -85,7 +90,8 @@ async fn write(
     if !may_follow(shared, &earlier).await? {
         return Ok(None);
     }
-    let (groups, is_complete) = groups(client).await;
+    let (groups, has_all_groups) = groups(client).await;
+    let (queues, has_all_queues) = queues(client).await;
     let (config, now, image) = (
         &shared.config,
         shared.clock.now(),
@@ -104,7 +110,8 @@ async fn write(
         interval_ms: config.tier.catalog_interval.as_millis() as u64,
         defaults: defaults.collect(),
         groups,
-        is_complete,
+        queues,
+        is_complete: has_all_groups && has_all_queues,
         ..Catalog::of(&image, now)
     };
     add_ends(client, &image, &mut catalog).await;
@@ -239,6 +246,46 @@ async fn groups_of(client: &ClusterClient, node: NodeId) -> (Vec<m::OffsetFetchG
         );
     }
     (found, is_complete)
+}
+
+/// The queues, and whether these are all.
+async fn queues(client: &ClusterClient) -> (Vec<SavedQueue>, bool) {
+    if client.image().metadata_version() < QUEUES {
+        return (Vec::new(), true);
+    }
+    let leaders = coordinators(&client.image());
+    let nodes: BTreeSet<_> = leaders.iter().flatten().copied().collect();
+    let (mut found, mut bytes_left) = (BTreeMap::new(), PAGE_BYTES_MAX);
+    let mut is_complete = !leaders.contains(&None);
+    for node in nodes {
+        let listed = client
+            .ask(
+                node,
+                &m::ListQueuesRequest {
+                    with_reserved: true,
+                },
+            )
+            .await;
+        is_complete &= listed.as_ref().is_ok_and(|listed| listed.loading == 0);
+        for one in listed.map(|listed| listed.queues).unwrap_or_default() {
+            let describe =
+                |request: m::DescribeQueueRequest| async move { client.ask(node, &request).await };
+            let read = SavedQueue::read(
+                one.queue,
+                |_| true,
+                &mut bytes_left,
+                describe,
+                |refusal| Some(refusal.code),
+            );
+            let Ok(saved) = read.await else {
+                is_complete = false;
+                break;
+            };
+            found.extend(saved.map(|saved| (saved.name.clone(), saved)));
+        }
+    }
+    is_complete &= leaders == coordinators(&client.image());
+    (found.into_values().collect(), is_complete)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use highwater_protocol::ids::PartitionId;
 use highwater_protocol::messages::TierObject;
 use highwater_protocol::random::Random;
 
+use super::queues::{catalog_with, saved};
 use super::*;
 use crate::envelope::{Flaw, open, seal, with_checksum};
 use crate::fuzzing::{self, KEY, OBJECT};
@@ -77,10 +78,15 @@ fn envelopes_keep_their_format_and_survive_mutations() {
         marker: Offset::new(2),
         producer: highwater_protocol::ids::ProducerId::new(3),
     });
-    let samples: [(&str, Bytes); 3] = [
+    let samples: [(&str, Bytes); 5] = [
         ("manifest", seal(KEY, OBJECT, &head)),
         ("page", seal(KEY, OBJECT, &manifest.entries)),
         ("index", seal(KEY, OBJECT, &index)),
+        ("catalog", seal(KEY, OBJECT, &catalog_with(Vec::new()))),
+        (
+            "catalog_with_queues",
+            seal(KEY, OBJECT, &catalog_with(vec![saved(2, 9, 20)])),
+        ),
     ];
     let corpus = concat!(
         env!("CARGO_MANIFEST_DIR"),

@@ -162,6 +162,29 @@ fn groups_go_back_to_a_time_whose_records_are_all_stored() {
 }
 
 #[test]
+fn queues_go_back_with_their_newest_settings_and_deleted_ones_stay_deleted() {
+    let it = Fixture::uploaded(10);
+    let mut older = catalog(&it);
+    it.append(8);
+    let mut newer = catalog(&it);
+    newer.groups.clear();
+    newer.queues = vec![queues::saved(12, 18, 100)];
+    newer.queues[0].definition.is_paused = true;
+    older.queues = vec![queues::saved(2, 9, 100); 2];
+    older.queues[1].name = "deleted".into();
+    let all = [(key(), found(&it, &newer))].into();
+    let mut positions = Positions::default();
+    assert!(!positions.rewind(&newer, &all) && !positions.queues["mail"].1);
+    assert!(positions.rewind(&older, &all));
+    let mut expected = older.queues[0].clone();
+    expected.definition.is_paused = true;
+    assert_eq!(
+        positions.queues,
+        [("mail".to_owned(), (expected, true))].into()
+    );
+}
+
+#[test]
 fn a_head_that_failed_its_read_back_is_passed_over() {
     let it = Fixture::uploaded(10);
     it.host.world().holds_commits = true;

@@ -65,8 +65,9 @@ impl Archive {
         }
         let invalid = |problem: &dyn Display| files.damaged(format_args!("{MANIFEST}: {problem}"));
         let Versioned { format } = serde_json::from_str(&text).map_err(|e| invalid(&e))?;
-        if format != FORMAT {
-            let message = format!("the backup has format {format}, and this build reads {FORMAT}");
+        if !(1..=FORMAT).contains(&format) {
+            let message =
+                format!("the backup has format {format}, and this build reads 1 to {FORMAT}");
             return Err(Failure::new(Exit::Error, "BackupTooNew", message)
                 .hint("use the version of highwater that has made it, or a later one"));
         }

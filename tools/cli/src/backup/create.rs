@@ -18,6 +18,7 @@ use highwater_protocol::internal_topics::is_internal;
 use super::capture::{Capture, Next};
 use super::ends::{self, Range};
 use super::manifest::{self, FORMAT, Manifest, Place, file_name, sha256};
+use super::queues::Queue;
 use super::sink::Sink;
 use super::{AT_ONCE, groups, point_in_time, show};
 use crate::connect::connect;
@@ -43,7 +44,7 @@ pub(super) struct CreateArgs {
     /// End each partition before its first record after this time, such as 2026-01-31T12:00Z or -1h
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = Moment::parse)]
     until: Option<Moment>,
-    /// Leave out the offsets of consumer groups
+    /// Leave out the offsets of consumer groups, and queues
     #[arg(long)]
     no_groups: bool,
     /// Time to wait for open transactions; then the partition ends before them, with a warning
@@ -81,6 +82,7 @@ struct Readers<'a> {
     progress: Progress,
     records: Cell<u64>,
     warnings: RefCell<Vec<String>>,
+    queues: RefCell<Vec<Queue>>,
     /// The topics that are being restored.
     left_out: RefCell<BTreeSet<String>>,
 }
@@ -104,6 +106,7 @@ pub(super) async fn run(
         progress: Progress::bytes(None),
         records: Cell::new(0),
         warnings: RefCell::default(),
+        queues: RefCell::default(),
         left_out: RefCell::default(),
     };
     let writing = async {
@@ -111,13 +114,15 @@ pub(super) async fn run(
         readers.waiting_since.set(Instant::now());
         let created_at_ms = moment::now().millis();
         let topics = readers.read_all(args, connect_args.timeout).await?;
+        let queues = readers.queues.take();
         let manifest = Manifest {
-            format: FORMAT,
+            format: if queues.is_empty() { 1 } else { FORMAT },
             cluster_id: client.cluster_id().to_string(),
             created_at_ms,
             until_ms: until.map(Timestamp::millis),
             warnings: readers.warnings.take(),
             topics,
+            queues,
         };
         let checksum = readers.sink.finish(&manifest).await?;
         Ok::<_, Failure>((manifest, checksum))

@@ -16,8 +16,8 @@ use crate::exit::{Exit, Failure};
 /// The offsets of one group, each with its metadata.
 pub(crate) type Offsets = BTreeMap<PartitionName, (Offset, Option<String>)>;
 
-fn without(error: AdminError) -> Failure {
-    Failure::from(error).hint("--no-groups makes a backup without offsets")
+pub(super) fn without(error: AdminError) -> Failure {
+    Failure::from(error).hint("--no-groups makes a backup without offsets and queues")
 }
 
 /// The offsets in these topics that open transactions are about to change, by group.
@@ -98,17 +98,23 @@ async fn ask_each<T>(
     responses.try_collect().await.map_err(without)
 }
 
-/// The names of the groups. Fails if a coordinator is missing, because its groups would be left out in silence.
+/// The names of the groups.
 async fn list(admin: &Admin) -> Result<Vec<String>, AdminError> {
     let listed = admin.list_groups(&[]).await?;
-    if listed.loading > 0 {
+    check_loaded(listed.loading)?;
+    Ok(listed.groups.into_iter().map(|one| one.group_id).collect())
+}
+
+/// Fails if a coordinator is missing from a list, because its groups would be left out in silence.
+pub(super) fn check_loaded(loading: u32) -> Result<(), AdminError> {
+    if loading > 0 {
         return Err(AdminError::Refused {
             subject: "consumer groups".to_owned(),
             code: ErrorCode::CoordinatorUnavailable,
             message: "a coordinator is offline or loading".to_owned(),
         });
     }
-    Ok(listed.groups.into_iter().map(|one| one.group_id).collect())
+    Ok(())
 }
 
 /// Adds the positions in a topic to those of each group. `ends` are those of the restored partitions.

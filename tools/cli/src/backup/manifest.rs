@@ -12,8 +12,10 @@ use highwater_protocol::restored_batch::RESTORED_END_MAX;
 use ring::digest::{Digest, SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-/// The version of the format that this build writes and reads.
-pub(super) const FORMAT: u32 = 1;
+use super::queues::Queue;
+
+/// The highest version of the format. A backup without queues has version 1, which older builds read.
+pub(super) const FORMAT: u32 = 2;
 
 pub(super) const MANIFEST: &str = "manifest.json";
 
@@ -39,6 +41,8 @@ pub(super) struct Manifest {
     /// The ways in which the backup falls short of its guarantees.
     pub(super) warnings: Vec<String>,
     pub(super) topics: Vec<Topic>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) queues: Vec<Queue>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -120,6 +124,10 @@ impl Manifest {
             topic
                 .check()
                 .map_err(|problem| format!("topic {}: {problem}", topic.name))?;
+        }
+        for queue in &self.queues {
+            let checked = queue.check(&self.topics);
+            checked.map_err(|problem| format!("queue {:?}: {problem}", queue.name))?;
         }
         Ok(())
     }

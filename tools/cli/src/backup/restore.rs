@@ -21,6 +21,7 @@ use ring::digest::{SHA256, digest};
 use serde_json::json;
 
 use super::archive::Archive;
+use super::queues::{Locked, Queue};
 use super::refill::{Destination, Refill};
 use super::scan::{Scanned, scan};
 use super::{AT_ONCE, cut, groups, manifest, patiently, point_in_time, show};
@@ -34,6 +35,8 @@ use crate::progress::Progress;
 
 /// The most bytes of batches in one request.
 const REQUEST_BYTES_MAX: u64 = 4 << 20;
+
+const WITHOUT_QUEUES: &str = "--no-groups restores the topics without queues and offsets";
 
 const RETENTION: &str = "retention.ms";
 
@@ -69,10 +72,10 @@ pub(super) struct RestoreArgs {
     /// A setting that replaces the one in the backup; can be repeated
     #[arg(short = 'c', long = "config", value_name = "KEY=VALUE", value_parser = parse_assignment)]
     configs: Vec<(String, String)>,
-    /// Do not restore the offsets of consumer groups
+    /// Do not restore the offsets of consumer groups, and queues
     #[arg(long)]
     no_groups: bool,
-    /// Restore the offsets of groups also to a point in time, although they are those of the time of the backup
+    /// Restore queues and the offsets of groups also to a point in time, although they are those of the time of the backup
     #[arg(long, conflicts_with = "no_groups")]
     with_groups: bool,
 }
@@ -92,6 +95,12 @@ struct Target<'a> {
     is_untiered: bool,
 }
 
+impl Target<'_> {
+    fn ends(&self) -> Vec<u64> {
+        self.partitions.iter().map(|one| one.end).collect()
+    }
+}
+
 struct Restore<'a> {
     args: &'a RestoreArgs,
     admin: Admin,
@@ -103,6 +112,8 @@ struct Restore<'a> {
     has_groups: bool,
     /// Whether the backup has texts of Kafka's settings that the cluster cannot store.
     drops_texts: bool,
+    /// Those that are restored.
+    queues: Vec<&'a Queue>,
 }
 
 pub(super) async fn run(
@@ -130,10 +141,11 @@ pub(super) async fn run(
             .describe_cluster()
             .await
             .is_ok_and(|cluster| cluster.metadata_version < KAFKA_SETTINGS);
-    let restore = Restore {
+    let mut restore = Restore {
         args,
         admin,
         drops_texts,
+        queues: Vec::new(),
         patience: connect_args.timeout,
         archive: &archive,
         until,
@@ -158,12 +170,8 @@ pub(super) async fn run(
             "the offsets of groups are left out, because they are later than the point in time; set them with `highwater group reset`",
         );
     }
-    let mut offsets = BTreeMap::new();
-    for target in targets.iter().filter(|_| restore.has_groups) {
-        let ends: Vec<_> = target.partitions.iter().map(|one| one.end).collect();
-        groups::collect(&mut offsets, target.entry, &target.name, &ends);
-    }
-    let offsets = groups::missing(&restore.admin, offsets).await?;
+    let offsets = restore.offsets(&targets).await?;
+    restore.queues = restore.select_queues(&targets).await?;
     if let Some(name) = args.name.as_ref().filter(|_| !offsets.is_empty()) {
         output::note(format_args!(
             "committing offsets in {name} for {} of the original topic; --no-groups leaves them out",
@@ -173,7 +181,7 @@ pub(super) async fn run(
 
     let mut interrupt = Interrupt::listen()?;
     let written = tokio::select! {
-        written = restore.write(&targets, &offsets) => written,
+        written = restore.write(&targets, &offsets, &mut warnings) => written,
         () = interrupt.wait() => Err(Failure::new(Exit::Interrupted, "interrupted", "interrupted")),
     };
     written.map_err(|failure| restore.unfinished(failure))?;
@@ -215,6 +223,47 @@ impl<'a> Restore<'a> {
             return Err(Failure::usage("--as needs a single topic").hint("choose one with --topic"));
         }
         Ok(targets)
+    }
+
+    async fn offsets(
+        &self,
+        targets: &[Target<'_>],
+    ) -> Result<Vec<(String, groups::Offsets)>, Failure> {
+        let mut offsets = BTreeMap::new();
+        for target in targets.iter().filter(|_| self.has_groups) {
+            groups::collect(&mut offsets, target.entry, &target.name, &target.ends());
+        }
+        groups::missing(&self.admin, offsets).await
+    }
+
+    /// The queues of these topics; all queues if the whole backup is restored. Fails if the cluster cannot have queues.
+    async fn select_queues(&self, targets: &[Target<'_>]) -> Result<Vec<&'a Queue>, Failure> {
+        let (args, mut selected) = (self.args, Vec::new());
+        let copy = targets.iter().find(|one| one.name != one.entry.name);
+        for queue in &self.archive.manifest.queues {
+            let is_wanted = match copy {
+                Some(copy) => queue.topics.contains_key(&copy.entry.name),
+                None => args.topics.is_empty() || targets.iter().any(|one| queue.uses(&one.name)),
+            };
+            if args.no_groups || !is_wanted {
+                continue;
+            }
+            let leave_out =
+                |why| output::note(format_args!("queue {:?} is left out: {why}", queue.name));
+            if !self.has_groups {
+                leave_out("its state is later than the point in time; --with-groups restores it");
+                continue;
+            }
+            let existing = queue.existing(&self.admin).await;
+            let existing = existing.map_err(|error| Failure::from(error).hint(WITHOUT_QUEUES))?;
+            match existing.zip(copy) {
+                Some((live, copy)) if live.topics.iter().all(|name| name.as_str() != copy.name) => {
+                    leave_out("it exists, and would deliver the records of the copy as well");
+                }
+                _ => selected.push(queue),
+            }
+        }
+        Ok(selected)
     }
 
     /// Finds the topics that an earlier run has created, and checks that the others can be created.
@@ -375,6 +424,7 @@ impl<'a> Restore<'a> {
         &self,
         targets: &[Target<'_>],
         offsets: &[(String, groups::Offsets)],
+        warnings: &mut Vec<String>,
     ) -> Result<(), Failure> {
         let mut topics = Vec::new();
         for target in targets {
@@ -382,6 +432,14 @@ impl<'a> Restore<'a> {
         }
         // Before the records: consumers that join from now on find their offsets, and wait there.
         groups::commit(&self.admin, offsets, self.patience).await?;
+        let pairs = targets.iter().zip(&topics);
+        let locked: Locked<'_> = pairs
+            .map(|(target, topic)| (target.entry.name.as_str(), (topic, target.ends())))
+            .collect();
+        for queue in &self.queues {
+            let restored = queue.restore(&self.admin, &locked, self.patience).await;
+            warnings.extend(restored.map_err(|failure| failure.hint(WITHOUT_QUEUES))?);
+        }
         let mut destinations = Vec::new();
         for (target, topic) in targets.iter().zip(topics) {
             destinations.push(self.destination(target, topic).await?);
@@ -481,10 +539,21 @@ impl<'a> Restore<'a> {
         let ranges = || target.partitions.iter().zip(&expired_ends);
         let expired: u64 = ranges().map(|(one, end)| end - one.start).sum();
         let all: u64 = ranges().map(|(one, _)| one.end - one.start).sum();
-        let is_unread = target.entry.groups.values().flatten().any(|position| {
-            let at = position.partition as usize;
-            self.has_groups && position.offset.max(target.partitions[at].start) < expired_ends[at]
-        });
+        let of_groups = target.entry.groups.values().flatten();
+        let of_queues = self
+            .queues
+            .iter()
+            .filter_map(|queue| queue.topics.get(&target.entry.name));
+        let mut positions = of_groups.map(|one| (one.partition, one.offset)).chain(
+            of_queues
+                .flatten()
+                .map(|(at, one)| (*at, one.first_unfinished)),
+        );
+        let is_unread = self.has_groups
+            && positions.any(|(at, offset)| {
+                let range = ranges().nth(at as usize);
+                range.is_some_and(|(one, end)| offset.max(one.start) < *end)
+            });
         let mut message = format!(
             "{expired} of the {all} offsets of topic {} are older than its retention of {}",
             target.name,
@@ -533,6 +602,7 @@ impl<'a> Restore<'a> {
             true => target.entry.groups.len(),
             false => 0,
         };
+        let queues = Vec::from_iter(self.queues.iter().map(|queue| &queue.name));
         if json {
             let topics = targets.iter().map(|target| {
                 let partitions = target.partitions.iter().enumerate().map(|(partition, one)| {
@@ -544,7 +614,7 @@ impl<'a> Restore<'a> {
                 })
             });
             return output::print_json(
-                &json!({ "topics": topics.collect::<Vec<_>>(), "warnings": warnings }),
+                &json!({ "topics": topics.collect::<Vec<_>>(), "queues": queues, "warnings": warnings }),
             );
         }
         let rows = Table::of(targets)
@@ -552,7 +622,13 @@ impl<'a> Restore<'a> {
             .number("PARTITIONS", |target| target.partitions.len().to_string())
             .number("RECORDS", |target| records(target).to_string())
             .number("GROUPS", |target| groups(target).to_string());
-        let topics = output::count(targets.len() as u64, "topic");
+        let mut topics = output::count(targets.len() as u64, "topic");
+        if !queues.is_empty() {
+            topics = format!(
+                "{topics} and {}",
+                output::count(queues.len() as u64, "queue")
+            );
+        }
         output::print(format_args!(
             "{rows}\n{topics} restored and verified\n{}",
             show::warnings(warnings)

@@ -100,11 +100,20 @@ fn to_text(manifest: &Manifest, checksum: &str) -> String {
         .number("RECORDS", |topic| records(topic).to_string())
         .number("SIZE", |topic| output::bytes(topic.bytes()))
         .number("GROUPS", |topic| topic.groups.len().to_string());
+    let queues = Table::of(&manifest.queues)
+        .text("QUEUE", |queue| queue.name.clone())
+        .text("TOPICS", |queue| {
+            Vec::from_iter(queue.topics.keys().cloned()).join(",")
+        });
+    let queues = match manifest.queues.is_empty() {
+        true => String::new(),
+        false => format!("\n{queues}"),
+    };
     let until = manifest
         .until_ms
         .map(|until| format!("until     {}\n", time(until)));
     format!(
-        "cluster   {}\ncreated   {}\n{}checksum  {checksum}\n\n{rows}{}",
+        "cluster   {}\ncreated   {}\n{}checksum  {checksum}\n\n{rows}{queues}{}",
         printable(&manifest.cluster_id),
         time(manifest.created_at_ms),
         until.unwrap_or_default(),
@@ -122,8 +131,15 @@ fn to_json(manifest: &Manifest, checksum: &str) -> Value {
             "settings": topic.settings, "groups": topic.groups, "partitions": partitions.collect::<Vec<_>>(),
         })
     });
+    let queues = manifest.queues.iter().map(|queue| {
+        json!({
+            "name": queue.name, "kind": format!("{:?}", queue.kind).to_lowercase(), "paused": queue.paused,
+            "settings": queue.settings, "topics": Vec::from_iter(queue.topics.keys()),
+        })
+    });
     json!({
         "checksum": checksum, "cluster_id": manifest.cluster_id, "created_at_ms": manifest.created_at_ms,
         "until_ms": manifest.until_ms, "warnings": manifest.warnings, "topics": topics.collect::<Vec<_>>(),
+        "queues": queues.collect::<Vec<_>>(),
     })
 }

@@ -42,7 +42,7 @@ pub(super) struct RecoverArgs {
     /// Go on despite damaged manifests that `tier repair` cannot rebuild, and lose their records permanently
     #[arg(long)]
     give_up: bool,
-    /// Give groups their newest offsets, although they may skip work whose results were not uploaded
+    /// Give groups and queues their newest offsets, although they may skip work whose results were not uploaded
     #[arg(long)]
     newest_offsets: bool,
     /// Undo a recovery by another cluster: only make this one the owner of its store again

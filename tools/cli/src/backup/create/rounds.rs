@@ -14,7 +14,7 @@ use crate::backup::capture::{Capture, Next};
 use crate::backup::cut::torn;
 use crate::backup::ends::{self, Range};
 use crate::backup::manifest::Place;
-use crate::backup::{AT_ONCE, groups};
+use crate::backup::{AT_ONCE, groups, queues};
 use crate::exit::Failure;
 
 /// After this many rounds, the reasons for another one become warnings.
@@ -38,10 +38,12 @@ impl Readers<'_> {
                 self.waiting_since.set(Instant::now());
                 have_ended = have_ended && self.await_transactions(&topics, args, patience).await?;
             }
-            // The offsets of groups are read before the ends, so that no group is ahead of the records in the backup.
+            // Groups and queues are read before the ends, so that none is ahead of the records in the backup.
             if !args.no_groups {
                 let entries = sources.iter_mut().map(|source| &mut source.entry);
                 groups::back_up(self.admin, entries, patience).await?;
+                let saved = queues::back_up(self.admin, &topics, args.topics.is_empty(), patience);
+                self.queues.replace(saved.await.map_err(groups::without)?);
             }
             let mut ranges = ends::of_topics(self.admin, &topics).await?;
             if have_ended {

@@ -104,7 +104,9 @@ impl Plan {
                 self.warnings
                     .push(format!("topic {name} was not tiered, and is empty"));
             }
-            if topic.setting("tiered") == Some("paused") && !self.catalog.groups.is_empty() {
+            if topic.setting("tiered") == Some("paused")
+                && !(self.catalog.groups.is_empty() && self.catalog.queues.is_empty())
+            {
                 self.warnings.push(format!("topic {name} was paused, so groups may skip work whose results were written to it"));
             }
             if replicas < topic.replicas {
@@ -169,8 +171,9 @@ impl Plan {
             is_done = positions.rewind(&older, &self.found);
         }
         if !positions.has_all_groups {
-            self.warnings
-                .push("no catalog has all groups, so some may lack their offsets".to_owned());
+            self.warnings.push(
+                "no catalog has all groups and queues, so some may lack their offsets".to_owned(),
+            );
         }
         let ahead = positions
             .all
@@ -181,12 +184,19 @@ impl Plan {
                 "group {group:?} may skip work whose results were not uploaded"
             ));
         }
+        for (queue, _) in positions.queues.values().filter(|(_, covered)| !covered) {
+            let name = &queue.name;
+            self.warnings.push(format!(
+                "queue {name:?} may skip work whose results were not uploaded"
+            ));
+        }
         Ok(())
     }
 
     pub(super) fn report(&self, args: &RecoverArgs, session: &Session) -> Outcome {
         let (catalog, positions) = (&self.catalog, &self.positions.all);
         let groups: BTreeSet<_> = positions.keys().map(|(group, _)| group).collect();
+        let queues = Vec::from_iter(self.positions.queues.keys());
         let as_of = positions.values().map(|position| position.written).min();
         let topics = catalog.topics.iter().map(|topic| {
             let partitions = topic.keyed().map(|(key, _)| {
@@ -200,7 +210,7 @@ impl Plan {
         });
         let value = json!({
             "recovered": !args.dry_run, "catalog_time": catalog.written, "topics": topics.collect::<Vec<_>>(),
-            "groups": groups, "offsets_time": as_of, "warnings": self.warnings,
+            "groups": groups, "queues": queues, "offsets_time": as_of, "warnings": self.warnings,
         });
         let stored = |topic: &CatalogTopic| {
             let sizes = topic.keyed().map(|(key, _)| self.found[&key].pointer.bytes);
@@ -210,6 +220,10 @@ impl Plan {
             .text("TOPIC", |topic| topic.name.to_string())
             .number("PARTITIONS", |topic| topic.partitions.len().to_string())
             .number("STORED", |topic| stored(topic));
+        let mut readers = count(groups.len() as u64, "group");
+        if !queues.is_empty() {
+            readers = format!("{readers} and {}", count(queues.len() as u64, "queue"));
+        }
         let mut text = format!(
             "{rows}\n{} {} as of {}, and {} as of {}\n\
              Partitions end at their last uploads, so a transaction may be there in part. Passwords and tokens are not in the store.\n",
@@ -220,7 +234,7 @@ impl Plan {
             },
             count(catalog.topics.len() as u64, "topic"),
             format_timestamp(catalog.written),
-            count(groups.len() as u64, "group"),
+            readers,
             format_timestamp(as_of.unwrap_or(catalog.written)),
         );
         for warning in &self.warnings {

@@ -1,4 +1,4 @@
-//! Creates the topics locked, fills the compacted ones, restores groups, rules and quotas, and unlocks the topics.
+//! Creates the topics locked, fills the compacted ones, restores groups, queues, rules and quotas, and unlocks the topics.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use highwater_client::{Offset, PartitionId, PartitionName, TopicDescription};
 use highwater_config::kafka;
-use highwater_protocol::ids::ClusterId;
+use highwater_protocol::ids::{ClusterId, TopicId};
 use highwater_protocol::messages::{
     ConfigEntry, ConfigSource, NewTopic, RECOVERY_ID, RESTORE_ID, RecoverTopicRequest,
     RecoveredPartition,
@@ -17,6 +17,7 @@ use highwater_tier::recover::Refill;
 use super::plan::{AT_ONCE, Plan};
 use super::remote::Remote;
 use super::{check_owner, is_locked, of_store};
+use crate::backup::queues::{Locked, Queue};
 use crate::backup::{groups, patiently};
 use crate::exit::Failure;
 
@@ -129,6 +130,7 @@ impl Plan {
         let offsets = groups::missing(admin, offsets).await;
         let offsets = offsets.map_err(|failure| failure.hint(STOP_CONSUMERS))?;
         groups::commit(admin, &offsets, patience).await?;
+        self.restore_queues(remote, &locked).await?;
 
         let fills = self.found.keys().filter_map(|(id, partition)| {
             Some(self.fill(remote, cluster, locked.get(id)?, *partition))
@@ -147,6 +149,27 @@ impl Plan {
                 admin.alter_configs(&topic.name, [(RESTORE_ID, None::<&str>)])
             })
             .await?;
+        }
+        Ok(())
+    }
+
+    async fn restore_queues(
+        &mut self,
+        remote: &Remote,
+        topics: &BTreeMap<TopicId, TopicDescription>,
+    ) -> Result<(), Failure> {
+        let (mut names, mut locked) = (BTreeMap::new(), Locked::new());
+        for ((id, _), found) in &self.found {
+            if let Some(topic) = topics.get(id) {
+                names.insert(*id, topic.name.as_str());
+                let (_, ends) = locked.entry(&topic.name).or_insert((topic, Vec::new()));
+                ends.push(found.pointer.end.get());
+            }
+        }
+        for (saved, _) in self.positions.queues.values() {
+            let queue = Queue::of(saved, &names);
+            let restored = queue.restore(&remote.admin, &locked, remote.patience);
+            self.warnings.extend(restored.await?);
         }
         Ok(())
     }

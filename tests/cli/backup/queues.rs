@@ -1,0 +1,169 @@
+//! Queues in backups. Each record is a script for the worker's shell.
+
+use highwater_tests::waiting::retry;
+
+use super::damage::{forge, manifest_of};
+use super::*;
+use crate::shell::Cli;
+
+/// Creates the queue `mail` on the topic `t`, with `run(command, stdin)`. Afterwards 0 is done, 1 waits for centuries and
+/// blocks 2, and 5 has had one attempt and blocks 6. Records 3 and 4 have dead letters, and 3 was redriven and accepted.
+pub(crate) fn fill(run: impl Fn(&str, &str) -> String) {
+    let produce = |records: &[(&str, &str)]| {
+        let lines = records.iter().map(|(key, script)| {
+            let time = if *script == "echo 1" {
+                "9000000000000"
+            } else {
+                "0"
+            };
+            let headers = ["highwater-not-before", time];
+            json!({ "key": key, "value": script, "headers": headers }).to_string() + "\n"
+        });
+        run("produce t --from-json", &lines.collect::<String>());
+    };
+    run(
+        "queue create mail --topic t --order key --backoff none -c delay=header",
+        "",
+    );
+    produce(&[
+        ("a", "echo 0"),
+        ("b", "echo 1"),
+        ("b", "echo 2"),
+        ("c", "echo 3; exit 65"),
+    ]);
+    assert_eq!(run("queue work mail -n 2 -- /bin/sh", ""), "0\n3\n");
+    run("consume mail.dead -o start -n 1", "");
+    run("queue redrive mail", "");
+    run("queue work mail -n 1 -- /bin/cat", "");
+    produce(&[("d", "echo 4; exit 65")]);
+    assert_eq!(run("queue work mail -n 1 -- /bin/sh", ""), "4\n");
+    until("the dead record is done", || {
+        let queue: Value = run("queue describe mail -o json", "").parse().unwrap();
+        queue["dead_total"] == 2 && queue["dead"] == 0
+    });
+    produce(&[
+        ("e", "test $HIGHWATER_JOB_ATTEMPT = 2 && echo 5"),
+        ("e", "echo 6"),
+    ]);
+    assert_eq!(run("queue work mail -n 1 -- /bin/sh", ""), "");
+}
+
+/// Checks that `mail` goes on where [`fill`] has left it.
+pub(crate) fn assert_continues(cli: &impl Cli) {
+    assert_eq!(cli.ok("queue work mail -n 2 -- /bin/sh"), "5\n6\n");
+    assert_eq!(cli.json("queue redrive mail -o json")["redriven"], 1);
+    assert_eq!(cli.ok("queue work mail -n 1 -- /bin/sh"), "4\n");
+    retry("only the records of one key are left", || {
+        let queue = cli.json("queue describe mail -o json");
+        let is_so = queue["ready"] == 0 && queue["waiting"] == 1 && queue["blocked"] == 1;
+        is_so.then_some(()).ok_or(queue)
+    });
+}
+
+#[test]
+fn a_restored_queue_neither_repeats_nor_skips_a_job() {
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let sh = Shell::new(&dir, &broker.address);
+    sh.ok("topic create t -p 1");
+    fill(|line, input| sh.feed(line, input));
+    sh.ok("backup create b");
+    sh.prints("backup show b", "QUEUE");
+    for deletes_queue in [false, true] {
+        if deletes_queue {
+            sh.ok("queue delete mail -y");
+        }
+        sh.ok("topic delete t mail.dead -y");
+        sh.prints("backup restore b", "2 topics and 1 queue restored");
+        assert_continues(&sh);
+    }
+
+    // Pages have keys only with order=key, so they do not fit another order.
+    sh.ok("queue delete mail -y");
+    sh.ok("queue create mail --topic t");
+    sh.ok("topic delete t -y");
+    sh.run("backup restore b --topic t")
+        .exits_with(2, "exists with other settings");
+    assert_eq!(sh.ok("queue work mail -n 3 -- /bin/sh"), "1\n2\n3\n");
+}
+
+#[test]
+fn queues_follow_the_selection_the_new_name_and_the_point_in_time() {
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let sh = Shell::new(&dir, &broker.address);
+    let time = moment::now().millis() - 10;
+    sh.ok("topic create t other -p 1");
+    sh.feed("produce t --from-json", timed(&[time, time + 1]));
+    sh.ok("queue create mail --topic t --start latest");
+    for (name, options, format) in [
+        ("b", "", 2),
+        ("c", "--no-groups", 1),
+        ("d", "--topic other", 1),
+    ] {
+        sh.ok(&format!("backup create {name} {options}"));
+        assert_eq!(manifest_of(&dir.path().join(name))["format"], format);
+    }
+    let restore = |options: &str| {
+        len(&sh.json(&format!("backup restore b -o json --topic {options}"))["queues"])
+    };
+    assert_eq!(restore("t --as beside"), 0);
+    assert_eq!(
+        sh.json("queue describe mail -o json")["topics"],
+        json!(["t"])
+    );
+    sh.ok("queue delete mail -y");
+    sh.ok("topic delete other -y");
+    assert_eq!(restore("other"), 0);
+    assert_eq!(restore("t --as bare --no-groups"), 0);
+    assert_eq!(restore(&format!("t --as early --until {time}")), 0);
+    assert_eq!(
+        restore(&format!("t --as cut --until {time} --with-groups")),
+        1
+    );
+    // It gets an offset that the queue had passed.
+    sh.feed("produce cut", "echo new\n");
+    assert_eq!(sh.ok("queue work mail -n 1 -- /bin/sh"), "new\n");
+}
+
+#[test]
+fn every_kind_of_queue_comes_back_and_a_malformed_one_is_refused() {
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let (sh, backup) = (Shell::new(&dir, &broker.address), dir.path().join("b"));
+    sh.ok("topic create t -p 1");
+    sh.feed("produce t", "a\nb\n");
+    sh.ok("backup create b");
+    sh.ok("topic delete t -y");
+    let state =
+        json!({ "t": { "0": { "first_unfinished": 0, "next": 2, "pages": { "0": "AA==" } } } });
+    let queues = [
+        ("created", &state),
+        ("reserved", &json!({})),
+        ("shared", &state),
+    ]
+    .map(|(kind, topics)| {
+        json!({
+            "name": kind, "kind": kind, "settings": { "attempts": "9" }, "paused": kind == "shared",
+            "topics": topics, "redriven": {},
+        })
+    });
+    let mut intact = manifest_of(&backup);
+    (intact["format"], intact["queues"]) = (json!(2), json!(queues));
+    for (field, value, words) in [
+        ("/format", json!(3), "format 3"),
+        ("/queues/0/kind", json!("new"), "unknown variant"),
+        ("/queues/0/settings/attempts", json!("0"), "attempts is `0`"),
+        ("/queues/0/topics", json!({ "u": {} }), "lacks its topic"),
+        ("/queues/0/topics/t/0/pages/0", json!("?"), "base64"),
+    ] {
+        let mut manifest = intact.clone();
+        *manifest.pointer_mut(field).unwrap() = value;
+        forge(&backup, &manifest);
+        sh.refuses("backup restore b", 1, words);
+    }
+    forge(&backup, &intact);
+    sh.ok("backup restore b");
+    sh.ok("backup create again");
+    assert_eq!(
+        manifest_of(&dir.path().join("again"))["queues"],
+        intact["queues"]
+    );
+}

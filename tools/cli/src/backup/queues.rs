@@ -1,0 +1,280 @@
+//! Queues, in both directions. `tier recover` restores them in the same way.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use highwater_client::{
+    Admin, AdminError, ErrorCode, Offset, PartitionId, TopicDescription, TopicName,
+};
+use highwater_protocol::group_record::TopicPartition;
+use highwater_protocol::ids::TopicId;
+use highwater_protocol::messages::{
+    self as m, AlterQueueRequest, QueueAction, QueueDefinition, QueueKind,
+};
+use highwater_protocol::queue_settings::check_key;
+use highwater_tier::queues::{SavedQueue, have_same_order};
+use serde::{Deserialize, Serialize};
+
+use super::{groups, manifest, patiently};
+use crate::exit::Failure;
+use crate::output::note;
+
+/// Most bytes of unfinished records, so that the manifest stays within its limit.
+const PAGE_BYTES_MAX: usize = 128 << 20;
+
+/// Positions without pages in one request.
+const POSITIONS_AT_ONCE: usize = 500;
+
+/// A queue with its topics by name, because a restore gives them new ids.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Queue {
+    pub(super) name: String,
+    #[serde(with = "Kind")]
+    pub(super) kind: QueueKind,
+    pub(super) settings: BTreeMap<String, String>,
+    pub(super) paused: bool,
+    /// By topic and partition.
+    pub(super) topics: BTreeMap<String, BTreeMap<u32, Position>>,
+    /// The first dead letter that was not redriven, by topic and partition.
+    redriven: BTreeMap<String, BTreeMap<u32, u64>>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "QueueKind", rename_all = "lowercase")]
+enum Kind {
+    Reserved,
+    Shared,
+    Created,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Position {
+    pub(super) first_unfinished: u64,
+    next: u64,
+    /// In base64, by number.
+    pages: BTreeMap<u64, String>,
+}
+
+/// The topics that are being restored, with the ends of their partitions, by their former names.
+pub(crate) type Locked<'a> = BTreeMap<&'a str, (&'a TopicDescription, Vec<u64>)>;
+
+/// The queues that the caller may describe, with their state in these topics. Unless `takes_all`, only those that have any.
+pub(super) async fn back_up(
+    admin: &Admin,
+    topics: &[TopicDescription],
+    takes_all: bool,
+    patience: Duration,
+) -> Result<Vec<Queue>, AdminError> {
+    let list = async || {
+        let listed = admin.list_all_queues().await?;
+        groups::check_loaded(listed.loading).map(|()| listed.queues)
+    };
+    let names: BTreeMap<_, _> = topics
+        .iter()
+        .map(|one| (one.topic_id, one.name.as_str()))
+        .collect();
+    let (mut queues, mut bytes_left) = (Vec::new(), PAGE_BYTES_MAX);
+    for one in patiently(patience, list).await? {
+        let is_wanted = |id| names.contains_key(&id);
+        let describe = |request| admin.queue_state(request);
+        let saved = SavedQueue::read(
+            one.queue,
+            is_wanted,
+            &mut bytes_left,
+            describe,
+            AdminError::broker_code,
+        );
+        queues.extend(saved.await?.map(|saved| Queue::of(&saved, &names)));
+    }
+    if bytes_left == 0 {
+        note(
+            "queues have too many unfinished records: after a restore, some will repeat the records that follow those",
+        );
+    }
+    queues.retain(|queue| takes_all || names.values().any(|name| queue.uses(name)));
+    Ok(queues)
+}
+
+impl Queue {
+    /// The part of a queue that is in these topics.
+    pub(crate) fn of(saved: &SavedQueue, names: &BTreeMap<TopicId, &str>) -> Self {
+        let settings = saved.definition.settings.iter().cloned();
+        let topics = saved
+            .topics
+            .iter()
+            .filter(|topic| names.values().any(|name| *name == topic.as_str()));
+        let mut queue = Self {
+            name: saved.name.clone(),
+            kind: saved.definition.kind,
+            settings: settings.map(|one| (one.key, one.value)).collect(),
+            paused: saved.definition.is_paused,
+            topics: topics
+                .map(|name| (name.to_string(), BTreeMap::new()))
+                .collect(),
+            redriven: BTreeMap::new(),
+        };
+        for one in &saved.positions {
+            if let Some(&name) = names.get(&one.at.topic_id)
+                && let Some(topic) = queue.topics.get_mut(name)
+            {
+                let encode =
+                    |page: &m::QueuePage| (page.number, BASE64_STANDARD.encode(&page.runs));
+                let position = Position {
+                    first_unfinished: one.first_unfinished.get(),
+                    next: one.next.get(),
+                    pages: one.pages.iter().map(encode).collect(),
+                };
+                topic.insert(one.at.partition.get(), position);
+            }
+        }
+        for one in &saved.redriven {
+            if let Some(&name) = names.get(&one.at.topic_id) {
+                let topic = queue.redriven.entry(name.to_owned()).or_default();
+                topic.insert(one.at.partition.get(), one.next.get());
+            }
+        }
+        queue
+    }
+
+    /// Whether it reads a topic, or has redriven from it.
+    pub(super) fn uses(&self, topic: &str) -> bool {
+        self.topics.contains_key(topic) || self.redriven.contains_key(topic)
+    }
+
+    fn definition(&self) -> QueueDefinition {
+        let settings = self.settings.clone().into_iter();
+        QueueDefinition {
+            kind: self.kind,
+            settings: settings
+                .map(|(key, value)| m::ConfigEntry { key, value })
+                .collect(),
+            is_paused: self.paused,
+        }
+    }
+
+    /// Checks a queue of a manifest. The coordinator checks the content of pages.
+    pub(super) fn check(&self, topics: &[manifest::Topic]) -> anyhow::Result<()> {
+        self.settings.keys().try_for_each(|key| check_key(key))?;
+        self.definition().parse()?;
+        for (name, positions) in &self.topics {
+            anyhow::ensure!(
+                topics.iter().any(|one| one.name == *name),
+                "the backup lacks its topic {name:?}"
+            );
+            let mut pages = positions.values().flat_map(|one| one.pages.values());
+            anyhow::ensure!(
+                pages.all(|page| BASE64_STANDARD.decode(page).is_ok()),
+                "a page is not base64"
+            );
+        }
+        Ok(())
+    }
+
+    /// Restores the queue's state in locked topics, and returns a warning. Nothing is leased there, so workers may be running,
+    /// and a repetition loses no progress.
+    pub(crate) async fn restore(
+        &self,
+        admin: &Admin,
+        locked: &Locked<'_>,
+        patience: Duration,
+    ) -> Result<Option<String>, Failure> {
+        let name = &self.name;
+        let in_force = match patiently(patience, || self.define(admin, locked)).await {
+            // Such as a dead-letter topic that became compacted. Repeating the command would not help.
+            Err(error) if error.broker_code() == Some(ErrorCode::InvalidConfig) => {
+                return Ok(Some(format!("queue {name:?} is not restored ({error})")));
+            }
+            defined => defined?,
+        };
+        let (saved, mut positions) = (self.definition(), Vec::new());
+        let keeps_pages = have_same_order(&saved, &in_force);
+        for (at, end, one) in place(&self.topics, locked) {
+            let pages = one.pages.iter().filter(|_| keeps_pages);
+            let pages = pages.map(|(&number, text)| m::QueuePage {
+                number,
+                runs: BASE64_STANDARD.decode(text).unwrap_or_default().into(),
+            });
+            let next = if keeps_pages {
+                one.next
+            } else {
+                one.first_unfinished
+            };
+            // The leader drops what the pages have from `next` on.
+            let (next, pages) = (Offset::new(next.min(end)), pages.collect());
+            positions.push(m::QueuePosition { at, next, pages });
+        }
+        let runs = positions.chunk_by(|a, b| a.pages.is_empty() && b.pages.is_empty());
+        for some in runs.flat_map(|run| run.chunks(POSITIONS_AT_ONCE)) {
+            let mut request = AlterQueueRequest::new(name, QueueAction::Change);
+            request.positions = some.to_vec();
+            patiently(patience, || admin.alter_queue(request.clone())).await?;
+        }
+        let differs = in_force.values().ne(saved.values());
+        Ok(differs.then(|| format!("queue {name:?} exists with other settings, and keeps them")))
+    }
+
+    /// Creates the queue, or adds the topics to it. Returns the definition in force.
+    async fn define(
+        &self,
+        admin: &Admin,
+        locked: &Locked<'_>,
+    ) -> Result<QueueDefinition, AdminError> {
+        let existing = self.existing(admin).await?;
+        let action = match self.kind {
+            _ if existing.is_some() => QueueAction::Change,
+            QueueKind::Reserved => QueueAction::Reserve,
+            QueueKind::Shared => QueueAction::Share,
+            QueueKind::Created => QueueAction::Create,
+        };
+        let mut request = AlterQueueRequest::new(&self.name, action);
+        // A share consumer that is already running creates a blank one.
+        let blank = QueueDefinition::new(QueueKind::Shared);
+        if existing.is_none_or(|it| it.definition == blank && it.partitions.is_empty()) {
+            let settings = self.settings.clone().into_iter();
+            let changes = settings.map(|(key, value)| m::ConfigChange {
+                key,
+                value: Some(value),
+            });
+            (request.settings, request.is_paused) = (changes.collect(), Some(self.paused));
+        }
+        let new_name = |name: &String| TopicName::new(&locked.get(name.as_str())?.0.name).ok();
+        request.add_topics = self.topics.keys().filter_map(new_name).collect();
+        for (at, end, next) in place(&self.redriven, locked) {
+            let next = Offset::new(end.min(*next));
+            request.redriven.push(m::RedrivePosition { at, next });
+        }
+        admin.alter_queue(request).await
+    }
+
+    /// The cluster's queue of this name, unless that has only settings.
+    pub(super) async fn existing(
+        &self,
+        admin: &Admin,
+    ) -> Result<Option<m::DescribeQueueResponse>, AdminError> {
+        let (queue, pages_of) = (self.name.clone(), Vec::new());
+        let request = m::DescribeQueueRequest { queue, pages_of };
+        match admin.queue_state(request).await {
+            Err(error) if error.broker_code() == Some(ErrorCode::GroupNotFound) => Ok(None),
+            found => Ok(Some(found?).filter(|it| it.definition.kind != QueueKind::Reserved)),
+        }
+    }
+}
+
+/// The values that belong to restored partitions, each with its new partition and the end of that.
+fn place<'a, T>(
+    saved: &'a BTreeMap<String, BTreeMap<u32, T>>,
+    locked: &Locked<'_>,
+) -> Vec<(TopicPartition, u64, &'a T)> {
+    let placed = saved.iter().flat_map(|(name, values)| {
+        values.iter().filter_map(move |(&number, value)| {
+            let (topic, ends) = locked.get(name.as_str())?;
+            let at = TopicPartition {
+                topic_id: topic.topic_id,
+                partition: PartitionId::new(number),
+            };
+            Some((at, *ends.get(number as usize)?, value))
+        })
+    });
+    placed.collect()
+}
