@@ -24,7 +24,7 @@ use highwater_rig::{BrokerProcess, Cleanup, Cluster};
 use highwater_tests::cluster_process::free_addresses;
 use serde_json::{Value, json};
 
-use super::workdir::{Workdir, http, kafka_listener, patiently, reach, stop_cleanly};
+use super::workdir::{Workdir, http, kafka_listener, patiently, reach, stop_cleanly, with_options};
 use super::{entries, items, kafka, members, read_json, releases, releases_dir, text};
 
 /// Fixtures that are checked at the same time.
@@ -153,7 +153,7 @@ pub(crate) fn files(dir: &Path) -> Vec<PathBuf> {
 }
 
 fn outcome(work: &Workdir, check: &Value, reach: &str) -> Result<(), String> {
-    let line = format!("{} {reach}", text(&check["run"]));
+    let line = with_options(text(&check["run"]), reach);
     let ended = work.run(&line, text(&check["stdin"]));
     if i64::from(ended.status) != check["status"].as_i64().unwrap_or(0) {
         return Err(format!("status {}: {}", ended.status, ended.stderr));
@@ -227,6 +227,7 @@ fn every_fixture_opens_whole_and_takes_new_records() {
         ("metadata-4", "kafka"),
         ("metadata-4", "journal"),
         ("metadata-5", "tiered"),
+        ("metadata-6", "queues"),
     ];
     let mut waiting =
         Vec::from(unreleased.map(|(format, name)| (releases_dir().join(format), name.to_owned())));

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::fixtures::{Fixture, digest, files, names};
 use super::kafka::{self, BROKER, TOPIC, setting};
-use super::workdir::{Workdir, kafka_listener, reach, stop_cleanly, until};
+use super::workdir::{Workdir, kafka_listener, reach, stop_cleanly, until, with_options};
 use super::{items, members, releases_dir, surface, text};
 
 const SETTINGS: [&str; 4] = [
@@ -125,7 +125,7 @@ impl Story {
 
     fn feed(&self, line: &str, stdin: &str) -> String {
         let reach = reach(&self.cluster);
-        let ended = self.work.run(&format!("{line} {reach}"), stdin);
+        let ended = self.work.run(&with_options(line, &reach), stdin);
         assert_eq!(ended.status, 0, "`{line}`: {}", ended.stderr);
         ended.stdout
     }
@@ -469,6 +469,56 @@ fn record_tiered(release: &Path) {
     story.pack(release, "tiered", &story.nodes, &expected);
 }
 
+/// The formats of `metadata.version` 6.
+fn record_queues(release: &Path) {
+    let mut story = Story::start(1);
+    story.create("t mail.dead", "-p 1");
+    crate::backup::queues::fill(|line, stdin| story.feed(line, stdin));
+    story.create("u", "-p 1");
+    story.run("queue create stuck --topic u");
+    story.run("topic delete stuck.dead -y");
+    story.feed("produce u", "echo refused >&2; exit 65\n");
+    story.run("queue work stuck -n 1 -- /bin/sh");
+    // After a start, records with a key wait for one lease.
+    story.run("queue config mail set lease=3s");
+    story.run("backup create backup");
+    let works = json!({"run": "queue work mail -n 2 -- /bin/sh", "text": "5\n6\n"});
+    let redrives = json!({"run": "queue redrive mail -o json", "json": {"redriven": 1}});
+    let position = json!({"first_unfinished_offset": 1, "next_offset": 7});
+    let expected = json!({
+        "about": "One broker whose queues have done, waiting, retried, keyed and dead records, and its backup.",
+        "nodes": story.nodes,
+        "settings": SETTINGS,
+        "offline": [{"run": "backup verify backup"}],
+        "checks": [
+            {"run": "queue describe mail -o json", "json": {"waiting": 1, "dead_total": 2, "partitions": [position]}, "after_loading": true},
+            {"run": "queue describe stuck -o json", "json": {"dead": 1}, "after_loading": true},
+        ],
+        "then": [
+            // The stored hash of its key must hold it back.
+            {"run": "produce t -k b", "stdin": "echo 7\n"},
+            works,
+            {"run": "queue describe mail -o json", "json": {"blocked": 2}, "after_loading": true},
+            redrives,
+            {"run": "topic create stuck.dead -p 1"},
+            {"run": "produce u", "stdin": "echo later\n"},
+            {"run": "queue work stuck -n 1 -- /bin/sh", "text": "later\n"},
+            {"run": "consume stuck.dead -o start -n 1", "text": "echo refused >&2; exit 65\n"},
+            {"run": "queue delete mail -y"},
+            {"run": "topic delete t mail.dead -y"},
+            {"run": "backup restore backup --topic t,mail.dead"},
+            works, redrives,
+        ],
+    });
+    stop_cleanly(&mut story.cluster);
+    story.pack(
+        release,
+        "queues",
+        &["node-1", "backup"].map(str::to_owned),
+        &expected,
+    );
+}
+
 fn record_history(release: &Path) {
     let story = Story::start(1);
     story.run("verify run -d 6s --rate 100 --history history.jsonl");
@@ -483,6 +533,7 @@ fn record_this_build() {
     let release = releases_dir().join(std::env::var_os("RECORD_AS").expect("RECORD_AS"));
     let created = std::fs::create_dir(&release);
     created.unwrap_or_else(|error| panic!("{}: {error}", release.display()));
+    record_queues(&release);
     record_tiered(&release);
     record_clean(&release);
     record_killed(&release);

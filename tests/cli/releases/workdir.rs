@@ -131,6 +131,12 @@ pub(crate) fn reach(cluster: &Cluster) -> String {
     format!("-b {}", cluster.seeds().join(","))
 }
 
+/// A command with further options, which go before the program that it runs.
+pub(crate) fn with_options(line: &str, options: &str) -> String {
+    let (own, program) = line.split_at(line.find(" -- ").unwrap_or(line.len()));
+    format!("{own} {options}{program}")
+}
+
 /// Shuts all brokers down cleanly.
 pub(crate) fn stop_cleanly(cluster: &mut Cluster) {
     let stopped = cluster.stop_all();
