@@ -238,6 +238,17 @@ fn transactions_are_compared_with_plain_producers() {
 }
 
 #[test]
+fn each_figure_of_a_queue_has_its_reference() {
+    let report = bench("queue --records 8000 --batch 16KiB --duration 50ms");
+    assert_eq!(len(&report["figures"]), 6, "{report}");
+    for figure in report["figures"].as_array().unwrap() {
+        for field in ["/value", "/limit", "/ratio"] {
+            assert!(number(figure, field) > 0.0, "{field} in {figure}");
+        }
+    }
+}
+
+#[test]
 fn a_producer_is_measured_during_compaction_and_after_it() {
     let report = bench("compaction --latency --size 8MiB");
     let fields = ["/latency_us/p99", "/limit_latency_us/p99", "/p99_ratio"];

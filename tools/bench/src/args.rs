@@ -18,6 +18,7 @@ use crate::kafka::KafkaArgs;
 use crate::kafka::mirror::MirrorArgs;
 use crate::partitions::PartitionsArgs;
 use crate::peer::PeerArgs;
+use crate::queue::QueueArgs;
 use crate::suite::SuiteArgs;
 use crate::tier::TierArgs;
 use crate::transactions::TransactionsArgs;
@@ -37,6 +38,7 @@ Examples:
   highwater bench compaction --size 256MiB
   highwater bench groups --consumers 16
   highwater bench transactions --producers 16
+  highwater bench queue leases order
   highwater bench kafka --size 256MiB
   highwater bench mirror --size 500MB
   highwater bench tier --size 256MiB
@@ -84,6 +86,9 @@ pub(crate) enum BenchCommand {
     Groups(GroupsArgs),
     /// Commit transactions of one record; compared with producers without transactions
     Transactions(TransactionsArgs),
+    /// Lease and accept the records of a queue, also with order by key, failures and many workers;
+    /// compared with a consumer that commits
+    Queue(QueueArgs),
     /// Write and read with Kafka's protocol; compared with Highwater's own
     Kafka(KafkaArgs),
     /// Copy a topic with `highwater mirror`; compared with a reader of the source and a producer of

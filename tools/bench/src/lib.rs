@@ -24,6 +24,7 @@ mod e2e;
 mod echo;
 mod failover;
 mod fault_report;
+mod figure;
 mod group_load;
 mod groups;
 mod kafka;
@@ -43,6 +44,7 @@ mod pipelines;
 mod probe;
 mod produce;
 mod producer;
+mod queue;
 mod rebalances;
 mod relay;
 mod report;
@@ -65,6 +67,9 @@ use serde::Serialize;
 
 pub use crate::args::BenchArgs;
 use crate::args::BenchCommand;
+use crate::groups::{groups_text, measure_groups};
+use crate::queue::{measure_queue, queue_text};
+use crate::tier::{measure_tier, tier_text};
 
 /// The Cargo profile that this binary was built with.
 const PROFILE: &str = env!("HIGHWATER_PROFILE");
@@ -140,10 +145,7 @@ fn measure(args: BenchArgs, cleanup: &Cleanup, interrupt: &Interrupt) -> Result<
             let measured = compaction::measure_compaction(&args, cleanup)?;
             show(&measured, compaction::compaction_text, json)
         }
-        BenchCommand::Groups(args) => {
-            let measured = groups::measure_groups(&args, cleanup)?;
-            show(&measured, groups::groups_text, json)
-        }
+        BenchCommand::Groups(args) => show(&measure_groups(&args, cleanup)?, groups_text, json),
         BenchCommand::Kafka(args) => {
             if let Some(partitions) = args.idle {
                 let measured = kafka::idle::measure_idle(&args, partitions, cleanup)?;
@@ -156,10 +158,8 @@ fn measure(args: BenchArgs, cleanup: &Cleanup, interrupt: &Interrupt) -> Result<
             let measured = kafka::mirror::measure_mirror(&args, cleanup)?;
             show(&measured, kafka::mirror::mirror_text, json)
         }
-        BenchCommand::Tier(args) => {
-            let measured = tier::measure_tier(&args, cleanup)?;
-            show(&measured, tier::tier_text, json)
-        }
+        BenchCommand::Tier(args) => show(&measure_tier(&args, cleanup)?, tier_text, json),
+        BenchCommand::Queue(args) => show(&measure_queue(&args, cleanup)?, queue_text, json),
         BenchCommand::Transactions(args) => {
             let measured = transactions::measure_transactions(&args, cleanup)?;
             show(&measured, transactions::transactions_text, json)

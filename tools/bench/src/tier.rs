@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use highwater_rig::Cleanup;
-use highwater_terminal::output::{Table, count};
 use serde::Serialize;
 
 use self::bare::BareStore;
@@ -17,7 +16,7 @@ use self::topic::Topic;
 use crate::args::parse_bytes;
 use crate::cluster::{Cluster, ClusterArgs};
 use crate::cpu::resident_anonymous;
-use crate::median::median_by;
+use crate::figure::{Figure, Sample, figures_text};
 use crate::pipelines::rate;
 use crate::scratch::Scratch;
 use crate::warm::warm_memory;
@@ -69,19 +68,6 @@ pub(crate) struct TierReport {
     figures: Vec<Figure>,
 }
 
-/// The medians of a figure, of what it is compared with, and of their ratios.
-#[derive(Debug, Serialize)]
-struct Figure {
-    name: &'static str,
-    value: f64,
-    compared_with: &'static str,
-    limit: f64,
-    ratio: f64,
-}
-
-/// Name and value of a figure in one run, and of what it is compared with.
-type Sample = (&'static str, f64, &'static str, f64);
-
 /// Measures each part with a cluster and a prefix of its own.
 pub(crate) fn measure_tier(args: &TierArgs, cleanup: &Cleanup) -> Result<TierReport> {
     let scratch = Scratch::create(args.cluster.data_dir.as_deref(), cleanup)?;
@@ -99,14 +85,8 @@ pub(crate) fn measure_tier(args: &TierArgs, cleanup: &Cleanup) -> Result<TierRep
         let cleared = store.clear();
         let runs = runs?;
         cleared?;
-        for (at, (name, _, compared_with, _)) in runs[0].iter().enumerate() {
-            figures.push(Figure {
-                name,
-                value: median_by(&runs, |run| run[at].1)?,
-                compared_with,
-                limit: median_by(&runs, |run| run[at].3)?,
-                ratio: median_by(&runs, |run| run[at].1 / run[at].3)?,
-            });
+        for at in 0..runs[0].len() {
+            figures.push(Figure::of(&runs, |run| run[at])?);
         }
     }
     Ok(TierReport {
@@ -257,11 +237,5 @@ fn replica(args: &TierArgs, store: &BareStore, cleanup: &Cleanup) -> Result<Vec<
 
 /// The report as a table.
 pub(crate) fn tier_text(report: &TierReport) -> String {
-    let rows = Table::of(&report.figures)
-        .text("FIGURE", |one| one.name.to_owned())
-        .figure("VALUE", 0, |one| one.value)
-        .text("COMPARED WITH", |one| one.compared_with.to_owned())
-        .figure("ITS VALUE", 0, |one| one.limit)
-        .figure("RATIO", 2, |one| one.ratio);
-    format!("{rows}\nMedian of {}.\n", count(report.runs.into(), "run"))
+    figures_text(&report.figures, report.runs)
 }
