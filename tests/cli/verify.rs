@@ -63,6 +63,8 @@ fn brokers_of_its_own_are_killed_and_paused_and_a_falsified_history_is_refused()
     assert!(verdict["commits"].as_u64() > Some(8), "{verdict}");
     assert!(verdict["copied"].as_u64() > Some(100), "{verdict}");
     assert!(verdict["transfers"].as_u64() > Some(2), "{verdict}");
+    assert!(verdict["accepted"].as_u64() > Some(100), "{verdict}");
+    assert!(verdict["dead_letters"].as_u64() > Some(2), "{verdict}");
 
     // Invent an acknowledgement.
     let mut at = None;
@@ -94,6 +96,15 @@ fn brokers_of_its_own_are_killed_and_paused_and_a_falsified_history_is_refused()
         }
     });
     assert!(found(&stale).contains(&"H9"), "{stale}");
+
+    // Finished records are leased again, in place of their dead letters.
+    let repeated = falsified(&history, |event| {
+        if event["op"]["job"]["step"] == "dead_letter" {
+            event["op"]["job"]["step"] = "deliver".into();
+            (event["invoke"], event["complete"]) = (u64::MAX.into(), u64::MAX.into());
+        }
+    });
+    assert_eq!(found(&repeated), ["H17", "H18", "H19"]);
 }
 
 #[test]
@@ -106,6 +117,7 @@ fn a_cluster_of_somebody_else_is_left_as_it_was() {
     said.assert_has("topic verify-");
     let topics = broker.json("topic list -o json");
     assert_eq!(len(&topics), 0, "{topics}");
+    assert_eq!(len(&broker.json("queue list -o json")), 0);
 
     verify(&format!("run -b {address} -d 1s --topic mine --keep"));
     let topics = broker.json("topic list -o json");

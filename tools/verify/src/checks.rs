@@ -15,6 +15,7 @@ mod monotone;
 mod one_owner;
 mod phantoms;
 mod poll_order;
+mod queues;
 mod real_time_order;
 mod stale_reads;
 mod sweep;
@@ -54,7 +55,7 @@ impl Check {
 }
 
 /// All checks.
-pub(crate) const CHECKS: [Check; 15] = [
+pub(crate) const CHECKS: [Check; 18] = [
     inconsistent_offsets::CHECK,
     duplicates::CHECK,
     lost_writes::CHECK,
@@ -70,6 +71,9 @@ pub(crate) const CHECKS: [Check; 15] = [
     monotone::CHECK,
     liveness::CHECK,
     group_offsets::CHECK,
+    queues::FINISHED,
+    queues::FINAL,
+    queues::ORDERED,
 ];
 
 /// Whether every partition has recovered, as the liveness check requires.
@@ -80,6 +84,11 @@ pub(crate) fn is_whole(history: &History) -> bool {
 /// Whether the copies are complete, as the check of them requires.
 pub(crate) fn is_copied(history: &History) -> bool {
     findings_of(&exactly_once::CHECK, history).total == 0
+}
+
+/// Whether the queues have finished all records, as far as the check of that applies.
+pub(crate) fn is_drained(history: &History) -> bool {
+    needs_acks_all(history).is_some() || findings_of(&queues::FINISHED, history).total == 0
 }
 
 fn needs_groups(history: &History) -> Option<&'static str> {

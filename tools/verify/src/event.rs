@@ -148,6 +148,18 @@ pub struct Topic {
     /// Consumer groups that read it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
+    /// Queues that read it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub queues: Vec<Queue>,
+}
+
+/// A queue of a history.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Queue {
+    /// Its name.
+    pub name: String,
+    /// Whether it has `order=key`.
+    pub ordered: bool,
 }
 
 impl Topic {
@@ -159,6 +171,7 @@ impl Topic {
             kind,
             source: None,
             groups: Vec::new(),
+            queues: Vec::new(),
         }
     }
 }
@@ -220,6 +233,22 @@ pub enum Ownership {
     Lost,
 }
 
+/// What happened to a record in a queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum JobStep {
+    /// A worker got it. Its lease began after `invoke`.
+    Deliver,
+    /// The worker accepted it.
+    Accept,
+    /// The worker asked for another attempt.
+    Retry,
+    /// The worker rejected it.
+    Reject,
+    /// Its dead letter was read.
+    DeadLetter,
+}
+
 /// Which end of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -250,7 +279,7 @@ pub enum Op {
         partition: u32,
         /// Its value.
         value: ValueId,
-        /// The row that it changes, in a table.
+        /// The row that it changes, in a table; its key, in the topic of a queue.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         row: Option<Row>,
         /// Offset in the acknowledgement, if any.
@@ -361,6 +390,19 @@ pub enum Op {
         /// Offset in the response; `None` if nothing is committed.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         offset: Option<u64>,
+    },
+    /// Something happened to a record in a queue.
+    Job {
+        /// The record's partition.
+        partition: u32,
+        /// The queue.
+        queue: String,
+        /// The record's offset.
+        offset: u64,
+        /// The value of the job or the dead letter.
+        value: Seen,
+        /// What happened.
+        step: JobStep,
     },
     /// The history is complete: it contains every operation that was started.
     End,

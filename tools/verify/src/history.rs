@@ -1,6 +1,6 @@
 //! The events in the compact form that the checks need: 48 bytes per record sent, about 70 per
 //! record read (however many readers have seen it), 120 per poll of a following or probing reader,
-//! 64 per response of ListOffsets, 80 per transfer between accounts.
+//! 64 per response of ListOffsets, 80 per transfer between accounts, about 250 per record in a queue.
 
 mod partition;
 
@@ -9,10 +9,10 @@ use std::collections::{BTreeSet, HashMap};
 use thiserror::Error;
 
 use crate::event::{Event, Header, Kind, Moment, Op, Phase, Topic};
-use crate::value::ValueId;
+use crate::value::{Seen, ValueId};
 pub use partition::{
-    Described, FinalRead, GroupHistory, GroupOffset, Listed, OwnerChange, PartitionHistory, Poll,
-    Sighting, Write,
+    Described, FinalRead, GroupHistory, GroupOffset, JobEvent, Listed, OwnerChange,
+    PartitionHistory, Poll, Sighting, Write,
 };
 
 /// Most partitions of a history.
@@ -357,6 +357,27 @@ impl History {
                 offset: offset.unwrap_or_default(),
                 is_commit: false,
             }),
+            Op::Job {
+                partition,
+                queue,
+                offset,
+                value,
+                step,
+            } => {
+                let value = match value {
+                    Seen::Value(value) => Some(value),
+                    Seen::Damaged(_) => None,
+                };
+                let jobs = self.partition(partition).jobs.entry(queue).or_default();
+                jobs.entry(offset).or_default().push(JobEvent {
+                    process,
+                    invoke,
+                    complete,
+                    kind,
+                    value,
+                    step,
+                });
+            }
             Op::End => self.is_complete = true,
         }
         Ok(())
@@ -392,6 +413,7 @@ impl Op {
             | Self::Describe { partition, .. }
             | Self::FinalRead { partition, .. }
             | Self::Owner { partition, .. }
+            | Self::Job { partition, .. }
             | Self::Commit { partition, .. }
             | Self::Committed { partition, .. } => Some(*partition),
             Self::Transaction { values } => values.iter().map(|(partition, _)| *partition).max(),

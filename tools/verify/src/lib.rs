@@ -7,7 +7,7 @@
 //! names the operations that contradict each other.
 //!
 //! A [`Plan`] can add a consumer group whose members come and go, a table in a compacted topic, an
-//! application that copies a topic exactly once, and transfers between accounts.
+//! application that copies a topic exactly once, transfers between accounts, and queues.
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]
@@ -52,14 +52,14 @@ mod workload;
 
 pub use finding::{Evidence, Finding};
 pub use history::{
-    Described, Fault, FinalRead, GroupHistory, GroupOffset, History, HistoryError, Listed,
-    OwnerChange, PartitionHistory, Poll, ProcessId, Sighting, TransactionEnd, Write,
+    Described, Fault, FinalRead, GroupHistory, GroupOffset, History, HistoryError, JobEvent,
+    Listed, OwnerChange, PartitionHistory, Poll, ProcessId, Sighting, TransactionEnd, Write,
 };
 pub use recorder::{RecordError, Recorder};
 pub use unavailability::{FaultWindow, Pauses};
 pub use value::{Seen, ValueId, ValueIdError};
 pub use verdict::{CheckResult, Outcome, Verdict};
 pub use workload::{
-    AccountsPlan, CopyPlan, GroupPlan, MemberState, Monitor, Plan, Progress, Stopped, TablePlan,
-    Workload, WorkloadError,
+    AccountsPlan, CopyPlan, GroupPlan, MemberState, Monitor, Plan, Progress, QueuesPlan, Stopped,
+    TablePlan, Workload, WorkloadError,
 };

@@ -7,6 +7,7 @@ mod coverage;
 mod files;
 mod groups;
 mod model;
+mod queues;
 mod spoilt;
 mod story;
 mod tables;

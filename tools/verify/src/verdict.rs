@@ -6,9 +6,9 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::checks::{CHECKS, Check, longest_stale_fetch};
-use crate::event::{AckLevel, Kind, Ownership, TopicKind};
+use crate::event::{AckLevel, JobStep, Kind, Ownership, TopicKind};
 use crate::finding::{Finding, Findings, findings_of};
-use crate::history::{History, PartitionHistory};
+use crate::history::{History, JobEvent, PartitionHistory};
 use crate::unavailability::{FaultWindow, Pauses};
 
 /// Result of all checks.
@@ -86,6 +86,10 @@ pub struct Verdict {
     pub transfers: u64,
     /// Records that were copied in transactions.
     pub copied: u64,
+    /// Records whose accept a queue has confirmed.
+    pub accepted: u64,
+    /// Records for which a queue has written a dead letter.
+    pub dead_letters: u64,
     /// Offsets of tables that had no record any more when they were last read, because of
     /// compaction.
     pub compacted: u64,
@@ -134,6 +138,8 @@ impl Verdict {
             commits: offsets.filter(|offset| offset.is_commit).count() as u64,
             transfers: transactions.filter(|t| t.kind == Kind::Ok).count() as u64,
             copied: partitions.clone().map(copied).sum(),
+            accepted: jobs(history, JobStep::Accept).count() as u64,
+            dead_letters: jobs(history, JobStep::DeadLetter).count() as u64,
             compacted: partitions.map(compacted).sum(),
             faults: history.faults.iter().filter(|f| f.took_effect()).count() as u64,
             pauses: Pauses::of(history),
@@ -159,6 +165,16 @@ impl Verdict {
 
 fn writes(history: &History, kind: Kind) -> u64 {
     history.writes().filter(|write| write.kind == kind).count() as u64
+}
+
+/// The name of the queue, for each record with which this step has succeeded.
+fn jobs(history: &History, step: JobStep) -> impl Iterator<Item = &String> {
+    let queues = history.partitions.iter().flat_map(|p| &p.jobs);
+    queues.flat_map(move |(queue, jobs)| {
+        let is_step = move |one: &JobEvent| one.step == step && one.kind == Kind::Ok;
+        jobs.values()
+            .filter_map(move |events| events.iter().any(is_step).then_some(queue))
+    })
 }
 
 fn copied(partition: &PartitionHistory) -> u64 {
@@ -222,6 +238,11 @@ fn insufficient(history: &History) -> Vec<String> {
         let mut of_group = partitions.filter_map(|p| p.groups.get(group));
         if !of_group.any(|group| group.offsets.iter().any(|offset| offset.offset > 0)) {
             reasons.push(format!("group {group} committed nothing"));
+        }
+    }
+    for queue in history.header.topics.iter().flat_map(|topic| &topic.queues) {
+        if !jobs(history, JobStep::Accept).any(|name| *name == queue.name) {
+            reasons.push(format!("queue {} confirmed no accept", queue.name));
         }
     }
     for wanted in &history.header.faults_wanted {

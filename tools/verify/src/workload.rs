@@ -8,6 +8,7 @@ mod probes;
 mod producers;
 mod readers;
 mod tellers;
+mod workers;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,7 +22,8 @@ use tokio::task::{JoinError, JoinSet};
 
 use self::members::{Members, Slot, Team};
 pub use self::monitor::{MemberState, Monitor, Progress};
-pub use self::plan::{AccountsPlan, CopyPlan, GroupPlan, Plan, TablePlan};
+pub use self::plan::{AccountsPlan, CopyPlan, GroupPlan, Plan, QueuesPlan, TablePlan};
+use self::workers::Workers;
 use crate::checks;
 use crate::event::{Header, Kind, Moment, Op, Phase, Topic, TopicKind};
 use crate::file::{FileError, HistoryWriter};
@@ -165,6 +167,7 @@ pub struct Workload {
     shared: Arc<Shared>,
     producers: JoinSet<()>,
     members: Members,
+    workers: Workers,
     others: JoinSet<()>,
     admin: Client,
 }
@@ -238,8 +241,9 @@ impl Workload {
             let client = connect(seeds, &format!("verify-teller-{number}")).await?;
             producers.spawn(tellers::transfer(Arc::clone(&shared), client, number));
         }
-        let others = start_readers(&shared, seeds).await?;
+        let mut others = start_readers(&shared, seeds).await?;
         Ok(Self {
+            workers: Workers::start(&shared, seeds, &mut others).await?,
             members: Members::start(&shared, seeds),
             shared,
             producers,
@@ -384,7 +388,7 @@ impl Workload {
     }
 
     /// Stops the producers once all their records have an outcome, the consumer group once its
-    /// members have left, then the readers.
+    /// members have left, the workers once the queues are empty, then the readers.
     ///
     /// # Errors
     /// [`WorkloadError::Task`] when a task panicked.
@@ -394,6 +398,7 @@ impl Workload {
             ended?;
         }
         self.members.join().await?;
+        self.workers.finish(&self.shared).await?;
         // Their responses may never come, and unfinished probes are not recorded.
         self.others.abort_all();
         while let Some(ended) = self.others.join_next().await {

@@ -51,6 +51,8 @@ pub(super) enum Part {
     Copy,
     /// Transfers between accounts: transactions that write to two partitions
     Transfers,
+    /// Two queues, one with order by key, whose workers accept, retry and reject records
+    Queue,
     /// Nothing else
     Nothing,
 }
@@ -64,11 +66,12 @@ const LOGGED_EVERY: Duration = Duration::from_secs(10);
 Producers send records with unique values, a reader follows them, and probes repeatedly request the
 ends of the partitions, while brokers fail: by your actions, or by `--faults` or `--fault-command`.
 Meanwhile the members of a consumer group come and go, the rows of a table change, an application
-copies a topic exactly once, and transactions transfer amounts between accounts. Then the command
-reads all partitions from their start and checks all responses: no acknowledged record is lost, none
-is stored twice, all are in order, no reported end is outdated, each partition has one owner in the
-group, the table has the newest row of each key, the copy has every record once, each transfer counts
-as a whole or not at all, and the cluster recovers.
+copies a topic exactly once, transactions transfer amounts between accounts, and workers serve
+queues. Then the command reads all partitions from their start and checks all responses: no
+acknowledged record is lost, none is stored twice, all are in order, no reported end is outdated, each
+partition has one owner in the group, the table has the newest row of each key, the copy has every
+record once, each transfer counts as a whole or not at all, queues skip no record and repeat no
+accepted one, and the cluster recovers.
 
 Ctrl-C and SIGTERM end the run early; it still gets a verdict. Exit status: 0 valid, 2 invalid (with
 evidence, and the topic is kept), 6 insufficient: too little happened to prove anything.
@@ -116,8 +119,9 @@ pub(super) struct RunArgs {
     /// Use producers that are not idempotent; values may then be stored twice
     #[arg(long)]
     no_idempotence: bool,
-    /// What to use besides a stream of records
-    #[arg(long = "with", value_name = "PART", value_delimiter = ',', default_values = ["group", "table", "copy", "transfers"])]
+    /// What to use besides a stream of records [default: everything; queues only where they can be
+    /// created]
+    #[arg(long = "with", value_name = "PART", value_delimiter = ',')]
     parts: Vec<Part>,
     /// Write the history to this file
     #[arg(long, value_name = "FILE")]
@@ -179,6 +183,11 @@ impl RunArgs {
 
     /// Whether the run uses this part.
     pub(super) fn has(&self, part: Part) -> bool {
+        self.parts.is_empty() || self.names(part)
+    }
+
+    /// Whether the user has asked for this part.
+    pub(super) fn names(&self, part: Part) -> bool {
         self.parts.contains(&part)
     }
 
@@ -216,6 +225,7 @@ impl RunArgs {
                 turnover: true,
             },
         });
+        plan.queues.clone_from(&topics.queues);
         plan.producers = self.producers;
         plan.readers = self.readers;
         plan.rate = Some(self.rate);

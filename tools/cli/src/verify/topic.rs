@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use highwater_client::{Admin, AdminError, ErrorCode, NewTopic};
+use highwater_protocol::metadata_version::QUEUES;
+use highwater_verify::QueuesPlan;
 
 use super::run::{Part, RunArgs};
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
+use crate::output;
 
 /// Time for a new cluster to be able to place the replicas.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -34,6 +37,12 @@ const TABLE_SETTINGS: [(&str, &str); 7] = [
     ("delete.retention.ms", "10s"),
 ];
 
+/// The checks would take a job or a dead letter that has expired for a skipped one.
+const JOB_SETTINGS: [(&str, &str); 2] = [
+    ("retention.ms", "unlimited"),
+    ("retention.bytes", "unlimited"),
+];
+
 /// The topics of a run.
 #[derive(Debug)]
 pub(super) struct Topics {
@@ -42,6 +51,7 @@ pub(super) struct Topics {
     /// One that is copied, and its copy.
     pub(super) copied: Option<[String; 2]>,
     pub(super) accounts: Option<String>,
+    pub(super) queues: Option<QueuesPlan>,
 }
 
 /// Creates the topics. They must not exist yet: the checks would report the records of others as
@@ -49,7 +59,14 @@ pub(super) struct Topics {
 pub(super) async fn create(admin: &Admin, args: &RunArgs, seed: u64) -> Result<Topics, Failure> {
     let numbered = || format!("verify-{seed:016x}");
     let name = args.topic.clone().unwrap_or_else(numbered);
-    let brokers = admin.describe_cluster().await?.brokers.len();
+    let cluster = admin.describe_cluster().await?;
+    let (brokers, version) = (cluster.brokers.len(), cluster.metadata_version);
+    let has_queues = version >= QUEUES;
+    if args.has(Part::Queue) && !has_queues {
+        let reason =
+            format!("queues need metadata.version {QUEUES}, but the cluster has {version}");
+        leave_out_queues(args, reason)?;
+    }
     let most = args.spawn.unwrap_or(brokers.try_into().unwrap_or(u16::MAX));
     let replicas = args.replicas.unwrap_or_else(|| most.clamp(1, 3));
     let new = async |name: String, partitions: u32, own: &[(&str, &str)]| {
@@ -75,12 +92,55 @@ pub(super) async fn create(admin: &Admin, args: &RunArgs, seed: u64) -> Result<T
     if args.has(Part::Transfers) {
         accounts = Some(new(format!("{name}-accounts"), ACCOUNT_PARTITIONS, &[]).await?);
     }
+    let mut queues = None;
+    if args.has(Part::Queue) && has_queues {
+        let partitions = 2;
+        let plan = QueuesPlan {
+            topic: new(format!("{name}-jobs"), partitions, &JOB_SETTINGS).await?,
+            partitions,
+            dead_letters: new(format!("{name}-dead"), 1, &JOB_SETTINGS).await?,
+            rate: 100,
+            workers: 2,
+        };
+        queues = create_queues(admin, args, plan).await?;
+    }
     Ok(Topics {
         stream,
         table,
         copied,
         accounts,
+        queues,
     })
+}
+
+/// Goes on without queues, unless the user has asked for them.
+fn leave_out_queues(args: &RunArgs, reason: String) -> Result<(), Failure> {
+    if args.names(Part::Queue) {
+        return Err(Failure::new(Exit::Error, "workload_failed", reason));
+    }
+    output::note(format_args!("queues are left out: {reason}"));
+    Ok(())
+}
+
+async fn create_queues(
+    admin: &Admin,
+    args: &RunArgs,
+    plan: QueuesPlan,
+) -> Result<Option<QueuesPlan>, Failure> {
+    for queue in plan.new_queues() {
+        match admin.create_queue(queue).await {
+            Ok(_) => {}
+            // No other part needs the right to configure a group.
+            Err(error) if error.broker_code() == Some(ErrorCode::NotAuthorized) => {
+                leave_out_queues(args, error.to_string())?;
+                admin.delete_topic(&plan.topic).await?;
+                admin.delete_topic(&plan.dead_letters).await?;
+                return Ok(None);
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(Some(plan))
 }
 
 async fn create_one(admin: &Admin, args: &RunArgs, topic: NewTopic) -> Result<(), Failure> {
@@ -98,7 +158,7 @@ async fn create_one(admin: &Admin, args: &RunArgs, topic: NewTopic) -> Result<()
 }
 
 impl Topics {
-    /// Deletes the topics, and the consumer groups that have read them.
+    /// Deletes the topics, and the consumer groups and queues that have read them.
     pub(super) async fn delete(&self, admin: &Admin) -> Result<(), Failure> {
         let is_missing = |error: &AdminError| error.broker_code() == Some(ErrorCode::GroupNotFound);
         let copied = self.copied.iter().flatten();
@@ -108,6 +168,13 @@ impl Topics {
                 Err(error) if !is_missing(&error) => return Err(error.into()),
                 _ => {}
             }
+        }
+        if let Some(plan) = &self.queues {
+            for queue in plan.queues() {
+                admin.delete_queue(&queue.name).await?;
+            }
+            admin.delete_topic(&plan.topic).await?;
+            admin.delete_topic(&plan.dead_letters).await?;
         }
         let topics = std::iter::once(&self.stream).chain(&self.table);
         for topic in topics.chain(copied).chain(&self.accounts) {

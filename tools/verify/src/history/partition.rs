@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::ProcessId;
-use crate::event::{Bound, Kind, Moment, Ownership, Purpose, Row, TopicKind};
+use crate::event::{Bound, JobStep, Kind, Moment, Ownership, Purpose, Row, TopicKind};
 use crate::offset_ranges::OffsetRanges;
 use crate::value::{Seen, ValueId};
 
@@ -151,6 +151,23 @@ pub struct GroupHistory {
     pub offsets: Vec<GroupOffset>,
 }
 
+/// Something that happened to a record in a queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct JobEvent {
+    /// The client.
+    pub process: ProcessId,
+    /// Time of the request.
+    pub invoke: Moment,
+    /// Time of the response.
+    pub complete: Moment,
+    /// Outcome.
+    pub kind: Kind,
+    /// The value that the client got, unless it was damaged.
+    pub value: Option<ValueId>,
+    /// What happened.
+    pub step: JobStep,
+}
+
 /// All events of one partition.
 #[derive(Debug, Clone, Default)]
 pub struct PartitionHistory {
@@ -176,6 +193,8 @@ pub struct PartitionHistory {
     pub rows: HashMap<ValueId, Row>,
     /// Consumer groups by name.
     pub groups: BTreeMap<String, GroupHistory>,
+    /// What happened in queues, by name and offset.
+    pub jobs: BTreeMap<String, BTreeMap<u64, Vec<JobEvent>>>,
     /// Offsets that processes have read: in final reads, and by following an account.
     read_by: HashMap<ProcessId, OffsetRanges>,
 }

@@ -7,7 +7,9 @@ use highwater_client::{Client, NewTopic, ProducerRecord};
 
 use crate::event::AckLevel;
 use crate::file::read_history;
-use crate::{AccountsPlan, CopyPlan, GroupPlan, Outcome, Plan, TablePlan, Verdict, Workload};
+use crate::{
+    AccountsPlan, CopyPlan, GroupPlan, Outcome, Plan, QueuesPlan, TablePlan, Verdict, Workload,
+};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -18,6 +20,20 @@ async fn broker(partitions: u32) -> (EmbeddedBroker, Client, [String; 1]) {
     let topic = NewTopic::new("t").partitions(partitions);
     client.admin().create_topic(topic).await.unwrap();
     (broker, client, seeds)
+}
+
+async fn queues(client: &Client) -> QueuesPlan {
+    let plan = QueuesPlan {
+        topic: "jobs".to_owned(),
+        partitions: 2,
+        dead_letters: "dead".to_owned(),
+        rate: 100,
+        workers: 2,
+    };
+    for queue in plan.new_queues() {
+        client.admin().create_queue(queue).await.unwrap();
+    }
+    plan
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -35,8 +51,11 @@ async fn a_sound_broker_passes_and_the_file_says_the_same() {
     verdict.expect_valid();
     let excused = verdict.checks.iter().filter(|c| c.excused.is_some());
     let excused: Vec<_> = excused.map(|check| check.id).collect();
-    let expected = ["H5", "H6", "H7", "H12", "H13", "H16"];
-    assert_eq!(excused, expected, "no group and no transaction took part");
+    let expected = ["H5", "H6", "H7", "H12", "H13", "H16", "H17", "H18", "H19"];
+    assert_eq!(
+        excused, expected,
+        "no group, transaction or queue took part"
+    );
     assert!(verdict.acked >= 500 && verdict.acked == outcome.acked());
     assert_eq!(verdict.read, verdict.sent, "everything was read");
     assert!(verdict.probes > 0 && verdict.pauses.max_ms > 0.0);
@@ -53,7 +72,7 @@ async fn members_come_and_go_while_a_table_changes_and_transactions_copy_and_tra
     let table = NewTopic::new("rows").partitions(2);
     let table = table.config("cleanup.policy", "compact");
     client.admin().create_topic(table).await.unwrap();
-    for name in ["orders", "invoices", "accounts"] {
+    for name in ["orders", "invoices", "accounts", "jobs", "dead"] {
         let topic = NewTopic::new(name).partitions(2);
         client.admin().create_topic(topic).await.unwrap();
     }
@@ -82,6 +101,7 @@ async fn members_come_and_go_while_a_table_changes_and_transactions_copy_and_tra
         partitions: 2,
         tellers: 2,
     });
+    plan.queues = Some(queues(&client).await);
     let load = Workload::start_plan(&seeds, plan).await.unwrap();
     let began = std::time::Instant::now();
     // Each member ends once, and two are suspended.
@@ -98,6 +118,10 @@ async fn members_come_and_go_while_a_table_changes_and_transactions_copy_and_tra
     assert!(verdict.assigned > 3 && verdict.commits > 3, "{verdict:?}");
     assert!(verdict.copied > 100, "{verdict:?}");
     assert!(verdict.transfers > 2, "{verdict:?}");
+    assert!(
+        verdict.accepted > 100 && verdict.dead_letters > 2,
+        "{verdict:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

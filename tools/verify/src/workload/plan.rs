@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::event::{Rules, Topic, TopicKind};
+use highwater_client::NewQueue;
+
+use crate::event::{Queue, Rules, Topic, TopicKind};
 
 /// Parameters of a workload. All except the topic and its partitions have a default.
 #[derive(Debug, Clone)]
@@ -41,6 +43,8 @@ pub struct Plan {
     pub copy: Option<CopyPlan>,
     /// Transfers between accounts. Default: none.
     pub accounts: Option<AccountsPlan>,
+    /// Queues with workers. Default: none.
+    pub queues: Option<QueuesPlan>,
     /// File for the history.
     pub file: Option<PathBuf>,
 }
@@ -96,6 +100,45 @@ pub struct AccountsPlan {
     pub tellers: u32,
 }
 
+/// Two queues of the workload, which read the same topic. One of them has order by key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QueuesPlan {
+    /// The topic, which must exist and keep its records. The producers of the workload write to it.
+    pub topic: String,
+    /// Number of its partitions.
+    pub partitions: u32,
+    /// The topic for the dead letters of both queues, which must exist.
+    pub dead_letters: String,
+    /// Records per second of all producers together.
+    pub rate: u64,
+    /// Workers of each queue.
+    pub workers: u32,
+}
+
+impl QueuesPlan {
+    /// The queues.
+    #[must_use]
+    pub fn queues(&self) -> [Queue; 2] {
+        [("", false), ("-by-key", true)].map(|(suffix, ordered)| Queue {
+            name: format!("{}{suffix}", self.topic),
+            ordered,
+        })
+    }
+
+    /// The queues as they must be created. Leases run out during a fault, but attempts never do: the checks rely on that.
+    pub fn new_queues(&self) -> [NewQueue; 2] {
+        self.queues().map(|queue| {
+            NewQueue::new(queue.name)
+                .topic(&self.topic)
+                .config("order", if queue.ordered { "key" } else { "none" })
+                .config("dead.letters", &self.dead_letters)
+                .config("lease", "2s")
+                .config("backoff", "10ms..100ms")
+                .config("attempts", "10000")
+        })
+    }
+}
+
 impl TablePlan {
     /// A reader of the whole table that takes longer may miss deletions.
     pub const DELETIONS_STAY: Duration = Duration::from_secs(10);
@@ -121,6 +164,7 @@ impl Plan {
             table: None,
             copy: None,
             accounts: None,
+            queues: None,
             file: None,
         }
     }
@@ -143,6 +187,11 @@ impl Plan {
         if let Some(plan) = &self.accounts {
             let accounts = Topic::new(&plan.topic, plan.partitions, TopicKind::Accounts);
             topics.push(accounts);
+        }
+        if let Some(plan) = &self.queues {
+            let mut jobs = Topic::new(&plan.topic, plan.partitions, TopicKind::Stream);
+            jobs.queues = plan.queues().into();
+            topics.push(jobs);
         }
         topics
     }

@@ -45,7 +45,12 @@ pub(super) fn start(tasks: &mut JoinSet<()>, shared: &Arc<Shared>, client: &Clie
         .build();
     let next = Arc::new(AtomicU64::new(0));
     for targets in shared.by_topic() {
+        let queues = plan
+            .queues
+            .as_ref()
+            .filter(|queues| *queues.topic == *targets[0].topic);
         let rate = match targets[0].kind {
+            TopicKind::Stream if queues.is_some() => queues.map(|queues| queues.rate),
             TopicKind::Stream if *targets[0].topic == *plan.topic => plan.rate,
             TopicKind::Stream => plan.copy.as_ref().map(|copy| copy.rate),
             // The instances of the application and the tellers write to them.
@@ -61,6 +66,7 @@ pub(super) fn start(tasks: &mut JoinSet<()>, shared: &Arc<Shared>, client: &Clie
                 producer: producer.clone(),
                 number,
                 target: target.clone(),
+                sends_jobs: queues.is_some(),
                 pace,
                 in_flight,
                 next: Arc::clone(&next),
@@ -77,6 +83,8 @@ struct Lane {
     producer: Producer,
     number: u32,
     target: Target,
+    /// Whether queues read the partition.
+    sends_jobs: bool,
     /// Time between two records; `None`: as many as are acknowledged.
     pace: Option<Duration>,
     /// Unacknowledged records.
@@ -134,10 +142,11 @@ impl Lane {
         value.encode_text(&plan.texts[place as usize])
     }
 
-    /// The row that a value changes, in a table. Some keys change all the time, others rarely.
+    /// The row that a value changes, in a table. Some keys change all the time, others rarely. Jobs
+    /// have the same keys, and none in place of a deletion.
     fn row_of(&self, value: ValueId) -> Option<Row> {
         let is_row = self.target.kind == TopicKind::Table;
-        is_row.then(|| {
+        let row = (is_row || self.sends_jobs).then(|| {
             let mixed = value.number().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
             let (choice, mixed) = (mixed % 8, mixed / 8);
             let key = match choice {
@@ -146,7 +155,8 @@ impl Lane {
             };
             let (key, deleted) = (u32::try_from(key).unwrap_or_default(), choice == 1);
             Row { key, deleted }
-        })
+        });
+        row.filter(|row| is_row || !row.deleted)
     }
 
     fn record_of(&self, value: ValueId) -> ProducerRecord {
