@@ -105,6 +105,7 @@ use crate::auth::audit::{Event, NOT_LOGGED_IN, NOT_THIS_NODE, Outcome};
 use crate::auth::caller::{Caller, Origin};
 use crate::resources::quotas::Payers;
 use crate::shared::Shared;
+use crate::shared::share_sessions::ShareSessions;
 
 /// How a request is answered.
 pub(crate) enum Answer {
@@ -171,6 +172,8 @@ pub(crate) struct Peer {
     pub(crate) kafka_listener: Option<Arc<str>>,
     /// The id of the last fetch session of such a client, or 0.
     pub(crate) fetch_session: i32,
+    /// The share sessions of such a client.
+    pub(crate) share_sessions: ShareSessions,
     /// The refused batches of such a client.
     pub(crate) gaps: Arc<parking_lot::Mutex<Gaps>>,
     /// The last request has batches that were refused, or may still be. The next request of a Kafka client waits for its
@@ -207,6 +210,7 @@ impl Peer {
             is_encrypted: self.is_encrypted,
             payers: self.payers.clone(),
             client: self.client.clone(),
+            waiting_fetches: Arc::clone(&self.waiting_fetches),
             disk_turn: Arc::clone(&self.disk_turn),
             queues: Arc::clone(&self.queues),
             transactions: self.transactions,

@@ -21,6 +21,7 @@ mod config_resources;
 mod configs;
 mod consumer_groups;
 mod fetch;
+mod group_configs;
 mod group_offsets;
 mod groups;
 mod leader_hints;
@@ -35,6 +36,9 @@ mod quorum;
 mod quotas;
 mod rules;
 mod sasl;
+mod share_fetch;
+mod share_groups;
+mod share_offsets;
 #[cfg(test)]
 pub(crate) mod test_client;
 mod topic_partitions;

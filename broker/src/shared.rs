@@ -4,10 +4,11 @@ pub(crate) mod coordinators;
 pub(crate) mod heartbeats;
 pub(crate) mod kafka_sessions;
 pub(crate) mod readiness;
+pub(crate) mod share_sessions;
 pub(crate) mod tier;
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, OnceLock};
 
 use highwater_config::{BrokerConfig, Origins};
 use highwater_protocol::error_code::ErrorCode;
@@ -28,6 +29,7 @@ use highwater_replica::refusal::Refusal;
 use highwater_replica::topic_settings::TopicSettings;
 use highwater_storage::Engine;
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use self::coordinators::Coordinators;
@@ -99,6 +101,10 @@ pub(crate) struct Shared {
     pub(crate) fetch_sessions: FetchSessions,
     /// Fetch sessions of Kafka's clients.
     pub(crate) kafka_sessions: KafkaSessions,
+    /// The bytes that are left for their share sessions.
+    pub(crate) share_session_memory: Arc<Semaphore>,
+    /// The connections for those of their requests that need other brokers.
+    pub(crate) kafka_peers: OnceLock<Arc<Peers>>,
     pub(crate) disk_turns: DiskTurns,
     pub(crate) logins: Logins,
     pub(crate) lease: Arc<Lease>,

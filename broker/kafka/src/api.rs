@@ -152,6 +152,20 @@ apis! {
         list_config_resources::{ListConfigResourcesRequest, ListConfigResourcesResponse};
     DescribeTopicPartitions = 75, 0..=0, flexible 0,
         describe_topic_partitions::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
+    ShareGroupHeartbeat = 76, 1..=1, flexible 0,
+        share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+    ShareGroupDescribe = 77, 1..=1, flexible 0,
+        share_group_describe::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
+    ShareFetch = 78, 1..=2, flexible 0,
+        share_fetch::{ShareFetchRequest, ShareFetchResponse};
+    ShareAcknowledge = 79, 1..=2, flexible 0,
+        share_acknowledge::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
+    DescribeShareGroupOffsets = 90, 0..=1, flexible 0,
+        describe_share_group_offsets::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
+    AlterShareGroupOffsets = 91, 0..=0, flexible 0,
+        alter_share_group_offsets::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
+    DeleteShareGroupOffsets = 92, 0..=0, flexible 0,
+        delete_share_group_offsets::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
 }
 impl ApiKey {
     /// The versions that the broker announces.
@@ -163,6 +177,12 @@ impl ApiKey {
             Self::Produce => 0..=*self.versions().end(),
             _ => self.versions(),
         }
+    }
+
+    /// Whether it is an API of share groups.
+    #[must_use]
+    pub const fn is_of_share_groups(self) -> bool {
+        matches!(self.number(), 76..=79 | 90..=92)
     }
 
     /// A version of the API's messages.

@@ -27,7 +27,13 @@ mod comparison {
 
     const SAMPLES: u64 = 100;
     /// Versions that `kafka-protocol` does not know yet.
-    const NEWER: [(ApiKey, i16); 2] = [(ApiKey::OffsetCommit, 10), (ApiKey::OffsetFetch, 10)];
+    const NEWER: [(ApiKey, i16); 5] = [
+        (ApiKey::OffsetCommit, 10),
+        (ApiKey::OffsetFetch, 10),
+        (ApiKey::ShareFetch, 2),
+        (ApiKey::ShareAcknowledge, 2),
+        (ApiKey::DescribeShareGroupOffsets, 1),
+    ];
 
     fn compare<Ours, Theirs>(api: ApiKey, number: i16, name: &str)
     where

@@ -99,7 +99,11 @@ pub mod codes {
     pub const MISMATCHED_ENDPOINT_TYPE: i16 = 114;
     pub const UNSUPPORTED_ENDPOINT_TYPE: i16 = 115;
     pub const TRANSACTION_ABORTABLE: i16 = 120;
+    pub const INVALID_RECORD_STATE: i16 = 121;
+    pub const SHARE_SESSION_NOT_FOUND: i16 = 122;
+    pub const INVALID_SHARE_SESSION_EPOCH: i16 = 123;
     pub const INVALID_REGULAR_EXPRESSION: i16 = 128;
+    pub const SHARE_SESSION_LIMIT_REACHED: i16 = 133;
 }
 
 use codes::*;
@@ -136,6 +140,8 @@ pub const fn code(error: ErrorCode, api: ApiKey, version: i16) -> i16 {
         | ApiKey::DescribeTopicPartitions => general(error),
         ApiKey::Produce => in_produce(error, version),
         ApiKey::Fetch => in_fetch(error, version),
+        ApiKey::ShareFetch => in_share_fetch(error),
+        ApiKey::ShareAcknowledge => in_acknowledgements(error),
         ApiKey::ListOffsets | ApiKey::OffsetForLeaderEpoch => in_list_offsets(error, api, version),
         ApiKey::Metadata | ApiKey::DescribeCluster | ApiKey::ApiVersions => match error {
             ErrorCode::PartitionOffline => LEADER_NOT_AVAILABLE,
@@ -191,7 +197,12 @@ pub const fn code(error: ErrorCode, api: ApiKey, version: i16) -> i16 {
         | ApiKey::ListGroups
         | ApiKey::DeleteGroups
         | ApiKey::ConsumerGroupHeartbeat
-        | ApiKey::ConsumerGroupDescribe => in_groups(error, api, version),
+        | ApiKey::ConsumerGroupDescribe
+        | ApiKey::ShareGroupHeartbeat
+        | ApiKey::ShareGroupDescribe
+        | ApiKey::DescribeShareGroupOffsets
+        | ApiKey::AlterShareGroupOffsets
+        | ApiKey::DeleteShareGroupOffsets => in_groups(error, api, version),
     }
 }
 
@@ -209,7 +220,10 @@ const fn not_authorized(api: ApiKey) -> i16 {
         | ApiKey::ListGroups
         | ApiKey::DeleteGroups
         | ApiKey::ConsumerGroupHeartbeat
-        | ApiKey::ConsumerGroupDescribe => GROUP_AUTHORIZATION_FAILED,
+        | ApiKey::ConsumerGroupDescribe
+        | ApiKey::ShareGroupHeartbeat
+        | ApiKey::ShareGroupDescribe
+        | ApiKey::DescribeShareGroupOffsets => GROUP_AUTHORIZATION_FAILED,
         ApiKey::InitProducerId
         | ApiKey::AddOffsetsToTxn
         | ApiKey::EndTxn
@@ -249,6 +263,7 @@ const fn is_transient(error: ErrorCode) -> bool {
             | ErrorCode::NotEnoughReplicasAfterAppend
             | ErrorCode::DiskFull
             | ErrorCode::PartitionOffline
+            | ErrorCode::QueueFull
             | ErrorCode::TierUnavailable
     )
 }
@@ -304,6 +319,29 @@ const fn in_fetch(error: ErrorCode, version: i16) -> i16 {
         | ErrorCode::OffsetNotAvailable => general(error),
         error if is_transient(error) => NOT_LEADER_OR_FOLLOWER,
         _ => UNKNOWN_SERVER_ERROR,
+    }
+}
+
+/// Share consumers know the codes of [`FETCH`], except that they have no offset that could be out of range.
+const fn in_share_fetch(error: ErrorCode) -> i16 {
+    match error {
+        // The leader is the right one, but cannot load the queue. The next heartbeat creates a deleted group again.
+        ErrorCode::Busy
+        | ErrorCode::CoordinatorUnavailable
+        | ErrorCode::QueueFull
+        | ErrorCode::GroupNotFound
+        | ErrorCode::OffsetOutOfRange => OFFSET_NOT_AVAILABLE,
+        error => in_fetch(error, i16::MAX),
+    }
+}
+
+/// Also for the acknowledgements in ShareFetch.
+const fn in_acknowledgements(error: ErrorCode) -> i16 {
+    match error {
+        ErrorCode::LeaseLost | ErrorCode::GroupNotFound => INVALID_RECORD_STATE,
+        // The leases are gone. Java's consumer would repeat the request after other retriable codes.
+        ErrorCode::ShuttingDown | ErrorCode::PartitionOffline => NOT_LEADER_OR_FOLLOWER,
+        error => general(error),
     }
 }
 
@@ -403,6 +441,7 @@ const fn general(error: ErrorCode) -> i16 {
         | ErrorCode::ShuttingDown
         | ErrorCode::NotController
         | ErrorCode::StaleBrokerEpoch
+        | ErrorCode::QueueFull
         | ErrorCode::StalePartitionEpoch => REQUEST_TIMED_OUT,
 
         ErrorCode::UnknownTopicOrPartition => UNKNOWN_TOPIC_OR_PARTITION,

@@ -32,6 +32,28 @@ fn a_fetch_has_only_errors_that_consumers_survive() {
     }
 }
 
+#[test]
+fn share_consumers_survive_what_passes() {
+    for &error in ErrorCode::ALL {
+        let fetched = code(error, ApiKey::ShareFetch, 1);
+        assert!(
+            FETCH.contains(&fetched) && fetched != OFFSET_OUT_OF_RANGE,
+            "{error}: {fetched}"
+        );
+    }
+    for error in [
+        ErrorCode::Busy,
+        ErrorCode::QueueFull,
+        ErrorCode::RequestTimedOut,
+        ErrorCode::DiskFull,
+    ] {
+        assert_eq!(
+            code(error, ApiKey::ShareGroupHeartbeat, 1),
+            COORDINATOR_NOT_AVAILABLE
+        );
+    }
+}
+
 /// Codes that were added later end older clients.
 #[test]
 fn old_versions_have_no_new_codes() {

@@ -7,6 +7,7 @@ mod kafka_acls;
 mod native;
 pub(crate) mod nodes;
 mod producers;
+mod queues;
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant};

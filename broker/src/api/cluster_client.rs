@@ -74,6 +74,13 @@ impl ClusterClient {
         }
     }
 
+    /// For a request of a Kafka client. All of these share their connections.
+    pub(crate) fn for_kafka(shared: &Shared) -> Self {
+        let new = Self::new(shared, &Handle::current());
+        let peers = Arc::clone(shared.kafka_peers.get_or_init(|| new.peers));
+        Self { peers, ..new }
+    }
+
     /// The same client, which makes changes with the rights of this caller.
     pub(crate) fn on_behalf_of(self, shared: &Shared, origin: Origin) -> Result<Self, Refusal> {
         if shared.config.security_mode() == SecurityMode::Off {

@@ -1,25 +1,27 @@
-//! ListConfigResources: the topics and brokers whose settings a client can ask for.
+//! ListConfigResources: the topics, brokers and groups whose settings a client can ask for.
 
-use highwater_kafka::error::codes::UNSUPPORTED_VERSION;
+use futures_util::future::join_all;
+use highwater_kafka::error::codes::{COORDINATOR_NOT_AVAILABLE, UNSUPPORTED_VERSION};
 use highwater_kafka::messages::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
 use highwater_protocol::internal_topics::is_internal;
+use highwater_protocol::messages::ListQueuesRequest;
 
 use super::cluster::{Entrance, endpoints};
-use super::configs::{BROKER, TOPIC};
-use super::{Call, Translate};
-use crate::api::Answer;
+use super::configs::{BROKER, GROUP, TOPIC};
+use super::share_groups::check_upgraded;
+use super::{Deferred, Handlers};
+use crate::api::cluster_client::ClusterClient;
 
 /// The other types of resources.
 const BROKER_LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;
-const GROUP: i8 = 32;
 const TYPES: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 
-impl Translate for ListConfigResourcesRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
-        let wanted: &[i8] = match call.to.version {
+impl Deferred for ListConfigResourcesRequest {
+    async fn respond(self, handlers: &Handlers) -> ListConfigResourcesResponse {
+        let wanted: &[i8] = match handlers.to.version {
             0 => &[CLIENT_METRICS],
             _ if self.resource_types.is_empty() => &TYPES,
             _ => &self.resource_types,
@@ -27,10 +29,10 @@ impl Translate for ListConfigResourcesRequest {
         let mut response = ListConfigResourcesResponse::default();
         if !wanted.iter().all(|kind| TYPES.contains(kind)) {
             response.error_code = UNSUPPORTED_VERSION;
-            return call.now::<Self>(&response);
+            return response;
         }
         if wanted.contains(&BROKER) {
-            let brokers = endpoints(call.shared, &Entrance::of(call.peer)).into_iter();
+            let brokers = endpoints(&handlers.shared, &Entrance::of(&handlers.peer)).into_iter();
             let brokers = brokers.map(|broker| ConfigResource {
                 resource_name: broker.node_id.to_string(),
                 resource_type: BROKER,
@@ -38,7 +40,7 @@ impl Translate for ListConfigResourcesRequest {
             response.config_resources.extend(brokers);
         }
         if wanted.contains(&TOPIC) {
-            let image = call.shared.metadata.image();
+            let image = handlers.shared.metadata.image();
             let names = image.topics().map(|topic| topic.name.as_str());
             let names = names.filter(|name| !is_internal(name));
             let topics = names.map(|name| ConfigResource {
@@ -47,6 +49,26 @@ impl Translate for ListConfigResourcesRequest {
             });
             response.config_resources.extend(topics);
         }
-        call.now::<Self>(&response)
+        if wanted.contains(&GROUP) && check_upgraded(&handlers.shared).is_ok() {
+            let cluster = ClusterClient::for_kafka(&handlers.shared);
+            let request = ListQueuesRequest {
+                with_reserved: true,
+            };
+            let brokers = cluster.brokers().into_iter();
+            for listed in join_all(brokers.map(|node| cluster.ask(node, &request))).await {
+                // A coordinator that is away does not fail a request for all types.
+                let is_complete = listed.as_ref().is_ok_and(|listed| listed.loading == 0);
+                if !is_complete && !self.resource_types.is_empty() {
+                    response.error_code = COORDINATOR_NOT_AVAILABLE;
+                }
+                for one in listed.map(|listed| listed.queues).unwrap_or_default() {
+                    response.config_resources.push(ConfigResource {
+                        resource_name: one.queue,
+                        resource_type: GROUP,
+                    });
+                }
+            }
+        }
+        response
     }
 }

@@ -15,7 +15,7 @@ use highwater_protocol::messages as m;
 use highwater_protocol::metadata_version::{KAFKA_SETTINGS, TIERED};
 
 use super::topics::Refused;
-use super::{Deferred, Handlers, broker_configs};
+use super::{Deferred, Handlers, broker_configs, group_configs};
 use crate::api::configs::config_description;
 use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
@@ -28,6 +28,10 @@ const TIERED_KEY: &str = "tiered";
 /// Types of resources.
 pub(super) const TOPIC: i8 = 2;
 pub(super) const BROKER: i8 = 4;
+pub(super) const GROUP: i8 = 32;
+
+/// Most groups that one request describes. Every name has settings, so the cluster does not bound the response.
+const GROUPS_MAX: usize = 1000;
 
 /// Sources of values.
 const OF_TOPIC: i8 = 1;
@@ -40,8 +44,8 @@ pub(super) const DELETE: i8 = 1;
 pub(super) const APPEND: i8 = 2;
 pub(super) const SUBTRACT: i8 = 3;
 
-/// A setting of a topic, as Kafka's clients see it.
-fn entry(
+/// A setting, as Kafka's clients see it.
+pub(super) fn entry(
     name: &str,
     value: String,
     source: i8,
@@ -173,10 +177,21 @@ pub(super) fn of_planned(
 impl Deferred for DescribeConfigsRequest {
     async fn respond(self, handlers: &Handlers) -> DescribeConfigsResponse {
         let mut results = Vec::new();
-        let mut named = HashSet::new();
+        let (mut named, mut groups) = (HashSet::new(), 0);
         for resource in self.resources {
             // Described once, so the response is never much larger than the settings of all topics.
             if !named.insert((resource.resource_type, resource.resource_name.clone())) {
+                continue;
+            }
+            groups += usize::from(resource.resource_type == GROUP);
+            if resource.resource_type == GROUP && groups > GROUPS_MAX {
+                results.push(DescribeConfigsResult {
+                    error_code: INVALID_REQUEST,
+                    error_message: Some(format!("more than {GROUPS_MAX} groups")),
+                    resource_type: GROUP,
+                    resource_name: resource.resource_name,
+                    configs: Vec::new(),
+                });
                 continue;
             }
             results.push(describe(handlers, resource, self.include_synonyms).await);
@@ -200,9 +215,10 @@ pub(super) async fn describe(
             .await
             .map(|natives| of_existing(shared, name, &natives)),
         BROKER => broker_configs::describe(handlers, name),
+        GROUP => group_configs::describe(handlers, name).await,
         _ => Err((
             INVALID_REQUEST,
-            "only topics and the asked broker itself have settings".to_owned(),
+            "only topics, groups and the asked broker itself have settings".to_owned(),
         )),
     };
     let (error_code, error_message, mut configs) = match configs {
@@ -266,12 +282,17 @@ impl Deferred for replace::AlterConfigsRequest {
             }
             let wanted = resource.configs.iter();
             let wanted = wanted.map(|config| (config.name.as_str(), config.value.as_deref()));
-            let resets = kafka::SETTINGS.iter().map(|setting| (setting.name, None));
             let name = resource.resource_name;
-            let changes = changes(&handlers.shared, &name, resets.chain(wanted), true);
             let resource_type = resource.resource_type;
-            let (error_code, error_message) =
-                alter::<Self>(handlers, resource_type, &name, changes, self.validate_only).await;
+            let (error_code, error_message) = if resource_type == GROUP {
+                let wanted = wanted.map(|(name, text)| (name, text.map_or(DELETE, |_| SET), text));
+                let changes = group_configs::changes(wanted);
+                group_configs::alter(handlers, &name, changes, true, self.validate_only).await
+            } else {
+                let resets = kafka::SETTINGS.iter().map(|setting| (setting.name, None));
+                let changes = changes(&handlers.shared, &name, resets.chain(wanted), true);
+                alter::<Self>(handlers, resource_type, &name, changes, self.validate_only).await
+            };
             responses.push(replace::AlterConfigsResourceResponse {
                 error_code,
                 error_message,
@@ -296,10 +317,17 @@ impl Deferred for change::IncrementalAlterConfigsRequest {
                 continue;
             }
             let name = resource.resource_name;
-            let changes = increments(handlers, &name, &resource.configs).await;
             let resource_type = resource.resource_type;
-            let (error_code, error_message) =
-                alter::<Self>(handlers, resource_type, &name, changes, self.validate_only).await;
+            let (error_code, error_message) = if resource_type == GROUP {
+                let wanted = resource.configs.iter();
+                let wanted =
+                    wanted.map(|one| (&*one.name, one.config_operation, one.value.as_deref()));
+                let changes = group_configs::changes(wanted);
+                group_configs::alter(handlers, &name, changes, false, self.validate_only).await
+            } else {
+                let changes = increments(handlers, &name, &resource.configs).await;
+                alter::<Self>(handlers, resource_type, &name, changes, self.validate_only).await
+            };
             responses.push(change::AlterConfigsResourceResponse {
                 error_code,
                 error_message,
@@ -429,7 +457,8 @@ async fn alter<R: highwater_kafka::api::Request>(
     validate_only: bool,
 ) -> (i16, Option<String>) {
     if resource_type != TOPIC {
-        let message = "only the settings of topics and the throttles of brokers can be changed";
+        let message =
+            "only the settings of topics and groups, and the throttles of brokers, can be changed";
         return (INVALID_REQUEST, Some(message.to_owned()));
     }
     let changes = match changes {

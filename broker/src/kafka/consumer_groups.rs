@@ -32,8 +32,8 @@ const HEARTBEAT_INTERVAL_MS: u32 = 3000;
 const REBALANCE_TIMEOUT_MS: u32 = 5 * 60 * 1000;
 
 /// Numbers that stand for an intention in place of a member's epoch.
-const JOIN: i32 = 0;
-const LEAVE: i32 = -1;
+pub(super) const JOIN: i32 = 0;
+pub(super) const LEAVE: i32 = -1;
 const LEAVE_FOR_NOW: i32 = -2;
 
 /// The protocols of members.
@@ -53,15 +53,43 @@ pub(super) fn indexes(partitions: &[PartitionId]) -> Vec<i32> {
         .collect()
 }
 
+pub(super) fn assignment(topics: &[m::PartitionsOfTopic]) -> Assignment {
+    let topics = topics.iter().map(|topic| TopicPartitions {
+        topic_id: uuid(topic.topic_id),
+        partitions: indexes(&topic.partitions),
+    });
+    Assignment {
+        topic_partitions: topics.collect(),
+    }
+}
+
+pub(super) fn described_assignment(
+    shared: &Shared,
+    topics: &[m::PartitionsOfTopic],
+) -> DescribedAssignment {
+    let image = shared.metadata.image();
+    let topics = topics.iter().filter_map(|topic| {
+        Some(DescribedPartitions {
+            topic_id: uuid(topic.topic_id),
+            topic_name: image.topic_by_id(topic.topic_id)?.name.as_str().to_owned(),
+            partitions: indexes(&topic.partitions),
+        })
+    });
+    DescribedAssignment {
+        topic_partitions: topics.collect(),
+    }
+}
+
+/// No topic can have an invalid name, but a client takes an error for fatal. In Kafka, such a member waits in vain.
+pub(super) fn valid_names(names: &[String]) -> Vec<TopicName> {
+    let names = names.iter();
+    names.filter_map(|name| TopicName::new(name).ok()).collect()
+}
+
 /// What has changed in the subscription of a member. A heartbeat has each field only if it differs from the last one.
 fn subscription_changes(request: &ConsumerGroupHeartbeatRequest) -> SubscriptionChanges {
-    // No topic can have an invalid name, but a client takes an error for fatal. In Kafka, such a member waits in vain.
-    let valid = |names: &Vec<String>| {
-        let names = names.iter();
-        names.filter_map(|name| TopicName::new(name).ok()).collect()
-    };
     SubscriptionChanges {
-        topics: request.subscribed_topic_names.as_ref().map(valid),
+        topics: request.subscribed_topic_names.as_deref().map(valid_names),
         pattern: request.subscribed_topic_regex.clone(),
         assignor: request.server_assignor.clone(),
     }
@@ -154,15 +182,6 @@ impl Translate for ConsumerGroupHeartbeatRequest {
                 Ok(_) => return refused(WRONG_REPLY, None),
                 Err(refusal) => return refused(refusal.code, Some(refusal.message)),
             };
-            let assignment = response.assignment.map(|assigned| {
-                let assigned = assigned.into_iter().map(|topic| TopicPartitions {
-                    topic_id: uuid(topic.topic_id),
-                    partitions: indexes(&topic.partitions),
-                });
-                Assignment {
-                    topic_partitions: assigned.collect(),
-                }
-            });
             let interval = response.heartbeat_interval_ms.min(HEARTBEAT_INTERVAL_MS);
             ConsumerGroupHeartbeatResponse {
                 error_code: NONE,
@@ -172,7 +191,7 @@ impl Translate for ConsumerGroupHeartbeatRequest {
                     _ => epoch_number(response.member_epoch),
                 },
                 heartbeat_interval_ms: i32::try_from(interval).unwrap_or(i32::MAX),
-                assignment,
+                assignment: response.assignment.as_deref().map(assignment),
                 ..ConsumerGroupHeartbeatResponse::default()
             }
         })
@@ -281,19 +300,6 @@ fn failed(group_id: String, error_code: i16, error_message: Option<String>) -> D
 }
 
 fn described_group(shared: &Shared, group: m::GroupDescription) -> DescribedGroup {
-    let image = shared.metadata.image();
-    let assignment = |topics: Vec<m::PartitionsOfTopic>| {
-        let topics = topics.into_iter().filter_map(|topic| {
-            Some(DescribedPartitions {
-                topic_id: uuid(topic.topic_id),
-                topic_name: image.topic_by_id(topic.topic_id)?.name.as_str().to_owned(),
-                partitions: indexes(&topic.partitions),
-            })
-        });
-        DescribedAssignment {
-            topic_partitions: topics.collect(),
-        }
-    };
     let members = group.members.into_iter().map(|member| {
         let names = member.subscription.topics.iter();
         Member {
@@ -305,8 +311,8 @@ fn described_group(shared: &Shared, group: m::GroupDescription) -> DescribedGrou
             client_host: member.client_host,
             subscribed_topic_names: names.map(|name| name.as_str().to_owned()).collect(),
             subscribed_topic_regex: member.subscription.pattern,
-            assignment: assignment(member.assigned),
-            target_assignment: assignment(member.target),
+            assignment: described_assignment(shared, &member.assigned),
+            target_assignment: described_assignment(shared, &member.target),
             member_type: UNKNOWN_TYPE,
         }
     });

@@ -46,9 +46,9 @@ use uuid::Uuid;
 
 use super::acls::authorized_operations;
 use super::cluster::{Entrance, endpoints, node_number};
-use super::{Call, Deferred, Handlers, Translate, epoch_number, known};
+use super::{Deferred, Handlers, epoch_number, known};
 use crate::api::coordinated::{PARTS_MAX, ask_one};
-use crate::api::{Answer, refusal};
+use crate::api::refusal;
 use crate::shared::coordinators::Coordinators;
 
 /// Time for a response on its way, besides the time for which it is held.
@@ -631,6 +631,10 @@ pub(super) const fn state_of_consumers(state: m::GroupState) -> &'static str {
     group_state(m::GroupEngine::Consumer, state)
 }
 
+pub(super) fn state_of_queue(is_empty: bool) -> String {
+    if is_empty { "Empty" } else { "Stable" }.to_owned()
+}
+
 const fn type_name(engine: m::GroupEngine) -> &'static str {
     match engine {
         m::GroupEngine::Classic => "classic",
@@ -663,47 +667,52 @@ fn states_with_names(filter: &HashSet<String>) -> Vec<m::GroupState> {
     states
 }
 
-impl Translate for ListGroupsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
-        let to = call.to;
+impl Deferred for ListGroupsRequest {
+    async fn respond(self, handlers: &Handlers) -> ListGroupsResponse {
         let (states, types) = (filter(&self.states_filter), filter(&self.types_filter));
-        let request = m::ListGroupsRequest {
-            states: states_with_names(&states),
-        };
-        call.translated::<Self, _>(request, move |result| {
-            let failed = |error| ListGroupsResponse {
-                error_code: to.code::<Self>(error),
-                ..ListGroupsResponse::default()
-            };
-            let listed = match result {
-                Ok(listed) if listed.loading == 0 => listed,
-                // The list would lack groups.
-                Ok(_) => return failed(ErrorCode::CoordinatorLoading),
-                Err(refusal) => return failed(refusal.code),
-            };
-            let groups = listed.groups.into_iter().map(|group| {
-                // Kafka counts groups that never had members among the classic ones.
-                let engine = match group.protocol_type.is_empty() {
-                    true => m::GroupEngine::Classic,
-                    false => group.engine,
-                };
-                ListedGroup {
-                    group_id: group.group_id,
-                    protocol_type: group.protocol_type,
-                    group_state: group_state(engine, group.state).to_owned(),
-                    group_type: type_name(engine).to_owned(),
-                }
-            });
-            let groups = groups.filter(|group| {
-                passes(&states, &group.group_state) && passes(&types, &group.group_type)
-            });
-            ListGroupsResponse {
-                error_code: NONE,
-                groups: groups.collect(),
-                ..ListGroupsResponse::default()
-            }
-        })
+        let mut response = ListGroupsResponse::default();
+        match list(handlers, states_with_names(&states)).await {
+            Ok(groups) => response.groups = groups,
+            Err(refusal) => response.error_code = handlers.to.code::<Self>(refusal.code),
+        }
+        response.groups.retain(|group| {
+            passes(&states, &group.group_state) && passes(&types, &group.group_type)
+        });
+        response
     }
+}
+
+/// The groups in these states, and all queues.
+async fn list(
+    handlers: &Handlers,
+    states: Vec<m::GroupState>,
+) -> Result<Vec<ListedGroup>, Refusal> {
+    let groups = handlers.ask(m::ListGroupsRequest { states }).await?;
+    let with_reserved = false;
+    let queues = handlers.ask(m::ListQueuesRequest { with_reserved }).await?;
+    if groups.loading + queues.loading > 0 {
+        return Err(refusal(ErrorCode::CoordinatorLoading, "groups are missing"));
+    }
+    let groups = groups.groups.into_iter().map(|group| {
+        // Kafka counts groups that never had members among the classic ones.
+        let engine = match group.protocol_type.is_empty() {
+            true => m::GroupEngine::Classic,
+            false => group.engine,
+        };
+        ListedGroup {
+            group_id: group.group_id,
+            protocol_type: group.protocol_type,
+            group_state: group_state(engine, group.state).to_owned(),
+            group_type: type_name(engine).to_owned(),
+        }
+    });
+    let queues = queues.queues.into_iter().map(|queue| ListedGroup {
+        group_id: queue.queue,
+        protocol_type: "share".to_owned(),
+        group_state: state_of_queue(queue.members == 0),
+        group_type: "share".to_owned(),
+    });
+    Ok(groups.chain(queues).collect())
 }
 
 impl Deferred for DeleteGroupsRequest {

@@ -60,13 +60,16 @@ whole! {
     join_group::JoinGroupRequest, sync_group::SyncGroupRequest, heartbeat::HeartbeatRequest,
     leave_group::LeaveGroupRequest
         => |request, rights| as_member(rights, &request.group_id);
-    consumer_group_heartbeat::ConsumerGroupHeartbeatRequest => |request, rights| {
+    share_fetch::ShareFetchRequest, share_acknowledge::ShareAcknowledgeRequest
+        => |request, rights| denied(rights, Read, (Group, request.group_id.as_deref().unwrap_or_default()));
+    alter_share_group_offsets::AlterShareGroupOffsetsRequest => |request, rights| denied(rights, Read, (Group, &request.group_id));
+    consumer_group_heartbeat::ConsumerGroupHeartbeatRequest, share_group_heartbeat::ShareGroupHeartbeatRequest => |request, rights| {
         let mut topics = request.subscribed_topic_names.iter().flatten();
         denied(rights, Read, (Group, &request.group_id))
             .or_else(|| topics.find_map(|name| denied(rights, Describe, (Topic, name))))
     };
     // The translated request is checked again, and recorded as a change then.
-    offset_delete::OffsetDeleteRequest => |request, rights| {
+    offset_delete::OffsetDeleteRequest, delete_share_group_offsets::DeleteShareGroupOffsetsRequest => |request, rights| {
         let group = (Group, request.group_id.as_str());
         (!rights.may(Delete, group)).then(|| denied(rights, Delete, group)).flatten()
     };
@@ -103,7 +106,7 @@ in_parts! {
     describe_groups::DescribeGroupsRequest,
     // Each topic is checked in `topic_partitions.rs`.
     describe_topic_partitions::DescribeTopicPartitionsRequest,
-    // The settings of the broker are checked in `broker_configs.rs`; those of topics are translated.
+    // The settings of brokers and groups are checked in `broker_configs.rs` and `group_configs.rs`; those of topics are translated.
     describe_configs::DescribeConfigsRequest,
     // Translated.
     fetch::FetchRequest,
@@ -121,6 +124,8 @@ in_parts! {
     list_groups::ListGroupsRequest,
     delete_groups::DeleteGroupsRequest,
     consumer_group_describe::ConsumerGroupDescribeRequest,
+    share_group_describe::ShareGroupDescribeRequest,
+    describe_share_group_offsets::DescribeShareGroupOffsetsRequest,
     init_producer_id::InitProducerIdRequest,
     describe_transactions::DescribeTransactionsRequest,
     list_transactions::ListTransactionsRequest,

@@ -47,8 +47,10 @@ macro_rules! rows {
     )*};
 }
 
-// After the macros, which it uses.
+// After the macros, which they use.
 mod coordinators;
+mod share_groups;
+mod share_records;
 
 /// A request with one change.
 fn with<R>(mut request: R, change: impl FnOnce(&mut R)) -> R {
@@ -174,6 +176,9 @@ async fn every_version_of_every_api_answers_as_kafka_does() {
     consumer_groups(&mut table);
     offsets(&mut table);
     transactions(&mut table);
+    share_groups::members_and_offsets(&mut table);
+    share_groups::settings(&mut table);
+    share_records::sessions(&mut table);
 
     // Produce announces three more versions, which end the connection as in Kafka 4.
     for api in ApiKey::ALL {

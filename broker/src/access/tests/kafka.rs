@@ -60,7 +60,7 @@ fn case<R: Request + Default>(rule: &[Need], fill: impl FnOnce(&mut R)) -> (Rule
 }
 
 /// Makes a list with one default entry, and returns that.
-fn only<T: Default>(list: &mut Vec<T>) -> &mut T {
+pub(super) fn only<T: Default>(list: &mut Vec<T>) -> &mut T {
     *list = one();
     &mut list[0]
 }
@@ -242,7 +242,11 @@ impl Protocol for Kafka {
                     })
                 };
                 let broker = world.shared().node_id.to_string();
-                return vec![of(Topic, 2, name), of(Cluster, 4, broker)];
+                return vec![
+                    of(Topic, 2, name),
+                    of(Cluster, 4, broker),
+                    of(Group, 32, group_id),
+                ];
             }
             ApiKey::AlterConfigs => {
                 let of = |kind, resource_type, name, key: &str| {
@@ -250,7 +254,7 @@ impl Protocol for Kafka {
                         let resource = only(&mut request.resources);
                         (resource.resource_type, resource.resource_name) = (resource_type, name);
                         let config = only(&mut resource.configs);
-                        (config.name, config.value) = (key.to_owned(), Some("86400000".to_owned()));
+                        (config.name, config.value) = (key.to_owned(), Some("3600000".to_owned()));
                     })
                 };
                 let of_brokers = of(
@@ -259,7 +263,8 @@ impl Protocol for Kafka {
                     String::new(),
                     "leader.replication.throttled.rate",
                 );
-                return vec![of(Topic, 2, name, "retention.ms"), of_brokers];
+                let of_group = of(Group, 32, group_id, "share.record.lock.duration.ms");
+                return vec![of(Topic, 2, name, "retention.ms"), of_brokers, of_group];
             }
             ApiKey::IncrementalAlterConfigs => {
                 let of = |kind, resource_type, name, key: &str| {
@@ -267,7 +272,7 @@ impl Protocol for Kafka {
                         let resource = only(&mut request.resources);
                         (resource.resource_type, resource.resource_name) = (resource_type, name);
                         let config = only(&mut resource.configs);
-                        (config.name, config.value) = (key.to_owned(), Some("86400000".to_owned()));
+                        (config.name, config.value) = (key.to_owned(), Some("3600000".to_owned()));
                     })
                 };
                 let of_brokers = of(
@@ -276,7 +281,8 @@ impl Protocol for Kafka {
                     String::new(),
                     "leader.replication.throttled.rate",
                 );
-                return vec![of(Topic, 2, name, "retention.ms"), of_brokers];
+                let of_group = of(Group, 32, group_id, "share.record.lock.duration.ms");
+                return vec![of(Topic, 2, name, "retention.ms"), of_brokers, of_group];
             }
 
             ApiKey::FindCoordinator => {
@@ -331,6 +337,53 @@ impl Protocol for Kafka {
                     (topic.name, topic.partitions) = (name, one());
                 })
             }
+            ApiKey::ShareGroupHeartbeat => {
+                case::<ShareGroupHeartbeatRequest>(&[(Read, Group), (Describe, Topic)], |request| {
+                    (request.group_id, request.member_id) = (group_id, "member".to_owned());
+                    request.subscribed_topic_names = Some(vec![name]);
+                })
+            }
+            ApiKey::ShareGroupDescribe => {
+                case::<ShareGroupDescribeRequest>(&[(Describe, Group)], |request| {
+                    request.group_ids = vec![group_id];
+                })
+            }
+            ApiKey::ShareFetch => {
+                case::<ShareFetchRequest>(&[(Read, Group), (Read, Topic)], |request| {
+                    (request.group_id, request.max_records) = (Some(group_id), 1);
+                    request.member_id = Some("member".to_owned());
+                    let topic = only(&mut request.topics);
+                    topic.topic_id = Uuid::from_bytes(world.topic_id.into_bytes());
+                    topic.partitions = one();
+                })
+            }
+            // It needs a session to get as far as Settle, which checks the topics.
+            ApiKey::ShareAcknowledge => case::<ShareAcknowledgeRequest>(&member, |request| {
+                request.group_id = Some(group_id);
+            }),
+            ApiKey::DescribeShareGroupOffsets => case::<DescribeShareGroupOffsetsRequest>(
+                &[(Describe, Group), (Describe, Topic)],
+                |request| {
+                    let group = only(&mut request.groups);
+                    group.group_id = group_id;
+                    let topic = only(group.topics.insert(Vec::new()));
+                    (topic.topic_name, topic.partitions) = (name, one());
+                },
+            ),
+            ApiKey::AlterShareGroupOffsets => {
+                case::<AlterShareGroupOffsetsRequest>(&[(Read, Group), (Read, Topic)], |request| {
+                    request.group_id = group_id;
+                    let topic = only(&mut request.topics);
+                    (topic.topic_name, topic.partitions) = (name, one());
+                })
+            }
+            ApiKey::DeleteShareGroupOffsets => case::<DeleteShareGroupOffsetsRequest>(
+                &[(Delete, Group), (Read, Topic)],
+                |request| {
+                    request.group_id = group_id;
+                    only(&mut request.topics).topic_name = name;
+                },
+            ),
             ApiKey::DescribeGroups => {
                 case::<DescribeGroupsRequest>(&[(Describe, Group)], |request| {
                     request.groups = vec![group_id];

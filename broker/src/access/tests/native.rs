@@ -2,6 +2,7 @@
 
 use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::frame::decode_request_header;
+use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{BrokerEpoch, GroupEpoch, LeaderEpoch, TopicName};
 use highwater_protocol::messages::AclOperation::{
     Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
@@ -91,12 +92,17 @@ impl Protocol for Native {
             topic_id,
             partitions: vec![partition],
         }];
+        let at = TopicPartition {
+            topic_id,
+            partition,
+        };
         let of_cluster = |operation| Rule::Needs(vec![(operation, Cluster)]);
         vec![match api {
             ApiKey::Hello | ApiKey::Authenticate => (Rule::Everybody, example),
-            ApiKey::InitProducerId | ApiKey::ListGroups | ApiKey::ListTransactions => {
-                (Rule::LoggedIn, example)
-            }
+            ApiKey::InitProducerId
+            | ApiKey::ListGroups
+            | ApiKey::ListQueues
+            | ApiKey::ListTransactions => (Rule::LoggedIn, example),
             ApiKey::Metadata => {
                 let all = (Rule::LoggedIn, frame(&m::MetadataRequest { topics: None }));
                 let topics = Some(vec![name]);
@@ -247,6 +253,47 @@ impl Protocol for Native {
                 },
             ),
 
+            ApiKey::AlterQueue => return queue_changes(names, at),
+            ApiKey::DescribeQueue => {
+                let request = m::DescribeQueueRequest {
+                    queue: group_id,
+                    pages_of: vec![at],
+                };
+                needs(&[(Describe, Group), (Read, Topic)], &request)
+            }
+            ApiKey::QueueHeartbeat => needs(
+                &[(Read, Group), (Describe, Topic)],
+                &m::QueueHeartbeatRequest {
+                    queue: group_id,
+                    topics: Some(vec![TopicName::new(&name).unwrap()]),
+                    ..vector()
+                },
+            ),
+            ApiKey::Lease => needs(
+                &[(Read, Group), (Read, Topic)],
+                &m::LeaseRequest {
+                    queue: group_id,
+                    wait_ms_max: 0,
+                    partitions: vec![at],
+                    ..vector()
+                },
+            ),
+            ApiKey::Settle => {
+                let partitions = vec![m::SettlePartition {
+                    at,
+                    token: None,
+                    settlements: Vec::new(),
+                }];
+                needs(
+                    &[(Read, Group), (Read, Topic)],
+                    &m::SettleRequest {
+                        queue: group_id,
+                        partitions,
+                        ..vector()
+                    },
+                )
+            }
+
             ApiKey::InitTransactions => needs(&[(Write, TransactionalId)], &initialize(names)),
             ApiKey::EndTransaction => {
                 let result = TransactionResult::Abort;
@@ -345,8 +392,90 @@ impl Protocol for Native {
             | ApiKey::MeasureStorage
             | ApiKey::CommitTier
             | ApiKey::Witness
+            | ApiKey::LoadQueue
+            | ApiKey::StoreQueue
+            | ApiKey::AppendDeadLetters
             | ApiKey::Forward => (Rule::Node(sender.unwrap_or(OTHER)), example),
         }]
+    }
+}
+
+fn queue_changes(names: Names, at: TopicPartition) -> Vec<(Rule, Bytes)> {
+    use m::QueueAction as Action;
+    let plain = |action| m::AlterQueueRequest::new(names.group, action);
+    let topics = || vec![TopicName::new(names.topic).unwrap()];
+    let (next, pages) = (Offset::ZERO, Vec::new());
+    let positions = vec![m::QueuePosition { at, next, pages }];
+    let redriven = vec![m::RedrivePosition { at, next }];
+    let [configure, read, delete] =
+        [AlterConfigs, Read, Delete].map(|operation| [(operation, Group), (Read, Topic)]);
+    vec![
+        needs(
+            &configure,
+            &m::AlterQueueRequest {
+                add_topics: topics(),
+                ..plain(Action::Create)
+            },
+        ),
+        needs(
+            &configure,
+            &m::AlterQueueRequest {
+                add_topics: topics(),
+                ..plain(Action::Change)
+            },
+        ),
+        needs(
+            &configure[..1],
+            &m::AlterQueueRequest {
+                is_paused: Some(true),
+                ..plain(Action::Change)
+            },
+        ),
+        needs(
+            &configure[..1],
+            &queue_setting(names.group, "attempts", "3"),
+        ),
+        needs(
+            &[(AlterConfigs, Group), (Write, Topic)],
+            &queue_setting(names.group, "dead.letters", names.topic),
+        ),
+        needs(
+            &read,
+            &m::AlterQueueRequest {
+                add_topics: topics(),
+                ..plain(Action::Share)
+            },
+        ),
+        needs(
+            &read,
+            &m::AlterQueueRequest {
+                positions,
+                ..plain(Action::Change)
+            },
+        ),
+        needs(
+            &read,
+            &m::AlterQueueRequest {
+                redriven,
+                ..plain(Action::Change)
+            },
+        ),
+        needs(
+            &delete,
+            &m::AlterQueueRequest {
+                remove_topics: topics(),
+                ..plain(Action::Change)
+            },
+        ),
+        needs(&delete[..1], &plain(Action::Delete)),
+    ]
+}
+
+pub(super) fn queue_setting(queue: &str, key: &str, value: &str) -> m::AlterQueueRequest {
+    let (key, value) = (key.to_owned(), Some(value.to_owned()));
+    m::AlterQueueRequest {
+        settings: vec![m::ConfigChange { key, value }],
+        ..m::AlterQueueRequest::new(queue, m::QueueAction::Reserve)
     }
 }
 

@@ -1,0 +1,224 @@
+//! The settings of groups, which are those of queues. Clients send these requests to any broker, so it asks the coordinator.
+
+use highwater_kafka::error::code;
+use highwater_kafka::error::codes::{
+    GROUP_AUTHORIZATION_FAILED, INVALID_CONFIG, INVALID_REQUEST, NONE,
+};
+use highwater_kafka::messages::describe_configs::DescribeConfigsResourceResult;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::messages::CoordinatorKind::Group;
+use highwater_protocol::messages::{self as m, AclOperation};
+use highwater_protocol::queue_settings::check_key;
+use highwater_protocol::units::parse_duration;
+use highwater_replica::refusal::Refusal;
+
+use super::Handlers;
+use super::configs::{DEFAULT, DELETE, SET, entry};
+use super::share_groups::check_upgraded;
+use super::topics::Refused;
+use crate::api::cluster_client::ClusterClient;
+
+/// The source of a value that was set.
+const OF_GROUP: i8 = 8;
+
+/// How Kafka writes a value.
+#[derive(Debug, Clone, Copy)]
+enum Form {
+    Start,
+    Millis,
+    Number,
+    Flag,
+    Isolation,
+    Topic,
+}
+
+/// Highwater's name, and Kafka's.
+#[rustfmt::skip]
+const SETTINGS: [(&str, &str, Form); 10] = [
+    ("start", "share.auto.offset.reset", Form::Start),
+    ("lease", "share.record.lock.duration.ms", Form::Millis),
+    ("attempts", "share.delivery.count.limit", Form::Number),
+    ("leased.max", "share.partition.max.record.locks", Form::Number),
+    ("isolation", "share.isolation.level", Form::Isolation),
+    ("renew", "share.renew.acknowledge.enable", Form::Flag),
+    ("session.timeout", "share.session.timeout.ms", Form::Millis),
+    ("heartbeat.interval", "share.heartbeat.interval.ms", Form::Millis),
+    ("dead.letters", "errors.deadletterqueue.topic.name", Form::Topic),
+    ("dead.letters.copy", "errors.deadletterqueue.copy.record.enable", Form::Flag),
+];
+
+impl Form {
+    /// The native text, or what was expected. The coordinator checks its range.
+    fn read(self, text: &str) -> Result<String, &'static str> {
+        let lower = text.to_ascii_lowercase();
+        Ok(match (self, lower.as_str()) {
+            (Self::Start, "earliest" | "latest") | (Self::Number, _) => lower,
+            (Self::Start, age) => {
+                read_age(age).ok_or("earliest, latest, or such as by_duration:PT2H")?
+            }
+            (Self::Millis, ms) => format!("{}ms", ms.parse::<u32>().map_err(|_| "a number of ms")?),
+            (Self::Flag, "true") => "on".to_owned(),
+            (Self::Flag, "false") => "off".to_owned(),
+            (Self::Flag, _) => return Err("true or false"),
+            (Self::Isolation, "read_committed" | "read_uncommitted") => lower.replace("read_", ""),
+            (Self::Isolation, _) => return Err("read_committed or read_uncommitted"),
+            (Self::Topic, "") => "none".to_owned(),
+            (Self::Topic, _) if text == "none" => return Err("empty, or a topic of another name"),
+            (Self::Topic, _) => text.to_owned(),
+        })
+    }
+
+    /// Kafka's text of a native one, and the code of its type: 1 is a boolean, 2 a string, 3 an integer.
+    fn show(self, text: &str) -> (String, i8) {
+        match (self, parse_duration(text)) {
+            (Self::Start, Ok(age)) => (show_age(age.as_millis()), 2),
+            (Self::Millis, Ok(time)) => (time.as_millis().to_string(), 3),
+            (Self::Number, _) => (text.to_owned(), 3),
+            (Self::Flag, _) => ((text == "on").to_string(), 1),
+            (Self::Isolation, _) => (format!("read_{text}"), 2),
+            (Self::Topic, _) if text == "none" => (String::new(), 2),
+            _ => (text.to_owned(), 2),
+        }
+    }
+}
+
+/// `by_duration:p1dt2h` (ISO 8601) is `1d2h`.
+fn read_age(text: &str) -> Option<String> {
+    let period = text.strip_prefix("by_duration:p")?;
+    let (days, time) = period.split_once('t').unwrap_or((period, ""));
+    let has_units = |text: &str, units: &[char]| {
+        let mut parts = text.split_inclusive(char::is_alphabetic);
+        parts.all(|part| part.len() > 1 && part.ends_with(units))
+    };
+    let is_valid = has_units(days, &['d']) && has_units(time, &['h', 'm', 's']);
+    Some(format!("{days}{time}")).filter(|age| is_valid && parse_duration(age).is_ok())
+}
+
+/// In the largest unit that divides it.
+fn show_age(ms: u128) -> String {
+    let units = [
+        ("P", 86_400_000, 'D'),
+        ("PT", 3_600_000, 'H'),
+        ("PT", 60_000, 'M'),
+    ];
+    match units.into_iter().find(|unit| ms.is_multiple_of(unit.1)) {
+        Some((prefix, size, unit)) => format!("by_duration:{prefix}{}{unit}", ms / size),
+        None => format!("by_duration:PT{}S", ms as f64 / 1000.0),
+    }
+}
+
+fn refused(handlers: &Handlers, refusal: Refusal) -> Refused {
+    (
+        code(refusal.code, handlers.api, handlers.to.version),
+        refusal.message,
+    )
+}
+
+/// The way to the coordinator, for a caller with this right. Questions go there with the rights of this broker.
+fn cluster(
+    handlers: &Handlers,
+    operation: AclOperation,
+    group: &str,
+) -> Result<ClusterClient, Refused> {
+    let (rights, resource) = (handlers.rights(), (m::ResourceKind::Group, group));
+    // The coordinator checks a change again, and records it.
+    if operation == AclOperation::DescribeConfigs || !rights.may(operation, resource) {
+        let checked = rights.check(operation, resource);
+        checked.map_err(|refusal| (GROUP_AUTHORIZATION_FAILED, refusal.message))?;
+    }
+    check_upgraded(&handlers.shared).map_err(|message| (INVALID_REQUEST, message))?;
+    if group.is_empty() {
+        return Err((INVALID_REQUEST, "the group must have a name".to_owned()));
+    }
+    ClusterClient::for_kafka(&handlers.shared)
+        .on_behalf_of(&handlers.shared, handlers.origin.clone())
+        .map_err(|refusal| refused(handlers, refusal))
+}
+
+async fn definition(
+    handlers: &Handlers,
+    cluster: &ClusterClient,
+    group: &str,
+) -> Result<m::QueueDefinition, Refused> {
+    let (queue, pages_of) = (group.to_owned(), Vec::new());
+    let request = m::DescribeQueueRequest { queue, pages_of };
+    match cluster.ask_coordinator(Group, group, &request, Ok).await {
+        Ok(queue) => Ok(queue.definition),
+        Err(refusal) if refusal.code != ErrorCode::GroupNotFound => Err(refused(handlers, refusal)),
+        Err(_) => Ok(m::QueueDefinition::new(m::QueueKind::Reserved)),
+    }
+}
+
+pub(super) async fn describe(
+    handlers: &Handlers,
+    group: &str,
+) -> Result<Vec<DescribeConfigsResourceResult>, Refused> {
+    let cluster = cluster(handlers, AclOperation::DescribeConfigs, group)?;
+    let definition = definition(handlers, &cluster, group).await?;
+    let entries = definition.values().map(|(key, text)| {
+        let (name, (value, config_type)) = match SETTINGS.iter().find(|one| one.0 == key) {
+            Some((_, name, form)) => (*name, form.show(text)),
+            None => (key, (text.to_owned(), 2)),
+        };
+        let is_set = definition.settings.iter().any(|one| one.key == key);
+        let source = if is_set { OF_GROUP } else { DEFAULT };
+        let doc = format!("The queue's setting `{key}`.");
+        entry(name, value, source, config_type, &doc)
+    });
+    Ok(entries.collect())
+}
+
+/// The native changes for the names, operations and values of a request.
+pub(super) fn changes<'a>(
+    wanted: impl Iterator<Item = (&'a str, i8, Option<&'a str>)>,
+) -> Result<Vec<m::ConfigChange>, Refused> {
+    let mut changes: Vec<m::ConfigChange> = Vec::new();
+    for (name, operation, text) in wanted {
+        let of_kafka = SETTINGS.iter().find(|one| one.1 == name);
+        let key = of_kafka.map_or(name, |one| one.0).to_owned();
+        check_key(&key).map_err(|error| (INVALID_CONFIG, error.to_string()))?;
+        if changes.iter().any(|change| change.key == key) {
+            return Err((INVALID_REQUEST, format!("{name} is changed twice")));
+        }
+        let value = match (operation, text.map(str::trim), of_kafka) {
+            (DELETE, ..) => Ok(None),
+            (SET, Some(text), Some((.., form))) => form.read(text).map(Some),
+            (SET, Some(text), None) => Ok(Some(text.to_owned())),
+            _ => Err("set to a value, or deleted"),
+        };
+        let value = value.map_err(|form| (INVALID_CONFIG, format!("{name} must be {form}")))?;
+        changes.push(m::ConfigChange { key, value });
+    }
+    Ok(changes)
+}
+
+/// `replaces`: Kafka's other settings get their defaults. Highwater's own stay, as those of topics do.
+pub(super) async fn alter(
+    handlers: &Handlers,
+    group: &str,
+    changes: Result<Vec<m::ConfigChange>, Refused>,
+    replaces: bool,
+    validate_only: bool,
+) -> (i16, Option<String>) {
+    let altered = async {
+        let cluster = cluster(handlers, AclOperation::AlterConfigs, group)?;
+        let mut request = m::AlterQueueRequest::new(group, m::QueueAction::Reserve);
+        (request.settings, request.validate_only) = (changes?, validate_only);
+        if replaces {
+            // Only those that are set: a change of the dead letters needs further rights.
+            for m::ConfigEntry { key, .. } in definition(handlers, &cluster, group).await?.settings
+            {
+                if SETTINGS.iter().any(|one| one.0 == key) {
+                    let reset = m::ConfigChange { key, value: None };
+                    request.settings.insert(0, reset);
+                }
+            }
+        }
+        let altered = cluster.ask_coordinator(Group, group, &request, Ok).await;
+        altered.map_err(|refusal| refused(handlers, refusal))
+    };
+    match altered.await {
+        Ok(_) => (NONE, None),
+        Err((code, message)) => (code, Some(message)),
+    }
+}

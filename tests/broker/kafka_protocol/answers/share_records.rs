@@ -1,0 +1,249 @@
+//! Share sessions, and what acknowledgements do to records.
+
+use highwater_broker::EmbeddedBroker;
+use highwater_tests::embedded::start_cluster;
+use highwater_tests::waiting::retry;
+use k::consumer_group_heartbeat::TopicPartitions;
+use k::share_acknowledge::*;
+use k::share_fetch::{PartitionData, ShareFetchRequest};
+
+use super::super::{append, create};
+use super::share_groups::{get, set, start_at, starts};
+use super::*;
+
+const QUEUE: &str = "work";
+
+/// First and last offsets, with their types of acknowledgement.
+type Ranges<'a> = &'a [(i64, i64, &'a [i8])];
+
+fn acknowledge(topic_id: Uuid, epoch: i32, ranges: Ranges<'_>) -> ShareAcknowledgeRequest {
+    let batches = ranges.iter().map(|range| AcknowledgementBatch {
+        first_offset: range.0,
+        last_offset: range.1,
+        acknowledge_types: range.2.to_vec(),
+    });
+    let partitions = vec![AcknowledgePartition {
+        partition_index: 0,
+        acknowledgement_batches: batches.collect(),
+    }];
+    ShareAcknowledgeRequest {
+        group_id: Some(s(QUEUE)),
+        member_id: Some(s("m")),
+        share_session_epoch: epoch,
+        is_renew_ack: false,
+        topics: vec![AcknowledgeTopic {
+            topic_id,
+            partitions,
+        }],
+    }
+}
+
+fn acquire(topic_id: Uuid, epoch: i32, ranges: Ranges<'_>) -> ShareFetchRequest {
+    let same = acknowledge(topic_id, epoch, ranges);
+    new!(ShareFetchRequest {
+        group_id: same.group_id,
+        member_id: same.member_id,
+        share_session_epoch: epoch,
+        max_records: 6,
+        topics: same.topics
+    })
+}
+
+pub(super) fn sessions(t: &mut Table) {
+    let [(_, id), (_, no_id)] = t.topics();
+    let unheld: Ranges<'_> = &[(1 << 40, 1 << 40, &[1])];
+    let forgotten = vec![TopicPartitions {
+        topic_id: no_id,
+        partitions: vec![0],
+    }];
+    rows! { t, v;
+        .., start_at(QUEUE, TOPIC, 0, 0) => [];
+        .., acquire(id, 1, &[]) => [SHARE_SESSION_NOT_FOUND];
+        .., acknowledge(id, -1, &[]) => [SHARE_SESSION_NOT_FOUND];
+        .., acknowledge(id, 0, &[]) => [INVALID_SHARE_SESSION_EPOCH];
+        .., acquire(id, 0, unheld) => [INVALID_REQUEST];
+        .., with(acquire(id, 0, &[]), |r| r.group_id = None) => [INVALID_REQUEST];
+        .., with(acquire(id, 0, &[]), |r| r.member_id = Some("m".repeat(256))) => [INVALID_REQUEST];
+        .., with(acquire(id, 0, &[]), |r| r.topics[0].partitions[0].partition_index = -1) => [UNKNOWN], "partition_index: -1,";
+        .., acquire(no_id, 0, &[]) => [UNKNOWN_TOPIC_ID];
+        .., acquire(id, 2, &[]) => [INVALID_SHARE_SESSION_EPOCH];
+        .., acknowledge(id, -2, &[]) => [INVALID_SHARE_SESSION_EPOCH];
+        // The session remembers a partition until it is forgotten.
+        .., acquire(id, v.into(), &[]) => [UNKNOWN_TOPIC_ID];
+        .., with(acquire(id, (v + 2).into(), &[]), |r| r.forgotten_topics_data.clone_from(&forgotten)) => [];
+        .., acquire(id, (v + 4).into(), unheld) => [INVALID_RECORD_STATE], "acknowledge_error_code: 121";
+        .., acknowledge(id, (v + 6).into(), unheld) => [INVALID_RECORD_STATE];
+        .., acknowledge(no_id, (v + 8).into(), unheld) => [UNKNOWN_TOPIC_ID];
+        2.., acquire(id, -1, &[]) => [];
+        .., acquire(id, 11, &[]) => [SHARE_SESSION_NOT_FOUND];
+    }
+    for member in 0..=16 {
+        rows! { t, v;
+            .., with(acquire(id, 0, &[]), |r| (r.member_id, r.max_records) = (Some(member.to_string()), 0))
+                => [if member < 16 { NONE } else { SHARE_SESSION_LIMIT_REACHED }];
+        }
+    }
+}
+
+/// A member with its own connection.
+struct Member {
+    client: KafkaConnection,
+    id: Uuid,
+    name: &'static str,
+    epoch: i32,
+}
+
+impl Member {
+    fn new(broker: &EmbeddedBroker, id: Uuid, name: &'static str) -> Self {
+        Self {
+            client: KafkaConnection::open(broker.kafka_address()),
+            id,
+            name,
+            epoch: 0,
+        }
+    }
+
+    fn fetch(&mut self, ranges: Ranges<'_>, change: fn(&mut ShareFetchRequest)) -> PartitionData {
+        let mut request = acquire(self.id, self.epoch, ranges);
+        (request.member_id, request.max_wait_ms) = (Some(s(self.name)), 30_000);
+        self.epoch += 1;
+        let mut response = self.client.ask(&with(request, change), 2);
+        assert_eq!(response.error_code, NONE);
+        response.responses[0].partitions.remove(0)
+    }
+
+    /// Acknowledges, and waits for further ranges, with their delivery counts.
+    fn next(&mut self, ranges: Ranges<'_>) -> Vec<(i64, i64, i16)> {
+        let got = self.fetch(ranges, |_| {});
+        assert_eq!((got.error_code, got.acknowledge_error_code), (NONE, NONE));
+        assert!(!got.records.is_empty());
+        let ranges = got.acquired_records.iter();
+        Vec::from_iter(ranges.map(|one| (one.first_offset, one.last_offset, one.delivery_count)))
+    }
+
+    fn acknowledge(&mut self, ranges: Ranges<'_>) -> i16 {
+        let mut request = acknowledge(self.id, self.epoch, ranges);
+        request.member_id = Some(s(self.name));
+        self.epoch += 1;
+        self.client.ask(&request, 1).responses[0].partitions[0].error_code
+    }
+
+    fn start_and_lag(&mut self) -> (i64, i64) {
+        let described = self.client.ask(&starts(QUEUE, None), 1);
+        let partition = &described.groups[0].topics[0].partitions[0];
+        (partition.start_offset, partition.lag)
+    }
+}
+
+/// A queue of eight records, and a member that holds the first six.
+async fn at_work() -> (EmbeddedBroker, Member) {
+    let (broker, mut client, id) = with_topic().await;
+    append(&mut client, &produce(id, 13, -1, &batch(&["a"; 8])), 13);
+    let start = start_at(QUEUE, TOPIC, 0, 0);
+    with_coordinator(&mut client, |client| client.ask(&start, 0).error_code);
+    let mut member = Member::new(&broker, id, "ann");
+    assert_eq!(member.next(&[]), [(0, 5, 1)]);
+    (broker, member)
+}
+
+#[tokio::test]
+async fn malformed_acknowledgements_change_nothing() {
+    let (broker, mut ann) = at_work().await;
+    let mut bob = Member::new(&broker, ann.id, "bob");
+    assert_eq!(bob.next(&[]), [(6, 7, 1)]);
+    let cases: [(i64, i64, &[i8], i16); 13] = [
+        (1, 2, &[1], INVALID_REQUEST),
+        (0, 0, &[1], INVALID_REQUEST),
+        (3, 2, &[1], INVALID_REQUEST),
+        (i64::MIN, i64::MAX, &[1], INVALID_REQUEST),
+        (2, 2, &[], INVALID_REQUEST),
+        (2, 2, &[1, 1], INVALID_REQUEST),
+        (2, i64::MAX, &[1, 1], INVALID_REQUEST),
+        (2, 3, &[1, 5], INVALID_REQUEST),
+        (2, 2, &[-1], INVALID_REQUEST),
+        (2, 2, &[4], INVALID_REQUEST),
+        (5, 6, &[1], INVALID_RECORD_STATE),
+        (8, 8, &[0], INVALID_RECORD_STATE),
+        (2, i64::MAX, &[1], INVALID_RECORD_STATE),
+    ];
+    for (first, last, types, code) in cases {
+        let ranges: Ranges<'_> = &[(1, 1, &[1]), (first, last, types)];
+        assert_eq!(ann.acknowledge(ranges), code, "{ranges:?}");
+        let got = ann.fetch(ranges, |r| r.max_wait_ms = 0);
+        assert_eq!((got.error_code, got.acknowledge_error_code), (NONE, code));
+    }
+    assert_eq!(ann.next(&[(0, 5, &[2])]), [(0, 5, 2)]);
+    assert_eq!(bob.next(&[(6, 7, &[2])]), [(6, 7, 2)]);
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn each_type_of_acknowledgement_has_its_effect() {
+    let (broker, mut ann) = at_work().await;
+    assert_eq!(ann.start_and_lag(), (0, 8));
+    assert_eq!(ann.fetch(&[], |r| r.max_bytes = 0).acquired_records, []);
+    let renewed = ann.fetch(&[(0, 5, &[4])], |r| r.is_renew_ack = true);
+    assert_eq!(renewed, PartitionData::default());
+    let again = ann.next(&[(0, 5, &[1, 0, 2, 2, 3, 1])]);
+    assert_eq!(again, [(2, 3, 2), (6, 7, 1)]);
+    assert_eq!(ann.start_and_lag(), (2, 4));
+    assert_eq!(ann.acknowledge(&[(2, 3, &[1]), (6, 7, &[3])]), NONE);
+    assert_eq!(ann.acknowledge(&[(2, 3, &[1])]), INVALID_RECORD_STATE);
+    assert_eq!(ann.start_and_lag(), (8, 0));
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn records_are_released_with_their_session_or_connection() {
+    let (broker, mut ann) = at_work().await;
+    let [mut bob, mut cleo] = ["bob", "cleo"].map(|name| Member::new(&broker, ann.id, name));
+    ann.client.ask(&set(QUEUE, "lease", "1h"), 1);
+    // A forgotten partition keeps its leases.
+    let forgotten = ann.fetch(&[], |r| {
+        let (topic_id, partitions) = (r.topics[0].topic_id, vec![0]);
+        r.forgotten_topics_data = vec![TopicPartitions {
+            topic_id,
+            partitions,
+        }];
+    });
+    assert_eq!(forgotten.acquired_records, []);
+    ann.epoch = -1;
+    assert_eq!(ann.acknowledge(&[(0, 1, &[1])]), NONE);
+    assert_eq!(bob.next(&[]), [(2, 5, 2), (6, 7, 1)]);
+    drop(bob);
+    assert_eq!(cleo.next(&[]), [(2, 5, 3), (6, 7, 2)]);
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_broker_takes_settings_and_names_the_leader() {
+    let cluster = start_cluster(3, |_, _| {}).await.unwrap();
+    let mut clients = [0, 1, 2].map(|at| KafkaConnection::open(cluster.broker(at).kafka_address()));
+    let id = create(&mut clients[0]);
+    let (name, mut hints) = ("share.delivery.count.limit", 0);
+    for (client, limit) in clients.iter_mut().zip(["2", "3", "4"]) {
+        until("the coordinator is there", || {
+            client.ask(&set(QUEUE, name, limit), 1).responses[0].error_code == NONE
+        });
+        let read = client.ask(&get(QUEUE, name), 4).results.remove(0);
+        assert_eq!(read.configs[0].value.as_deref(), Some(limit));
+
+        let leader = retry("it knows the partition", || {
+            let topic = client.ask(&metadata(), 12).topics.remove(0);
+            topic.partitions.first().map(|one| one.leader_id).ok_or(())
+        });
+        let fetched = client.ask(&acquire(id, 0, &[]), 2);
+        let result = &fetched.responses[0].partitions[0];
+        if result.error_code == NOT_LEADER_OR_FOLLOWER {
+            hints += 1;
+            assert_eq!(result.current_leader.leader_id, leader);
+            assert_eq!(fetched.node_endpoints[0].node_id, leader);
+            let settled = client.ask(&acknowledge(id, 1, &[(0, 0, &[1])]), 2);
+            let result = &settled.responses[0].partitions[0];
+            assert_eq!(result.error_code, NOT_LEADER_OR_FOLLOWER);
+            assert_eq!(result.current_leader.leader_id, leader);
+        }
+    }
+    assert_eq!(hints, 2);
+    cluster.shutdown().await.unwrap();
+}
