@@ -1,4 +1,4 @@
-//! The admin HTTP endpoint: health, metrics, topics, consumer groups, transactions.
+//! The admin HTTP endpoint: health, metrics, topics, consumer groups, queues, transactions.
 //!
 //! It accesses the broker only through [`AdminBackend`], which answers from memory or moves
 //! blocking work to another thread. One table of routes ([`routes::ROUTES`]) defines the router,
@@ -15,6 +15,7 @@ mod error;
 mod groups;
 mod identities;
 mod inspection;
+mod queues;
 mod quotas;
 mod routes;
 mod server;
@@ -41,6 +42,7 @@ use highwater_protocol::messages::{
 use highwater_protocol::views::{GroupView, TransactionView};
 use serde::{Deserialize, Serialize};
 
+use crate::api::cluster_client::ClusterClient;
 use crate::auth::caller::Origin;
 
 pub(crate) use self::entrance::Visitor;
@@ -113,6 +115,9 @@ pub(crate) trait AdminBackend: Send + Sync + 'static {
         origin: Origin,
         request: SetReplicasRequest,
     ) -> BackendFuture<SetReplicasResponse>;
+
+    /// A client for changes that a caller asks of coordinators and leaders.
+    fn client_for(&self, origin: Origin) -> Result<ClusterClient, AdminError>;
 
     /// All consumer groups, by name.
     fn groups(&self) -> BackendFuture<GroupsView>;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use highwater_client::{NewTopic, ProducerRecord};
+use highwater_client::{NewQueue, NewTopic, ProducerRecord};
 use highwater_tests::waiting::until;
 use serde_json::json;
 
@@ -44,7 +44,7 @@ fn shape(address: &str) -> String {
     let numbered = segments.iter().enumerate();
     let kinds = numbered.map(|(at, segment)| match (segments[0], at) {
         ("", _) => "overview",
-        ("topics" | "groups" | "brokers" | "transactions", 1) => "one",
+        ("topics" | "groups" | "queues" | "brokers" | "transactions", 1) => "one",
         _ if segment.parse::<u64>().is_ok() => "n",
         _ => segment,
     });
@@ -58,6 +58,10 @@ pub(crate) fn every_page_is_valid_named_and_reachable(browser: &Browser) {
     let transaction = site.complete(producer.begin());
     let customer = ProducerRecord::new("customers", "Ada").key("c7");
     site.complete(transaction.send(customer));
+    let mail = NewQueue::new("mail").topic("orders").config("order", "key");
+    site.complete(site.client.admin().create_queue(mail));
+    let mut worker = site.complete(site.client.queue("mail").build());
+    let _job = site.complete(worker.next());
 
     browser.go(&site.url("/topics/orders/send"));
     audit::assert_faults_are_found(browser);
@@ -65,6 +69,7 @@ pub(crate) fn every_page_is_valid_named_and_reachable(browser: &Browser) {
         "/",
         "/topics/orders/browse?open=0/0",
         "/groups/billing",
+        "/queues/mail",
         "/transactions",
     ];
     let mut queue = VecDeque::from(starts.map(str::to_owned));
@@ -98,5 +103,5 @@ pub(crate) fn every_page_is_valid_named_and_reachable(browser: &Browser) {
     browser.go("about:blank");
     println!("    {} pages", seen.len());
     assert!(faults.is_empty(), "{faults:#?}");
-    assert!(seen.len() >= 25, "{seen:?}");
+    assert!(seen.len() >= 30, "{seen:?}");
 }

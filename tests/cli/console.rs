@@ -42,6 +42,7 @@ fn the_commands_that_the_console_shows_work() {
     run_shown("/create-topic?name=t&partitions=1&replicas=1&settings=retention.ms%3D1d");
     broker.feed("produce t", "a\nb\nc\n");
     broker.ok("group reset it's --topic t --to start");
+    broker.ok("queue create q --topic t");
     for action in [
         "/topics/t/add-partitions?to=2",
         "/topics/t/configure?key=retention.ms&value=2d",
@@ -49,6 +50,10 @@ fn the_commands_that_the_console_shows_work() {
         "/topics/t/trim?before=1&partitions=0",
         "/groups/it%27s/reset?to=-1&partitions=0",
         "/groups/it%27s/forget",
+        "/queues/q/pause",
+        "/queues/q/resume",
+        "/queues/q/redrive?republish=1&skip=1",
+        "/queues/q/delete",
         "/topics/t/delete",
         "/changes/balance",
         "/changes/cancel",

@@ -7,6 +7,7 @@ mod clients;
 mod disks;
 mod memory;
 mod placement;
+mod queues;
 mod security;
 mod storage;
 mod tier;

@@ -2,7 +2,7 @@
 
 mod callers;
 mod cluster;
-mod groups;
+pub(super) mod groups;
 mod transactions;
 
 use std::sync::atomic::Ordering;
@@ -101,12 +101,6 @@ impl Backend {
     /// For requests to the brokers of the cluster.
     fn client(&self) -> Result<ClusterClient, AdminError> {
         self.client.get().cloned().ok_or_else(not_yet)
-    }
-
-    /// For changes that a caller asks of coordinators and leaders.
-    fn client_for(&self, origin: Origin) -> Result<ClusterClient, AdminError> {
-        let shared = self.attached()?;
-        Ok(self.client()?.on_behalf_of(&shared, origin)?)
     }
 
     /// The broker's wall clock.
@@ -353,6 +347,11 @@ impl AdminBackend for Backend {
             check(set.error, set.message.clone())?;
             Ok(set)
         })
+    }
+
+    fn client_for(&self, origin: Origin) -> Result<ClusterClient, AdminError> {
+        let shared = self.attached()?;
+        Ok(self.client()?.on_behalf_of(&shared, origin)?)
     }
 
     fn groups(&self) -> BackendFuture<GroupsView> {

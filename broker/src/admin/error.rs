@@ -91,6 +91,8 @@ fn status(code: ErrorCode) -> StatusCode {
         | ErrorCode::TransactionNotFound => StatusCode::NOT_FOUND,
         ErrorCode::TopicAlreadyExists
         | ErrorCode::GroupNotEmpty
+        | ErrorCode::QueueExists
+        | ErrorCode::InconsistentGroupProtocol
         | ErrorCode::IdentityExists
         | ErrorCode::PreconditionFailed
         | ErrorCode::InvalidTransactionState
@@ -100,7 +102,7 @@ fn status(code: ErrorCode) -> StatusCode {
         }
         ErrorCode::NotAuthorized => StatusCode::FORBIDDEN,
         ErrorCode::Unsupported => StatusCode::NOT_IMPLEMENTED,
-        ErrorCode::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
+        ErrorCode::DiskFull | ErrorCode::QueueFull => StatusCode::INSUFFICIENT_STORAGE,
         ErrorCode::Busy
         | ErrorCode::ShuttingDown
         | ErrorCode::PartitionOffline

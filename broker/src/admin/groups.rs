@@ -84,7 +84,7 @@ fn topics(group: &GroupView) -> impl Iterator<Item = &str> {
 }
 
 /// The group in the path.
-fn name(path: NamePath) -> Result<String, AdminError> {
+pub(super) fn name(path: NamePath) -> Result<String, AdminError> {
     name_in(path, ErrorCode::InvalidGroupId)
 }
 

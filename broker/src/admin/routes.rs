@@ -11,13 +11,13 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodRouter, delete, get, post, put};
+use axum::routing::{MethodRouter, delete, get, patch, post, put};
 use axum::{Extension, Json, Router};
 use highwater_config::{AdminConfig, SecurityMode, Switch};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicName;
 use highwater_protocol::messages::AclOperation::{
-    Alter, Delete, Describe, DescribeConfigs, Read, Write,
+    Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write,
 };
 use highwater_protocol::messages::ResourceKind::{Group, Topic, TransactionalId};
 use highwater_protocol::messages::SetReplicasRequest;
@@ -30,7 +30,7 @@ use super::visit::{Need, admit};
 use super::words::{NamePath, name_in};
 use super::{
     AdminBackend, AdminError, NewTopic, Status, Visit, acls, groups, identities, inspection,
-    quotas, transactions,
+    queues, quotas, transactions,
 };
 use crate::access::CLUSTER;
 use crate::telemetry::metrics;
@@ -108,6 +108,12 @@ pub(super) const ROUTES: &[Route] = routes! {
     get "/v1/groups/{name}" => groups::one, needs Need::Named(Describe, Group);
     delete "/v1/groups/{name}" => groups::delete, needs Need::Named(Delete, Group);
     post "/v1/groups/{name}/reset" => groups::reset, needs Need::Named(Read, Group);
+    get "/v1/queues" => queues::list, needs Need::Login;
+    post "/v1/queues" => queues::create, needs Need::Login;
+    get "/v1/queues/{name}" => queues::one, needs Need::Named(Describe, Group);
+    patch "/v1/queues/{name}" => queues::change, needs Need::Named(AlterConfigs, Group);
+    delete "/v1/queues/{name}" => queues::delete, needs Need::Named(Delete, Group);
+    post "/v1/queues/{name}/reset" => queues::reset, needs Need::Named(Read, Group);
     get "/v1/transactions" => transactions::list, needs Need::Login;
     get "/v1/transactions/{id}" => transactions::one, needs Need::Named(Describe, TransactionalId);
     post "/v1/transactions/{id}/abort" => transactions::abort, needs Need::Named(Write, TransactionalId);

@@ -1,6 +1,7 @@
 //! DescribeLoad, DescribeSettings and DumpDiagnostics: what one broker reports about itself. All of it is in memory.
 
 pub(crate) mod load;
+pub(crate) mod queues;
 pub(crate) mod scrape;
 
 use highwater_config::{BrokerConfig, Kind, Origin, Origins, SETTINGS, Setting};

@@ -1,5 +1,7 @@
 //! Watches the groups that this broker coordinates, for its metrics: their rebalances, and how far they are behind.
 
+mod queues;
+
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
@@ -128,7 +130,8 @@ async fn look(shared: &Shared, client: &ClusterClient) -> GroupLags {
         return GroupLags::default();
     }
     let chosen = choose(shared);
-    let found = client.lags(&chosen.origins).await;
+    let (found, (queues, queues_left_out)) =
+        tokio::join!(client.lags(&chosen.origins), queues::look(shared, client));
     let image = client.image();
     let lags = chosen.groups.into_iter().zip(chosen.origins).zip(found);
     let lags = lags.filter_map(|((group, ((topic, partition), _)), lag)| {
@@ -143,6 +146,8 @@ async fn look(shared: &Shared, client: &ClusterClient) -> GroupLags {
         lags: lags.collect(),
         idle: chosen.idle,
         left_out: chosen.left_out,
+        queues,
+        queues_left_out,
     }
 }
 

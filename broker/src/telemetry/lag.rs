@@ -1,4 +1,4 @@
-//! How far consumer groups are behind. `tasks/group_watch.rs` measures it.
+//! How far consumer groups and queues are behind. `tasks/group_watch.rs` measures it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::{Offset, PartitionId, Timestamp, TopicName};
 use highwater_protocol::messages::{ListOffsetsPartitionResult, OffsetSpec};
-use highwater_protocol::views::lag_records;
+use highwater_protocol::views::{QueueCounts, lag_records};
 use highwater_replica::key::Key;
 
 /// Maximum number of partitions whose lag is in the metrics, and of those without a committed offset in a list of groups.
@@ -47,6 +47,22 @@ pub(crate) struct GroupLags {
     pub(crate) idle: Vec<(Arc<str>, Duration)>,
     /// Committed offsets beyond the maximum.
     pub(crate) left_out: u64,
+    /// The queues.
+    pub(crate) queues: Vec<QueueBacklog>,
+    /// Queues beyond the maximum.
+    pub(crate) queues_left_out: u64,
+}
+
+/// A queue, summed over its partitions.
+#[derive(Debug, Clone)]
+pub(crate) struct QueueBacklog {
+    pub(crate) name: String,
+    pub(crate) counts: QueueCounts,
+    pub(crate) workers: usize,
+    pub(crate) is_paused: bool,
+    pub(crate) partitions_full: usize,
+    /// The largest ratio of an unfinished record's age to `retention.ms`.
+    pub(crate) retention_used: f64,
 }
 
 /// How far a group is behind in a partition.

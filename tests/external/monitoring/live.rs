@@ -189,6 +189,8 @@ fn every_expression_has_a_value_and_real_faults_fire_their_alerts() {
     admin("topic create orders -p 3 -r 3 -c cleanup.policy=compact");
     admin("topic create strict -r 3 -c min.insync.replicas=3");
     admin("topic create single -p 3 -r 1");
+    admin("queue create mail --topic orders");
+    admin("queue pause mail");
     as_user(&user, "produce orders -K :", b"a:1\nb:2\nc:3\n").ok();
     let in_background = |line: &str| {
         let mut command = command(line);
@@ -228,7 +230,8 @@ fn every_expression_has_a_value_and_real_faults_fire_their_alerts() {
     let pki_text = pki.to_str().unwrap();
     run_args(&["security", "renew", "--dir", pki_text, "--lifetime", "10d"]).ok();
     admin("security reload");
-    prometheus.fires(&["certificate-expiring"]);
+    admin("queue resume mail");
+    prometheus.fires(&["certificate-expiring", "queue-abandoned"]);
     std::fs::write(pki.join("node-2/node.pem"), "").unwrap();
     as_user(&user, "security reload", b"");
     prometheus.fires(&["certificate-refused"]);

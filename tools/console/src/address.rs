@@ -12,6 +12,10 @@ pub(crate) fn group(name: &str) -> String {
     format!("/groups/{}", segment(name))
 }
 
+pub(crate) fn queue(name: &str) -> String {
+    format!("/queues/{}", segment(name))
+}
+
 pub(crate) fn broker(node: NodeId) -> String {
     format!("/brokers/{node}")
 }

@@ -28,6 +28,7 @@ pub(crate) enum Section {
     Overview,
     Topics,
     Groups,
+    Queues,
     Brokers,
     Changes,
     Transactions,
@@ -37,10 +38,11 @@ pub(crate) enum Section {
 }
 
 /// Each with its address, its name, and the key that follows `g`.
-const SECTIONS: [(Section, &str, &str, char); 8] = [
+const SECTIONS: [(Section, &str, &str, char); 9] = [
     (Section::Overview, "/", "Overview", 'o'),
     (Section::Topics, "/topics", "Topics", 't'),
     (Section::Groups, "/groups", "Groups", 'g'),
+    (Section::Queues, "/queues", "Queues", 'q'),
     (Section::Brokers, "/brokers", "Brokers", 'b'),
     (Section::Changes, "/changes", "Changes", 'c'),
     (Section::Transactions, "/transactions", "Transactions", 'x'),
@@ -338,9 +340,9 @@ pub(crate) fn prose(text: &str) -> Markup {
 
 /// A message of a broker as a sentence. A name at its start keeps its case.
 pub(crate) fn sentence(text: &str) -> String {
-    const OPENINGS: [&str; 12] = [
-        "a", "an", "the", "no", "topic", "group", "node", "broker", "there", "this", "cannot",
-        "too",
+    const OPENINGS: [&str; 13] = [
+        "a", "an", "the", "no", "topic", "group", "queue", "node", "broker", "there", "this",
+        "cannot", "too",
     ];
     let mut text = text.to_owned();
     let halves = text.split_once(' ');

@@ -11,6 +11,7 @@ mod load;
 pub(crate) mod login;
 mod overview;
 mod places;
+mod queues;
 mod settings;
 pub(crate) mod topic;
 mod topics;
@@ -27,6 +28,8 @@ pub(crate) const PAGES: &[Route] = &[
     route!(GET "/topics/{topic}/settings", Overview, topic::settings::page),
     route!(GET "/groups", Overview, groups::page),
     route!(GET "/groups/{group}", Overview, group::page),
+    route!(GET "/queues", Overview, queues::list),
+    route!(GET "/queues/{queue}", Overview, queues::one),
     route!(GET "/brokers", Overview, brokers::page),
     route!(GET "/brokers/{node}", Overview, broker::page),
     route!(GET "/changes", Overview, changes::page),
@@ -57,6 +60,10 @@ pub(crate) const ACTIONS: &[[Route; 2]] = actions! {
     "/groups/{group}/reset" => group::actions::reset,
     "/groups/{group}/forget" => group::actions::forget,
     "/groups/{group}/delete" => group::actions::delete,
+    "/queues/{queue}/pause" => queues::actions::pause,
+    "/queues/{queue}/resume" => queues::actions::resume,
+    "/queues/{queue}/redrive" => queues::actions::redrive,
+    "/queues/{queue}/delete" => queues::actions::delete,
     "/brokers/{node}/drain" => broker::actions::drain,
     "/brokers/{node}/undrain" => broker::actions::undrain,
     "/brokers/{node}/remove" => broker::actions::remove,

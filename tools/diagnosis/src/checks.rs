@@ -8,6 +8,7 @@ mod brokers;
 mod groups;
 mod machines;
 mod partitions;
+mod queues;
 mod security;
 mod storage;
 mod tier;
@@ -23,6 +24,7 @@ pub fn checks() -> impl Iterator<Item = &'static Check> {
         storage::CHECKS,
         machines::CHECKS,
         groups::CHECKS,
+        queues::CHECKS,
         security::CHECKS,
     ];
     lists.into_iter().flatten()

@@ -31,6 +31,8 @@ pub enum Subject {
     Partition(PartitionName),
     /// A consumer group.
     Group(String),
+    /// A queue.
+    Queue(String),
     /// A transactional id.
     Transaction(String),
 }
@@ -41,7 +43,9 @@ impl fmt::Display for Subject {
             Self::Cluster => f.write_str("cluster"),
             Self::Broker(node) => write!(f, "broker {node}"),
             Self::Partition(name) => name.fmt(f),
-            Self::Topic(name) | Self::Group(name) | Self::Transaction(name) => f.write_str(name),
+            Self::Topic(name) | Self::Group(name) | Self::Queue(name) | Self::Transaction(name) => {
+                f.write_str(name)
+            }
         }
     }
 }
@@ -54,6 +58,7 @@ impl Serialize for Subject {
             Self::Topic(name) => json!({ "kind": "topic", "name": name }),
             Self::Partition(name) => json!({ "kind": "partition", "name": name.to_string() }),
             Self::Group(name) => json!({ "kind": "group", "name": name }),
+            Self::Queue(name) => json!({ "kind": "queue", "name": name }),
             Self::Transaction(name) => json!({ "kind": "transaction", "name": name }),
         };
         object.serialize(serializer)

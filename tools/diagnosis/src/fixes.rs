@@ -41,9 +41,10 @@ pub(crate) fn fixes(code: &str, subjects: &[Subject], survey: &Survey) -> Vec<Fi
         "uneven-replicas" => ("To give all the highest number", case.level_replicas()),
         "single-rack" => ("To use a second rack", case.leave_racks()),
         "leader-skew" => ("To spread the leaders", case.spread_leaders()),
-        "group-abandoned" => ("If the group is no longer used", case.delete_groups()),
+        "group-abandoned" => ("If the group is no longer used", case.each("group delete")),
+        "queue-abandoned" => ("If the queue is no longer used", case.each("queue delete")),
         "group-overtaken" => ("To go on with the oldest record", case.reset_groups()),
-        "transaction-stuck" => ("To discard its records", case.abort_transactions()),
+        "transaction-stuck" => ("To discard its records", case.each("txn abort")),
         _ => return Vec::new(),
     };
     let commands = commands.into_iter();
@@ -183,9 +184,10 @@ impl Case<'_> {
         commands.map(str::to_owned).collect()
     }
 
-    fn delete_groups(&self) -> Vec<String> {
-        let delete = |group: &Subject| command("group delete", &[group.to_string()]);
-        self.subjects.iter().filter_map(delete).collect()
+    /// The same command for each subject.
+    fn each(&self, words: &str) -> Vec<String> {
+        let one = |subject: &Subject| command(words, &[subject.to_string()]);
+        self.subjects.iter().filter_map(one).collect()
     }
 
     /// Names only the overtaken partitions, because the others would be read again. A group with members cannot be reset.
@@ -211,11 +213,6 @@ impl Case<'_> {
             }
         }
         commands
-    }
-
-    fn abort_transactions(&self) -> Vec<String> {
-        let abort = |id: &Subject| command("txn abort", &[id.to_string()]);
-        self.subjects.iter().filter_map(abort).collect()
     }
 }
 

@@ -42,6 +42,6 @@ pub use lag::{Lag, Pace};
 pub use reading::Reading;
 pub use report::{Report, State, Unchecked, Verdict, verdict};
 pub use survey::{
-    Counts, Gap, Group, GroupScope, Groups, LoadScope, Part, Probe, Scope, Survey, Surveyor,
-    TierPartition, Tiers, Transactions,
+    Counts, Gap, Group, GroupScope, Groups, LoadScope, Part, Probe, Queues, Scope, Survey,
+    Surveyor, TierPartition, Tiers, Transactions,
 };

@@ -1,10 +1,11 @@
 //! The state of a cluster at one moment, as a client sees it.
 //!
 //! Every request has a deadline, and every part records its own failure, so that a dead broker or a missing right leaves
-//! the rest intact. The number of requests follows the number of brokers, not that of topics or groups.
+//! the rest intact. The number of requests follows the number of brokers, not that of topics or groups. Each queue adds one.
 
 mod addresses;
 mod groups;
+mod queues;
 pub(crate) mod tiers;
 mod transactions;
 
@@ -24,6 +25,7 @@ use serde::Serialize;
 
 pub use self::addresses::Probe;
 pub use self::groups::{Group, Groups};
+pub use self::queues::Queues;
 pub use self::tiers::{TierPartition, Tiers};
 pub use self::transactions::Transactions;
 use crate::condition::{Condition, IsrMins};
@@ -85,6 +87,8 @@ pub struct Scope {
     pub load: LoadScope,
     /// Consumer groups.
     pub groups: GroupScope,
+    /// Queues. `Lag` measures the first 100.
+    pub queues: GroupScope,
     /// Open transactions.
     pub transactions: bool,
     /// A connection attempt to every advertised address.
@@ -106,7 +110,7 @@ pub enum LoadScope {
     Replicas,
 }
 
-/// How much a survey says about consumer groups.
+/// How much a survey says about consumer groups, or about queues.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupScope {
     /// Nothing.
@@ -127,22 +131,24 @@ impl Scope {
         controller: false,
         load: LoadScope::None,
         groups: GroupScope::None,
+        queues: GroupScope::None,
         transactions: false,
         addresses: false,
         deadline: Duration::from_secs(2),
     };
 
     /// All that the brokers can tell at a cost that allows frequent surveys.
-    pub const OVERVIEW: Self = Self::whole(GroupScope::Lag, false);
+    pub const OVERVIEW: Self = Self::whole(GroupScope::Lag, GroupScope::Lag, false);
 
     /// All that the checks need.
-    pub const EVERYTHING: Self = Self::whole(GroupScope::All, true);
+    pub const EVERYTHING: Self = Self::whole(GroupScope::All, GroupScope::All, true);
 
-    const fn whole(groups: GroupScope, addresses: bool) -> Self {
+    const fn whole(groups: GroupScope, queues: GroupScope, addresses: bool) -> Self {
         Self {
             controller: true,
             load: LoadScope::Brokers,
             groups,
+            queues,
             transactions: true,
             addresses,
             deadline: Duration::from_secs(2),
@@ -171,6 +177,8 @@ pub struct Survey {
     pub loads: BTreeMap<NodeId, Part<Reading>>,
     /// Consumer groups.
     pub groups: Part<Groups>,
+    /// Queues.
+    pub queues: Part<Queues>,
     /// Open transactions.
     pub transactions: Part<Transactions>,
     /// The advertised addresses of the active brokers.
@@ -315,6 +323,15 @@ impl Survey {
         Duration::from_millis(millis.try_into().unwrap_or(0))
     }
 
+    fn note_inactive_brokers(&mut self) {
+        let brokers = self.brokers().unwrap_or_default();
+        let nodes: Vec<NodeId> = brokers.iter().map(|broker| broker.node_id).collect();
+        for node in nodes {
+            let inactive = || Err(Gap::Failed("the broker serves no clients".to_owned()));
+            self.loads.entry(node).or_insert_with(inactive);
+        }
+    }
+
     fn missing(at: Timestamp, gap: &Gap) -> Self {
         Self {
             at,
@@ -326,6 +343,7 @@ impl Survey {
             moves: Err(gap.into()),
             loads: BTreeMap::new(),
             groups: Err(gap.into()),
+            queues: Err(gap.into()),
             transactions: Err(gap.into()),
             addresses: Err(gap.into()),
             tiers: Err(gap.into()),
@@ -369,16 +387,18 @@ impl Surveyor {
         };
         let nodes: Vec<NodeId> = active.iter().map(|broker| broker.node_id).collect();
         let topics_and_groups = async {
-            let (topics, listed) = tokio::join!(
+            let (topics, listed, queues) = tokio::join!(
                 within(deadline, admin.list_all_topics()),
-                groups::list(admin, &nodes, scope)
+                groups::list(admin, &nodes, scope),
+                Queues::list(admin, &nodes, scope)
             );
             let known = topics.as_deref().unwrap_or_default();
-            let (isr_mins, groups) =
-                tokio::join!(within(deadline, IsrMins::ask(admin, known)), async {
-                    Ok(groups::locate(admin, listed?, &topics, scope).await)
-                });
-            (topics, isr_mins, groups)
+            let (isr_mins, groups, queues) = tokio::join!(
+                within(deadline, IsrMins::ask(admin, known)),
+                async { Ok(groups::locate(admin, listed?, &topics, scope).await) },
+                async { queues?.locate(admin, &topics, scope).await }
+            );
+            (topics, isr_mins, groups, queues)
         };
         let loads_and_addresses = async {
             let loads = self.loads(&nodes, scope).await;
@@ -399,7 +419,7 @@ impl Surveyor {
             if_asked(scope.transactions, transactions),
             if_asked(scope.load != LoadScope::None, tiers),
         );
-        let (topics, isr_mins, mut groups) = of_topics;
+        let (topics, isr_mins, mut groups, queues) = of_topics;
         if let (Ok(groups), Ok(mut paces)) = (&mut groups, self.paces.lock()) {
             paces.update(&mut groups.groups, Instant::now());
         }
@@ -413,17 +433,13 @@ impl Surveyor {
             moves,
             loads,
             groups,
+            queues,
             transactions,
             addresses,
             tiers,
         };
         if scope.load != LoadScope::None {
-            let brokers = survey.brokers().unwrap_or_default();
-            let nodes: Vec<NodeId> = brokers.iter().map(|broker| broker.node_id).collect();
-            for node in nodes {
-                let inactive = || Err(Gap::Failed("the broker serves no clients".to_owned()));
-                survey.loads.entry(node).or_insert_with(inactive);
-            }
+            survey.note_inactive_brokers();
         }
         survey
     }

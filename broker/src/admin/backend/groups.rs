@@ -20,7 +20,7 @@ use crate::api::cluster_client::ClusterClient;
 use crate::api::coordinated::PARTS_MAX;
 use crate::telemetry::lag::{self, Commit, LAGS_MAX, Lag};
 
-const KIND: CoordinatorKind = CoordinatorKind::Group;
+pub(crate) const KIND: CoordinatorKind = CoordinatorKind::Group;
 
 type Committed = BTreeMap<Key, m::CommittedOffset>;
 
@@ -186,7 +186,22 @@ pub(super) async fn reset(
     reset: &GroupReset,
 ) -> Result<ResetView, Refusal> {
     let selected = select(&client.image(), reset)?;
-    let committed = committed(client, name).await?;
+    let committed = committed(client, name).await?.into_iter();
+    let before = committed.map(|(key, at)| (key, at.offset)).collect();
+    let offsets = plan(client, reset, &selected, &before).await?;
+    if !reset.dry_run {
+        commit(client, name, &selected, &offsets).await?;
+    }
+    Ok(ResetView { offsets })
+}
+
+/// The new offset in each selected partition.
+pub(crate) async fn plan(
+    client: &ClusterClient,
+    reset: &GroupReset,
+    selected: &[(TopicPartition, Key)],
+    before: &BTreeMap<Key, Offset>,
+) -> Result<Vec<ResetOffset>, Refusal> {
     let time = match reset.to {
         ResetTo::Time(time) => OffsetSpec::At(Timestamp::from_millis(time)),
         ResetTo::Start | ResetTo::End | ResetTo::Offset(_) => OffsetSpec::Latest,
@@ -210,19 +225,19 @@ pub(super) async fn reset(
             ResetTo::Offset(offset) => Offset::new(offset.min(Offset::MAX.get())),
             ResetTo::Time(_) => time.offset.unwrap_or(end),
         };
-        let before = committed.get(key).map(|at| at.offset);
+        let before = before.get(key).copied();
         let plan = Reset::plan(at.clone(), Bounds { start, end }, before, to);
         let plan = plan.map_err(|error| refusal(ErrorCode::OffsetOutOfRange, error.to_string()))?;
         offsets.push(ResetOffset::new(&plan, !reset.dry_run));
     }
-    if !reset.dry_run {
-        commit(client, name, &selected, &offsets).await?;
-    }
-    Ok(ResetView { offsets })
+    Ok(offsets)
 }
 
 /// The partitions that a reset names.
-fn select(image: &ClusterImage, reset: &GroupReset) -> Result<Vec<(TopicPartition, Key)>, Refusal> {
+pub(crate) fn select(
+    image: &ClusterImage,
+    reset: &GroupReset,
+) -> Result<Vec<(TopicPartition, Key)>, Refusal> {
     let mut selected = Vec::new();
     // Names and numbers may be repeated, up to the size of a request.
     let names: BTreeSet<&str> = reset.topics.iter().map(String::as_str).collect();

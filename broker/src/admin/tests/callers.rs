@@ -5,7 +5,7 @@ use std::time::Instant;
 use highwater_config::{SecurityMode, Switch};
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::messages::AclOperation::{
-    self, All, Alter, Create, Delete, Describe, Read, Write,
+    self, All, Alter, AlterConfigs, Create, Delete, Describe, Read, Write,
 };
 use highwater_protocol::messages::ResourceKind::{self, Cluster, Group, Topic, TransactionalId};
 use highwater_protocol::messages::{
@@ -39,7 +39,7 @@ fn case(method: &str, path: &str) -> Option<(Needs, Value)> {
     let topic = name_of(Topic);
     let needs: Needs = match (method, path) {
         (_, "/healthz" | "/readyz" | "/openapi.json") => return None,
-        ("get", "/v1/topics" | "/v1/groups" | "/v1/transactions") => &[],
+        ("get", "/v1/topics" | "/v1/groups" | "/v1/queues" | "/v1/transactions") => &[],
         ("post", "/v1/topics") => return Some((&[(Create, Topic)], json!({"name": topic}))),
         ("get", "/v1/topics/{name}") => &[(Describe, Topic)],
         ("delete", "/v1/topics/{name}") => &[(Delete, Topic)],
@@ -47,8 +47,17 @@ fn case(method: &str, path: &str) -> Option<(Needs, Value)> {
             return Some((&[(Alter, Cluster)], json!({"replicas": 1})));
         }
         ("get", "/v1/groups/{name}") => &[(Describe, Group), (Describe, Topic)],
-        ("delete", "/v1/groups/{name}") => &[(Delete, Group)],
-        ("post", "/v1/groups/{name}/reset") => {
+        ("get", "/v1/queues/{name}") => &[(Describe, Group)],
+        ("post", "/v1/queues") => {
+            let settings = json!({"dead.letters": "none"});
+            let new = json!({"name": name_of(Group), "topics": [topic], "settings": settings});
+            return Some((&[(AlterConfigs, Group), (Read, Group), (Read, Topic)], new));
+        }
+        ("patch", "/v1/queues/{name}") => {
+            return Some((&[(AlterConfigs, Group)], json!({"is_paused": true})));
+        }
+        ("delete", "/v1/groups/{name}" | "/v1/queues/{name}") => &[(Delete, Group)],
+        ("post", "/v1/groups/{name}/reset" | "/v1/queues/{name}/reset") => {
             let reset = json!({"topics": [topic], "to": "start"});
             return Some((&[(Read, Group), (Read, Topic)], reset));
         }
@@ -135,7 +144,7 @@ async fn every_route_needs_a_valid_token_and_exactly_its_rule() {
     let mut permitted = Vec::new();
     for (number, route) in ROUTES.iter().enumerate() {
         let method = route.method;
-        let is_of_group = route.path.contains("groups");
+        let is_of_group = route.path.contains("groups") || route.path.contains("queues");
         let kind = if is_of_group { Group } else { Topic };
         let path = route.path.replace("{name}", name_of(kind));
         let path = path.replace("{id}", name_of(TransactionalId));
@@ -398,6 +407,7 @@ async fn the_controller_and_the_coordinator_record_the_caller_of_a_route() {
         ("post", "/v1/topics", json!({"name": "t"})),
         ("post", "/v1/groups/g/reset", reset),
         ("delete", "/v1/groups/g", Value::Null),
+        ("post", "/v1/queues", json!({"name": "q", "topics": ["t"]})),
         ("delete", "/v1/topics/t", Value::Null),
     ] {
         let deadline = Instant::now() + 6 * DEADLINE;
@@ -410,7 +420,7 @@ async fn the_controller_and_the_coordinator_record_the_caller_of_a_route() {
             assert!(Instant::now() < deadline, "{path}: {answer:?}");
         }
     }
-    for api in ["CreateTopics", "DeleteGroups", "DeleteTopics"] {
+    for api in ["CreateTopics", "DeleteGroups", "AlterQueue", "DeleteTopics"] {
         let line = || {
             let mut lines = (0..2).flat_map(|index| audit_of(cluster.broker(index)));
             lines.find(|line| line["api"] == api)
@@ -419,4 +429,66 @@ async fn the_controller_and_the_coordinator_record_the_caller_of_a_route() {
         assert_eq!(line().unwrap()["principal"], "admin.token");
     }
     cluster.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_queue_is_created_changed_and_deleted_with_the_rights_of_its_caller() {
+    let world = World::start(SecurityMode::On, |_| {}).await;
+    let local = local_token(&world.broker);
+    let ask = async |token: &str, method: &str, path: &str, body: &Value, status: u16| {
+        let answer = send(&world.broker, Some(token), method, path, body).await;
+        assert_eq!(answer.status, status, "{method} {path} {body}: {answer:?}");
+        answer.body.parse::<Value>().unwrap_or_default()
+    };
+    let (all, one, none) = ("/v1/queues", "/v1/queues/mail", &Value::Null);
+    let topics = [name_of(Topic)];
+    let new = json!({"name": "mail", "topics": topics, "settings": {"start": "latest"}});
+    openapi::conforms(&new, "NewQueue");
+    for (key, value, status) in [
+        ("settings", json!({"attempts": "0"}), 400),
+        ("topics", json!([]), 400),
+        ("topics", json!(["missing"]), 404),
+        ("name", json!(name_of(Group)), 409),
+    ] {
+        let mut bad = new.clone();
+        bad[key] = value;
+        ask(&local, "post", all, &bad, status).await;
+    }
+    ask(&local, "get", "/v1/topics/mail.dead", none, 404).await;
+    ask(&local, "post", all, &new, 201).await;
+    ask(&local, "post", all, &new, 409).await;
+    ask(&local, "get", "/v1/topics/mail.dead", none, 200).await;
+    let listed = ask(&local, "get", all, none, 200).await;
+    openapi::conforms(&listed, "Queues");
+    assert_eq!(listed["queues"][0]["name"], "mail");
+
+    add_bearer(&world, "owner", None).await;
+    assert_eq!(
+        ask("owner", "get", all, none, 200).await["queues"],
+        json!([])
+    );
+    world
+        .add(vec![Acl::allow("User:owner", All, Group, "mail")])
+        .await;
+    let seen = ask("owner", "get", one, none, 200).await.to_string();
+    assert!(!seen.contains("present"), "{seen}");
+    let redirect = json!({"settings": {"dead.letters": "elsewhere"}});
+    ask("owner", "patch", one, &redirect, 403).await;
+    let change = json!({"is_paused": true, "settings": {"start": null, "lease": "9s"}});
+    openapi::conforms(&change, "QueueChange");
+    ask("owner", "patch", one, &change, 204).await;
+
+    for dry_run in [true, false] {
+        let reset = json!({"topics": topics, "to": "start", "dry_run": dry_run});
+        let done = ask(&local, "post", "/v1/queues/mail/reset", &reset, 200).await;
+        openapi::conforms(&done, "ResetOffsets");
+        let queue = ask(&local, "get", one, none, 200).await;
+        openapi::conforms(&queue, "Queue");
+        assert_eq!(queue["ready"] == 0, dry_run, "{queue}");
+        assert_eq!(queue["is_paused"], true);
+        assert_eq!(queue["settings"][0]["value"], "earliest");
+        assert_eq!(queue["settings"][1]["value"], "9s");
+    }
+    ask("owner", "delete", one, none, 204).await;
+    ask("owner", "get", one, none, 404).await;
 }

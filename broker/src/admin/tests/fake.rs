@@ -28,6 +28,7 @@ use crate::admin::{
     HangingAbort, HangingView, LimitsView, LogView, NewTopic, PartitionView, ReadinessView,
     ResetTo, ResetView, Status, TopicSummary, TopicView, TransactionsView, Visit, Visitor,
 };
+use crate::api::cluster_client::ClusterClient;
 use crate::auth::caller::Origin;
 
 const NODE: NodeId = NodeId::new(1);
@@ -315,6 +316,10 @@ impl AdminBackend for FakeBackend {
             partitions: 2,
         };
         Box::pin(async move { Ok(set) })
+    }
+
+    fn client_for(&self, _: Origin) -> Result<ClusterClient, AdminError> {
+        Err(crate::admin::routes::not_ready())
     }
 
     fn groups(&self) -> BackendFuture<GroupsView> {

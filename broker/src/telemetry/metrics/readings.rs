@@ -10,7 +10,7 @@ use super::{Metrics, Scrape};
 
 /// Series with one of these as their first label name something that a client may not be allowed to see, and their
 /// number has no small bound.
-const NAMING_LABELS: [&str; 2] = ["topic=", "group="];
+const NAMING_LABELS: [&str; 3] = ["topic=", "group=", "queue="];
 
 /// The counters from which the history of the load is made.
 #[derive(Debug, Clone, Default)]

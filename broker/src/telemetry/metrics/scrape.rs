@@ -4,6 +4,7 @@ mod cluster;
 mod compaction;
 mod coordinators;
 mod groups;
+mod queues;
 mod tier;
 mod transactions;
 
@@ -22,7 +23,7 @@ use super::families::Families;
 /// The state of a broker at one moment.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Scrape {
-    /// Whether to leave out the offsets and sizes of partitions and all but the largest lags, which are most of the text.
+    /// Whether to leave out the offsets and sizes of partitions, the queues and all but the largest lags, which are most of the text.
     pub(crate) is_brief: bool,
     /// Number of topics.
     pub(crate) topics: u64,

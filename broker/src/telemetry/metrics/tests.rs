@@ -214,6 +214,7 @@ fn the_state_of_the_moment_is_rendered() {
                 }],
                 idle: vec![("billing".into(), Duration::from_millis(2500))],
                 left_out: 3,
+                ..GroupLags::default()
             }),
         },
         compaction: vec![CompactionScrape {

@@ -187,11 +187,13 @@ fn place(first: &Subject, count: usize) -> Option<(String, String)> {
         Subject::Transaction(_) => list("/transactions", "Transactions"),
         Subject::Broker(_) if count > 1 => list("/brokers", "Brokers"),
         Subject::Group(_) if count > 1 => list("/groups", "Groups"),
+        Subject::Queue(_) if count > 1 => list("/queues", "Queues"),
         Subject::Partition(_) if count > 1 => {
             list("/topics?troubled=1&internal=1", "Affected topics")
         }
         Subject::Broker(node) => (address::broker(*node), format!("Broker {node}")),
         Subject::Group(name) => (address::group(name), format!("Group {name}")),
+        Subject::Queue(name) => (address::queue(name), format!("Queue {name}")),
         Subject::Topic(name) => (partitions(name), format!("Topic {name}")),
         Subject::Partition(name) => (partitions(&name.topic), name.to_string()),
     })

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_broker::EmbeddedBroker;
-use highwater_client::{Client, NewTopic, Offset, PartitionId, PartitionName, ProducerRecord};
+use highwater_client::{
+    Client, NewQueue, NewTopic, Offset, PartitionId, PartitionName, ProducerRecord,
+};
 
 use super::reading::attributes;
 use super::{Browser, console_of, console_with, create, one_broker, options};
@@ -66,6 +68,8 @@ async fn an_empty_cluster_shows_how_to_send_the_first_record() {
     for missing in [
         "/topics/none/partitions",
         "/groups/none",
+        "/queues/none",
+        "/queues/none/pause",
         "/brokers/9",
         "/brokers/x",
         "/topics/%ff",
@@ -265,4 +269,36 @@ async fn a_tiered_topic_shows_what_is_in_the_store() {
     browser
         .sees_no("/topics/plain/partitions", "Tiered storage")
         .await;
+}
+
+#[tokio::test]
+async fn a_queue_is_shown_paused_redriven_and_deleted() {
+    let (broker, client) = one_broker().await;
+    let (admin, console) = (client.admin(), console_of([broker.address()]));
+    let browser = Browser::new(&console);
+    create(&client, NewTopic::new("orders")).await;
+    write(&client, "orders", 1).await;
+    create(&client, NewTopic::new("failed")).await;
+    let new = NewQueue::new(HOSTILE)
+        .topic("orders")
+        .config("dead.letters", "failed");
+    admin.create_queue(new).await.unwrap();
+    browser.sees("/queues", "no workers01000").await;
+    let at = |page: &str| address::queue(HOSTILE) + page;
+    let mut jobs = client.queue(HOSTILE).build().await.unwrap();
+    let job = jobs.next().await.unwrap().unwrap();
+    let page = browser.sees(&at(""), "Leased1").await;
+    assert!(page.text().contains("href=\"/topics/failed\""));
+    assert!(!page.text().contains("<img src=x"));
+    job.reject("no address").await.unwrap();
+    browser.sees(&at(""), "orders/01100001").await;
+    jobs.close().await;
+
+    browser.does(&at("/pause"), "no more records").await;
+    browser.sees("/queues", "paused").await;
+    browser.does(&at("/resume"), "records again").await;
+    browser.does(&at("/redrive"), "came to failed").await;
+    browser.sees("/queues", "no workers01000").await;
+    browser.confirms(&at("/delete"), "1 record", HOSTILE).await;
+    browser.sees("/queues", "No queues yet").await;
 }

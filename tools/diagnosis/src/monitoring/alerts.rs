@@ -10,6 +10,7 @@ use crate::checks::checks;
 
 /// Adds the subject to a summary, as far as the alert has labels for it.
 const SUBJECT: &str = "{{ with $labels.group }}, group {{ . }}{{ end }}\
+    {{ with $labels.queue }}, queue {{ . }}{{ end }}\
     {{ with $labels.topic }}, topic {{ . }}{{ end }}\
     {{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})";
 

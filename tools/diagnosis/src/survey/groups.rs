@@ -153,16 +153,7 @@ pub(super) async fn locate(
     }
     match topics {
         Ok(topics) => {
-            let leaders = Leaders {
-                admin,
-                topics,
-                silent: &all.missing,
-                ages_max: match scope.groups {
-                    GroupScope::All | GroupScope::Named(_) => THOROUGH_AGES_MAX,
-                    _ => AGES_MAX,
-                },
-                deadline: scope.deadline,
-            };
+            let leaders = Leaders::new(admin, topics, &all.missing, &scope.groups, scope.deadline);
             let mut room = leaders.ages_max;
             for groups in chosen.chunks_mut(MEASURED_MAX) {
                 find_committed(admin, groups, topics, &mut room, scope.deadline).await;
@@ -263,7 +254,7 @@ fn positions(
 
 /// A partition and its leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Led {
+pub(super) struct Led {
     leader: NodeId,
     topic: TopicId,
     partition: PartitionId,
@@ -272,17 +263,36 @@ struct Led {
 type Lookup = (Led, OffsetSpec);
 
 /// Looks offsets up.
-struct Leaders<'a> {
-    admin: &'a Admin,
+pub(super) struct Leaders<'a> {
+    pub(super) admin: &'a Admin,
     /// By name.
     topics: &'a [TopicDescription],
     /// Brokers that have let a deadline pass already.
     silent: &'a [(NodeId, Gap)],
-    ages_max: usize,
-    deadline: Duration,
+    pub(super) ages_max: usize,
+    pub(super) deadline: Duration,
 }
 
-impl Leaders<'_> {
+impl<'a> Leaders<'a> {
+    pub(super) fn new(
+        admin: &'a Admin,
+        topics: &'a [TopicDescription],
+        silent: &'a [(NodeId, Gap)],
+        scope: &GroupScope,
+        deadline: Duration,
+    ) -> Self {
+        Self {
+            admin,
+            topics,
+            silent,
+            ages_max: match scope {
+                GroupScope::All | GroupScope::Named(_) => THOROUGH_AGES_MAX,
+                _ => AGES_MAX,
+            },
+            deadline,
+        }
+    }
+
     /// Finds where the lag begins in partitions without a committed offset.
     async fn find_origins(&self, positions: &mut [&mut GroupPosition]) {
         let (mut asked, mut lookups) = (Vec::new(), Vec::new());
@@ -341,9 +351,13 @@ impl Leaders<'_> {
         }
     }
 
-    fn led(&self, name: &PartitionName) -> Option<Led> {
-        let place = self.topics.binary_search_by(|t| t.name.cmp(&name.topic));
-        let topic = &self.topics[place.ok()?];
+    pub(super) fn topic(&self, name: &str) -> Option<&TopicDescription> {
+        let place = self.topics.binary_search_by(|t| t.name.as_str().cmp(name));
+        Some(&self.topics[place.ok()?])
+    }
+
+    pub(super) fn led(&self, name: &PartitionName) -> Option<Led> {
+        let topic = self.topic(&name.topic)?;
         let partition = topic.partitions.get(name.partition.get() as usize)?;
         let leader = partition.leader?;
         let is_silent = self.silent.iter().any(|(node, _)| *node == leader);
@@ -355,7 +369,7 @@ impl Leaders<'_> {
     }
 
     /// The results of those look-ups that succeed.
-    async fn look_up(
+    pub(super) async fn look_up(
         &self,
         lookups: Vec<Lookup>,
     ) -> HashMap<Lookup, m::ListOffsetsPartitionResult> {

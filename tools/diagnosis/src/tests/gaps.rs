@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use highwater_client::{NewTopic, NodeId, Offset};
+use highwater_client::{NewQueue, NewTopic, NodeId, Offset};
 
 use super::{Patient, WITHIN, find, partition};
 use crate::{Gap, Groups, Report, Scope, State, Subject, Survey};
@@ -43,7 +43,17 @@ async fn a_response_that_is_missing_passes_no_check() {
         Patient::start(|config| config.coordinators.group_partitions = 1).await;
     patient.create(NewTopic::new("orders")).await;
     commit(&patient, &["billing".to_owned()], 0).await;
+    let mail = NewQueue::new("mail").topic("orders");
+    patient.client.admin().create_queue(mail).await.unwrap();
+    patient.write("orders", 1).await;
     let well = patient.is_well().await;
+
+    let of_queues = crate::checks().map(|check| check.code);
+    let of_queues = Vec::from_iter(of_queues.filter(|code| code.starts_with("queue-")));
+    let codes = unchecked(&well, |s| s.queues.as_mut().unwrap().views.clear());
+    assert_eq!(codes, of_queues);
+    let codes = unchecked(&well, |s| s.queues.as_mut().unwrap().retentions.clear());
+    assert_eq!(codes, ["queue-expiring"]);
 
     let of_groups = |change: fn(&mut Groups)| {
         unchecked(&well, |survey| change(survey.groups.as_mut().unwrap()))

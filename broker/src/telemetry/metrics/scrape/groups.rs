@@ -62,7 +62,14 @@ impl GroupScrape {
             lags,
             idle,
             left_out,
+            queues,
+            queues_left_out,
         } = &*self.lags;
+        if !is_brief {
+            super::queues::encode(queues, encoder)?;
+        }
+        let help = "Queues that are not in the metrics, because there are too many";
+        encoder.gauge("queues_left_out", help, *queues_left_out)?;
         let help = "Offsets that a group has not handled";
         let mut family = encoder.gauges("group_lag_records", help)?;
         for lag in shown(lags, is_brief, |lag| lag.lag.records) {

@@ -1,0 +1,231 @@
+//! Queues over HTTP. Changes go to the coordinator with their caller, and it checks the rights on topics.
+
+use std::collections::BTreeMap;
+
+use axum::http::StatusCode;
+use axum::response::IntoResponse;
+use axum::{Extension, Json};
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::group_record::TopicPartition;
+use highwater_protocol::ids::{Offset, Timestamp, TopicName};
+use highwater_protocol::messages::ResourceKind::{Group, Topic};
+use highwater_protocol::messages::{self as m, AclOperation, AlterQueueRequest, QueueAction};
+use highwater_protocol::metadata_version::QUEUES;
+use highwater_protocol::queue_settings::QueueStart;
+use highwater_protocol::views::ResetOffset;
+use highwater_replica::key::Key;
+use highwater_replica::refusal::Refusal;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::backend::groups::{KIND, plan, select};
+use super::groups::name;
+use super::routes::{AppState, Posted, Reply, shown};
+use super::words::NamePath;
+use super::{AdminError, GroupReset, NewTopic, ResetTo, ResetView, Visit};
+use crate::api::cluster_client::ClusterClient;
+use crate::api::inspection::queues::measure;
+
+/// Null stands for the default.
+type Settings = BTreeMap<String, Option<String>>;
+
+/// The body of `POST /v1/queues`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NewQueue {
+    name: String,
+    topics: Vec<String>,
+    #[serde(default)]
+    settings: Settings,
+}
+
+/// The body of `PATCH /v1/queues/{name}`.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct QueueChange {
+    settings: Settings,
+    is_paused: Option<bool>,
+}
+
+fn client(app: &AppState, visit: &Visit) -> Result<ClusterClient, AdminError> {
+    app.check_serving()?;
+    app.backend.client_for(visit.origin())
+}
+
+fn request(name: &str, action: QueueAction, settings: Settings) -> AlterQueueRequest {
+    let change = |(key, value)| m::ConfigChange { key, value };
+    AlterQueueRequest {
+        settings: settings.into_iter().map(change).collect(),
+        ..AlterQueueRequest::new(name, action)
+    }
+}
+
+fn invalid(message: impl std::fmt::Display) -> AdminError {
+    AdminError::of_broker(ErrorCode::InvalidRequest, shown(&message.to_string()))
+}
+
+fn check_topics(visit: &Visit, topics: &[String]) -> Result<(), AdminError> {
+    if topics.is_empty() {
+        return Err(invalid("`topics` is empty"));
+    }
+    let check = |name: &String| visit.check(AclOperation::Read, (Topic, name));
+    topics.iter().try_for_each(check)
+}
+
+async fn alter(
+    client: &ClusterClient,
+    request: &AlterQueueRequest,
+) -> Result<m::QueueDefinition, AdminError> {
+    let asking = client.ask_coordinator(KIND, &request.queue, request, Ok);
+    let altered = asking.await.map_err(|refusal| match refusal.code {
+        ErrorCode::InvalidConfig => AdminError::from(refusal).hint("see docs/QUEUES.md"),
+        _ => refusal.into(),
+    });
+    Ok(altered?.definition)
+}
+
+async fn state(client: &ClusterClient, name: &str) -> Result<m::DescribeQueueResponse, Refusal> {
+    let request = m::DescribeQueueRequest {
+        queue: name.to_owned(),
+        pages_of: Vec::new(),
+    };
+    client.ask_coordinator(KIND, name, &request, Ok).await
+}
+
+/// Adds the positions of a reset to a request.
+async fn place(
+    client: &ClusterClient,
+    reset: &GroupReset,
+    before: &BTreeMap<Key, Offset>,
+    request: &mut AlterQueueRequest,
+) -> Result<Vec<ResetOffset>, Refusal> {
+    let selected = select(&client.image(), reset)?;
+    let offsets = plan(client, reset, &selected, before).await?;
+    for ((_, (topic_id, partition)), offset) in selected.into_iter().zip(&offsets) {
+        request.positions.push(m::QueuePosition {
+            at: TopicPartition {
+                topic_id,
+                partition,
+            },
+            next: offset.committed_offset,
+            pages: Vec::new(),
+        });
+    }
+    Ok(offsets)
+}
+
+pub(super) async fn list(app: AppState, visit: Extension<Visit>) -> Reply {
+    let client = client(&app, &visit)?;
+    // A queue that moves between two responses is in both.
+    let (mut all, mut loading) = (BTreeMap::new(), 0);
+    // Before the upgrade, some brokers may not know the request.
+    if client.image().metadata_version() >= QUEUES {
+        let request = m::ListQueuesRequest {
+            with_reserved: false,
+        };
+        for broker in client.brokers() {
+            let answer = client.ask(broker, &request).await?;
+            loading += answer.loading;
+            all.extend(answer.queues.into_iter().map(|q| (q.queue, q.members)));
+        }
+    }
+    all.retain(|name, _| visit.may_see((Group, name)));
+    let entry = |(name, members)| json!({ "name": name, "members": members });
+    let queues: Vec<_> = all.into_iter().map(entry).collect();
+    Ok(Json(json!({ "queues": queues, "loading": loading })).into_response())
+}
+
+pub(super) async fn one(app: AppState, visit: Extension<Visit>, path: NamePath) -> Reply {
+    let (client, name) = (client(&app, &visit)?, name(path)?);
+    let mut queue = state(&client, &name).await?;
+    queue.topics.retain(|t| visit.may_see((Topic, t.as_str())));
+    let now = Timestamp::from_millis(visit.now_ms()?);
+    Ok(Json(measure(&client, &[(name, queue)], now).await.pop()).into_response())
+}
+
+pub(super) async fn create(app: AppState, visit: Extension<Visit>, new: Posted<NewQueue>) -> Reply {
+    let (client, mut new) = (client(&app, &visit)?, new?.0);
+    visit.check(AclOperation::AlterConfigs, (Group, &new.name))?;
+    visit.check(AclOperation::Read, (Group, &new.name))?;
+    check_topics(&visit, &new.topics)?;
+    let dead = new.settings.entry("dead.letters".to_owned()).or_default();
+    dead.get_or_insert_with(|| format!("{}.dead", new.name));
+    let mut request = request(&new.name, QueueAction::Create, new.settings);
+    let topics = new
+        .topics
+        .iter()
+        .map(|name| TopicName::new(name).map_err(invalid));
+    request.add_topics = topics.collect::<Result<_, _>>()?;
+    let mut start = GroupReset {
+        topics: new.topics,
+        partitions: Vec::new(),
+        to: ResetTo::Start,
+        dry_run: false,
+    };
+    // The coordinator's refusal of an unknown topic would be retried.
+    select(&client.image(), &start)?;
+    // A queue that would be refused must not leave a dead-letter topic.
+    request.validate_only = true;
+    let settings = alter(&client, &request).await?.parse().map_err(invalid)?;
+    request.validate_only = false;
+    // Without positions, the start would depend on when the first worker comes.
+    start.to = match settings.start {
+        QueueStart::Earliest => ResetTo::Start,
+        QueueStart::Latest => ResetTo::End,
+        QueueStart::Ago(ms) => ResetTo::Time(visit.now_ms()?.saturating_sub_unsigned(ms).max(0)),
+    };
+    place(&client, &start, &BTreeMap::new(), &mut request).await?;
+    if let Some(name) = settings.dead_letters
+        && client.image().topic(name.as_str()).is_none()
+    {
+        visit.check_that(|rights| rights.check_creation(name.as_str()))?;
+        let topic = NewTopic {
+            name: name.to_string(),
+            partitions: Some(1),
+            replicas: None,
+            configs: [("cleanup.policy".to_owned(), "delete".to_owned())].into(),
+            validate_only: false,
+        };
+        app.backend.create_topic(visit.origin(), topic).await?;
+    }
+    alter(&client, &request).await?;
+    Ok(StatusCode::CREATED.into_response())
+}
+
+pub(super) async fn change(
+    app: AppState,
+    visit: Extension<Visit>,
+    path: NamePath,
+    change: Posted<QueueChange>,
+) -> Reply {
+    let (client, change) = (client(&app, &visit)?, change?.0);
+    let mut request = request(&name(path)?, QueueAction::Change, change.settings);
+    request.is_paused = change.is_paused;
+    alter(&client, &request).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+pub(super) async fn reset(
+    app: AppState,
+    visit: Extension<Visit>,
+    path: NamePath,
+    reset: Posted<GroupReset>,
+) -> Reply {
+    let (client, name, reset) = (client(&app, &visit)?, name(path)?, reset?.0);
+    check_topics(&visit, &reset.topics)?;
+    let before = state(&client, &name).await?.partitions.into_iter();
+    let before = before
+        .map(|p| ((p.at.topic_id, p.at.partition), p.first_unfinished))
+        .collect();
+    let mut request = AlterQueueRequest::new(name, QueueAction::Change);
+    request.validate_only = reset.dry_run;
+    let offsets = place(&client, &reset, &before, &mut request).await?;
+    alter(&client, &request).await?;
+    Ok(Json(ResetView { offsets }).into_response())
+}
+
+pub(super) async fn delete(app: AppState, visit: Extension<Visit>, path: NamePath) -> Reply {
+    let request = AlterQueueRequest::new(name(path)?, QueueAction::Delete);
+    alter(&client(&app, &visit)?, &request).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}

@@ -1,0 +1,208 @@
+//! Queues.
+
+use std::time::Duration;
+
+use highwater_protocol::messages::QueueReport;
+use highwater_protocol::queue_settings::UNFINISHED_MAX;
+use highwater_protocol::views::{QueueCounts, QueueView};
+
+use crate::check::{Check, Judge, Seen, WARNING, alert, despite};
+use crate::finding::Subject;
+use crate::survey::{Gap, Part, Queues, Survey};
+use crate::text::{argument, count, listed, short_duration};
+
+/// A queue without workers whose oldest record has this age is abandoned.
+const ABANDONED: Duration = Duration::from_secs(5 * 60);
+
+const QUEUE: Check = Check {
+    command: Some("highwater queue list"),
+    see: Some("QUEUES.md#limits"),
+    ..WARNING
+};
+
+pub(super) const CHECKS: &[Check] = &[
+    Check {
+        code: "queue-dead-letters-failing",
+        title: "A queue cannot write its dead letters",
+        meaning: "Its dead records stay unfinished, and count against its limit.",
+        remedy: "If the dead-letter topic is missing, create it with `highwater topic create TOPIC`. Otherwise repair it, or name another one in the queue's setting `dead.letters`.",
+        see: Some("QUEUES.md#dead-letters"),
+        alert: alert(
+            "max by (job, queue) (highwater_queue_dead_letters_failing) > 0",
+            2,
+        ),
+        judge: Judge::Survey(|survey| {
+            queues(survey, |_, queue| {
+                let why = queue.counts.dead_letter_error.as_ref()?;
+                let letters = count(queue.counts.dead, "dead letter");
+                let topic = queue.setting("dead.letters")?;
+                Some(format!("cannot write {letters} to {topic}: {why}"))
+            })
+        }),
+        ..QUEUE
+    },
+    Check {
+        code: "queue-full",
+        title: "A queue is at its limit",
+        meaning: "A partition has as many unfinished records as the queue may keep. Later records are not delivered until some of these are done.",
+        remedy: "If records are blocked, make the workers finish or reject the first record of the key. If they are backing off, fix what fails, or lower `attempts`. If they are dead, repair the dead-letter topic. Delayed ones make room when they are due; spread new ones over more partitions. If the coordinator is short of memory, delete unused queues or give the brokers more.",
+        alert: alert(
+            "max by (job, queue) (highwater_queue_partitions_full) > 0",
+            5,
+        ),
+        judge: Judge::Survey(|survey| {
+            queues(survey, |all, queue| {
+                let cause = cause(all.full.get(&queue.name)?, queue.setting("delay")?);
+                let full = queue.partitions.iter().filter(|one| one.counts.is_full);
+                let full: Vec<_> = full
+                    .map(|one| format!("{}/{}", one.topic, one.partition))
+                    .collect();
+                Some(format!("is full in {}: {cause}", listed(full.iter())))
+            })
+        }),
+        ..QUEUE
+    },
+    Check {
+        code: "queue-abandoned",
+        title: "A queue has records and no workers",
+        meaning: "A queue that is not paused has ready records but no workers, and its oldest record is more than 5 minutes old.",
+        remedy: "Start a worker. If the records are meant to wait, run `highwater queue pause NAME`. Delete a queue that is no longer used.",
+        see: Some("QUEUES.md#failures"),
+        alert: alert(
+            "max by (job, queue) (highwater_queue_records{state=\"ready\"} > 0 and on (job, instance, queue) highwater_queue_workers + highwater_queue_paused == 0)",
+            10,
+        ),
+        judge: Judge::Survey(|survey| {
+            queues(survey, |_, queue| {
+                // Leases outlast a change of the coordinator, which forgets the members.
+                let is_served = !queue.members.is_empty() || queue.counts.leased > 0;
+                let (ready, age) = (queue.counts.ready, oldest(&queue.counts));
+                let (records, time) = (count(ready, "ready record"), short_duration(age));
+                (!is_served && !queue.is_paused && ready > 0 && age > ABANDONED)
+                    .then(|| format!("has no workers and {records}; the oldest is {time} old"))
+            })
+        }),
+        ..QUEUE
+    },
+    Check {
+        code: "queue-expiring",
+        title: "A queue's records are about to expire",
+        meaning: "A record that is not done has reached 80% of `retention.ms`. Retention does not wait for queues.",
+        remedy: "Gain time with `highwater topic config TOPIC set retention.ms=TIME`. Then add workers, resume the queue, or fix the record that keeps failing.",
+        alert: alert(
+            "max by (job, queue) (highwater_queue_retention_used_ratio) > 0.8",
+            1,
+        ),
+        judge: Judge::Survey(expiring),
+        ..QUEUE
+    },
+    Check {
+        code: "queue-overtaken",
+        title: "Records were deleted before a queue finished them",
+        meaning: "Retention or a trim has removed records that were not done. They count as expired, and get no dead letter.",
+        remedy: "Raise `retention.ms` or `retention.bytes`, and start enough workers. The finding ends when a worker continues with the oldest record.",
+        // Not `increase`: a reset of the queue can lower the count, which is no restart from 0.
+        alert: alert(
+            "max by (job, queue) (delta(highwater_queue_expired_total[15m])) > 0",
+            0,
+        ),
+        judge: Judge::Survey(|survey| {
+            queues(survey, |_, queue| {
+                let missed = queue.partitions.iter().filter_map(|one| {
+                    let (start, first) = (one.start_offset?, one.first_unfinished_offset?);
+                    (first < start).then(|| start.records_since(first))
+                });
+                let records = count(missed.reduce(u64::saturating_add)?, "record");
+                Some(format!("has missed up to {records}"))
+            })
+        }),
+        ..QUEUE
+    },
+];
+
+/// `judge` returns the rest of a sentence that begins with the queue.
+fn queues(survey: &Survey, judge: fn(&Queues, &QueueView) -> Option<String>) -> Part<Option<Seen>> {
+    let all = survey.queues.as_ref()?;
+    let cases = all.views.iter().filter_map(|(name, queue)| {
+        let evidence = format!("Queue {name} {}.", judge(all, queue)?);
+        let command = format!("highwater queue describe {}", argument(name));
+        Some(Seen::new(Subject::Queue(name.clone()), evidence).command(command))
+    });
+    despite(Seen::fold(cases), all.gap())
+}
+
+fn oldest(counts: &QueueCounts) -> Duration {
+    Duration::try_from_secs_f64(counts.oldest_seconds).unwrap_or_default()
+}
+
+/// Why a partition is full. Records that wait for a fixed delay take no room.
+fn cause(report: &QueueReport, delay: &str) -> String {
+    let waiting = match delay {
+        "header" => "are delayed or backing off",
+        _ => "are backing off",
+    };
+    let states = [
+        (report.ready, "wait for a worker"),
+        (report.leased, "are leased"),
+        (report.waiting, waiting),
+        (report.blocked, "are blocked by their key"),
+        (report.dead, "are dead"),
+    ];
+    let all: u64 = states.iter().map(|state| u64::from(state.0)).sum();
+    let (most, state) = states.into_iter().max().unwrap_or_default();
+    let memory = match all < u64::from(UNFINISHED_MAX) {
+        true => ", and its coordinator has no memory for more",
+        false => "",
+    };
+    format!("{most} of {all} unfinished records {state}{memory}")
+}
+
+fn expiring(survey: &Survey) -> Part<Option<Seen>> {
+    let seen = queues(survey, |all, queue| {
+        queue.partitions.iter().find_map(|one| {
+            let (topic, age) = (&one.topic, oldest(&one.counts));
+            let retention = all
+                .retentions
+                .get(topic)?
+                .filter(|time| age > *time / 5 * 4)?;
+            let [age, time] = [age, retention].map(short_duration);
+            Some(format!(
+                "has a record of age {age} in {topic}, which keeps records for {time}"
+            ))
+        })
+    })?;
+    let all = survey.queues.as_ref()?;
+    let mut partitions = all.views.values().flat_map(|queue| &queue.partitions);
+    let unknown =
+        partitions.find(|p| p.counts.backlog() > 0 && !all.retentions.contains_key(&p.topic));
+    let reason = unknown.map(|one| format!("the settings of topic {} cannot be read", one.topic));
+    despite(seen, reason.map(Gap::Failed))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cause_is_the_largest_state_and_below_the_limit_also_memory() {
+        for (waiting, dead, delay, end) in [
+            (99_000, 1000, "1h", "records are backing off"),
+            (99_000, 1000, "header", "delayed or backing off"),
+            (1000, 99_000, "none", "are dead"),
+            (32, 0, "none", "has no memory for more"),
+        ] {
+            let report = QueueReport {
+                ready: 0,
+                leased: 0,
+                waiting,
+                blocked: 0,
+                dead,
+                is_full: true,
+                dead_letter_error: None,
+                holders: Vec::new(),
+            };
+            let cause = cause(&report, delay);
+            assert!(cause.ends_with(end), "{cause}");
+        }
+    }
+}

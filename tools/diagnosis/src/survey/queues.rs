@@ -1,0 +1,166 @@
+//! Queues with their backlog. Each measured queue costs one request; the look-ups of all are sent together.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use highwater_client::moment::now;
+use highwater_client::{Admin, AdminError, NodeId, PartitionName, RequestError, TopicDescription};
+use highwater_protocol::ids::TopicName;
+use highwater_protocol::messages as m;
+use highwater_protocol::units::parse_duration;
+use highwater_protocol::views::{QueuePartitionView, QueueView};
+
+use super::groups::Leaders;
+use super::{Gap, GroupScope, Part, Scope, coordinators_gap, of_each, responses, within};
+use crate::text::count;
+
+/// Number of queues that are measured together, and by `GroupScope::Lag` at all.
+const MEASURED_MAX: usize = 100;
+
+/// The queues of a cluster.
+#[derive(Debug, Clone, Default)]
+pub struct Queues {
+    /// The coordinator of each queue that the client may describe.
+    pub names: BTreeMap<String, NodeId>,
+    /// Brokers that have not listed their queues.
+    silent: Vec<(NodeId, Gap)>,
+    /// Why some names are missing.
+    pub unlisted: Option<Gap>,
+    /// Those that the scope selects, if their coordinators have responded.
+    pub views: BTreeMap<String, QueueView>,
+    /// Of each queue at its limit, one full partition. Unlike a view, this counts no unread records.
+    pub(crate) full: BTreeMap<String, m::QueueReport>,
+    /// `retention.ms` of their topics, as far as the client may see it. `None`: records do not expire by age.
+    pub(crate) retentions: BTreeMap<String, Option<Duration>>,
+}
+
+impl Queues {
+    /// Why some queues cannot be judged.
+    pub(crate) fn gap(&self) -> Option<Gap> {
+        let measured = self.views.values().filter(|one| one.counts.is_measured);
+        let others = (self.names.len() - measured.count()) as u64;
+        let reason = format!("the backlog of {} was not measured", count(others, "queue"));
+        let unmeasured = (others > 0).then_some(Gap::Failed(reason));
+        self.unlisted.clone().or(unmeasured)
+    }
+
+    pub(super) async fn list(admin: &Admin, nodes: &[NodeId], scope: &Scope) -> Part<Self> {
+        if scope.queues == GroupScope::None {
+            return Err(Gap::NotAsked);
+        }
+        let request = &m::ListQueuesRequest {
+            with_reserved: false,
+        };
+        let asking = of_each(nodes, scope.deadline, |node| async move {
+            match admin.ask_broker(node, request).await {
+                Err(AdminError::Request(RequestError::NoCommonVersion { .. })) => Ok(None),
+                answer => answer.map(Some),
+            }
+        });
+        let (found, missing) = responses(asking.await)?;
+        let (mut all, mut loading) = (Self::default(), 0);
+        for (node, response) in found {
+            let Some(response) = response else { continue };
+            loading += response.loading;
+            let listed = response.queues.into_iter();
+            all.names.extend(listed.map(|one| (one.queue, node)));
+        }
+        all.unlisted = coordinators_gap(&missing, loading);
+        all.silent = missing;
+        Ok(all)
+    }
+
+    /// Measures the queues that the scope selects.
+    pub(super) async fn locate(
+        mut self,
+        admin: &Admin,
+        topics: &Part<Vec<TopicDescription>>,
+        scope: &Scope,
+    ) -> Part<Self> {
+        let (silent, deadline) = (self.silent.clone(), scope.deadline);
+        let mut chosen: Vec<String> = self.names.keys().cloned().collect();
+        match &scope.queues {
+            GroupScope::None | GroupScope::Names => chosen.clear(),
+            GroupScope::Lag => chosen.truncate(MEASURED_MAX),
+            GroupScope::All => {}
+            GroupScope::Named(names) => chosen.retain(|name| names.contains(name)),
+        }
+        for names in chosen.chunks(MEASURED_MAX) {
+            let leaders = Leaders::new(admin, topics.as_ref()?, &silent, &scope.queues, deadline);
+            self.measure(names, &leaders).await;
+        }
+        // The check of retention reports the topics that are missing.
+        drop(within(deadline, self.find_retentions(admin)).await);
+        Ok(self)
+    }
+
+    async fn measure(&mut self, names: &[String], leaders: &Leaders<'_>) {
+        let mut asking = Vec::new();
+        for name in names {
+            let node = self.names[name];
+            let request = m::DescribeQueueRequest {
+                queue: name.clone(),
+                pages_of: Vec::new(),
+            };
+            let ask = async move { leaders.admin.ask_broker(node, &request).await };
+            asking.push(within(leaders.deadline, ask));
+        }
+        let (answers, now) = (join_all(asking).await, now());
+        let size = |name: &TopicName| {
+            let topic = leaders.topic(name.as_str())?;
+            Some((topic.topic_id, topic.partitions.len()))
+        };
+        let look_ups = |one: &QueuePartitionView| {
+            let at = leaders.led(&PartitionName::new(&one.topic, one.partition))?;
+            Some(one.look_ups().map(|spec| (at, spec)))
+        };
+        let (mut described, mut wanted) = (Vec::new(), Vec::new());
+        for (name, queue) in names.iter().zip(answers) {
+            let Ok(queue) = queue else { continue };
+            let partitions = QueuePartitionView::all(&queue, size, now);
+            wanted.extend(partitions.iter().filter_map(look_ups));
+            wanted.truncate(leaders.ages_max);
+            described.push((name, queue, partitions));
+        }
+        let found = leaders.look_up(wanted.concat()).await;
+        for (name, queue, mut partitions) in described {
+            for one in &mut partitions {
+                // With a result missing, the partition stays unmeasured.
+                let own = look_ups(one).into_iter().flatten().filter_map(|lookup| {
+                    let at = found.get(&lookup)?;
+                    let age = at.age_ms.map(Duration::from_millis);
+                    Some((at.offset, at.timestamp, age))
+                });
+                one.measure(&own.collect::<Vec<_>>(), now);
+            }
+            let view = QueueView::new(name, Some(self.names[name]), &queue, partitions);
+            self.views.insert(name.clone(), view);
+            let full = queue.partitions.into_iter().find(|one| one.report.is_full);
+            self.full.extend(full.map(|one| (name.clone(), one.report)));
+        }
+    }
+
+    async fn find_retentions(&mut self, admin: &Admin) -> Result<(), AdminError> {
+        let mut names = BTreeSet::new();
+        for queue in self.views.values() {
+            names.extend(queue.topics.iter().map(TopicName::to_string));
+        }
+        let keys = ["retention.ms", "cleanup.policy"];
+        for names in Vec::from_iter(names).chunks(MEASURED_MAX) {
+            let request = m::DescribeConfigsRequest {
+                topics: names.to_vec(),
+                keys: Some(keys.map(str::to_owned).into()),
+            };
+            for topic in admin.ask_any_broker(&request).await?.topics {
+                let setting = |key: &str| topic.configs.iter().find(|one| one.key == key);
+                if let [Some(time), Some(policy)] = keys.map(setting) {
+                    let time = parse_duration(&time.value).ok();
+                    let time = time.filter(|_| policy.value.contains("delete"));
+                    self.retentions.insert(topic.name, time);
+                }
+            }
+        }
+        Ok(())
+    }
+}
