@@ -27,6 +27,7 @@ mod offline;
 mod output;
 mod produce;
 mod profiles;
+mod queues;
 mod quotas;
 mod releases;
 mod replication;

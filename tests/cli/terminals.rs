@@ -23,12 +23,15 @@ const NAME: &str = "a\x1b[2J\u{9b}2J\u{202e}\r\nforged";
 const USER: &str = "u\u{202e}forged";
 
 /// Commands whose output has `NAME` or `USER`.
-const LISTINGS: [&str; 15] = [
+const LISTINGS: [&str; 18] = [
     "group list",
     "group describe NAME",
     "group describe NAME --members",
     "group forget NAME --topic t --dry-run",
     "group delete xNAME --if-exists",
+    "queue list",
+    "queue describe qNAME",
+    "queue resume qNAME",
     "txn list",
     "txn describe NAME",
     "user list",
@@ -95,6 +98,7 @@ impl Hostile {
             "topic create t -p 1",
             "produce t --transaction NAME",
             "consume t -e -g NAME",
+            "queue create qNAME --topic t -c dead.letters=none",
             "user create USER --no-password",
             "token create USER --for USER -o json",
             "acl allow USER read --group NAME",

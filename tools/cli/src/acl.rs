@@ -18,6 +18,7 @@ A name that ends with * is a prefix.
 Examples:
   highwater acl allow alice write --topic orders
   highwater acl allow Group:billing read --topic 'orders.*' --group 'billing.*'
+  highwater acl allow ops read,alter-configs --group mail    # create and change this queue
   highwater acl deny '*' all --topic 'secret.*'
   highwater acl list --topic orders.eu --covering
   highwater acl delete alice")]
@@ -86,7 +87,7 @@ struct Resources {
     /// A topic, a prefix such as 'orders.*', or '*'; can be repeated
     #[arg(long, value_name = "NAME")]
     topic: Vec<String>,
-    /// A consumer group, in the same way
+    /// A consumer group or a queue, in the same way
     #[arg(long, value_name = "NAME")]
     group: Vec<String>,
     /// A transactional id, in the same way

@@ -1,4 +1,4 @@
-//! `highwater apply`: makes the topics, users, ACLs and quotas of a cluster match a file.
+//! `highwater apply`: makes the topics, queues, users, ACLs and quotas of a cluster match a file.
 //!
 //! [`file`] reads the declared [`state`], and [`cluster`] the present one. [`plan`] compares them without I/O, and [`change`]
 //! describes, validates and makes each change. [`export`] writes a state as a file.
@@ -10,6 +10,7 @@ mod export;
 mod fields;
 mod file;
 mod plan;
+mod queues;
 mod state;
 
 use std::io::IsTerminal as _;
@@ -38,6 +39,11 @@ The file:
   replicas = 3
   settings.retention.ms = \"3d\"
 
+  [[queue]]
+  name = \"mail\"
+  topics = [\"orders\"]
+  settings.attempts = 8
+
   [[user]]
   name = \"shop\"
   password.file = \"shop.password\"
@@ -57,18 +63,21 @@ Examples:
   highwater apply cluster.toml
   highwater apply cluster.toml --prune         # also remove what the file does not declare")]
 pub(crate) struct ApplyArgs {
-    /// A TOML file with topics, users, ACLs and quotas, of at most 32 MiB; `-` is standard input
+    /// A TOML file with topics, queues, users, ACLs and quotas, of at most 32 MiB; `-` is standard input
     #[arg(required_unless_present = "export")]
     file: Option<PathBuf>,
     /// Print the plan and change nothing; exit with status 2 if the cluster differs from the file
     #[arg(long)]
     dry_run: bool,
-    /// Remove undeclared entries of the kinds that occur in the file, and reset undeclared settings of its topics
+    /// Remove undeclared entries of the kinds that occur in the file, and reset undeclared settings of its topics and queues
     #[arg(long)]
     prune: bool,
     /// Let --prune delete topics with their records, without a question
     #[arg(long, requires = "prune")]
     delete_topics: bool,
+    /// Let --prune delete queues and remove topics from them, without a question
+    #[arg(long, requires = "prune")]
+    delete_queues: bool,
     /// Print the present state of the cluster as such a file
     #[arg(long, conflicts_with_all = ["file", "dry_run", "prune", "output"])]
     export: bool,
@@ -84,12 +93,11 @@ pub(crate) async fn run(args: &ApplyArgs) -> Outcome {
         return apply(args, path).await;
     }
     let admin = connect(&args.connect).await?.admin();
-    let state = cluster::everything(&admin).await?;
+    let mut state = cluster::everything(&admin).await?;
+    let (queues, is_complete) = queues::of_cluster(&admin, &queues::Queues::new()).await?;
+    state.queues = Some(queues);
     output::print(export::to_toml(&state))?;
-    match state.users {
-        Some(_) => Ok(Exit::Ok),
-        None => Ok(Exit::Findings),
-    }
+    Ok(Exit::ok_or_findings(state.users.is_some() && is_complete))
 }
 
 async fn apply(args: &ApplyArgs, path: &Path) -> Outcome {
@@ -111,7 +119,7 @@ async fn apply(args: &ApplyArgs, path: &Path) -> Outcome {
     }
     let applies = !args.dry_run && !plan.changes.is_empty();
     if applies {
-        confirm_deletions(&plan, args.delete_topics)?;
+        confirm_deletions(&plan, args)?;
         execute(&admin, &plan.changes, args).await?;
     }
     let changes = output::count(plan.changes.len() as u64, "change");
@@ -142,22 +150,36 @@ fn refuse(problems: Vec<Failure>, json: bool) -> Failure {
 }
 
 /// Unlike other confirmations, this one is not implied in a script: a file can lose a topic by a bad merge.
-fn confirm_deletions(plan: &Plan, is_confirmed: bool) -> Result<(), Failure> {
-    let names = plan.changes.iter().filter_map(|change| match change {
-        Change::DeleteTopic(name) => Some(name.as_str()),
-        _ => None,
-    });
-    let names = names.collect::<Vec<_>>().join(", ");
-    if names.is_empty() || is_confirmed {
-        return Ok(());
+fn confirm_deletions(plan: &Plan, args: &ApplyArgs) -> Result<(), Failure> {
+    let (mut topics, mut queues) = (Vec::new(), Vec::new());
+    for change in &plan.changes {
+        match change {
+            Change::DeleteTopic(name) => topics.push(name.clone()),
+            Change::DeleteQueue(name) => queues.push(format!("queue {name}")),
+            Change::SetQueue(name, edit) => {
+                let removed = edit.removed.iter();
+                queues.extend(removed.map(|topic| format!("{topic} from queue {name}")));
+            }
+            _ => {}
+        }
     }
-    let hint = "declare the topics in the file, or confirm with --delete-topics";
-    if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
-        let message = format!("--prune would delete {names} with all records; nothing was changed");
-        return Err(Failure::new(Exit::Error, "not_confirmed", message).hint(hint));
+    for (kind, names, loss, is_confirmed) in [
+        ("topics", topics.join(", "), "records", args.delete_topics),
+        ("queues", queues.join(", "), "progress", args.delete_queues),
+    ] {
+        if names.is_empty() || is_confirmed {
+            continue;
+        }
+        let hint = format!("declare the {kind} in the file, or confirm with --delete-{kind}");
+        if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+            let message =
+                format!("--prune would delete {names} with all {loss}; nothing was changed");
+            return Err(Failure::new(Exit::Error, "not_confirmed", message).hint(hint));
+        }
+        let question = format!("Delete {names} and all {loss} permanently?");
+        confirm(&question, false).map_err(|failure| failure.hint(hint))?;
     }
-    let question = format!("Delete {names} and all records permanently?");
-    confirm(&question, false).map_err(|failure| failure.hint(hint))
+    Ok(())
 }
 
 /// Stops at the first failure, because later changes may rely on earlier ones.

@@ -27,6 +27,7 @@ use crate::node::NodeArgs;
 use crate::partition::PartitionArgs;
 use crate::produce::ProduceArgs;
 use crate::profile::ProfileArgs;
+use crate::queue::QueueArgs;
 use crate::quorum::QuorumArgs;
 use crate::quota::QuotaArgs;
 use crate::security::SecurityArgs;
@@ -90,10 +91,12 @@ pub(crate) enum Verb {
     Backup(BackupArgs),
     /// Show, check and repair tiered storage; recover a cluster from it
     Tier(TierArgs),
-    /// Make topics, users, ACLs and quotas match a file
+    /// Make topics, queues, users, ACLs and quotas match a file
     Apply(ApplyArgs),
     /// Show consumer groups, set and delete their offsets
     Group(GroupArgs),
+    /// Share records among workers, with retries and dead letters
+    Queue(QueueArgs),
     /// Show transactions, and abort them
     Txn(TxnArgs),
     /// Create, list, change and delete users
@@ -159,6 +162,7 @@ impl Verb {
             Self::Tier(args) => args.output.json(),
             Self::Apply(args) => args.output.json(),
             Self::Group(args) => args.output.json(),
+            Self::Queue(args) => args.output.json(),
             Self::Txn(args) => args.output.json(),
             Self::User(args) => args.output.json(),
             Self::Token(args) => args.output.json(),

@@ -4,7 +4,7 @@ mod delete;
 mod describe;
 mod forget;
 mod list;
-mod reset;
+pub(crate) mod reset;
 
 use std::collections::BTreeSet;
 
@@ -95,7 +95,7 @@ const fn engine_name(engine: GroupEngine) -> &'static str {
     }
 }
 
-fn is_unknown(error: &AdminError) -> bool {
+pub(crate) fn is_unknown(error: &AdminError) -> bool {
     error.broker_code() == Some(ErrorCode::GroupNotFound)
 }
 
@@ -109,7 +109,7 @@ fn has_members(name: &str, members: usize) -> Failure {
 
 /// Which partitions of a group's topics a verb changes.
 #[derive(Debug, Args)]
-struct SelectedPartitions {
+pub(crate) struct SelectedPartitions {
     /// The topic; can be repeated, or separated by commas
     #[arg(
         long = "topic",
@@ -117,7 +117,7 @@ struct SelectedPartitions {
         required = true,
         value_delimiter = ','
     )]
-    topics: Vec<String>,
+    pub(crate) topics: Vec<String>,
     /// Only these partitions of each topic; can be repeated, or separated by commas
     #[arg(
         short = 'p',
@@ -125,11 +125,11 @@ struct SelectedPartitions {
         value_name = "N",
         value_delimiter = ','
     )]
-    partitions: Vec<PartitionId>,
+    pub(crate) partitions: Vec<PartitionId>,
 }
 
 impl SelectedPartitions {
-    async fn find(&self, session: &Session) -> Result<BTreeSet<PartitionName>, Failure> {
+    pub(crate) async fn find(&self, session: &Session) -> Result<BTreeSet<PartitionName>, Failure> {
         let admin = session.admin();
         let mut selected = BTreeSet::new();
         for topic in &self.topics {

@@ -40,6 +40,7 @@ mod partition;
 mod produce;
 mod profile;
 mod progress;
+mod queue;
 mod quorum;
 mod quota;
 mod replicas;
@@ -128,6 +129,7 @@ fn run(verb: Verb) -> Outcome {
         Verb::Tier(args) => block_on(Box::pin(tier::run(&args))),
         Verb::Apply(args) => block_on(Box::pin(apply::run(&args))),
         Verb::Group(args) => block_on(Box::pin(group::run(&args))),
+        Verb::Queue(args) => block_on(Box::pin(queue::run(&args))),
         Verb::Txn(args) => block_on(Box::pin(txn::run(&args))),
         Verb::User(args) => block_on(Box::pin(user::run(&args))),
         Verb::Token(args) => block_on(Box::pin(token::run(&args))),

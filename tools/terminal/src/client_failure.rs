@@ -5,7 +5,8 @@ use std::io::ErrorKind;
 
 use highwater_client::address::instead_of_kafka;
 use highwater_client::{
-    AdminError, ConnectError, ConsumeError, ReadError, RequestError, SendError, TransactionError,
+    AdminError, ConnectError, ConsumeError, QueueError, ReadError, RequestError, SendError,
+    TransactionError,
 };
 use highwater_protocol::error_code::ErrorCode;
 use highwater_security::pki::PkiError;
@@ -144,6 +145,17 @@ impl From<ConsumeError> for Failure {
     }
 }
 
+impl From<QueueError> for Failure {
+    fn from(error: QueueError) -> Self {
+        let (code, text) = (error.code(), error.to_string());
+        let failure = match error {
+            QueueError::Request { source, .. } => Self::from(source).message(text),
+            _ => Self::error(text),
+        };
+        failure.code(code)
+    }
+}
+
 impl From<SendError> for Failure {
     fn from(error: SendError) -> Self {
         let (code, broker_code) = (error.code(), error.broker_code());
@@ -228,6 +240,7 @@ fn of_client(cause: &(dyn std::error::Error + 'static)) -> Option<Failure> {
         .or_else(|| known::<SendError>(cause))
         .or_else(|| known::<ReadError>(cause))
         .or_else(|| known::<ConsumeError>(cause))
+        .or_else(|| known::<QueueError>(cause))
         .or_else(|| known::<RequestError>(cause))
 }
 

@@ -36,6 +36,11 @@ impl Session {
         })
     }
 
+    /// The client.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
     /// The administration interface.
     pub fn admin(&self) -> Admin {
         self.client.admin()

@@ -3,6 +3,7 @@
 use highwater_client::{Acl, Admin, AdminError, NewTopic, Quota, Secret, UserChange};
 use serde::Serialize;
 
+use super::queues::QueueEdit;
 use super::state::{Topic, quota_name, quota_value};
 use crate::exit::Failure;
 
@@ -19,6 +20,8 @@ pub(super) enum Change {
     SetReplicas { topic: String, from: u16, to: u16 },
     Configure(String, Vec<Setting>),
     DeleteTopic(String),
+    SetQueue(String, QueueEdit),
+    DeleteQueue(String),
     CreateUser(String, UserEdit),
     AlterUser(String, UserEdit),
     DeleteUser(String),
@@ -28,7 +31,7 @@ pub(super) enum Change {
     DeleteQuota(Quota),
 }
 
-/// A change of a topic's own value; `None` is the broker's default.
+/// A change of the own value of a topic or a queue; `None` is the default.
 #[derive(Debug)]
 pub(super) struct Setting {
     pub(super) key: String,
@@ -48,7 +51,7 @@ pub(super) struct UserEdit {
 pub(super) struct Description {
     /// `create`, `update` or `delete`.
     pub(super) action: &'static str,
-    /// `topic`, `user`, `acl` or `quota`.
+    /// `topic`, `queue`, `user`, `acl` or `quota`.
     pub(super) kind: &'static str,
     pub(super) name: String,
     pub(super) details: Vec<String>,
@@ -74,16 +77,18 @@ impl Change {
                 ("update", "topic", topic.clone(), vec![detail])
             }
             Self::Configure(name, settings) => {
-                let details = settings.iter().map(|Setting { key, from, to }| {
-                    let [from, to] = [from, to].map(|one| one.as_deref().unwrap_or("(default)"));
-                    format!("{key}: {from} -> {to}")
-                });
+                let details = settings.iter().map(Setting::describe);
                 ("update", "topic", name.clone(), details.collect())
             }
             Self::DeleteTopic(name) => {
                 let details = vec!["with all records".to_owned()];
                 ("delete", "topic", name.clone(), details)
             }
+            Self::SetQueue(name, edit) => {
+                let action = if edit.is_new { "create" } else { "update" };
+                (action, "queue", name.clone(), edit.details())
+            }
+            Self::DeleteQueue(name) => ("delete", "queue", name.clone(), Vec::new()),
             Self::CreateUser(name, edit) => ("create", "user", name.clone(), edit.details()),
             Self::AlterUser(name, edit) => ("update", "user", name.clone(), edit.details()),
             Self::DeleteUser(name) => {
@@ -133,9 +138,17 @@ impl Change {
                     .filter(|(key, _)| !follows_replicas || key.as_str() != ISR_MIN_KEY);
                 admin.validate_configs(name, pairs).await?;
             }
+            Self::SetQueue(name, edit) => edit.validate(admin, name, earlier).await?,
             _ => {}
         }
         Ok(())
+    }
+}
+
+impl Setting {
+    pub(super) fn describe(&self) -> String {
+        let [from, to] = [&self.from, &self.to].map(|one| one.as_deref().unwrap_or("(default)"));
+        format!("{}: {from} -> {to}", self.key)
     }
 }
 
@@ -172,6 +185,8 @@ pub(super) async fn make_first(admin: &Admin, changes: &[Change]) -> Result<usiz
         }
         Change::Configure(name, settings) => admin.alter_configs(name, pairs(settings)).await?,
         Change::DeleteTopic(name) => admin.delete_topic(name).await?,
+        Change::SetQueue(name, edit) => edit.make(admin, name).await?,
+        Change::DeleteQueue(name) => admin.delete_queue(name).await?,
         Change::CreateUser(name, edit) => drop(admin.create_user(edit.of(name)).await?),
         Change::AlterUser(name, edit) => drop(admin.alter_user(edit.of(name)).await?),
         Change::DeleteUser(name) => drop(admin.delete_user(name).await?),

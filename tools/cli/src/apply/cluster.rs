@@ -19,7 +19,7 @@ use crate::output;
 /// Requests for settings that are in flight at the same time.
 const AT_ONCE: usize = 16;
 
-/// All that the caller may describe.
+/// All that the caller may describe, except queues.
 pub(super) async fn everything(admin: &Admin) -> Result<State, Failure> {
     let topics = Some(topics(admin, |_| true, TopicDescription::replication_factor).await?);
     let Some(users) = if_allowed(admin.list_users().await)? else {
@@ -34,6 +34,7 @@ pub(super) async fn everything(admin: &Admin) -> Result<State, Failure> {
         .map(|one| (one.name, User::new(one.administrator, None)));
     Ok(State {
         topics,
+        queues: None,
         users: Some(users.collect()),
         acls: Some(admin.describe_acls(AclFilter::ALL).await?),
         quotas: Some(admin.describe_quotas().await?.quotas),
@@ -50,6 +51,14 @@ pub(super) async fn compare(
     if let Some(declared) = &declared.topics {
         let is_declared = |name: &str| declared.contains_key(name);
         present.topics = Some(topics(admin, is_declared, replicas_reached).await?);
+    }
+    if let Some(declared) = &declared.queues {
+        let (queues, true) = super::queues::of_cluster(admin, declared).await? else {
+            return Err(Failure::error(
+                "not all queues can be read; nothing was changed",
+            ));
+        };
+        present.queues = Some(queues);
     }
     // A plan for ACLs has to know whether the caller is an administrator.
     if declared.users.is_some() || declared.acls.is_some() {

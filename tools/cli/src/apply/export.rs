@@ -25,6 +25,14 @@ pub(super) fn to_toml(state: &State) -> String {
             lines.push(format!("settings.{} = {}", quoted(key), quoted(value)));
         }
     }
+    for (name, queue) in state.queues.iter().flatten() {
+        lines.push(format!("\n[[queue]]\nname = {}", quoted(name)));
+        let topics: Vec<_> = queue.topics.iter().map(ToString::to_string).collect();
+        lines.push(format!("topics = {}", Value::from(topics)));
+        for (key, value) in &queue.settings {
+            lines.push(format!("settings.{} = {}", quoted(key), quoted(value)));
+        }
+    }
     for (name, user) in state.users.iter().flatten() {
         lines.push(format!("\n[[user]]\nname = {}", quoted(name)));
         if user.administrator {

@@ -17,6 +17,7 @@ use highwater_protocol::text::{self, TextError};
 use toml::de::DeTable;
 
 use super::fields::{Field, Fields, Source};
+use super::queues;
 use super::state::{ENTITY_KEYS, State, Topic, User, quota_name};
 use crate::exit::{Exit, Failure};
 use crate::{acl, quota};
@@ -59,6 +60,8 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<State, Vec<Failure>> {
     let dir = input::directory(source.path);
     let state = State {
         topics: entries("topic").map(|tables| by_name(tables, topic_name, topic)),
+        queues: entries("queue")
+            .map(|tables| by_name(tables, |name| Ok(name.to_owned()), queues::of_file)),
         users: entries("user").map(|tables| by_name(tables, user_name, |one| user(one, dir))),
         acls: entries("acl").map(acls),
         quotas: entries("quota").map(quotas),

@@ -1,6 +1,6 @@
 //! Compares the declared state with the present one: a pure function.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt;
 
 use highwater_client::{Acl, AclPermission, Quota};
@@ -40,8 +40,12 @@ impl Plan {
             prunes,
             ..Self::default()
         };
+        let mut used = BTreeSet::new();
+        if let (Some(declared), Some(present)) = (&declared.queues, &present.queues) {
+            used = plan.queues(declared, present);
+        }
         if let (Some(declared), Some(present)) = (&declared.topics, &present.topics) {
-            plan.topics(declared, present);
+            plan.topics(declared, present, &used);
         }
         if let (Some(declared), Some(present)) = (&declared.users, &present.users) {
             plan.users(declared, present, caller);
@@ -62,7 +66,7 @@ impl Plan {
     }
 
     /// Counts something undeclared, and returns whether to remove it.
-    fn prunes_one(&mut self) -> bool {
+    pub(super) fn prunes_one(&mut self) -> bool {
         self.undeclared += u64::from(!self.prunes);
         self.prunes
     }
@@ -72,7 +76,12 @@ impl Plan {
             .push(Failure::new(Exit::Error, code, message).hint(hint));
     }
 
-    fn topics(&mut self, declared: &BTreeMap<String, Topic>, present: &BTreeMap<String, Topic>) {
+    fn topics(
+        &mut self,
+        declared: &BTreeMap<String, Topic>,
+        present: &BTreeMap<String, Topic>,
+        used: &BTreeSet<String>,
+    ) {
         for (name, wanted) in declared {
             match present.get(name) {
                 Some(found) => self.topic(name, wanted, found),
@@ -82,7 +91,7 @@ impl Plan {
             }
         }
         for name in present.keys() {
-            if !declared.contains_key(name) && self.prunes_one() {
+            if !declared.contains_key(name) && !used.contains(name) && self.prunes_one() {
                 self.changes.push(Change::DeleteTopic(name.clone()));
             }
         }
@@ -115,21 +124,7 @@ impl Plan {
                 "nothing could be committed with fewer replicas than the minimum; correct the file",
             );
         }
-        let mut settings = Vec::new();
-        for (key, to) in &wanted.settings {
-            let from = found.settings.get(key);
-            if from != Some(to) {
-                let (key, from, to) = (key.clone(), from.cloned(), Some(to.clone()));
-                settings.push(Setting { key, from, to });
-            }
-        }
-        for (key, from) in &found.settings {
-            let stays = wanted.settings.contains_key(key) || NEVER_RESET.contains(&key.as_str());
-            if !stays && self.prunes_one() {
-                let (key, from, to) = (key.clone(), Some(from.clone()), None);
-                settings.push(Setting { key, from, to });
-            }
-        }
+        let settings = self.settings(&wanted.settings, &found.settings, &NEVER_RESET);
         let configured =
             (!settings.is_empty()).then(|| Change::Configure(name.to_owned(), settings));
         let replicated = counts.map(|(from, to)| Change::SetReplicas {
@@ -144,6 +139,30 @@ impl Plan {
             [replicated, added, configured]
         };
         self.changes.extend(changes.into_iter().flatten());
+    }
+
+    pub(super) fn settings(
+        &mut self,
+        wanted: &BTreeMap<String, String>,
+        found: &BTreeMap<String, String>,
+        never_reset: &[&str],
+    ) -> Vec<Setting> {
+        let mut settings = Vec::new();
+        for (key, to) in wanted {
+            let from = found.get(key);
+            if from != Some(to) {
+                let (key, from, to) = (key.clone(), from.cloned(), Some(to.clone()));
+                settings.push(Setting { key, from, to });
+            }
+        }
+        for (key, from) in found {
+            let stays = wanted.contains_key(key) || never_reset.contains(&key.as_str());
+            if !stays && self.prunes_one() {
+                let (key, from, to) = (key.clone(), Some(from.clone()), None);
+                settings.push(Setting { key, from, to });
+            }
+        }
+        settings
     }
 
     fn users(
@@ -252,7 +271,7 @@ fn rank(change: &Change, caller: &Caller) -> u8 {
         | Change::AddPartitions { .. }
         | Change::SetReplicas { .. }
         | Change::Configure(..) => 0,
-        Change::DeleteTopic(_) => 1,
+        Change::SetQueue(..) | Change::DeleteQueue(_) | Change::DeleteTopic(_) => 1,
         Change::CreateAcl(acl) if denies(acl) => 2,
         Change::CreateAcl(_) => 3,
         Change::DeleteAcl(acl) if !denies(acl) => 4,

@@ -1,10 +1,11 @@
-//! Topics, users, ACLs and quotas: as a file declares them, or as a cluster has them.
+//! Topics, queues, users, ACLs and quotas: as a file declares them, or as a cluster has them.
 
 use std::collections::BTreeMap;
 
 use highwater_client::{Acl, Quota, QuotaEntity, Secret};
 use highwater_config::units::format_size;
 
+use super::queues::Queues;
 use crate::quota::LIMITS;
 
 /// The key that names each kind of entity in a file, in the order of [`QuotaEntity::ALL`].
@@ -15,6 +16,7 @@ pub(super) const ENTITY_KEYS: [&str; QuotaEntity::ALL.len()] =
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) topics: Option<BTreeMap<String, Topic>>,
+    pub(super) queues: Option<Queues>,
     pub(super) users: Option<BTreeMap<String, User>>,
     pub(super) acls: Option<Vec<Acl>>,
     pub(super) quotas: Option<Vec<Quota>>,

@@ -11,7 +11,7 @@ use highwater_protocol::views::GroupView;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::state_name;
+use super::{is_unknown, state_name};
 use crate::connect::Session;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::interrupt::Interrupt;
@@ -78,7 +78,14 @@ struct View {
 
 async fn look(args: &DescribeArgs, session: &Session) -> Result<View, Failure> {
     let admin = session.admin();
-    let group = admin.describe_group(&args.name).await?;
+    let name = &args.name;
+    let group = match admin.describe_group(name).await {
+        Err(error) if is_unknown(&error) && crate::queue::stored(&admin, name).await.is_ok() => {
+            let hint = format!("it is a queue: use `highwater queue describe {name}`");
+            return Err(Failure::from(error).hint(hint));
+        }
+        group => group?,
+    };
     let positions = admin.group_lag(&args.name).await?;
     Ok(View { group, positions })
 }

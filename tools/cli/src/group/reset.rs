@@ -47,7 +47,7 @@ pub(super) struct ResetArgs {
     dry_run: bool,
 }
 
-fn parse_place(text: &str) -> Result<Place, String> {
+pub(crate) fn parse_place(text: &str) -> Result<Place, String> {
     let form = || "write start, end, N, -N, +N, @TIME or @-1h".to_owned();
     let range = OffsetRange::parse(text, now()).map_err(|_| form())?;
     match range.until {
@@ -66,7 +66,7 @@ fn effect(reset: &Reset) -> String {
     }
 }
 
-fn to_json(reset: &Reset, is_set: bool) -> Value {
+pub(crate) fn to_json(reset: &Reset, is_set: bool) -> Value {
     json!(ResetOffset::new(reset, is_set))
 }
 
@@ -74,7 +74,7 @@ pub(super) async fn run(args: &ResetArgs, session: &Session) -> Outcome {
     let moves = plan(args, session).await?;
     let admin = session.admin();
     if !session.json {
-        output::print(to_rows(&moves))?;
+        output::print(to_rows(&moves, "COMMITTED"))?;
         if let Some(warning) = maybe_skipped(moves.iter()) {
             output::print(format_args!("\n{warning}\n"))?;
         }
@@ -146,10 +146,11 @@ async fn plan(args: &ResetArgs, session: &Session) -> Result<Vec<Reset>, Failure
     Ok(moves)
 }
 
-fn to_rows(moves: &[Reset]) -> Table<'_, Reset> {
+/// `before` is the heading of the present offsets.
+pub(crate) fn to_rows<'a>(moves: &'a [Reset], before: &'static str) -> Table<'a, Reset> {
     Table::of(moves)
         .text("PARTITION", |reset| reset.partition.to_string())
-        .number("COMMITTED", |reset| or_dash(reset.before))
+        .number(before, |reset| or_dash(reset.before))
         .number("NEW", |reset| reset.to.to_string())
         .text("EFFECT", effect)
 }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use clap::ValueEnum;
 use highwater_protocol::group_record::GroupRecord;
+use highwater_protocol::queue_record::{OffsetsRecord, QueueRecord};
 use highwater_protocol::record::RecordRef;
 use highwater_protocol::transaction_record::TransactionRecord;
 use serde_json::{Value, json};
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 /// The coordinators that have written a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum WrittenBy {
-    // Of consumer groups: `__offsets`.
+    // Of consumer groups and queues: `__offsets`.
     Group,
     // Of transactions: `__transactions`.
     Transaction,
@@ -21,16 +22,28 @@ pub(super) fn decode(by: WrittenBy, record: &RecordRef<'_>) -> Option<Value> {
     let key = Bytes::copy_from_slice(record.key?);
     let value = record.value.map(Bytes::copy_from_slice);
     match by {
-        WrittenBy::Group => {
-            let decoded = GroupRecord::decode(&key, value.as_ref()).ok()?;
-            Some(of_group(&decoded))
-        }
+        WrittenBy::Group => Some(match OffsetsRecord::decode(&key, value.as_ref()).ok()? {
+            OffsetsRecord::Group(record) => of_group(&record),
+            OffsetsRecord::Queue(record) => of_queue(&record),
+        }),
         WrittenBy::Transaction => {
             let decoded = TransactionRecord::decode(&key, value.as_ref()).ok()?;
             Some(json!({
                 "transactional_id": decoded.transactional_id,
                 "transaction": decoded.transaction,
             }))
+        }
+    }
+}
+
+fn of_queue(record: &QueueRecord) -> Value {
+    match record {
+        QueueRecord::Queue(name, value) => json!({ "queue": name, "state": value }),
+        QueueRecord::Partition(name, at, value) => {
+            json!({ "queue": name, "partition": at, "state": value })
+        }
+        QueueRecord::Page(key, runs) => {
+            json!({ "queue_page": key, "bytes": runs.as_ref().map(Bytes::len) })
         }
     }
 }

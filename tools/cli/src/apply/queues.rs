@@ -1,0 +1,159 @@
+//! Queues: their entries in a file and in a cluster, and the changes between the two.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_client::{Admin, AdminError, NewQueue, TopicName};
+use highwater_protocol::messages::{
+    AlterQueueRequest, ConfigChange, ConfigEntry, QueueAction, QueueDefinition, QueueKind,
+};
+use highwater_protocol::queue_settings::check_key;
+
+use super::change::{Change, Setting};
+use super::fields::Fields;
+use super::plan::Plan;
+use crate::client_failure::if_allowed;
+use crate::exit::Exit;
+use crate::output;
+use crate::queue;
+
+const DEAD_LETTERS: &str = "dead.letters";
+
+pub(super) type Queues = BTreeMap<String, Queue>;
+
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    pub(super) topics: BTreeSet<TopicName>,
+    /// Its own settings. In a cluster, `dead.letters` is always among them: a file without it asks for `NAME.dead`.
+    pub(super) settings: BTreeMap<String, String>,
+}
+
+#[derive(Debug)]
+pub(super) struct QueueEdit {
+    pub(super) is_new: bool,
+    added: Vec<TopicName>,
+    pub(super) removed: Vec<TopicName>,
+    settings: Vec<Setting>,
+}
+
+pub(super) fn of_file(fields: &mut Fields<'_>) -> Queue {
+    let mut queue = Queue::default();
+    if let Some(field) = fields.require("topics") {
+        let parse = |name: &str| TopicName::new(name).map_or_else(|why| field.fault(why), Some);
+        queue.topics = field.texts().into_iter().filter_map(parse).collect();
+    }
+    for field in fields.take_table("settings") {
+        let Some(value) = field.text() else { continue };
+        let (key, mut trial) = (field.key.clone(), QueueDefinition::new(QueueKind::Created));
+        if queue.settings.insert(key.clone(), value.clone()).is_some() {
+            field.report(format_args!("`{key}` is set twice"));
+        }
+        trial.settings.push(ConfigEntry { key, value });
+        if let Err(error) = check_key(&field.key).and_then(|()| trial.parse()) {
+            field.report(error);
+        }
+    }
+    queue
+}
+
+/// The queues, and whether none is missing. Kafka's clients make share groups as they go, so only declared ones count.
+pub(super) async fn of_cluster(
+    admin: &Admin,
+    declared: &Queues,
+) -> Result<(Queues, bool), AdminError> {
+    let (mut listed, exit) = queue::all(admin).await?;
+    listed.retain(|one| one.kind == QueueKind::Created || declared.contains_key(&one.queue));
+    let mut queues = Queues::new();
+    for name in listed.iter().map(|one| &one.queue) {
+        let Some(found) = if_allowed(queue::stored(admin, name).await)? else {
+            output::note(format_args!("queue {name} needs Describe on its group"));
+            continue;
+        };
+        let own = found.definition.settings.into_iter();
+        let mut settings = BTreeMap::from([(DEAD_LETTERS.to_owned(), "none".to_owned())]);
+        settings.extend(own.map(|one| (one.key, one.value)));
+        let topics = found.topics.into_iter().collect();
+        queues.insert(name.clone(), Queue { topics, settings });
+    }
+    let is_complete = exit == Exit::Ok && queues.len() == listed.len();
+    Ok((queues, is_complete))
+}
+
+impl Plan {
+    /// Returns the topics that the declared queues use, which are not pruned.
+    pub(super) fn queues(&mut self, declared: &Queues, present: &Queues) -> BTreeSet<String> {
+        let (none, mut used) = (Queue::default(), BTreeSet::new());
+        for (name, wanted) in declared {
+            let found = present.get(name).unwrap_or(&none);
+            let undeclared = found.topics.difference(&wanted.topics);
+            let edit = QueueEdit {
+                is_new: !present.contains_key(name),
+                added: wanted.topics.difference(&found.topics).cloned().collect(),
+                removed: undeclared.filter(|_| self.prunes_one()).cloned().collect(),
+                settings: self.settings(&wanted.settings, &found.settings, &[DEAD_LETTERS]),
+            };
+            if edit.is_new || !edit.details().is_empty() {
+                self.changes.push(Change::SetQueue(name.clone(), edit));
+            }
+            let dead = wanted.settings.get(DEAD_LETTERS);
+            let dead = dead.or(found.settings.get(DEAD_LETTERS)).cloned();
+            used.insert(dead.unwrap_or_else(|| format!("{name}.dead")));
+            used.extend(wanted.topics.iter().map(TopicName::to_string));
+        }
+        for name in present.keys() {
+            if !declared.contains_key(name) && self.prunes_one() {
+                self.changes.push(Change::DeleteQueue(name.clone()));
+            }
+        }
+        used
+    }
+}
+
+impl QueueEdit {
+    pub(super) fn details(&self) -> Vec<String> {
+        let added = self.added.iter().map(|name| format!("+ topic {name}"));
+        let removed = self.removed.iter().map(|name| format!("- topic {name}"));
+        let settings = self.settings.iter().map(Setting::describe);
+        added.chain(removed).chain(settings).collect()
+    }
+
+    fn request(&self, name: &str) -> AlterQueueRequest {
+        let mut request = AlterQueueRequest::new(name, QueueAction::Change);
+        (request.add_topics, request.remove_topics) = (self.added.clone(), self.removed.clone());
+        for one in &self.settings {
+            let (key, value) = (one.key.clone(), one.to.clone());
+            request.settings.push(ConfigChange { key, value });
+        }
+        request
+    }
+
+    /// Leaves out the topics that the `earlier` changes create.
+    pub(super) async fn validate(
+        &self,
+        admin: &Admin,
+        name: &str,
+        earlier: &[Change],
+    ) -> Result<(), AdminError> {
+        let mut request = self.request(name);
+        request.validate_only = true;
+        if self.is_new {
+            request.action = QueueAction::Create;
+        }
+        for change in earlier {
+            if let Change::CreateTopic(new, _) = change {
+                request.add_topics.retain(|topic| topic.as_str() != new);
+            }
+        }
+        admin.alter_queue(request).await.map(drop)
+    }
+
+    pub(super) async fn make(&self, admin: &Admin, name: &str) -> Result<(), AdminError> {
+        if !self.is_new {
+            return admin.add_queue_topics(self.request(name)).await.map(drop);
+        }
+        let mut new = NewQueue::new(name).topics(self.added.iter().map(TopicName::as_str));
+        for Setting { key, to, .. } in &self.settings {
+            new = new.config(key, to.as_deref().unwrap_or_default());
+        }
+        admin.create_queue(new).await.map(drop)
+    }
+}

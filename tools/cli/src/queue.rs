@@ -1,0 +1,115 @@
+//! `highwater queue`: queues, their workers and their dead letters.
+
+mod change;
+mod config;
+mod program;
+mod show;
+mod work;
+
+use clap::{Args, Subcommand};
+use highwater_client::{Admin, AdminError};
+use highwater_protocol::messages::{DescribeQueueRequest, DescribeQueueResponse, ListedQueue};
+
+use crate::connect::Session;
+use crate::coordinators;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::options::{ConnectArgs, OutputArgs};
+
+/// Arguments of `highwater queue`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  highwater queue create mail --topic orders --attempts 8 --backoff 1s..10m --order key
+  highwater queue work mail -j 4 -- ./send.sh
+  highwater queue list
+  highwater queue describe mail
+  highwater queue redrive mail
+  highwater queue pause mail
+  highwater queue resume mail
+  highwater queue reset mail --to @-1h --dry-run
+  highwater queue delete mail")]
+pub(crate) struct QueueArgs {
+    #[command(subcommand)]
+    verb: QueueVerb,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum QueueVerb {
+    /// Create a queue, and the topic for its dead letters
+    Create(Box<config::CreateArgs>),
+    /// Run a program for each record
+    Work(work::WorkArgs),
+    /// List queues with their backlog
+    List,
+    /// Show the backlog and the workers of a queue
+    Describe(Named),
+    /// Show and change the settings and topics of a queue
+    Config(config::ConfigArgs),
+    /// Give dead letters new attempts, in this queue only
+    Redrive(change::RedriveArgs),
+    /// Stop handing out records; running jobs go on
+    Pause(Named),
+    /// Hand out records again
+    Resume(Named),
+    /// Continue at another position, and forget leases and attempts
+    Reset(change::ResetArgs),
+    /// Delete queues; their topics and dead letters stay
+    Delete(change::DeleteArgs),
+}
+
+#[derive(Debug, Args)]
+struct Named {
+    /// Name of the queue
+    name: String,
+}
+
+/// Runs the command.
+pub(crate) async fn run(args: &QueueArgs) -> Outcome {
+    let session = &Session::open(&args.connect, &args.output).await?;
+    let outcome = match &args.verb {
+        QueueVerb::Create(args) => config::create(args, session).await,
+        QueueVerb::Work(args) => work::run(args, session).await,
+        QueueVerb::List => show::list(session).await,
+        QueueVerb::Describe(queue) => show::describe(&queue.name, session).await,
+        QueueVerb::Config(args) => config::run(args, session).await,
+        QueueVerb::Redrive(args) => change::redrive(args, session).await,
+        QueueVerb::Pause(queue) => change::pause(&queue.name, true, session).await,
+        QueueVerb::Resume(queue) => change::pause(&queue.name, false, session).await,
+        QueueVerb::Reset(args) => change::reset(args, session).await,
+        QueueVerb::Delete(args) => change::delete(args, session).await,
+    };
+    outcome.map_err(with_hint)
+}
+
+/// Queues share error codes with groups and topics, whose hints would mislead.
+fn with_hint(failure: Failure) -> Failure {
+    match &*failure.code {
+        "GroupNotFound" => failure.hint("`highwater queue list` lists all queues"),
+        "InvalidConfig" => failure.hint("docs/QUEUES.md#settings describes the settings"),
+        "QueueExists" => failure.hint("with `--if-not-exists` this is not an error"),
+        _ => failure,
+    }
+}
+
+/// All queues, and the status of a command that prints them.
+pub(crate) async fn all(admin: &Admin) -> Result<(Vec<ListedQueue>, Exit), AdminError> {
+    coordinators::list(async || {
+        admin
+            .list_queues()
+            .await
+            .map(|list| (list.queues, list.loading))
+    })
+    .await
+}
+
+/// What the coordinator has stored of a queue. No leader is asked.
+pub(crate) async fn stored(admin: &Admin, name: &str) -> Result<DescribeQueueResponse, AdminError> {
+    let (queue, pages_of) = (name.to_owned(), Vec::new());
+    admin
+        .queue_state(DescribeQueueRequest { queue, pages_of })
+        .await
+}
