@@ -1,13 +1,17 @@
-//! Every setting, metric and log line in `docs/OPERATIONS.md` and `docs/reference/ALARMS.md` exists.
+//! Every setting, metric and log line in `docs/OPERATIONS.md` and its reference pages exists.
 
 use std::path::Path;
 
 use highwater_tests::workspace_root;
 
 fn document() -> String {
-    ["docs/OPERATIONS.md", "docs/reference/ALARMS.md"]
-        .map(|page| std::fs::read_to_string(workspace_root().join(page)).unwrap())
-        .concat()
+    [
+        "docs/OPERATIONS.md",
+        "docs/reference/ALARMS.md",
+        "docs/reference/LIMITS.md",
+    ]
+    .map(|page| std::fs::read_to_string(workspace_root().join(page)).unwrap())
+    .concat()
 }
 
 /// The sources of all crates that write logs or metrics.
@@ -65,7 +69,9 @@ fn settings_exist() {
             && name != "admin.token"
             && name.chars().all(|c| c.is_ascii_lowercase() || c == '.');
         if is_name {
-            assert!(highwater_config::find(name).is_some(), "no setting {name}");
+            let is_of_queues = highwater_protocol::queue_settings::check_key(name).is_ok();
+            let exists = is_of_queues || highwater_config::find(name).is_some();
+            assert!(exists, "no setting {name}");
             known += 1;
         }
     }
