@@ -84,6 +84,24 @@ fn put_varint(out: &mut Vec<u8>, value: i64) {
 pub fn thin(
     raw: &[u8],
     unpacked: &UnpackedBatch<'_>,
+    keep: impl FnMut(&RecordRef<'_>) -> bool,
+) -> Result<Remains, RecordError> {
+    thin_within(
+        raw,
+        unpacked,
+        Offset::ZERO..=unpacked.header().last_offset(),
+        keep,
+    )
+}
+
+/// As [`thin`], but removes all records outside of `offsets`, which it does not read if it need not.
+///
+/// # Errors
+/// A record cannot be read.
+pub fn thin_within(
+    raw: &[u8],
+    unpacked: &UnpackedBatch<'_>,
+    offsets: std::ops::RangeInclusive<Offset>,
     mut keep: impl FnMut(&RecordRef<'_>) -> bool,
 ) -> Result<Remains, RecordError> {
     let header = unpacked.header();
@@ -91,12 +109,15 @@ pub fn thin(
     // Records are encoded relative to the header, which does not change: their bytes are copied.
     let mut kept: Vec<std::ops::Range<usize>> = Vec::new();
     let (mut count, mut newest) = (0, None);
-    let mut records = unpacked.iter();
-    let mut at = 0;
+    let mut records = unpacked.iter_near(*offsets.start());
+    let mut at = plain.len() - records.bytes_left();
     while let Some(record) = records.next() {
         let record = record?;
         let end = plain.len() - records.bytes_left();
-        if keep(&record) {
+        if record.offset > *offsets.end() {
+            break;
+        }
+        if record.offset >= *offsets.start() && keep(&record) {
             count += 1;
             newest = newest.max(Some(record.timestamp));
             match kept.last_mut() {

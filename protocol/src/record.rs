@@ -398,6 +398,23 @@ impl<'a> UnpackedBatch<'a> {
     pub fn iter(&self) -> RecordRefs<'_> {
         RecordRefs::new(&self.header, &self.records).expect("the count was checked when opened")
     }
+
+    /// The records, without those before an offset that can be skipped by their lengths alone.
+    pub(crate) fn iter_near(&self, offset: Offset) -> RecordRefs<'_> {
+        let mut records = self.iter();
+        let count = offset
+            .get()
+            .saturating_sub(self.header.base_offset.get())
+            .min(self.header.record_count.into());
+        while self.header.has_every_offset()
+            && u64::from(records.cursor.index) < count
+            && let Some((Some(_), rest)) = take_nullable(records.rest)
+        {
+            records.rest = rest;
+            records.cursor.index += 1;
+        }
+        records
+    }
 }
 
 /// Walks over the records of a batch, borrowing them.

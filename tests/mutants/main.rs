@@ -9,6 +9,7 @@
 //! ```
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
+mod queues;
 mod tables;
 mod tier;
 
@@ -19,6 +20,7 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 use highwater_broker::mutant::Mutant as BrokerMutant;
 use highwater_coordination::controller::tier::mutant::Mutant as PointerMutant;
 use highwater_coordination::groups::mutant::Mutant as GroupMutant;
+use highwater_coordination::queues::mutant::Mutant as QueueMutant;
 use highwater_coordination::transactions::mutant::Mutant as TransactionMutant;
 use highwater_quorum::mutant::Mutant as QuorumMutant;
 use highwater_replica::mutant::Mutant as ReplicaMutant;
@@ -163,4 +165,13 @@ fn each_broken_rule_of_the_broker_is_noticed() {
 #[test]
 fn each_broken_rule_of_the_quorum_is_noticed() {
     hunt("highwater_quorum", &QuorumMutant::ALL, tables::of_quorum);
+}
+
+#[test]
+fn each_broken_rule_of_queues_is_noticed() {
+    hunt(
+        "highwater_coordination",
+        &QueueMutant::ALL,
+        queues::tests_of,
+    );
 }

@@ -15,6 +15,8 @@ mod entries;
 pub mod mutant;
 mod page;
 mod partition;
+#[cfg(test)]
+mod tests;
 
 pub use coordinator::{QueueReply, QueueRequest, Queues};
 pub use entries::Holder;

@@ -29,6 +29,7 @@ use highwater_protocol::queue_settings::QueueSettings;
 use parking_lot::Mutex;
 
 use crate::dirty_keys::DirtyKeys;
+use crate::fetch::Fetches;
 use crate::key::Key;
 use crate::leaders::Leaders;
 use crate::refusal::Refusal;
@@ -147,6 +148,8 @@ struct Errands {
     retry_at: Moment,
     /// Other errands in flight.
     others: usize,
+    /// Partitions that may have one, once there is room.
+    deferred: BTreeSet<Key>,
     parsed: Option<(QueueDefinition, Arc<QueueSettings>)>,
 }
 
@@ -263,9 +266,14 @@ impl LedQueue {
                 {
                     partitions.remove(&key);
                 }
-            } else if errands.others < ERRANDS_MAX
-                && let Some(errand) = served.errand(time.now)
-            {
+            } else {
+                errands.deferred.insert(key);
+            }
+        }
+        while errands.others < ERRANDS_MAX
+            && let Some(key) = errands.deferred.pop_first()
+        {
+            if let Some(errand) = get(&key).and_then(|served| served.errand(time.now)) {
                 errands.others += 1;
                 due.push(errand);
             }
@@ -304,6 +312,7 @@ impl LedQueue {
     /// The result of [`Errand::Load`].
     pub fn on_loaded(
         &self,
+        fetches: &Fetches<'_>,
         served: &Served,
         result: Result<LoadQueueResponse, Refusal>,
         time: Time,
@@ -311,6 +320,7 @@ impl LedQueue {
         let mut errands = self.errands.lock();
         errands.others -= 1;
         served.on_loaded(
+            fetches,
             result.and_then(|loaded| Ok((errands.settings(&loaded.definition)?, loaded))),
             time,
         );
@@ -329,7 +339,7 @@ impl LedQueue {
                 &settings,
             ) {
                 (Some((ErrorCode::None, room)), Some(settings)) => {
-                    served.on_stored(Arc::clone(settings), room, now)
+                    served.on_stored(Arc::clone(settings), room, now);
                 }
                 (Some((ErrorCode::QueueFenced, _)), _) => served.on_fenced(),
                 _ => errands.retry_at = now.plus_millis(RETRY_MS),

@@ -36,6 +36,9 @@ impl Groups {
         if here != there {
             return Err(("G6", format!("{here:?} are {there:?} after a load")));
         }
+        if !self.queues.has_stored_as(&loaded.queues) {
+            return Err(("G6", "the queues differ after a load".to_owned()));
+        }
         for id in here {
             let (here, there) = (&self.groups[&id].stored, &loaded.groups[&id].stored);
             if here != there {

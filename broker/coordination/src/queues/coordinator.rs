@@ -164,6 +164,15 @@ impl Queues {
             .is_some_and(|value| value.definition.kind != QueueKind::Reserved)
     }
 
+    /// Whether two shards have stored the same.
+    pub(crate) fn has_stored_as(&self, other: &Self) -> bool {
+        let [own, others] = [self, other].map(|shard| {
+            let queues = shard.queues.iter().filter(|(_, queue)| !queue.is_empty());
+            queues.map(|(name, queue)| (name, &queue.value, &queue.partitions))
+        });
+        own.eq(others) && (&self.pages, self.bytes) == (&other.pages, other.bytes)
+    }
+
     /// Decides on a request. `is_group`: a consumer group has the name of its queue.
     ///
     /// # Errors
@@ -191,7 +200,7 @@ impl Queues {
             }
             QueueRequest::Load(request) => QueueReply::Load(self.load(request, &mut turn)?),
             QueueRequest::Store(name, write) => {
-                QueueReply::Store(self.store(name, write, &mut turn)?)
+                QueueReply::Store(self.store(&name, write, &mut turn)?)
             }
         };
         Ok((turn.records, reply))

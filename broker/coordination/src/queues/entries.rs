@@ -2,7 +2,7 @@
 //!
 //! They are a sorted vector without indexes, which would double its memory. Searches scan it, guided by the counts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::num::NonZeroU32;
 use std::ops::Range;
 
@@ -40,10 +40,12 @@ pub(super) struct Entry {
     pub(super) state: State,
     /// The last attempt ended without a verdict, as in a crash.
     pub(super) is_suspect: bool,
-    /// The wait is a back-off, or an embargo after a load.
+    /// The wait is a back-off, or its key is held after a load.
     pub(super) is_backing_off: bool,
     /// The last lease was given before the load.
     pub(super) is_adopted: bool,
+    /// The last lease was that of a suspect, whose worker gets no other record meanwhile.
+    pub(super) is_alone: bool,
 }
 
 const _: () = assert!(size_of::<Entry>() == 32);
@@ -60,6 +62,7 @@ impl Entry {
             is_suspect: false,
             is_backing_off: false,
             is_adopted: false,
+            is_alone: false,
         }
     }
 
@@ -81,9 +84,16 @@ impl Entry {
 pub(super) struct Entries {
     list: Vec<Entry>,
     counts: [u32; 6],
-    /// Number of entries of each key. All but the first are blocked.
-    keys: BTreeMap<NonZeroU32, u32>,
+    /// The keys, and how many entries follow the first of each. Those are blocked, or gone from the log and done.
+    keys: BTreeSet<NonZeroU32>,
+    followers: BTreeMap<NonZeroU32, u32>,
+    /// A done entry may not be the first of its key.
+    has_done_out_of_turn: bool,
+    /// See [`Self::hold_keys`].
+    held: Vec<NonZeroU32>,
+    held_until: u64,
     leases: BTreeMap<Holder, u32>,
+    lone_leases: BTreeMap<Holder, u32>,
     /// For each state, an offset before which no entry has it.
     lowest: [u64; 6],
     /// No timer ends earlier.
@@ -105,6 +115,10 @@ impl Entries {
 
     pub(super) const fn leases(&self) -> &BTreeMap<Holder, u32> {
         &self.leases
+    }
+
+    pub(super) fn has_lone_lease(&self, holder: Holder) -> bool {
+        self.lone_leases.contains_key(&holder)
     }
 
     pub(super) const fn report(&self) -> QueueReport {
@@ -150,17 +164,14 @@ impl Entries {
 
     /// Adds an entry. If it is not the last by offset, it must have no key, and [`Self::sort`] must follow.
     pub(super) fn push(&mut self, mut entry: Entry) {
-        if let Some(key) = entry.key {
-            let count = self.keys.entry(key).or_default();
-            *count += 1;
-            if *count > 1 {
-                entry.state = State::Blocked;
-            }
+        if let Some(key) = entry.key.filter(|key| !self.keys.insert(*key)) {
+            *self.followers.entry(key).or_default() += 1;
+            entry.state = State::Blocked;
         }
         if self.list.len() == self.list.capacity() {
             self.list.reserve_exact(self.list.len() / 8 + 16);
         }
-        self.enter(&entry);
+        self.enter(&mut entry);
         self.list.push(entry);
     }
 
@@ -174,21 +185,47 @@ impl Entries {
         self.counts[entry.state as usize] -= 1;
         if let (State::Leased, Some(holder)) = (entry.state, entry.holder) {
             decrement(&mut self.leases, holder);
+            if entry.is_alone {
+                decrement(&mut self.lone_leases, holder);
+            }
         }
         let was_blocked = entry.state == State::Blocked;
         change(&mut entry);
-        // It was not the first of its key, so its end must not free the next one.
-        if was_blocked
-            && entry.state == State::Done
-            && let Some(key) = entry.key.take()
-        {
-            decrement(&mut self.keys, key);
-        }
-        self.enter(&entry);
+        self.has_done_out_of_turn |= was_blocked && entry.state == State::Done;
+        self.enter(&mut entry);
         self.list[index] = entry;
     }
 
-    fn enter(&mut self, entry: &Entry) {
+    /// Lets no record of the present keys become ready before this time.
+    pub(super) fn hold_keys(&mut self, until: u64) {
+        (self.held, self.held_until) = (self.keys.iter().copied().collect(), until);
+        for index in 0..self.list.len() {
+            self.change(index, |_| {});
+        }
+    }
+
+    /// Ends that, if its time has come.
+    pub(super) fn free_keys(&mut self, now: u64) {
+        if now >= self.held_until {
+            self.held = Vec::new();
+        }
+    }
+
+    pub(super) const fn holds_keys(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    fn enter(&mut self, entry: &mut Entry) {
+        let is_early = entry.state == State::Ready
+            || entry.state == State::Waiting && entry.due < self.held_until;
+        if is_early
+            && entry
+                .key
+                .is_some_and(|key| self.held.binary_search(&key).is_ok())
+        {
+            (entry.state, entry.due, entry.is_backing_off) =
+                (State::Waiting, self.held_until, true);
+        }
         let state = entry.state as usize;
         if self.counts[state] == 0 || entry.offset.get() < self.lowest[state] {
             self.lowest[state] = entry.offset.get();
@@ -199,6 +236,9 @@ impl Entries {
         }
         if let (State::Leased, Some(holder)) = (entry.state, entry.holder) {
             *self.leases.entry(holder).or_default() += 1;
+            if entry.is_alone {
+                *self.lone_leases.entry(holder).or_default() += 1;
+            }
         }
     }
 
@@ -211,14 +251,20 @@ impl Entries {
         let is_stored = |entry: &mut Entry| entry.state == State::Done && entry.due <= serial;
         for entry in self.list.extract_if(first.., is_stored) {
             self.counts[State::Done as usize] -= 1;
-            freed.extend(entry.key.filter(|key| decrement(&mut self.keys, *key)));
+            match entry.key {
+                Some(key) if decrement(&mut self.followers, key) => _ = freed.insert(key),
+                Some(key) => _ = self.keys.remove(&key),
+                None => {}
+            }
         }
+        let first = if self.has_done_out_of_turn { 0 } else { first };
+        self.has_done_out_of_turn &= self.count(State::Done) > 0;
         for index in first..self.list.len() {
             if freed.is_empty() {
                 break;
             }
             let entry = &self.list[index];
-            if entry.state == State::Blocked && entry.key.is_some_and(|key| freed.remove(&key)) {
+            if entry.key.is_some_and(|key| freed.remove(&key)) && entry.state == State::Blocked {
                 self.change(index, |entry| entry.wait_until(entry.due, now));
             }
         }
@@ -229,17 +275,14 @@ impl Entries {
     }
 }
 
-/// Returns whether the count is still above zero.
+/// Returns whether the count was above zero.
 fn decrement<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) -> bool {
-    match counts.entry(key) {
-        std::collections::btree_map::Entry::Occupied(mut count) if *count.get() > 1 => {
-            *count.get_mut() -= 1;
-            true
-        }
-        std::collections::btree_map::Entry::Occupied(count) => {
-            count.remove();
-            false
-        }
-        std::collections::btree_map::Entry::Vacant(_) => false,
+    let btree_map::Entry::Occupied(mut count) = counts.entry(key) else {
+        return false;
+    };
+    *count.get_mut() -= 1;
+    if *count.get() == 0 {
+        count.remove();
     }
+    true
 }

@@ -88,8 +88,6 @@ pub struct QueuePartition {
     entries: Entries,
     reasons: BTreeMap<Offset, Arc<str>>,
     reason_bytes: usize,
-    /// The last suspect that each worker got.
-    alone: BTreeMap<Holder, Offset>,
     dead_total: u64,
     expired_total: u64,
     /// Pages that have changed since the last write began.
@@ -165,11 +163,7 @@ impl QueuePartition {
     /// coordinator.
     #[must_use]
     pub fn leasable(&self, holder: Holder) -> u32 {
-        let has_suspect = self
-            .alone
-            .get(&holder)
-            .is_some_and(|offset| holds(&self.entries, holder, *offset));
-        if self.settings.is_paused || has_suspect {
+        if self.settings.is_paused || self.entries.has_lone_lease(holder) {
             return 0;
         }
         let open = self.entries.count(State::Leased) + self.entries.count(State::Done);
@@ -179,8 +173,12 @@ impl QueuePartition {
     /// The first record from an offset on that can be leased.
     pub fn first_ready(&mut self, from: Offset) -> Option<Offset> {
         let index = self.entries.find(State::Ready, from)?;
-        let entry = &self.entries[index];
-        self.is_known(entry).then_some(entry.offset)
+        let mut ready = self.entries[index..]
+            .iter()
+            .filter(|entry| entry.state == State::Ready);
+        ready
+            .find(|entry| self.is_known(entry))
+            .map(|entry| entry.offset)
     }
 
     /// A record with a key is leased only once it is stored, so that the next leader knows which keys may be in use.
@@ -200,19 +198,20 @@ impl QueuePartition {
         let due = now.millis() + u64::from(self.settings.lease_ms);
         for index in self.entries.between(*batch.start(), *batch.end()) {
             let entry = self.entries[index];
-            if leasable == 0 || grant.wanted == 0 || !self.is_known(&entry) {
+            if leasable == 0 || grant.wanted == 0 {
                 break;
             }
             let attempt = entry.attempts.saturating_add(1);
             let is_alone = entry.is_suspect
                 && attempt >= self.settings.attempts - 1
                 && !is_on(Mutant::SuspectNotAlone);
-            if entry.state != State::Ready || is_alone && grant.taken > 0 {
+            if entry.state != State::Ready || !self.is_known(&entry) || is_alone && grant.taken > 0
+            {
                 continue;
             }
             self.entries.change(index, |entry| {
                 (entry.state, entry.due, entry.attempts) = (State::Leased, due, attempt);
-                (entry.holder, entry.is_adopted) = (Some(holder), false);
+                (entry.holder, entry.is_adopted, entry.is_alone) = (Some(holder), false, is_alone);
             });
             (leasable, grant.wanted, grant.taken) =
                 (leasable - 1, grant.wanted - 1, grant.taken + 1);
@@ -221,7 +220,7 @@ impl QueuePartition {
                     if (run.last.next(), run.attempt, run.epoch)
                         == (entry.offset, attempt, epoch) =>
                 {
-                    run.last = entry.offset
+                    run.last = entry.offset;
                 }
                 _ => grant.leases.push(LeasedRange {
                     first: entry.offset,
@@ -231,9 +230,6 @@ impl QueuePartition {
                 }),
             }
             if is_alone {
-                self.alone
-                    .retain(|holder, offset| holds(&self.entries, *holder, *offset));
-                self.alone.insert(holder, entry.offset);
                 (grant.is_alone, grant.wanted) = (true, 0);
             }
         }
@@ -261,6 +257,7 @@ impl QueuePartition {
 
     /// Ends the leases and waits that are over, and counts the records before the log start as expired.
     pub fn on_tick(&mut self, log_start: Offset, now: Moment) {
+        self.entries.free_keys(now.millis());
         if now.millis() >= self.entries.next_due {
             self.end_timers(now);
         }
@@ -276,7 +273,7 @@ impl QueuePartition {
             match entry.state {
                 _ if !entry.has_timer() => {}
                 _ if entry.due > now.millis() => {
-                    self.entries.next_due = self.entries.next_due.min(entry.due)
+                    self.entries.next_due = self.entries.next_due.min(entry.due);
                 }
                 State::Leased => self.fail(
                     index,
@@ -309,9 +306,4 @@ impl QueuePartition {
             self.dirty.insert(page);
         }
     }
-}
-
-fn holds(entries: &Entries, holder: Holder, offset: Offset) -> bool {
-    let mut found = entries[entries.between(offset, offset)].iter();
-    found.any(|entry| entry.state == State::Leased && entry.holder == Some(holder))
 }

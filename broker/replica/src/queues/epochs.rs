@@ -1,20 +1,34 @@
 //! Whether the log still has the records that a stored state or a lease refers to. After an unclean election, their offsets
 //! may hold others. Offset and leader epoch together identify a record.
 
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset};
-use highwater_protocol::messages::{EpochEnd, LeasedRange, QueueProgress};
-use highwater_storage::Log;
+use highwater_protocol::messages::{EpochEnd, Isolation, LeasedRange, QueueProgress};
+use highwater_protocol::record_batch::BatchHeader;
+
+use super::scan::{Stop, read};
+use super::served::Served;
+use crate::fetch::Fetches;
+use crate::partition::Partition;
+use crate::refusal::Refusal;
 
 /// Most epochs that are stored.
 const EPOCHS_MAX: usize = 8;
 
-/// The last epochs before an offset, the newest first.
-pub(super) fn before(log: &Log, next: Offset) -> Vec<EpochEnd> {
+/// The last epochs before an offset, the newest first. If the local log has none, the leader's own is their upper bound.
+pub(super) fn before(served: &Served, next: Offset) -> Vec<EpochEnd> {
+    let log = served.partition.log();
     let ending_at = |end: Offset| {
         let epoch = log.epoch_at(Offset::new(end.get().checked_sub(1)?))?;
         Some(EpochEnd { epoch, end })
     };
-    let epochs = std::iter::successors(ending_at(next), |later| {
+    let Some(newest) = ending_at(next) else {
+        return vec![EpochEnd {
+            epoch: served.epoch,
+            end: next,
+        }];
+    };
+    let epochs = std::iter::successors(Some(newest), |later| {
         ending_at(
             log.end_offset_for(LeaderEpoch::new(later.epoch.get().checked_sub(1)?))?
                 .end_offset,
@@ -23,22 +37,63 @@ pub(super) fn before(log: &Log, next: Offset) -> Vec<EpochEnd> {
     epochs.take(EPOCHS_MAX).collect()
 }
 
-/// Up to where the log is the one that a state describes. In doubt records are delivered again, never skipped.
-pub(super) fn common_end(log: &Log, progress: &QueueProgress) -> Offset {
-    if progress.epochs.is_empty() {
-        return log.end();
-    }
-    let shared = progress.epochs.iter().find_map(|stored| {
-        let found = log
+/// Up to where the log is the one that a state describes.
+///
+/// # Errors
+/// Only the tier can tell, and has not yet.
+pub(super) fn common_end(
+    fetches: &Fetches<'_>,
+    served: &Served,
+    progress: &QueueProgress,
+) -> Result<Offset, Refusal> {
+    let partition = &served.partition;
+    let Some(oldest) = progress.epochs.last() else {
+        return Ok(partition.high_watermark());
+    };
+    for stored in &progress.epochs {
+        // Where the log has not even the oldest, everything from later epochs is new.
+        let found = partition
+            .log()
             .end_offset_for(stored.epoch)
-            .filter(|found| found.epoch == stored.epoch)?;
-        Some(found.end_offset.min(stored.end))
-    });
-    // Earlier records are deleted or in the tier, where no election changes them.
-    shared.unwrap_or(Offset::ZERO).max(log.log_start())
+            .filter(|found| found.epoch == stored.epoch || stored == oldest);
+        if let Some(end) = found.map(|found| found.end_offset.min(stored.end))
+            && (stored.epoch == served.epoch
+                || tiered_epoch(fetches, served, end)? <= Some(stored.epoch))
+        {
+            return Ok(end.min(partition.high_watermark()));
+        }
+    }
+    Ok(partition.log_start())
 }
 
-/// Whether these offsets still hold the records that were leased.
-pub(super) fn has_records_of(log: &Log, lease: &LeasedRange) -> bool {
-    lease.last < log.log_start() || log.epoch_at(lease.last) == Some(lease.epoch)
+/// The epoch of the record before `end`, if only the tier has it.
+fn tiered_epoch(
+    fetches: &Fetches<'_>,
+    served: &Served,
+    end: Offset,
+) -> Result<Option<LeaderEpoch>, Refusal> {
+    if end <= served.partition.log_start() || end > served.partition.log().log_start() {
+        return Ok(None);
+    }
+    match read(
+        fetches,
+        served,
+        (Offset::new(end.get() - 1), Isolation::ReadUncommitted),
+        false,
+    ) {
+        Ok(found) => Ok(BatchHeader::parse(&found.records)
+            .ok()
+            .filter(|batch| batch.base_offset < end && !batch.is_filler())
+            .and_then(|batch| batch.leader_epoch)),
+        Err(Stop::Refused(refusal)) => Err(refusal),
+        Err(_) => Err(Refusal::new(
+            ErrorCode::TierUnavailable,
+            "its last record is being read from the tier",
+        )),
+    }
+}
+
+/// Whether it is certain that these offsets hold no other records than those that were leased.
+pub(super) fn has_records_of(partition: &Partition, lease: &LeasedRange) -> bool {
+    lease.last < partition.log_start() || partition.log().epoch_at(lease.last) == Some(lease.epoch)
 }

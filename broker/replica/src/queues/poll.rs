@@ -161,6 +161,10 @@ impl Poll {
         if !state.knows(&self.worker, &known) {
             return Err(Stop::Left);
         }
+        // Marking the queue again while its write is in flight would wake this poll in a loop.
+        let wanted_write = state
+            .machine()
+            .is_some_and(|machine| machine.wants_write(now));
         let (token, settings) = match &mut state.phase {
             Phase::Serving(machine) if machine.is_confirmed(known.current_from) => {
                 machine.on_tick(served.partition.log_start(), now);
@@ -182,11 +186,12 @@ impl Poll {
         };
         drop(state);
         let (records, scanned) = pass.scan(&served, known.holder, &settings);
-        if served
-            .state
-            .lock()
-            .machine()
-            .is_some_and(|machine| machine.wants_write(now))
+        if !wanted_write
+            && served
+                .state
+                .lock()
+                .machine()
+                .is_some_and(|machine| machine.wants_write(now))
         {
             self.queue.marks.mark(key);
         }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use highwater_coordination::moment::Moment;
 use highwater_coordination::queues::{Grant, Holder, Seen, Time};
 use highwater_protocol::aborted::Aborted;
-use highwater_protocol::compacted_batch::{Remains, thin};
+use highwater_protocol::compacted_batch::{Remains, thin_within};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{
@@ -180,6 +180,10 @@ impl Scan<'_, '_> {
     ) -> Result<(), Stop> {
         let batch = &slice[range.clone()];
         self.pass.work += BATCH_WORK;
+        // Only the first batch of a response may exceed its limit: librdkafka drops the connection otherwise.
+        if !is_void && self.pass.grant.taken > 0 && batch.len() > self.pass.bytes_left {
+            self.pass.bytes_left = 0;
+        }
         let needs_records = self.settings.is_ordered || self.settings.delay == QueueDelay::Header;
         let is_new = |served: &Served| {
             served
@@ -217,6 +221,12 @@ impl Scan<'_, '_> {
             .then(|| opened.or_else(|| self.open(batch)))
             .flatten();
         let mut leases = self.pass.grant.leases[before.1..].iter().peekable();
+        let last = self
+            .pass
+            .grant
+            .leases
+            .last()
+            .map_or(from, |lease| lease.last);
         let is_leased = |record: &RecordRef<'_>| {
             while leases.next_if(|lease| lease.last < record.offset).is_some() {}
             leases
@@ -224,19 +234,20 @@ impl Scan<'_, '_> {
                 .is_some_and(|lease| lease.first <= record.offset)
         };
         // A batch that cannot be thinned goes out whole.
-        let (bytes, range) = match opened.map(|opened| thin(batch, &opened, is_leased)) {
-            Some(Ok(Remains::Some(thinned))) => {
-                let length = thinned.len();
-                (Bytes::from(thinned), 0..length)
-            }
-            _ => (slice.clone(), range),
-        };
+        let (bytes, range) =
+            match opened.map(|opened| thin_within(batch, &opened, from..=last, is_leased)) {
+                Some(Ok(Remains::Some(thinned))) => {
+                    let length = thinned.len();
+                    (Bytes::from(thinned), 0..length)
+                }
+                _ => (slice.clone(), range),
+            };
         self.pass.bytes_left = self.pass.bytes_left.saturating_sub(range.len());
         match self.pieces.last_mut() {
             Some((last, before))
                 if std::ptr::eq(&last[..], &bytes[..]) && before.end == range.start =>
             {
-                before.end = range.end
+                before.end = range.end;
             }
             _ => self.pieces.push((bytes, range)),
         }

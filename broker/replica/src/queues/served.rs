@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 use super::dead_letters::Delivery;
 use super::{Errand, LedQueue, RETRY_MS, Worker, epochs};
 use crate::dirty_keys::DirtyKeys;
+use crate::fetch::Fetches;
 use crate::key::Key;
 use crate::partition::Partition;
 use crate::partitions::not_leader;
@@ -301,7 +302,7 @@ impl Served {
         let is_older = asked.token.is_some_and(|own| own < token);
         let gone = asked.settlements.extract_if(.., |one| match one.verdict {
             Verdict::Redrive => one.lease.first < self.partition.log_start(),
-            _ => is_older && !epochs::has_records_of(self.partition.log(), &one.lease),
+            _ => is_older && !epochs::has_records_of(&self.partition, &one.lease),
         });
         gone.map(|one| LostRange {
             first: one.lease.first,
@@ -395,12 +396,12 @@ impl Served {
 
     pub(super) fn on_loaded(
         &self,
+        fetches: &Fetches<'_>,
         result: Result<(Arc<QueueSettings>, LoadQueueResponse), Refusal>,
         time: Time,
     ) {
         let machine = result.and_then(|(settings, loaded)| {
-            let end = epochs::common_end(self.partition.log(), &loaded.progress)
-                .min(self.partition.high_watermark());
+            let end = epochs::common_end(fetches, self, &loaded.progress)?;
             Ok(QueuePartition::load(&loaded, settings, end, time)?)
         });
         if !self.is_current() {
@@ -421,10 +422,7 @@ impl Served {
                 } else {
                     ErrorCode::CoordinatorUnavailable
                 };
-                let reason = Refusal::new(
-                    code,
-                    format!("the queue cannot be loaded from its coordinator: {message}"),
-                );
+                let reason = Refusal::new(code, format!("the queue cannot be loaded: {message}"));
                 state.phase = Phase::Loading(Some(time.now.plus_millis(RETRY_MS)), Some(reason));
                 return;
             }
@@ -442,11 +440,11 @@ impl Served {
         let Phase::Serving(machine) = &mut state.phase else {
             return None;
         };
-        let epochs = epochs::before(self.partition.log(), machine.next());
+        let epochs = epochs::before(self, machine.next());
         if !machine.wants_write(time.now) || !self.leads() {
             return None;
         }
-        let is_last = time.now.millis_since(state.used_at) >= IDLE_MS && machine.is_idle(time.now);
+        let is_last = time.now.millis_since(state.used_at) >= IDLE_MS && machine.is_idle();
         let mut write = machine.write(self.at(), epochs, is_last, time);
         write.report.dead_letter_error = state
             .delivery

@@ -1,11 +1,9 @@
 //! The rules of the APIs about queues. A queue is a group.
 
-use highwater_protocol::messages::AclOperation::{
-    AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write,
-};
+use highwater_protocol::messages::AclOperation::{AlterConfigs, Delete, Describe, Read, Write};
 use highwater_protocol::messages::ResourceKind::{Group, Topic};
 use highwater_protocol::messages::{self as m, QueueAction};
-use highwater_protocol::queue_record::QueueValue;
+
 use highwater_replica::queues::Poll;
 use highwater_replica::refusal::Refusal;
 use highwater_replica::shard::not_coordinator;
@@ -15,16 +13,21 @@ use crate::access::{CLUSTER, Guard, Guarded, Rights};
 
 const DEAD_LETTERS: &str = "dead.letters";
 
-/// A queue as its coordinator has it, which must be this broker.
-fn stored(rights: &Rights<'_>, name: &str) -> Result<Option<QueueValue>, Refusal> {
-    let shard = rights
-        .shared
-        .coordinators
-        .groups()
-        .of_id(name, &rights.shared.metadata.image())?;
-    shard
+/// Checks that the caller may read all topics of a queue, whose coordinator must be this broker.
+fn check_topics(rights: &Rights<'_>, name: &str) -> Result<(), Refusal> {
+    let image = rights.shared.metadata.image();
+    let shard = rights.shared.coordinators.groups().of_id(name, &image)?;
+    let queue = shard
         .look(|groups| groups.queues().value(name).cloned())
-        .ok_or_else(not_coordinator)
+        .ok_or_else(not_coordinator)?;
+    let mut names = queue
+        .iter()
+        .flat_map(|queue| &queue.topics)
+        .map(|topic| topic.name.as_str());
+    names.try_for_each(|name| match image.topic(name) {
+        Some(topic) => rights.check_topic(Read, topic.id),
+        None => rights.check(Read, (Topic, name)),
+    })
 }
 
 impl Guarded for m::AlterQueueRequest {
@@ -72,12 +75,7 @@ impl Guarded for m::AlterQueueRequest {
                     rights.check(Write, (Topic, target))?;
                 }
             }
-            for topic in stored(rights, &self.queue)?
-                .iter()
-                .flat_map(|queue| &queue.topics)
-            {
-                rights.check(Read, (Topic, topic.name.as_str()))?;
-            }
+            check_topics(rights, &self.queue)?;
         }
         Ok(None)
     }
@@ -85,26 +83,22 @@ impl Guarded for m::AlterQueueRequest {
 
 impl Guarded for m::DescribeQueueRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::DescribeQueueResponse> {
-        let group = (Group, self.queue.as_str());
-        let only_settings = !rights.may(Describe, group) && rights.may(DescribeConfigs, group);
-        if !only_settings {
-            rights.check(Describe, group)?;
-        }
-        // Pages have the workers' reasons, and hashes of keys.
-        for at in &self.pages_of {
+        rights.check(Describe, (Group, &self.queue))?;
+        // Pages have the workers' reasons, and hashes of keys. A broker reads them for the catalog.
+        for at in self.pages_of.iter().filter(|_| !rights.is_broker()) {
             rights.check_topic(Read, at.topic_id)?;
         }
-        Ok(Some(Box::new(move |rights, response| {
+        Ok(Some(Box::new(|rights, response| {
             response
                 .topics
-                .retain(|name| !only_settings && rights.may(Describe, (Topic, name.as_str())));
+                .retain(|name| rights.may(Describe, (Topic, name.as_str())));
             response
                 .partitions
-                .retain(|one| !only_settings && rights.may_see(one.at.topic_id));
+                .retain(|one| rights.may_see(one.at.topic_id));
             response
                 .redriven
-                .retain(|one| !only_settings && rights.may_see(one.at.topic_id));
-            response.members.retain(|_| !only_settings);
+                .retain(|one| rights.may_see(one.at.topic_id));
+
             for member in &mut response.members {
                 member
                     .topics
@@ -139,15 +133,7 @@ impl Guarded for m::QueueHeartbeatRequest {
         }
         // Without this, a worker that may see none of the topics would wait in silence.
         if self.topics.is_none() && self.epoch.get() == 0 && !self.is_leaving {
-            let image = rights.shared.metadata.image();
-            let queue = stored(rights, &self.queue)?;
-            for topic in queue
-                .iter()
-                .flat_map(|queue| &queue.topics)
-                .filter_map(|one| image.topic(one.name.as_str()))
-            {
-                rights.check_topic(Read, topic.id)?;
-            }
+            check_topics(rights, &self.queue)?;
         }
         Ok(Some(Box::new(|rights, response| {
             let all = std::mem::take(&mut response.topics)
@@ -169,12 +155,27 @@ impl Guarded for m::LeaseRequest {
             |at| rights.check_topic(Read, at.topic_id),
             |at, refusal| Poll::refused(*at, refusal),
         );
-        if refused.is_empty() {
-            return Ok(None);
+        // The refusals do not wait long for records.
+        if !refused.is_empty() {
+            self.wait_ms_max = self.wait_ms_max.min(100);
         }
-        // The refusals do not wait for records.
-        self.wait_ms_max = self.wait_ms_max.min(100);
-        refused.into(|response| &mut response.partitions)
+        let (checked_at, queue) = (rights.index(), self.queue.clone());
+        Ok(Some(Box::new(move |rights, response| {
+            // A caller that has lost a right while it waited gets no records. Their leases run out.
+            for one in response
+                .partitions
+                .iter_mut()
+                .filter(|_| rights.index() != checked_at)
+            {
+                let checked = rights.check(Read, (Group, &queue));
+                if let Err(refusal) =
+                    checked.and_then(|()| rights.check_topic(Read, one.at.topic_id))
+                {
+                    *one = Poll::refused(one.at, refusal);
+                }
+            }
+            refused.merge(&mut response.partitions);
+        })))
     }
 }
 

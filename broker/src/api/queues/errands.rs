@@ -70,7 +70,7 @@ async fn carry_out(shared: &Arc<Shared>, queue: &LedQueue, errand: Errand) {
     match errand {
         Errand::Load(served, request) => {
             let loaded = Box::pin(load(shared, coordinator, request)).await;
-            queue.on_loaded(&served, loaded, time(shared));
+            queue.on_loaded(&shared.fetches(), &served, loaded, time(shared));
         }
         Errand::Store(request) => {
             let stored = ask(shared, coordinator, request).await;

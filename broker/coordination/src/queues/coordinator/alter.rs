@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::TopicName;
+
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::{
     AlterQueueRequest, AlterQueueResponse, ConfigChange, ConfigEntry, QueueAction, QueueDefinition,
@@ -54,7 +54,7 @@ impl Queues {
         }
         if !is_deleted {
             value.topics.retain(|topic| !removed.contains(&topic.name));
-            add_topics(&mut value, &request.add_topics, cluster)?;
+            add_topics(&mut value, &request, cluster)?;
             configure(&mut value, &request.settings, queue, cluster)?;
             value.definition.is_paused = request.is_paused.unwrap_or(value.definition.is_paused);
             note_redriven(&mut value, &request.redriven, cluster)?;
@@ -150,7 +150,7 @@ impl Queues {
         let is_sorted = position.pages.is_sorted_by(|a, b| a.number < b.number);
         for stored in position.pages {
             let decoded = page::decode(stored.number, &stored.runs, time, |_, _| {
-                value.progress.unfinished += 1
+                value.progress.unfinished += 1;
             });
             if !is_sorted
                 || stored.runs.is_empty()
@@ -182,7 +182,7 @@ impl Queues {
 
 fn add_topics(
     value: &mut QueueValue,
-    names: &[TopicName],
+    request: &AlterQueueRequest,
     cluster: &ClusterImage,
 ) -> Result<(), ShardRefusal> {
     if value.definition.kind == QueueKind::Shared {
@@ -191,7 +191,7 @@ fn add_topics(
             !cluster.was_deleted(topic.topic_id) || cluster.topic(topic.name.as_str()).is_some()
         });
     }
-    for name in names {
+    for name in &request.add_topics {
         let Err(index) = value.topics.binary_search_by(|topic| topic.name.cmp(name)) else {
             continue;
         };
@@ -201,6 +201,12 @@ fn add_topics(
                 format!("there is no topic {name}"),
             ));
         };
+        if (request.action, value.definition.kind) == (QueueAction::Share, QueueKind::Created) {
+            return Err(refusal(
+                ErrorCode::InvalidRequest,
+                format!("the queue does not read topic {name}"),
+            ));
+        }
         if is_internal(name.as_str()) {
             return Err(refusal(
                 ErrorCode::InvalidTopic,

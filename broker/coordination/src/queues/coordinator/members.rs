@@ -5,7 +5,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{GroupEpoch, PartitionId, TopicName};
 use highwater_protocol::messages::{
     AlterQueueRequest, PartitionsOfTopic, QueueAction, QueueHeartbeatRequest,
-    QueueHeartbeatResponse, QueueKind, QueueMember,
+    QueueHeartbeatResponse, QueueMember,
 };
 
 use super::alter::TOPICS_MAX;
@@ -86,12 +86,6 @@ impl Queues {
             .collect();
         let settings = match (stored, add_topics.first()) {
             (Some(value), None) => value.definition.parse()?,
-            (Some(value), Some(topic)) if value.definition.kind == QueueKind::Created => {
-                return Err(refusal(
-                    ErrorCode::InvalidRequest,
-                    format!("the queue does not read topic {topic}"),
-                ));
-            }
             _ => {
                 let change = AlterQueueRequest {
                     add_topics,

@@ -97,14 +97,14 @@ impl Queues {
 
     pub(super) fn store(
         &mut self,
-        name: String,
+        name: &str,
         write: QueueWrite,
         turn: &mut Turn<'_>,
     ) -> Result<(QueueDefinition, u32), ShardRefusal> {
         let fenced = |message| refusal(ErrorCode::QueueFenced, message);
-        let found = self.value(&name).zip(
+        let found = self.value(name).zip(
             self.queues
-                .get(&name)
+                .get(name)
                 .and_then(|queue| queue.partitions.get(&write.at)),
         );
         let (value, state) =
@@ -148,13 +148,16 @@ impl Queues {
                 progress,
                 ..*state
             };
-            turn.records
-                .push(QueueRecord::Partition(name.clone(), write.at, Some(state)));
+            turn.records.push(QueueRecord::Partition(
+                name.to_owned(),
+                write.at,
+                Some(state),
+            ));
         }
         Ok((
             definition,
             self.grant(
-                &name,
+                name,
                 write.at,
                 (unfinished, Some((write.token, write.report))),
                 turn.at,

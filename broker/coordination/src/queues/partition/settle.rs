@@ -176,8 +176,10 @@ impl QueuePartition {
             }
         };
         if is_valid && entry.state != State::Leased {
+            self.touch(entry.offset);
             self.entries.change(index, |entry| {
-                (entry.holder, entry.attempts, entry.is_adopted) = (Some(holder), attempt, is_older)
+                (entry.holder, entry.attempts, entry.is_adopted) =
+                    (Some(holder), attempt, is_older);
             });
         }
         is_valid
@@ -192,7 +194,13 @@ impl QueuePartition {
             Verdict::Renew => {
                 let due = now.millis() + u64::from(self.settings.lease_ms);
                 self.entries.change(index, |entry| {
-                    (entry.state, entry.due) = (State::Leased, due)
+                    // `lease` may have been lowered, and the response may get lost.
+                    let promised = if entry.state == State::Leased {
+                        entry.due
+                    } else {
+                        0
+                    };
+                    (entry.state, entry.due) = (State::Leased, due.max(promised));
                 });
             }
             Verdict::Return => self.give_back(index),
@@ -202,7 +210,7 @@ impl QueuePartition {
 
     fn give_back(&mut self, index: usize) {
         self.entries.change(index, |entry| {
-            (entry.state, entry.attempts) = (State::Ready, entry.attempts - 1)
+            (entry.state, entry.attempts) = (State::Ready, entry.attempts - 1);
         });
     }
 

@@ -41,8 +41,6 @@ pub(super) struct Writes {
     is_outdated: bool,
     /// `next` and the pages of the write in flight, if it has a change.
     in_flight: Option<(Offset, BTreeSet<u64>)>,
-    /// Until then, workers may hold leases from before the load.
-    embargo: Moment,
 }
 
 impl Writes {
@@ -67,10 +65,6 @@ impl QueuePartition {
             true => progress.next,
             false => progress.next.min(log_end),
         };
-        let embargo = match progress.is_idle || is_on(Mutant::KeyFreedByLoad) {
-            true => time.now,
-            false => time.now.plus_millis(settings.lease_ms.into()),
-        };
         // The wall clock may have been set back.
         let backoff_end = time.now.millis() + settings.backoff_ms.end();
         let is_outdated = next < progress.next || progress.epochs.is_empty() && next > Offset::ZERO;
@@ -83,7 +77,7 @@ impl QueuePartition {
             entries: Entries::default(),
             reasons: BTreeMap::new(),
             reason_bytes: 0,
-            alone: BTreeMap::new(),
+
             dead_total: progress.dead_total,
             expired_total: progress.expired_total,
             dirty: BTreeSet::new(),
@@ -96,7 +90,6 @@ impl QueuePartition {
                 stored_next: next,
                 is_outdated,
                 in_flight: None,
-                embargo,
             },
         };
         for stored in &loaded.pages {
@@ -117,26 +110,13 @@ impl QueuePartition {
                 )
             })?;
         }
-        this.hold_keys(time.now);
-        Ok(this)
-    }
-
-    /// A worker may still be at the first record of each key. Were it leased again, that worker could finish after the key's
-    /// next record.
-    fn hold_keys(&mut self, now: Moment) {
-        let embargo = self.writes.embargo.millis();
-        for index in 0..self.entries.len() {
-            let entry = &self.entries[index];
-            if entry.key.is_some()
-                && matches!(entry.state, State::Ready | State::Waiting)
-                && entry.due < embargo
-            {
-                self.entries.change(index, |entry| {
-                    entry.wait_until(embargo, now.millis());
-                    entry.is_backing_off = true;
-                });
-            }
+        // A worker may still be at any of these keys, even after another one's verdict, and could finish after the key's next
+        // record.
+        if !progress.is_idle && !is_on(Mutant::KeyFreedByLoad) {
+            this.entries
+                .hold_keys(time.now.millis() + u64::from(this.settings.lease_ms));
         }
+        Ok(this)
     }
 
     /// Asks for a write. Once it is confirmed, the present state is committed and the settings are current.
@@ -161,10 +141,10 @@ impl QueuePartition {
 
     /// Whether the state can be dropped after one more write, because neither workers nor dead letters need it.
     #[must_use]
-    pub fn is_idle(&self, now: Moment) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.leases().is_empty()
             && self.entries.count(State::Dead) == 0
-            && now >= self.writes.embargo
+            && !self.entries.holds_keys()
     }
 
     /// Begins a write; the previous one counts as failed unless it was confirmed. `epochs` are those of the log before `next`.

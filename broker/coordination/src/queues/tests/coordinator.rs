@@ -1,0 +1,173 @@
+use std::collections::BTreeSet;
+
+use highwater_protocol::ids::GroupEpoch;
+use highwater_protocol::random::Random;
+
+use super::*;
+
+#[test]
+fn a_write_on_a_base_that_the_coordinator_has_lost_is_refused() {
+    let mut coordinator = Coordinator::new("");
+    let mut leader = coordinator.load();
+    let before = coordinator.log.clone();
+    coordinator.admit(&mut leader, 1024);
+    coordinator.store(&mut leader).unwrap();
+    coordinator.log = before;
+    coordinator.fail_over();
+    coordinator.admit(&mut leader, 2048);
+    assert_eq!(coordinator.store(&mut leader), Err(ErrorCode::QueueFenced));
+}
+
+#[test]
+fn a_queue_that_is_created_again_refuses_the_old_leader_and_its_leases() {
+    let mut coordinator = Coordinator::new("");
+    let mut old = coordinator.load();
+    assert_eq!(coordinator.load_in(0, 0).unwrap_err(), ErrorCode::NotLeader);
+    coordinator.admit(&mut old, 5000);
+    coordinator.store(&mut old).unwrap();
+    coordinator
+        .alter(AlterQueueRequest::new("q", QueueAction::Delete))
+        .unwrap();
+    coordinator.pass(1000);
+    assert_eq!(coordinator.log, BTreeMap::new());
+    coordinator.fail_over();
+    coordinator.alter(change(QueueAction::Create, "")).unwrap();
+    let mut new = coordinator.load();
+    assert_eq!(coordinator.store(&mut old), Err(ErrorCode::QueueFenced));
+    coordinator.admit(&mut new, 1);
+    let late = new.settle(
+        holder(0),
+        Some(old.token()),
+        &[settlement(Verdict::Accept, (0, 0), 1)],
+        coordinator.time.now,
+    );
+    assert_eq!(late.unwrap_err().code, ErrorCode::LeaseLost);
+}
+
+#[test]
+fn a_queue_stays_within_the_coordinators_budget_and_goes_on() {
+    let mut coordinator = Coordinator::new("");
+    coordinator.budget = 100_000;
+    coordinator.fail_over();
+    let mut leader = coordinator.load();
+    for _ in 0..40 {
+        coordinator.admit(&mut leader, 10_000);
+        coordinator.store(&mut leader).unwrap();
+    }
+    let full = leader.next().get();
+    assert!((3000..4000).contains(&full), "{full}");
+    assert!(
+        leader
+            .write(AT, Vec::new(), false, coordinator.time)
+            .report
+            .is_full
+    );
+    coordinator
+        .alter(AlterQueueRequest::new("another", QueueAction::Create))
+        .unwrap();
+    coordinator.lease(&mut leader, 0, 1000);
+    leader
+        .settle(
+            holder(0),
+            None,
+            &[settlement(Verdict::Accept, (0, 999), 0)],
+            coordinator.time.now,
+        )
+        .unwrap();
+    coordinator.store(&mut leader).unwrap();
+    coordinator.admit(&mut leader, 10_000);
+    assert!(leader.next().get() >= full + 900);
+}
+
+#[test]
+fn settings_that_would_loop_or_break_the_order_change_nothing() {
+    let mut coordinator = Coordinator::new("");
+    let mut leader = coordinator.load();
+    coordinator.admit(&mut leader, 1);
+    coordinator.store(&mut leader).unwrap();
+    let before = coordinator.log.clone();
+    for settings in [
+        "dead.letters=t",
+        "dead.letters=__offsets",
+        "order=key",
+        "lease=1m attempts=0",
+        "colour=red",
+    ] {
+        assert_eq!(
+            coordinator.alter(change(QueueAction::Change, settings)),
+            Err(ErrorCode::InvalidConfig),
+            "{settings}"
+        );
+    }
+    assert_eq!(coordinator.log, before);
+}
+
+#[test]
+fn any_page_is_refused_or_can_be_served() {
+    let (mut coordinator, mut random, mut served) =
+        (Coordinator::new("dead.letters=dead"), Random::new(1), 0);
+    for _ in 0..3000 {
+        let runs = (0..random.below(20))
+            .map(|_| {
+                if random.one_in(2) {
+                    0
+                } else {
+                    random.bits() as u8
+                }
+            })
+            .collect();
+        let pages = vec![QueuePage {
+            number: *random.one_of(&[0, 1, Offset::MAX.get() / 1024, u64::MAX]),
+            runs,
+        }];
+        let positions = vec![QueuePosition {
+            at: AT,
+            next: Offset::MAX,
+            pages,
+        }];
+        if let Err(code) = coordinator.alter(AlterQueueRequest {
+            positions,
+            ..change(QueueAction::Change, "")
+        }) {
+            assert_eq!(code, ErrorCode::InvalidRequest);
+            continue;
+        }
+        let mut leader = coordinator.load();
+        served += coordinator.lease(&mut leader, 0, 5).len();
+        leader.release(holder(0), None, coordinator.time.now);
+        coordinator.store(&mut leader).unwrap();
+        coordinator.load();
+    }
+    assert!(served > 100, "{served}");
+}
+
+#[test]
+fn workers_cover_every_partition_and_silent_ones_are_replaced() {
+    let mut coordinator = Coordinator::new("");
+    for (workers, each) in [(7, 256), (2, 300), (1, 600)] {
+        let mut beat =
+            |worker: u32| {
+                let request = QueueHeartbeatRequest {
+                    queue: "q".to_owned(),
+                    member_id: worker.to_string(),
+                    epoch: GroupEpoch::ZERO,
+                    is_leaving: false,
+                    topics: None,
+                    rack: None,
+                };
+                let Ok(QueueReply::Heartbeat(mut response)) = coordinator.ask(
+                    QueueRequest::Heartbeat(request, String::new(), String::new()),
+                ) else {
+                    panic!("refused")
+                };
+                response.assigned.remove(0).partitions
+            };
+        for worker in 0..workers {
+            beat(worker);
+        }
+        let assigned: Vec<_> = (0..workers).flat_map(beat).collect();
+        assert_eq!(assigned.len() as u32, workers * each);
+        assert_eq!(BTreeSet::from_iter(assigned).len() as u32, PARTITIONS);
+        coordinator.pass(45_000);
+    }
+}

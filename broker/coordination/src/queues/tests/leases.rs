@@ -1,0 +1,113 @@
+use super::*;
+
+#[test]
+fn the_pause_doubles_up_to_its_limit() {
+    let mut coordinator = Coordinator::new("backoff=1s..6s attempts=9");
+    let mut leader = coordinator.load();
+    coordinator.admit(&mut leader, 1);
+    for (attempt, (least, most)) in (1..).zip([
+        (1000, 1250),
+        (2000, 2500),
+        (4000, 5000),
+        (6000, 6000),
+        (6000, 6000),
+    ]) {
+        assert_eq!(coordinator.lease(&mut leader, 0, 1), [(0, attempt)]);
+        leader.release(holder(0), Some(Verdict::Retry), coordinator.time.now);
+        coordinator.pass(least - 20);
+        assert_eq!(coordinator.lease(&mut leader, 0, 1), []);
+        coordinator.pass(most - least + 20);
+    }
+}
+
+#[test]
+fn a_clock_that_was_set_back_does_not_prolong_a_back_off() {
+    let mut coordinator = Coordinator::new("backoff=1s..2s");
+    let mut leader = coordinator.load();
+    coordinator.admit(&mut leader, 1);
+    coordinator.lease(&mut leader, 0, 1);
+    leader.release(holder(0), None, coordinator.time.now);
+    coordinator.store(&mut leader).unwrap();
+    coordinator.time.wall = Timestamp::from_millis(0);
+    let mut leader = coordinator.load();
+    coordinator.pass(2000);
+    assert_eq!(coordinator.lease(&mut leader, 0, 1), [(0, 2)]);
+}
+
+#[test]
+fn offsets_that_an_unclean_election_reuses_are_delivered() {
+    let mut coordinator = Coordinator::new("");
+    let mut leader = coordinator.load();
+    coordinator.admit(&mut leader, 3000);
+    coordinator.lease(&mut leader, 0, 10);
+    leader
+        .settle(
+            holder(0),
+            None,
+            &[settlement(Verdict::Accept, (1, 9), 0)],
+            coordinator.time.now,
+        )
+        .unwrap();
+    coordinator.store(&mut leader).unwrap();
+    let mut leader = coordinator.load_in(1, 5).unwrap();
+    coordinator.admit(&mut leader, 7);
+    coordinator.store(&mut leader).unwrap();
+    let mut leader = coordinator.load();
+    assert_eq!(
+        coordinator.lease(&mut leader, 0, 9),
+        [(0, 1), (5, 1), (6, 1)]
+    );
+    assert_eq!(
+        coordinator.log.len(),
+        3,
+        "the queue, its partition and one page"
+    );
+}
+
+#[test]
+fn verdicts_without_a_token_count_all_or_none() {
+    let mut coordinator = Coordinator::new("");
+    let mut leader = coordinator.load();
+    coordinator.admit(&mut leader, 4);
+    coordinator.lease(&mut leader, 0, 2);
+    coordinator.lease(&mut leader, 1, 1);
+    for other in [(1, 2), (3, 3), (4, Offset::MAX.get())] {
+        let asked = [(0, 0), other].map(|range| settlement(Verdict::Accept, range, 0));
+        let refusal = leader
+            .settle(holder(0), None, &asked, coordinator.time.now)
+            .unwrap_err();
+        assert_eq!(
+            (refusal.code, leader.leases()[&holder(0)]),
+            (ErrorCode::LeaseLost, 2)
+        );
+    }
+}
+
+#[test]
+fn a_record_that_is_gone_frees_its_key_only_in_its_turn() {
+    let mut coordinator = Coordinator::new("order=key");
+    let (mut leader, now) = (coordinator.load(), coordinator.time.now);
+    let records = (0..4).map(|offset| Seen {
+        offset: Offset::new(offset),
+        key: Some(NonZeroU32::MIN),
+        not_before: now,
+    });
+    leader.admit(records, Offset::new(4), now);
+    for (gone, expected) in [(0, &[(1, 1)][..]), (2, &[])] {
+        leader.forget(Offset::ZERO..=Offset::MAX, |offset| offset.get() == gone);
+        coordinator.store(&mut leader).unwrap();
+        assert_eq!(coordinator.lease(&mut leader, 0, 9), expected);
+    }
+    // The worker may still be at it.
+    leader.release(holder(0), None, now);
+    leader
+        .settle(
+            holder(0),
+            None,
+            &[settlement(Verdict::Accept, (1, 1), 0)],
+            now,
+        )
+        .unwrap();
+    coordinator.store(&mut leader).unwrap();
+    assert_eq!(coordinator.lease(&mut leader, 0, 9), [(3, 1)]);
+}
