@@ -230,7 +230,7 @@ impl Job {
     }
 
     /// Completes shortly before a lease ends that could not be renewed, or once a renewal finds it ended by a reset or a lost
-    /// connection. Stop the work then: another worker may get the record. A verdict still counts until one has.
+    /// connection. Stop the work then: another worker may get the record. Until one has, a verdict may count.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.

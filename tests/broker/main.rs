@@ -14,6 +14,7 @@ mod idempotence;
 mod kafka_protocol;
 mod operations;
 mod process_kill;
+mod queues;
 mod relocation;
 mod security;
 mod sendfile;

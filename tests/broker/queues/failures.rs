@@ -1,0 +1,180 @@
+//! Workers and brokers that fail.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use highwater_broker::EmbeddedBroker;
+use highwater_client::{Client, ErrorCode, Offset, PartitionId};
+use highwater_protocol::group_record::TopicPartition;
+use highwater_protocol::messages::{self as m, Verdict};
+use highwater_tests::embedded::{kill_and_restart, start_quick_cluster};
+use highwater_tests::health::Health;
+use highwater_tests::raw::RawClient;
+use highwater_tests::waiting::{DEADLINE, retry};
+
+use super::{QUEUE, Scene, TOPIC, accept, assert_idle, next, record, soon, start, take};
+
+/// Leases the records of a partition on a connection of its own.
+async fn lease(
+    broker: &EmbeddedBroker,
+    scene: &Scene,
+    partition: u32,
+) -> (RawClient, m::LeasedPartition) {
+    let topic_id = scene.admin.describe_topic(TOPIC).await.unwrap().topic_id;
+    let request = m::LeaseRequest {
+        queue: QUEUE.into(),
+        member_id: "raw".into(),
+        wait_ms_max: 1000,
+        records_max: 100,
+        bytes_max: 1 << 20,
+        partitions: vec![TopicPartition {
+            topic_id,
+            partition: PartitionId::new(partition),
+        }],
+    };
+    let mut raw = RawClient::hello(broker.address());
+    let leased = retry("records are leased", || {
+        let leased = raw.call(&request).unwrap().partitions.pop();
+        leased.filter(|one| !one.leases.is_empty()).ok_or(())
+    });
+    (raw, leased)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_records_of_a_lost_connection_get_their_last_attempts_alone() {
+    let (broker, scene) = start(&[("lease", "1h"), ("attempts", "2")]).await;
+    scene.admin.add_partitions(TOPIC, 2).await.unwrap();
+    scene
+        .send([0, 0, 1].map(|at| record("a").partition(PartitionId::new(at))))
+        .await;
+    for partition in 0..2 {
+        drop(lease(&broker, &scene, partition).await);
+    }
+    let jobs = &mut scene.worker(10).await;
+    for _ in 0..3 {
+        let job = take(jobs, "a", 2).await;
+        assert_idle(jobs, 100).await;
+        job.accept().await.unwrap();
+    }
+    assert_eq!(scene.drained().await.counts.dead_total, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn malformed_verdicts_change_nothing() {
+    let (broker, scene) = start(&[]).await;
+    scene.write(&["a", "b", "c"]).await;
+    let (mut raw, leased) = lease(&broker, &scene, 0).await;
+    let one = |first, last, verdict| m::Settlement {
+        lease: m::LeasedRange {
+            first: Offset::new(first),
+            last: Offset::new(last),
+            ..leased.leases[0]
+        },
+        verdict,
+        after_ms: None,
+        reason: None,
+    };
+    let done = |first, last| one(first, last, Verdict::Accept);
+    let (token, invalid) = (Some(leased.token), ErrorCode::InvalidRequest);
+    for (token, settlements, code) in [
+        (token, vec![done(0, 1), done(1, 2)], invalid),
+        (token, vec![done(2, 2), done(0, 0)], invalid),
+        (token, vec![done(0, 0), done(2, 1)], invalid),
+        (
+            token,
+            vec![done(0, 0), one(1, 1, Verdict::Redrive)],
+            invalid,
+        ),
+        (None, vec![done(0, Offset::MAX.get())], ErrorCode::LeaseLost),
+        (Some(0), vec![done(0, 2)], ErrorCode::LeaseLost),
+        (token, vec![one(0, 2, Verdict::Return)], ErrorCode::None),
+    ] {
+        let request = m::SettleRequest {
+            queue: QUEUE.into(),
+            member_id: "raw".into(),
+            partitions: vec![m::SettlePartition {
+                at: leased.at,
+                token,
+                settlements,
+            }],
+            leaving: None,
+        };
+        assert_eq!(raw.call(&request).unwrap().partitions[0].error, code);
+    }
+    accept(&mut scene.worker(1).await, &["a", "b", "c"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn verdicts_and_attempts_survive_a_restart() {
+    let (mut broker, scene) = start(&[("heartbeat.interval", "100ms")]).await;
+    scene.write(&["a", "b", "c"]).await;
+    let jobs = &mut scene.worker(1).await;
+    accept(jobs, &["a"]).await;
+    take(jobs, "b", 1).await.retry().await.unwrap();
+    let held = take(jobs, "b", 2).await;
+    kill_and_restart(&mut broker).await;
+    held.retry().await.unwrap();
+    take(jobs, "b", 3).await.accept().await.unwrap();
+    accept(jobs, &["c"]).await;
+    scene.until(|view| view.members.len() == 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_broker_leases_end_and_verdicts_are_in_doubt() {
+    let (mut broker, scene) = start(&[("lease", "1s")]).await;
+    scene.write(&["a", "b"]).await;
+    let client = Client::builder().seed(broker.address().to_string());
+    let client = client.request_timeout(Duration::from_millis(1500));
+    let jobs = &mut Scene::new(client.connect().await.unwrap()).worker(3).await;
+    let job = take(jobs, "a", 1).await;
+    broker.kill().await.unwrap();
+    soon(job.lost()).await;
+    let verdict = job.accept();
+    // The buffered job has expired too.
+    assert!(soon(jobs.next()).await.unwrap_err().is_retriable());
+    assert_eq!(soon(verdict).await.unwrap_err().code(), "OutcomeUnknown");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_serves_all_leaders_and_outlives_the_coordinator() {
+    let mut cluster =
+        start_quick_cluster(3, |config| config.coordinators.group_partitions = 1).await;
+    let health = Health::of(cluster.addresses(), DEADLINE).await;
+    health.create(TOPIC, 3, &[]).await;
+    health.whole(TOPIC).await;
+    let scene = Scene::new(health.client().clone());
+    scene.create(QUEUE, &[]).await;
+    let to = |n: u32| record("a").partition(PartitionId::new(n % 3));
+    let single = &mut scene.worker(1).await;
+    for partition in 0..3 {
+        scene.send([to(partition)]).await;
+        accept(single, &["a"]).await;
+    }
+    // What several leaders send at once is given back without using up an attempt.
+    scene.send((0..12).map(to)).await;
+    accept(single, &["a"; 12]).await;
+    single.close().await;
+
+    let coordinator = scene.drained().await.coordinator.unwrap();
+    scene.send((0..60).map(to)).await;
+    let jobs = &mut scene.worker(60).await;
+    let mut held = Vec::new();
+    for _ in 0..60 {
+        held.push(next(jobs).await);
+    }
+    let places = held.iter().map(|job| (job.partition(), job.offset()));
+    assert_eq!(BTreeSet::from_iter(places).len(), 60);
+    jobs.close().await;
+    // A verdict in each partition stores how far it was leased. A new leader knows of no leases beyond that.
+    held.sort_by_key(highwater_client::Job::offset);
+    jobs.accept_all(held.split_off(30)).await.unwrap();
+    cluster
+        .kill(highwater_tests::health::index(coordinator))
+        .await
+        .unwrap();
+    jobs.accept_all(held).await.unwrap();
+    scene.drained().await;
+    let last = |n| record("last").partition(PartitionId::new(n));
+    scene.send((0..3).map(last)).await;
+    accept(&mut scene.worker(1).await, &["last"; 3]).await;
+}

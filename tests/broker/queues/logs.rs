@@ -1,0 +1,154 @@
+//! Queues on logs with transactions, compression, compaction, retention and tiers.
+
+use std::time::Duration;
+
+use highwater_client::{Commit, Compression, Redrive, Start};
+use highwater_protocol::queue_settings::UNFINISHED_MAX;
+use highwater_tests::embedded::read_texts;
+use highwater_tests::tier::until_evicted;
+use highwater_tests::waiting::eventually;
+
+use super::dead_letters::assert_redrives;
+use super::{TOPIC, accept, assert_idle, record, soon, start, start_with, take};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_committed_records_are_delivered() {
+    let (_broker, scene) = start(&[]).await;
+    let jobs = &mut scene.worker(5).await;
+    let mut producer = scene.client.transactional("w").build().await.unwrap();
+    for value in ["aborted", "committed", "aborted"] {
+        let transaction = producer.begin().await.unwrap();
+        transaction.send(record(value)).await.unwrap();
+        assert_idle(jobs, 50).await;
+        if value == "aborted" {
+            transaction.abort().await.unwrap();
+        } else {
+            transaction.commit().await.unwrap();
+            accept(jobs, &[value]).await;
+        }
+    }
+    scene.write(&["last"]).await;
+    accept(jobs, &["last"]).await;
+    scene.drained().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn parts_of_compressed_batches_are_leased() {
+    let (_broker, scene) = start(&[]).await;
+    let jobs = &mut scene.worker(150).await;
+    let values: Vec<_> = (0..1000_u64).map(|n| (n.pow(6) + 7).to_string()).collect();
+    for codec in [Compression::None, Compression::Lz4, Compression::Zstd] {
+        let producer = scene.client.producer().compression(codec).build();
+        let sent = producer.enqueue_many(TOPIC, None, values.iter().map(String::as_str));
+        sent.await.unwrap().await.unwrap();
+        let mut got = Vec::new();
+        while got.len() < values.len() {
+            let some = soon(jobs.next_many(100)).await.unwrap();
+            got.extend(
+                some.iter()
+                    .map(|job| job.record().text().unwrap().to_owned()),
+            );
+            jobs.accept_all(some).await.unwrap();
+        }
+        assert_eq!(got, values);
+    }
+    scene.drained().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_that_were_compacted_away_are_done() {
+    let topic = [
+        ("cleanup.policy", "compact"),
+        ("min.cleanable.dirty.ratio", "0.01"),
+        ("max.message.bytes", "32KiB"),
+        ("segment.bytes", "64KiB"),
+    ];
+    let (_broker, scene) = start_with(|_| {}, &topic, &[]).await;
+    let keyed = |value: &'static str| record(value).key(&value[..1]);
+    scene.send(["a1", "b1", "c1", "d1", "e1"].map(keyed)).await;
+    let mut jobs = scene.worker(1).await;
+    take(&mut jobs, "a1", 1).await.reject("bad").await.unwrap();
+    let job = take(&mut jobs, "b1", 1).await;
+    jobs.close().await;
+    job.retry().await.unwrap();
+    scene.letters(1).await;
+    scene.send(["a2", "b2", "d2"].map(keyed)).await;
+    let filler = "x".repeat(30_000);
+    for key in ["x", "y", "z"] {
+        scene.send([record(&filler).key(key)]).await;
+    }
+    eventually("it is compacted", || async {
+        read_texts(&scene.client, TOPIC).await.len() == 8
+    })
+    .await;
+    let jobs = &mut scene.worker(4).await;
+    accept(jobs, &["c1", "e1", "a2", "b2", "d2"]).await;
+    accept(jobs, &[filler.as_str(); 3]).await;
+    assert_redrives(&scene, Redrive::default().skip_gone(true), [0, 0, 1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleted_records_count_as_expired() {
+    let (_broker, scene) = start(&[("backoff", "1h")]).await;
+    scene.write(&["a", "b", "c", "d"]).await;
+    scene.trim(2).await;
+    let unread = scene.until(|_| true).await.counts;
+    assert_eq!((unread.expired_total, unread.ready), (2, 2));
+    let jobs = &mut scene.worker(1).await;
+    take(jobs, "c", 1).await.retry().await.unwrap();
+    accept(jobs, &["d"]).await;
+    scene.trim(4).await;
+    assert_eq!(scene.drained().await.counts.expired_total, 3);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn evicted_records_are_leased_buried_and_redriven() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Some(format!("file://{}/store", dir.path().display()));
+    let topic = [
+        ("tiered", "on"),
+        ("tier.upload.interval", "10ms"),
+        ("local.retention.ms", "1ms"),
+    ];
+    let (_broker, scene) = start_with(|config| config.tier.store = store, &topic, &[]).await;
+    scene.write(&["a", "b", "c"]).await;
+    until_evicted(&scene.admin, TOPIC, 3).await;
+    let jobs = &mut scene.worker(1).await;
+    take(jobs, "a", 1).await.reject("bad").await.unwrap();
+    accept(jobs, &["b", "c"]).await;
+    assert_eq!(scene.letters(1).await[0].text(), Some("a"));
+    assert_redrives(&scene, Redrive::default(), [1, 0, 0]).await;
+    accept(jobs, &["a"]).await;
+    assert_eq!(scene.drained().await.counts.expired_total, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_queue_takes_no_new_records_and_stops_no_group() {
+    let (_broker, scene) = start(&[("order", "key")]).await;
+    let producer = scene.client.producer().build();
+    let same = std::iter::repeat_n((&b"k"[..], &b"v"[..]), UNFINISHED_MAX as usize);
+    let sent = producer.enqueue_many(TOPIC, None, same).await;
+    sent.unwrap().await.unwrap();
+    scene.write(&["beyond"]).await;
+    let jobs = &mut scene.worker(5).await;
+    let head = take(jobs, "v", 1).await;
+    let blocked = u64::from(UNFINISHED_MAX - 1);
+    let full = scene
+        .until(|view| view.counts.blocked == blocked && view.counts.leased == 1)
+        .await
+        .counts;
+    assert!(full.is_full && full.ready == 1, "{full:?}");
+
+    let group = scene.client.consumer("group").topics([TOPIC]);
+    let group = group.start(Start::Beginning).commit(Commit::Handled);
+    let mut group = group.build().await.unwrap();
+    let batch = soon(group.next_batch()).await.unwrap().unwrap();
+    group.mark(&batch);
+    group.close(Duration::from_secs(30)).await.unwrap();
+    assert_eq!(scene.admin.group_offsets("group").await.unwrap().len(), 1);
+
+    assert_idle(jobs, 50).await;
+    head.accept().await.unwrap();
+    let _second = take(jobs, "v", 1).await;
+    accept(jobs, &["beyond"]).await;
+}
