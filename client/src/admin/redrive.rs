@@ -105,7 +105,14 @@ impl Admin {
                 let result = match from < end {
                     true => run.partition(at, from, end).await,
                     // An unclean election may have cut the log before the stored position.
-                    false if from > bounds.end => run.store(at, end).await,
+                    false if from > bounds.end => {
+                        let message = format!(
+                            "{dead}/{} was cut before offset {from}, where the last redrive ended: newer letters before offset {end} are not redriven",
+                            at.partition
+                        );
+                        let cut = refused(name, ErrorCode::PreconditionFailed, &message);
+                        run.store(at, end).await.and(Err(cut))
+                    }
                     false => Ok(()),
                 };
                 run.done.stopped.extend(result.err());
