@@ -52,6 +52,7 @@ fn acquire(topic_id: Uuid, epoch: i32, ranges: Ranges<'_>) -> ShareFetchRequest 
 pub(super) fn sessions(t: &mut Table) {
     let [(_, id), (_, no_id)] = t.topics();
     let unheld: Ranges<'_> = &[(1 << 40, 1 << 40, &[1])];
+    let unchanged = |epoch: i16| with(acquire(id, epoch.into(), &[]), |r| r.topics.clear());
     let forgotten = vec![TopicPartitions {
         topic_id: no_id,
         partitions: vec![0],
@@ -69,8 +70,8 @@ pub(super) fn sessions(t: &mut Table) {
         .., acquire(id, 2, &[]) => [INVALID_SHARE_SESSION_EPOCH];
         .., acknowledge(id, -2, &[]) => [INVALID_SHARE_SESSION_EPOCH];
         // The session remembers a partition until it is forgotten.
-        .., acquire(id, v.into(), &[]) => [UNKNOWN_TOPIC_ID];
-        .., with(acquire(id, (v + 2).into(), &[]), |r| r.forgotten_topics_data.clone_from(&forgotten)) => [];
+        .., unchanged(v) => [UNKNOWN_TOPIC_ID];
+        .., with(unchanged(v + 2), |r| r.forgotten_topics_data.clone_from(&forgotten)) => [];
         .., acquire(id, (v + 4).into(), unheld) => [INVALID_RECORD_STATE], "acknowledge_error_code: 121";
         .., acknowledge(id, (v + 6).into(), unheld) => [INVALID_RECORD_STATE];
         .., acknowledge(no_id, (v + 8).into(), unheld) => [UNKNOWN_TOPIC_ID];
