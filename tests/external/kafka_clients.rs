@@ -13,6 +13,7 @@ use highwater_tests::{embedded, http, workspace_root};
 mod exchange;
 mod logins;
 mod mirror;
+mod queues;
 mod system_calls;
 mod tier;
 

@@ -16,11 +16,15 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 SECONDS = 120
-LISTED_MIN = 88
+LISTED_MIN = 101
 # The tests have time limits, and share two cores with six brokers.
 AT_ONCE = 6
 # The parts of a test that are run, if not all: those whose names contain this.
 PARTS = {"0081": "do_test_Create"}
+# The tests of share consumers take a minute or two, so a run with a deadline begins with two of them and has no others.
+FIRST_SHARE = "0170"
+# These take longer than such a run.
+LONG = {"0170", "0171", "0172", "0173", "0177", "0184"}
 HERE = Path(__file__).parent
 
 highwater, library, logs = (Path(argument).resolve() for argument in sys.argv[1:4])
@@ -62,12 +66,12 @@ def run(test, servers):
         "LD_LIBRARY_PATH": f"{library}/src:{library}/src-cpp",
         "RDKAFKA_TEST_CONF": str(conf),
         "TESTS": number,
-        "TEST_KAFKA_VERSION": "4.0.0",
+        "TEST_KAFKA_VERSION": "4.2.0" if number >= FIRST_SHARE else "4.0.0",
     }
     if number in PARTS:
         environment["SUBTESTS"] = PARTS[number]
     with open(log, "wb") as output:
-        command = ["timeout", "300", "./test-runner", "-L", "-s", scenario]
+        command = ["timeout", "600" if number in LONG else "300", "./test-runner", "-L", "-s", scenario]
         subprocess.run(command, cwd=library / "tests", env=environment, stdout=output, stderr=output, check=False)
     results = re.findall(r"^\|\S* (\w+) +\| +(\w+) \| +([\d.]+)s", log.read_text(errors="replace"), re.MULTILINE)
     results = {name: (state, float(seconds)) for name, state, seconds in results}
@@ -83,6 +87,11 @@ def run(test, servers):
     return failed
 
 
+def rotated(tests, steps):
+    first = steps % len(tests)
+    return tests[first:] + tests[:first]
+
+
 def main():
     tests = listed()
     assert sum(len(names) for _, names in tests) >= LISTED_MIN, "the list only grows"
@@ -92,8 +101,9 @@ def main():
         deadline = float("inf")
     else:
         commits = subprocess.run(["git", "rev-list", "--count", "HEAD"], cwd=HERE, stdout=subprocess.PIPE, check=False)
-        first = int(commits.stdout or 0) * 37 % len(tests)
-        tests = tests[first:] + tests[:first]
+        steps = int(commits.stdout or 0) * 37
+        shares = [test for test in tests if test[0][0] >= FIRST_SHARE and test[0][0] not in LONG]
+        tests = rotated(shares, steps)[:2] + rotated([test for test in tests if test[0][0] < FIRST_SHARE], steps)
 
     shutil.rmtree(logs, ignore_errors=True)
     logs.mkdir(parents=True)
