@@ -83,6 +83,7 @@ impl Cluster {
             process: None,
             paused_until: 0,
             held_back_until: 0,
+            stranded_until: 0,
             index: 0,
         });
         let nodes = nodes.collect();
@@ -351,6 +352,7 @@ impl Cluster {
         }
         let sender = (from, envelope.from_life, call);
         match envelope.body {
+            Message::Fetch(_) if self.now < self.nodes[node].stranded_until => {}
             Message::Fetch(request) => self.on_fetch(node, sender, request),
             Message::Fetched(answer) => self.on_fetched(node, from, call, answer.ok()),
             Message::Register(request) => self.enqueue(node, Turn::Register(sender, *request)),

@@ -1,14 +1,17 @@
 //! The faults, and how they end.
 
-use highwater_protocol::ids::{NodeId, Offset};
+use highwater_protocol::ids::{NodeId, Offset, PartitionId};
 use highwater_protocol::internal_topics::is_internal;
-use highwater_protocol::messages::ConfigChange;
+use highwater_protocol::messages::{ConfigChange, CoordinatorKind};
 use highwater_replica::key::Key;
 
 use crate::cluster::{Cluster, partition_in, partitions, topic_name};
 use crate::message::{CLIENTS, Name};
 use crate::node::{Operation, node_id, number_of};
 use crate::schedule::{Event, Fault};
+
+/// A stranded leader commits so many records alone before it stands still.
+const STRANDED_RECORDS: u64 = 8;
 
 impl Cluster {
     pub(crate) fn begin_faults(&mut self) {
@@ -191,24 +194,36 @@ impl Cluster {
     /// Takes the next step to an unclean election that loses committed records.
     fn strand(&mut self) {
         let image = self.image();
-        let key = self.some_partition();
-        let Some((key, topic)) = key.and_then(|key| Some((key, image.topic_by_id(key.0)?))) else {
+        let name = match self.may_lose_coordinators() {
+            true => CoordinatorKind::Group.topic().to_owned(),
+            false => topic_name(0),
+        };
+        let Some(topic) = image.topic(&name) else {
             return;
         };
-        let Some((leader, partition)) = Self::leader_in(&image, key).zip(topic.partition(key.1))
-        else {
+        let (key, partition) = ((topic.id, PartitionId::new(0)), &topic.partitions[0]);
+        let Some(leader) = partition.leader.map(number_of) else {
             return;
         };
+        let nodes = partition.replicas.iter().copied().map(number_of);
+        let followers = nodes.filter(|node| *node != leader);
+        let copied = followers
+            .filter_map(|node| self.oracle.end_of(node, key))
+            .max();
+        let committed = self
+            .replica(leader, key)
+            .map_or(0, |replica| replica.high_watermark().get());
         if topic.isr_min > 1 {
-            if self.may_lose_coordinators() {
-                let topic = topic.name.as_str().to_owned();
-                self.operate(Operation::Minimum { topic, isr_min: 1 });
-            }
-        } else if partition.isr.len() == 1 {
+            self.operate(Operation::Minimum {
+                topic: name,
+                isr_min: 1,
+            });
+        } else if committed > copied.unwrap_or(0) + STRANDED_RECORDS {
             self.pause(leader, 2 * self.plan.session_ms);
         } else {
-            let followers = partition.isr.iter().map(|node| (number_of(*node), leader));
-            self.cut_for(8 * self.plan.lag_ms, followers.collect());
+            let length = 2 * self.plan.faults.strand_every;
+            self.nodes[leader].stranded_until = self.now + length;
+            self.note(format_args!("no fetch reaches {leader} for {length}"));
         }
     }
 
@@ -391,6 +406,7 @@ impl Cluster {
         for node in 0..self.nodes.len() {
             self.nodes[node].paused_until = 0;
             self.nodes[node].held_back_until = 0;
+            self.nodes[node].stranded_until = 0;
             self.operate(Operation::Drain {
                 node: node_id(node),
                 drain: false,

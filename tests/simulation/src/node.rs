@@ -66,6 +66,8 @@ pub(crate) struct Node {
     pub(crate) paused_until: u64,
     /// Until then, the metadata of the process stops before the first entry that takes a leadership from it.
     pub(crate) held_back_until: u64,
+    /// Until then, no fetch of a follower reaches the process.
+    pub(crate) stranded_until: u64,
     /// The metadata that survives a restart.
     pub(crate) index: usize,
 }

@@ -111,13 +111,15 @@ const OF_TIERED_REPLICAS: [(ReplicaMutant, u64); 3] = [
 ];
 
 /// The same for queues. `tests/mutants` names a test for each of the others.
-const OF_QUEUES: [(QueueMutant, u64); 6] = [
+const OF_QUEUES: [(QueueMutant, u64); 8] = [
     (QueueMutant::SettledBeforeCommit, 0),
-    (QueueMutant::LoadDoesNotFence, 0),
-    (QueueMutant::UnconfirmedPageForgotten, 0),
+    (QueueMutant::LoadDoesNotFence, 20),
+    (QueueMutant::UnconfirmedPageForgotten, 1),
     (QueueMutant::KeyFreedEarly, 0),
     (QueueMutant::DoneBeforeDeadLetter, 0),
-    (QueueMutant::NextSurvivesTruncation, 0),
+    (QueueMutant::NextSurvivesTruncation, 6),
+    (QueueMutant::KeyFreedByLoad, 49),
+    (QueueMutant::LateVerdictCounts, 1),
 ];
 
 #[test]

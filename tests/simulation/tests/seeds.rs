@@ -17,7 +17,7 @@ const SEEDS_PER_FOCUSED: u64 = 25;
 /// One in this many is run with tiered storage.
 const SEEDS_PER_TIERED: u64 = 30;
 /// One in this many is run with a queue.
-const SEEDS_PER_QUEUED: u64 = 20;
+const SEEDS_PER_QUEUED: u64 = 30;
 
 fn seeds() -> Range<u64> {
     let named = std::env::var("SIMULATION_SEEDS").ok();
@@ -167,6 +167,8 @@ fn no_seed_with_a_queue_breaks_a_rule() {
     });
     assert_more("lost leases", 0, |queue| queue.lost);
     assert_more("dead letters", count, |queue| queue.dead_letters);
+    // Two unclean elections, between logs that have no leader epoch in common.
+    run_all(196..197, plan_of, " --focus queues");
     let first = outcomes.iter().min_by_key(|one| one.seed).unwrap();
     let again = run_plan(first.seed, plan_of(first.seed), false);
     assert_eq!(first.trace_hash, again.trace_hash);

@@ -28,6 +28,7 @@ use highwater_replica::key::Key;
 use super::{Fact, Oracle, Violation};
 use crate::cluster::{Cluster, SETTLE_MS};
 use crate::message::Name;
+use crate::node::{Operation, node_id};
 use crate::plan::QueuePlan;
 
 /// What the queue has done in a run.
@@ -431,10 +432,22 @@ impl Oracle {
 impl Cluster {
     /// Lets the workers finish, after the cluster has converged. Returns whether they have.
     pub(crate) fn drain_queue(&mut self) -> bool {
-        let deadline = self.now + 2 * SETTLE_MS;
+        let (mut deadline, mut most) = (self.now + SETTLE_MS, 0);
         while !self.oracle.is_broken() {
-            // Dead letters need their topic, which may have been deleted.
-            let is_calm = self.has_topics() && self.has_converged();
+            // Each read may wait seconds for a small cache of the tier, so only a standstill counts.
+            let stored = self.oracle.queue.stored.values();
+            let done: u64 = stored
+                .map(|(next, open)| next.saturating_sub(open.len() as u64))
+                .sum();
+            if done > most {
+                (deadline, most) = (self.now + SETTLE_MS, done);
+            }
+            // Dead letters need their topic, which may have been deleted. A new one needs brokers that are not drained.
+            let has_topics = self.has_topics();
+            for node in (0..self.nodes.len()).filter(|_| !has_topics).map(node_id) {
+                self.operate(Operation::Drain { node, drain: false });
+            }
+            let is_calm = has_topics && self.has_converged();
             let mut partitions = self.queue_partitions().into_iter();
             match partitions.find_map(|at| self.queue_backlog((at.topic_id, at.partition))) {
                 None if is_calm => return true,

@@ -125,6 +125,7 @@ impl Plan {
             (faults.strand_every, faults.give_up_every) = (200, 50);
             (self.topics[0].replicas, self.topics[0].isr_min) = (2, 1);
             self.lag_ms = 100;
+            self.faulty_ms = 5000;
         }
     }
 }
