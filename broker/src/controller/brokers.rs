@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::cluster_image::{BrokerImage, TopicImage};
+use highwater_coordination::cluster_image::{BrokerImage, ClusterImage, TopicImage};
 use highwater_coordination::controller::{self as decide, ControllerError};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, ClusterId, DirectoryId, NodeId};
@@ -17,7 +17,7 @@ use highwater_replica::refusal::Refusal;
 use tracing::{info, warn};
 
 use super::{ChangeError, Controller, now_ms, or_not_controller, refusal, when_free};
-use crate::controller::client::{ControllerRequest, Outcome};
+use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
 
 impl Controller {
     /// Writes the first records of a cluster that this broker founds.
@@ -235,6 +235,12 @@ impl ControllerRequest for RaiseMetadataVersionRequest {
             info!(before = %raised.before, now = %raised.now, "metadata.version was raised: older builds cannot start in this cluster any more");
         }
         Ok(raised)
+    }
+
+    fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<Self::Response>> {
+        Some(Box::new(|raised, image| {
+            image.metadata_version() >= raised.now
+        }))
     }
 }
 

@@ -12,7 +12,6 @@ use highwater_protocol::metadata_version::QUEUES;
 use highwater_security::pki::Holder;
 use highwater_tests::embedded::{assert_fails, client_of};
 use highwater_tests::secured::{self, Secured};
-use highwater_tests::waiting::retry_async;
 
 use super::{DEAD, QUEUE, Scene, TOPIC, accept, assert_idle, new_queue, record, soon, start, take};
 
@@ -147,8 +146,7 @@ async fn queues_wait_for_the_upgrade_of_the_cluster() {
     assert_fails(scene.client.queue(QUEUE).build().await, &advice);
     assert!(admin.list_queues().await.unwrap().queues.is_empty());
     admin.raise_metadata_version(None).await.unwrap();
-    let create = || admin.create_queue(new_queue(QUEUE, &[]));
-    retry_async("the coordinator has learned of the upgrade", create).await;
+    admin.create_queue(new_queue(QUEUE, &[])).await.unwrap();
     scene.write(&["a"]).await;
     accept(&mut scene.worker(1).await, &["a"]).await;
 }

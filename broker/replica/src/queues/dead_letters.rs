@@ -158,9 +158,14 @@ impl Served {
         delivery.is_in_flight = false;
         delivery.failures = delivery.failures.wrapping_add(result.is_err().into());
         delivery.error = result.as_ref().err().map(|refusal| refusal.message.clone());
+        let pause = if result.is_ok() {
+            super::RETRY_MS
+        } else {
+            RETRY_MS
+        };
         let offsets = result.unwrap_or_default().offsets;
         if offsets.is_empty() {
-            delivery.retry_at = now.plus_millis(RETRY_MS);
+            delivery.retry_at = now.plus_millis(pause);
         }
         if let Some(machine) = state.machine() {
             for offset in offsets {

@@ -15,26 +15,25 @@ use crate::refusal::Refusal;
 /// Most epochs that are stored.
 const EPOCHS_MAX: usize = 8;
 
-/// The last epochs before an offset, the newest first. If the local log has none, the leader's own is their upper bound.
+/// The last epochs before an offset, the newest first. The last entry stands for the records before the local log,
+/// with the leader's own epoch as an upper bound.
 pub(super) fn before(served: &Served, next: Offset) -> Vec<EpochEnd> {
     let log = served.partition.log();
     let ending_at = |end: Offset| {
         let epoch = log.epoch_at(Offset::new(end.get().checked_sub(1)?))?;
         Some(EpochEnd { epoch, end })
     };
-    let Some(newest) = ending_at(next) else {
-        return vec![EpochEnd {
-            epoch: served.epoch,
-            end: next,
-        }];
-    };
-    let epochs = std::iter::successors(Some(newest), |later| {
+    let epochs = std::iter::successors(ending_at(next), |later| {
         ending_at(
             log.end_offset_for(LeaderEpoch::new(later.epoch.get().checked_sub(1)?))?
                 .end_offset,
         )
     });
-    epochs.take(EPOCHS_MAX).collect()
+    let rest = EpochEnd {
+        epoch: served.epoch,
+        end: next.min(log.log_start()),
+    };
+    epochs.take(EPOCHS_MAX).chain([rest]).collect()
 }
 
 /// Up to where the log is the one that a state describes.
@@ -51,7 +50,7 @@ pub(super) fn common_end(
         return Ok(partition.high_watermark());
     };
     for stored in &progress.epochs {
-        // Where the log has not even the oldest, everything from later epochs is new.
+        // The last entry is only a bound.
         let found = partition
             .log()
             .end_offset_for(stored.epoch)

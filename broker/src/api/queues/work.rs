@@ -108,15 +108,14 @@ fn no_lease() -> Refusal {
 
 impl Handle for LeaseRequest {
     fn handle(self, mut call: Call<'_, Self>) -> Answer {
-        let poll = match open(call.shared, call.peer, &self.queue, &self.member_id) {
-            Ok((queue, worker)) => Poll::new(queue, worker, &self, lease::now()),
+        let (queue, worker) = match open(call.shared, call.peer, &self.queue, &self.member_id) {
+            Ok(opened) => opened,
             Err(refusal) => return call.refuse(refusal),
         };
-        let (shared, payers, reader) = (
-            Arc::clone(call.shared),
-            call.peer.payers.clone(),
-            call.peer.connection,
-        );
+        // For the tier's read-ahead, only all workers together are a sequential reader.
+        let reader = Arc::as_ptr(&queue).addr() as u64;
+        let poll = Poll::new(queue, worker, &self, lease::now());
+        let (shared, payers) = (Arc::clone(call.shared), call.peer.payers.clone());
         let hurried = Arc::clone(&call.peer.waiting_fetches);
         call.held += self.partitions.len() * PARTITION_BYTES;
         call.later(async move {

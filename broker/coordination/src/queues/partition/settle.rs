@@ -124,6 +124,7 @@ impl QueuePartition {
                     // A repetition.
                     _ => {
                         one.verdict == Verdict::Retry
+                            && entry.state != State::Leased
                             && (entry.holder, entry.attempts) == (Some(holder), attempt)
                     }
                 };
