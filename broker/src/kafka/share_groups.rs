@@ -45,6 +45,10 @@ impl Handlers {
             .ask(m::DescribeQueueRequest { queue, pages_of })
             .await?;
         *bytes += 100 * queue.partitions.len() + 300 * queue.topics.len();
+        // The coordinator may have had to count these, so a repeated name must reach the limit soon.
+        for one in &queue.partitions {
+            *bytes += (one.report.ready + one.report.waiting + one.report.dead) as usize / 4;
+        }
         for member in &queue.members {
             let assigned = member.assigned.iter().map(|topic| topic.partitions.len());
             *bytes += 500 * (1 + member.topics.len()) + 4 * assigned.sum::<usize>();

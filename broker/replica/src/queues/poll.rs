@@ -19,6 +19,9 @@ use crate::fetch::Fetches;
 use crate::key::Key;
 use crate::refusal::Refusal;
 
+/// Most record bytes of a response, besides its first batch. They may have to be copied.
+const BYTES_MAX: u32 = 8 << 20;
+
 /// What the caller does after a look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
@@ -97,7 +100,11 @@ impl Poll {
             wanted: self.records_max,
             ..Grant::default()
         };
-        let bytes_left = self.bytes_max.min(fetches.bytes_max / 2).max(1) as usize;
+        let bytes_left = self
+            .bytes_max
+            .min(fetches.bytes_max / 2)
+            .min(BYTES_MAX)
+            .max(1) as usize;
         let mut pass = Pass {
             fetches,
             may_block,

@@ -31,6 +31,9 @@ use crate::refusal::Refusal;
 /// A state or a worker that is unused for this time is forgotten, in ms.
 const IDLE_MS: u64 = 60_000;
 
+/// A load that nobody has waited for in this time is given up, in ms.
+const UNWANTED_MS: u64 = 10_000;
+
 /// Most holders in a report.
 const HOLDERS_MAX: usize = 100;
 
@@ -353,7 +356,7 @@ impl Served {
             state.used_at = now;
         }
         let Phase::Serving(machine) = &mut state.phase else {
-            if now.millis_since(state.used_at) >= IDLE_MS {
+            if state.early.is_empty() && now.millis_since(state.used_at) >= UNWANTED_MS {
                 self.end(state, None);
             }
             return false;

@@ -17,7 +17,7 @@ use highwater_protocol::messages as m;
 use highwater_replica::queues::{DeadLetters, Errand, LedQueue, Served};
 use highwater_replica::refusal::Refusal;
 use highwater_transport::RequestError;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::api::{Answer, Answered, Call, Handle, Peer, Reply, Response, refusal};
@@ -36,6 +36,20 @@ pub(super) fn time(shared: &Shared) -> Time {
         now: lease::now(),
         wall: shared.clock.now(),
     }
+}
+
+/// Reads records on a thread that may block. Only a few do so at once, because a batch may decompress to 128 MiB.
+pub(super) async fn read<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Refusal> {
+    static TURNS: Semaphore = Semaphore::const_new(4);
+    let turn = TURNS.acquire().await;
+    let done = spawn::blocking(move || {
+        let _turn = turn;
+        work()
+    });
+    done.await
+        .map_err(|error| refusal(ErrorCode::Internal, error.to_string()))
 }
 
 /// Runs the errands of a queue until it is no longer used.
@@ -155,13 +169,9 @@ async fn append(
     let partition = PartitionId::new(served.dead_letter_partition(topic.partitions.len() as u32));
     let reading = {
         let (shared, served) = (Arc::clone(shared), Arc::clone(served));
-        spawn::blocking(move || {
-            served.dead_letters(&shared.fetches(), bytes_max as usize, shared.clock.now())
-        })
+        read(move || served.dead_letters(&shared.fetches(), bytes_max as usize, shared.clock.now()))
     };
-    let letters = reading
-        .await
-        .map_err(|error| refusal(ErrorCode::Internal, error.to_string()))??;
+    let letters = reading.await??;
     if !letters.records.is_empty() {
         let request = m::AppendDeadLettersRequest {
             at: TopicPartition {

@@ -1,6 +1,7 @@
 //! Lease and Settle. `highwater_replica::queues` decides; here are the waiting and the broker's own lease, without which another
 //! leader may be leasing the same records.
 
+use std::collections::HashSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use highwater_protocol::messages::{
     LeaseRequest, LeaseResponse, QuotaLimit, SettleRequest, SettleResponse, SettledPartition,
     Verdict,
 };
+use highwater_protocol::queue_settings::UNFINISHED_MAX;
 use highwater_replica::fetch::Fetches;
 use highwater_replica::queues::{LedQueue, Poll, Step, Worker};
 use highwater_replica::refusal::Refusal;
@@ -37,6 +39,9 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Memory that each partition of a waiting request takes.
 const PARTITION_BYTES: usize = 512;
+
+/// Results of one response that may have a message. Otherwise it could be far larger than its request.
+const MESSAGES_MAX: usize = 100;
 
 /// The queues that a connection has used.
 #[derive(Debug, Default)]
@@ -119,7 +124,20 @@ impl Handle for LeaseRequest {
         let hurried = Arc::clone(&call.peer.waiting_fetches);
         call.held += self.partitions.len() * PARTITION_BYTES;
         call.later(async move {
-            let mut response = wait(&shared, poll, &self, (reader, &hurried)).await?;
+            // A debt is paid here, not by the connection, where it would hold up verdicts and renewals.
+            let (debt, patience) = (
+                payers.charge(QuotaLimit::FetchBytes, 0),
+                Duration::from_millis(self.wait_ms_max.into()),
+            );
+            let mut response = if debt.is_zero() {
+                wait(&shared, poll, &self, (reader, &hurried)).await?
+            } else {
+                tokio::time::sleep(debt.min(patience.clamp(ERROR_WAIT, LOAD_WAIT))).await;
+                poll.finish()
+            };
+            for one in response.partitions.iter_mut().skip(MESSAGES_MAX) {
+                one.message = None;
+            }
             let bytes = response
                 .partitions
                 .iter()
@@ -161,9 +179,8 @@ async fn wait(
             Some(Step::Block) if Instant::now() > deadline + LOAD_WAIT => break,
             Some(Step::Block) => {
                 let shared = Arc::clone(shared);
-                let looked = spawn::blocking(move || (look(&shared, &mut poll, true), poll)).await;
-                (step, poll) =
-                    looked.map_err(|error| refusal(ErrorCode::Internal, error.to_string()))?;
+                let looked = errands::read(move || (look(&shared, &mut poll, true), poll)).await;
+                (step, poll) = looked?;
                 continue;
             }
             Some(Step::Load) => deadline = deadline.max(began + LOAD_WAIT),
@@ -189,8 +206,35 @@ async fn wait(
     Ok(response)
 }
 
+/// A request may name a partition once for each of its leases, but must not make the leader walk it again and again.
+fn repeats_too_much(request: &SettleRequest) -> bool {
+    let (mut named, most) = (HashSet::new(), u64::from(UNFINISHED_MAX));
+    let repeated = request
+        .partitions
+        .iter()
+        .filter(|one| !named.insert(one.at));
+    let offsets = repeated
+        .flat_map(|one| &one.settlements)
+        .map(|one| match one.verdict {
+            Verdict::Redrive => most,
+            _ => one
+                .lease
+                .last
+                .get()
+                .saturating_sub(one.lease.first.get())
+                .min(most),
+        });
+    offsets.sum::<u64>() > 10 * most
+}
+
 impl Handle for SettleRequest {
     fn handle(self, mut call: Call<'_, Self>) -> Answer {
+        if repeats_too_much(&self) {
+            return call.refuse(refusal(
+                ErrorCode::InvalidRequest,
+                "the request repeats partitions with too many offsets",
+            ));
+        }
         if !matches!(self.leaving, None | Some(Verdict::Retry | Verdict::Return)) {
             return call.refuse(refusal(
                 ErrorCode::InvalidRequest,

@@ -231,8 +231,15 @@ impl Queue {
         // A share consumer that is already running creates a blank one.
         let blank = QueueDefinition::new(QueueKind::Shared);
         if existing.is_none_or(|it| it.definition == blank && it.partitions.is_empty()) {
-            let settings = self.settings.clone().into_iter();
-            let changes = settings.map(|(key, value)| m::ConfigChange {
+            let mut settings = self.settings.clone();
+            if action == QueueAction::Change {
+                // It stays a share group, so it needs the defaults of the saved kind as settings.
+                let saved = self.definition();
+                let differing = saved.values().zip(blank.values()).filter(|(a, b)| a != b);
+                settings
+                    .extend(differing.map(|((key, value), _)| (key.to_owned(), value.to_owned())));
+            }
+            let changes = settings.into_iter().map(|(key, value)| m::ConfigChange {
                 key,
                 value: Some(value),
             });

@@ -24,6 +24,9 @@ use crate::shard::ShardRefusal;
 /// Most topics of a queue.
 pub(super) const TOPICS_MAX: usize = 1000;
 
+/// More than a leader ever stores for one partition.
+const RUNS_BYTES_MAX: usize = 4 << 20;
+
 impl Queues {
     pub(super) fn alter(
         &mut self,
@@ -148,11 +151,13 @@ impl Queues {
             wall: turn.at.wall,
         };
         let is_sorted = position.pages.is_sorted_by(|a, b| a.number < b.number);
+        let bytes: usize = position.pages.iter().map(|page| page.runs.len()).sum();
         for stored in position.pages {
             let decoded = page::decode(stored.number, &stored.runs, time, |_, _| {
                 value.progress.unfinished += 1;
             });
             if !is_sorted
+                || bytes > RUNS_BYTES_MAX
                 || stored.runs.is_empty()
                 || decoded.is_none()
                 || value.progress.unfinished > UNFINISHED_MAX
