@@ -81,6 +81,7 @@ fn find(
         }
         found.push(match next {
             Some(record) if record.offset == lease.first => Ok(record.to_owned_in(opened.data())),
+            _ if opened.header().has_every_offset() => return Err("an offset is missing".into()),
             // Compaction has removed it.
             _ => Err(Decision::new(Verdict::Accept)),
         });

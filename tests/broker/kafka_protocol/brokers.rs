@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
+use highwater_broker::EmbeddedCluster;
 use highwater_kafka::error::codes::*;
 use highwater_kafka::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
@@ -15,7 +15,7 @@ use highwater_kafka::messages::list_partition_reassignments::ListPartitionReassi
 use highwater_kafka::messages::metadata::MetadataRequest;
 use highwater_kafka::messages::{alter_configs as replace, incremental_alter_configs as change};
 use highwater_protocol::metadata_version::SECURITY;
-use highwater_tests::embedded::{client_of, start_broker, start_cluster};
+use highwater_tests::embedded::{client_of, start_broker, start_cluster, start_old_broker};
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::waiting::until;
 use uuid::Uuid;
@@ -171,7 +171,7 @@ async fn throttles_read_back_and_nothing_else_can_be_set() {
 
 #[tokio::test]
 async fn old_clusters_remove_throttles_and_set_none() {
-    let broker = EmbeddedBroker::start_build(SECURITY).await.unwrap();
+    let broker = start_old_broker(SECURITY).await;
     let mut client = KafkaConnection::open(broker.kafka_address());
     let id = only_broker(&mut client);
     assert_eq!(alter(&mut client, &id, &CLEAR), NONE);

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use highwater_broker::EmbeddedBroker;
 use highwater_kafka::error::codes::*;
 use highwater_kafka::messages::describe_configs::DescribeConfigsResourceResult;
 use highwater_kafka::messages::{alter_configs as replace, incremental_alter_configs as change};
 use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::messages as m;
+use highwater_tests::embedded::start_old_broker;
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::RawClient;
 
@@ -266,8 +266,7 @@ async fn a_batch_may_be_larger_than_a_segment() {
 
 #[tokio::test]
 async fn no_text_is_stored_below_metadata_version_4() {
-    let broker = EmbeddedBroker::start_build(MetadataVersion::new(3));
-    let broker = broker.await.unwrap();
+    let broker = start_old_broker(MetadataVersion::new(3)).await;
     let mut client = KafkaConnection::open(broker.kafka_address());
     let configs = [("retention.ms", LONG_MAX), ("compression.type", "lz4")];
     assert_eq!(create(&mut client, TOPIC, &configs), NONE);

@@ -76,6 +76,19 @@ async fn malformed_verdicts_change_nothing() {
     };
     let done = |first, last| one(first, last, Verdict::Accept);
     let (token, invalid) = (Some(leased.token), ErrorCode::InvalidRequest);
+    let everything = m::SettlePartition {
+        at: leased.at,
+        token,
+        settlements: vec![done(0, Offset::MAX.get())],
+    };
+    let repeated = m::SettleRequest {
+        queue: QUEUE.into(),
+        member_id: "raw".into(),
+        partitions: vec![everything; 100],
+        leaving: None,
+    };
+    let refused = format!("{:?}", raw.call(&repeated));
+    assert!(refused.contains("repeats partitions"), "{refused}");
     for (token, settlements, code) in [
         (token, vec![done(0, 1), done(1, 2)], invalid),
         (token, vec![done(2, 2), done(0, 0)], invalid),

@@ -103,8 +103,7 @@ impl Poll {
         let bytes_left = self
             .bytes_max
             .min(fetches.bytes_max / 2)
-            .min(BYTES_MAX)
-            .max(1) as usize;
+            .clamp(1, BYTES_MAX) as usize;
         let mut pass = Pass {
             fetches,
             may_block,

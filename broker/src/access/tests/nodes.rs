@@ -18,7 +18,8 @@ async fn a_node_may_describe_and_nothing_else() {
             let Rule::Needs(needs) = rule else {
                 continue;
             };
-            let only_looks = *api == ApiKey::OpenTransactions
+            // A node reads the pages of queues for the catalog; LoadQueue gives it the same.
+            let only_looks = matches!(api, ApiKey::OpenTransactions | ApiKey::DescribeQueue)
                 || needs
                     .iter()
                     .all(|need| matches!(need.0, Describe | DescribeConfigs));
