@@ -33,7 +33,10 @@ pub async fn start_old_broker(highest: MetadataVersion) -> EmbeddedBroker {
         .expect("the broker starts");
     if switched_on().is_some() {
         broker.stop().await.expect("the broker stops");
-        broker.configure(follow_switch);
+        broker.configure(|config| {
+            follow_switch(config);
+            config.tls.broker_listen = Some("127.0.0.1:0".to_owned());
+        });
         broker.restart().await.expect("the broker starts closed");
     }
     broker
