@@ -60,7 +60,7 @@ pub fn check_settlements(settlements: &[Settlement]) -> Result<(), ShardRefusal>
 
 impl QueuePartition {
     /// Applies verdicts that have passed [`check_settlements`], and returns the records whose leases are lost. Without a
-    /// `token`, all are applied or none. The worker is told once [`Self::sync`] is confirmed.
+    /// `token`, the change is atomic. The response must wait until the write from [`Self::sync`] is committed.
     ///
     /// # Errors
     /// Nothing was changed.
