@@ -1,0 +1,447 @@
+use super::imports;
+use crate::{Invalid, Message, Referenced, Schema, SchemaType};
+use base64::{Engine, prelude::BASE64_STANDARD};
+use highwater_protocol::random::Random;
+use prost_reflect::prost::{Message as _, encoding::encode_varint};
+use prost_reflect::prost_types::FileDescriptorProto;
+use serde_json::{Value, json};
+
+const BARE: Message<'_> = Message {
+    name: None,
+    is_indexed: false,
+};
+const INDEXED: Message<'_> = Message {
+    name: None,
+    is_indexed: true,
+};
+
+const RICH: &str = r#"package shop; // Größe {
+import public "google/protobuf/descriptor.proto"; import weak "confluent/meta.proto";
+option java_package = "a//b"; option optimize_for = CODE_SIZE;
+extend google.protobuf.FieldOptions { repeated Size sizes = 5000; optional Order like = 5001; }
+message Order {
+  reserved 20, 30 to 40; reserved "old"; extensions 100 to max;
+  optional string note = 2 [default = "é\n\"", json_name = "N", (sizes) = S, (sizes) = L];
+  map<string, Size> by_name = 1 [(like) = { note: "x" rate: -1.5 [shop.Order.more]: 3 }];
+  message Line { required bytes raw = 1 [default = "\0\xff"]; }
+  oneof pay { int32 cash = 3; group Card = 4 { optional Size size = 1 [default = L]; } }
+  optional double rate = 5 [default = -inf, (confluent.field_meta) = {
+    params: [{ key: "b", value: "" }, { key: "a", value: "1" }], tags: ["x", "y"] }];
+  map<int64, Line> lines = 6; /* last */
+  extend Order { optional sint32 more = 100; }
+}
+enum Size { option allow_alias = true; S = 0; M = -1; L = -1 [deprecated = true]; reserved 5 to max; }
+service Shop { rpc Buy(stream Order) returns (Order) { option deprecated = true; } }"#;
+
+const EVENT: &str = "syntax = 'proto3'; package p;
+import 'google/protobuf/any.proto'; import 'google/protobuf/timestamp.proto';
+message Event {
+  Event next = 1; google.protobuf.Any any = 2; string user_name = 3; repeated sint64 counts = 4;
+  map<int32, bool> flags = 5; optional float rate = 6; google.protobuf.Timestamp at = 7;
+  repeated Event all = 8; message Part { bytes raw = 1; }
+}
+message Other { enum Kind { NONE = 0; } Kind kind = 1; }";
+
+fn parse(text: &str, references: &[Referenced<'_>]) -> Result<Schema, Invalid> {
+    Schema::parse(SchemaType::Protobuf, text, references)
+}
+
+fn schema(text: &str) -> Schema {
+    parse(text, &[]).unwrap_or_else(|error| panic!("{error}: {text:.2000}"))
+}
+
+fn descriptor(schema: &Schema) -> FileDescriptorProto {
+    FileDescriptorProto::decode(&*BASE64_STANDARD.decode(schema.serialized()).unwrap()).unwrap()
+}
+
+fn decode(schema: &Schema, record: &[u8], message: Message<'_>) -> Result<Value, Invalid> {
+    let mut out = Vec::new();
+    schema.decode(record, message, &mut out)?;
+    Ok(serde_json::from_slice(&out).unwrap())
+}
+
+fn encode(schema: &Schema, json: &Value, message: Message<'_>) -> Result<Vec<u8>, Invalid> {
+    let mut out = Vec::new();
+    schema
+        .encode(&json.to_string(), message, &mut out)
+        .map(|()| out)
+}
+
+#[track_caller]
+fn assert_refused<T>(result: Result<T, Invalid>, words: &str) {
+    let reason = result.err().map(|error| error.0).unwrap_or_default();
+    assert!(reason.contains(words), "'{reason}' lacks '{words}'");
+}
+
+fn assert_printed(text: &str) {
+    let given = schema(text);
+    let printed = schema(schema(&given.serialized()).text());
+    assert_eq!(given.text(), text);
+    assert_eq!(descriptor(&given), descriptor(&printed), "{text}");
+    assert_eq!(given.normal_form(), printed.normal_form(), "{text}");
+    assert_eq!(given.can_read(&printed), [""; 0]);
+}
+
+fn many(count: usize, each: impl FnMut(usize) -> String) -> String {
+    (1..=count).map(each).collect()
+}
+
+fn field(number: u8, content: &[u8]) -> Vec<u8> {
+    let mut out = vec![number << 3 | 2];
+    encode_varint(content.len() as u64, &mut out);
+    [&out, content].concat()
+}
+
+fn random_body(random: &mut Random, is_proto3: bool, depth: usize) -> String {
+    many(random.below(7), |at| {
+        let kind = *random.one_of(&["int32", "bytes", "double", "fixed64", "Top", "E"]);
+        let label = *random.one_of(&[
+            "optional",
+            "repeated",
+            if is_proto3 { "" } else { "required" },
+        ]);
+        let n = at + 10 * random.below(9);
+        match random.below(8) {
+            0 => format!("map<string, {kind}> m_{n} = {n};"),
+            1 => format!("oneof o{n} {{ {kind} a{n} = {n}; bool b{n} = {n}00; }}"),
+            2 => format!("reserved {n}; reserved 'r{n}';"),
+            3 if depth < 3 => format!(
+                "message M{n} {{ {} }}",
+                random_body(random, is_proto3, depth + 1)
+            ),
+            4 if depth < 3 && !is_proto3 => {
+                format!(
+                    "{label} group G{n} = {n} {{ {} }}",
+                    random_body(random, false, depth + 1)
+                )
+            }
+            5 => format!("{label} {kind} f{n} = {n} [deprecated = true, json_name = 'j{n}'];"),
+            _ => format!("{label} {kind} f_x{n} = {n};"),
+        }
+    })
+}
+
+fn random_event(random: &mut Random, depth: usize) -> Value {
+    let all = Vec::from_iter((0..random.below(3 - depth)).map(|_| random_event(random, depth + 1)));
+    let counts = Vec::from_iter((0..random.below(3)).map(|_| (random.bits() as i64).to_string()));
+    let name = random
+        .one_of(&["é\n\"", "s", "z", "{"])
+        .repeat(random.below(300));
+    let flags = json!({ (random.bits() as i32).to_string(): random.one_in(2) });
+    let mut event = json!({ "user_name": name, "counts": counts, "flags": flags, "all": all });
+    if random.one_in(2) {
+        event["rate"] = json!(random.below(3) as f64 / 2.0);
+        event["at"] = json!("2026-01-02T03:04:05.678Z");
+        event["any"] = json!({ "@type": "type.googleapis.com/p.Other", "kind": "NONE" });
+    }
+    event
+}
+
+#[test]
+fn a_printed_descriptor_parses_to_itself() {
+    assert_printed(RICH);
+    let options =
+        r#"{ params: { key: "a", value: "1" }, params: { key: "b" }, tags: "x", tags: "y" }"#;
+    assert!(schema(&schema(RICH).serialized()).text().contains(options));
+    for seed in 0..60 {
+        let (version, body) = (
+            2 + seed % 2,
+            random_body(&mut Random::new(seed), seed % 2 == 1, 0),
+        );
+        assert_printed(&format!(
+            "syntax = 'proto{version}'; message Top {{ {body} }} enum E {{ Z = 0; }}"
+        ));
+    }
+}
+
+/// Registries store the hash of this form.
+#[test]
+fn the_normal_form_is_fixed_and_shared_by_java_and_python() {
+    let written = "syntax = 'proto3'; package p; option go_package = 'g'; /* note */ message A {
+        oneof o { A y = 4; bool x = 3; } map<string, A> m = 2; optional int32 a_b = 1; reserved 9; }";
+    let java = "syntax = 'proto3'; package p; option go_package = 'g'; message A { reserved 9;
+        optional int32 a_b = 1 [json_name = 'aB']; repeated MEntry m = 2; oneof o { bool x = 3; .p.A y = 4; }
+        message MEntry { option map_entry = true; string key = 1; .p.A value = 2; } }";
+    let normal = r#"syntax = "proto3";
+package p;
+option go_package = "g";
+message A {
+  reserved 9 to 9;
+  map<string, .p.A> m = 2;
+  oneof o {
+    .p.A y = 4;
+    bool x = 3;
+  }
+  optional int32 a_b = 1;
+}
+"#;
+    for text in [written, java, &schema(written).serialized()] {
+        assert_eq!(
+            String::from_utf8(schema(text).normal_form()).unwrap(),
+            normal
+        );
+    }
+    let orders = ["message A {} message B {}", "message B {} message A {}"];
+    assert_ne!(
+        schema(orders[0]).normal_form(),
+        schema(orders[1]).normal_form()
+    );
+}
+
+#[test]
+fn imports_are_built_in_or_references() {
+    let files = include_str!("built_in.txt")
+        .split("# ")
+        .filter_map(|file| file.split_once(' '));
+    let all = String::from_iter(files.map(|(name, _)| format!("import '{name}';")));
+    let text = all
+        + "import 'Cargo.toml'; message A { optional google.type.Money m = 1; optional B b = 2; }";
+    assert_eq!(imports(&text), ["Cargo.toml"]);
+    assert_refused(parse(&text, &[]), "'Cargo.toml' is unknown");
+    let [old, new] = ["bool", "float"].map(|kind| {
+        parse(
+            &text,
+            &[(
+                "Cargo.toml",
+                &format!("message B {{ optional {kind} x = 1; }}"),
+            )],
+        )
+        .unwrap()
+    });
+    let reason =
+        "B.x: the reader's float cannot read the writer's bool; keep the type, or use a new number";
+    assert_eq!(new.can_read(&old), [reason]);
+}
+
+#[test]
+fn bad_schemas_are_refused_with_the_cause() {
+    let within = |body: String| format!("message A {{ {body} }}");
+    let ranges = many(2000, |n| format!("{n},"));
+    let extend = |body: &str| format!("message A {{ extensions 1 to max; }} extend A {{ {body} }}");
+    for (text, words) in [
+        (String::new(), "empty"),
+        ("// new\nedition = '2023';".into(), "editions"),
+        (BASE64_STANDARD.encode(field(12, b"editions")), "editions"),
+        (
+            BASE64_STANDARD.encode(field(8, b"\xc0\xb8\x02\x01")),
+            "/options cannot be printed",
+        ),
+        (
+            BASE64_STANDARD.encode(field(4, &field(1, b"A {} message B"))),
+            "cannot be printed",
+        ),
+        (
+            BASE64_STANDARD.encode(field(4, &(0..98).fold(vec![], |inner, _| field(3, &inner)))),
+            "64 levels",
+        ),
+        (
+            "/*\n*/ message A { optional B b = 1; }".into(),
+            "2:25: name 'B'",
+        ),
+        ("message A {".repeat(9999), "64 levels"),
+        (
+            format!("option (a) = {{ {} }};", "a <".repeat(9999)),
+            "64 levels",
+        ),
+        (
+            format!("option (a){} = 1;", ". /*;*/ a".repeat(9999)),
+            "64 levels",
+        ),
+        (format!("package {};", "a".repeat(600)), "512 bytes"),
+        (within("option map_entry = true;".into()), "no map entry"),
+        (within("reserved 1 to 5, 5;".into()), "overlap"),
+        (within(format!("reserved {ranges} 9999;")), "1,000 ranges"),
+        (
+            within(format!("extensions {ranges} 9999 [a = '{ranges}'];")),
+            "share options",
+        ),
+        (
+            extend("optional bool a = 1; optional A b = 1;"),
+            "share a number",
+        ),
+        (
+            extend(&many(1001, |n| format!("optional A a{n} = {n};"))),
+            "1,000 extensions",
+        ),
+        (
+            "message google { message protobuf { message FileOptions {} } }".into(),
+            "built in",
+        ),
+    ] {
+        assert_refused(parse(&text, &[]), words);
+    }
+    let file = |n: usize| {
+        (
+            n.to_string(),
+            many(n - 1, |at| format!("import public '{at}';")) + ";",
+        )
+    };
+    let files = Vec::from_iter((1..60).map(file));
+    let references = Vec::from_iter(files.iter().map(|(name, text)| (&**name, &**text)));
+    assert_refused(parse("import '59';", &references), "256 imports");
+}
+
+#[test]
+fn schemas_at_the_limits_fit_the_stack() {
+    assert_printed(&("message A {".repeat(31) + &"}".repeat(31)));
+    assert_printed(&format!(
+        "// {0}\noption go_package = '{0}';",
+        "é".repeat(10_000)
+    ));
+    assert_printed(&format!(
+        "import 'google/protobuf/descriptor.proto'; message A {{ optional A a = 1; }}
+        extend google.protobuf.FileOptions {{ optional A a = 5000; }} option (a) = {{ {}{};",
+        "a {".repeat(63),
+        "}".repeat(64)
+    ));
+}
+
+#[test]
+fn compatibility_follows_the_wire() {
+    // Writer | reader | what the refusal says.
+    let cases = "int32 a = 1; bool gone = 2; | uint64 renamed = 1; bool new = 3; |
+        string a = 1; | repeated bytes a = 1; |
+        bool a = 1; bool b = 2; | optional bool a = 1; oneof o { bool b = 2; bool c = 3; } |
+        optional bool a = 1; | bool a = 1; |
+        oneof o { bool a = 1; bool b = 2; } | oneof p { bool a = 1; bool b = 2; } |
+        map<int32, A> a = 1; | map<int64, A> b = 1; |
+        map<int32, A> a = 1; | map<int32, B> a = 1; |A.AEntry.value: the reader's B
+        int32 a = 1; | sint32 a = 1; |A.a: the reader's sint32
+        fixed32 a = 1; | float a = 1; |A.a: the reader's float
+        A a = 1; | B a = 1; |A.a: the reader's B
+        repeated int32 a = 1; | int32 a = 1; |A.a: only the writer repeats
+        message C {} | |A.C: the reader lacks
+        oneof o { bool a = 1; } | bool a = 1; |A.a: the reader lacks it in its oneof
+        oneof o { bool a = 1; bool b = 2; } | oneof o { bool a = 1; } |A.b: the reader lacks
+        bool a = 1; bool b = 2; | oneof o { bool a = 1; bool b = 2; } |A.b: it joins
+        required bool a = 1; | optional bool a = 1; |A.a: only one schema requires
+        | required bool a = 1; |A.a: only one schema requires";
+    for case in cases.lines() {
+        let (parts, version) = (
+            Vec::from_iter(case.split('|')),
+            3 - u8::from(case.contains("required")),
+        );
+        let file = |body| {
+            schema(&format!(
+                "syntax = 'proto{version}'; message A {{ {body} }} message B {{}}"
+            ))
+        };
+        let found = file(parts[1]).can_read(&file(parts[0])).concat();
+        assert!(
+            found.starts_with(parts[2]) && found.is_empty() == parts[2].is_empty(),
+            "{case}: {found}"
+        );
+    }
+    assert!(schema("package a;").can_read(&schema("package b;"))[0].starts_with("package:"));
+}
+
+#[test]
+fn indexes_and_names_choose_the_message() {
+    let file = schema(EVENT);
+    let named = |name| Message {
+        name: Some(name),
+        ..INDEXED
+    };
+    for (name, record, json) in [
+        (
+            "Event",
+            &[0][..],
+            json!({ "user_name": "", "counts": [], "flags": {}, "all": [] }),
+        ),
+        ("p.Other", &[2, 2], json!({ "kind": "NONE" })),
+        (
+            "Event.Part",
+            &[4, 0, 2, 10, 1, 255],
+            json!({ "raw": "/w==" }),
+        ),
+    ] {
+        assert_eq!(encode(&file, &json, named(name)).unwrap(), record);
+        assert_eq!(decode(&file, record, INDEXED).unwrap(), json);
+    }
+    assert_eq!(
+        decode(&file, &[4, 0, 0], INDEXED).unwrap(),
+        json!({ "raw": "" })
+    );
+    for record in [&[][..], &[1], &[2, 4], &[254, 127, 0]] {
+        assert_refused(decode(&file, record, INDEXED), "indexes");
+    }
+    assert_refused(encode(&file, &json!({}), named("Nope")), "no message Nope");
+    assert_refused(encode(&file, &json!({ "typo": 1 }), BARE), "typo");
+    assert_refused(
+        encode(&schema(RICH), &json!({ "lines": { "1": {} } }), BARE),
+        "Line.raw is required",
+    );
+}
+
+#[test]
+fn records_are_bounded() {
+    let file = schema(EVENT);
+    let nested = |levels| (1..levels).fold(vec![], |inner, _| field(1, &inner));
+    let url = field(1, b"type.googleapis.com/google.protobuf.Any");
+    let any = |levels| {
+        let last = field(1, b"type.googleapis.com/p.Other");
+        field(
+            2,
+            &(0..levels).fold(last, |inner, _| [url.clone(), field(2, &inner)].concat()),
+        )
+    };
+    for record in [nested(64), any(60)] {
+        let json = decode(&file, &record, BARE).unwrap();
+        assert!(json.is_object());
+    }
+    let deep = (1..64).fold(json!({}), |inner, _| json!({ "next": inner }));
+    assert_eq!(encode(&file, &deep, BARE).unwrap(), nested(64));
+    for record in [
+        nested(66),
+        any(500),
+        field(8, &[]).repeat(300_000),
+        field(4, &vec![0; 4 << 20]),
+    ] {
+        assert_refused(
+            decode(&file, &record, BARE),
+            "too large, or has over 64 levels",
+        );
+    }
+    assert_refused(decode(&file, &[0x7b; 9999], BARE), "recursion");
+    let wide = schema(&format!(
+        "message A {{ repeated A {} = 1; }}",
+        "a".repeat(500)
+    ));
+    assert_refused(decode(&wide, &field(1, &[]).repeat(40_000), BARE), "16 MiB");
+}
+
+fn mutate(random: &mut Random, mut bytes: Vec<u8>) -> Vec<u8> {
+    let (at, other) = (random.below(bytes.len()), *random.one_of(&bytes));
+    bytes[at] = *random.one_of(&[other, bytes[at] ^ 1, bytes[at] ^ 8]);
+    bytes
+}
+
+#[test]
+fn records_return_and_their_mutants_are_json_or_refused() {
+    let (file, mut random, mut refused) = (schema(EVENT), Random::new(1), 0);
+    for _ in 0..300 {
+        let json = random_event(&mut random, 0);
+        let record = encode(&file, &json, INDEXED).unwrap();
+        assert_eq!(decode(&file, &record, INDEXED).unwrap(), json);
+        refused += usize::from(decode(&file, &mutate(&mut random, record), INDEXED).is_err());
+    }
+    assert!((1..300).contains(&refused));
+}
+
+#[test]
+fn a_mutated_schema_is_refused_or_stored_as_itself() {
+    let (bytes, mut random, mut taken) =
+        (descriptor(&schema(RICH)).encode_to_vec(), Random::new(2), 0);
+    for _ in 0..50 {
+        let text = String::from_utf8_lossy(&mutate(&mut random, RICH.into())).into_owned();
+        let texts = [
+            text,
+            BASE64_STANDARD.encode(mutate(&mut random, bytes.clone())),
+        ];
+        for parsed in texts.iter().flat_map(|text| parse(text, &[])) {
+            assert_eq!(schema(parsed.text()).normal_form(), parsed.normal_form());
+            taken += 1;
+        }
+    }
+    assert!((1..100).contains(&taken));
+}
