@@ -22,6 +22,7 @@ use crate::metadata_version::MetadataVersions;
 use crate::queue_record::OffsetsRecord;
 use crate::record::{BatchRecords, RecordIter, RecordLimits, records_ref};
 use crate::record_batch::{Batches, first_batch, seal, verify_batch, verify_producer_batch};
+use crate::schema_record::SchemaRecord;
 use crate::transaction_record::TransactionRecord;
 
 /// A target: its name, which is also the name of its corpus directory, and its function.
@@ -35,6 +36,7 @@ pub const TARGETS: &[Target] = &[
     ("metadata_record", metadata_record),
     ("group_record", group_record),
     ("transaction_record", transaction_record),
+    ("schema_record", schema_record),
     ("record_batch", record_batch),
     ("control_batch", control_batch),
     ("decompress", decompress),
@@ -174,6 +176,18 @@ pub fn group_record(data: &[u8]) {
 pub fn transaction_record(data: &[u8]) {
     if let Some((key, value)) = key_and_value(data)
         && let Ok(record) = TransactionRecord::decode(&key, value.as_ref())
+    {
+        assert_eq!((record.key(), record.value()), (key, value), "{record:?}");
+    }
+}
+
+/// A record of `__highwater_schemas`, like [`group_record`].
+///
+/// # Panics
+/// On a bug.
+pub fn schema_record(data: &[u8]) {
+    if let Some((key, value)) = key_and_value(data)
+        && let Ok(record) = SchemaRecord::decode(&key, value.as_ref())
     {
         assert_eq!((record.key(), record.value()), (key, value), "{record:?}");
     }

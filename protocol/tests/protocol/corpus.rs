@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use highwater_protocol::fuzzing::{TARGETS, Target};
 use highwater_protocol::random::Random;
+use highwater_protocol::schema_record::SchemaRecord;
 
 use crate::vectors::read_hex;
 
@@ -163,6 +164,16 @@ fn group_record() {
 #[test]
 fn transaction_record() {
     run_all(target("transaction_record"));
+}
+
+#[test]
+fn schema_record() {
+    for name in ["schema", "version", "settings"] {
+        let file = std::fs::read(fuzz().join("corpus/schema_record").join(name)).unwrap();
+        let (key, value) = file[2..].split_at(file[1].into());
+        SchemaRecord::decode(&key.to_vec().into(), Some(&value.to_vec().into())).unwrap();
+    }
+    run_all(target("schema_record"));
 }
 
 #[test]

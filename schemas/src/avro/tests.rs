@@ -1,0 +1,399 @@
+use std::time::{Duration, Instant};
+
+use highwater_protocol::random::Random;
+use serde_json::{Value, json};
+
+use crate::{Message, Schema, SchemaType};
+
+#[path = "generator_tests.rs"]
+mod generator;
+
+fn try_parse(schema: &Value) -> Result<Schema, String> {
+    Schema::parse(SchemaType::Avro, &schema.to_string(), &[]).map_err(|error| error.0)
+}
+
+fn parse(schema: &Value) -> Schema {
+    try_parse(schema).unwrap_or_else(|error| panic!("{error}: {:.2000}", schema.to_string()))
+}
+
+fn decode(schema: &Schema, record: &[u8]) -> Result<String, String> {
+    let mut out = Vec::new();
+    schema
+        .decode(record, Message::default(), &mut out)
+        .map_err(|error| error.0)?;
+    Ok(String::from_utf8(out).unwrap())
+}
+
+fn encode(schema: &Schema, json: &str) -> Result<Vec<u8>, String> {
+    let mut out = Vec::new();
+    schema
+        .encode(json, Message::default(), &mut out)
+        .map_err(|error| error.0)?;
+    Ok(out)
+}
+
+#[track_caller]
+fn refused<T>(result: Result<T, String>, part: &str) {
+    let error = result.err().unwrap_or_else(|| panic!("accepted: {part}"));
+    assert!(error.contains(part), "{error} lacks {part}");
+}
+
+fn record(name: &str, fields: impl IntoIterator<Item = Value>) -> Value {
+    let mut record = json!({"type": "record", "name": name});
+    record["fields"] = fields.into_iter().collect();
+    record
+}
+
+fn field(name: &str, of: impl Into<Value>) -> Value {
+    Value::from_iter([("name", name.into()), ("type", of.into())])
+}
+
+fn with(mut json: Value, key: &str, value: impl Into<Value>) -> Value {
+    json[key] = value.into();
+    json
+}
+
+fn array(of: impl Into<Value>) -> Value {
+    with(json!({"type": "array"}), "items", of)
+}
+
+fn symbols(all: &[&str]) -> Value {
+    json!({"type": "enum", "name": "E", "symbols": all})
+}
+
+fn fixed(size: i64) -> Value {
+    json!({"type": "fixed", "name": "F", "size": size})
+}
+
+fn decimal(precision: u32, scale: u32) -> Value {
+    json!({"type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale})
+}
+
+fn fixed_decimal(size: u32) -> Value {
+    with(
+        with(with(decimal(9, 2), "type", "fixed"), "name", "D"),
+        "size",
+        size,
+    )
+}
+
+#[test]
+fn the_stored_text_is_compact() {
+    for (text, stored) in [
+        (r#"{ "type": "string" }"#, r#""string""#),
+        (
+            r#"{ "type": "int", "doc": "a b" }"#,
+            r#"{"type":"int","doc":"a b"}"#,
+        ),
+    ] {
+        assert_eq!(
+            Schema::parse(SchemaType::Avro, text, &[]).unwrap().text(),
+            stored
+        );
+    }
+}
+
+#[test]
+fn schemas_are_accepted_as_at_confluent() {
+    let cases = include_str!("validity_tests.txt").lines().skip(1);
+    for (verdict, text) in cases.map(|line| line.split_once(" | ").unwrap()) {
+        let json = serde_json::from_str(text).unwrap();
+        match verdict {
+            "ok" => assert_eq!(parse(&json).can_read(&parse(&json)), [""; 0]),
+            part => refused(try_parse(&json), part),
+        }
+    }
+}
+
+#[test]
+fn references_may_be_indirect_and_repeated() {
+    let first = symbols(&["A", "B"]).to_string();
+    let second = record("shop.Item", [field("e", "E")]).to_string();
+    let references = [("E", &*first), ("again", &first), ("shop.Item", &second)];
+    let schema = Schema::parse(SchemaType::Avro, r#"["null","shop.Item"]"#, &references);
+    assert_eq!(decode(&schema.unwrap(), &[2, 2]).unwrap(), r#"{"e":"B"}"#);
+}
+
+#[test]
+fn resolution_names_the_path_and_the_remedy() {
+    let one = |field| record("R", [field]);
+    let (a, b) = (|| field("a", "int"), || field("b", "int"));
+    let twins = json!([record("x.R", [a()]), record("y.R", [b()])]);
+    let nested = |of| one(field("lines", array(record("L", [field("n", of)]))));
+    for (reader, writer, expected) in [
+        (json!("double"), json!(["int", "long", "float"]), ""),
+        (json!("string"), decimal(4, 2), ""),
+        (decimal(9, 1), decimal(4, 2), ""),
+        (twins.clone(), twins, ""),
+        (one(with(a(), "default", ())), one(b()), ""),
+        (one(with(a(), "aliases", ["b"])), one(b()), ""),
+        (
+            with(record("n.S", []), "aliases", ["R"]),
+            record("n.R", []),
+            "",
+        ),
+        (record("x.R", []), record("y.R", []), ""),
+        (with(symbols(&["A"]), "default", "A"), symbols(&["B"]), ""),
+        (
+            nested("int"),
+            nested("long"),
+            "/lines/*/n: long cannot be read as int; keep the type",
+        ),
+        (
+            one(a()),
+            one(b()),
+            "/a: the writer lacks this field, and the reader has no default; give",
+        ),
+        (
+            one(with(a(), "aliases", ["b"])),
+            record("R", [a(), b()]),
+            "/a: two fields match",
+        ),
+        (record("S", []), record("R", []), "add it to \"aliases\""),
+        (symbols(&["A"]), symbols(&["A", "B"]), "has no B"),
+        (fixed(2), fixed(3), "F of 3 bytes cannot"),
+        (
+            json!(["null", "int"]),
+            json!("string"),
+            "union lacks string",
+        ),
+        (json!("int"), json!(["null", "int"]), "/: null cannot"),
+    ] {
+        let found = parse(&reader).can_read(&parse(&writer));
+        assert_eq!(
+            found.len(),
+            usize::from(!expected.is_empty()),
+            "{reader} {found:?}"
+        );
+        assert!(found.concat().contains(expected), "{found:?}");
+    }
+}
+
+#[test]
+fn records_and_their_json() {
+    let cases: &[(Value, &[u8], &str)] = &[
+        (
+            json!("long"),
+            b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01",
+            "-9223372036854775808",
+        ),
+        (json!("float"), &0.1f32.to_le_bytes(), "0.1"),
+        (
+            json!("float"),
+            &f32::NEG_INFINITY.to_le_bytes(),
+            "\"-Infinity\"",
+        ),
+        (json!("double"), &f64::NAN.to_le_bytes(), "\"NaN\""),
+        (json!("bytes"), b"\x06\x1b\"\xff", r#""\u001b\"ÿ""#),
+        (json!(["float", "long"]), &[2, 2], "1"),
+        (
+            json!(["int", {"type": "map", "values": "int"}]),
+            b"\x02\x02\x06int\x02\0",
+            r#"{"int":1}"#,
+        ),
+        (array("null"), &[4, 0], "[null,null]"),
+        (decimal(4, 2), &[2, 0], "\"0.00\""),
+        (decimal(4, 2), &[2, 0x80], "\"-1.28\""),
+        (decimal(4, 0), &[4, 0, 0x80], "\"128\""),
+        (decimal(1, 2), b"\x02a", "\"a\""),
+        (fixed_decimal(20), &[0xff; 20], "\"-0.01\""),
+        (fixed_decimal(3), &[0xff; 3], "\"-0.01\""),
+    ];
+    for (schema, bytes, json) in cases {
+        assert_eq!(decode(&parse(schema), bytes).unwrap(), *json);
+        assert_eq!(encode(&parse(schema), json).unwrap(), *bytes);
+    }
+    assert_eq!(
+        decode(&parse(&array("int")), &[3, 4, 2, 4, 2, 6, 0]).unwrap(),
+        "[1,2,3]"
+    );
+}
+
+#[test]
+fn decimals_of_any_length_come_back() {
+    let (schema, mut random) = (parse(&decimal(200, 5)), Random::new(1));
+    // -2^128
+    let bytes = [&[34, 0xff][..], &[0; 16]].concat();
+    assert_eq!(
+        decode(&schema, &bytes).unwrap(),
+        "\"-3402823669209384634633746074317682.11456\""
+    );
+    for length in 0..195 {
+        let digits = String::from_iter((0..length).map(|_| random.below(10).to_string()));
+        let text = format!("\"{}1{digits}.{length:05}\"", random.one_of(&["", "-"]));
+        assert_eq!(decode(&schema, &encode(&schema, &text).unwrap()), Ok(text));
+    }
+}
+
+#[test]
+fn the_encoder_fills_defaults_and_names_what_is_wrong() {
+    let line = record("shop.Line", [field("n", "int")]);
+    let schema = parse(&record(
+        "R",
+        [
+            with(field("line", json!(["null", line])), "default", ()),
+            with(field("price", decimal(30, 2)), "default", "\u{ff}"),
+            with(field("tags", array(symbols(&["A"]))), "default", ["A"]),
+        ],
+    ));
+    for (json, line, price) in [
+        ("{}", "null", "-0.01"),
+        (
+            r#"{"line":{"shop.Line":{"n":1}},"price":2.5}"#,
+            r#"{"n":1}"#,
+            "2.50",
+        ),
+    ] {
+        let expected = format!(r#"{{"line":{line},"price":"{price}","tags":["A"]}}"#);
+        assert_eq!(
+            decode(&schema, &encode(&schema, json).unwrap()),
+            Ok(expected)
+        );
+    }
+    for (json, part) in [
+        (r#"{"lien":1}"#, "/lien: the schema has no such field"),
+        (r#"{"line":{}}"#, "/line/n: the field has no default"),
+        (r#"{"line":{"n":2147483648}}"#, "/line/n: expected int"),
+        (
+            r#"{"line":{"shop.Line":{"n":"1"}}}"#,
+            "/line/n: expected int",
+        ),
+        (r#"{"line":1}"#, "/line: expected union [null, shop.Line]"),
+        (r#"{"tags":["A","B"]}"#, "/tags/1: expected E [A]"),
+        (r#"{"price":"1.234"}"#, "/price: expected decimal(30, 2)"),
+        (r#"{"price":1234567890123456.78}"#, "as a string"),
+        (r#"{"price":"1e999999999"}"#, "decimal"),
+    ] {
+        refused(encode(&schema, json), part);
+    }
+    for (schema, json, part) in [
+        (
+            record("R", [with(field("a", "int"), "default", "x")]),
+            "{}",
+            "/a: the schema's default",
+        ),
+        (json!("float"), "1e39", "float"),
+        (json!("bytes"), "\"€\"", "bytes"),
+        (fixed(2), "\"a\"", "2 bytes"),
+        (fixed_decimal(1), "1.28", "decimal"),
+        (decimal(2, 0), "100", "decimal"),
+    ] {
+        refused(encode(&parse(&schema), json), part);
+    }
+}
+
+#[test]
+fn damaged_and_endless_records_are_refused() {
+    let wide = record("R", [field(&"a".repeat(1000), "null")]);
+    let cases: &[(Value, &[u8], &str)] = &[
+        (json!("int"), &[0, 0], "bytes are left"),
+        (json!("int"), b"\x80\x80\x80\x80\x10", "not an int"),
+        (json!("long"), &[0xff; 11], "64 bits"),
+        (json!("boolean"), &[2], "boolean"),
+        (json!("string"), &[2, 0xff], "UTF-8"),
+        (
+            record("R", [field("a", "bytes")]),
+            &[1],
+            "/a: the record ends early",
+        ),
+        (json!(["null"]), &[2], "index"),
+        (decimal(4, 2), &[0], "decimal"),
+        (
+            array("null"),
+            b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01",
+            "16 MiB",
+        ),
+        (array(wide), b"\x80\x80\x40\0", "16 MiB"),
+        (record("R", [field("a", "R")]), &[], "64 levels"),
+        (record("R", [field("a", ["R"])]), &[0; 100], "64 levels"),
+    ];
+    for (schema, bytes, part) in cases {
+        refused(decode(&parse(schema), bytes), part);
+    }
+}
+
+#[test]
+fn the_encoder_neither_searches_nor_expands_exponentially() {
+    // Which branch is wrong shows only after its inner value.
+    let b = record("B", [field("in", ["null", "A", "B"]), field("v", "string")]);
+    let a = record(
+        "A",
+        [field("in", json!(["null", "A", b])), field("v", "int")],
+    );
+    let schema = parse(&json!([a, "B"]));
+    let json = r#"{"in":"#.repeat(64) + "null" + &r#","v":""}"#.repeat(64);
+    refused(
+        encode(&schema, &json.replace("null", "1")),
+        "expected union",
+    );
+    assert_eq!(decode(&schema, &encode(&schema, &json).unwrap()), Ok(json));
+
+    let filled = |name: &str, of| with(field(name, of), "default", json!({}));
+    refused(
+        encode(&parse(&record("R", [filled("a", json!(["R"]))])), "{}"),
+        "64 levels",
+    );
+    let huge = (0..15).fold(record("R0", []), |inner, level| {
+        let again = ["b", "c", "d"].map(|name| filled(name, inner["name"].clone()));
+        record(
+            &format!("S{level}"),
+            [filled("a", inner)].into_iter().chain(again),
+        )
+    });
+    refused(encode(&parse(&huge), "{}"), "too large or complex");
+}
+
+#[test]
+fn the_largest_and_deepest_schemas_are_quick() {
+    let names = |count| (0..count).map(|at| format!("n{at}"));
+    let wide = record("R", names(17_000).map(|name| field(&name, "int")));
+    let link = |at: usize| {
+        record(
+            &format!("n{at}"),
+            [field("a", format!("n{}", at.max(1) - 1))],
+        )
+    };
+    for schema in [
+        with(wide, "aliases", Value::from_iter(names(50_000))),
+        (0..14_000).map(link).collect(),
+        (0..64).fold(json!("int"), |inner, _| array(inner)),
+        names(21).fold(json!("int"), |inner, name| {
+            record(&name, [field("a", inner)])
+        }),
+    ] {
+        let (start, schema) = (Instant::now(), parse(&schema));
+        assert_eq!(schema.can_read(&schema), [""; 0]);
+        assert!(start.elapsed() < Duration::from_secs(30));
+    }
+    refused(
+        try_parse(&(0..65).fold(json!("int"), |inner, _| array(inner))),
+        "64 levels",
+    );
+    refused(
+        try_parse(&with(fixed(1), "namespace", "n".repeat(1001))),
+        "1,000 bytes",
+    );
+}
+
+#[test]
+fn random_records_come_back_and_damage_does_no_harm() {
+    for seed in 0..600 {
+        let (schema, mut random) = (generator::schema(seed, 0), Random::new(seed));
+        let (ours, (mut bytes, json)) = (parse(&schema), generator::record(&schema, seed));
+        let shown = decode(&ours, &bytes).unwrap();
+        assert_eq!(shown.parse::<Value>().unwrap(), json, "{seed}");
+
+        let again = encode(&ours, &shown).unwrap();
+        assert_eq!(decode(&ours, &again).unwrap(), shown, "{seed}");
+
+        for at in 0..bytes.len().min(20) {
+            assert!(at > 0 || decode(&ours, &bytes[..bytes.len() - 1]).is_err());
+            let bit = 1 << random.below(8);
+            bytes[at] ^= bit;
+            if let Ok(shown) = decode(&ours, &bytes) {
+                assert_eq!(encode(&ours, &shown).err(), None, "{seed}: {shown}");
+            }
+            bytes[at] ^= bit;
+        }
+    }
+}
