@@ -28,6 +28,9 @@
 # Every broker has a console that shows the whole cluster: https://localhost:7170, :7270 and :7370. The user is `admin`, the
 # password is in admin/password, and the browser has to trust admin/nodes-ca.pem.
 #
+# Every broker also serves the schema registry, with the same users and authority: https://broker1:7190 in containers, and
+# https://localhost:7190, :7191 and :7192 on the host.
+#
 # `docker-compose --profile monitoring up -d` adds Prometheus with the alert rules (http://localhost:9090) and Grafana with
 # the dashboards (http://localhost:3000). Both ask for no login, and are only published on the loopback address. No test runs
 # their images.
@@ -141,6 +144,7 @@ services:
       - "${PUBLISH_ON:-127.0.0.1}:7171:7171"
       - "${PUBLISH_ON:-127.0.0.1}:9093:9093"
       - "${PUBLISH_ON:-127.0.0.1}:7180:7180"
+      - "${PUBLISH_ON:-127.0.0.1}:7190:7190"
       - "${PUBLISH_ON:-127.0.0.1}:7170:7170"
     volumes:
       - broker1-data:/var/lib/highwater
@@ -160,6 +164,7 @@ services:
       - "${PUBLISH_ON:-127.0.0.1}:7172:7172"
       - "${PUBLISH_ON:-127.0.0.1}:9094:9094"
       - "${PUBLISH_ON:-127.0.0.1}:7181:7180"
+      - "${PUBLISH_ON:-127.0.0.1}:7191:7190"
       - "${PUBLISH_ON:-127.0.0.1}:7270:7170"
     volumes:
       - broker2-data:/var/lib/highwater
@@ -179,6 +184,7 @@ services:
       - "${PUBLISH_ON:-127.0.0.1}:7173:7173"
       - "${PUBLISH_ON:-127.0.0.1}:9095:9095"
       - "${PUBLISH_ON:-127.0.0.1}:7182:7180"
+      - "${PUBLISH_ON:-127.0.0.1}:7192:7190"
       - "${PUBLISH_ON:-127.0.0.1}:7370:7170"
     volumes:
       - broker3-data:/var/lib/highwater

@@ -18,6 +18,7 @@ mod inspection;
 mod queues;
 mod quotas;
 mod routes;
+pub(crate) mod schemas;
 mod server;
 mod signpost;
 mod slots;
@@ -48,7 +49,7 @@ use crate::auth::caller::Origin;
 pub(crate) use self::entrance::Visitor;
 pub(crate) use self::error::AdminError;
 pub(crate) use self::groups::{GroupReset, GroupsView, ResetTo, ResetView};
-pub(crate) use self::server::AdminServer;
+pub(crate) use self::server::{AdminServer, Site};
 pub(crate) use self::transactions::{HangingAbort, HangingView, TransactionsView};
 pub(crate) use self::visit::Visit;
 

@@ -29,6 +29,7 @@ mod cluster_tasks;
 pub(crate) mod embedded;
 pub(crate) mod embedded_cluster;
 mod first_user;
+mod http;
 mod joining;
 mod kafka_listeners;
 pub(crate) mod opening;
@@ -211,6 +212,7 @@ pub struct RunningBroker {
 struct Started {
     address: SocketAddr,
     admin_address: Option<SocketAddr>,
+    schemas_address: Option<SocketAddr>,
     broker_address: Option<SocketAddr>,
     kafka_addresses: Vec<SocketAddr>,
     shared: Arc<Shared>,
@@ -314,6 +316,14 @@ impl RunningBroker {
     #[must_use]
     pub fn admin_address(&self) -> Option<SocketAddr> {
         self.started.admin_address
+    }
+
+    /// The URL of the schema registry, if this broker serves it over HTTP.
+    #[must_use]
+    pub fn schemas_url(&self) -> Option<String> {
+        let is_closed = self.started.shared.config.security_mode() == SecurityMode::On;
+        let scheme = if is_closed { "https" } else { "http" };
+        Some(format!("{scheme}://{}", self.started.schemas_address?))
     }
 
     /// The addresses for clients with Kafka's protocol, in the order of `kafka.listeners`.
@@ -470,6 +480,7 @@ struct Control {
     cluster: ClusterTasks,
     coordinators: Option<CoordinatorTasks>,
     admin: Option<admin::AdminServer>,
+    schemas: Option<admin::AdminServer>,
 }
 
 impl Control {
@@ -506,7 +517,7 @@ impl Control {
         };
         let backend = Backend::new(Arc::clone(&readiness), Arc::clone(&metrics), &config);
         let backend = Arc::new(backend);
-        let admin = start_admin(&config, &backend, certificates.clone()).await?;
+        let [admin, schemas] = http::start(&config, &backend, certificates.clone()).await?;
         let admin_address = admin.as_ref().map(admin::AdminServer::address);
 
         let node = joining::Joining {
@@ -523,8 +534,8 @@ impl Control {
         let joined = match node.join(asked).await {
             Ok(joined) => joined,
             Err(error) => {
-                if let Some(admin) = admin {
-                    admin.shutdown().await;
+                for server in admin.into_iter().chain(schemas) {
+                    server.shutdown().await;
                 }
                 return Err(error);
             }
@@ -556,6 +567,7 @@ impl Control {
             cluster: joined.tasks,
             coordinators: None,
             admin,
+            schemas,
         });
         control.cluster.join_cluster(&shared).await?;
         first_user::wait(&shared).await?;
@@ -583,6 +595,7 @@ impl Control {
         Ok(Started {
             address,
             admin_address,
+            schemas_address: control.schemas.as_ref().map(admin::AdminServer::address),
             broker_address,
             kafka_addresses,
             shared,
@@ -596,6 +609,9 @@ impl Control {
         }
         shared.readiness.set(Phase::Stopping);
         shared.draining.cancel();
+        if let Some(schemas) = self.schemas.filter(|_| ending == Ending::Orderly) {
+            schemas.shutdown().await;
+        }
         if ending == Ending::Orderly {
             drain(&shared).await;
         }
@@ -718,29 +734,6 @@ async fn bind_for_brokers(
     }
     let listen = config.broker_listen();
     bind(config, "broker.listen", &listen).await.map(Some)
-}
-
-async fn start_admin(
-    config: &BrokerConfig,
-    backend: &Arc<Backend>,
-    certificates: Option<Arc<Certificates>>,
-) -> Result<Option<admin::AdminServer>, StartError> {
-    let Some(listen) = &config.admin.listen else {
-        return Ok(None);
-    };
-    let (listener, _) = bind(config, "admin.listen", listen).await?;
-    let backend = Arc::clone(backend);
-    let mut admin = config.admin.clone();
-    // The addresses of this broker are also valid host names for the endpoint.
-    let own = [Some(listen), config.advertised_listen.as_ref()].into_iter();
-    let hosts = own.flatten().filter_map(|address| address.rsplit_once(':'));
-    admin.hosts.extend(hosts.map(|(host, _)| host.to_owned()));
-    let machine = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let names = machine.split_whitespace();
-    admin.hosts.extend(names.map(str::to_owned));
-    let server = admin::AdminServer::start(listener, backend, &admin, certificates)
-        .map_err(listen_error("admin.listen", listen))?;
-    Ok(Some(server))
 }
 
 /// Listens on the address of the setting `key`. Returns the address that was bound, too.

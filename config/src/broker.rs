@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use highwater_protocol::ids::NodeId;
+use highwater_protocol::schema_record::Level;
 
 use crate::audit::AuditConfig;
 use crate::console::ConsoleConfig;
@@ -44,6 +45,8 @@ pub struct BrokerConfig {
     pub admin: AdminConfig,
     /// `console.*`
     pub console: ConsoleConfig,
+    /// `schemas.*`
+    pub schemas: SchemasConfig,
     /// `kafka.*`
     pub kafka: KafkaConfig,
     /// `security.*`
@@ -85,6 +88,15 @@ pub struct AdminConfig {
     pub request_bytes_max: u64,
     /// `admin.request.timeout`
     pub request_timeout: Duration,
+}
+
+/// The schema registry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SchemasConfig {
+    /// `schemas.listen`; `None`: it is not served over HTTP.
+    pub listen: Option<String>,
+    /// `schemas.compatibility`
+    pub compatibility: Level,
 }
 
 /// The listeners for clients with Kafka's protocol. Each is written as `name://host:port`.
@@ -345,6 +357,10 @@ impl Default for BrokerConfig {
                 request_timeout: Duration::ZERO,
             },
             console: ConsoleConfig::default(),
+            schemas: SchemasConfig {
+                listen: None,
+                compatibility: Level::None,
+            },
             kafka: KafkaConfig {
                 listeners: None,
                 advertised: Vec::new(),

@@ -13,6 +13,8 @@ pub struct ConsoleConfig {
     pub hosts: Vec<String>,
     /// `console.trust.file`; `None`: the authorities of the nodes.
     pub trust: Option<PathBuf>,
+    /// `console.registry.url`; `None`: the cluster's own registry.
+    pub registry_url: Option<String>,
 }
 
 /// The most that viewers of the console may do.

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use highwater_protocol::ids::NodeId;
+use highwater_protocol::schema_record::Level;
 
 use crate::broker::{LogFormat, Switch};
 use crate::console::ConsoleAllow;
@@ -105,6 +106,16 @@ impl Field for NodeId {
     }
     fn to_value(&self) -> Value {
         self.get().to_value()
+    }
+}
+
+impl Field for Level {
+    fn from_value(value: Value) -> Self {
+        let word = String::from_value(value);
+        word.parse().expect("every choice is a level")
+    }
+    fn to_value(&self) -> Value {
+        Value::Text(self.name().to_ascii_lowercase().replace('_', "-"))
     }
 }
 

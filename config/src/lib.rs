@@ -53,7 +53,7 @@ pub use audit::AuditConfig;
 pub use broker::{
     AdminConfig, BrokerConfig, ClusterConfig, CompactionConfig, CoordinatorConfig, HealingConfig,
     KafkaConfig, LogConfig, LogFormat, NetworkConfig, NewTopicConfig, ReplicationConfig,
-    StorageConfig, Switch,
+    SchemasConfig, StorageConfig, Switch,
 };
 pub use console::{ConsoleAllow, ConsoleConfig};
 pub use environment::{ENVIRONMENT_PREFIX, variable};

@@ -115,6 +115,7 @@ fn section_of(setting: &Setting) -> &'static str {
     match setting.key.split('.').next() {
         Some("admin") => "Admin HTTP endpoint",
         Some("console") => "Console",
+        Some("schemas") => "Schema registry",
         Some("log") => "Logging",
         Some("audit") => "Audit",
         Some("security" | "broker" | "tls") => "Security",

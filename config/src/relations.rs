@@ -253,6 +253,14 @@ pub(crate) fn warnings(config: &BrokerConfig) -> Vec<String> {
             "`admin.listen` is {admin}: it has no authentication unless `security.mode` is on, everyone who can reach the port can delete topics"
         ));
     }
+    if let Some(schemas) = &config.schemas.listen
+        && is_open
+        && !is_loopback(schemas)
+    {
+        warnings.push(format!(
+            "`schemas.listen` is {schemas}: there is no login unless `security.mode` is on, everyone who can reach the port can delete schemas"
+        ));
+    }
     if let Some(console) = &config.console.listen
         && is_open
         && !is_loopback(console)

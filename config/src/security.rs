@@ -149,11 +149,13 @@ impl BrokerConfig {
         let kafka = kafka.map(|listener| ("kafka.listeners", KafkaConfig::split(listener).1));
         let admin = self.admin.listen.as_deref();
         let console = self.console.listen.as_deref();
+        let schemas = self.schemas.listen.as_deref();
         let all = [("listen", self.listen.as_str())].into_iter();
         let all = all
             .chain(admin.map(|admin| ("admin.listen", admin)))
             .chain(console.map(|console| ("console.listen", console)))
-            .chain(kafka);
+            .chain(kafka)
+            .chain(schemas.map(|schemas| ("schemas.listen", schemas)));
         all.filter(|(_, address)| !is_loopback(address)).collect()
     }
 

@@ -162,6 +162,15 @@ const CONSOLE_LEVELS: &[Choice] = &[
     word("records", &[]),
     word("changes", &[]),
 ];
+const COMPATIBILITIES: &[Choice] = &[
+    word("none", &[]),
+    word("backward", &[]),
+    word("backward-transitive", &["backward_transitive"]),
+    word("forward", &[]),
+    word("forward-transitive", &["forward_transitive"]),
+    word("full", &[]),
+    word("full-transitive", &["full_transitive"]),
+];
 const CLIENT_CERTIFICATES: &[Choice] = &[word("accepted", &[]), word("demanded", &[])];
 const CERTIFICATE_NAMES: &[Choice] = &[word("common-name", &[]), word("san-uri", &[])];
 const DURABILITIES: &[Choice] = &[word("synced", &[]), word("replicated", &[])];
@@ -279,6 +288,15 @@ pub static SETTINGS: &[Setting] = settings! {
 
     "console.trust.file" => Broker console.trust, Kind::Path, "auto", none "auto";
     "PEM file with the authorities that have signed `tls.certificate.file` of the other brokers. The console is a client of all brokers, and checks their certificates. With auto it is `broker.tls.trust.file`."
+
+    "console.registry.url" => Broker console.registry_url, Kind::Text, "none", none "none";
+    "Another schema registry, with which the console decodes records. All viewers share the login in the URL."
+
+    "schemas.listen" => Broker schemas.listen, Kind::Address { port_zero: true }, "127.0.0.1:7190", none "off";
+    "Address of the registry's HTTP API. `admin.hosts` and `admin.request.timeout` also apply to it. If the default port is in use, the broker starts without this listener."
+
+    "schemas.compatibility" => Broker schemas.compatibility, Kind::Choice(COMPATIBILITIES), "backward";
+    "The compatibility level, unless the registry or the subject has its own. Use the same on every broker."
 
     "oidc.issuer" => Broker login.oidc.issuer, Kind::Text, "none", none "none";
     "The identity provider whose tokens clients may log in with (OAUTHBEARER, only over TLS), exactly as the claim iss has it."

@@ -36,6 +36,7 @@ spec:
     - { name: kafka, port: 9092 }
     - { name: broker, port: 7175 }
     - { name: admin, port: 7180 }
+    - { name: schemas, port: 7190 }
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -123,12 +124,14 @@ spec:
             - { name: HIGHWATER_CLIENT_TLS_TRUST_FILE, value: /etc/highwater/nodes-ca.pem }
             - { name: HIGHWATER_CLIENT_USER, value: admin }
             - { name: HIGHWATER_CLIENT_PASSWORD_FILE, value: /etc/highwater/admin.password }
+            - { name: HIGHWATER_ADMIN_HOSTS, value: "highwater.$(NAMESPACE).svc" }
           ports:
             - { name: client, containerPort: 7171 }
             - { name: kafka, containerPort: 9092 }
             - { name: broker, containerPort: 7175 }
             - { name: admin, containerPort: 7180 }
             - { name: console, containerPort: 7170 }
+            - { name: schemas, containerPort: 7190 }
           # Never /readyz: a long recovery would be killed again and again, and so would healthy brokers without a quorum.
           livenessProbe:
             httpGet: { path: /healthz, port: admin }

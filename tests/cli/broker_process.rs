@@ -24,8 +24,11 @@ fn the_ready_line_names_all_addresses() {
     for address in kafka.split(',') {
         std::net::TcpStream::connect(address).unwrap();
     }
+    let (_, schemas) = broker.ready_line.split_once(" schemas http://").unwrap();
+    let (schemas, _) = schemas.split_once(' ').unwrap();
+    std::net::TcpStream::connect(schemas).unwrap();
     let expected = format!(
-        "highwater broker 1 ready: client {} admin {} console off kafka {kafka} data {data}",
+        "highwater broker 1 ready: client {} admin {} console off kafka {kafka} schemas http://{schemas} data {data}",
         broker.address, broker.admin
     );
     assert_eq!(broker.ready_line, expected);
@@ -92,7 +95,7 @@ fn screen_of(flags: &str, redirection: &str) -> String {
     let dir = tempfile::tempdir().unwrap();
     let line = format!(
         "mkfifo out; printf '%s\\n' broker.id=7 listeners=off num.io.threads=8 | \"$PROGRAM\" broker --config - \
-         --listen 127.0.0.1:0 --admin off --console off {flags} >out {redirection} & \
+         --listen 127.0.0.1:0 --admin off --console off --set schemas.listen=off {flags} >out {redirection} & \
          read -r ready <out; kill $!; wait; echo \"$ready\"; if [ -f log ]; then cat log; fi"
     );
     // `script` provides the terminal.

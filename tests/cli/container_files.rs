@@ -126,6 +126,8 @@ fn check_services(env_file: &str) {
         assert_eq!(host, *name);
         assert_eq!(config.listen, format!("0.0.0.0:{port}"));
         assert!(config.rack.is_some());
+        assert_eq!(config.schemas.listen.as_deref(), Some("0.0.0.0:7190"));
+        assert!(read("docker-compose.yml").contains(&format!(":{}:7190", 7190 + number)));
 
         let client = &services["client"];
         let (_, bootstrap) = client

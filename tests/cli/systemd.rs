@@ -31,6 +31,7 @@ impl Service {
         let broker = highwater()
             .args(["broker", "--listen", "127.0.0.1:0", "--admin", "off"])
             .args(["--set", "log.level=error", "--set", "kafka.listeners=off"])
+            .args(["--set", "schemas.listen=off"])
             .args(args)
             .env("HIGHWATER_DATA_DIR", dir.path().join("data"))
             .env("NOTIFY_SOCKET", name)

@@ -208,6 +208,7 @@ fn a_broker_escapes_its_log_and_outlives_the_reader() {
     let serve = |format: &str, log: Stdio| {
         let mut broker = command("broker --listen 127.0.0.1:0 --admin off --console off");
         broker.args(["--set", "kafka.listeners=off", "--set", format]);
+        broker.args(["--set", "schemas.listen=off"]);
         broker.arg("-d").arg(dir.path().join(USER));
         let mut broker = broker.stdout(Stdio::piped()).stderr(log).spawn().unwrap();
         let log = broker.stderr.take().map(read_all);

@@ -10,10 +10,12 @@ use highwater_client::{Offset, OffsetSpec, Until};
 use highwater_config::BrokerConfig;
 use highwater_tests::{embedded, http, workspace_root};
 
+mod avro_judge;
 mod exchange;
 mod logins;
 mod mirror;
 mod queues;
+mod schemas;
 mod system_calls;
 mod tier;
 

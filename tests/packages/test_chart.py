@@ -98,7 +98,7 @@ class Chart(Case):
             "HIGHWATER_KAFKA_ADVERTISED_LISTENERS": "kafka://highwater-2.highwater.streams.svc:9092,outside://192.0.2.1:30902",
             "HIGHWATER_RETENTION_BYTES": "50000000000",
             "HIGHWATER_SECURITY_PLAIN": "on",
-            "HIGHWATER_ADMIN_HOSTS": "a.example,b.example",
+            "HIGHWATER_ADMIN_HOSTS": "highwater.streams.svc,a.example,b.example",
             "HIGHWATER_HEAL_AFTER": "1h",
         }
         found = variables(objects, "highwater-2")

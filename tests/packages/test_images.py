@@ -1,5 +1,6 @@
 """The archives of both images. tests/external/containers has the longer tests of the one on Debian."""
 
+import base64
 import http.client
 import ssl
 
@@ -9,7 +10,8 @@ from release import DEADLINE, Case, load_image, run, wait_until
 class Images(Case):
     def check(self, variant):
         tag = load_image(variant)
-        broker = self.start("--read-only", "--cap-drop=ALL", "--publish=127.0.0.1::7170", "--health-interval=500ms", tag)
+        ports = ["--publish=127.0.0.1::7170", "--publish=127.0.0.1::7190"]
+        broker = self.start("--read-only", "--cap-drop=ALL", *ports, "--health-interval=500ms", tag)
         wait_until("the container is healthy", lambda: broker.inspect("{{.State.Health.Status}}") == "healthy")
         wait_until("the administrator is served", lambda: broker.attempt("highwater", "topic", "create", "t").returncode == 0)
         broker.run("highwater", "produce", "t", input="first\n")
@@ -38,6 +40,15 @@ class Images(Case):
             return connection.getresponse().getheader("Location", "").startswith("/login")
 
         wait_until("the console asks for a login", asks_for_a_login)
+        self.check_registry(broker, trust, (admin / "password").read_bytes().strip())
+
+    def check_registry(self, broker, trust, password):
+        port = int(run("docker", "port", broker.name, "7190").split(":")[1])
+        for headers, status in [({}, 401), ({"Authorization": b"Basic " + base64.b64encode(b"admin:" + password)}, 200)]:
+            connection = http.client.HTTPSConnection("localhost", port, context=trust, timeout=DEADLINE)
+            self.addCleanup(connection.close)
+            connection.request("GET", "/subjects", headers=headers)
+            self.assertEqual(connection.getresponse().status, status)
 
     def test_on_debian(self):
         self.check("debian")

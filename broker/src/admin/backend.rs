@@ -45,7 +45,7 @@ use crate::telemetry::metrics::Metrics;
 #[derive(Debug)]
 pub(crate) struct Backend {
     readiness: Arc<Readiness>,
-    metrics: Arc<Metrics>,
+    pub(super) metrics: Arc<Metrics>,
     /// Weak, because the admin endpoint stops last and must not keep the data directory locked.
     shared: OnceLock<Weak<Shared>>,
     client: OnceLock<ClusterClient>,
@@ -89,7 +89,7 @@ impl Backend {
         let _ = self.shared.set(Arc::downgrade(shared));
     }
 
-    fn shared(&self) -> Option<Arc<Shared>> {
+    pub(super) fn shared(&self) -> Option<Arc<Shared>> {
         self.shared.get().and_then(Weak::upgrade)
     }
 

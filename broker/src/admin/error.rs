@@ -5,6 +5,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_replica::refusal::Refusal;
+use highwater_schemas::rest::Failure;
 use serde::Serialize;
 
 /// The reason why a request was rejected or failed.
@@ -69,6 +70,13 @@ impl AdminError {
 impl From<Refusal> for AdminError {
     fn from(refusal: Refusal) -> Self {
         Self::of_broker(refusal.code, refusal.message)
+    }
+}
+
+impl From<AdminError> for Failure {
+    fn from(error: AdminError) -> Self {
+        let parts = Vec::from_iter([error.message].into_iter().chain(error.hint));
+        Self::new(u32::from(error.status.as_u16()) * 100 + 1, parts.join("; "))
     }
 }
 

@@ -8,7 +8,7 @@ use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{DefaultBodyLimit, FromRequest, Request, State};
 use axum::http::uri::Authority;
-use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, delete, get, patch, post, put};
@@ -164,15 +164,6 @@ pub(super) fn router(
 }
 
 impl App {
-    /// Browsers always send a host, so a request without one is allowed.
-    fn allows_host(&self, request: &Request) -> bool {
-        let named = request.uri().authority().map(Authority::as_str);
-        let header = request.headers().get_all(header::HOST).iter();
-        let hosts = header.map(|value| value.to_str().unwrap_or("?"));
-        let is_allowed = |host| self.allowed_hosts.contains(host);
-        hosts.chain(named).all(is_allowed)
-    }
-
     pub(super) fn check_serving(&self) -> Result<(), AdminError> {
         match self.backend.readiness().status {
             // A broker's view of the cluster is needed most when the broker is cut off.
@@ -221,22 +212,42 @@ pub(super) fn no_free_slot() -> Response {
     ([(header::CONNECTION, "close")], error).into_response()
 }
 
+/// Browsers always send a host, so a request without one is allowed.
+pub(super) fn check_host(
+    own: &AllowedHosts,
+    uri: &Uri,
+    headers: &HeaderMap,
+) -> Result<(), AdminError> {
+    let named = uri.authority().map(Authority::as_str);
+    let header = headers.get_all(header::HOST).iter();
+    let hosts = header.map(|value| value.to_str().unwrap_or("?"));
+    if hosts.chain(named).all(|host| own.contains(host)) {
+        return Ok(());
+    }
+    let message = "the host name of the request is not a name of this broker";
+    let error = AdminError::of_http(StatusCode::MISDIRECTED_REQUEST, "UnknownHost", message);
+    Err(error.hint("use an IP address or localhost, or add the name to admin.hosts"))
+}
+
+/// Only browsers send `Origin`. Without this check, any web page could make changes through a browser on the same machine.
+pub(super) fn check_origin(method: &Method, headers: &HeaderMap) -> Result<(), AdminError> {
+    if matches!(*method, Method::GET | Method::HEAD) || !headers.contains_key(header::ORIGIN) {
+        return Ok(());
+    }
+    let message = "requests with an Origin header, which web pages send, cannot change anything";
+    let status = StatusCode::FORBIDDEN;
+    Err(AdminError::of_http(status, "CrossOrigin", message))
+}
+
 /// Checks that apply to every request: the time limit, the host name, and that no web page changes
 /// anything.
 async fn guard(app: AppState, request: Request, next: Next) -> Response {
-    if !is_health_check(request.uri().path()) && !app.allows_host(&request) {
-        let message = "the host name of the request is not a name of this broker";
-        return AdminError::of_http(StatusCode::MISDIRECTED_REQUEST, "UnknownHost", message)
-            .hint("use an IP address or localhost, or add the name to admin.hosts")
-            .into_response();
-    }
-    let changes = !matches!(*request.method(), Method::GET | Method::HEAD);
-    if changes && request.headers().contains_key(header::ORIGIN) {
-        // Only browsers send this header. Without the check, any web page could change topics
-        // through a browser on the same machine.
-        let message =
-            "requests with an Origin header, which web pages send, cannot change anything";
-        return AdminError::of_http(StatusCode::FORBIDDEN, "CrossOrigin", message).into_response();
+    let host = match is_health_check(request.uri().path()) {
+        true => Ok(()),
+        false => check_host(&app.allowed_hosts, request.uri(), request.headers()),
+    };
+    if let Err(refused) = host.and(check_origin(request.method(), request.headers())) {
+        return refused.into_response();
     }
     match tokio::time::timeout(app.request_timeout, next.run(request)).await {
         Ok(response) => response,

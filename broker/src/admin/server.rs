@@ -1,14 +1,16 @@
-//! Accepts connections to the admin endpoint, and limits their number (`slots.rs`), size and time.
+//! Accepts connections to the admin endpoint or the schema registry, and limits their number (`slots.rs`), size and time.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::response::IntoResponse;
+use axum::body::Body;
+use axum::response::{IntoResponse, Response};
 use highwater_config::AdminConfig;
+use highwater_schemas::rest::Failure;
 use highwater_transport::TimedStream;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -21,10 +23,11 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::AdminBackend;
 use super::entrance::Entrance;
 use super::routes;
+use super::schemas::Registry;
 use super::slots::Slots;
+use super::{AdminBackend, AdminError, Visitor};
 use crate::auth::certificates::Certificates;
 
 /// Maximum size of a request head.
@@ -40,7 +43,51 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time that requests in flight have to complete when the server stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The admin endpoint, listening.
+/// What a server answers.
+#[derive(Clone)]
+pub(crate) enum Site {
+    Admin(Router),
+    Schemas(Arc<Registry>),
+}
+
+impl Site {
+    pub(crate) fn admin(backend: Arc<dyn AdminBackend>, config: &AdminConfig, at: IpAddr) -> Self {
+        Self::Admin(routes::router(backend, config, at))
+    }
+
+    async fn serve(
+        self,
+        mut request: Request<Incoming>,
+        (visitor, admitted): (Visitor, Result<(), AdminError>),
+        has_slot: impl Future<Output = bool>,
+        timeout: Duration,
+    ) -> Result<Response, std::convert::Infallible> {
+        match self {
+            Self::Admin(router) => {
+                let is_health_check = routes::is_health_check(request.uri().path());
+                if !is_health_check && let Err(refused) = admitted {
+                    return Ok(refused.into_response());
+                }
+                if !is_health_check && !has_slot.await {
+                    return Ok(routes::no_free_slot());
+                }
+                request.extensions_mut().insert(visitor);
+                TowerToHyperService::new(router).call(request).await
+            }
+            Self::Schemas(registry) => {
+                let admitted = match admitted {
+                    Ok(()) if has_slot.await => Ok(visitor),
+                    Ok(()) => Err(Failure::new(50301, "too many connections; try again")),
+                    Err(refused) => Err(refused.into()),
+                };
+                let request = request.map(Body::new);
+                Ok(registry.serve(request, admitted, timeout).await)
+            }
+        }
+    }
+}
+
+/// A [`Site`], listening.
 #[derive(Debug)]
 pub(crate) struct AdminServer {
     address: SocketAddr,
@@ -55,14 +102,14 @@ impl AdminServer {
     /// If the address of the listener cannot be read.
     pub(crate) fn start(
         listener: TcpListener,
-        backend: Arc<dyn AdminBackend>,
+        site: Site,
         config: &AdminConfig,
         certificates: Option<Arc<Certificates>>,
     ) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let acceptor = Acceptor {
             listener,
-            router: routes::router(backend, config, address.ip()),
+            site,
             slots: Slots::new(config.connections_max),
             timeout: config.request_timeout,
             certificates,
@@ -100,7 +147,7 @@ impl Drop for AdminServer {
 
 struct Acceptor {
     listener: TcpListener,
-    router: Router,
+    site: Site,
     slots: Arc<Slots>,
     certificates: Option<Arc<Certificates>>,
     timeout: Duration,
@@ -156,22 +203,13 @@ impl Acceptor {
         let (stop, timeout) = (self.stop.clone(), self.timeout);
         let (slot, close) = self.slots.register(address.ip())?;
         let slots = Arc::clone(&self.slots);
-        let router = TowerToHyperService::new(self.router.clone());
+        let site = self.site.clone();
         let opening = Entrance::open(stream, address, self.certificates.clone());
-        let serve = move |entrance: &Entrance, mut request: Request<Incoming>| {
-            let admitted = entrance.admit();
-            request.extensions_mut().insert(entrance.visitor.clone());
-            let (router, slots, slot) = (router.clone(), Arc::clone(&slots), Arc::clone(&slot));
-            async move {
-                let is_health_check = routes::is_health_check(request.uri().path());
-                if !is_health_check && let Err(refused) = admitted {
-                    return Ok(refused.into_response());
-                }
-                if !is_health_check && !slots.take(&slot, timeout).await {
-                    return Ok(routes::no_free_slot());
-                }
-                router.call(request).await
-            }
+        let serve = move |entrance: &Entrance, request: Request<Incoming>| {
+            let (slots, slot) = (Arc::clone(&slots), Arc::clone(&slot));
+            let has_slot = async move { slots.take(&slot, timeout).await };
+            let caller = (entrance.visitor.clone(), entrance.admit());
+            site.clone().serve(request, caller, has_slot, timeout)
         };
         Some(async move {
             let (stream, entrance) = tokio::select! {

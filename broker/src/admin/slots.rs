@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-/// Maximum number of pending connections.
+/// Maximum number of pending connections, unless half the number of slots is more.
 const PENDING_MAX: usize = 64;
 
 /// All slots, and the pending connections.
@@ -37,7 +37,7 @@ impl Slots {
     pub(super) fn new(count: usize) -> Arc<Self> {
         Arc::new(Self {
             free: Arc::new(Semaphore::new(count)),
-            pending: PendingConnections::new(PENDING_MAX),
+            pending: PendingConnections::new(PENDING_MAX.max(count / 2)),
         })
     }
 

@@ -4,6 +4,7 @@ mod callers;
 mod fake;
 mod hostile;
 mod openapi;
+mod schemas;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -80,8 +81,9 @@ impl Served {
         change(&mut config);
         let backend = Arc::new(FakeBackend::default());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let server =
-            AdminServer::start(listener, Arc::clone(&backend) as Arc<_>, &config, None).unwrap();
+        let at = listener.local_addr().unwrap().ip();
+        let site = super::Site::admin(Arc::clone(&backend) as Arc<_>, &config, at);
+        let server = AdminServer::start(listener, site, &config, None).unwrap();
         Self { server, backend }
     }
 

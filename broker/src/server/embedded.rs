@@ -69,6 +69,7 @@ pub(super) fn config_in(data_dir: &TempDir) -> BrokerConfig {
     };
     config.admin.listen = Some("127.0.0.1:0".to_owned());
     config.console.listen = None;
+    config.schemas.listen = Some("127.0.0.1:0".to_owned());
     // Tests start many brokers, and each journal takes its whole space when it begins.
     config.storage.journal_bytes = Some(4 << 20);
     config.kafka.listeners = Some(vec!["kafka://127.0.0.1:0".to_owned()]);
@@ -167,6 +168,15 @@ impl EmbeddedBroker {
     pub fn kafka_address(&self) -> SocketAddr {
         let first = self.running().kafka_addresses().first();
         *first.expect("the embedded broker has a Kafka listener")
+    }
+
+    /// The URL of the schema registry. A restart changes it.
+    ///
+    /// # Panics
+    /// While the broker is down, or if it was started without that listener.
+    #[must_use]
+    pub fn schemas_url(&self) -> String {
+        self.running().schemas_url().expect("schemas.listen is set")
     }
 
     /// Whether the broker is running.

@@ -28,6 +28,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
+use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
@@ -78,6 +79,7 @@ pub(crate) struct Metrics {
     logins: LoginCounters,
     tls: Arc<TlsMetrics>,
     access: AccessCounters,
+    schema_requests: Family<[(&'static str, u16); 1], Counter>,
 }
 
 impl Metrics {
@@ -93,6 +95,9 @@ impl Metrics {
         let logins = LoginCounters::new(&mut registry);
         let tls = Arc::new(TlsMetrics::new(&mut registry));
         let access = AccessCounters::new(&mut registry);
+        let schema_requests = Family::default();
+        let help = "HTTP requests to the schema registry";
+        registry.register("schema_requests", help, schema_requests.clone());
         let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("build", "The broker's version", build);
 
@@ -140,6 +145,7 @@ impl Metrics {
             logins,
             tls,
             access,
+            schema_requests,
         }
     }
 
@@ -183,6 +189,12 @@ impl Metrics {
         if let Some(api) = self.apis.of(api) {
             api.duration.observe(took);
         }
+    }
+
+    /// Counts a response of the schema registry's listener.
+    pub(crate) fn schema_request(&self, status: u16) {
+        let label = [("status", status)];
+        self.schema_requests.get_or_create(&label).inc();
     }
 
     /// Counts a request that failed as a whole.

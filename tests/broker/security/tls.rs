@@ -132,6 +132,16 @@ async fn kafka_and_admin_listeners_use_tls_and_plain_text_only_while_permissive(
         assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
         assert_eq!(get(broker.admin_address(), "/readyz").await.0, 200);
 
+        let url = broker.schemas_url();
+        let (scheme, registry) = url.split_once("://").unwrap();
+        assert_eq!(scheme == "https", mode == SecurityMode::On);
+        let mut https = encrypted(registry.parse().unwrap(), &secured);
+        https
+            .write_all(b"GET /subjects HTTP/1.1\r\nConnection: close\r\n\r\n")
+            .unwrap();
+        let answer = std::io::read_to_string(https).unwrap();
+        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+
         let is_permissive = mode == SecurityMode::Permissive;
         let mut plain = KafkaConnection::open(broker.kafka_address());
         plain.send(&request, 0);

@@ -96,6 +96,7 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
         let program = if is_new { binary() } else { previous.as_path() };
         let dir = old.path().join(format!("node-{at}"));
         Launch::new(program, &addresses[at], &dir)
+            .of_release(!is_new)
             .settings([seeds.as_str()])
             .settings(["kafka.listeners=off", "storage.min.free.bytes=0"])
             .log_to(&dir.with_extension("log"))

@@ -29,6 +29,7 @@ const SETTINGS: &[&str] = &[
     "admin.listen=off",
     "console.listen=off",
     "kafka.listeners=off",
+    "schemas.listen=off",
     "storage.min.free.bytes=0",
     "heal.disk.max.percent=100",
     "groups.partitions=2",

@@ -43,7 +43,7 @@ On SIGTERM or Ctrl-C the broker stops in order and leaves a clean marker; a seco
 once, and the next start recovers the logs. SIGHUP reads the certificates again, if there are any.
 Log lines go to stderr. A terminal gets only warnings and errors, unless log.level is set. When the
 broker serves, stdout gets one line:
-`highwater broker ID ready: client HOST:PORT admin HOST:PORT console URL kafka HOST:PORT data DIR`.
+`highwater broker ID ready: client HOST:PORT admin HOST:PORT console URL kafka HOST:PORT schemas URL data DIR`.
 
 Examples:
   highwater broker
@@ -195,10 +195,11 @@ async fn serve(loaded: Loaded, secured: Option<Secured>) -> Outcome {
         url = console.url();
     }
     output::print(format_args!(
-        "highwater broker {} ready: client {} admin {admin} console {url} kafka {} data {}\n",
+        "highwater broker {} ready: client {} admin {admin} console {url} kafka {} schemas {} data {}\n",
         broker.node_id(),
         broker.address(),
         one_word(broker.kafka_addresses()),
+        broker.schemas_url().as_deref().unwrap_or("off"),
         data_dir.display(),
     ))?;
     let status = format!("Broker {} serves on {}", broker.node_id(), broker.address());

@@ -67,6 +67,12 @@ impl Brokers {
         self.cluster.seeds().to_vec()
     }
 
+    /// The URLs of the schema registry, with commas between them.
+    pub(crate) fn schemas_urls(&self) -> String {
+        let brokers = self.cluster.processes();
+        Vec::from_iter(brokers.filter_map(|broker| broker.schemas_url())).join(",")
+    }
+
     /// The data directory of a broker.
     pub(crate) fn data_dir(&self, at: usize) -> &Path {
         self.cluster.launch(at).data_dir()

@@ -35,6 +35,7 @@ pub struct Launch {
     arguments: Vec<OsString>,
     log: Option<PathBuf>,
     own_process_group: bool,
+    is_release: bool,
 }
 
 /// A broker process is not in the expected state.
@@ -49,7 +50,7 @@ pub struct BrokerError {
 
 impl Launch {
     /// Runs `PROGRAM broker` with an address (`HOST:PORT`; port 0 takes a free one) and a data directory. The admin
-    /// endpoint gets a free loopback port.
+    /// endpoint and the schema registry get free loopback ports.
     #[must_use]
     pub fn new(program: &Path, listen: &str, data_dir: &Path) -> Self {
         Self {
@@ -60,6 +61,7 @@ impl Launch {
             arguments: Vec::new(),
             log: None,
             own_process_group: false,
+            is_release: false,
         }
     }
 
@@ -71,6 +73,12 @@ impl Launch {
             self.arguments.push(setting.as_ref().into());
         }
         self
+    }
+
+    /// Whether the program may be an earlier release, which refuses `schemas.listen`.
+    #[must_use]
+    pub fn of_release(self, is_release: bool) -> Self {
+        Self { is_release, ..self }
     }
 
     /// Adds arguments to the command line.
@@ -136,6 +144,7 @@ impl Launch {
             .args(["broker", "--listen", &self.listen])
             // As a setting, so that `--console` among the arguments overrides it.
             .args(["--set", "console.listen=off"])
+            .args((!self.is_release).then_some("--set=schemas.listen=127.0.0.1:0"))
             .args(["--admin", "127.0.0.1:0", "--data-dir"])
             .arg(&self.data_dir)
             .args(&self.arguments)
@@ -235,6 +244,13 @@ impl BrokerProcess {
     #[must_use]
     pub fn admin_address(&self) -> SocketAddr {
         self.ready.admin
+    }
+
+    /// The URL of its schema registry, if it has one.
+    #[must_use]
+    pub fn schemas_url(&self) -> Option<&str> {
+        let (_, rest) = self.ready.text.split_once(" schemas ")?;
+        rest.split(' ').next().filter(|url| *url != "off")
     }
 
     /// The line with which the broker reported that it is ready.

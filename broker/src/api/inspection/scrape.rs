@@ -6,6 +6,7 @@ use std::sync::Arc;
 use highwater_coordination::controller::replicas_on;
 use highwater_coordination::groups::Groups;
 use highwater_coordination::partition_health::PartitionHealth;
+use highwater_coordination::schemas::Schemas;
 use highwater_coordination::shard::Machine;
 use highwater_coordination::transactions::Transactions;
 use highwater_replica::partition::Partition;
@@ -65,11 +66,19 @@ pub(crate) fn scrape(shared: &Shared) -> Scrape {
         coordinators: vec![
             coordinators("group", shared.coordinators.groups()),
             coordinators("transaction", shared.coordinators.transactions()),
+            coordinators("schema", shared.coordinators.schemas()),
         ],
         groups: groups(shared),
         compaction: compaction(shared, &online),
         transactions: transactions(shared),
+        schemas: schemas(shared).unwrap_or_default(),
     }
+}
+
+fn schemas(shared: &Shared) -> Option<[u64; 3]> {
+    let shards = shared.coordinators.schemas().all();
+    let counts = shards.first()?.look(Schemas::counts)?;
+    Some([counts.subjects, counts.schemas, counts.bytes].map(|count| count as u64))
 }
 
 fn groups(shared: &Shared) -> GroupScrape {

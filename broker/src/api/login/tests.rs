@@ -267,13 +267,13 @@ fn key_pair(key: u8) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[key; 32]).unwrap()
 }
 
-fn key_set(key: u8) -> String {
+pub(crate) fn key_set(key: u8) -> String {
     let x = BASE64_URL_SAFE_NO_PAD.encode(key_pair(key).public_key());
     json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": key.to_string(), "x": x}]}).to_string()
 }
 
 /// A token that is valid for ten minutes.
-fn token(broker: &EmbeddedBroker, key: u8, user: &str) -> String {
+pub(crate) fn token(broker: &EmbeddedBroker, key: u8, user: &str) -> String {
     let now = broker.running().shared().clock.now();
     token_until(now.millis() / 1000 + 600, key, user)
 }

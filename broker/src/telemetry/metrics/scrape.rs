@@ -61,6 +61,8 @@ pub(crate) struct Scrape {
     pub(crate) tier: TierScrape,
     /// The transactional ids that this broker coordinates.
     pub(crate) transactions: TransactionScrape,
+    /// The subjects, schemas and bytes of the registry, if this broker coordinates it.
+    pub(crate) schemas: [u64; 3],
 }
 
 pub(crate) use self::cluster::{ClusterScrape, ControllerScrape};
@@ -175,6 +177,10 @@ impl Collector for Scrape {
             cluster.encode(encoder)?;
         }
         coordinators::encode(&self.coordinators, encoder)?;
+        let [subjects, schemas, bytes] = self.schemas;
+        encoder.gauge("schema_subjects", "Subjects coordinated here", subjects)?;
+        encoder.gauge("schemas", "Schemas coordinated here", schemas)?;
+        encoder.gauge("schema_bytes", "Bytes of schemas coordinated here", bytes)?;
         self.groups.encode(encoder, self.is_brief)?;
         compaction::encode(&self.compaction, encoder)?;
         self.tier.encode(encoder)?;

@@ -195,6 +195,7 @@ fn the_state_of_the_moment_is_rendered() {
             parked: 9,
         }],
         tier: TierScrape::default(),
+        schemas: [2, 3, 400],
         transactions: TransactionScrape {
             states: vec![(TransactionState::Ongoing, 3); 2],
             oldest_seconds: 1.5,
@@ -267,6 +268,9 @@ fn the_state_of_the_moment_is_rendered() {
         ("groups{engine=\"consumer\",state=\"stable\"}", "4"),
         ("groups{engine=\"classic\",state=\"empty\"}", "0"),
         ("group_lag_left_out", "3"),
+        ("schema_subjects", "2"),
+        ("schemas", "3"),
+        ("schema_bytes", "400"),
         ("group_idle_seconds{group=\"billing\"}", "2.5"),
         ("compaction_dirty_bytes{topic=\"prices\"}", "5000"),
         ("compaction_unsettled_records{topic=\"prices\"}", "17"),

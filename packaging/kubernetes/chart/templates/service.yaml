@@ -16,3 +16,4 @@ spec:
     - { name: kafka, port: 9092 }
     - { name: broker, port: 7175 }
     - { name: admin, port: 7180 }
+    - { name: schemas, port: 7190 }

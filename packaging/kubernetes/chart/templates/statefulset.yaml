@@ -81,7 +81,10 @@ spec:
           # certificate.
           env:
             {{- include "highwater.environment" . | nindent 12 }}
-            {{- range $key, $value := include "highwater.settings" (list "" .Values.settings) | fromYaml }}
+            {{- $settings := include "highwater.settings" (list "" .Values.settings) | fromYaml }}
+            {{- /* Clients of the schema registry name the service as the host. */}}
+            {{- $hosts := list "highwater.$(NAMESPACE).svc" (get $settings "admin.hosts") | compact | join "," }}
+            {{- range $key, $value := set $settings "admin.hosts" $hosts }}
             - { name: {{ include "highwater.variable" $key }}, value: {{ quote $value }} }
             {{- end }}
           ports:
@@ -90,6 +93,7 @@ spec:
             - { name: broker, containerPort: 7175 }
             - { name: admin, containerPort: 7180 }
             - { name: console, containerPort: 7170 }
+            - { name: schemas, containerPort: 7190 }
             {{- if .Values.external.type }}
             - { name: kafka-outside, containerPort: 9094 }
             {{- end }}

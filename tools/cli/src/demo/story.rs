@@ -74,6 +74,7 @@ pub(super) async fn tell(
         )),
         None => note("Sending generated text"),
     }
+    note(format_args!("Schema registry: {}", brokers.schemas_urls()));
     let console = crate::console::for_demo(seeds.clone())?;
     note(format_args!("Watch it in the console: {}", console.url()));
     if !args.no_pause {

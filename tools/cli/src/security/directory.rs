@@ -161,11 +161,13 @@ fn broker_file(pki: &Pki, node: &Node, members: &[String]) -> String {
          advertised.listen = {:?}\n\
          kafka.listeners = [{:?}]\n\
          admin.listen = {:?}\n\
+         schemas.listen = {:?}\n\
          cluster.seeds = {seeds:?}\n",
         address(own, 7171),
         address(host, 7171),
         address(own, 9092),
         address(admin, 7180),
+        address(own, 7190),
         id = node.id,
         domain = pki.domain(),
     );

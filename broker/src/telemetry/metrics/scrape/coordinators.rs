@@ -10,7 +10,7 @@ use crate::telemetry::metrics::families::Families;
 /// The coordinators of one kind on this broker.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CoordinatorScrape {
-    /// `group` or `transaction`.
+    /// `group`, `transaction` or `schema`.
     pub(crate) kind: &'static str,
     /// Coordinators that read their log.
     pub(crate) loading: u64,
