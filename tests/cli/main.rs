@@ -31,6 +31,7 @@ mod queues;
 mod quotas;
 mod releases;
 mod replication;
+mod schemas;
 mod security;
 mod shell;
 mod systemd;

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use highwater_protocol::api_key::Request;
-use highwater_protocol::messages::{BrokerEndpoint, MetadataRequest};
+use bytes::Bytes;
+use highwater_protocol::messages::{self as m, BrokerEndpoint, MetadataRequest};
+use highwater_protocol::{api_key::Request, error_code::ErrorCode::UnsupportedVersion};
 
 use super::Admin;
-use crate::error::AdminError;
+use crate::error::{AdminError, RequestError};
 
 /// A second broker is asked if the first has not responded within this time.
 const HEAD_START: Duration = Duration::from_millis(500);
+const NOTHING_DONE: &[u8] = br#"{"error_code":50301"#;
 
 impl Admin {
     /// The brokers that serve clients. A broker that hangs delays this by half a second, and later requests for any broker
@@ -48,5 +50,39 @@ impl Admin {
     /// Dropping the future discards the response; the request may be carried out nevertheless.
     pub async fn ask_any_broker<R: Request>(&self, request: &R) -> Result<R::Response, AdminError> {
         Ok(self.core.ask_any(request).await?)
+    }
+
+    /// Sends a request of the schema registry's HTTP API, such as `GET /subjects`, and returns the status and the body.
+    /// Retries for at most the request timeout while the status is 503, but never a DELETE whose outcome is unknown.
+    ///
+    /// # Errors
+    /// [`AdminError`] if no broker responds, or with [`UnsupportedVersion`] if the broker has no registry.
+    ///
+    /// # Cancel safety
+    /// Dropping the future discards the response; the request may be carried out nevertheless.
+    pub async fn call_registry(
+        &self,
+        method: &str,
+        target: &str,
+        body: Bytes,
+    ) -> Result<(u16, Bytes), AdminError> {
+        let request = m::CallRegistryRequest {
+            method: method.to_owned(),
+            target: target.to_owned(),
+            body,
+            is_relayed: false,
+        };
+        let may_repeat = |body: &[u8]| method != "DELETE" || body.starts_with(NOTHING_DONE);
+        let is_away = |it: &m::CallRegistryResponse| it.status == 503 && may_repeat(&it.body);
+        let ask = || self.core.ask_until(&request, is_away, Vec::new());
+        let (_, answer) = match ask().await {
+            Err(RequestError::NoCommonVersion { .. }) => {
+                let why = Some("its release has no schema registry; upgrade it".to_owned());
+                return Err(AdminError::refused("the broker", UnsupportedVersion, why));
+            }
+            Err(RequestError::ConnectionLost { .. }) if method != "DELETE" => ask().await?,
+            answer => answer?,
+        };
+        Ok((answer.status, answer.body))
     }
 }

@@ -2,6 +2,7 @@
 
 use futures_util::future::BoxFuture;
 use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::messages as m;
 
 use super::{Admin, ConfigDescription, CreatedTopic, NewTopic, TopicDescription, check, only};
@@ -164,8 +165,8 @@ impl Admin {
         Ok(topics.filter_map(TopicDescription::new).collect())
     }
 
-    /// All topics, sorted by name, with the internal ones, in which the cluster keeps the state of consumer groups and
-    /// transactions.
+    /// All topics, sorted by name, with the internal ones, in which the cluster keeps the state of consumer groups,
+    /// transactions and schemas.
     ///
     /// # Errors
     /// [`AdminError`] if no broker responds.
@@ -173,8 +174,8 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future only discards the response.
     pub async fn list_all_topics(&self) -> Result<Vec<TopicDescription>, AdminError> {
-        let internal = m::CoordinatorKind::ALL.map(|kind| kind.topic().to_owned());
-        let answer = self.core.look_up_topics(Some(internal.to_vec())).await?;
+        let internal = InternalTopic::ALL.iter().map(|one| one.name().to_owned());
+        let answer = self.core.look_up_topics(Some(internal.collect())).await?;
         let mut topics = self.list_topics().await?;
         // Those that no client has needed yet do not exist.
         topics.extend(answer.topics.into_iter().filter_map(TopicDescription::new));

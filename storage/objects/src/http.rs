@@ -60,8 +60,9 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
+/// An HTTP client without retries, proxies and redirections.
 #[derive(Debug, Clone)]
-pub(crate) struct Http {
+pub struct Http {
     tls: Option<Arc<ClientConfig>>,
     patience: Duration,
     /// Connections with their origins, the most recently used last.
@@ -93,7 +94,8 @@ impl HttpService for Http {
 }
 
 impl Http {
-    pub(crate) fn new(trust_file: Option<&Path>, patience: Duration) -> Result<Self, Error> {
+    /// The arguments are those of [`Options`](crate::Options).
+    pub fn new(trust_file: Option<&Path>, patience: Duration) -> Result<Self, Error> {
         let tls = trust_file.map(|path| ClientTls::from_files(path, None));
         let tls = tls.transpose();
         let tls = tls.map_err(|error| Error::Invalid(format!("the trust file {error}")))?;
@@ -102,6 +104,13 @@ impl Http {
             patience,
             idle: Arc::default(),
         })
+    }
+
+    /// A request to another service than a store. Returns the status, and a body of at most 32 MiB.
+    pub async fn send(&self, mut request: hyper::Request<Bytes>) -> Result<(u16, Bytes), Fault> {
+        request.extensions_mut().insert(BytesMax(32 << 20));
+        let (head, body) = self.call(request.map(Into::into)).await?.into_parts();
+        Ok((head.status.as_u16(), body.bytes().await?))
     }
 
     async fn exchange(

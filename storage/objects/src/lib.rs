@@ -19,6 +19,7 @@ mod store;
 
 pub use credentials::Credentials;
 pub use error::Error;
+pub use http::Http;
 pub use options::Options;
 pub use renewing::Renewing;
 pub use store::Store;

@@ -30,6 +30,7 @@ use crate::profile::ProfileArgs;
 use crate::queue::QueueArgs;
 use crate::quorum::QuorumArgs;
 use crate::quota::QuotaArgs;
+use crate::schema::SchemaArgs;
 use crate::security::SecurityArgs;
 use crate::support::SupportArgs;
 use crate::tier::TierArgs;
@@ -83,6 +84,8 @@ pub(crate) enum Verb {
     Produce(ProduceArgs),
     /// Print the records of a topic
     Consume(ConsumeArgs),
+    /// Register, show, compare and import schemas
+    Schema(SchemaArgs),
     /// Copy a topic from a Kafka cluster
     Import(ImportArgs),
     /// Copy topics from another cluster with their offsets, and follow them
@@ -156,6 +159,7 @@ impl Verb {
             Self::Topic(args) => args.output.json(),
             Self::Produce(args) => args.output.json(),
             Self::Consume(args) => args.reports_json(),
+            Self::Schema(args) => args.output.json(),
             Self::Import(args) => args.output.json(),
             Self::Mirror(args) => args.output.json(),
             Self::Backup(args) => args.output.json(),

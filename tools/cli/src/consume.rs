@@ -1,6 +1,7 @@
 //! `highwater consume`: prints the records of a topic.
 
 mod as_member;
+mod decoding;
 mod format;
 mod hangup;
 mod printer;
@@ -96,6 +97,14 @@ pub(crate) struct ConsumeArgs {
         requires = "group"
     )]
     commit: CommitWhen,
+    /// Print keys and values that have a schema as JSON; --where, --registry and --schema-file imply it
+    #[arg(long)]
+    decode: bool,
+    /// Only records whose value has this field, as in customer.name=Ada; can be repeated
+    #[arg(long, value_name = "FIELD=VALUE")]
+    r#where: Vec<highwater_registry::Where>,
+    #[command(flatten)]
+    source: crate::schema::SchemaSource,
     #[command(flatten)]
     connect: ConnectArgs,
 }

@@ -44,6 +44,7 @@ mod queue;
 mod quorum;
 mod quota;
 mod replicas;
+mod schema;
 mod security;
 mod source;
 mod support;
@@ -123,6 +124,7 @@ fn run(verb: Verb) -> Outcome {
         Verb::Topic(args) => block_on(Box::pin(topic::run(&args))),
         Verb::Produce(args) => block_on(Box::pin(produce::run(&args))),
         Verb::Consume(args) => block_on(Box::pin(consume::run(&args))),
+        Verb::Schema(args) => block_on(Box::pin(schema::run(&args))),
         Verb::Import(args) => block_on(Box::pin(import::run(&args))),
         Verb::Mirror(args) => block_on(Box::pin(mirror::run(&args))),
         Verb::Backup(args) => block_on(Box::pin(backup::run(&args))),

@@ -50,6 +50,8 @@ Examples:
   highwater produce prices prices.txt --transaction import  # all lines, or none
   highwater consume a -e | highwater produce b -D '\\n'      # values, byte for byte
   highwater consume a --output json -e | highwater produce b --from-json")]
+#[command(group = clap::ArgGroup::new("encoding").args(["schema", "schema_file"]))]
+#[command(mut_group("SchemaSource", |group| group.requires("encoding")))]
 pub(crate) struct ProduceArgs {
     /// The topic
     topic: TopicName,
@@ -106,6 +108,14 @@ pub(crate) struct ProduceArgs {
     /// Maximum size of a batch, limited by the topic's max.message.bytes
     #[arg(long, value_name = "BYTES", default_value = "1MiB", value_parser = batch_bytes)]
     batch: usize,
+    /// Encode JSON values with this version of the subject: latest, or a number. With --schema-file instead, records get no id
+    #[arg(long, value_name = "VERSION")]
+    schema: Option<String>,
+    /// The subject [default: TOPIC-value]
+    #[arg(long, value_name = "NAME", requires = "schema")]
+    subject: Option<String>,
+    #[command(flatten)]
+    source: crate::schema::SchemaSource,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]

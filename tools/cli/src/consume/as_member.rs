@@ -34,6 +34,7 @@ pub(super) async fn run(
 ) -> Outcome {
     let topic = args.topic.as_str();
     let start = start(args)?;
+    let decoding = super::decoding::Decoding::of(args, client)?;
     let commit = match args.commit {
         CommitWhen::Interval => Commit::Every(INTERVAL),
         CommitWhen::Each | CommitWhen::End | CommitWhen::Never => Commit::Manual,
@@ -59,6 +60,7 @@ pub(super) async fn run(
         commit: args.commit,
         ends: args.exit_at_end.then(|| ends.collect()),
     };
+    member.consumption.printer.decoding = decoding;
     let printed = member.print_all(interrupt).await;
     let is_cut_short = interrupt.is_set() && member.consumption.left > 0;
     member.consumption.progress.finish();
@@ -66,7 +68,7 @@ pub(super) async fn run(
     let closed = member.consumer.close(CLOSE_WITHIN).await;
     printed.and(flushed).or_else(Trouble::into_result)?;
     closed?;
-    Ok(args.status(is_cut_short))
+    Ok(member.consumption.outcome(args.status(is_cut_short)))
 }
 
 /// The position in partitions without a committed offset.
@@ -147,7 +149,7 @@ impl<W: Write> Member<W> {
         let partition = batch.partition();
         // The group knows which records are wanted.
         self.consumption.read_all_of(partition);
-        self.consumption.print_batch(&batch)?;
+        self.consumption.print_batch(&batch).await?;
         let printed = match self.consumption.left {
             0 => batch.up_to(self.consumption.reached),
             _ => batch,

@@ -93,6 +93,10 @@ impl Format {
         self.pieces.contains(&Piece::Headers)
     }
 
+    pub(crate) fn wants_key(&self) -> bool {
+        self.pieces.contains(&Piece::Key)
+    }
+
     /// Appends the record. The format's own control characters, such as colours, also reach a terminal.
     pub(crate) fn render(&self, record: &RecordView<'_>, is_terminal: bool, out: &mut Vec<u8>) {
         for piece in &self.pieces {

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use highwater_client::RecordView;
 
+use super::decoding::Decoding;
 use super::format::{Format, rewrite};
 use crate::output::{escaped_lines, printable_lines};
 
@@ -38,6 +39,7 @@ pub(crate) struct Printer<W> {
     pub(crate) style: Style,
     /// A terminal does not get the control characters of records. Pipes and files get every byte.
     is_terminal: bool,
+    pub(super) decoding: Option<Decoding>,
     buffer: Vec<u8>,
     output: W,
     /// A write has failed, and its records are gone. No later flush may pass for theirs, which a group would then commit.
@@ -53,12 +55,16 @@ impl<W: Write> Printer<W> {
             buffer: Vec::with_capacity(BUFFER_BYTES + (BUFFER_BYTES >> 2)),
             output,
             failed: None,
+            decoding: None,
         }
     }
 
     /// Appends a record; writes when the buffer is full.
     pub(crate) fn print(&mut self, record: &RecordView<'_>) -> io::Result<()> {
-        let start = self.buffer.len();
+        let (start, record) = (self.buffer.len(), &mut { *record });
+        if let Some(decoding) = &self.decoding {
+            decoding.replace(record, matches!(self.style, Style::Json));
+        }
         match &self.style {
             Style::Value => {
                 self.buffer
@@ -68,6 +74,9 @@ impl<W: Write> Printer<W> {
             Style::Format(format) => format.render(record, self.is_terminal, &mut self.buffer),
             Style::Json => {
                 serde_json::to_writer(&mut self.buffer, record)?;
+                if let Some(decoding) = &self.decoding {
+                    decoding.fill(&mut self.buffer, start);
+                }
                 self.buffer.push(b'\n');
             }
         }

@@ -13,6 +13,7 @@ use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages::OffsetSpec;
 use tokio::time::sleep;
 
+use super::decoding::Decoding;
 use super::hangup::Hangup;
 use super::printer::{Printer, Style};
 use super::{ConsumeArgs, Place, as_member};
@@ -53,6 +54,7 @@ async fn print_records(args: &ConsumeArgs, client: &Client, interrupt: &mut Inte
         note_gone(&partition, span.missing, span.position);
     }
     let mut consumption = Consumption::new(args, spans, io::stdout());
+    consumption.printer.decoding = Decoding::of(args, client)?;
     if consumption.is_done() {
         return Ok(Exit::Ok);
     }
@@ -62,7 +64,7 @@ async fn print_records(args: &ConsumeArgs, client: &Client, interrupt: &mut Inte
     // Also after an error: the records before it are valid.
     let flushed = consumption.printer.flush().map_err(Trouble::from);
     printed.and(flushed).or_else(Trouble::into_result)?;
-    Ok(args.status(interrupt.is_set() && !consumption.is_done()))
+    Ok(consumption.outcome(args.status(interrupt.is_set() && !consumption.is_done())))
 }
 
 /// Says that so many offsets before the start of a partition are skipped.
@@ -248,7 +250,7 @@ impl<W: Write> Consumption<W> {
             let (partition, is_done) = match batch {
                 Ok(Some(batch)) => {
                     let partition = PartitionName::new(batch.topic().as_str(), batch.partition());
-                    (partition, self.print_batch(&batch)?)
+                    (partition, self.print_batch(&batch).await?)
                 }
                 Ok(None) => break,
                 Err(ReadError::OffsetOutOfRange {
@@ -319,7 +321,7 @@ impl<W: Write> Consumption<W> {
     }
 
     /// Prints the requested records of a batch; returns whether its partition is done.
-    pub(super) fn print_batch(&mut self, batch: &ReadBatch) -> Result<bool, Trouble> {
+    pub(super) async fn print_batch(&mut self, batch: &ReadBatch) -> Result<bool, Trouble> {
         // A batch that was fetched ahead may follow after the partition is done.
         let Some(span) = self.spans.get(&batch.partition()).copied() else {
             return Ok(false);
@@ -334,6 +336,11 @@ impl<W: Write> Consumption<W> {
             }
             if self.left == 0 {
                 break;
+            }
+            if let Some(decoding) = &mut self.printer.decoding
+                && !decoding.take(batch.partition(), &record).await
+            {
+                continue;
             }
             headers.clear();
             if wants_headers {
@@ -355,6 +362,11 @@ impl<W: Write> Consumption<W> {
         self.progress
             .advance(batch.raw().len() as u64, self.printed);
         Ok(span.is_done_at(batch.next_offset()))
+    }
+
+    pub(super) fn outcome(&self, exit: Exit) -> Exit {
+        let has_failed = self.printer.decoding.iter().any(|one| one.has_failed);
+        if has_failed { Exit::Error } else { exit }
     }
 
     fn is_done(&self) -> bool {

@@ -5,6 +5,7 @@ use clap::ValueEnum;
 use highwater_protocol::group_record::GroupRecord;
 use highwater_protocol::queue_record::{OffsetsRecord, QueueRecord};
 use highwater_protocol::record::RecordRef;
+use highwater_protocol::schema_record::SchemaRecord;
 use highwater_protocol::transaction_record::TransactionRecord;
 use serde_json::{Value, json};
 
@@ -15,6 +16,8 @@ pub(super) enum WrittenBy {
     Group,
     // Of transactions: `__transactions`.
     Transaction,
+    // Of the registry: `__highwater_schemas`.
+    Schema,
 }
 
 /// Decodes a record; `None` if it is none of these coordinators, for example because it belongs to another topic.
@@ -26,6 +29,7 @@ pub(super) fn decode(by: WrittenBy, record: &RecordRef<'_>) -> Option<Value> {
             OffsetsRecord::Group(record) => of_group(&record),
             OffsetsRecord::Queue(record) => of_queue(&record),
         }),
+        WrittenBy::Schema => Some(json!(SchemaRecord::decode(&key, value.as_ref()).ok()?)),
         WrittenBy::Transaction => {
             let decoded = TransactionRecord::decode(&key, value.as_ref()).ok()?;
             Some(json!({

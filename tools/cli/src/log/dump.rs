@@ -34,7 +34,8 @@ pub(super) struct DumpArgs {
     /// Print one line per record instead of one per batch
     #[arg(long)]
     records: bool,
-    /// Print the records of an internal topic in readable form: group for `__offsets`, transaction for `__transactions`
+    /// Print the records of an internal topic in readable form: group for `__offsets`, transaction for `__transactions`,
+    /// schema for `__highwater_schemas`
     #[arg(long, value_name = "KIND")]
     decode: Option<WrittenBy>,
     /// Stop after this many batches

@@ -21,6 +21,9 @@ use crate::interrupt::Interrupt;
 /// A header in the form that the client accepts.
 type HeaderPair<'a> = (&'a str, Option<&'a [u8]>);
 
+/// The schema of the values, and the bytes before each.
+pub(crate) type Encoding = Option<(highwater_registry::Local, Vec<u8>)>;
+
 /// Format of the input and target of the records.
 #[derive(Debug)]
 pub(crate) struct FeedOptions {
@@ -36,6 +39,7 @@ pub(crate) struct FeedOptions {
     pub(crate) delimiter: Option<Vec<u8>>,
     /// Format of a record.
     pub(crate) format: RecordFormat,
+    pub(crate) encoding: Encoding,
     /// Headers of every record.
     pub(crate) headers: Vec<HeaderArg>,
     /// Maximum rate.
@@ -45,6 +49,34 @@ pub(crate) struct FeedOptions {
 }
 
 impl FeedOptions {
+    /// Whether the line is blank, and not a record in this format.
+    fn skips(&self, line: &[u8]) -> bool {
+        line.trim_ascii_start().is_empty() && self.parse(line).is_err()
+    }
+
+    fn parse(&self, line: &[u8]) -> Result<JsonRecord, Failure> {
+        let mut record = JsonRecord::default();
+        if let RecordFormat::Line(format) = &self.format {
+            let (key, value) = format.split(line).map_err(invalid)?;
+            (record.key, record.value) = (key.map(Vec::from), value.map(Vec::from));
+        } else {
+            record = envelope::parse(line).map_err(|error| Failure {
+                hint: error.hint().map(str::to_owned),
+                ..invalid(error)
+            })?;
+        }
+        if let (Some((local, frame)), Some(value)) = (&self.encoding, &mut record.value) {
+            let json = String::from_utf8(std::mem::take(value)).map_err(invalid)?;
+            value.clone_from(frame);
+            let (name, is_indexed) = (local.1.as_deref(), !frame.is_empty());
+            let message = highwater_schemas::Message { name, is_indexed };
+            local.0.encode(&json, message, value).map_err(invalid)?;
+            // Readers would prefer it to the new id.
+            record.headers.retain(|one| one.0 != "__value_schema_id");
+        }
+        Ok(record)
+    }
+
     fn delimiter(&self) -> &[u8] {
         self.delimiter.as_deref().unwrap_or(b"\n")
     }
@@ -63,14 +95,6 @@ pub(crate) enum RecordFormat {
     Line(LineFormat),
     /// A JSON object.
     Json,
-}
-
-impl RecordFormat {
-    /// Whether the line is blank, and not a record in this format.
-    fn skips(&self, line: &[u8]) -> bool {
-        line.trim_ascii_start().is_empty()
-            && !matches!(self, Self::Line(format) if format.split(line).is_ok())
-    }
 }
 
 /// How far a source is sent.
@@ -137,7 +161,7 @@ impl Feed {
         let headers = pairs(&options.headers);
         let mut lines = options.lines(&block.bytes);
         let flow = match &options.format {
-            RecordFormat::Line(format) => {
+            RecordFormat::Line(format) if options.encoding.is_none() => {
                 let records = std::iter::from_fn(|| {
                     for line in lines.by_ref() {
                         if starts_utf16(line) && options.delimiter.is_none() {
@@ -150,9 +174,9 @@ impl Feed {
                                 record.headers = &headers;
                                 return Some(record);
                             }
-                            Err(_) if options.format.skips(line) => skipped += 1,
-                            Err(_) => {
-                                fault = Some(invalid("it has no key separator".to_owned()));
+                            Err(_) if options.skips(line) => skipped += 1,
+                            Err(error) => {
+                                fault = Some(invalid(error));
                                 break;
                             }
                         }
@@ -161,16 +185,14 @@ impl Feed {
                 });
                 self.send_records(records, interrupt).await
             }
-            RecordFormat::Json => {
+            _ => {
                 let mut parsed = Vec::new();
                 for line in lines {
-                    match envelope::parse(line) {
+                    match options.parse(line) {
                         Ok(record) => parsed.push(record),
-                        Err(_) if options.format.skips(line) => skipped += 1,
-                        Err(error) => {
-                            let hint = error.hint().map(str::to_owned);
-                            let failure = invalid(error.to_string());
-                            fault = Some(Failure { hint, ..failure });
+                        Err(_) if options.skips(line) => skipped += 1,
+                        Err(failure) => {
+                            fault = Some(failure);
                             break;
                         }
                     }
@@ -190,7 +212,7 @@ impl Feed {
         };
         // `skipped` may include lines after the record, which were read ahead.
         let lines = options.lines(&block.bytes).zip(0..);
-        let mut records = lines.filter(|(line, _)| !options.format.skips(line));
+        let mut records = lines.filter(|(line, _)| !options.skips(line));
         let index = records.nth(sent as usize).map_or(sent, |(_, index)| index);
         self.position.skipped_lines += index - sent;
         Err(self.locate(name, verdict, failure))
@@ -323,12 +345,12 @@ impl Feed {
     }
 }
 
-fn invalid(message: String) -> Failure {
-    Failure::new(Exit::Error, "invalid_input", message)
+fn invalid(message: impl std::fmt::Display) -> Failure {
+    Failure::new(Exit::Error, "invalid_input", message.to_string())
 }
 
 fn mixed_encodings() -> Failure {
-    invalid("it is UTF-16, unlike the lines before it".to_owned())
+    invalid("it is UTF-16, unlike the lines before it")
         .hint("save the input in one encoding; with -D '\\n' the bytes are sent as they are")
 }
 

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use highwater_client::{ProducerBuilder, TransactionError};
 
 use super::ProduceArgs;
+use super::feed::FeedOptions;
 use super::input::Input;
 use super::run::{Stopped, finish, report, send};
-use super::topic_rules::TopicRules;
 use crate::exit::Outcome;
 use crate::output;
 
@@ -20,13 +20,13 @@ pub(super) async fn run(
     args: &ProduceArgs,
     id: &str,
     input: Input,
-    rules: TopicRules,
+    options: FeedOptions,
     producer: ProducerBuilder,
 ) -> Outcome {
     let mut producer = producer.transactional(id).timeout(TIMEOUT).build().await?;
     let started = Instant::now();
     let transaction = producer.begin().await?;
-    let (stopped, feed) = match send(args, input, rules, transaction.producer()).await {
+    let (stopped, feed) = match send(args, input, options, transaction.producer()).await {
         Ok(sent) => sent,
         Err(failure) => {
             // The failure says what to do, whatever becomes of the transaction.

@@ -14,7 +14,8 @@ pub(crate) struct LineFormat {
 }
 
 /// A line without the key separator.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("it has no key separator")]
 pub(crate) struct MissingSeparator;
 
 /// Key and value of a record, either of which may be null.

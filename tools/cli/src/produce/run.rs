@@ -6,7 +6,7 @@ use highwater_client::{Acks, Client, Producer, ProducerBuilder};
 use serde_json::json;
 
 use super::acknowledgements::Tally;
-use super::feed::{Feed, FeedOptions, Flow, RecordFormat};
+use super::feed::{Encoding, Feed, FeedOptions, Flow, RecordFormat};
 use super::input::Input;
 use super::line::LineFormat;
 use super::topic_rules::TopicRules;
@@ -39,13 +39,14 @@ pub(crate) async fn run(args: &ProduceArgs) -> Outcome {
     let client = connect(&args.connect).await?;
     check_topic(args, &client).await?;
     let rules = topic_rules(args, &client).await?;
+    let options = feed_options(args, rules, encoding(args, &client).await?);
     let producer = producer(args, &client, rules);
     if let Some(id) = &args.transaction {
-        return in_transaction::run(args, id, input, rules, producer).await;
+        return in_transaction::run(args, id, input, options, producer).await;
     }
     let producer = producer.build();
     let started = Instant::now();
-    let (mut stopped, feed) = send(args, input, rules, &producer).await?;
+    let (mut stopped, feed) = send(args, input, options, &producer).await?;
     let sent = feed.sent;
     let closed = producer.close(args.connect.timeout + CLOSE_GRACE).await;
     let tally = feed.into_acknowledgements().finish().await;
@@ -114,7 +115,20 @@ async fn topic_rules(args: &ProduceArgs, client: &Client) -> Result<TopicRules, 
     })
 }
 
-fn feed_options(args: &ProduceArgs, rules: TopicRules) -> FeedOptions {
+async fn encoding(args: &ProduceArgs, client: &Client) -> Result<Encoding, Failure> {
+    let Some(version) = &args.schema else {
+        return Ok(args.source.local()?.map(|local| (local, Vec::new())));
+    };
+    let subject = output::text_or(args.subject.as_ref(), &format!("{}-value", args.topic));
+    let target = highwater_registry::version_path(&subject, version);
+    let found = args.source.registry(client)?.schema(&target).await;
+    let (entry, schema, _) = found.map_err(crate::schema::refused)?;
+    let id = entry.id.ok_or(Failure::error("the registry names no id"))?;
+    let frame = [&[0][..], &id.to_be_bytes()].concat();
+    Ok(Some(((schema, args.source.message.clone()).into(), frame)))
+}
+
+fn feed_options(args: &ProduceArgs, rules: TopicRules, encoding: Encoding) -> FeedOptions {
     let format = if args.from_json {
         RecordFormat::Json
     } else {
@@ -131,6 +145,7 @@ fn feed_options(args: &ProduceArgs, rules: TopicRules) -> FeedOptions {
         compression: args.compression,
         delimiter: args.delimiter.as_deref().map(<[u8]>::to_vec),
         format,
+        encoding,
         headers: args.headers.clone(),
         rate: args.rate,
         limit: args.limit,
@@ -140,7 +155,7 @@ fn feed_options(args: &ProduceArgs, rules: TopicRules) -> FeedOptions {
 pub(super) async fn send(
     args: &ProduceArgs,
     input: Input,
-    rules: TopicRules,
+    options: FeedOptions,
     producer: &Producer,
 ) -> Result<(Stopped, Feed), Failure> {
     let mut interrupt = Interrupt::listen()?;
@@ -150,7 +165,7 @@ pub(super) async fn send(
         Progress::bytes(input.bytes_total())
     };
     let names = input.names();
-    let mut feed = Feed::new(feed_options(args, rules), producer.clone());
+    let mut feed = Feed::new(options, producer.clone());
     if args.limit == Some(0) {
         return Ok((Stopped::Done, feed));
     }

@@ -1,0 +1,283 @@
+//! `highwater schema`, `consume --decode` and `produce --schema`
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::sync::mpsc::{Receiver, channel};
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use highwater_registry::{Registry, Where, diff, pretty};
+use highwater_tests::broker_process::binary;
+use highwater_tests::command_line::{clean, run_args, run_command};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::output::{Outcome as _, Text as _, json_lines};
+use crate::shell::{Cli as _, Shell, with_topic};
+
+const ORDERS: &str = r#"{"id":1,"customer":{"name":"Ada"}}
+{"id":2,"customer":{"name":"Bob"}}
+"#;
+const PROTO: &str = r#"syntax = "proto3"; import "customer.proto";
+message Other {} message Order { int32 id = 1; Customer customer = 2; }"#;
+
+/// Schema files, in UTF-16 with CRLF.
+fn files() -> TempDir {
+    let record =
+        |name, fields: &str| format!(r#"{{"type":"record","name":"{name}","fields":[{fields}]}}"#);
+    let fields = r#"{"name":"id","type":"int"},{"name":"customer","type":"Customer"}"#;
+    let order = |more| record("Order", &format!("{fields}{more}"));
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("sub")).unwrap();
+    for (name, text) in [
+        (
+            "customer.avsc",
+            &*record("Customer", r#"{"name":"name","type":"string"}"#),
+        ),
+        ("order.avsc", &order("")),
+        ("bad.avsc", &order(r#",{"name":"tip","type":"int"}"#)),
+        (
+            "good.avsc",
+            &order(r#",{"name":"tip","type":"int","default":0}"#),
+        ),
+        (
+            "pair.avsc",
+            &record(
+                "Pair",
+                r#"{"name":"a","type":"int"},{"name":"b","type":"string"}"#,
+            ),
+        ),
+        (
+            "customer.proto",
+            r#"syntax = "proto3"; message Customer { string name = 1; }"#,
+        ),
+        ("order.proto", PROTO),
+        ("sub/order.proto", PROTO),
+        ("order.json", r#"{"type":"object"}"#),
+    ] {
+        let text = format!("\u{feff}{text}\r\n");
+        let bytes: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(dir.path().join(name), bytes).unwrap();
+    }
+    dir
+}
+
+/// A registry's address, and the heads of its requests. `Null` is a 404, and a number is a status.
+fn mock(answer: fn(&str) -> Value) -> (String, Receiver<String>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (address, (heads, seen)) = (listener.local_addr().unwrap(), channel());
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: String = lines.take_while(|line| !line.is_empty()).collect();
+            let body = answer(head.split([' ', '?']).nth(1).unwrap());
+            let status = body
+                .as_u64()
+                .unwrap_or(if body.is_null() { 404 } else { 200 });
+            heads.send(head).unwrap();
+            write!(
+                stream,
+                "HTTP/1.1 {status} X\r\nconnection: close\r\n\r\n{body}"
+            )
+            .unwrap();
+        }
+    });
+    (address.to_string(), seen)
+}
+
+#[test]
+fn a_subject_from_its_first_version_to_its_deletion() {
+    let (mut broker, dir) = (with_topic("t"), files());
+    let shell = Shell::new(&dir, &broker.address);
+    shell.prints("schema add a/c customer.avsc --dry-run", "dry run: ");
+    assert_eq!(shell.json("schema list -o json"), json!([]));
+    shell.prints("schema add a/c customer.avsc", "version 1 has id");
+    let add = |file| format!("schema add s {file}.avsc --reference Customer=a/c:1");
+    shell.ok(&add("order"));
+    shell.refuses("schema diff s", 5, "no earlier version");
+    shell.refuses(&add("bad"), 1, "tip");
+    shell.refuses(&add("missing"), 5, "missing.avsc");
+    shell.prints(&add("good"), "version 2");
+    shell.ok("schema list").assert_has_all(&["a/c", "AVRO"]);
+    shell.prints("schema show s 1", "\n  \"name\": \"Order\",\n");
+    shell.prints("schema diff s", "\n+      \"name\": \"tip\"");
+    shell.prints("schema diff s 2 1", "\n-      \"name\": \"tip\"");
+    shell.ok("schema config s --compatibility none --dry-run");
+    assert_eq!(shell.ok("schema config s"), "BACKWARD\n");
+    shell.ok("schema config --compatibility full-transitive");
+    assert_eq!(shell.ok("schema config s"), "FULL_TRANSITIVE\n");
+    shell.fails("schema delete a/c", 1);
+    shell.prints("schema delete s --permanent --dry-run", "[1,2]");
+    shell.ok("schema delete s 2");
+    assert_eq!(shell.json("schema show s -o json")["version"], 1);
+    shell.ok("schema delete s 2 --permanent");
+    shell.prints("schema delete s --permanent", "[1]");
+    shell.refuses("schema delete s --permanent -o json", 5, "schema_not_found");
+    broker.stop();
+    let data = broker.data_dir().to_str().unwrap();
+    run_args(&["log", "dump", data, "--decode", "schema"]).ok_with(r#""subject":"a/c""#);
+}
+
+#[test]
+fn records_of_every_format_return_as_the_same_json() {
+    let (broker, dir) = (with_topic("t -p 1"), files());
+    let shell = Shell::new(&dir, &broker.address);
+    shell.refuses("produce t --schema latest", 5, "t-value");
+    shell.ok("schema add c customer.avsc");
+    shell.ok("schema add t-value order.avsc --reference Customer=c");
+    shell.ok("schema add pc customer.proto");
+    shell.ok("schema add p order.proto --reference customer.proto=pc");
+    shell.ok("schema add j order.json");
+    let input = format!("{ORDERS}\n{}", ORDERS.replace("\"Ada\"", "7"));
+    let refusal = shell.run_with("produce t --schema latest", input).fails(1);
+    refusal.assert_has_all(&["line 4", "name", "2 records stored"]);
+    shell.feed("produce t --schema 1 --subject p --message Order", ORDERS);
+    let objects = shell.ok("consume t -n 2 --decode --output json");
+    shell.feed("produce t --schema 1 --subject j --from-json", objects);
+    shell.feed("produce t", ORDERS);
+    assert_eq!(shell.ok("consume t -e --decode"), ORDERS.repeat(4));
+    assert_eq!(
+        shell.ok("consume t -o 2:4 --schema-file order.proto"),
+        ORDERS
+    );
+    let search = "consume t -g g -n 2 -f %o --where customer.name=Bob --where id=2";
+    assert_eq!([shell.ok(search), shell.ok(search)], ["13", "57"]);
+}
+
+#[test]
+fn a_file_serves_for_records_without_a_frame() {
+    let (broker, dir) = (with_topic("t -p 1"), files());
+    let shell = Shell::new(&dir, &broker.address);
+    let proto = "--schema-file order.proto --message Order";
+    shell.feed(&format!("produce t {proto}"), ORDERS);
+    assert_eq!(shell.ok("consume t -n 1"), "\x08\x01\x12\x05\n\x03Ada\n");
+    assert_eq!(shell.ok(&format!("consume t -e {proto}")), ORDERS);
+    // An import does not leave the file's directory.
+    std::os::unix::fs::symlink("../customer.proto", dir.path().join("sub/customer.proto")).unwrap();
+    shell.refuses(
+        "consume t -e --schema-file sub/order.proto",
+        1,
+        "customer.proto",
+    );
+    shell.refuses("produce t --message Order", 64, "--schema");
+    // It begins with a zero, like a frame.
+    let pair = r#"{"a":0,"b":"x\u001b[2J\u009b"}"#;
+    shell.feed("produce t --schema-file pair.avsc", pair);
+    for options in ["", "-f %v", "--output json"] {
+        let line = format!("$P consume t -eo 2 -b $B --schema-file pair.avsc {options}");
+        let mut script = clean("script");
+        script.args(["-qc", &line, "/dev/null"]).current_dir(&dir);
+        script.env("P", binary()).env("B", &broker.address);
+        let shown = run_command(script.env("SHELL", "/bin/sh"), b"").ok();
+        shown.assert_has(r#"{"a":0,"b":"x\u001b[2J"#);
+        assert!(!shown.contains('\u{9b}'), "{shown}");
+    }
+}
+
+#[test]
+fn another_registry_is_asked_once_for_each_id_and_not_while_it_is_away() {
+    let (address, heads) = mock(|path| match path {
+        "/r/schemas/ids/1" => json!({ "schema": "{}", "schemaType": "JSON" }),
+        "/r/schemas/guids/01010101-0101-0101-0101-010101010101" => json!({
+            "schema": "message A {} message B { optional int32 b = 1; }", "schemaType": "PROTOBUF"
+        }),
+        "/r/schemas/ids/2" => Value::Null,
+        _ => json!(503),
+    });
+    let broker = with_topic("t -p 1");
+    let header = json!({ "name": "__value_schema_id", "value": "\x01".repeat(17) + "\x02\x02" });
+    let key = "\0\0\0\0\x01{\"value\":null}";
+    let mut input = json!({ "key": key, "value": "\x08\x07", "headers": [header] }).to_string();
+    for id in "\x02\x02\x03\x04\x01".chars() {
+        input += &format!("\n{}", json!({ "value": format!("\0\0\0\0{id}5") }));
+    }
+    broker.feed("produce t --from-json", input);
+    let url = format!("http://ada:se%2Fcr@t@{address}/r/");
+    let run = broker.run(&format!("consume t -e --output json --registry {url}"));
+    let records = json_lines(&run.stdout);
+    assert_eq!(records[0]["key"], json!({ "value": null }));
+    assert_eq!(records[0]["value"], json!({ "b": 7 }));
+    assert_eq!(records[2]["value"], "\0\0\0\0\x025");
+    records[2]["value_error"].to_string().assert_has("404");
+    records[4]["value_error"].to_string().assert_has("503");
+    assert_eq!(records[5]["value"], 5);
+    run.fails_with(1, "offset 1: cannot decode the value");
+    let seen: Vec<_> = heads.try_iter().collect();
+    assert_eq!(seen.len(), 4, "{seen:?}");
+    let login = BASE64_STANDARD.encode("ada:se/cr@t");
+    seen[0].assert_has(&format!("Basic {login}"));
+    for url in [&url, &url[7..], &url.replace("/r/", "x")] {
+        let shown = format!("{:?}", Registry::at(url));
+        assert!(!shown.contains("cr@t") && !shown.contains(&login));
+    }
+    let mut command = broker.command(&format!(
+        "consume t -n 1 -f %k --registry http://{address}/r"
+    ));
+    command.env("HIGHWATER_CLI_REGISTRY_LOGIN", "ada:se/cr@t\r");
+    assert_eq!(run_command(&mut command, b"").ok(), key[5..]);
+    heads.try_recv().unwrap().assert_has(&login);
+}
+
+#[tokio::test]
+async fn an_endless_chain_of_references_is_refused() {
+    let (address, _heads) = mock(|path| {
+        let name = "a".repeat(path.len());
+        json!({ "references": [{ "name": name, "subject": name, "version": 1 }] })
+    });
+    let registry = Registry::at(&format!("http://{address}")).unwrap();
+    let failure = registry.schema("/schemas/ids/1").await.unwrap_err();
+    failure.message.assert_has("over 100 schemas");
+}
+
+#[test]
+fn import_keeps_ids_and_versions() {
+    let (address, _heads) = mock(|path| match path {
+        "/subjects" => json!(["s"]),
+        "/subjects/s/versions" => json!([3]),
+        "/subjects/s/versions/3" => {
+            json!({ "subject": "s", "version": 3, "id": 77, "schema": "\"int\"" })
+        }
+        _ => Value::Null,
+    });
+    let broker = with_topic("t");
+    let import = format!("schema import --from http://{address}");
+    broker.prints(&format!("{import} --dry-run"), "1 added");
+    broker.prints(&import, "1 added");
+    broker.prints(&import, "0 added, 1 present");
+    assert_eq!(broker.json("schema show s 3 -o json")["id"], 77);
+}
+
+#[test]
+fn layout_differences_and_conditions() {
+    let text = pretty(r#"{"z":[ ],"a":["\\",",{\" "]}"#);
+    assert_eq!(
+        text,
+        "{\n  \"z\": [],\n  \"a\": [\n    \"\\\\\",\n    \",{\\\" \"\n  ]\n}"
+    );
+    assert_eq!(pretty("}} x"), "}} x");
+    let long = "x\n".repeat(1200);
+    for (old, new, same) in [
+        ("a\nb\nc", "a\nx\ny\nc\nd", 2),
+        ("", "a", 0),
+        (&long, "a", 0),
+    ] {
+        let lines = diff(old, new);
+        let without = |mark| {
+            lines
+                .iter()
+                .filter(move |one| one.0 != mark)
+                .map(|one| one.1)
+        };
+        assert!(without('+').eq(old.lines()) && without('-').eq(new.lines()));
+        assert_eq!(lines.len() - without(' ').count(), same);
+    }
+    let record = br#"{"a":[{"b":1},{"b":"x=y"}],"c.d":{"e":2.0},"n":null,"l":9007199254740993}"#;
+    let holds = |text: &str| text.parse::<Where>().unwrap().matches(record);
+    assert_eq!(
+        ["a.b=1", "a.b=x=y", "c.d.e=2", "n=null"].map(holds),
+        [true; 4]
+    );
+    assert_eq!(
+        ["a=1", "a.b.c=1", "m=null", "l=9007199254740992"].map(holds),
+        [false; 4]
+    );
+}

@@ -1,0 +1,278 @@
+//! `highwater schema`: the subjects of the registry. Also the options by which other verbs find schemas.
+
+use std::path::{Path, PathBuf};
+
+use highwater_client::Client;
+use highwater_registry::{Local, Registry, diff, pretty, version_path};
+use highwater_schemas::rest::{self, Api as _, escape};
+use highwater_schemas::{Level, REFERENCES_MAX, Schema, SchemaType, proto_imports, transfer};
+use serde_json::{Value, Value::Null, json};
+
+use crate::connect::{Session, confirm};
+use crate::exit::{Exit, Failure, Outcome};
+use crate::options::{ConnectArgs, OutputArgs};
+use crate::output::{Table, or_dash, printable, text_or};
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  highwater schema add orders-value order.avsc --reference shop.Customer=customer:1
+  highwater schema list
+  highwater schema show orders-value 1
+  highwater schema diff orders-value
+  highwater schema config orders-value --compatibility full
+  highwater schema delete orders-value 1
+  highwater schema import --from http://registry:8081 --dry-run")]
+pub(crate) struct SchemaArgs {
+    #[command(subcommand)]
+    verb: Verb,
+    /// Check the command, and change nothing
+    #[arg(long, global = true)]
+    dry_run: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Verb {
+    /// Register a .avsc, .proto or .json file as a version of a subject, such as TOPIC-value
+    Add(Add),
+    /// List the subjects with their latest versions
+    List,
+    /// Print a version, by default the latest
+    Show(At),
+    /// Compare a version, by default the latest, with the one before it
+    Diff {
+        #[command(flatten)]
+        at: At,
+        /// Compare that version with this one instead
+        to: Option<u32>,
+    },
+    /// Show or set the compatibility level of a subject, or the default
+    Config {
+        subject: Option<String>,
+        /// none, backward, forward or full; the last three also with -transitive
+        #[arg(long = "compatibility")]
+        level: Option<Level>,
+    },
+    /// Delete a subject, or one version
+    Delete {
+        #[command(flatten)]
+        at: At,
+        /// Also remove the schemas: their records can no longer be decoded
+        #[arg(long)]
+        permanent: bool,
+        /// Do not ask for confirmation
+        #[arg(short = 'y', long)]
+        yes: bool,
+    },
+    /// Copy another registry with its ids and versions
+    Import {
+        /// The registry. USER:PASSWORD goes in the URL, or in HIGHWATER_CLI_REGISTRY_LOGIN
+        #[arg(long, value_name = "URL")]
+        from: String,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct At {
+    subject: String,
+    version: Option<u32>,
+}
+
+#[derive(Debug, clap::Args)]
+struct Add {
+    subject: String,
+    file: PathBuf,
+    /// avro, protobuf or json [default: by the extension]
+    #[arg(long)]
+    r#type: Option<SchemaType>,
+    /// A type, import or $ref, and where it is registered; can be repeated
+    #[arg(long, value_name = "NAME=SUBJECT[:VERSION]", value_parser = reference)]
+    reference: Vec<Value>,
+}
+
+fn reference(text: &str) -> Result<Value, &'static str> {
+    let (name, at) = text.split_once('=').ok_or("it has no =")?;
+    let (subject, version) = at.rsplit_once(':').unwrap_or((at, "-1"));
+    let version: i32 = version.parse().or(Err("the version is no number"))?;
+    Ok(json!({ "name": name, "subject": subject, "version": version }))
+}
+
+/// A registry's refusal as the failure of a command.
+pub(crate) fn refused(failure: rest::Failure) -> Failure {
+    let (exit, code) = match failure.status() {
+        401 | 403 => (Exit::Denied, "schema_denied"),
+        404 => (Exit::NotFound, "schema_not_found"),
+        409 => (Exit::Error, "schema_incompatible"),
+        _ => (Exit::Error, "schema_failed"),
+    };
+    Failure::new(exit, code, failure.message)
+}
+
+type Files = Vec<(String, String)>;
+/// A result as JSON and as text.
+type Reply = Result<(Value, String), rest::Failure>;
+
+pub(crate) async fn run(args: &SchemaArgs) -> Outcome {
+    let session = Session::open(&args.connect, &args.output).await?;
+    let (api, is_dry) = (&Registry::of(session.client()), args.dry_run);
+    let reply = match &args.verb {
+        Verb::Add(new) => add(api, new, read(&new.file)?, is_dry).await,
+        Verb::List => list(api).await,
+        Verb::Show(at) => show(api, &at.subject, at.version).await,
+        Verb::Diff { at, to } => compare(api, at, *to).await,
+        Verb::Config { subject, level } => config(api, subject.as_deref(), *level, is_dry).await,
+        Verb::Delete { at, permanent, yes } => {
+            let what = (at.version).map_or("all versions".into(), |n| format!("version {n}"));
+            confirm(&format!("Delete {what} of {}?", at.subject), *yes || is_dry)?;
+            delete(api, at, *permanent, is_dry).await
+        }
+        Verb::Import { from } => import(api, from, is_dry).await,
+    };
+    let (value, text) = reply.map_err(refused)?;
+    let prefix = if is_dry { "dry run: " } else { "" };
+    session.reply(&value, &format!("{prefix}{}\n", text.trim_end()))
+}
+
+async fn add(api: &Registry, new: &Add, file: (SchemaType, String), is_dry: bool) -> Reply {
+    let (subject, kind) = (&new.subject, new.r#type.unwrap_or(file.0).name());
+    let body = json!({ "schema": file.1, "schemaType": kind, "references": new.reference });
+    let target = format!("/subjects/{}/versions?dryRun={is_dry}", escape(subject));
+    let added: Value = api.call("POST", &target, body).await?;
+    let text = match &added["version"] {
+        Null => format!("{subject} accepts the schema"),
+        version => format!("{subject} version {version} has id {}", added["id"]),
+    };
+    Ok((added, printable(&text)))
+}
+
+async fn list(api: &Registry) -> Reply {
+    let mut all = Vec::new();
+    for subject in api.get::<Vec<String>>("/subjects").await? {
+        all.push(show(api, &subject, None).await?.0);
+    }
+    let table = Table::of(&all)
+        .text("SUBJECT", |one| or_dash(one["subject"].as_str()))
+        .number("VERSION", |one| one["version"].to_string())
+        .number("ID", |one| one["id"].to_string())
+        .text("TYPE", |one| text_or(one["schemaType"].as_str(), "AVRO"));
+    Ok((json!(all), table.to_string()))
+}
+
+async fn show(api: &Registry, subject: &str, version: Option<u32>) -> Reply {
+    let target = version_path(subject, text_or(version, "latest"));
+    let entry: rest::Entry = api.get(&target).await?;
+    Ok((json!(entry), pretty(&entry.schema)))
+}
+
+async fn compare(api: &Registry, at: &At, to: Option<u32>) -> Reply {
+    let target = format!("/subjects/{}/versions", escape(&at.subject));
+    let mut all = api.get::<Vec<u32>>(&target).await?.into_iter();
+    let new = to.or(at.version).or(all.next_back());
+    let old = to.and(at.version).or(all.rfind(|one| Some(*one) < new));
+    let (_, after) = show(api, &at.subject, new).await?;
+    let old = old.ok_or(rest::Failure::new(404, "there is no earlier version"))?;
+    let (_, before) = show(api, &at.subject, Some(old)).await?;
+    let lines = diff(&before, &after).into_iter();
+    let text: String = lines.map(|(mark, it)| format!("{mark}{it}\n")).collect();
+    Ok((json!({ "from": old, "to": new, "diff": text }), text))
+}
+
+async fn config(api: &Registry, subject: Option<&str>, new: Option<Level>, is_dry: bool) -> Reply {
+    let path = subject.map_or("/config".into(), |one| format!("/config/{}", escape(one)));
+    let old: Value = api.get(&format!("{path}?defaultToGlobal=true")).await?;
+    let level = new.map(Level::name).or(old["compatibilityLevel"].as_str());
+    let body = json!({ "compatibility": level });
+    if new.is_some() && !is_dry {
+        api.call::<Value>("PUT", &path, body.clone()).await?;
+    }
+    Ok((body, or_dash(level)))
+}
+
+async fn delete(api: &Registry, at: &At, is_permanent: bool, is_dry: bool) -> Reply {
+    let all = format!("/subjects/{}", escape(&at.subject));
+    let path = at.version.map_or(all, |n| version_path(&at.subject, n));
+    let below = at.version.map_or("/versions", |_| "");
+    let target = format!("{path}{below}?deleted={is_permanent}");
+    let found: Value = api.get(&target).await?;
+    // A permanent deletion must follow a soft one.
+    for step in (0..=u8::from(is_permanent)).filter(|_| !is_dry) {
+        let target = format!("{path}?permanent={}", step == 1);
+        match api.call::<Value>("DELETE", &target, Null).await {
+            Err(failure) if !matches!(failure.error_code, 40404 | 40406) => return Err(failure),
+            _ => {}
+        }
+    }
+    let versions = at.version.map_or(found, |version| json!([version]));
+    let text = format!("versions {versions} of {} deleted", printable(&at.subject));
+    Ok((json!({ "versions": versions, "deleted": !is_dry }), text))
+}
+
+async fn import(api: &Registry, from: &str, is_dry: bool) -> Reply {
+    let done = transfer::load(api, &transfer::dump(&Registry::at(from)?).await?, is_dry).await?;
+    let text = format!("versions: {} added, {} present", done.added, done.present);
+    Ok((json!(done), text))
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct SchemaSource {
+    /// Another registry than the cluster's. USER:PASSWORD goes in the URL, or in HIGHWATER_CLI_REGISTRY_LOGIN
+    #[arg(long, value_name = "URL")]
+    pub(crate) registry: Option<String>,
+    /// The schema of all values: a .avsc, .proto or .json file
+    #[arg(long, value_name = "FILE")]
+    pub(crate) schema_file: Option<PathBuf>,
+    /// The Protobuf message, unless the record names one [default: the first]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) message: Option<String>,
+}
+
+impl SchemaSource {
+    pub(crate) fn registry(&self, client: &Client) -> Result<Registry, Failure> {
+        let other = self.registry.as_deref().map(Registry::at).transpose();
+        Ok((other.map_err(refused)?).unwrap_or(Registry::of(client)))
+    }
+
+    pub(crate) fn local(&self) -> Result<Option<Local>, Failure> {
+        let Some(path) = &self.schema_file else {
+            return Ok(None);
+        };
+        let ((kind, text), mut found) = (read(path)?, Vec::new());
+        imports(&path.with_file_name("."), &text, &mut vec![], &mut found)?;
+        let references: Vec<_> = found.iter().map(|one| (&*one.0, &*one.1)).collect();
+        let schema = Schema::parse(kind, &text, &references);
+        let schema = schema.map_err(|why| Failure::error(format!("{}: {why}", path.display())))?;
+        Ok(Some((schema, self.message.clone()).into()))
+    }
+}
+
+/// A schema file, whose extension tells its type.
+fn read(path: &Path) -> Result<(SchemaType, String), Failure> {
+    let read = |file| Ok(highwater_protocol::text::read(file, 4 << 20)?);
+    let text = std::fs::File::open(path).and_then(read);
+    let text = text.map_err(|error| Failure::unreadable("unreadable_schema", path, &error))?;
+    let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
+    Ok(match extension.to_str() {
+        Some("proto") => (SchemaType::Protobuf, text),
+        Some("json") => (SchemaType::Json, text),
+        _ => (SchemaType::Avro, text),
+    })
+}
+
+/// Adds the imports that are below `dir`. The others are built in, or the parser reports them.
+fn imports(dir: &Path, text: &str, seen: &mut Vec<String>, to: &mut Files) -> Result<(), Failure> {
+    for name in proto_imports(text) {
+        let path = dir.join(&name).canonicalize().unwrap_or_default();
+        let is_below = dir.canonicalize().is_ok_and(|dir| path.starts_with(dir));
+        if is_below && !seen.contains(&name) && seen.len() <= REFERENCES_MAX {
+            seen.push(name.clone());
+            let (_, text) = read(&path)?;
+            imports(dir, &text, seen, to)?;
+            to.push((name, text));
+        }
+    }
+    Ok(())
+}
