@@ -102,6 +102,7 @@ impl Protocol for Native {
             ApiKey::InitProducerId
             | ApiKey::ListGroups
             | ApiKey::ListQueues
+            | ApiKey::CallRegistry
             | ApiKey::ListTransactions => (Rule::LoggedIn, example),
             ApiKey::Metadata => {
                 let all = (Rule::LoggedIn, frame(&m::MetadataRequest { topics: None }));
@@ -395,6 +396,7 @@ impl Protocol for Native {
             | ApiKey::LoadQueue
             | ApiKey::StoreQueue
             | ApiKey::AppendDeadLetters
+            | ApiKey::AllocateSchemaIds
             | ApiKey::Forward => (Rule::Node(sender.unwrap_or(OTHER)), example),
         }]
     }
@@ -436,10 +438,6 @@ fn queue_changes(names: Names, at: TopicPartition) -> Vec<(Rule, Bytes)> {
             &queue_setting(names.group, "attempts", "3"),
         ),
         needs(
-            &[(AlterConfigs, Group), (Write, Topic)],
-            &queue_setting(names.group, "dead.letters", names.topic),
-        ),
-        needs(
             &read,
             &m::AlterQueueRequest {
                 add_topics: topics(),
@@ -466,6 +464,11 @@ fn queue_changes(names: Names, at: TopicPartition) -> Vec<(Rule, Bytes)> {
                 remove_topics: topics(),
                 ..plain(Action::Change)
             },
+        ),
+        // After the cases that add a topic: with dead letters, those would also need Write.
+        needs(
+            &[(AlterConfigs, Group), (Write, Topic)],
+            &queue_setting(names.group, "dead.letters", names.topic),
         ),
         needs(&delete[..1], &plain(Action::Delete)),
     ]
