@@ -15,6 +15,7 @@ mod pages;
 mod payloads;
 mod process;
 mod scale;
+mod schemas;
 mod shop;
 mod site;
 mod webdriver;
@@ -51,6 +52,8 @@ const SCENARIOS: &[(&str, Scenario)] = scenarios![
     Shared(payloads::large_numbers_keep_their_digits),
     Shared(payloads::a_record_of_20_megabytes),
     Shared(payloads::times_are_in_one_zone),
+    Shared(schemas::records_are_decoded_and_lead_to_their_schema),
+    Shared(schemas::the_operator_names_another_registry_or_a_file),
     Shared(guards::other_sites_are_refused),
     Shared(pages::a_refresh_keeps_the_readers_place),
     Shared(scale::following_counts_every_record),

@@ -55,6 +55,8 @@ pub(crate) struct ConsoleArgs {
     #[arg(long)]
     login: bool,
     #[command(flatten)]
+    schemas: crate::schema::SchemaSource,
+    #[command(flatten)]
     connect: ConnectArgs,
 }
 
@@ -88,6 +90,8 @@ pub(crate) async fn run(args: &ConsoleArgs) -> Outcome {
         options.hosts = own_hosts(&args.hosts, [listen]);
         options.tls = server_tls(args.certificate.clone().zip(args.key.clone()))?;
         options.plain_text = args.plain_text;
+        options.registry = registry(args.schemas.registry.as_deref())?;
+        options.schema = args.schemas.local()?;
         Ok::<_, Failure>(options)
     };
     let console = match Console::start(options(address)?) {
@@ -138,6 +142,7 @@ pub(crate) fn open(
     options.tls = server_tls(key_files(config).filter(|_| mode != SecurityMode::Off))?;
     options.plain_text = mode != SecurityMode::On;
     options.starting = Some(Box::new(progress.clone()));
+    options.registry = registry(config.console.registry_url.as_deref())?;
     // Strangers must not use up the file descriptors that the broker needs for its logs.
     if let Some(descriptors) = getrlimit(Resource::Nofile).current {
         options.connections_max = options.connections_max.min((descriptors / 32) as usize);
@@ -200,6 +205,11 @@ fn key_files(config: &BrokerConfig) -> Option<(PathBuf, PathBuf)> {
     let tls = config.tls.clone();
     let for_clients = tls.certificate.zip(tls.key);
     for_clients.or(tls.node_certificate.zip(tls.node_key))
+}
+
+fn registry(url: Option<&str>) -> Result<Option<highwater_registry::Registry>, Failure> {
+    let registry = url.map(highwater_registry::Registry::at).transpose();
+    registry.map_err(crate::schema::refused)
 }
 
 fn server_tls(files: Option<(PathBuf, PathBuf)>) -> Result<Option<ServerTls>, Failure> {

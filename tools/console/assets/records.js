@@ -26,7 +26,7 @@
 
   /** Calls `take(records, progress)` at each progress line, and `other(line)` for other notes. */
   async function read(parameters, signal, take, other) {
-    const query = new URLSearchParams({ ...asked, ...parameters, value_bytes: VALUE_BYTES });
+    const query = new URLSearchParams({ decode: 1, ...asked, ...parameters, value_bytes: VALUE_BYTES });
     const response = await fetch(`${topic}/records?${query}`, { signal, redirect: "error" });
     if (!response.ok) {
       const { error } = await response.json().catch(() => ({ error: `The console answered with status ${response.status}.` }));
@@ -48,6 +48,7 @@
         else if (!("read" in line)) pending.push(line);
         else {
           pending.forEach(other);
+          if (line.undecoded) note("undecoded", "warning", `Some records are shown and searched as bytes: ${line.undecoded}`);
           take(records, line);
           if (line.end) return;
           records = [];
@@ -280,7 +281,7 @@
     else parts.push(count(hits + follower.hits, "record"));
     if (search.not_json) parts.push(`${count(search.not_json, "value is", "values are")} not JSON`);
     if (abort && search.waiting) parts.push("waiting for other searches");
-    if (end === "budget") parts.push("paused after 1 GiB");
+    if (end === "budget") parts.push(`paused after ${bytes(search.bytes)}`);
     if (end === "error") parts.push("incomplete");
     if (!abort && !end && search.next) parts.push("stopped");
     return parts.join(" · ");
@@ -350,7 +351,7 @@
   // Events
 
   form.addEventListener("submit", event => { event.preventDefault(); startSearch(); });
-  for (const choice of [form.elements.case, form.elements.order]) choice.addEventListener("change", startSearch);
+  for (const choice of form.querySelectorAll("select")) choice.addEventListener("change", startSearch);
   byId("follow").addEventListener("click", () => setFollowing(!following));
   byId("stop").addEventListener("click", () => search.abort?.abort());
   byId("continue").addEventListener("click", () => { continueSearch(); draw(); byId("stop").focus(); });

@@ -16,6 +16,10 @@ pub(crate) fn queue(name: &str) -> String {
     format!("/queues/{}", segment(name))
 }
 
+pub(crate) fn subject(name: &str) -> String {
+    format!("/schemas/{}", segment(name))
+}
+
 pub(crate) fn broker(node: NodeId) -> String {
     format!("/brokers/{node}")
 }

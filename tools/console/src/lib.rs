@@ -90,6 +90,10 @@ pub struct Options {
     pub connections_max: usize,
     /// What every page says until [`Console::connect_to`] is called.
     pub starting: Option<Box<dyn Display + Send + Sync>>,
+    /// A registry in place of the cluster's. All viewers share its login.
+    pub registry: Option<highwater_registry::Registry>,
+    /// The schema of all values, with the name of the Protobuf message.
+    pub schema: Option<highwater_registry::Local>,
 }
 
 impl Options {
@@ -104,6 +108,8 @@ impl Options {
             plain_text: false,
             connections_max: 128,
             starting: None,
+            registry: None,
+            schema: None,
         }
     }
 }

@@ -29,6 +29,7 @@ pub(crate) enum Section {
     Topics,
     Groups,
     Queues,
+    Schemas,
     Brokers,
     Changes,
     Transactions,
@@ -38,11 +39,12 @@ pub(crate) enum Section {
 }
 
 /// Each with its address, its name, and the key that follows `g`.
-const SECTIONS: [(Section, &str, &str, char); 9] = [
+const SECTIONS: [(Section, &str, &str, char); 10] = [
     (Section::Overview, "/", "Overview", 'o'),
     (Section::Topics, "/topics", "Topics", 't'),
     (Section::Groups, "/groups", "Groups", 'g'),
     (Section::Queues, "/queues", "Queues", 'q'),
+    (Section::Schemas, "/schemas", "Schemas", 'm'),
     (Section::Brokers, "/brokers", "Brokers", 'b'),
     (Section::Changes, "/changes", "Changes", 'c'),
     (Section::Transactions, "/transactions", "Transactions", 'x'),

@@ -12,6 +12,7 @@ pub(crate) mod login;
 mod overview;
 mod places;
 mod queues;
+mod schemas;
 mod settings;
 pub(crate) mod topic;
 mod topics;
@@ -30,6 +31,9 @@ pub(crate) const PAGES: &[Route] = &[
     route!(GET "/groups/{group}", Overview, group::page),
     route!(GET "/queues", Overview, queues::list),
     route!(GET "/queues/{queue}", Overview, queues::one),
+    route!(GET "/schemas", Overview, schemas::list),
+    route!(GET "/schemas/{subject}", Overview, schemas::subject),
+    route!(GET "/schemas/ids/{id}", Overview, schemas::by_id),
     route!(GET "/brokers", Overview, brokers::page),
     route!(GET "/brokers/{node}", Overview, broker::page),
     route!(GET "/changes", Overview, changes::page),

@@ -3,9 +3,10 @@
 //! [`page`] is an empty list that `records.js` fills from [`stream`]. That checks a [`query`], fixes its range in a [`plan`],
 //! and runs a [`search`] or a [`follow`]er, which write [`lines`]. [`record`] shows one record, and [`send`] writes one.
 
-mod apart;
+pub(crate) mod apart;
 mod cursor;
 mod decimal;
+mod decoding;
 mod filter;
 mod follow;
 mod json;

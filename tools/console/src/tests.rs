@@ -4,6 +4,7 @@ mod guards;
 mod logins;
 mod pages;
 mod reading;
+mod schemas;
 mod shares;
 
 use std::net::SocketAddr;

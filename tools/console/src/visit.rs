@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use highwater_client::{Admin, Client};
 use highwater_diagnosis::text::{quote, with_broker};
 use highwater_diagnosis::{GroupScope, LoadScope, Scope, Survey};
+use highwater_registry::{Decoder, Registry};
 use parking_lot::Mutex;
 
 use crate::dispatch::State;
@@ -69,6 +70,17 @@ impl Visit {
 
     pub(crate) fn admin(&self) -> Admin {
         self.client.admin()
+    }
+
+    pub(crate) fn registry(&self) -> Registry {
+        let other = self.state.options.registry.clone();
+        other.unwrap_or_else(|| Registry::of(&self.client))
+    }
+
+    pub(crate) fn decoder(&self) -> Decoder {
+        let mut decoder = Decoder::new(self.registry());
+        decoder.local.clone_from(&self.state.options.schema);
+        decoder
     }
 
     pub(crate) fn allows(&self, level: Allow) -> bool {

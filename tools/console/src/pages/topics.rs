@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use highwater_client::{LoadQuery, TopicDescription, sum_topics};
 use highwater_diagnosis::{Condition, GroupScope, Scope, Survey};
-use highwater_protocol::messages::CoordinatorKind;
+pub(super) use highwater_protocol::internal_topics::is_internal;
 use maud::{Markup, html};
 
 use super::{first_record, load, topic};
@@ -19,10 +19,6 @@ use crate::visit::{Answer, Visit};
 /// It takes a request for each group to find the readers of topics, and they rarely change.
 const READERS_LIFETIME: Duration = Duration::from_secs(10);
 const READERS_SHOWN: usize = 3;
-
-pub(super) fn is_internal(name: &str) -> bool {
-    CoordinatorKind::ALL.iter().any(|kind| kind.topic() == name)
-}
 
 /// The number of topics without the internal ones.
 pub(super) fn own(survey: &Survey) -> Option<usize> {

@@ -7,7 +7,7 @@ use crate::shares::Share;
 
 /// Tells work that nobody waits for its result any more.
 #[derive(Debug, Default)]
-pub(super) struct Cancel(AtomicBool);
+pub(crate) struct Cancel(AtomicBool);
 
 impl Cancel {
     pub(super) fn set(&self) {
@@ -28,7 +28,7 @@ impl Drop for CancelOnDrop {
 }
 
 /// Runs work on one of the user's threads. If the request is given up, the work keeps the thread until it notices.
-pub(super) async fn apart<T: Send + 'static>(
+pub(crate) async fn apart<T: Send + 'static>(
     threads: &Share,
     work: impl FnOnce(&Cancel) -> T + Send + 'static,
 ) -> T {

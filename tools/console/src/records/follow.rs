@@ -114,6 +114,7 @@ impl Follower {
         }
         let mut reader = builder.build().await?;
         loop {
+            self.query.decoding.lock().spent = Default::default();
             let ends = reader.high_watermarks();
             let busy = self.follow_for_a_period(&mut reader).await?;
             let admin = self.client.admin();
@@ -295,6 +296,7 @@ impl Follower {
 
     async fn report(&mut self) {
         self.progress.next = Some(self.cursor.to_string());
+        self.progress.undecoded = self.query.decoding.lock().failure.take();
         self.output.note(&Note::Progress(self.progress.clone()));
         self.output.flush().await;
     }
@@ -312,6 +314,8 @@ fn examine(query: &Query, batches: &[ReadBatch], cancel: &Cancel) -> Examined {
                 }
             };
             examined.records += 1;
+            let decoded = query.decoding.lock().decode(&record);
+            let record = super::decoding::replaced(record, &decoded);
             match query.filter.check(&record, cancel) {
                 Verdict::Miss => {}
                 Verdict::NotJson => examined.not_json += 1,

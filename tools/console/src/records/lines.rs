@@ -70,6 +70,9 @@ pub(super) struct Progress {
     pub(super) bytes: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) next: Option<String>,
+    /// Why some records were examined as bytes, although they name a schema.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) undecoded: Option<String>,
     /// Only the last line has this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) end: Option<End>,

@@ -118,15 +118,19 @@ fn search_form(visit: &Visit, partitions: usize) -> Markup {
                     option value="ignore" selected[field("case") == "ignore"] { "Ignore" }
                 }
             }
-            label { span { "From" } input name="from" size="12" value=(field("from")) placeholder="start"; }
-            label { span { "Until" } input name="until" size="12" value=(field("until")) placeholder="end"; }
-            label { span { "Partitions" } input name="partition" size="6" value=(chosen) placeholder=(all); }
+            label { span { "From" } input name="from" size="9" value=(field("from")) placeholder="start"; }
+            label { span { "Until" } input name="until" size="9" value=(field("until")) placeholder="end"; }
+            label { span { "Partitions" } input name="partition" size="4" value=(chosen) placeholder=(all); }
             label {
                 span { "Order" }
                 select name="order" {
                     option value="" { "Newest first" }
                     option value="oldest" selected[field("order") == "oldest"] { "Oldest first" }
                 }
+            }
+            label {
+                span { "Schemas" }
+                select name="decode" { option value="" { "Decode" } option value="0" selected[field("decode") == "0"] { "Ignore" } }
             }
             button .primary type="submit" { "Search" }
             button #follow type="button" aria-pressed=(visit.fields.has("follow")) { "Follow" }

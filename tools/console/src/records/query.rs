@@ -39,6 +39,7 @@ pub(super) struct Query {
     pub(super) value_bytes: usize,
     /// Replaces `range`.
     pub(super) next: Option<Cursor>,
+    pub(super) decoding: Arc<parking_lot::Mutex<super::decoding::Decoding>>,
 }
 
 impl Query {
@@ -98,6 +99,7 @@ impl Query {
             follow,
             value_bytes: number("value_bytes", VALUE_BYTES_MAX, 0..=VALUE_BYTES_MAX)?,
             next: next.transpose()?,
+            decoding: Arc::default(),
         })
     }
 

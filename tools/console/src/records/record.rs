@@ -5,10 +5,11 @@ use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::IntoResponse as _;
 use highwater_client::{Compression, OffsetSpec, PartitionId, ReadBatch, ReadError, Record};
 use highwater_protocol::record_batch::BatchHeader;
+use highwater_registry::SchemaId;
 use maud::{Markup, html};
 
 use super::apart::apart;
-use super::json::split_schema_id;
+use super::decoding::{Decoding, Outcome, json};
 use super::page::frame;
 use super::reading::{Failure, batch_at};
 use super::views::{self, Shown, TEXT_BYTES_MAX, View};
@@ -24,11 +25,11 @@ const FIELD_BYTES_MAX: usize = 2048;
 /// A stream slot pays for a batch of this size. Larger ones cannot keep viewers from the usual records.
 const SMALL_BATCH_BYTES: usize = 1 << 20;
 
-/// A record and the header of its batch.
+/// A record and its batch.
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) record: Record,
-    header: BatchHeader,
+    batch: ReadBatch,
     /// They pay for the batch, which the record keeps in memory.
     pub(super) permits: [Permit; 2],
 }
@@ -59,16 +60,15 @@ pub(super) async fn find(
     let excess = batch.unpacked_bytes().saturating_sub(SMALL_BATCH_BYTES);
     let memory = visit.take(|pools| &pools.batch_bytes, excess, "reading large records")?;
     let threads = visit.share(|pools| &pools.threads);
-    let found = apart(&threads, move |_| only_record(&batch, [slot, memory])).await;
+    let found = apart(&threads, move |_| only_record(batch, [slot, memory])).await;
     let found = found.map_err(|error| problem(error.into()))?;
     found.ok_or_else(removed)
 }
 
-fn only_record(batch: &ReadBatch, permits: [Permit; 2]) -> Result<Option<Found>, ReadError> {
-    let header = *batch.header();
+fn only_record(batch: ReadBatch, permits: [Permit; 2]) -> Result<Option<Found>, ReadError> {
     Ok(batch.to_records()?.pop().map(|record| Found {
         record,
-        header,
+        batch,
         permits,
     }))
 }
@@ -117,8 +117,15 @@ pub(super) async fn page(visit: Visit) -> Answer {
     let record = found.record;
     let (value, view) = (record.value.clone(), visit.fields.text("view").to_owned());
     let threads = visit.share(|pools| &pools.threads);
-    let showing = apart(&threads, move |_| Some(views::show(&value?, &view)));
-    let shown = showing.await;
+    let (header, mut decoding) = (*found.batch.header(), Decoding::default());
+    decoding.decoder = Some(visit.decoder());
+    let showing = apart(&threads, move |_| {
+        let stored = found.batch.records().flatten().last();
+        let parts = stored.map(|one| decoding.decode(&one)).unwrap_or_default();
+        let shown = value.map(|value| views::show(&value, json(&parts[1]), &view));
+        (shown, parts)
+    });
+    let (shown, parts) = showing.await;
     let name = visit.part("topic");
     let title = format!("{name}/{partition} at offset {offset}");
     let here = format!("{}/{partition}/{offset}", address::topic(name));
@@ -131,7 +138,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
                 h2 { a href=(here) { (title) } }
                 button #close type="button" hidden { "Close" }
             }
-            (facts(&record, &found.header))
+            (facts(&record, &header, &parts))
             div .buttons {
                 @if let Some(shown) = &shown {
                     nav .views aria-label="Views of the value" {
@@ -141,14 +148,14 @@ pub(super) async fn page(visit: Visit) -> Answer {
                                 aria-current=[(*view == shown.view).then_some("true")] { (label) }
                         }
                     }
-                    @if shown.bytes == size { button #copy type="button" { (copy_label(shown, &record)) } }
+                    @if shown.bytes == shown.size { button #copy type="button" { (copy_label(shown, &record)) } }
                     a .button href={ (here) "/value" } download { "Download" }
                 }
                 @if visit.allows(Allow::Changes) && size <= TEXT_BYTES_MAX {
                     a .button href={ (address::topic(name)) "/send?like=" (partition) "/" (offset) } { "Send again…" }
                 }
             }
-            @if let Some(shown) = &shown { (value_view(shown, size)) }
+            @if let Some(shown) = &shown { (value_view(shown)) }
             (look::command(&visit.command(&["consume", name, "-p", &partition, "-o", &offset, "-n", "1"])))
         }
     };
@@ -165,23 +172,32 @@ fn copy_label(shown: &Shown, record: &Record) -> &'static str {
     }
 }
 
-fn value_view(shown: &Shown, size: usize) -> Markup {
+fn value_view(shown: &Shown) -> Markup {
     html! {
-        @if shown.bytes < size {
+        @if shown.bytes < shown.size {
             (look::notice(Tone::Quiet, format!(
                 "This is the first {} of {}. The download has the whole value.",
                 look::bytes(shown.bytes as u64),
-                look::bytes(size as u64),
+                look::bytes(shown.size as u64),
             )))
         }
-        @if size > 0 {
+        @if shown.size > 0 {
             // The parser of HTML drops one line feed at the start of a `pre`.
             pre #value .dump[shown.view == View::Hex] tabindex="0" role="region" aria-label="Value" { "\n" (shown.text) }
         }
     }
 }
 
-fn facts(record: &Record, batch: &BatchHeader) -> Markup {
+/// The link to the schema of a key or value, and why it is not decoded.
+fn schema(outcome: &Outcome) -> Markup {
+    html! { @if let Some((json, id)) = outcome {
+        @let id = id.map(|id| match id { SchemaId::Id(id) => id.to_string(), SchemaId::Guid(guid) => guid.to_string() });
+        @if let Some(id) = id { " · " a href={ "/schemas/ids/" (id) } { "schema " (id) } }
+        @if let Err(reason) = json { div.warning { "Not decoded: " (reason) } }
+    } }
+}
+
+fn facts(record: &Record, batch: &BatchHeader, parts: &[Outcome; 2]) -> Markup {
     let field = |bytes: Option<&[u8]>| {
         html! {
             @match bytes {
@@ -197,7 +213,7 @@ fn facts(record: &Record, batch: &BatchHeader) -> Markup {
             dt { "Time" }
             dd { (look::time(record.timestamp.millis())) }
             dt { "Key" }
-            dd { (field(record.key.as_deref())) }
+            dd { (field(json(&parts[0]).or(record.key.as_deref()))) (schema(&parts[0])) }
             @if !record.headers.is_empty() {
                 dt { "Headers" }
                 dd {
@@ -215,7 +231,7 @@ fn facts(record: &Record, batch: &BatchHeader) -> Markup {
                     None => "none: the record is a tombstone",
                     Some(value) => {
                         (look::number(value.len() as u64)) @if value.len() == 1 { " byte" } @else { " bytes" }
-                        @if let Some(id) = split_schema_id(value).0 { " · begins like schema id " (id) }
+                        (schema(&parts[1]))
                     }
                 }
             }

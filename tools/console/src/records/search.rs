@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::apart::apart;
 use super::cursor::Cursor;
+use super::decoding::{TIME_MAX, replaced};
 use super::lines::{End, Note, Output, Progress, write_record};
 use super::plan::Plan;
 use super::query::{Order, Query};
@@ -173,9 +174,10 @@ impl Search {
                 end = End::Limit;
                 break;
             }
+            let is_slow = self.query.decoding.lock().spent.0 >= TIME_MAX;
             let step = if has_hit {
                 self.send_hit(at).await
-            } else if self.progress.bytes >= self.budget.response_bytes {
+            } else if self.progress.bytes >= self.budget.response_bytes || is_slow {
                 // The hits of the other lanes are still sent: every response makes progress.
                 end = End::Budget;
                 continue;
@@ -214,7 +216,8 @@ impl Search {
             let line = apart(&self.threads, move |_| {
                 let mut line = Vec::new();
                 for record in batch.iter().flatten().flatten() {
-                    write_record(&query, partition, &record, &mut line);
+                    let decoded = query.decoding.lock().decode(&record);
+                    write_record(&query, partition, &replaced(record, &decoded), &mut line);
                 }
                 line
             })
@@ -354,6 +357,7 @@ impl Search {
         };
         self.progress.read = self.range.offsets() - next.offsets();
         self.progress.next = (!next.ranges.is_empty()).then(|| next.to_string());
+        self.progress.undecoded = self.query.decoding.lock().failure.take();
         self.output.note(&Note::Progress(self.progress.clone()));
         if self.output.is_blocked() {
             // A slow receiver must not keep other searches waiting.

@@ -14,6 +14,7 @@ use crate::visit::{Answer, Visit};
 /// Streams the records. Errors of the request have a status; later ones are lines.
 pub(super) async fn stream(visit: Visit) -> Answer {
     let query = Query::parse(visit.part("topic"), &visit.fields)?;
+    query.decoding.lock().decoder = (visit.fields.text("decode") == "1").then(|| visit.decoder());
     let slot = visit.stream_slot()?;
     let follows = || visit.take(|pools| &pools.followers, 1, "following topics");
     let permits = (slot, query.follow.then(follows).transpose()?);

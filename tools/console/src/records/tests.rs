@@ -1,5 +1,6 @@
 //! Searches and followers against real brokers.
 
+mod decoding;
 mod following;
 mod requests;
 mod searching;
@@ -55,7 +56,10 @@ impl Lines {
             let field = format!("{name}={}", encode(value));
             fields.read(field.as_bytes()).unwrap();
         }
-        let query = Query::parse(TOPIC, &fields).unwrap();
+        Self::of(client, budget, Query::parse(TOPIC, &fields).unwrap()).await
+    }
+
+    async fn of(client: &Client, budget: &Budget, query: Query) -> Self {
         let plan = Plan::new(&client.admin(), &query).await.unwrap();
         let (sender, chunks) = mpsc::channel(1);
         let (client, output, mut task) = (client.clone(), Output::new(sender), JoinSet::new());

@@ -39,13 +39,16 @@ pub(super) struct Shown {
     pub(super) text: String,
     /// Number of bytes of the value that `text` covers.
     pub(super) bytes: usize,
+    /// Size of the value, or of its decoded form if that is shown.
+    pub(super) size: usize,
 }
 
-/// Shows a value in the view of this name, or else in the best one.
-pub(super) fn show(value: &[u8], wanted: &str) -> Shown {
-    let head = prefix(value, TEXT_BYTES_MAX);
-    let indented = std::str::from_utf8(json::split_schema_id(head).1).ok();
-    let indented = indented.and_then(|text| json::indent(text, head.len() < value.len()).ok());
+/// Shows a value in the view of this name, or else in the best one. Only the JSON view has the decoded form.
+pub(super) fn show(value: &[u8], decoded: Option<&[u8]>, wanted: &str) -> Shown {
+    let source = decoded.unwrap_or(value);
+    let [head, start] = [value, source].map(|all| prefix(all, TEXT_BYTES_MAX));
+    let indented = std::str::from_utf8(json::split_schema_id(start).1).ok();
+    let indented = indented.and_then(|text| json::indent(text, start.len() < source.len()).ok());
     let indented =
         indented.filter(|text| text.len() <= INDENTED_BYTES_MAX && !text.trim().is_empty());
     let (views, best): (&[View], _) = match indented {
@@ -56,7 +59,7 @@ pub(super) fn show(value: &[u8], wanted: &str) -> Shown {
     let named = views.iter().find(|view| view.names().0 == wanted);
     let view = named.copied().unwrap_or(best);
     let (text, bytes) = match view {
-        View::Json => (indented.unwrap_or_default(), head.len()),
+        View::Json => (indented.unwrap_or_default(), start.len()),
         View::Text => (with_pictures(head), head.len()),
         View::Hex => {
             let head = &value[..value.len().min(HEX_BYTES_MAX)];
@@ -68,6 +71,7 @@ pub(super) fn show(value: &[u8], wanted: &str) -> Shown {
         views,
         text,
         bytes,
+        size: if view == View::Json { source } else { value }.len(),
     }
 }
 
@@ -123,7 +127,7 @@ mod tests {
     #[test]
     fn each_value_gets_the_view_that_suits_it() {
         let best = |value: &[u8]| {
-            let shown = show(value, "");
+            let shown = show(value, None, "");
             (shown.view, shown.text)
         };
         assert_eq!(best(b"[1]"), (View::Json, "[\n  1\n]".into()));
@@ -131,16 +135,16 @@ mod tests {
         assert_eq!(best(b"[1\r\n"), (View::Text, "[1␍\n".into()));
         let dump = format!("0000  {:48} a.\n", "61 ff");
         assert_eq!(best(b"a\xff"), (View::Hex, dump));
-        assert_eq!(show(b"a\xff\0", "text").text, "a\u{fffd}␀");
-        assert_eq!(show(b"a", "json").view, View::Text);
+        assert_eq!(show(b"a\xff\0", None, "text").text, "a\u{fffd}␀");
+        assert_eq!(show(b"a", None, "json").view, View::Text);
     }
 
     #[test]
     fn the_size_of_a_view_is_bounded() {
         let long = format!("[\"{}\"]", "ä".repeat(TEXT_BYTES_MAX));
-        let shown = show(long.as_bytes(), "");
+        let shown = show(long.as_bytes(), None, "");
         assert_eq!((shown.view, shown.bytes), (View::Json, TEXT_BYTES_MAX));
         let nested = "[".repeat(100) + &"0,".repeat(TEXT_BYTES_MAX);
-        assert_eq!(show(nested.as_bytes(), "").view, View::Text);
+        assert_eq!(show(nested.as_bytes(), None, "").view, View::Text);
     }
 }

@@ -74,6 +74,8 @@ impl Window {
                 + record.key.map_or(0, <[u8]>::len)
                 + record.value.map_or(0, <[u8]>::len)) as u64;
             self.times = Some((self.times.map_or(time, |(first, _)| first), time));
+            let decoded = query.decoding.lock().decode(&record);
+            let record = super::decoding::replaced(record, &decoded);
             match query.filter.check(&record, cancel) {
                 Verdict::Miss => continue,
                 Verdict::NotJson => {

@@ -1,0 +1,118 @@
+//! The subjects of the schema registry, and their versions.
+
+use axum::http::StatusCode;
+use highwater_registry::{diff, pretty, version_path};
+use highwater_schemas::rest::{Api as _, Entry, Failure, escape};
+use maud::{Markup, html};
+use serde_json::Value;
+
+use crate::address;
+use crate::look::{self, Listing, Page, Section};
+use crate::records::apart::apart;
+use crate::visit::{Answer, Problem, Visit};
+
+const LINES_SHOWN: usize = 20_000;
+
+impl From<Failure> for Problem {
+    fn from(failure: Failure) -> Self {
+        // A 401 of another registry must not pass for the end of the viewer's session.
+        let status = match failure.status() {
+            403 => StatusCode::FORBIDDEN,
+            404 | 422 => StatusCode::NOT_FOUND,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Self::new(status, look::sentence(&failure.message))
+    }
+}
+
+pub(super) async fn list(visit: Visit) -> Answer {
+    let listing = Listing::new(&visit);
+    let subjects = visit.registry().get::<Vec<String>>("/subjects").await;
+    let names = subjects.iter().flatten();
+    let names: Vec<_> = names.filter(|name| listing.matches(name)).collect();
+    let (shown, pager) = listing.page(&names);
+    let rows = html! { @for name in shown { tr { td.name { a href=(address::subject(name)) { (name) } } } } };
+    let body = html! {
+        (look::heading(Section::Schemas, "Schemas", html! {}))
+        (listing.toolbar("Filter by subject", html! {}))
+        @match &subjects {
+            Err(failure) => (look::missing("the subjects", failure)),
+            Ok(all) if all.is_empty() => section.empty {
+                h2 { "No schemas yet" }
+                (look::command(&visit.command(&["schema", "add", "TOPIC-value", "order.avsc"])))
+            },
+            Ok(_) if shown.is_empty() => p.empty { "No subject matches." },
+            Ok(_) => { (look::table(&["Subject"], rows)) (pager) },
+        }
+    };
+    Ok(Page::new(Section::Schemas, "Schemas").render(&visit, body))
+}
+
+pub(super) async fn subject(visit: Visit) -> Answer {
+    let (registry, name) = (visit.registry(), visit.part("subject"));
+    let wanted = escape(visit.fields.get("version").unwrap_or("latest"));
+    let entry: Entry = registry.get(&version_path(name, wanted)).await?;
+    let versions = format!("/subjects/{}/versions", escape(name));
+    let versions: Vec<i32> = registry.get(&versions).await?;
+    let config = format!("/config/{}?defaultToGlobal=true", escape(name));
+    let config: Value = registry.get(&config).await.unwrap_or_default();
+    let previous = match versions.iter().rfind(|one| Some(**one) < entry.version) {
+        Some(version) => Some(registry.get(&version_path(name, version)).await?),
+        None => None,
+    };
+    let facts = html! {
+        dt { "Version" }
+        dd.versions { @for one in versions {
+            a href={ (address::subject(name)) "?version=" (one) } aria-current=[(Some(one) == entry.version).then_some("page")] { (one) } " "
+        } }
+        dt { "Compatibility" } dd { (config["compatibilityLevel"].as_str().unwrap_or(look::NONE)) }
+    };
+    show(&visit, name, facts, entry, previous).await
+}
+
+/// The schema that a record names, by id or by GUID. It need not belong to a subject any more.
+pub(super) async fn by_id(visit: Visit) -> Answer {
+    let (registry, id) = (visit.registry(), escape(visit.part("id")));
+    let kind = id.parse().map_or("guids", |_: u32| "ids");
+    let target = format!("/schemas/{kind}/{id}");
+    let entry = registry.get(&target).await?;
+    let uses: Result<Vec<Entry>, _> = registry.get(&(target + "/versions")).await;
+    let facts = html! {
+        @for (name, version) in uses.into_iter().flatten().filter_map(|one| one.subject.zip(one.version)) { dt { "Subject" } dd { (link(&name, version)) } }
+    };
+    show(&visit, &format!("Schema {id}"), facts, entry, None).await
+}
+
+fn link(subject: &str, version: i32) -> Markup {
+    html! { a href={ (address::subject(subject)) "?version=" (version) } { (subject) ", version " (version) } }
+}
+
+async fn show(visit: &Visit, title: &str, facts: Markup, new: Entry, old: Option<Entry>) -> Answer {
+    let heading = look::heading(Section::Schemas, title, html! {});
+    let cut = |entry: &Entry| look::joined(pretty(&entry.schema).lines().take(LINES_SHOWN), "\n");
+    let body = move |_: &_| {
+        html! {
+            (heading)
+            dl.facts {
+                (facts)
+                dt { "Type" } dd { (new.schema_type.as_deref().unwrap_or("AVRO")) }
+                @if let Some(id) = new.id { dt { "Id" } dd { (id) } }
+                @for one in new.references.iter().flatten() { dt { "Refers to" } dd { code { (one.name) } ": " (link(&one.subject, one.version)) } }
+            }
+            @let text = cut(&new);
+            @if text.lines().count() == LINES_SHOWN { (look::missing("the end", "it is too long; use highwater schema show")) }
+            div.schema {
+                div { h2 { "Text" } pre #text { (text) } }
+                @if let Some(old) = &old { div {
+                    h2 { "Changes since version " (old.version.unwrap_or_default()) }
+                    pre #changes { @for (mark, line) in diff(&cut(old), &text) {
+                        @match mark { '+' => ins.good { "+ " (line) }, '-' => del.bad { "- " (line) }, _ => { "  " (line) } } "\n"
+                    } }
+                } }
+            }
+        }
+    };
+    let body = apart(&visit.share(|pools| &pools.threads), body).await;
+    let page = Page::new(Section::Schemas, title).still();
+    Ok(page.render(visit, body))
+}
