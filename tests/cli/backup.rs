@@ -4,6 +4,7 @@ mod damage;
 mod faults;
 mod packed;
 pub(crate) mod queues;
+pub(crate) mod schemas;
 mod stores;
 mod transactions;
 
@@ -280,12 +281,16 @@ fn the_documented_rights_suffice_on_a_closed_cluster() {
     admin("topic trim orders --before 1 -y");
     admin("group reset billing --topic orders --to end -y");
     admin("queue create mail --topic orders");
+    std::fs::write(dir.path().join("s.avsc"), r#""int""#).unwrap();
+    admin("schema add orders-value s.avsc");
+    admin("schema add secret-value s.avsc");
     admin("user create op --generate op");
     operator("backup create b --topic orders").fails(4);
     admin("acl allow op read,describe-configs --topic orders");
     admin("acl allow op describe --group *");
     let created = operator("backup create b -o json").json();
     assert_eq!(len(&created["topics"]), 1);
+    assert_eq!(created["schemas"], 1);
 
     operator("backup restore b --as copy").fails(4);
     admin("acl allow op create,read,write,delete,alter-configs --topic copy");

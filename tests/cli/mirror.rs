@@ -14,6 +14,7 @@ use highwater_tests::command_line::{Broker, Run, command_at, read_all, wait};
 use highwater_tests::waiting::until;
 use serde_json::{Value, json};
 
+use crate::backup::schemas;
 use crate::output::{Outcome as _, Text as _, json_lines};
 use crate::shell::{At, Cli as _};
 
@@ -379,4 +380,46 @@ async fn deletions_are_followed_only_on_request() {
     };
     promote("1h").fails_with(1, "from 4 to 5, which the source still has");
     promote("1ms").ok_with("complete");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn schemas_keep_their_ids_and_are_followed() {
+    let stage = Stage::new("t -p 1").await;
+    let (source, to) = (&stage.source, &stage.to);
+    let arguments = format!("t --from-registry {}", stage.kafka.schemas_url());
+    let is_same = || schemas::listed(to) == schemas::listed(source);
+    schemas::add(source, "first");
+    stage.copy(&arguments);
+    assert!(is_same());
+
+    let mut following = stage.follow(&arguments);
+    schemas::add(source, "second");
+    until("the new schema is copied", is_same);
+    source.ok("schema delete first -y");
+    until("the deletion is copied", || {
+        to.run("schema show first").status == 5
+    });
+    following.kill().unwrap();
+    following.wait().unwrap();
+
+    let promote = format!("promote {arguments} --quiet 1ms");
+    schemas::assert_skips_ids(to);
+    schemas::add(source, "afterwards");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("user.avsc");
+    std::fs::write(&file, r#"["afterwards"]"#).unwrap();
+    source.ok(&format!(
+        "schema add user {} --reference afterwards=afterwards",
+        file.display()
+    ));
+    schemas::add(source, "unrelated");
+    stage
+        .mirror(&format!("run {arguments} --once"))
+        .fails_with(1, "version 1 of afterwards");
+    to.ok("schema show unrelated");
+    to.fails("schema show user", 5);
+    stage.mirror(&promote).fails_with(1, "nothing was promoted");
+    to.ok("schema delete afterwards --permanent -y");
+    stage.mirror(&promote).ok();
+    assert!(is_same());
 }

@@ -1,13 +1,14 @@
 //! The tasks of tiered storage. They start when the cluster first has a tiered topic, and end with the tier's runtime.
 //!
 //! - `keepers` uploads, retention and eviction; `loads` for readers; `purges` of deleted topics
-//! - `claims` to the store; `catalog` for recovery
+//! - `claims` to the store; `catalog` and `schemas` for recovery
 
 mod catalog;
 mod claims;
 mod keepers;
 mod loads;
 mod purges;
+mod schemas;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +64,7 @@ async fn start_when_needed(shared: &Arc<Shared>) {
     };
     spawn::on(&runtime, claims::run(Arc::clone(shared)));
     spawn::on(&runtime, catalog::run(Arc::clone(shared)));
+    spawn::on(&runtime, schemas::run(Arc::clone(shared)));
     spawn::on(&runtime, loads::run(Arc::clone(shared)));
     spawn::on(&runtime, purges::run(Arc::clone(shared)));
     info!(store, "tiered storage started");

@@ -55,6 +55,8 @@ stored! {
         pub quotas: Vec<Quota>,
         /// The queues, as of the same time as the offsets.
         pub queues: Vec<SavedQueue> = since 2,
+        /// No schema had this id or a higher one. `None` if no id was given out.
+        pub schema_id_next: Option<u32> = since 3,
     }
 }
 
@@ -88,10 +90,11 @@ stored! {
 
 impl Payload for Catalog {
     const KIND: [u8; 4] = *b"HWtc";
-    const VERSION_MAX: u16 = 2;
+    const VERSION_MAX: u16 = 3;
 
     fn version(&self) -> u16 {
-        if self.queues.is_empty() { 1 } else { 2 }
+        let without_schemas = if self.queues.is_empty() { 1 } else { 2 };
+        self.schema_id_next.map_or(without_schemas, |_| 3)
     }
 
     fn is_valid(&self, _: TierObject) -> bool {
@@ -143,6 +146,7 @@ impl Catalog {
             acls: image.security().acls().iter().collect(),
             quotas: image.security().quotas().iter().collect(),
             queues: Vec::new(),
+            schema_id_next: Some(image.schema_id_next()).filter(|next| *next > 1),
         }
     }
 }
@@ -197,14 +201,12 @@ impl Listed {
             index: self.owner as u32,
             nonce: self.nonce,
         };
-        (
-            (
-                TopicId::from_bytes(self.cluster.into_bytes()),
-                PartitionId::ZERO,
-            ),
-            object,
-        )
+        (key_of(self.cluster), object)
     }
+}
+
+pub(crate) fn key_of(cluster: ClusterId) -> Key {
+    (TopicId::from_bytes(cluster.into_bytes()), PartitionId::ZERO)
 }
 
 /// The catalogs in the store, oldest first.

@@ -41,6 +41,7 @@ pub fn object(data: &[u8]) {
         }
     }
     accepted::<crate::catalog::Catalog>(data);
+    accepted::<bytes::Bytes>(data);
     if let Some(page) = accepted::<Vec<Entry>>(data) {
         let sum = Entry::of_page(&page, piece);
         assert!(sum.first < sum.end);

@@ -9,7 +9,7 @@
 //! - `load` verified reads; `manifests` those that a broker has in memory; `listing` what the store has of a partition
 //! - `keeper` the work for one replica: audit, rounds, retention, eviction, sweep, check and repair
 //! - `cache` the blocks that readers need; `lookup` finds stored records by time
-//! - `owner` whose store it is; `catalog` topics and group offsets; `queues` their saved state; `recover` what a lost cluster gets back
+//! - `owner` whose store it is; `catalog` topics and group offsets; `queues` their saved state; `schemas` the registry; `recover` what a lost cluster gets back
 //! - `fuzzing` what must hold of any bytes; `mutant` rules broken on purpose
 #![forbid(unsafe_code)]
 
@@ -31,6 +31,7 @@ pub mod names;
 pub mod owner;
 pub mod queues;
 pub mod recover;
+pub mod schemas;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]

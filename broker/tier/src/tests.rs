@@ -19,6 +19,7 @@ mod reads;
 mod recoveries;
 mod repairs;
 mod rounds;
+mod schemas;
 
 impl Fixture {
     fn uploaded(batches: usize) -> Self {

@@ -1,5 +1,8 @@
 //! Queues in backups. Each record is a script for the worker's shell.
 
+use highwater_protocol::ids::GroupEpoch;
+use highwater_protocol::messages::QueueHeartbeatRequest;
+use highwater_tests::raw::RawClient;
 use highwater_tests::waiting::retry;
 
 use super::damage::{forge, manifest_of};
@@ -148,7 +151,7 @@ fn every_kind_of_queue_comes_back_and_a_malformed_one_is_refused() {
     let mut intact = manifest_of(&backup);
     (intact["format"], intact["queues"]) = (json!(2), json!(queues));
     for (field, value, words) in [
-        ("/format", json!(3), "format 3"),
+        ("/format", json!(4), "format 4"),
         ("/queues/0/kind", json!("new"), "unknown variant"),
         ("/queues/0/settings/attempts", json!("0"), "attempts is `0`"),
         ("/queues/0/topics", json!({ "u": {} }), "lacks its topic"),
@@ -166,4 +169,38 @@ fn every_kind_of_queue_comes_back_and_a_malformed_one_is_refused() {
         manifest_of(&dir.path().join("again"))["queues"],
         intact["queues"]
     );
+}
+
+#[test]
+fn a_share_group_that_a_running_consumer_has_created_gets_the_saved_queue() {
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let sh = Shell::new(&dir, &broker.address);
+    sh.ok("topic create t -p 1");
+    sh.feed("produce t", "a\nb\n");
+    sh.ok("queue create mail --topic t --attempts 9");
+    assert_eq!(sh.ok("queue work mail -n 1 -- /bin/cat"), "a");
+    let settings = || {
+        let queue = sh.json("queue describe mail -o json");
+        let all = queue["settings"].as_array().unwrap().iter();
+        Vec::from_iter(all.map(|one| one["value"].as_str().unwrap().to_owned()))
+    };
+    let saved = settings();
+    sh.ok("backup create b");
+    sh.ok("queue delete mail -y");
+    sh.ok("topic delete t mail.dead -y");
+    let join = QueueHeartbeatRequest {
+        queue: "mail".into(),
+        member_id: "consumer".into(),
+        epoch: GroupEpoch::ZERO,
+        is_leaving: false,
+        topics: Some(vec!["t".parse().unwrap()]),
+        rack: None,
+    };
+    RawClient::hello(broker.address.parse().unwrap())
+        .call(&join)
+        .unwrap();
+    assert_ne!(settings(), saved);
+    sh.ok("backup restore b");
+    assert_eq!(settings(), saved);
+    assert_eq!(sh.ok("queue work mail -n 1 -- /bin/cat"), "b");
 }

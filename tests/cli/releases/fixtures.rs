@@ -228,6 +228,7 @@ fn every_fixture_opens_whole_and_takes_new_records() {
         ("metadata-4", "journal"),
         ("metadata-5", "tiered"),
         ("metadata-6", "queues"),
+        ("metadata-7", "schemas"),
     ];
     let mut waiting =
         Vec::from(unreleased.map(|(format, name)| (releases_dir().join(format), name.to_owned())));

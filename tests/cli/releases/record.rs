@@ -519,6 +519,72 @@ fn record_queues(release: &Path) {
     );
 }
 
+/// The formats of `metadata.version` 7.
+fn record_schemas(release: &Path) {
+    let mut story = Story::start_with(1, Some("tier.catalog.interval=5s".to_owned()));
+    let order = r#"{"type":"record","name":"Order","fields":[{"name":"size","type":"Size"}]}"#;
+    let sources = [
+        (
+            "size",
+            "size.avsc",
+            r#"{"type":"enum","name":"Size","symbols":["S","L"]}"#,
+        ),
+        ("t-value --reference Size=size:1", "order.avsc", order),
+        (
+            "point",
+            "point.proto",
+            r#"syntax = "proto3"; message Point { int32 x = 1; }"#,
+        ),
+        ("count", "count.json", r#"{"type":"integer","minimum":0}"#),
+    ];
+    let (mut checks, mut content) = (Vec::new(), vec!["node-1".to_owned(), "backup".to_owned()]);
+    for (subject, file, text) in sources {
+        std::fs::write(story.work.path().join(file), text).unwrap();
+        // Only the stored hash finds the same id again.
+        checks.push(story.check(&format!("schema add {subject} {file}"), "id version guid"));
+        content.push(file.to_owned());
+    }
+    story.run("schema add hidden size.avsc");
+    story.run("schema delete hidden -y");
+    story.run("schema config point --compatibility full");
+    story.create("t", "-p 1 -c tier.upload.interval=10ms");
+    story.feed("produce t --schema latest", r#"{"size":"L"}"#);
+    fill_metadata_log(story.cluster.processes(), "t");
+    story.run("topic config t set tiered=on");
+    let drill = "tier recover --dry-run -o json";
+    until("the store has the schemas", || {
+        let ended = story
+            .work
+            .run(&with_options(drill, &reach(&story.cluster)), "");
+        ended.status == 0
+    });
+    story.run("backup create backup");
+    let listed = story.check("schema list", "subject version id guid schema");
+    let decoded = json!({"run": "consume t -e --decode", "text": "{\"size\":\"L\"}\n"});
+    checks.extend([
+        listed.clone(),
+        decoded.clone(),
+        story.check("schema config point", "compatibility"),
+    ]);
+    let expected = json!({
+        "about": "One broker with schemas of each type, a reference, a level and a deleted subject; its store and its backup.",
+        "nodes": story.nodes,
+        "settings": SETTINGS,
+        "offline": [{"run": "backup verify backup -o json", "json": {"schemas": 5}}],
+        "prepare": [{"run": drill, "json": {"schemas": 5}}],
+        "checks": checks,
+        "then": [
+            {"run": "schema delete t-value --permanent -y"},
+            {"run": "topic delete t -y"},
+            {"run": "backup restore backup"},
+            listed, decoded,
+            {"run": "schema add hidden count.json -o json", "json": {"version": 2}},
+        ],
+    });
+    stop_cleanly(&mut story.cluster);
+    story.pack(release, "schemas", &content, &expected);
+}
+
 fn record_history(release: &Path) {
     let story = Story::start(1);
     story.run("verify run -d 6s --rate 100 --history history.jsonl");
@@ -533,6 +599,7 @@ fn record_this_build() {
     let release = releases_dir().join(std::env::var_os("RECORD_AS").expect("RECORD_AS"));
     let created = std::fs::create_dir(&release);
     created.unwrap_or_else(|error| panic!("{}: {error}", release.display()));
+    record_schemas(&release);
     record_queues(&release);
     record_tiered(&release);
     record_clean(&release);

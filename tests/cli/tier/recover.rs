@@ -4,7 +4,7 @@ use highwater_protocol::ids::{ClusterId, QuorumGeneration};
 use highwater_tests::command_line::run_command;
 
 use super::*;
-use crate::backup::queues;
+use crate::backup::{queues, schemas};
 
 const CATALOGS: &str = "tier.catalog.interval=1s";
 
@@ -44,14 +44,19 @@ fn a_lost_cluster_comes_back_on_fewer_brokers() {
     old.ok("cluster health --wait healthy --timeout 55s");
     old.ok(&format!("{CREATE} -r 3 -c min.insync.replicas=2"));
     old.ok("topic create keys -p 1 -c tiered=on -c tier.upload.interval=100ms -c cleanup.policy=compact");
+    schemas::add(&old, "t");
     old.ok("topic create plain -p 1");
     old.ok("quota set --topic-prefix team. storage-bytes=1GiB");
     old.ok("acl allow alice read --topic t");
+    schemas::add(&old, "keys");
+    let registry = schemas::listed(&old);
     old.feed("produce keys -K :", "a:1\nb:2\n");
     upload(&old, dir.path());
     old.ok("group reset billing --topic t --to 4 -y");
     drill(&old, |report| {
-        report["groups"] == json!(["billing"]) && len(&report["warnings"]) == 1
+        report["groups"] == json!(["billing"])
+            && len(&report["warnings"]) == 1
+            && report["schemas"] == 2
     });
     drop(cluster);
     fs::remove_dir_all(&data).unwrap();
@@ -69,6 +74,8 @@ fn a_lost_cluster_comes_back_on_fewer_brokers() {
         4
     );
     new.ok("apply --export").assert_has_all(&["400d", "33d"]);
+    assert_eq!(schemas::listed(&new), registry);
+    schemas::assert_skips_ids(&new);
     new.prints("quota list", "team.");
     new.prints("acl list", "alice");
     reaches(&new, "stored_end", 12);
@@ -276,4 +283,40 @@ fn a_recovery_does_not_give_up_a_copy_that_is_out_of_reach() {
     let last = empty(dir.path(), "last");
     last.run("tier recover --force --give-up")
         .exits_with(2, "has lost its manifest");
+}
+
+#[test]
+fn schemas_are_uploaded_once_and_their_loss_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let args = [
+        "--set",
+        &store_in(dir.path()),
+        "--set",
+        "tier.catalog.interval=200ms",
+    ];
+    let old = Broker::start_in(&dir.path().join("old"), &args);
+    schemas::add(&old, "t");
+    old.ok(CREATE);
+    upload(&old, dir.path());
+    drill(&old, |report| report["schemas"] == 1);
+    let folder = files(&dir.path().join("store/catalog/schemas"), "")[0].join("0");
+    let catalogs = || files(&dir.path().join("store/catalog"), "").len();
+    let before = catalogs();
+    until("more catalogs are written", || catalogs() > before + 1);
+    assert_eq!(files(&folder, "").len(), 1);
+
+    flip_bit(&newest(&folder), 900);
+    old.refuses("tier check --deep", 2, "delete the object");
+    fs::remove_file(newest(&folder)).unwrap();
+    drill(&old, |report| report["schemas"] == 1);
+    old.ok("tier check --deep");
+    drop(old);
+
+    flip_bit(&newest(&folder), 900);
+    let new = empty(dir.path(), "new");
+    let report = new.run("tier recover --force -o json").json_with_status(2);
+    report["warnings"]
+        .to_string()
+        .assert_has_all(&["cannot be read", "schemas from id 1 on"]);
+    schemas::assert_skips_ids(&new);
 }

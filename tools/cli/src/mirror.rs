@@ -16,6 +16,7 @@ mod link;
 mod partition;
 mod promote;
 mod run;
+mod schemas;
 mod settings;
 mod status;
 mod survey;
@@ -86,7 +87,7 @@ impl SourceArgs {
     }
 }
 
-/// The groups whose offsets are copied.
+/// What is copied besides topics.
 #[derive(Debug, Args)]
 struct GroupsArgs {
     /// Copy the offsets of only these groups, with * and ?
@@ -95,6 +96,9 @@ struct GroupsArgs {
     /// Do not copy the offsets of consumer groups
     #[arg(long, conflicts_with = "groups")]
     no_groups: bool,
+    /// The schema registry of the source, whose schemas are copied with their ids
+    #[arg(long, value_name = "URL")]
+    from_registry: Option<String>,
 }
 
 impl GroupsArgs {

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use crate::api::cluster_client::ClusterClient;
+use crate::api::queues::ask_broker;
 use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 
@@ -37,12 +38,13 @@ const PAGE_BYTES_MAX: usize = 8 << 20;
 /// Defaults that a recovery does not pass on: they apply only when a topic is created, or depend on the number of brokers.
 const NOT_INHERITED: [&str; 3] = ["tiered", "cleanup.policy", "min.insync.replicas"];
 
-/// Changes with the topics and their settings, but not with leaders and pointers.
+/// Changes with the topics, their settings and the counter of schema ids, but not with leaders and pointers.
 fn digest(image: &ClusterImage) -> u64 {
     let mut hasher = DefaultHasher::new();
     for topic in image.topics() {
         (topic.id, &topic.configs, topic.partitions.len()).hash(&mut hasher);
     }
+    image.schema_id_next().hash(&mut hasher);
     hasher.finish()
 }
 
@@ -91,7 +93,7 @@ async fn write(
         return Ok(None);
     }
     let (groups, has_all_groups) = groups(client).await;
-    let (queues, has_all_queues) = queues(client).await;
+    let (queues, has_all_queues) = queues(shared, client).await;
     let (config, now, image) = (
         &shared.config,
         shared.clock.now(),
@@ -249,7 +251,7 @@ async fn groups_of(client: &ClusterClient, node: NodeId) -> (Vec<m::OffsetFetchG
 }
 
 /// The queues, and whether these are all.
-async fn queues(client: &ClusterClient) -> (Vec<SavedQueue>, bool) {
+async fn queues(shared: &Shared, client: &ClusterClient) -> (Vec<SavedQueue>, bool) {
     if client.image().metadata_version() < QUEUES {
         return (Vec::new(), true);
     }
@@ -268,8 +270,9 @@ async fn queues(client: &ClusterClient) -> (Vec<SavedQueue>, bool) {
             .await;
         is_complete &= listed.as_ref().is_ok_and(|listed| listed.loading == 0);
         for one in listed.map(|listed| listed.queues).unwrap_or_default() {
-            let describe =
-                |request: m::DescribeQueueRequest| async move { client.ask(node, &request).await };
+            let describe = |request: m::DescribeQueueRequest| async move {
+                ask_broker(shared, node, &request).await
+            };
             let read = SavedQueue::read(
                 one.queue,
                 |_| true,

@@ -78,7 +78,10 @@ fn envelopes_keep_their_format_and_survive_mutations() {
         marker: Offset::new(2),
         producer: highwater_protocol::ids::ProducerId::new(3),
     });
-    let samples: [(&str, Bytes); 5] = [
+    let mut counted = catalog_with(Vec::new());
+    counted.schema_id_next = Some(101);
+    let registry = Bytes::from(r#"{"state":{"nextId":101},"versions":[]}"#);
+    let samples: [(&str, Bytes); 7] = [
         ("manifest", seal(KEY, OBJECT, &head)),
         ("page", seal(KEY, OBJECT, &manifest.entries)),
         ("index", seal(KEY, OBJECT, &index)),
@@ -87,6 +90,8 @@ fn envelopes_keep_their_format_and_survive_mutations() {
             "catalog_with_queues",
             seal(KEY, OBJECT, &catalog_with(vec![saved(2, 9, 20)])),
         ),
+        ("catalog_with_schemas", seal(KEY, OBJECT, &counted)),
+        ("schemas", seal(KEY, OBJECT, &registry)),
     ];
     let corpus = concat!(
         env!("CARGO_MANIFEST_DIR"),

@@ -115,10 +115,10 @@ fn only_a_catalog_with_queues_has_version_2() {
             (version, Ok(catalog))
         );
         let mut later = sealed[..sealed.len() - 4].to_vec();
-        later[5] = 3;
+        later[5] = 4;
         assert_eq!(
             open::<Catalog>(KEY, OBJECT, &with_checksum(&later)),
-            Err(Flaw::Version(3))
+            Err(Flaw::Version(4))
         );
     }
 }

@@ -14,6 +14,8 @@ use highwater_config::units::parse_duration;
 use highwater_config::{MIRROR_ID, RESTORE_ID, kafka};
 use highwater_objects::Store;
 use highwater_protocol::internal_topics::is_internal;
+use highwater_registry::Registry;
+use highwater_schemas::transfer::dump;
 
 use super::capture::{Capture, Next};
 use super::ends::{self, Range};
@@ -47,6 +49,9 @@ pub(super) struct CreateArgs {
     /// Leave out the offsets of consumer groups, and queues
     #[arg(long)]
     no_groups: bool,
+    /// Leave out the schema registry
+    #[arg(long)]
+    no_schemas: bool,
     /// Time to wait for open transactions; then the partition ends before them, with a warning
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = options::parse_duration)]
     transaction_wait: Duration,
@@ -115,14 +120,26 @@ pub(super) async fn run(
         let created_at_ms = moment::now().millis();
         let topics = readers.read_all(args, connect_args.timeout).await?;
         let queues = readers.queues.take();
+        // After the records, so that every schema of theirs is there.
+        let mut schemas = None;
+        if !args.no_schemas {
+            match dump(&Registry::of(&client)).await {
+                Ok(dump) if dump.versions.is_empty() && dump.state.revision.is_empty() => {}
+                Ok(dump) => schemas = Some(dump),
+                Err(too_old) if too_old.status() == 501 => {}
+                Err(why) => readers.warn(format!("the schemas are left out: {why}")),
+            }
+        }
+        let format = if queues.is_empty() { 1 } else { 2 };
         let manifest = Manifest {
-            format: if queues.is_empty() { 1 } else { FORMAT },
+            format: if schemas.is_some() { FORMAT } else { format },
             cluster_id: client.cluster_id().to_string(),
             created_at_ms,
             until_ms: until.map(Timestamp::millis),
             warnings: readers.warnings.take(),
             topics,
             queues,
+            schemas,
         };
         let checksum = readers.sink.finish(&manifest).await?;
         Ok::<_, Failure>((manifest, checksum))

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::queues::Queue;
 
-/// The highest version of the format. A backup without queues has version 1, which older builds read.
-pub(super) const FORMAT: u32 = 2;
+/// The highest version of the format. A backup has the lowest that can hold it: 2 has queues, and 3 schemas.
+pub(super) const FORMAT: u32 = 3;
 
 pub(super) const MANIFEST: &str = "manifest.json";
 
@@ -43,6 +43,8 @@ pub(super) struct Manifest {
     pub(super) topics: Vec<Topic>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) queues: Vec<Queue>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) schemas: Option<highwater_schemas::transfer::Dump>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

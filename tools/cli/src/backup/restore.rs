@@ -11,12 +11,13 @@ use bytes::Bytes;
 use clap::Args;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use highwater_client::{
-    Admin, ErrorCode, NewTopic, PartitionId, Timestamp, TopicDescription, TopicName,
+    Admin, Client, ErrorCode, NewTopic, PartitionId, Timestamp, TopicDescription, TopicName,
 };
 use highwater_config::units::{parse_duration, parse_size};
 use highwater_config::{RESTORE_ID, TopicOverrides, kafka};
 use highwater_objects::Store;
 use highwater_protocol::metadata_version::KAFKA_SETTINGS;
+use highwater_registry::Registry;
 use ring::digest::{SHA256, digest};
 use serde_json::json;
 
@@ -78,6 +79,9 @@ pub(super) struct RestoreArgs {
     /// Restore queues and the offsets of groups also to a point in time, although they are those of the time of the backup
     #[arg(long, conflicts_with = "no_groups")]
     with_groups: bool,
+    /// Do not restore the schema registry
+    #[arg(long)]
+    no_schemas: bool,
 }
 
 /// A verified topic of the backup.
@@ -128,15 +132,12 @@ pub(super) async fn run(
     let archive = Archive::open(&args.backup, store).await?;
     let is_in_time = until.is_some() || archive.manifest.until_ms.is_some();
     let overrides = overrides.iter().map(|(key, value)| (key.to_owned(), value));
-    let admin = connect(connect_args).await?.admin();
+    let client = connect(connect_args).await?;
+    let admin = client.admin();
     let topics = &archive.manifest.topics;
-    let has_texts = topics.iter().any(|one| {
-        one.settings
-            .keys()
-            .any(|key| kafka::of_text_key(key).is_some())
-    });
+    let mut keys = topics.iter().flat_map(|one| one.settings.keys());
     // If the version is not known, the creation of a topic says what is wrong.
-    let drops_texts = has_texts
+    let drops_texts = keys.any(|key| kafka::of_text_key(key).is_some())
         && admin
             .describe_cluster()
             .await
@@ -178,6 +179,7 @@ pub(super) async fn run(
             output::count(offsets.len() as u64, "group")
         ));
     }
+    restore.schemas(&client).await?;
 
     let mut interrupt = Interrupt::listen()?;
     let written = tokio::select! {
@@ -234,6 +236,24 @@ impl<'a> Restore<'a> {
             groups::collect(&mut offsets, target.entry, &target.name, &target.ends());
         }
         groups::missing(&self.admin, offsets).await
+    }
+
+    /// All subjects, whichever topics are chosen: a record may have the id of any.
+    async fn schemas(&self, client: &Client) -> Result<(), Failure> {
+        let manifest = &self.archive.manifest;
+        let Some(dump) = manifest.schemas.as_ref().filter(|_| !self.args.no_schemas) else {
+            return Ok(());
+        };
+        let is_home = manifest.cluster_id == client.cluster_id().to_string();
+        let hint = "--no-schemas goes on without them, but records may then be decoded wrongly";
+        let note = match highwater_schemas::transfer::restore(&Registry::of(client), dump).await {
+            Ok(loaded) => format!("{} restored, {} were there", loaded.added, loaded.present),
+            // Here no id can mean another schema.
+            Err(why) if why.status() == 403 && is_home => format!("left as they are: {why}"),
+            Err(why) => return Err(crate::schema::refused(why).hint(hint)),
+        };
+        output::note(format_args!("schemas: {note}"));
+        Ok(())
     }
 
     /// The queues of these topics; all queues if the whole backup is restored. Fails if the cluster cannot have queues.

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use clap::Args;
 use highwater_client::{Admin, ErrorCode, PartitionName, TopicDescription};
 use highwater_config::MIRROR_ID;
+use highwater_registry::Registry;
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -17,7 +18,7 @@ use super::groups::Offsets;
 use super::job::{Job, Plan, TICK};
 use super::settings::SettingsArgs;
 use super::verify::verify;
-use super::{GroupsArgs, SourceArgs, checkpoint, target};
+use super::{GroupsArgs, SourceArgs, checkpoint, schemas, target};
 use crate::connect::connect;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::options::{ConnectArgs, parse_duration};
@@ -37,7 +38,7 @@ pub(super) struct PromoteArgs {
     #[arg(value_name = "TOPIC", required = true)]
     topics: Vec<Pattern>,
     /// Do not ask the source. Its last records may be missing, and a transaction may be there in part
-    #[arg(long, conflicts_with_all = ["configs", "skipped"])]
+    #[arg(long, conflicts_with_all = ["configs", "skipped", "from_registry"])]
     force: bool,
     /// Time for which the source must get no records, and its groups no new offsets
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
@@ -94,15 +95,10 @@ impl Pass {
 
 pub(super) async fn run(args: &PromoteArgs, connect_args: &ConnectArgs, json: bool) -> Outcome {
     args.settings.overrides()?;
-    let cluster = match args.force {
-        true => None,
-        false => Some(
-            args.source
-                .cluster(connect_args.timeout)
-                .map_err(with_hint)?,
-        ),
-    };
-    let admin = connect(connect_args).await?.admin();
+    let cluster = (!args.force).then(|| args.source.cluster(connect_args.timeout));
+    let cluster = cluster.transpose().map_err(with_hint)?;
+    let client = connect(connect_args).await?;
+    let admin = client.admin();
     let (mut mirrors, mut others) = (Vec::new(), Vec::new());
     for found in target::select(&admin, &args.topics).await? {
         match found.mirror_id {
@@ -132,6 +128,10 @@ pub(super) async fn run(args: &PromoteArgs, connect_args: &ConnectArgs, json: bo
             ..Ready::default()
         },
     };
+    if let Some(url) = &args.groups.from_registry {
+        let copied = schemas::copy(url, &Registry::of(&client), &mut Default::default()).await;
+        copied.map_err(|why| after_promoting(&[], crate::schema::refused(why)))?;
+    }
     ready.warnings.extend(ready.groups_ahead.iter().map(|group| {
         format!("group {group:?} keeps later offsets than it has in the source; if it was rewound there, `highwater group reset` does so here")
     }));

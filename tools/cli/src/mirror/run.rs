@@ -3,13 +3,14 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use highwater_client::Admin;
+use highwater_client::Client;
+use highwater_registry::Registry;
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::job::{Job, Plan, waiting_for};
 use super::settings::SettingsArgs;
-use super::{GroupsArgs, SourceArgs};
+use super::{GroupsArgs, SourceArgs, schemas};
 use crate::connect::connect;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::interrupt::Interrupt;
@@ -68,13 +69,13 @@ pub(super) async fn run(args: &RunArgs, connect_args: &ConnectArgs, json: bool) 
         json,
     };
     let mut interrupt = Interrupt::listen()?;
-    let admin = tokio::select! {
-        admin = reach(connect_args, plan.follows) => admin?,
+    let client = tokio::select! {
+        client = reach(connect_args, plan.follows) => client?,
         () = interrupt.wait() => return Ok(Exit::Interrupted),
     };
-    let (job, began) = (Job::new(admin, &cluster, &plan), Instant::now());
+    let (job, began) = (Job::new(client.admin(), &cluster, &plan), Instant::now());
     let ended = tokio::select! {
-        ended = job.run() => ended,
+        ended = schemas::around(&job, args.groups.from_registry.as_deref(), Registry::of(&client)) => ended,
         () = interrupt.wait() => Ok(()),
     };
     let saved = job.save_stops().await;
@@ -124,11 +125,11 @@ pub(super) async fn run(args: &RunArgs, connect_args: &ConnectArgs, json: bool) 
 }
 
 /// Connects to this cluster. If it `waits`, it does so for as long as the cluster is down.
-async fn reach(args: &ConnectArgs, waits: bool) -> Result<Admin, Failure> {
+async fn reach(args: &ConnectArgs, waits: bool) -> Result<Client, Failure> {
     let mut is_said = false;
     loop {
         let failure = match connect(args).await {
-            Ok(client) => return Ok(client.admin()),
+            Ok(client) => return Ok(client),
             Err(failure) => failure,
         };
         let is_down = failure.exit == Exit::Timeout || failure.code == "ConnectFailed";

@@ -72,6 +72,14 @@ pub(super) async fn check(args: &CheckArgs, session: &Session) -> Outcome {
     )
     .await;
     show(&checked, session)?;
+    if args.deep && args.topic.is_none() && !topics.is_empty() {
+        let remote = super::recover::remote::Remote::new(session);
+        let read = highwater_tier::schemas::read(&remote, session.client().cluster_id()).await;
+        for damage in read.map_err(super::recover::of_store)?.1 {
+            let failure = Failure::new(Exit::Findings, "schemas_damaged", damage);
+            failures.add(failure.hint("delete the object, and the cluster writes it again"));
+        }
+    }
     let is_clean = checked
         .iter()
         .all(|(_, found)| remaining(found).next().is_none());

@@ -4,15 +4,16 @@
 //! the cluster changes nothing in the store but its owner.
 
 mod plan;
-mod remote;
+pub(super) mod remote;
 mod write;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 use highwater_client::Admin;
 use highwater_protocol::ids::ClusterId;
 use highwater_protocol::messages::{RECOVERY_ID, RESTORE_ID, RecoveryStep};
+use highwater_schemas::transfer::{load, restore};
 use highwater_tier::{TierError, catalog, owner};
 use serde_json::json;
 
@@ -22,6 +23,7 @@ use crate::backup::patiently;
 use crate::connect::Session;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{note, short_duration};
+use crate::schema::refused;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -50,16 +52,13 @@ pub(super) struct RecoverArgs {
     take_back: bool,
 }
 
-fn of_store(error: impl Into<TierError>) -> Failure {
+pub(super) fn of_store(error: impl Into<TierError>) -> Failure {
     Failure::new(Exit::Error, "TierUnavailable", error.into().to_string())
 }
 
 pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
-    let remote = Remote {
-        admin: session.admin(),
-        patience: session.timeout,
-        began: Instant::now(),
-    };
+    let remote = Remote::new(session);
+    let registry = highwater_registry::Registry::of(session.client());
     let cluster = remote.admin.describe_cluster().await?.cluster_id;
     // Directly, so that a refusal keeps its exit status.
     remote.ask(RecoveryStep::List, "owners/", 0..0).await?;
@@ -84,6 +83,9 @@ pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
     let mut plan = Plan::read(&remote, Some(cluster)).await?;
     if !continues {
         plan.validate(&remote).await?;
+        if let Some(dump) = &plan.schemas {
+            load(&registry, dump, true).await.map_err(refused)?;
+        }
         let interval = Duration::from_millis(plan.catalog.interval_ms);
         if !is_owner && !args.force {
             watch(&remote, &owners, interval).await?;
@@ -108,6 +110,9 @@ pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
             let message = "the newest manifests of some partitions cannot be used, and their records would be deleted";
             return Err(Failure::error(message)
                 .hint("--dry-run names them: restore their objects, or add --give-up"));
+        }
+        if let Some(dump) = &plan.schemas {
+            restore(&registry, dump).await.map_err(refused)?;
         }
         plan.write(&remote, cluster).await
     };

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use highwater_protocol::ids::{ClusterId, PartitionId, TopicId};
 use highwater_protocol::messages::{RESTORE_ID, RecoveryStep};
-use highwater_tier::TierError;
+use highwater_schemas::transfer::Dump;
 use highwater_tier::catalog::{self, Catalog, CatalogTopic, Listed};
 use highwater_tier::recover::{Found, Positions, find};
+use highwater_tier::{TierError, schemas};
 use serde_json::json;
 
 use super::remote::Remote;
@@ -22,6 +23,7 @@ pub(super) const AT_ONCE: usize = 8;
 
 pub(super) struct Plan {
     pub(super) catalog: Catalog,
+    pub(super) schemas: Option<Dump>,
     /// The earlier catalogs of the same cluster, oldest first.
     older: Vec<Listed>,
     brokers: u16,
@@ -35,12 +37,12 @@ async fn next(
     remote: &Remote,
     listed: &mut Vec<Listed>,
     warnings: &mut Vec<String>,
-) -> Result<Option<Catalog>, Failure> {
+) -> Result<Option<(Catalog, ClusterId)>, Failure> {
     while let Some(one) = listed.pop() {
         match catalog::load(remote, &one).await {
             Ok(catalog) => {
                 listed.retain(|older| older.cluster == one.cluster);
-                return Ok(Some(catalog));
+                return Ok(Some((catalog, one.cluster)));
             }
             Err(error) if error.is_damage() => {
                 warnings.push(format!("{} cannot be read, and is skipped", one.name()));
@@ -57,7 +59,7 @@ impl Plan {
         let (mut older, mut warnings) =
             (catalog::list(remote).await.map_err(of_store)?, Vec::new());
         older.retain(|one| Some(one.cluster) != own);
-        let catalog = next(remote, &mut older, &mut warnings)
+        let (catalog, lost) = next(remote, &mut older, &mut warnings)
             .await?
             .ok_or_else(|| {
                 Failure::new(
@@ -67,7 +69,16 @@ impl Plan {
                 )
                 .hint("tier.store must be that of the lost cluster, with the same prefix")
             })?;
+        let (json, damaged) = schemas::read(remote, lost).await.map_err(of_store)?;
+        let mut schemas: Option<Dump> = json.and_then(|json| serde_json::from_slice(&json).ok());
+        warnings.extend(damaged);
+        let saved = schemas.as_ref().map_or(1, |dump| dump.state.next_id);
+        if let Some(next) = catalog.schema_id_next.filter(|next| *next > saved) {
+            warnings.push(format!("the store lacks any schemas from id {saved} on"));
+            schemas.get_or_insert_default().state.next_id = next;
+        }
         Ok(Self {
+            schemas,
             catalog,
             older,
             brokers: u16::try_from(remote.admin.active_brokers().await?.len()).unwrap_or(u16::MAX),
@@ -166,7 +177,7 @@ impl Plan {
         let positions = &mut self.positions;
         let mut is_done = positions.rewind(&self.catalog, &self.found);
         while !(is_done || takes_newest && positions.has_all_groups)
-            && let Some(older) = next(remote, &mut self.older, &mut self.warnings).await?
+            && let Some((older, _)) = next(remote, &mut self.older, &mut self.warnings).await?
         {
             is_done = positions.rewind(&older, &self.found);
         }
@@ -208,9 +219,10 @@ impl Plan {
                 "partitions": partitions.collect::<Vec<_>>(),
             })
         });
+        let schemas = self.schemas.as_ref().map_or(0, |dump| dump.versions.len());
         let value = json!({
             "recovered": !args.dry_run, "catalog_time": catalog.written, "topics": topics.collect::<Vec<_>>(),
-            "groups": groups, "queues": queues, "offsets_time": as_of, "warnings": self.warnings,
+            "groups": groups, "queues": queues, "schemas": schemas, "offsets_time": as_of, "warnings": self.warnings,
         });
         let stored = |topic: &CatalogTopic| {
             let sizes = topic.keyed().map(|(key, _)| self.found[&key].pointer.bytes);
@@ -237,6 +249,9 @@ impl Plan {
             readers,
             format_timestamp(as_of.unwrap_or(catalog.written)),
         );
+        if schemas > 0 {
+            text += &format!("The registry has {}.\n", count(schemas as u64, "schema"));
+        }
         for warning in &self.warnings {
             text += &format!("warning: {}\n", printable(warning));
         }

@@ -13,13 +13,21 @@ use highwater_tier::{Host, Refusal, StoreError};
 
 const READS_ONLY: &str = "a recovery only reads the store";
 
-pub(super) struct Remote {
+pub(crate) struct Remote {
     pub(super) admin: Admin,
     pub(super) patience: Duration,
-    pub(super) began: Instant,
+    began: Instant,
 }
 
 impl Remote {
+    pub(crate) fn new(session: &super::Session) -> Self {
+        Self {
+            admin: session.admin(),
+            patience: session.timeout,
+            began: Instant::now(),
+        }
+    }
+
     pub(super) async fn ask(
         &self,
         step: RecoveryStep,
