@@ -249,6 +249,18 @@ fn each_figure_of_a_queue_has_its_reference() {
 }
 
 #[test]
+fn each_figure_of_the_schema_registry_has_its_reference() {
+    let report = bench("schema --schemas 100 --records 1000 --duration 20ms");
+    assert_eq!(len(&report["figures"]), 6, "{report}");
+    for figure in report["figures"].as_array().unwrap() {
+        assert!(number(figure, "/limit") > 0.0, "{figure}");
+        // So few schemas may fit into memory that the broker has already.
+        let is_memory = figure["name"] == "bytes per schema";
+        assert!(number(figure, "/ratio") > 0.0 || is_memory, "{figure}");
+    }
+}
+
+#[test]
 fn a_producer_is_measured_during_compaction_and_after_it() {
     let report = bench("compaction --latency --size 8MiB");
     let fields = ["/latency_us/p99", "/limit_latency_us/p99", "/p99_ratio"];

@@ -19,6 +19,7 @@ use crate::kafka::mirror::MirrorArgs;
 use crate::partitions::PartitionsArgs;
 use crate::peer::PeerArgs;
 use crate::queue::QueueArgs;
+use crate::schema::SchemaArgs;
 use crate::suite::SuiteArgs;
 use crate::tier::TierArgs;
 use crate::transactions::TransactionsArgs;
@@ -89,6 +90,9 @@ pub(crate) enum BenchCommand {
     /// Lease and accept the records of a queue, also with order by key, failures and many workers;
     /// compared with a consumer that commits
     Queue(QueueArgs),
+    /// Look up, register and store schemas, and decode records; compared with /readyz, offset
+    /// commits, their text, and printing JSON
+    Schema(SchemaArgs),
     /// Write and read with Kafka's protocol; compared with Highwater's own
     Kafka(KafkaArgs),
     /// Copy a topic with `highwater mirror`; compared with a reader of the source and a producer of

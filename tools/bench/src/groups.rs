@@ -92,7 +92,7 @@ pub(crate) fn measure_groups(args: &GroupsArgs, cleanup: &Cleanup) -> Result<Gro
 }
 
 /// Creates the topic of the consumers, with a record in each partition.
-fn prepare(seeds: &[String], topic: &str, partitions: u32) -> Result<()> {
+pub(super) fn prepare(seeds: &[String], topic: &str, partitions: u32) -> Result<()> {
     local_runtime()?.block_on(async {
         let client = connect(seeds).await?;
         let new = NewTopic::new(topic).partitions(partitions);
@@ -108,7 +108,12 @@ fn prepare(seeds: &[String], topic: &str, partitions: u32) -> Result<()> {
 }
 
 /// Consumers that do nothing but commit.
-fn commit(seeds: &[String], name: &str, consumers: u32, duration: Duration) -> Result<Load> {
+pub(super) fn commit(
+    seeds: &[String],
+    name: &str,
+    consumers: u32,
+    duration: Duration,
+) -> Result<Load> {
     local_runtime()?.block_on(async {
         let ready = Arc::new(AtomicU32::new(0));
         let mut joining = JoinSet::new();

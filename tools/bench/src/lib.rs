@@ -50,6 +50,7 @@ mod relay;
 mod report;
 mod restricted;
 mod result;
+mod schema;
 mod scratch;
 mod suite;
 mod target;
@@ -69,6 +70,7 @@ pub use crate::args::BenchArgs;
 use crate::args::BenchCommand;
 use crate::groups::{groups_text, measure_groups};
 use crate::queue::{measure_queue, queue_text};
+use crate::schema::{measure_schema, schema_text};
 use crate::tier::{measure_tier, tier_text};
 
 /// The Cargo profile that this binary was built with.
@@ -160,6 +162,7 @@ fn measure(args: BenchArgs, cleanup: &Cleanup, interrupt: &Interrupt) -> Result<
         }
         BenchCommand::Tier(args) => show(&measure_tier(&args, cleanup)?, tier_text, json),
         BenchCommand::Queue(args) => show(&measure_queue(&args, cleanup)?, queue_text, json),
+        BenchCommand::Schema(args) => show(&measure_schema(&args, cleanup)?, schema_text, json),
         BenchCommand::Transactions(args) => {
             let measured = transactions::measure_transactions(&args, cleanup)?;
             show(&measured, transactions::transactions_text, json)

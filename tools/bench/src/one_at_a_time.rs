@@ -80,7 +80,7 @@ pub(crate) struct Comparison {
 /// The result of one run.
 #[derive(Debug)]
 pub(super) struct Load {
-    per_s: f64,
+    pub(super) per_s: f64,
     latency: Percentiles,
 }
 
