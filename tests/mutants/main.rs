@@ -21,6 +21,7 @@ use highwater_broker::mutant::Mutant as BrokerMutant;
 use highwater_coordination::controller::tier::mutant::Mutant as PointerMutant;
 use highwater_coordination::groups::mutant::Mutant as GroupMutant;
 use highwater_coordination::queues::mutant::Mutant as QueueMutant;
+use highwater_coordination::schemas::mutant::Mutant as SchemaMutant;
 use highwater_coordination::transactions::mutant::Mutant as TransactionMutant;
 use highwater_quorum::mutant::Mutant as QuorumMutant;
 use highwater_replica::mutant::Mutant as ReplicaMutant;
@@ -174,4 +175,11 @@ fn each_broken_rule_of_queues_is_noticed() {
         &QueueMutant::ALL,
         queues::tests_of,
     );
+}
+
+#[test]
+fn each_broken_rule_of_the_schema_registry_is_noticed() {
+    hunt("highwater_coordination", &SchemaMutant::ALL, |_| {
+        &["the_schema_registry_keeps_its_invariants"]
+    });
 }
