@@ -1,6 +1,7 @@
 //! Protobuf. A descriptor is printed and then parsed, so the libraries link only text that has passed our limits.
 
 mod compare;
+mod decode;
 mod print;
 mod record;
 #[cfg(test)]
@@ -22,8 +23,9 @@ type Result<T = ()> = std::result::Result<T, Invalid>;
 #[derive(Debug)]
 pub(crate) struct Protobuf {
     file: FileDescriptor,
-    /// What a message of a record costs at most: memory, and a visit to each field.
-    message_cost: usize,
+    /// Whether the text spells map entries out, as `message`.
+    has_entries: bool,
+    tables: std::sync::OnceLock<Box<record::Tables>>,
 }
 
 impl Protobuf {
@@ -46,8 +48,14 @@ pub(crate) fn parse(text: &str, known: &[Referenced<'_>]) -> Result<(String, Pro
         load(&mut pool, name, text)?;
     }
     let (text, file) = load(&mut pool, ROOT, text)?;
-    let message_cost = (pool.all_messages()).fold(256, |most, one| one.fields().len().max(most));
-    Ok((text, Protobuf { file, message_cost }))
+    let has_entries = text.contains("map_entry")
+        && String::from_iter(screen(&text)?.split_whitespace()).contains("optionmap_entry=true");
+    let parsed = Protobuf {
+        file,
+        has_entries,
+        tables: Default::default(),
+    };
+    Ok((text, parsed))
 }
 
 /// The imports of a `.proto` text that are not built in; none if it cannot be parsed.

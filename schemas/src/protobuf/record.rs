@@ -1,27 +1,135 @@
-//! Records as JSON.
+//! Which message a record is, the tables that decode it, and records from JSON.
 
-use super::{Protobuf, Result, ensure, print::items};
-use crate::{DEPTH_MAX, Message, OUTPUT_BYTES_MAX, invalid, parse_json};
-use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint, encode_varint};
-use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions, prost::Message as _};
-use std::io;
+use super::{Protobuf, Result, decode::decode, print::items};
+use crate::{Message, invalid, parse_json};
+use prost_reflect::prost::encoding::{WireType, decode_varint, encode_varint};
+use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
+use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, prost::Message as _};
+use std::collections::BTreeMap;
 
-const COST_MAX: usize = 64 << 20;
+#[derive(Debug, Default)]
+pub(super) struct Tables {
+    /// The place of each message in `messages`. Enums are numbered after them.
+    places: BTreeMap<String, usize>,
+    top: Vec<usize>,
+    pub(super) messages: Vec<Table>,
+    pub(super) symbols: BTreeMap<(usize, i32), Option<String>>,
+}
+
+#[derive(Debug)]
+pub(super) struct Table {
+    pub(super) form: Form,
+    /// By number, with extensions.
+    pub(super) fields: Vec<Field>,
+    inner: Vec<usize>,
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) enum Form {
+    Plain,
+    Entry,
+    Any,
+    Empty,
+    /// Shown as its one value.
+    Bare,
+    /// A string that the library formats.
+    Text(MessageDescriptor),
+}
+
+#[derive(Debug)]
+pub(super) struct Field {
+    pub(super) label: String,
+    pub(super) number: u32,
+    /// Shared by the members of a oneof.
+    pub(super) slot: u64,
+    pub(super) kind: Type,
+    pub(super) wire: WireType,
+    /// The place of its message or enum.
+    pub(super) target: usize,
+    pub(super) is_list: bool,
+    pub(super) is_always_shown: bool,
+}
+
+impl Field {
+    pub(super) fn is_number(&self) -> bool {
+        !matches!(self.wire, WireType::LengthDelimited | WireType::StartGroup)
+    }
+}
+
+impl Tables {
+    fn new(file: &prost_reflect::FileDescriptor) -> Box<Self> {
+        let (pool, mut all) = (file.parent_pool(), Box::<Self>::default());
+        let names = pool.all_messages().map(|one| one.full_name().to_owned());
+        all.places = names.zip(0..).collect();
+        for (one, place) in pool.all_enums().zip(all.places.len()..) {
+            all.places.insert(one.full_name().into(), place);
+            let is_named = one.full_name() != "google.protobuf.NullValue";
+            for value in one.values().filter_map(|any| one.get_value(any.number())) {
+                let name = is_named.then(|| value.name().into());
+                all.symbols.insert((place, value.number()), name);
+            }
+        }
+        all.top = Vec::from_iter(file.messages().map(|one| all.places[one.full_name()]));
+        all.messages = pool.all_messages().map(|one| all.table(&one)).collect();
+        all
+    }
+
+    fn table(&self, of: &MessageDescriptor) -> Table {
+        let field = |name: &str, raw: &super::Field, kind: Kind, is_always_shown| Field {
+            label: format!("\"{name}\":"),
+            number: raw.number() as u32,
+            slot: raw.oneof_index.map_or(raw.number(), |index| !index) as u64,
+            kind: raw.r#type(),
+            wire: match raw.r#type() {
+                Type::Group => WireType::StartGroup,
+                _ => kind.wire_type(),
+            },
+            target: *(self.places.get(raw.type_name().trim_matches('.'))).unwrap_or(&usize::MAX),
+            is_list: raw.label() == Label::Repeated,
+            is_always_shown,
+        };
+        let mut fields = Vec::from_iter(of.fields().map(|one| {
+            let raw = one.field_descriptor_proto();
+            field(one.name(), raw, one.kind(), !one.supports_presence())
+        }));
+        for one in of.extensions() {
+            let raw = one.field_descriptor_proto();
+            fields.push(field(one.json_name(), raw, one.kind(), false));
+        }
+        fields.sort_by_key(|one| one.number);
+        let standard = DescriptorPool::global().get_message_by_name(of.full_name());
+        let form = standard.map_or(Form::Plain, |one| match of.name() {
+            "Any" => Form::Any,
+            "Empty" => Form::Empty,
+            "Timestamp" | "Duration" | "FieldMask" => Form::Text(one),
+            name if name == "Struct" || name.ends_with("Value") && name != "EnumValue" => {
+                Form::Bare
+            }
+            _ => Form::Plain,
+        });
+        let is_entry = of.is_map_entry() && matches!(&fields[..], [_, value, ..] if !value.is_list);
+        Table {
+            form: if is_entry { Form::Entry } else { form },
+            fields,
+            inner: Vec::from_iter(of.child_messages().map(|one| self.places[one.full_name()])),
+        }
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Table> {
+        self.messages.get(*self.places.get(name)?)
+    }
+}
 
 impl Protobuf {
     pub(crate) fn decode(&self, mut data: &[u8], of: Message<'_>, out: &mut Vec<u8>) -> Result {
-        let kind = match of.is_indexed {
-            true => (self.indexed(&mut data)).ok_or_else(|| invalid("unknown message indexes"))?,
-            false => self.named(of.name)?,
+        let tables = self.tables.get_or_init(|| Tables::new(&self.file));
+        let table = match (of.name, tables.top.first()) {
+            _ if of.is_indexed => self.indexed(tables, &mut data),
+            (None, Some(first)) => tables.messages.get(*first),
+            _ => tables.get(self.named(of.name)?.full_name()),
         };
-        let mut cost = data.len() * 16;
-        self.weigh(data, 1, &mut cost);
-        ensure(cost <= COST_MAX, "it is too large, or has over 64 levels")?;
-        let message = DynamicMessage::decode(kind, data).map_err(invalid)?;
-        let style = SerializeOptions::new().use_proto_field_name(true);
-        let mut json = serde_json::Serializer::new(Bounded(out, OUTPUT_BYTES_MAX));
-        let shown = message.serialize_with_options(&mut json, &style.skip_default_fields(false));
-        shown.map_err(invalid)
+        let table = table.ok_or_else(|| invalid("unknown message indexes"))?;
+        decode(tables, table, data, out)
     }
 
     pub(crate) fn encode(&self, json: &str, of: Message<'_>, out: &mut Vec<u8>) -> Result {
@@ -32,7 +140,13 @@ impl Protobuf {
         if of.is_indexed {
             let path = Some(kind.path()).filter(|path| path[1..] != [0]);
             encode_varint(path.map_or(0, <[_]>::len) as u64, out);
-            (path.unwrap_or(&[]).chunks(2)).for_each(|at| encode_varint(2 * at[1] as u64, out));
+            let mut level = &self.file.file_descriptor_proto().message_type;
+            for at in path.unwrap_or(&[]).chunks(2).map(|step| step[1] as usize) {
+                let options = level[..at].iter().flat_map(|one| &one.options);
+                let unwritten = options.filter(|one| one.map_entry() && !self.has_entries);
+                encode_varint(2 * (at - unwritten.count()) as u64, out);
+                level = &level[at].nested_type;
+            }
         }
         message.encode(out).map_err(invalid)
     }
@@ -46,38 +160,17 @@ impl Protobuf {
         own.ok_or_else(|| invalid(format!("the file has no message {}", name.unwrap_or(""))))
     }
 
-    fn indexed(&self, data: &mut &[u8]) -> Option<MessageDescriptor> {
+    /// Java counts the messages that the text declares; Python also the entry of each `map<>`. The text decides if both fit.
+    fn indexed<'a>(&self, tables: &'a Tables, data: &mut &[u8]) -> Option<&'a Table> {
         let mut next = || Some(decode_varint(data).ok().filter(|n| n % 2 == 0)? as usize / 2);
-        let count = next()?;
+        let (count, table) = (next()?, |place: &usize| &tables.messages[*place]);
         let first = if count == 0 { 0 } else { next()? };
-        (1..count).try_fold(self.file.messages().nth(first)?, |outer, _| {
-            // Python counts the entry of a `map<>`, and Java does not.
-            let (index, is_plain) = (next()?, |one: &MessageDescriptor| !one.is_map_entry());
-            let counted = outer.child_messages().nth(index).filter(is_plain);
-            counted.or_else(|| outer.child_messages().filter(is_plain).nth(index))
+        (1..count).try_fold(table(tables.top.get(first)?), |outer, _| {
+            let (index, is_plain) = (next()?, |one: &&Table| one.form != Form::Entry);
+            let with = outer.inner.get(index).map(table).filter(is_plain);
+            let without = outer.inner.iter().map(table).filter(is_plain).nth(index);
+            with.filter(|_| self.has_entries).or(without).or(with)
         })
-    }
-
-    /// Adds up the library's work and memory. All that reads as a message counts as one, so an `Any` hides nothing.
-    fn weigh(&self, mut data: &[u8], depth: usize, cost: &mut usize) -> Option<()> {
-        let (mut groups, each) = (0usize, self.message_cost);
-        while !data.is_empty() && *cost <= COST_MAX && groups <= 100 {
-            match decode_key(&mut data).ok()?.1 {
-                WireType::Varint => _ = decode_varint(&mut data).ok()?,
-                WireType::ThirtyTwoBit => data = data.get(4..)?,
-                WireType::SixtyFourBit => data = data.get(8..)?,
-                // Text may read as deep groups, so these are left to the library, which stops at 100.
-                WireType::StartGroup => (groups, *cost) = (groups + 1, *cost + each),
-                WireType::EndGroup => groups = groups.checked_sub(1)?,
-                WireType::LengthDelimited => {
-                    let (length, level) = (decode_varint(&mut data).ok()?, depth + groups);
-                    let inner = data.split_off(..length as usize)?;
-                    *cost += inner.len() + if level > DEPTH_MAX { COST_MAX } else { each };
-                    self.weigh(inner, level + 1, cost);
-                }
-            }
-        }
-        None
     }
 }
 
@@ -89,19 +182,4 @@ fn missing(message: &DynamicMessage) -> Option<String> {
     let listed = message.fields().flat_map(|(_, value)| items(value));
     let mut inner = listed.chain(mapped.flatten().map(|(_, value)| value));
     (own.map(|one| one.full_name().into())).or(inner.find_map(|one| missing(one.as_message()?)))
-}
-
-/// The output, and the bytes that it may still take.
-struct Bounded<'a>(&'a mut Vec<u8>, usize);
-
-impl io::Write for Bounded<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let room = self.1.checked_sub(bytes.len());
-        self.1 = room.ok_or_else(|| io::Error::other("as JSON it exceeds 16 MiB"))?;
-        self.0.write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }

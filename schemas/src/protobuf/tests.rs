@@ -2,8 +2,10 @@ use super::imports;
 use crate::{Invalid, Message, Referenced, Schema, SchemaType};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use highwater_protocol::random::Random;
+use prost_reflect::prost::encoding::{WireType, encode_key};
 use prost_reflect::prost::{Message as _, encoding::encode_varint};
 use prost_reflect::prost_types::FileDescriptorProto;
+use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, SerializeOptions};
 use serde_json::{Value, json};
 
 const BARE: Message<'_> = Message {
@@ -351,7 +353,7 @@ fn indexes_and_names_choose_the_message() {
         ("p.Other", &[2, 2], json!({ "kind": "NONE" })),
         (
             "Event.Part",
-            &[4, 0, 2, 10, 1, 255],
+            &[4, 0, 0, 10, 1, 255],
             json!({ "raw": "/w==" }),
         ),
     ] {
@@ -359,7 +361,7 @@ fn indexes_and_names_choose_the_message() {
         assert_eq!(decode(&file, record, INDEXED).unwrap(), json);
     }
     assert_eq!(
-        decode(&file, &[4, 0, 0], INDEXED).unwrap(),
+        decode(&file, &[4, 0, 2], INDEXED).unwrap(),
         json!({ "raw": "" })
     );
     for record in [&[][..], &[1], &[2, 4], &[254, 127, 0]] {
@@ -392,9 +394,9 @@ fn records_are_bounded() {
     let deep = (1..64).fold(json!({}), |inner, _| json!({ "next": inner }));
     assert_eq!(encode(&file, &deep, BARE).unwrap(), nested(64));
     for record in [
-        nested(66),
+        nested(65),
         any(500),
-        field(8, &[]).repeat(300_000),
+        field(8, &[]).repeat(1_800_000),
         field(4, &vec![0; 4 << 20]),
     ] {
         assert_refused(
@@ -444,4 +446,153 @@ fn a_mutated_schema_is_refused_or_stored_as_itself() {
         }
     }
     assert!((1..100).contains(&taken));
+}
+
+#[test]
+fn indexes_count_the_messages_that_the_stored_text_declares() {
+    let written = schema(
+        "syntax = 'proto3'; message T { map<bool, bool> map_entry = 1;
+        message A { bool a = 1; } message B { bool b = 1; } }",
+    );
+    let from_python = schema(schema(&written.serialized()).text());
+    for (file, keys, index_of_b) in [
+        (written, ["a", "b", "b"], 2),
+        (from_python, ["a", "a", "b"], 4),
+    ] {
+        for (index, key) in [0, 2, 4].into_iter().zip(keys) {
+            assert_eq!(
+                decode(&file, &[4, 0, index], INDEXED),
+                Ok(json!({ key: false }))
+            );
+        }
+        let b = Message {
+            name: Some("T.B"),
+            ..INDEXED
+        };
+        assert_eq!(encode(&file, &json!({}), b).unwrap(), [4, 0, index_of_b]);
+    }
+}
+
+#[test]
+fn an_unknown_any_is_bytes_and_no_field_overruns_its_message() {
+    let file = schema(EVENT);
+    let any = field(2, &[field(1, b"x/Nope"), field(2, &[255])].concat());
+    assert_eq!(
+        decode(&file, &any, BARE).unwrap()["any"],
+        json!({ "@type": "x/Nope", "value": "/w==" })
+    );
+    let overrun = [field(1, &[10, 100]), field(8, &[]).repeat(50)].concat();
+    assert_refused(decode(&file, &overrun, BARE), "underflow");
+    assert_refused(
+        decode(&file, &[24, 0], BARE),
+        "\"user_name\": wrong wire type",
+    );
+}
+
+/// Fields in any order and number, packed or not, and an unknown one.
+fn random_wire(random: &mut Random, of: &MessageDescriptor, depth: usize) -> Vec<u8> {
+    if of.name() == "Any" {
+        let name = *random.one_of(&[
+            "Top",
+            "Nil",
+            "google.protobuf.Value",
+            "google.protobuf.Empty",
+        ]);
+        let inner = random_wire(
+            random,
+            &of.parent_pool().get_message_by_name(name).unwrap(),
+            depth + 1,
+        );
+        return [field(2, &inner), field(1, format!("x/{name}").as_bytes())].concat();
+    }
+    let mut all = Vec::from_iter(
+        of.fields()
+            .map(|one| (one.number(), one.kind(), one.is_group(), one.is_list())),
+    );
+    all.extend(
+        of.extensions()
+            .map(|one| (one.number(), one.kind(), false, false)),
+    );
+    all.push((99_999, Kind::Bytes, false, false));
+    let (mut out, few) = (Vec::new(), [(); 4].map(|()| random.one_of(&all)));
+    for _ in 0..random.below(12usize.saturating_sub(3 * depth).max(1)) {
+        let (number, kind, is_group, is_list) = *random.one_of(&few);
+        let (mut wire, mut value, any) = (kind.wire_type(), Vec::new(), random.bits());
+        // The library refuses, or shows as null, the extremes of well-known types.
+        let choices = if of.package_name().is_empty() { 7 } else { 2 };
+        let bits = [0, 1, 1 << 32, u64::MAX, 0x7ff << 52, 0xff80_0000, any][random.below(choices)];
+        match (kind, wire) {
+            (Kind::Message(inner), _) => value = random_wire(random, inner, depth + 1),
+            (Kind::Enum(one), _) if one.name() == "NullValue" => value.push(0),
+            (_, WireType::Varint) => encode_varint(bits, &mut value),
+            (_, WireType::ThirtyTwoBit) => value.extend((bits as u32).to_le_bytes()),
+            (_, WireType::SixtyFourBit) => value.extend(bits.to_le_bytes()),
+            _ => value.extend(random.one_of(&["", "a_b", "é\n\","]).bytes()),
+        }
+        if *is_group {
+            wire = WireType::StartGroup;
+            encode_key(*number, WireType::EndGroup, &mut value);
+        } else if *is_list && random.one_in(2) && wire != WireType::LengthDelimited {
+            (wire, value) = (WireType::LengthDelimited, value.repeat(random.below(3)));
+        }
+        encode_key(*number, wire, &mut out);
+        if wire == WireType::LengthDelimited {
+            encode_varint(value.len() as u64, &mut out);
+        }
+        out.extend(value);
+    }
+    out
+}
+
+#[test]
+fn records_decode_as_the_library_decodes_them() {
+    let own = "int32 int64 uint32 uint64 sint32 sint64 fixed32 fixed64 sfixed32 sfixed64 bool string float double bytes E Top";
+    let known = "Timestamp Duration FieldMask Struct Value Empty Int64Value BytesValue FloatValue";
+    let known = known
+        .split(' ')
+        .map(|name| format!("google.protobuf.{name}"));
+    let kinds = Vec::from_iter(own.split(' ').map(String::from).chain(known));
+    let files = "any timestamp duration field_mask struct empty wrappers".split(' ');
+    let imports =
+        String::from_iter(files.map(|name| format!("import 'google/protobuf/{name}.proto';")));
+    let groups = "repeated group G = 5 { optional group H = 500 { repeated Top t = 1; } }
+        extensions 6 to 7; extend Top { optional E e = 6; repeated int32 r = 7; }";
+    let style = SerializeOptions::new()
+        .use_proto_field_name(true)
+        .skip_default_fields(false);
+    for (version, label, more) in [(2, "optional", groups), (3, "", "optional int32 p = 5;")] {
+        let fields = many(kinds.len(), |n| {
+            let (kind, key) = (&kinds[n - 1], &kinds[n % 12]);
+            format!(
+                "{label} {kind} s{n} = {n}0; repeated {kind} r{n} = {n}1; map<{key}, {kind}> m{n} = {n}2;"
+            )
+        });
+        let text = format!(
+            "syntax = 'proto{version}'; {imports} message Top {{ {fields} }} message Nil {{}} enum E {{ Z = 0; N = -1; }}
+            message Few {{ oneof o {{ Few a = 1; string b = 3; E c = 4; }} {label} google.protobuf.Any any = 2; {} }}",
+            more.replace("Top", "Few")
+        );
+        let (file, mut random) = (super::parse(&text, &[]).unwrap().1, Random::new(version));
+        for name in ["Top", "Few"].repeat(250) {
+            let kind = file.file.parent_pool().get_message_by_name(name).unwrap();
+            let (record, mut ours, mut theirs) =
+                (random_wire(&mut random, &kind, 0), vec![], vec![]);
+            let message = DynamicMessage::decode(kind, &*record).unwrap();
+            message
+                .serialize_with_options(&mut serde_json::Serializer::new(&mut theirs), &style)
+                .unwrap();
+            let of = Message {
+                name: Some(name),
+                ..BARE
+            };
+            file.decode(&record, of, &mut ours).unwrap();
+            // The library's maps have no order. The length reveals a key that is printed twice.
+            let read = |json: &[u8]| (serde_json::from_slice::<Value>(json).unwrap(), json.len());
+            assert_eq!(read(&ours), read(&theirs), "{record:?}");
+            if !record.is_empty() {
+                let (mutant, mut out) = (mutate(&mut random, record), vec![]);
+                assert!(file.decode(&mutant, of, &mut out).is_err() || read(&out).0.is_object());
+            }
+        }
+    }
 }

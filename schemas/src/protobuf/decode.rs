@@ -1,0 +1,249 @@
+//! From a record straight to the text of JSON. A field may occur anywhere and often, so each message is first split and sorted.
+
+use super::record::{Field, Form, Table, Tables};
+use super::{Result, ensure};
+use crate::{DEPTH_MAX, OUTPUT_BYTES_MAX, invalid};
+use base64::{display::Base64Display, prelude::BASE64_STANDARD};
+use bytes::Buf;
+use prost_reflect::prost::encoding::{self as wire, WireType, decode_varint};
+use prost_reflect::{DynamicMessage, prost_types::field_descriptor_proto::Type};
+
+/// Bounds time and memory. A byte read, a byte of the stack and a field visited each cost 1.
+const COST_MAX: usize = 64 << 20;
+const LARGE: &str = "it is too large, or has over 64 levels";
+
+/// An occurrence of a field: slot, content, number. Or a key of a map: bits, text, place of its entry.
+type Item<'a> = (u64, &'a [u8], usize);
+/// Places in the stack.
+type Run = std::ops::Range<usize>;
+
+struct Decoder<'a> {
+    tables: &'a Tables,
+    stack: Vec<Item<'a>>,
+    out: &'a mut Vec<u8>,
+    end: usize,
+    cost: usize,
+}
+
+pub(super) fn decode(tables: &Tables, table: &Table, data: &[u8], out: &mut Vec<u8>) -> Result {
+    // The first cost keeps a record under 4 MiB, and so bounds what a single value prints.
+    let (end, cost) = (out.len() + OUTPUT_BYTES_MAX, data.len() * 16);
+    let mut decoder = Decoder {
+        tables,
+        stack: Vec::with_capacity(32),
+        out,
+        end,
+        cost,
+    };
+    decoder.stack.push((0, data, 0));
+    decoder.message(table, 0..1, 1).map(|()| _ = out.pop())
+}
+
+/// These methods end each value with a comma, which a closing bracket replaces.
+impl<'a> Decoder<'a> {
+    /// Pushes the known fields of all `parts` of a message, by slot and then as they were written.
+    fn split(&mut self, table: &Table, parts: Run) -> Result<Run> {
+        let start = self.stack.len();
+        for part in parts {
+            let mut data = self.stack[part].1;
+            self.cost += data.len();
+            while !data.is_empty() && self.cost <= COST_MAX {
+                let ((number, kind), all) = (wire::decode_key(&mut data).map_err(invalid)?, data);
+                wire::skip_field(kind, number, &mut data, Default::default()).map_err(invalid)?;
+                if let Ok(at) = table.fields.binary_search_by_key(&number, |one| one.number) {
+                    let (field, mut own) = (&table.fields[at], &all[..all.len() - data.len()]);
+                    let is_sized = kind == WireType::LengthDelimited;
+                    if kind != field.wire && !(is_sized && field.is_list && field.is_number()) {
+                        return Err(invalid(format!("{} wrong wire type", field.label)));
+                    } else if is_sized {
+                        decode_varint(&mut own).map_err(invalid)?;
+                    } else if kind == WireType::StartGroup {
+                        own = &own[..own.len() - wire::key_len(number)];
+                    }
+                    self.stack.push((field.slot, own, number as usize));
+                    self.cost += size_of::<Item<'_>>();
+                }
+            }
+        }
+        self.cost += table.fields.len();
+        ensure(self.cost <= COST_MAX, LARGE)?;
+        self.stack[start..].sort_unstable_by_key(|one| (one.0, one.1.as_ptr()));
+        Ok(start..self.stack.len())
+    }
+
+    /// The occurrences of a field that no other member of its oneof follows.
+    fn find(&self, field: &Field, all: &Run) -> Run {
+        let end = all.start + self.stack[all.clone()].partition_point(|one| one.0 <= field.slot);
+        let is_own = |at: &usize| self.stack[*at].2 == field.number as usize;
+        end - (all.start..end).rev().take_while(is_own).count()..end
+    }
+
+    fn last(&self, run: Run) -> &'a [u8] {
+        self.stack[run].last().map_or(&[], |one| one.1)
+    }
+
+    fn message(&mut self, table: &Table, parts: Run, depth: usize) -> Result {
+        ensure(depth <= DEPTH_MAX, LARGE)?;
+        let all = self.split(table, parts.clone())?;
+        match (&table.form, &table.fields[..]) {
+            (Form::Text(kind), _) => {
+                let data = Vec::from_iter(self.stack[parts].iter().flat_map(|one| one.1).copied());
+                ensure(data.len() <= 64 << 10, LARGE)?;
+                self.print(DynamicMessage::decode(kind.clone(), &*data).map_err(invalid)?)?;
+            }
+            (Form::Bare, fields) => {
+                let mut runs = fields.iter().map(|one| (one, self.find(one, &all)));
+                match runs.find(|(one, run)| one.is_always_shown || !run.is_empty()) {
+                    Some((field, run)) => self.field(field, run, depth)?,
+                    None => self.print(())?,
+                }
+            }
+            (Form::Any, [url, value]) => self.any(url, value, &all, depth)?,
+            (_, fields) => {
+                self.out.push(b'{');
+                for field in fields {
+                    let run = self.find(field, &all);
+                    if field.is_always_shown || !run.is_empty() {
+                        self.out.extend_from_slice(field.label.as_bytes());
+                        self.field(field, run, depth)?;
+                    }
+                }
+                self.close(b'}')?;
+            }
+        }
+        self.stack.truncate(all.start);
+        Ok(())
+    }
+
+    /// The value of an unknown type is shown as bytes.
+    fn any(&mut self, url: &Field, value: &Field, all: &Run, depth: usize) -> Result {
+        let url = str::from_utf8(self.last(self.find(url, all))).map_err(invalid)?;
+        let (tables, run) = (self.tables, self.find(value, all));
+        let last = run.start.max(run.end - 1)..run.end;
+        self.out.extend_from_slice(b"{\"@type\":");
+        self.print(url)?;
+        let table = url.rsplit_once('/').and_then(|(_, name)| tables.get(name));
+        if let Some(table) = table.filter(|one| one.form == Form::Plain) {
+            // The fields join the open object.
+            let brace = self.out.len();
+            self.message(table, last, depth + 1)?;
+            self.out.remove(brace);
+            self.out.truncate(self.out.len() - 2);
+        } else {
+            self.out.extend_from_slice(b"\"value\":");
+            match table {
+                Some(table) => self.message(table, last, depth + 1)?,
+                None => self.field(value, last, depth)?,
+            }
+        }
+        self.close(b'}')
+    }
+
+    fn field(&mut self, field: &Field, run: Run, depth: usize) -> Result {
+        let table = self.tables.messages.get(field.target);
+        match (table, field.is_list) {
+            (None, false) => return self.scalar(field, &mut self.last(run)),
+            (Some(table), false) => return self.message(table, run, depth + 1),
+            (Some(table), _) if table.form == Form::Entry => return self.map(table, run, depth),
+            _ => self.out.push(b'['),
+        }
+        for at in run {
+            let mut data = self.stack[at].1;
+            match table {
+                Some(table) => self.message(table, at..at + 1, depth + 1)?,
+                None if !field.is_number() => self.scalar(field, &mut data)?,
+                None => {
+                    while !data.is_empty() {
+                        self.scalar(field, &mut data)?;
+                    }
+                }
+            }
+        }
+        self.close(b']')
+    }
+
+    /// Of entries with equal keys the last one counts.
+    fn map(&mut self, entry: &Table, run: Run, depth: usize) -> Result {
+        let (key, value, start) = (&entry.fields[0], &entry.fields[1], self.stack.len());
+        for at in run {
+            let all = self.split(entry, at..at + 1)?;
+            let mut data = self.last(self.find(key, &all));
+            self.stack.truncate(all.start);
+            self.stack.push((bits(key, &mut data)?, data, at));
+        }
+        self.stack[start..].sort_unstable();
+        self.out.push(b'{');
+        for at in start..self.stack.len() {
+            let ((bits, text, place), quote) = (self.stack[at], self.out.len());
+            if (self.stack.get(at + 1)).is_none_or(|next| (next.0, next.1) != (bits, text)) {
+                let all = self.split(entry, place..place + 1)?;
+                self.scalar(key, &mut self.last(self.find(key, &all)))?;
+                if self.out[quote] != b'"' {
+                    self.out.insert(quote, b'"');
+                    self.close(b'"')?;
+                }
+                self.out.pop();
+                self.out.push(b':');
+                self.field(value, self.find(value, &all), depth)?;
+                self.stack.truncate(all.start);
+            }
+        }
+        self.close(b'}')
+    }
+
+    fn scalar(&mut self, field: &Field, data: &mut &[u8]) -> Result {
+        let bits = bits(field, data)?;
+        let zigzag = (bits >> 1) as i64 ^ -((bits & 1) as i64);
+        let symbol = || self.tables.symbols.get(&(field.target, bits as i32));
+        match field.kind {
+            Type::String => self.print(str::from_utf8(data).map_err(invalid)?),
+            Type::Bytes => self.quote(Base64Display::new(data, &BASE64_STANDARD)),
+            Type::Bool => self.print(bits == 1),
+            Type::Float => self.real(f32::from_bits(bits as u32)),
+            Type::Double => self.real(f64::from_bits(bits)),
+            Type::Int64 | Type::Sfixed64 => self.quote(bits as i64),
+            Type::Uint64 | Type::Fixed64 => self.quote(bits),
+            Type::Sint64 => self.quote(zigzag),
+            Type::Sint32 => self.print(zigzag),
+            Type::Uint32 | Type::Fixed32 => self.print(bits),
+            Type::Enum if let Some(symbol) = symbol() => self.print(symbol),
+            _ => self.print(bits as i32),
+        }
+    }
+
+    fn real(&mut self, number: impl serde::Serialize + Into<f64> + Copy) -> Result {
+        match number.into() {
+            wide if wide.is_finite() => self.print(number),
+            wide if wide.is_nan() => self.print("NaN"),
+            wide => self.print(if wide > 0.0 { "Infinity" } else { "-Infinity" }),
+        }
+    }
+
+    fn quote(&mut self, value: impl std::fmt::Display) -> Result {
+        self.print(format_args!("{value}"))
+    }
+
+    fn print(&mut self, value: impl serde::Serialize) -> Result {
+        serde_json::to_writer(&mut *self.out, &value).map_err(invalid)?;
+        self.out.push(b',');
+        ensure(self.out.len() <= self.end, "as JSON it exceeds 16 MiB")
+    }
+
+    fn close(&mut self, bracket: u8) -> Result {
+        self.out.pop_if(|last| *last == b',');
+        self.out.extend_from_slice(&[bracket, b',']);
+        ensure(self.out.len() <= self.end, "as JSON it exceeds 16 MiB")
+    }
+}
+
+/// Takes a number, cut to the width of its type; 0 if there is none.
+fn bits(field: &Field, data: &mut &[u8]) -> Result<u64> {
+    Ok(match (field.wire, field.kind) {
+        _ if data.is_empty() || !field.is_number() => 0,
+        (WireType::ThirtyTwoBit, _) => data.try_get_u32_le().map_err(invalid)?.into(),
+        (WireType::SixtyFourBit, _) => data.try_get_u64_le().map_err(invalid)?,
+        (_, Type::Int64 | Type::Uint64 | Type::Sint64) => decode_varint(data).map_err(invalid)?,
+        (_, Type::Bool) => decode_varint(data).map_err(invalid)?.min(1),
+        _ => decode_varint(data).map_err(invalid)? & 0xffff_ffff,
+    })
+}
