@@ -92,6 +92,7 @@ impl Jobs {
     }
 
     /// The next job; `None` after [`Self::close`]. While the application holds `prefetch` jobs, this waits for a verdict.
+    /// It also does before and after a record that is suspected of crashing workers, which runs alone.
     ///
     /// # Errors
     /// [`QueueError`], for example if the queue was deleted. Temporary failures are only reported when they last longer than

@@ -28,6 +28,15 @@ wire_struct! {
     }
 }
 
+impl QueueValue {
+    /// Its entry for a topic.
+    #[must_use]
+    pub fn topic(&self, name: &TopicName) -> Option<&QueueTopic> {
+        let index = self.topics.binary_search_by(|one| one.name.cmp(name));
+        self.topics.get(index.ok()?)
+    }
+}
+
 wire_struct! {
     /// A topic, as it was when the queue got it. In partitions that came later, the queue starts at 0.
     pub struct QueueTopic {

@@ -139,6 +139,20 @@ pub fn check_key(key: &str) -> Result<(), QueueSettingError> {
     )))
 }
 
+/// The dead-letter topic of a new queue that names none.
+///
+/// # Errors
+/// [`QueueSettingError`] if no topic can have that name.
+pub fn default_dead_letters(queue: &str) -> Result<String, QueueSettingError> {
+    let name = format!("{queue}.dead");
+    match TopicName::new(&name) {
+        Ok(_) => Ok(name),
+        Err(error) => Err(QueueSettingError(format!(
+            "the dead-letter topic cannot be named after the queue ({error}): set dead.letters to a topic, or to none"
+        ))),
+    }
+}
+
 impl QueueDefinition {
     /// A queue with default settings.
     #[must_use]

@@ -36,6 +36,9 @@ pub use tier::{TierRead, TierReads};
 use look::Found;
 use session::Session;
 
+/// A bit of [`Fetches::reader`]: the reader jumps back and forth, as a queue does.
+pub const JUMPS: u64 = 1 << 63;
+
 /// The parts of a broker that answer fetches.
 #[derive(Debug, Clone, Copy)]
 pub struct Fetches<'a> {

@@ -20,7 +20,7 @@ use highwater_coordination::moment::Moment;
 use highwater_coordination::queues::{Time, check_settlements};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
-use highwater_protocol::ids::TopicName;
+use highwater_protocol::ids::{TopicId, TopicName};
 use highwater_protocol::messages::{
     LoadQueueRequest, LoadQueueResponse, QueueDefinition, SettlePartition, StoreQueueRequest,
     StoreQueueResponse, Verdict,
@@ -47,8 +47,11 @@ pub use served::{Served, Settled, Settling};
 /// Most partitions that are served, counted once for each of their queues.
 const SERVED_MAX: usize = 100_000;
 
-/// A request to the coordinator takes no further partition once it has so many partitions, pages and holders.
+/// A request to the coordinator takes no further partition once it has so many partitions, holders, pages and KiB.
 const STORED_AT_ONCE: usize = 1000;
+
+/// More than such a request has, with the largest state of a partition as its last.
+pub const STORE_BYTES_MAX: u32 = 8 << 20;
 
 /// Most loads and appends of dead letters that a queue has in flight.
 const ERRANDS_MAX: usize = 32;
@@ -82,6 +85,8 @@ pub struct LedQueues {
     queues: Mutex<BTreeMap<Arc<str>, Arc<LedQueue>>>,
     /// Every queue and served partition holds a clone, so the number of references counts them.
     served: Arc<()>,
+    /// The same for each worker that a partition knows.
+    workers: Arc<()>,
 }
 
 impl LedQueues {
@@ -98,12 +103,21 @@ impl LedQueues {
             name: Arc::from(name),
             marks: Arc::default(),
             served: count(&self.served)?,
+            workers: Arc::clone(&self.workers),
             polls: AtomicUsize::new(0),
             partitions: Mutex::default(),
             errands: Mutex::default(),
         });
         queues.insert(Arc::clone(&queue.name), Arc::clone(&queue));
         Ok((queue, true))
+    }
+
+    /// The topics in which a queue knows this worker.
+    pub fn topics_of(&self, name: &str, member_id: &str) -> BTreeSet<TopicId> {
+        let queue = self.queues.lock().get(name).cloned();
+        let all = queue.iter().flat_map(|queue| queue.all());
+        let known = all.filter(|served| served.state.lock().holder(member_id).is_some());
+        known.map(|served| served.key().0).collect()
     }
 
     /// Forgets a queue if it serves no partition, and only the caller holds it.
@@ -131,6 +145,7 @@ pub struct LedQueue {
     name: Arc<str>,
     marks: Arc<DirtyKeys>,
     served: Arc<()>,
+    workers: Arc<()>,
     /// Counts the polls, which begin at different partitions.
     polls: AtomicUsize,
     partitions: Mutex<BTreeMap<Key, Arc<Served>>>,
@@ -155,22 +170,17 @@ struct Errands {
 
 impl Errands {
     fn settings(&mut self, definition: &QueueDefinition) -> Result<Arc<QueueSettings>, Refusal> {
-        if let Some((_, settings)) = self
-            .parsed
-            .as_ref()
-            .filter(|(known, _)| known == definition)
+        if let Some((known, settings)) = &self.parsed
+            && known == definition
         {
             return Ok(Arc::clone(settings));
         }
         let settings = definition
             .parse()
             .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
-        Ok(Arc::clone(
-            &self
-                .parsed
-                .insert((definition.clone(), Arc::new(settings)))
-                .1,
-        ))
+        let settings = Arc::new(settings);
+        self.parsed = Some((definition.clone(), Arc::clone(&settings)));
+        Ok(settings)
     }
 }
 
@@ -295,7 +305,8 @@ impl LedQueue {
             if let Some(served) = get(&key)
                 && let Some(write) = served.write(time)
             {
-                size += 1 + write.pages.len() + write.report.holders.len();
+                let pages = write.pages.iter().map(|page| 1 + page.runs.len() / 1024);
+                size += 1 + pages.sum::<usize>() + write.report.holders.len();
                 partitions.push(write);
                 errands.storing.push(served);
             }

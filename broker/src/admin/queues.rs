@@ -11,7 +11,7 @@ use highwater_protocol::ids::{Offset, Timestamp, TopicName};
 use highwater_protocol::messages::ResourceKind::{Group, Topic};
 use highwater_protocol::messages::{self as m, AclOperation, AlterQueueRequest, QueueAction};
 use highwater_protocol::metadata_version::QUEUES;
-use highwater_protocol::queue_settings::QueueStart;
+use highwater_protocol::queue_settings::{QueueStart, default_dead_letters};
 use highwater_protocol::views::ResetOffset;
 use highwater_replica::key::Key;
 use highwater_replica::refusal::Refusal;
@@ -149,7 +149,9 @@ pub(super) async fn create(app: AppState, visit: Extension<Visit>, new: Posted<N
     visit.check(AclOperation::Read, (Group, &new.name))?;
     check_topics(&visit, &new.topics)?;
     let dead = new.settings.entry("dead.letters".to_owned()).or_default();
-    dead.get_or_insert_with(|| format!("{}.dead", new.name));
+    if dead.is_none() {
+        *dead = Some(default_dead_letters(&new.name).map_err(invalid)?);
+    }
     let mut request = request(&new.name, QueueAction::Create, new.settings);
     let topics = new
         .topics

@@ -4,6 +4,7 @@ use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::legacy_cluster::is_legacy_client;
 use highwater_protocol::messages::{ApiRange, HELLO_MAGIC, HelloRequest, HelloResponse};
+use highwater_replica::queues::STORE_BYTES_MAX;
 
 use super::{Answer, Call, Client, Handle, Peer, Reply};
 use crate::api::login;
@@ -16,6 +17,14 @@ const NAME_BYTES_MAX: usize = 256;
 impl Handle for HelloRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         greet(call.shared, call.peer, &self, call.reply)
+    }
+}
+
+impl Peer {
+    /// The size limit of its requests. Brokers cannot split the write of a queue's partition.
+    pub(crate) fn frame_bytes_max(&self, shared: &Shared) -> u32 {
+        let least = self.node_id().map_or(0, |_| STORE_BYTES_MAX);
+        shared.config.network.frame_bytes_max.max(least)
     }
 }
 
@@ -85,7 +94,7 @@ fn greet(
         node_id: shared.node_id,
         broker_version: env!("CARGO_PKG_VERSION").to_owned(),
         apis: ApiKey::ALL.iter().map(|api| api_range(*api)).collect(),
-        frame_bytes_max: network.frame_bytes_max,
+        frame_bytes_max: peer.frame_bytes_max(shared),
         in_flight_bytes_max: u32::try_from(network.connection_in_flight_bytes_max)
             .unwrap_or(u32::MAX),
         in_flight_requests_max: network.connection_in_flight_requests_max,

@@ -21,6 +21,7 @@ use crate::shared::coordinators::Coordinators;
 mod errands;
 mod work;
 
+pub(crate) use errands::ask_broker;
 pub(crate) use work::UsedQueues;
 
 /// The reply of the expected kind, or the refusal.

@@ -510,8 +510,7 @@ impl Connection<'_> {
             self.inbox.accept(login::FRAME_BYTES_MAX);
         } else if self.peer.client.is_some() || self.peer.kafka_listener.is_some() {
             self.is_admitted = true;
-            let frame_bytes_max = self.shared.config.network.frame_bytes_max;
-            self.inbox.accept(frame_bytes_max);
+            self.inbox.accept(self.peer.frame_bytes_max(self.shared));
             self.limit_memory();
         }
     }

@@ -9,7 +9,7 @@ use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::messages::{
     self as m, AlterQueueRequest, OffsetSpec, QueueAction, QueueDefinition,
 };
-use highwater_protocol::queue_settings::{QueueSettings, QueueStart};
+use highwater_protocol::queue_settings::{QueueSettings, QueueStart, default_dead_letters};
 use highwater_protocol::views::{QueuePartitionView, QueueView};
 use tokio::time::{Instant, sleep};
 
@@ -106,7 +106,9 @@ impl Admin {
                 queue.request.add_topics.push(topic_name(topic)?);
             }
             if !names_dead_letters(&queue.request) {
-                queue = queue.config("dead.letters", format!("{name}.dead"));
+                let dead = default_dead_letters(&name)
+                    .map_err(|error| refused(&name, ErrorCode::InvalidConfig, &error))?;
+                queue = queue.config("dead.letters", dead);
             }
             self.add_queue_topics(queue.request).await
         };

@@ -2,22 +2,29 @@
 //!
 //! A queue stores one position for each partition of its dead-letter topic. So letters are handled strictly in order, the
 //! position follows every step, and a letter that cannot be handled stops its partition.
+//!
+//! A redrive is a member of the queue without topics. It begins only if it sees no other one after it has joined.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
-use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
+use highwater_protocol::ids::{
+    GroupEpoch, IncarnationId, LeaderEpoch, Offset, PartitionId, TopicId,
+};
 use highwater_protocol::messages::{self as m, Isolation, OffsetSpec, QueueAction};
 use highwater_protocol::queue_settings::header;
 use highwater_protocol::record::Record;
+use tokio::time::sleep;
 
 use super::offsets::topic_name;
 use super::queues::{Call, Topics, refused, settings_of};
 use super::{Admin, check, only};
+use crate::coordinators::Coordinated;
 use crate::error::{AdminError, ReadError};
 use crate::producer::{Producer, ProducerBuilder, ProducerRecord};
 use crate::range::Place;
@@ -29,6 +36,9 @@ const BYTES_MAX: usize = 8 << 20;
 
 /// Reading on to an original is quicker than a new reader up to so many offsets.
 const GAP_MAX: u64 = 2000;
+
+/// Begins the member id of a redrive.
+const MEMBER: &str = "redrive-";
 
 /// What a redrive does with letters whose originals have expired, or were deleted or compacted away. By default it stops.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -70,24 +80,29 @@ pub struct Redriven {
 
 impl Admin {
     /// Makes a queue deliver the originals of its dead letters again, from where the last redrive ended. Other readers of
-    /// its topics are not affected. Two redrives at the same time may both deliver a record.
+    /// its topics are not affected.
     ///
     /// # Errors
-    /// [`AdminError`] if nothing was begun. Later errors are in [`Redriven::stopped`].
+    /// [`AdminError`] if nothing was begun, with `Busy` while another redrive runs. Later errors are in [`Redriven::stopped`].
     ///
     /// # Cancel safety
-    /// If the future is dropped, the next redrive repeats up to 500 letters.
+    /// If the future is dropped, the next redrive can begin after the queue's `session.timeout`, and repeats up to 500 letters.
     pub fn redrive_queue<'a>(&'a self, name: &'a str, options: Redrive) -> Call<'a, Redriven> {
         Box::pin(async move {
             let queue = self.stored_queue(name).await?;
-            let Some(dead) = settings_of(name, &queue.definition)?.dead_letters else {
-                return Err(refused(
+            let settings = settings_of(name, &queue.definition)?;
+            // Joining would make a share group of a name that has only settings.
+            let exists = queue.definition.kind != m::QueueKind::Reserved;
+            let none = || {
+                refused(
                     name,
                     ErrorCode::InvalidConfig,
                     "it has no dead-letter topic",
-                ));
+                )
             };
-            let mut run = Run {
+            let dead = settings.dead_letters.filter(|_| exists).ok_or_else(none)?;
+            let member = &format!("{MEMBER}{}", IncarnationId::random());
+            let run = Run {
                 admin: self,
                 queue: name,
                 dead: dead.as_str(),
@@ -97,28 +112,41 @@ impl Admin {
                 seen: BTreeSet::new(),
                 done: Redriven::default(),
             };
-            // The ends are fixed first: a record that dies again meanwhile is left to the next redrive.
-            let topic = self.describe_topic(run.dead).await?;
-            for (at, bounds, end) in self.locate(&topic, Place::End).await? {
-                let stored = queue.redriven.iter().find(|one| one.at == at);
-                let from = stored.map_or(bounds.start, |one| one.next.max(bounds.start));
-                let result = match from < end {
-                    true => run.partition(at, from, end).await,
-                    // An unclean election may have cut the log before the stored position.
-                    false if from > bounds.end => {
-                        let message = format!(
-                            "{dead}/{} was cut before offset {from}, where the last redrive ended: newer letters before offset {end} are not redriven",
-                            at.partition
-                        );
-                        let cut = refused(name, ErrorCode::PreconditionFailed, &message);
-                        run.store(at, end).await.and(Err(cut))
-                    }
-                    false => Ok(()),
-                };
-                run.done.stopped.extend(result.err());
-            }
-            Ok(run.done)
+            let epoch = self.attend(name, member, Some(GroupEpoch::ZERO)).await?;
+            let staying = async {
+                loop {
+                    sleep(Duration::from_millis(settings.heartbeat_ms.into())).await;
+                    // It does not join again, which would bring a deleted queue back.
+                    let _ = self.attend(name, member, Some(epoch)).await;
+                }
+            };
+            let done = tokio::select! {
+                done = run.all(member) => done,
+                never = staying => never,
+            };
+            let _ = self.attend(name, member, None).await;
+            done
         })
+    }
+
+    /// Sends a heartbeat; without an epoch, the last one.
+    async fn attend(
+        &self,
+        queue: &str,
+        member: &str,
+        epoch: Option<GroupEpoch>,
+    ) -> Result<GroupEpoch, AdminError> {
+        let request = || m::QueueHeartbeatRequest {
+            queue: queue.to_owned(),
+            member_id: member.to_owned(),
+            epoch: epoch.unwrap_or(GroupEpoch::ZERO),
+            is_leaving: epoch.is_none(),
+            topics: Some(Vec::new()),
+            rack: None,
+        };
+        let (core, subject) = (&self.core, Coordinated::group(queue));
+        let answer = core.ask_coordinator(&subject, request, |_| None).await?;
+        Ok(answer.epoch)
     }
 }
 
@@ -168,6 +196,36 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
+    async fn all(mut self, member: &str) -> Result<Redriven, AdminError> {
+        let queue = self.admin.stored_queue(self.queue).await?;
+        let mut members = queue.members.iter().map(|one| &one.member_id);
+        if members.any(|id| id.starts_with(MEMBER) && id != member) {
+            let message = "another redrive is running, or was interrupted within session.timeout: try again later";
+            return Err(refused(self.queue, ErrorCode::Busy, message));
+        }
+        // The ends are fixed first: a record that dies again meanwhile is left to the next redrive.
+        let topic = self.admin.describe_topic(self.dead).await?;
+        for (at, bounds, end) in self.admin.locate(&topic, Place::End).await? {
+            let stored = queue.redriven.iter().find(|one| one.at == at);
+            let from = stored.map_or(bounds.start, |one| one.next.max(bounds.start));
+            let result = match from < end {
+                true => self.partition(at, from, end).await,
+                // An unclean election may have cut the log before the stored position.
+                false if from > bounds.end => {
+                    let message = format!(
+                        "{}/{} was cut before offset {from}, where the last redrive ended: newer letters before offset {end} are not redriven",
+                        self.dead, at.partition
+                    );
+                    let cut = refused(self.queue, ErrorCode::PreconditionFailed, &message);
+                    self.store(at, end).await.and(Err(cut))
+                }
+                false => Ok(()),
+            };
+            self.done.stopped.extend(result.err());
+        }
+        Ok(self.done)
+    }
+
     async fn partition(
         &mut self,
         at: TopicPartition,

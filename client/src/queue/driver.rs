@@ -39,6 +39,9 @@ pub(super) struct Driver<'a> {
     nodes: BTreeMap<NodeId, Node>,
     calls: FuturesUnordered<BoxFuture<'a, (NodeId, Event)>>,
     grants: u64,
+    /// A suspect was given back in this partition, because another job's crash would have cost it an attempt. Until this
+    /// time, the worker finishes its jobs and then asks only there.
+    awaited: Option<(NodeId, TopicPartition, Instant)>,
     tick: Duration,
     /// The verdict on the leases that are left in the end: `Return`, unless one of them may have been tried.
     leaving: Verdict,
@@ -74,6 +77,7 @@ impl<'a> Driver<'a> {
             nodes: BTreeMap::new(),
             calls: FuturesUnordered::new(),
             grants: 0,
+            awaited: None,
             tick: TICK,
             leaving: Verdict::Return,
         }
@@ -170,6 +174,7 @@ impl<'a> Driver<'a> {
                 }
             }
             Event::Leased(result) => {
+                self.awaited.take_if(|(leader, ..)| *leader == node);
                 let known = self.node(node);
                 (known.polling, known.had_records) = (None, None);
                 match result {
@@ -216,16 +221,21 @@ impl<'a> Driver<'a> {
 
     fn poll(&mut self, state: &mut State, now: Instant) {
         let (worker, wanted) = (self.worker, self.worker.wanted(state));
-        if wanted == 0 {
+        self.awaited
+            .take_if(|(id, _, until)| *until <= now || worker.core.brokers.live(*id).is_none());
+        if wanted == 0 || self.awaited.is_some() && state.jobs() > 0 {
             return;
         }
         let kept = self.nodes.values().filter_map(|node| node.polling).sum();
         let mut free = wanted.saturating_sub(kept);
-        let mut routes: Vec<_> = state.routes.iter().collect();
+        let only = self
+            .awaited
+            .map(|(id, at, _)| BTreeMap::from([(id, vec![at])]));
+        let mut routes: Vec<_> = only.as_ref().unwrap_or(&state.routes).iter().collect();
         routes.sort_by_key(|(id, _)| self.nodes.get(id).and_then(|node| node.had_records));
         for &(&id, partitions) in &routes {
             let node = self.node(id);
-            let takes_turns = node.had_records.is_some() && routes.len() > 1;
+            let takes_turns = only.is_some() || node.had_records.is_some() && routes.len() > 1;
             if node.polling.is_some() || node.poll_at > Some(now) || takes_turns && free == 0 {
                 continue;
             }
@@ -251,12 +261,7 @@ impl<'a> Driver<'a> {
         (response, unpacked, term): (m::LeaseResponse, Vec<Unpacked>, Term),
         now: Instant,
     ) {
-        let mut pause = Duration::from_millis(response.throttle_ms.into());
-        let is_unwanted = response.is_alone && state.has_suspect;
-        if is_unwanted {
-            // The leader would offer it again at once.
-            pause = pause.max(TICK);
-        }
+        let pause = Duration::from_millis(response.throttle_ms.into());
         self.node(id).poll_at = Some(now + pause);
         let mut failure = None;
         for (leased, (leases, found)) in response.partitions.into_iter().zip(unpacked) {
@@ -280,7 +285,8 @@ impl<'a> Driver<'a> {
                     since: now,
                     leases,
                 };
-                let room = if is_unwanted {
+                let room = if response.is_alone && state.jobs() > 0 {
+                    self.awaited = Some((id, leased.at, term.until));
                     0
                 } else {
                     self.worker.room(state)

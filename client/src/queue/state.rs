@@ -49,7 +49,7 @@ pub(super) struct State {
     pub(super) held: BTreeMap<u64, Held>,
     pub(super) buffer: VecDeque<Item>,
     pub(super) handed_out: usize,
-    /// Whether a buffered or living job is suspected of crashing workers.
+    /// Whether a buffered or living job is suspected of crashing workers. It is the only one then.
     pub(super) has_suspect: bool,
     pub(super) outbox: Vec<Pending>,
     pub(super) error: Option<RequestError>,
@@ -206,6 +206,10 @@ impl Pending {
 }
 
 impl State {
+    pub(super) fn jobs(&self) -> usize {
+        self.handed_out + self.buffer.len()
+    }
+
     pub(super) fn held_until(&self, item: &Item) -> Option<Instant> {
         let held = self.held.get(&item.grant.number)?;
         held.is_open[item.index].then_some(held.term.until)
@@ -296,9 +300,9 @@ impl Worker {
     }
 
     pub(super) fn room(&self, state: &State) -> usize {
-        match state.is_closing {
+        match state.is_closing || state.has_suspect {
             true => 0,
-            false => self.prefetch - state.handed_out - state.buffer.len(),
+            false => self.prefetch - state.jobs(),
         }
     }
 

@@ -11,6 +11,9 @@ use highwater_protocol::record_batch::{Batches, verify_batch};
 
 use super::state::Decision;
 
+/// Records are copied out of a batch that decompresses to more: every lease has its own, and one job would keep all of it.
+const SHARED_BYTES_MAX: usize = 64 << 10;
+
 /// A leased record, or the verdict on a lease that makes no job.
 pub(super) type Found = Result<Record, Decision>;
 
@@ -73,6 +76,8 @@ fn find(
 ) -> Result<(), Box<dyn Error>> {
     verify_batch(&batch)?;
     let opened = BatchRecords::open(batch, RecordLimits::default())?;
+    let is_copied =
+        opened.header().compression != Compression::None && opened.data().len() > SHARED_BYTES_MAX;
     let mut records = opened.iter();
     let mut next = records.next().transpose()?;
     for lease in leases {
@@ -80,7 +85,15 @@ fn find(
             next = records.next().transpose()?;
         }
         found.push(match next {
-            Some(record) if record.offset == lease.first => Ok(record.to_owned_in(opened.data())),
+            Some(record) if record.offset == lease.first => {
+                let mut own = record.to_owned_in(opened.data());
+                if is_copied {
+                    own.key = record.key.map(Bytes::copy_from_slice);
+                    own.value = record.value.map(Bytes::copy_from_slice);
+                    own.headers = own.headers.copied();
+                }
+                Ok(own)
+            }
             _ if opened.header().has_every_offset() => return Err("an offset is missing".into()),
             // Compaction has removed it.
             _ => Err(Decision::new(Verdict::Accept)),
@@ -90,55 +103,4 @@ fn find(
 }
 
 #[cfg(test)]
-mod tests {
-    use highwater_protocol::batch_builder::BatchBuilder;
-    use highwater_protocol::compacted_batch::{Remains, thin};
-    use highwater_protocol::error_code::ErrorCode;
-    use highwater_protocol::group_record::TopicPartition;
-    use highwater_protocol::ids::{LeaderEpoch, PartitionId, Timestamp, TopicId};
-    use highwater_protocol::record::{RecordRef, UnpackedBatch};
-
-    use super::*;
-
-    /// What becomes of the first four leases of an endless range; `None` is a job.
-    fn verdicts(batch: &[u8]) -> Vec<Option<Verdict>> {
-        let leased = LeasedPartition {
-            at: TopicPartition {
-                topic_id: TopicId::random(),
-                partition: PartitionId::ZERO,
-            },
-            error: ErrorCode::None,
-            message: None,
-            token: 1,
-            leases: vec![LeasedRange {
-                first: Offset::ZERO,
-                last: Offset::MAX,
-                attempt: 1,
-                epoch: LeaderEpoch::ZERO,
-            }],
-            records: Bytes::copy_from_slice(batch),
-        };
-        let found = find_all(&leased, 4).1.into_iter();
-        found.map(|one| Some(one.err()?.verdict)).collect()
-    }
-
-    #[test]
-    fn only_a_gap_in_a_readable_batch_is_accepted_unseen() {
-        let mut builder = BatchBuilder::new(Compression::None, None);
-        for _ in 0..3 {
-            builder.push(Timestamp::from_millis(1), None, Some(b"value"), &[]);
-        }
-        let whole = builder.build();
-        let opened = UnpackedBatch::open(&whole, RecordLimits::default()).unwrap();
-        let Ok(Remains::Some(mut batch)) = thin(&whole, &opened, |record: &RecordRef<'_>| {
-            record.offset.get() != 1
-        }) else {
-            panic!("two records remain");
-        };
-        let retry = Some(Verdict::Retry);
-        assert_eq!(verdicts(&batch), [None, Some(Verdict::Accept), None, retry]);
-        assert_eq!(verdicts(&batch[..20]), [retry; 4]);
-        *batch.last_mut().unwrap() ^= 1;
-        assert_eq!(verdicts(&batch), [retry; 4]);
-    }
-}
+mod tests;

@@ -99,6 +99,13 @@ pub struct Headers {
 }
 
 impl Headers {
+    /// A copy that shares no memory with its batch.
+    #[must_use]
+    pub fn copied(&self) -> Self {
+        let bytes = Bytes::copy_from_slice(&self.bytes);
+        Self { bytes, ..*self }
+    }
+
     /// The same headers, borrowed.
     #[must_use]
     pub fn as_ref(&self) -> HeadersRef<'_> {

@@ -31,7 +31,10 @@ async fn a_refused_queue_leaves_nothing_behind() {
         (new_queue("q", &[("attempts", "0")]), "attempts"),
         (new_queue("q", &[("colour", "red")]), "colour"),
         (new_queue("q", &[("dead.letters", TOPIC)]), "would read it"),
-        (new_queue("no topic name", &[]), "dead.letters"),
+        (
+            new_queue("no topic name", &[]),
+            "set dead.letters to a topic",
+        ),
     ] {
         assert_fails(admin.create_queue(queue).await, &[cause]);
     }

@@ -141,3 +141,20 @@ async fn in_a_topic_with_a_new_id_only_the_same_record_is_the_original() {
     assert_redrives(&scene, Redrive::default().skip_gone(true), [1, 0, 1]).await;
     accept(jobs, &["a"]).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn redrives_at_the_same_time_take_each_letter_once() {
+    let (_broker, scene) = start(&[]).await;
+    scene.write(&["a", "b"]).await;
+    reject(&mut scene.worker(1).await, &["a", "b"]).await;
+    scene.drained().await;
+    let run = async || match scene.admin.redrive_queue(QUEUE, Redrive::default()).await {
+        Ok(done) => done.redriven,
+        Err(error) => {
+            assert!(error.to_string().contains("another redrive"), "{error}");
+            0
+        }
+    };
+    let (first, second) = tokio::join!(run(), run());
+    assert_eq!(first + second + run().await, 2);
+}

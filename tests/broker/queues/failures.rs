@@ -26,7 +26,7 @@ async fn lease(
         member_id: "raw".into(),
         wait_ms_max: 1000,
         records_max: 100,
-        bytes_max: 1 << 20,
+        bytes_max: u32::MAX,
         partitions: vec![TopicPartition {
             topic_id,
             partition: PartitionId::new(partition),
@@ -190,4 +190,105 @@ async fn a_worker_serves_all_leaders_and_outlives_the_coordinator() {
     let last = |n| record("last").partition(PartitionId::new(n));
     scene.send((0..3).map(last)).await;
     accept(&mut scene.worker(1).await, &["last"; 3]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_suspect_neither_runs_nor_is_held_beside_other_jobs() {
+    let (broker, scene) = start(&[("lease", "1h"), ("attempts", "2")]).await;
+    scene.admin.add_partitions(TOPIC, 2).await.unwrap();
+    let to = |value, at| [record(value).partition(PartitionId::new(at))];
+    scene.send(to("suspect", 0)).await;
+    let crashing = lease(&broker, &scene, 0).await;
+    scene.send(to("earlier", 1)).await;
+    let jobs = &mut scene.worker(10).await;
+    let earlier = take(jobs, "earlier", 1).await;
+    drop(crashing);
+    scene
+        .until(|view| (view.counts.ready, view.counts.leased) == (1, 1))
+        .await;
+    assert_idle(jobs, 100).await;
+    earlier.accept().await.unwrap();
+    let suspect = take(jobs, "suspect", 2).await;
+    scene.send(to("later", 1)).await;
+    assert_idle(jobs, 100).await;
+    suspect.accept().await.unwrap();
+    accept(jobs, &["later"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lease_has_at_most_8_mib_whatever_the_worker_asks_for() {
+    let (broker, scene) = start(&[]).await;
+    scene.write(&[&*"x".repeat(1 << 20); 10]).await;
+    let bytes = lease(&broker, &scene, 0).await.1.records.len();
+    assert!((1 << 20..=8 << 20).contains(&bytes), "{bytes}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_state_that_is_larger_than_the_frames_of_clients_is_stored() {
+    let cluster = start_quick_cluster(2, |config| {
+        config.coordinators.group_partitions = 1;
+        config.topic_defaults.max_message_bytes = 16 << 10;
+        config.network.frame_bytes_max = 80 << 10;
+        config.network.connection_in_flight_bytes_max = 80 << 10;
+    });
+    let cluster = cluster.await;
+    let scene = Scene::new(highwater_tests::embedded::client(&cluster).await);
+    let topic = highwater_tests::embedded::new_topic(TOPIC, 2, 1, &[]);
+    scene.admin.create_topic(topic).await.unwrap();
+    scene.create(QUEUE, &[]).await;
+    // The reasons stay in the state while their letters cannot be written.
+    scene.admin.delete_topic(super::DEAD).await.unwrap();
+    let coordinator = scene.drained().await.coordinator;
+    let partitions = scene.admin.describe_topic(TOPIC).await.unwrap().partitions;
+    let remote = partitions
+        .iter()
+        .find(|one| one.leader != coordinator)
+        .unwrap();
+    scene
+        .send((0..300).map(|_| record("a").partition(remote.partition)))
+        .await;
+    let jobs = &mut scene.worker(300).await;
+    for _ in 0..6 {
+        let mut verdicts = Vec::new();
+        for number in 0..50 {
+            verdicts.push(next(jobs).await.reject(format!("{number:512}")));
+        }
+        futures_util::future::try_join_all(verdicts).await.unwrap();
+    }
+    scene.until(|view| view.counts.dead == 300).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_over_its_fetch_quota_gets_no_records_even_if_it_does_not_pause() {
+    let (broker, scene) = start(&[]).await;
+    let quota = |value| {
+        [m::Quota {
+            entity: m::QuotaEntity::Client,
+            name: None,
+            limit: m::QuotaLimit::FetchBytes,
+            value,
+        }]
+    };
+    scene.admin.alter_quotas(quota(Some(1000))).await.unwrap();
+    scene.write(&[&"x".repeat(200_000)]).await;
+    let (mut raw, leased) = lease(&broker, &scene, 0).await;
+    scene.write(&["a"]).await;
+    let request = m::LeaseRequest {
+        queue: QUEUE.into(),
+        member_id: "raw".into(),
+        wait_ms_max: 0,
+        records_max: 1,
+        bytes_max: 1,
+        partitions: vec![leased.at],
+    };
+    let held = raw.call(&request).unwrap();
+    assert!(
+        held.partitions.is_empty() && held.throttle_ms > 0,
+        "{held:?}"
+    );
+    scene.admin.alter_quotas(quota(None)).await.unwrap();
+    let leased = retry("the debt is forgiven", || {
+        raw.call(&request).unwrap().partitions.pop().ok_or(())
+    });
+    assert_eq!(leased.leases[0].first, Offset::new(1));
 }

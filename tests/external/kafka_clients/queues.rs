@@ -186,13 +186,13 @@ impl History {
         std::fs::read_to_string(&self.0).unwrap()
     }
 
-    /// Waits until each has more accepts confirmed than one poll returns.
+    /// Waits until each has more accepts confirmed than four polls return.
     async fn until_each_progresses(&self, workers: &[Worker]) {
         let from = self.text().len();
         for worker in workers {
             let event = format!("{} confirmed", worker.name);
             eventually(&event, || async {
-                self.text()[from..].matches(&event).count() > 20
+                self.text()[from..].matches(&event).count() > 80
             })
             .await;
         }

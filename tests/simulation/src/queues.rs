@@ -203,8 +203,7 @@ impl Cluster {
             return self.end_poll(node, sender, poll);
         }
         let time = self.queue_time(node);
-        let step = self.with_log(node, |mut fetches| {
-            fetches.reader = sender.0 as u64;
+        let step = self.with_log(node, |fetches| {
             let mut steps = (0..ROUNDS_MAX).map(|round| poll.look(&fetches, round > 0, time));
             steps.find(|step| *step != Step::Block)
         });

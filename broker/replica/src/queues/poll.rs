@@ -157,14 +157,14 @@ impl Poll {
             None => {
                 let served = self.queue.serve(pass.fetches.leaders, at, now)?;
                 let mut state = served.state.lock();
-                let known = state.hear(&self.worker, now)?;
+                let known = state.hear(&self.worker, now);
                 state.polls.push_back((known, Arc::clone(&self.marks)));
                 drop(state);
                 self.joined.entry(key).or_insert((served, known)).clone()
             }
         };
         let mut state = served.state.lock();
-        if !state.knows(&self.worker, &known) {
+        if state.holder(&self.worker.member_id) != Some(known.holder) {
             return Err(Stop::Left);
         }
         // Marking the queue again while its write is in flight would wake this poll in a loop.
@@ -271,7 +271,7 @@ impl Drop for Poll {
     }
 }
 
-const fn at((topic_id, partition): Key) -> TopicPartition {
+pub(super) const fn at((topic_id, partition): Key) -> TopicPartition {
     TopicPartition {
         topic_id,
         partition,

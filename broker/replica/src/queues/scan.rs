@@ -20,7 +20,7 @@ use highwater_protocol::record::{RecordLimits, RecordRef, UnpackedBatch};
 use highwater_protocol::record_batch::{BatchHeader, Batches};
 
 use super::served::{Phase, Served};
-use crate::fetch::Fetches;
+use crate::fetch::{Fetches, JUMPS};
 use crate::partitions::not_leader;
 use crate::refusal::Refusal;
 
@@ -417,7 +417,9 @@ pub(super) fn read(
         isolation,
         topics,
     };
-    let mut fetch = fetches.answer(request, Moment::default())?;
+    // For the tier, all workers of a queue are one reader.
+    let reader = JUMPS | u64::from(hash(served.queue.as_bytes()).get());
+    let mut fetch = Fetches { reader, ..*fetches }.answer(request, Moment::default())?;
     match (fetch.is_loading(), fetch.is_resident()) {
         (true, _) => return Err(Stop::Loading),
         (_, false) if !may_block => return Err(Stop::Blocks),

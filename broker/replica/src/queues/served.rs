@@ -1,6 +1,6 @@
 //! One queue in one partition, for one load: its workers, and the requests that wait for it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
@@ -8,7 +8,6 @@ use highwater_coordination::groups::limits::MEMBERS_MAX;
 use highwater_coordination::moment::Moment;
 use highwater_coordination::queues::{Holder, QueuePartition, Serial, Time};
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::messages::{
     Isolation, LoadQueueRequest, LoadQueueResponse, LostRange, QueueHolder, QueueWrite,
@@ -19,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::dead_letters::Delivery;
+use super::poll::at;
 use super::{Errand, LedQueue, RETRY_MS, Worker, epochs};
 use crate::dirty_keys::DirtyKeys;
 use crate::fetch::Fetches;
@@ -27,6 +27,12 @@ use crate::partition::Partition;
 use crate::partitions::not_leader;
 use crate::progress::Watch;
 use crate::refusal::Refusal;
+
+#[cfg(test)]
+mod tests;
+
+/// Workers on a broker, counted once for each of their partitions, above which idle ones are forgotten early.
+const WORKERS_MAX: usize = 250_000;
 
 /// A state or a worker that is unused for this time is forgotten, in ms.
 const IDLE_MS: u64 = 60_000;
@@ -75,7 +81,9 @@ pub(super) enum Phase {
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) phase: Phase,
-    workers: BTreeMap<Arc<str>, Known>,
+    /// Each with a clone of `counter`, which all partitions share.
+    workers: BTreeMap<Arc<str>, (Known, Arc<()>)>,
+    counter: Arc<()>,
     last_holder: NonZeroU32,
     /// The polls that wait, in the order of their turns.
     pub(super) polls: VecDeque<(Known, Arc<DirtyKeys>)>,
@@ -98,6 +106,21 @@ pub(super) struct Known {
 }
 
 impl State {
+    fn new(counter: Arc<()>, now: Moment) -> Self {
+        Self {
+            phase: Phase::Loading(Some(now), None),
+            workers: BTreeMap::new(),
+            counter,
+            last_holder: NonZeroU32::MIN,
+            polls: VecDeque::new(),
+            early: Vec::new(),
+            unconfirmed: VecDeque::new(),
+            young_until: now,
+            delivery: Delivery::default(),
+            used_at: now,
+        }
+    }
+
     pub(super) fn machine(&mut self) -> Option<&mut QueuePartition> {
         match &mut self.phase {
             Phase::Serving(machine) => Some(machine),
@@ -106,17 +129,14 @@ impl State {
     }
 
     /// Notes a request of a worker.
-    pub(super) fn hear(&mut self, worker: &Worker, now: Moment) -> Result<Known, Refusal> {
+    pub(super) fn hear(&mut self, worker: &Worker, now: Moment) -> Known {
         self.used_at = now;
-        if let Some(known) = self.workers.get_mut(&worker.member_id) {
+        if let Some((known, _)) = self.workers.get_mut(&worker.member_id) {
             (known.connection, known.heard_at) = (worker.connection, now);
-            return Ok(*known);
+            return *known;
         }
-        if self.workers.len() >= 2 * MEMBERS_MAX {
-            return Err(Refusal::new(
-                ErrorCode::Busy,
-                "too many workers have used the partition in the last minute",
-            ));
+        if self.workers.len() >= 2 * MEMBERS_MAX || Arc::strong_count(&self.counter) > WORKERS_MAX {
+            self.forget_idle();
         }
         self.last_holder = self.last_holder.checked_add(1).unwrap_or(NonZeroU32::MIN);
         let known = Known {
@@ -125,15 +145,25 @@ impl State {
             connection: worker.connection,
             heard_at: now,
         };
-        self.workers.insert(Arc::clone(&worker.member_id), known);
-        Ok(known)
+        let counted = (known, Arc::clone(&self.counter));
+        self.workers.insert(Arc::clone(&worker.member_id), counted);
+        known
     }
 
-    /// Whether a worker has neither left nor been forgotten since it was known like this.
-    pub(super) fn knows(&self, worker: &Worker, known: &Known) -> bool {
-        self.workers
-            .get(&worker.member_id)
-            .is_some_and(|now| now.holder == known.holder)
+    /// Forgets the workers without a lease or a poll, if they are the majority. Leases and polls have their own limits.
+    fn forget_idle(&mut self) {
+        let holders = self.machine().map_or(0, |machine| machine.leases().len());
+        if self.workers.len() > 16 + 2 * (holders + self.polls.len()) {
+            let mut busy = BTreeSet::from_iter(self.polls.iter().map(|(known, _)| known.holder));
+            busy.extend(self.machine().iter().flat_map(|one| one.leases().keys()));
+            self.workers
+                .retain(|_, (one, _)| busy.contains(&one.holder));
+        }
+    }
+
+    /// A worker that has left or was forgotten comes back as another holder.
+    pub(super) fn holder(&self, member_id: &str) -> Option<Holder> {
+        Some(self.workers.get(member_id)?.0.holder)
     }
 }
 
@@ -150,31 +180,13 @@ impl Served {
             marks: Arc::clone(&queue.marks),
             _held: (partition.mark_progress(&queue.marks), counted),
             partition,
-            state: Mutex::new(State {
-                phase: Phase::Loading(Some(now), None),
-                workers: BTreeMap::new(),
-                last_holder: NonZeroU32::MIN,
-                polls: VecDeque::new(),
-                early: Vec::new(),
-                unconfirmed: VecDeque::new(),
-                young_until: now,
-                delivery: Delivery::default(),
-                used_at: now,
-            }),
+            state: Mutex::new(State::new(Arc::clone(&queue.workers), now)),
         }
     }
 
     /// The partition.
     pub fn key(&self) -> Key {
         self.partition.key()
-    }
-
-    fn at(&self) -> TopicPartition {
-        let (topic_id, partition) = self.key();
-        TopicPartition {
-            topic_id,
-            partition,
-        }
     }
 
     /// Whether the leader epoch lasts. What was read from the log before is valid then.
@@ -264,12 +276,11 @@ impl Served {
         now: Moment,
     ) {
         let result = match (state.hear(&worker, now), &mut state.phase) {
-            (Err(refusal), _) => Err(refusal),
             (_, Phase::Loading(..)) => return state.early.push((worker, asked, to)),
             (_, Phase::Over(reason)) => Err(reason
                 .clone()
                 .unwrap_or_else(|| not_leader(&self.partition))),
-            (Ok(known), Phase::Serving(machine)) => {
+            (known, Phase::Serving(machine)) => {
                 let mut lost = self.take_gone(&mut asked, machine.token());
                 match machine.settle(known.holder, asked.token, &asked.settlements, now) {
                     Ok(others) => {
@@ -316,7 +327,7 @@ impl Served {
 
     pub(super) fn leave(&self, member_id: &str, verdict: Verdict, now: Moment) {
         let mut state = self.state.lock();
-        let Some(Known { holder, .. }) = state.workers.remove(member_id) else {
+        let Some((Known { holder, .. }, _)) = state.workers.remove(member_id) else {
             return;
         };
         for (_, marks) in state
@@ -336,10 +347,10 @@ impl Served {
     pub(super) fn disconnect(&self, connection: u64, now: Moment) {
         let state = &mut *self.state.lock();
         if let Phase::Serving(machine) = &mut state.phase {
-            for known in state
+            for (known, _) in state
                 .workers
                 .values()
-                .filter(|known| known.connection == connection)
+                .filter(|(known, _)| known.connection == connection)
             {
                 machine.release(known.holder, None, now);
             }
@@ -381,7 +392,7 @@ impl Served {
                 due.take_if(|due| is_alone && *due <= now)?;
                 let request = LoadQueueRequest {
                     queue: self.queue.to_string(),
-                    at: self.at(),
+                    at: at(self.key()),
                     leader_epoch: self.epoch,
                     earliest: self.partition.log_start(),
                     latest: self.partition.last_stable(),
@@ -448,13 +459,13 @@ impl Served {
             return None;
         }
         let is_last = time.now.millis_since(state.used_at) >= IDLE_MS && machine.is_idle();
-        let mut write = machine.write(self.at(), epochs, is_last, time);
+        let mut write = machine.write(at(self.key()), epochs, is_last, time);
         write.report.dead_letter_error = state
             .delivery
             .error
             .clone()
             .filter(|_| write.report.dead > 0);
-        state.workers.retain(|id, known| {
+        state.workers.retain(|id, (known, _)| {
             let leased = machine.leases().get(&known.holder).copied();
             if let Some(leased) = leased.filter(|_| write.report.holders.len() < HOLDERS_MAX) {
                 write.report.holders.push(QueueHolder {

@@ -1,5 +1,8 @@
 //! The rules of the APIs about queues. A queue is a group.
 
+use highwater_coordination::queues::Queues;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::TopicName;
 use highwater_protocol::messages::AclOperation::{AlterConfigs, Delete, Describe, Read, Write};
 use highwater_protocol::messages::ResourceKind::{Group, Topic};
 use highwater_protocol::messages::{self as m, QueueAction};
@@ -13,13 +16,46 @@ use crate::access::{CLUSTER, Guard, Guarded, Rights};
 
 const DEAD_LETTERS: &str = "dead.letters";
 
-/// Checks that the caller may read all topics of a queue, whose coordinator must be this broker.
-fn check_topics(rights: &Rights<'_>, name: &str) -> Result<(), Refusal> {
+/// Looks at the coordinator of a queue, which must be this broker.
+fn look<T>(rights: &Rights<'_>, name: &str, see: impl FnOnce(&Queues) -> T) -> Result<T, Refusal> {
     let image = rights.shared.metadata.image();
     let shard = rights.shared.coordinators.groups().of_id(name, &image)?;
-    let queue = shard
-        .look(|groups| groups.queues().value(name).cloned())
-        .ok_or_else(not_coordinator)?;
+    let seen = shard.look(|groups| see(groups.queues()));
+    seen.ok_or_else(not_coordinator)
+}
+
+/// Whoever gives a new topic to a queue with dead letters must be allowed to copy its records there. Without `topics`, those
+/// of the worker count: its heartbeat adds again what was removed or did not exist.
+fn check_gained(
+    rights: &Rights<'_>,
+    name: &str,
+    worker: Option<&str>,
+    topics: Option<&[TopicName]>,
+) -> Result<(), Refusal> {
+    let copies = look(rights, name, |queues| {
+        let queue = queues.value(name)?;
+        let settings = queue.definition.parse().ok()?;
+        // Unlike a heartbeat, AlterQueue can also switch copying on.
+        let may_copy = settings.copies_dead || worker.is_none();
+        let target = settings.dead_letters.filter(|_| may_copy)?;
+        let topics = topics.or_else(|| queues.subscription(name, worker?))?;
+        let gained = topics.iter().filter(|one| queue.topic(one).is_none());
+        Some((Vec::from_iter(gained.cloned()), target))
+    })?;
+    if let Some((gained, target)) = copies {
+        // The coordinator refuses a queue that would read its own dead letters.
+        for topic in gained.iter().filter(|topic| **topic != target) {
+            rights.check(Read, (Topic, topic.as_str()))?;
+            rights.check(Write, (Topic, target.as_str()))?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the caller may read all topics of a queue.
+fn check_topics(rights: &Rights<'_>, name: &str) -> Result<(), Refusal> {
+    let image = rights.shared.metadata.image();
+    let queue = look(rights, name, |queues| queues.value(name).cloned())?;
     let mut names = queue
         .iter()
         .flat_map(|queue| &queue.topics)
@@ -53,29 +89,22 @@ impl Guarded for m::AlterQueueRequest {
         for name in self.add_topics.iter().chain(&self.remove_topics) {
             rights.check(Read, (Topic, name.as_str()))?;
         }
-        for at in self
-            .positions
-            .iter()
-            .map(|one| one.at)
-            .chain(self.redriven.iter().map(|one| one.at))
-        {
+        let positions = self.positions.iter().map(|one| one.at);
+        for at in positions.chain(self.redriven.iter().map(|one| one.at)) {
             rights.check_topic(Read, at.topic_id)?;
         }
         // Dead letters copy records from the queue's topics into another.
-        let changes = self
-            .settings
-            .iter()
-            .filter(|change| change.key.starts_with(DEAD_LETTERS));
-        if changes.clone().next().is_some() {
-            for target in changes
-                .filter(|change| change.key == DEAD_LETTERS)
-                .filter_map(|change| change.value.as_deref())
-            {
-                if target != "none" {
-                    rights.check(Write, (Topic, target))?;
-                }
+        let mut changes = self.settings.iter();
+        for change in changes.clone().filter(|one| one.key == DEAD_LETTERS) {
+            if let Some(target) = change.value.as_deref().filter(|name| *name != "none") {
+                rights.check(Write, (Topic, target))?;
             }
+        }
+        if changes.any(|one| one.key.starts_with(DEAD_LETTERS)) {
             check_topics(rights, &self.queue)?;
+        }
+        if !self.add_topics.is_empty() {
+            check_gained(rights, &self.queue, None, Some(&self.add_topics))?;
         }
         Ok(None)
     }
@@ -83,29 +112,24 @@ impl Guarded for m::AlterQueueRequest {
 
 impl Guarded for m::DescribeQueueRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::DescribeQueueResponse> {
+        // For the catalog.
+        if rights.is_link() {
+            return rights.check_node(None).map(|()| None);
+        }
         rights.check(Describe, (Group, &self.queue))?;
-        // Pages have the workers' reasons, and hashes of keys. A broker reads them for the catalog.
-        for at in self.pages_of.iter().filter(|_| !rights.is_broker()) {
+        // Pages have the workers' reasons, and hashes of keys.
+        for at in &self.pages_of {
             rights.check_topic(Read, at.topic_id)?;
         }
         Ok(Some(Box::new(|rights, response| {
-            response
-                .topics
-                .retain(|name| rights.may(Describe, (Topic, name.as_str())));
-            response
-                .partitions
-                .retain(|one| rights.may_see(one.at.topic_id));
-            response
-                .redriven
-                .retain(|one| rights.may_see(one.at.topic_id));
-
+            let is_shown = |name: &TopicName| rights.may(Describe, (Topic, name.as_str()));
+            let sees = |id| rights.may_see(id);
+            response.topics.retain(is_shown);
+            response.partitions.retain(|one| sees(one.at.topic_id));
+            response.redriven.retain(|one| sees(one.at.topic_id));
             for member in &mut response.members {
-                member
-                    .topics
-                    .retain(|name| rights.may(Describe, (Topic, name.as_str())));
-                member
-                    .assigned
-                    .retain(|topic| rights.may_see(topic.topic_id));
+                member.topics.retain(is_shown);
+                member.assigned.retain(|one| sees(one.topic_id));
             }
         })))
     }
@@ -130,6 +154,10 @@ impl Guarded for m::QueueHeartbeatRequest {
         rights.check(Read, (Group, &self.queue))?;
         for name in self.topics.iter().flatten() {
             rights.check(Describe, (Topic, name.as_str()))?;
+        }
+        if !self.is_leaving {
+            let (worker, topics) = (Some(&*self.member_id), self.topics.as_deref());
+            check_gained(rights, &self.queue, worker, topics)?;
         }
         // Without this, a worker that may see none of the topics would wait in silence.
         if self.topics.is_none() && self.epoch.get() == 0 && !self.is_leaving {
@@ -182,6 +210,14 @@ impl Guarded for m::LeaseRequest {
 impl Guarded for m::SettleRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::SettleResponse> {
         rights.check(Read, (Group, &self.queue))?;
+        if self.leaving.is_some() {
+            for id in rights.shared.queues.topics_of(&self.queue, &self.member_id) {
+                match rights.check_topic(Read, id) {
+                    Err(deleted) if deleted.code == ErrorCode::UnknownTopicId => {}
+                    checked => checked?,
+                }
+            }
+        }
         let refused = sift(
             rights,
             &mut self.partitions,

@@ -18,8 +18,7 @@ async fn a_node_may_describe_and_nothing_else() {
             let Rule::Needs(needs) = rule else {
                 continue;
             };
-            // A node reads the pages of queues for the catalog; LoadQueue gives it the same.
-            let only_looks = matches!(api, ApiKey::OpenTransactions | ApiKey::DescribeQueue)
+            let only_looks = *api == ApiKey::OpenTransactions
                 || needs
                     .iter()
                     .all(|need| matches!(need.0, Describe | DescribeConfigs));

@@ -87,3 +87,95 @@ async fn queues_and_their_topics_are_shown_only_to_callers_that_may_describe_the
     assert_eq!(seen().await, (1, Some(1)));
     world.broker.shutdown().await.unwrap();
 }
+
+async fn is_allowed<R: Request>(world: &World, request: &R) -> bool {
+    let refusal = ask(world.shared(), user("ann"), request).await.err();
+    assert!(
+        matches!(refusal, None | Some((ErrorCode::NotAuthorized, _))),
+        "{refusal:?}"
+    );
+    refusal.is_none()
+}
+
+#[tokio::test]
+async fn a_queue_with_dead_letters_gains_only_topics_that_the_caller_may_copy() {
+    let world = World::start(SecurityMode::On, |_| {}).await;
+    let topics = vec![TopicName::new(PRESENT.topic).unwrap()];
+    let beat = |epoch, topics| m::QueueHeartbeatRequest {
+        queue: "jobs".to_owned(),
+        member_id: "ann".to_owned(),
+        epoch: highwater_protocol::ids::GroupEpoch::new(epoch),
+        is_leaving: false,
+        topics,
+        rack: None,
+    };
+    let (joins, stays) = (beat(0, Some(topics.clone())), beat(1, None));
+    let mut adds = m::AlterQueueRequest::new("jobs", m::QueueAction::Share);
+    let mut removes = adds.clone();
+    (adds.add_topics, removes.remove_topics) = (topics.clone(), topics);
+    world.allow(ANN, Read, Group, "jobs").await;
+    world.allow(ANN, Read, Topic, PRESENT.topic).await;
+    world
+        .insist(&queue_setting("jobs", "dead.letters", "loot"))
+        .await;
+    assert!(is_allowed(&world, &joins).await, "nothing is copied");
+    world
+        .insist(&queue_setting("jobs", "dead.letters.copy", "on"))
+        .await;
+    assert!(is_allowed(&world, &joins).await, "the queue has the topic");
+    world.insist(&removes).await;
+    for may_write in [false, true] {
+        if may_write {
+            world.allow(ANN, Write, Topic, "loot").await;
+        }
+        assert_eq!(is_allowed(&world, &stays).await, may_write);
+        assert_eq!(is_allowed(&world, &joins).await, may_write);
+        assert_eq!(is_allowed(&world, &adds).await, may_write);
+    }
+    world.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn leaving_needs_the_right_to_read_the_topics_of_the_worker() {
+    let world = with_queue().await;
+    let lease = m::LeaseRequest {
+        queue: "jobs".to_owned(),
+        member_id: "bob".to_owned(),
+        wait_ms_max: 0,
+        records_max: 1,
+        bytes_max: 1,
+        partitions: vec![highwater_protocol::group_record::TopicPartition {
+            topic_id: world.topic_id,
+            partition: highwater_protocol::ids::PartitionId::ZERO,
+        }],
+    };
+    world.insist(&lease).await;
+    let leave = m::SettleRequest {
+        queue: lease.queue,
+        member_id: lease.member_id,
+        partitions: Vec::new(),
+        leaving: Some(m::Verdict::Retry),
+    };
+    world.allow(ANN, Read, Group, "jobs").await;
+    assert!(!is_allowed(&world, &leave).await);
+    world.allow(ANN, Read, Topic, PRESENT.topic).await;
+    assert!(is_allowed(&world, &leave).await);
+    world.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn on_a_link_only_its_node_may_describe_a_queue() {
+    let world = with_queue().await;
+    let describe = m::DescribeQueueRequest {
+        queue: "jobs".to_owned(),
+        pages_of: Vec::new(),
+    };
+    let me = world.shared().node_id;
+    let mut link = peer(user("ann"), Some(me));
+    let answer = dispatch(world.shared(), &mut link, frame(&describe), Instant::now());
+    let refused = decoded::<m::DescribeQueueRequest>(awaited(answer).await);
+    assert_eq!(refused.unwrap_err().0, ErrorCode::NotAuthorized);
+    let described = crate::api::queues::ask_broker(world.shared(), me, &describe).await;
+    assert_eq!(described.unwrap().topics.len(), 1);
+    world.broker.shutdown().await.unwrap();
+}

@@ -102,16 +102,9 @@ async fn load(
     coordinator: impl Fn(&ClusterImage) -> Option<NodeId> + Copy,
     request: m::LoadQueueRequest,
 ) -> Result<m::LoadQueueResponse, Refusal> {
-    if shared
-        .metadata
-        .image()
-        .topic(m::CoordinatorKind::Group.topic())
-        .is_none()
-    {
-        return Err(refusal(
-            ErrorCode::CoordinatorUnavailable,
-            "the cluster has no groups or queues yet",
-        ));
+    let topic = m::CoordinatorKind::Group.topic();
+    if shared.metadata.image().topic(topic).is_none() {
+        return Err(unavailable("the cluster has no groups or queues yet"));
     }
     let loaded = ask(shared, coordinator, request.clone()).await?;
     let Some(start) = loaded.start_time else {
@@ -235,20 +228,34 @@ async fn ask<R>(
 where
     R: Answered + Request<Response: Send> + Sync,
 {
-    let unavailable = |message: String| refusal(ErrorCode::CoordinatorUnavailable, message);
-    let node = find(&shared.metadata.image())
-        .ok_or_else(|| unavailable("its partition has no leader".to_owned()))?;
+    let node =
+        find(&shared.metadata.image()).ok_or_else(|| unavailable("its partition has no leader"))?;
     if node == shared.node_id {
         return ask_here(shared, request).await;
     }
     tokio::select! {
         biased;
-        answer = shared.coordinators.peers()?.call(node, &request, TIMEOUT) => answer.map_err(|error| match error {
-            RequestError::Refused { code, message } => Refusal { code, message },
-            error => unavailable(format!("broker {node} does not respond: {error}")),
-        }),
-        () = shared.metadata.until(|image| find(image) != Some(node)) => Err(unavailable("its leader has changed".to_owned())),
+        answer = ask_broker(shared, node, &request) => answer,
+        () = shared.metadata.until(|image| find(image) != Some(node)) => Err(unavailable("its leader has changed")),
     }
+}
+
+/// Asks over the link between brokers.
+pub(crate) async fn ask_broker<R: Request + Sync>(
+    shared: &Shared,
+    node: NodeId,
+    request: &R,
+) -> Result<R::Response, Refusal> {
+    let links = shared.coordinators.peers()?;
+    let answer = links.call(node, request, TIMEOUT).await;
+    answer.map_err(|error| match error {
+        RequestError::Refused { code, message } => Refusal { code, message },
+        error => unavailable(&format!("broker {node} does not respond: {error}")),
+    })
+}
+
+fn unavailable(message: &str) -> Refusal {
+    refusal(ErrorCode::CoordinatorUnavailable, message)
 }
 
 /// Passes a request of this broker's own to its handler. It has no caller, so no rule of access applies.

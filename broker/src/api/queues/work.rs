@@ -12,7 +12,6 @@ use highwater_protocol::messages::{
     Verdict,
 };
 use highwater_protocol::queue_settings::UNFINISHED_MAX;
-use highwater_replica::fetch::Fetches;
 use highwater_replica::queues::{LedQueue, Poll, Step, Worker};
 use highwater_replica::refusal::Refusal;
 use parking_lot::Mutex;
@@ -117,8 +116,6 @@ impl Handle for LeaseRequest {
             Ok(opened) => opened,
             Err(refusal) => return call.refuse(refusal),
         };
-        // For the tier's read-ahead, only all workers together are a sequential reader.
-        let reader = Arc::as_ptr(&queue).addr() as u64;
         let poll = Poll::new(queue, worker, &self, lease::now());
         let (shared, payers) = (Arc::clone(call.shared), call.peer.payers.clone());
         let hurried = Arc::clone(&call.peer.waiting_fetches);
@@ -130,7 +127,7 @@ impl Handle for LeaseRequest {
                 Duration::from_millis(self.wait_ms_max.into()),
             );
             let mut response = if debt.is_zero() {
-                wait(&shared, poll, &self, (reader, &hurried)).await?
+                wait(&shared, poll, &self, &hurried).await?
             } else {
                 tokio::time::sleep(debt.min(patience.clamp(ERROR_WAIT, LOAD_WAIT))).await;
                 poll.finish()
@@ -156,18 +153,14 @@ async fn wait(
     shared: &Arc<Shared>,
     mut poll: Poll,
     request: &LeaseRequest,
-    (reader, hurried): (u64, &Notify),
+    hurried: &Notify,
 ) -> Result<LeaseResponse, Refusal> {
     // `None` without the broker's lease, before or after the look.
-    let look = move |shared: &Shared, poll: &mut Poll, may_block| {
-        let fetches = Fetches {
-            reader,
-            ..shared.fetches()
-        };
+    let look = |shared: &Shared, poll: &mut Poll, may_block| {
         let step = shared
             .lease
             .is_valid()
-            .then(|| poll.look(&fetches, may_block, time(shared)));
+            .then(|| poll.look(&shared.fetches(), may_block, time(shared)));
         step.filter(|_| shared.lease.is_valid())
     };
     let began = Instant::now();

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use highwater_coordination::moment::Moment;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::TierObject;
+use highwater_replica::fetch::JUMPS;
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
 
@@ -185,6 +186,7 @@ impl Slots {
         let claim = slot.claims.entry(reader.id).or_default();
         if let Stage::Loaded(loaded) = &slot.stage {
             *claim = now.plus_millis(match (&slot.work, need) {
+                _ if reader.id >= JUMPS => 0,
                 (Work::Blocks(..), Need::Now) => RETURN_MS,
                 (Work::Blocks(..), Need::Ahead) => CLAIM_MS,
                 _ => 0,
@@ -484,7 +486,14 @@ impl Slots {
         };
         match loaded {
             Ok(None) => drop(self.all.remove(spot)),
-            Ok(Some(loaded)) => slot.stage = Stage::Loaded(loaded),
+            Ok(Some(loaded)) => {
+                slot.stage = Stage::Loaded(loaded);
+                // A reader that jumps may never come, and would then wait for its own claims to end.
+                let kept_ms = RETURN_MS * u64::from(slot.turn.0 == Need::Now);
+                for (_, until) in slot.claims.range_mut(JUMPS..) {
+                    *until = now.plus_millis(kept_ms);
+                }
+            }
             Err(error) => {
                 let pause = slot
                     .failure

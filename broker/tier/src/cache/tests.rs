@@ -116,3 +116,16 @@ fn a_damaged_block_spoils_no_other() {
     it.host.damage(&name, 400);
     trips(&it, &cache, [(53, 56)]);
 }
+
+#[test]
+fn a_reader_that_jumps_does_not_wait_for_the_blocks_that_it_has_left() {
+    let (it, cache) = evicted(2000);
+    for offset in (0..20).flat_map(|step| [0, 3, 6].map(|at| step * 70 % 200 + at)) {
+        let mut trips = 0;
+        while read(&it, &cache, highwater_replica::fetch::JUMPS, offset) == TierRead::Loading {
+            load(&it, &cache);
+            trips += 1;
+            assert!(trips <= 2, "more than an index and a block at {offset}");
+        }
+    }
+}

@@ -432,16 +432,8 @@ impl Oracle {
 impl Cluster {
     /// Lets the workers finish, after the cluster has converged. Returns whether they have.
     pub(crate) fn drain_queue(&mut self) -> bool {
-        let (mut deadline, mut most) = (self.now + SETTLE_MS, 0);
+        let deadline = self.now + SETTLE_MS;
         while !self.oracle.is_broken() {
-            // Each read may wait seconds for a small cache of the tier, so only a standstill counts.
-            let stored = self.oracle.queue.stored.values();
-            let done: u64 = stored
-                .map(|(next, open)| next.saturating_sub(open.len() as u64))
-                .sum();
-            if done > most {
-                (deadline, most) = (self.now + SETTLE_MS, done);
-            }
             // Dead letters need their topic, which may have been deleted. A new one needs brokers that are not drained.
             let has_topics = self.has_topics();
             for node in (0..self.nodes.len()).filter(|_| !has_topics).map(node_id) {

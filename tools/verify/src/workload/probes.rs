@@ -9,7 +9,7 @@ use std::time::Duration;
 use highwater_client::{Client, Offset, OffsetSpec, ReadError, Start};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::readers::{Place, poll_of};
 use super::{Shared, Target};
@@ -26,7 +26,7 @@ const UNANSWERED_MAX: usize = 16;
 /// Longest wait for a response: long enough for a suspended broker to resume.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Interval of the checks whether a new reader has a response.
+/// Least interval of the checks whether a new reader has a response. It grows, because many probes wait during an outage.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// One round in so many also requests the start of the partition.
@@ -142,8 +142,10 @@ impl Probe {
         let start = Start::Offset(Offset::new(from));
         let builder = builder.partitions([self.target.id]).start(start);
         let mut reader = builder.fetch_wait(Duration::ZERO).build().await?;
+        let began = Instant::now();
         loop {
-            if let Ok(batch) = timeout(LOOK_EVERY, reader.next_batch()).await {
+            let interval = LOOK_EVERY.max(began.elapsed() / 4);
+            if let Ok(batch) = timeout(interval, reader.next_batch()).await {
                 let Some(batch) = batch? else {
                     return Ok(self.empty(from, from));
                 };
@@ -163,3 +165,6 @@ impl Probe {
             .with_response(Some(high_watermark), None)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -233,12 +233,8 @@ fn add_topics(
             },
         );
     }
-    match value
-        .topics
-        .iter()
-        .map(|topic| topic.partitions as usize)
-        .sum()
-    {
+    let counts = value.topics.iter().map(|topic| topic.partitions as usize);
+    match counts.sum() {
         ..=PARTITIONS_MAX => Ok(()),
         _ => Err(too_many_partitions()),
     }
@@ -274,7 +270,7 @@ fn configure(
     let policy = cluster
         .topic(name.as_str())
         .and_then(|topic| topic.configs.get("cleanup.policy"));
-    let flaw = if value.topics.iter().any(|topic| topic.name == *name) {
+    let flaw = if value.topic(name).is_some() {
         "the queue would read it"
     } else if is_internal(name.as_str()) {
         "it is internal"

@@ -1,6 +1,8 @@
 //! Workers and their assignments. Partitions are shared, so nothing is handed over or stored: workers join a new coordinator
 //! again, and keep their leases meanwhile.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{GroupEpoch, PartitionId, TopicName};
 use highwater_protocol::messages::{
@@ -24,6 +26,8 @@ pub(super) struct Member {
     pub(super) shown: QueueMember,
     /// It serves whatever topics the queue has.
     serves_all: bool,
+    /// The hash of its topics.
+    subscription: u64,
     pub(super) until: Moment,
 }
 
@@ -39,6 +43,13 @@ impl Member {
 }
 
 impl Queues {
+    /// The topics that a worker has subscribed to by name.
+    #[must_use]
+    pub fn subscription(&self, name: &str, member_id: &str) -> Option<&[TopicName]> {
+        let member = self.queues.get(name)?.members.get(member_id)?;
+        (!member.serves_all).then_some(&member.shown.topics[..])
+    }
+
     pub(super) fn heartbeat(
         &mut self,
         request: QueueHeartbeatRequest,
@@ -71,14 +82,7 @@ impl Queues {
             .iter()
             .filter_map(|name| Some(&**cluster.topic(name.as_str())?))
             .collect();
-        let is_new = |name: &TopicName| {
-            stored.is_none_or(|value| {
-                value
-                    .topics
-                    .binary_search_by(|one| one.name.cmp(name))
-                    .is_err()
-            })
-        };
+        let is_new = |name: &TopicName| stored.is_none_or(|value| value.topic(name).is_none());
         let add_topics: Vec<_> = topics
             .iter()
             .map(|topic| topic.name.clone())
@@ -95,7 +99,7 @@ impl Queues {
             }
         };
         let queue = self.queues.entry(name).or_default();
-        let assigned = assign(queue, &id, &topics);
+        let assigned = assign(queue, &mut member, &topics);
         if assigned != member.shown.assigned || member.shown.epoch == GroupEpoch::ZERO {
             member.shown.epoch = GroupEpoch::new(member.shown.epoch.get() + 1);
             member.shown.assigned.clone_from(&assigned);
@@ -160,6 +164,7 @@ impl Queues {
                     assigned: Vec::new(),
                 },
                 serves_all: true,
+                subscription: 0,
                 until: Moment::default(),
             },
         };
@@ -182,21 +187,19 @@ impl Queues {
     }
 }
 
-/// The subscribers of a topic begin at evenly spaced partitions, and each goes on at least to where the next one begins.
-fn assign(queue: &Queue, id: &str, topics: &[&TopicImage]) -> Vec<PartitionsOfTopic> {
+/// Workers with the same subscription begin at evenly spaced partitions, and each goes on at least to where the next one begins.
+fn assign(queue: &Queue, member: &mut Member, topics: &[&TopicImage]) -> Vec<PartitionsOfTopic> {
+    member.subscription = BuildHasherDefault::<DefaultHasher>::new().hash_one(&member.shown.topics);
     let total: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
-    let share = |topic: &&TopicImage| {
-        let (count, mut rank, mut subscribers) = (topic.partitions.len(), 0, 1);
-        for (other, member) in queue
-            .members
-            .iter()
-            .take_while(|_| total > ASSIGNED_MAX && count > 1)
-        {
-            if other != id && member.shown.topics.binary_search(&topic.name).is_ok() {
-                subscribers += 1;
-                rank += usize::from(other.as_str() < id);
-            }
+    let (own, mut rank, mut subscribers) = (&member.shown.member_id, 0, 1);
+    for (id, other) in queue.members.iter().take_while(|_| total > ASSIGNED_MAX) {
+        if other.subscription == member.subscription && id != own {
+            subscribers += 1;
+            rank += usize::from(id < own);
         }
+    }
+    let share = |topic: &&TopicImage| {
+        let count = topic.partitions.len();
         let length = count
             .div_ceil(subscribers)
             .max(count * ASSIGNED_MAX / total)

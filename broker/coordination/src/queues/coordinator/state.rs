@@ -199,13 +199,7 @@ pub(super) fn find_topic<'a>(
     let topic = cluster
         .topic_by_id(at.topic_id)
         .filter(|topic| topic.partition(at.partition).is_some());
-    let index = topic.and_then(|topic| {
-        queue
-            .topics
-            .binary_search_by(|one| one.name.cmp(&topic.name))
-            .ok()
-    });
-    index.map(|index| &queue.topics[index]).ok_or_else(|| {
+    topic.and_then(|one| queue.topic(&one.name)).ok_or_else(|| {
         let message = format!(
             "the queue does not read partition {} of topic {}",
             at.partition, at.topic_id

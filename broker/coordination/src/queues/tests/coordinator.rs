@@ -171,3 +171,51 @@ fn workers_cover_every_partition_and_silent_ones_are_replaced() {
         coordinator.pass(45_000);
     }
 }
+
+#[test]
+fn the_workers_of_each_subscription_cover_its_partitions() {
+    let mut coordinator = Coordinator::new("");
+    let mut beat = |worker: usize| {
+        let names = ["t", "missing"].map(|name| TopicName::new(name).unwrap());
+        let request = QueueHeartbeatRequest {
+            queue: "q".to_owned(),
+            member_id: worker.to_string(),
+            epoch: GroupEpoch::ZERO,
+            is_leaving: false,
+            topics: Some(names[..=worker % 2].to_vec()),
+            rack: None,
+        };
+        let request = QueueRequest::Heartbeat(request, String::new(), String::new());
+        let Ok(QueueReply::Heartbeat(mut response)) = coordinator.ask(request) else {
+            panic!("refused")
+        };
+        response.assigned.remove(0).partitions
+    };
+    for worker in 0..4 {
+        beat(worker);
+    }
+    for workers in [[0, 2], [1, 3]] {
+        let assigned = workers.into_iter().flat_map(&mut beat);
+        assert!(assigned.eq((0..PARTITIONS).map(PartitionId::new)));
+    }
+}
+
+#[test]
+fn given_pages_are_refused_if_they_are_larger_than_a_leader_stores() {
+    let mut coordinator = Coordinator::new("dead.letters=dead");
+    // 1,000 dead records, each with a reason of 512 bytes.
+    let runs = Bytes::from([&[0x20, 2, 0][..], &[b'x'; 512]].concat().repeat(1000));
+    for (count, result) in [(8, Ok(())), (9, Err(ErrorCode::InvalidRequest))] {
+        let pages = (0..count).map(|number| QueuePage {
+            number,
+            runs: runs.clone(),
+        });
+        let mut request = change(QueueAction::Change, "");
+        request.positions.push(QueuePosition {
+            at: AT,
+            next: Offset::new(count * 1024),
+            pages: pages.collect(),
+        });
+        assert_eq!(coordinator.alter(request), result);
+    }
+}
