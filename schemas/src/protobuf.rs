@@ -114,7 +114,10 @@ fn read(name: &str, text: &str) -> Result<FileDescriptorProto> {
     let text = check_size(text).and_then(|()| screen(text))?;
     ensure(!text.trim_start().starts_with("edition"), EDITIONS)?;
     let file = protox::file::File::from_source(name, &text);
-    Ok(file.map_err(|error| Invalid(format!("{error:?}")))?.into())
+    // The parser has the same words for both mistakes.
+    let both = "invalid import path (it may have no '.', '..' or '//' parts) or group name";
+    let explain = |error| Invalid(format!("{error:?}").replace("invalid group name", both));
+    Ok(file.map_err(explain)?.into())
 }
 
 fn link(pool: &mut DescriptorPool, mut file: FileDescriptorProto) -> Result<FileDescriptor> {

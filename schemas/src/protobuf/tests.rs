@@ -222,6 +222,7 @@ fn bad_schemas_are_refused_with_the_cause() {
     let extend = |body: &str| format!("message A {{ extensions 1 to max; }} extend A {{ {body} }}");
     for (text, words) in [
         (String::new(), "empty"),
+        ("import '../x.proto';".into(), "invalid import path"),
         ("// new\nedition = '2023';".into(), "editions"),
         (BASE64_STANDARD.encode(field(12, b"editions")), "editions"),
         (
