@@ -46,7 +46,7 @@ pub(crate) mod nodes;
 mod open_transactions;
 mod produce;
 mod producer_turns;
-mod queues;
+pub(crate) mod queues;
 pub(crate) mod quotas;
 mod raft;
 mod reload_certificates;
@@ -56,6 +56,7 @@ mod replication_tests;
 mod reply;
 mod response;
 mod restore_batches;
+pub(crate) mod schemas;
 #[cfg(test)]
 mod test_peer;
 #[cfg(test)]

@@ -15,6 +15,8 @@ highwater_protocol::mutants! {
     MandateNotChecked,
     /// The routes of the admin endpoint do not check what their rows demand.
     RoutesOpen,
+    /// The registry answers a read without its lease, and before what it has read is committed.
+    SchemaReadUnconfirmed,
     /// A token of the admin endpoint is accepted after its end.
     TokensNeverExpire,
     /// A compacted topic accepts records without a key, which stay for ever.

@@ -4,6 +4,7 @@ pub(crate) mod coordinators;
 pub(crate) mod heartbeats;
 pub(crate) mod kafka_sessions;
 pub(crate) mod readiness;
+pub(crate) mod registry;
 pub(crate) mod share_sessions;
 pub(crate) mod tier;
 

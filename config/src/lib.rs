@@ -75,3 +75,6 @@ pub use topic::{
     CleanupPolicy, CompressionPolicy, Durability, MIRROR_ID, RESTORE_ID, TimestampPolicy,
     TopicConfig, TopicOverrides, TopicSetting, TopicSettingSource, topic_settings,
 };
+
+#[cfg(test)]
+mod loading_tests;

@@ -451,7 +451,7 @@ apis! {
         asked by Clients, answered by Coordinator, repeat Never, needs Recovery;
     /// A queue with its workers and unfinished records.
     DescribeQueue = 111, versions 1..=1, DescribeQueueRequest => DescribeQueueResponse,
-        asked by Clients, answered by Coordinator, repeat Freely, needs Recovery;
+        asked by Both, answered by Coordinator, repeat Freely, needs Recovery;
     /// The queues that this broker coordinates.
     ListQueues = 112, versions 1..=1, ListQueuesRequest => ListQueuesResponse,
         asked by Clients, answered by AnyBroker, repeat Freely, needs Recovery;
@@ -473,4 +473,11 @@ apis! {
     /// Between brokers: append to a dead-letter topic.
     AppendDeadLetters = 118, versions 1..=1, AppendDeadLettersRequest => AppendDeadLettersResponse,
         asked by Brokers(_), answered by Leader, repeat Never, needs Hello;
+
+    /// A request to the schema registry.
+    CallRegistry = 119, versions 1..=1, CallRegistryRequest => CallRegistryResponse,
+        asked by Clients, answered by AnyBroker, repeat Never, needs Recovery;
+    /// Between brokers: reserve ids for schemas.
+    AllocateSchemaIds = 120, versions 1..=1, AllocateSchemaIdsRequest => AllocateSchemaIdsResponse,
+        asked by Brokers(_), answered by Controller, repeat Harmless, needs Hello;
 }

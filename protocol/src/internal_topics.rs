@@ -1,9 +1,61 @@
 //! The internal topics: the logs of coordinators. The leader of one of their partitions is the coordinator of all ids that
 //! belong to the partition.
 
-use crate::ids::PartitionId;
+use crate::ids::{MetadataVersion, PartitionId};
 use crate::messages::CoordinatorKind;
+use crate::metadata_version::{COORDINATORS, SCHEMAS};
 use crate::partitioner::partition_for_key;
+
+/// An internal topic. Only these names are reserved: tools of the Kafka world create topics that begin with `__`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum InternalTopic {
+    /// Groups and queues.
+    Offsets,
+    /// Transactional ids.
+    Transactions,
+    /// The schema registry, which clients reach through any broker.
+    Schemas,
+}
+
+impl InternalTopic {
+    /// All of them.
+    pub const ALL: &[Self] = &[Self::Offsets, Self::Transactions, Self::Schemas];
+
+    /// The name of the topic.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Offsets => CoordinatorKind::Group.topic(),
+            Self::Transactions => CoordinatorKind::Transaction.topic(),
+            Self::Schemas => "__highwater_schemas",
+        }
+    }
+
+    /// The internal topic of this name.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|one| one.name() == name)
+    }
+
+    /// Before this version, a topic of its name is a user's.
+    #[must_use]
+    pub const fn since(self) -> MetadataVersion {
+        match self {
+            Self::Offsets | Self::Transactions => COORDINATORS,
+            Self::Schemas => SCHEMAS,
+        }
+    }
+}
+
+impl From<CoordinatorKind> for InternalTopic {
+    fn from(kind: CoordinatorKind) -> Self {
+        match kind {
+            CoordinatorKind::Group => Self::Offsets,
+            CoordinatorKind::Transaction => Self::Transactions,
+        }
+    }
+}
 
 impl CoordinatorKind {
     /// All kinds.
@@ -18,9 +70,7 @@ impl CoordinatorKind {
         }
     }
 
-    /// The coordinators whose state is in this topic; `None` if it is not internal.
-    ///
-    /// Only these two names are reserved: tools of the Kafka world create topics that begin with `__`.
+    /// The coordinators whose state is in this topic.
     #[must_use]
     pub fn of_topic(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.topic() == name)
@@ -30,7 +80,7 @@ impl CoordinatorKind {
 /// Whether the topic is internal.
 #[must_use]
 pub fn is_internal(topic: &str) -> bool {
-    CoordinatorKind::of_topic(topic).is_some()
+    InternalTopic::named(topic).is_some()
 }
 
 /// The partition of an internal topic to which a group id or a transactional id belongs.

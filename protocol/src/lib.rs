@@ -8,6 +8,7 @@
 //!   [`control_batch`] those that brokers write themselves
 //! - [`metadata_record`] what the metadata log is made of; [`shard_record`] the format of the records of coordinators,
 //!   [`transaction_record`] those of transactions, [`group_record`] those of groups, [`queue_record`] those of queues
+//! - [`schema_record`] the records of the schema registry
 //! - [`queue_settings`] the settings of a queue, and the headers of its dead letters
 //! - [`partitioner`] which partition a key belongs to; [`internal_topics`] the topics of coordinators
 //! - [`principal`] who is at the other end of a connection
@@ -55,6 +56,7 @@ pub mod restored_batch;
 #[cfg(test)]
 mod sample;
 pub mod schema;
+pub mod schema_record;
 pub mod shard_record;
 pub mod text;
 pub mod transaction_record;

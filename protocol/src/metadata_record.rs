@@ -411,6 +411,11 @@ metadata_records! { MetadataRecord
         /// Whether the store has none left.
         is_done: bool,
     }
+    /// Ids for schemas were reserved.
+    SchemaIdsAllocated = 31, since [7] {
+        /// The lowest id that is still free.
+        next: u32,
+    }
 }
 
 #[cfg(test)]

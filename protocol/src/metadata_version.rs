@@ -83,11 +83,14 @@ pub const TIERED: MetadataVersion = MetadataVersion::new(5);
 /// The version that introduces queues. An older coordinator could not read their records, and its groups would stop.
 pub const QUEUES: MetadataVersion = MetadataVersion::new(6);
 
+/// The version that introduces the schema registry. An older build would take its topic for a user's.
+pub const SCHEMAS: MetadataVersion = MetadataVersion::new(7);
+
 impl MetadataVersions {
     /// What this build knows.
     pub const KNOWN: Self = Self {
         lowest: MetadataVersion::FIRST,
-        highest: QUEUES,
+        highest: SCHEMAS,
     };
 
     /// Whether the build can work with this version.

@@ -63,6 +63,7 @@ sample_with! {
     ErrorCode: |source| Self::from_code(source.below(140) as u16);
     TopicName: |source| Self::new(["a", "orders", "x.y_z-0"][source.below(3)]).unwrap();
     String: |source| (*source.one_of(&["", "a", "grüße", "\0", "retention.ms", "🦀"])).to_owned();
+    Box<str>: |source| String::sample(source).into();
 }
 
 impl Sample for Bytes {

@@ -257,6 +257,7 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
             "a_login_ends_with_its_password_and_belongs_to_one_user",
             "a_login_ends_with_its_token_unless_it_is_renewed",
         ],
+        SchemaReadUnconfirmed => &["a_coordinator_without_a_lease_serves_only_cached_schemas"],
         RoutesOpen | TokensNeverExpire => &["every_route_needs_a_valid_token_and_exactly_its_rule"],
         MandateNotChecked => &["a_request_in_flight_does_not_undo_the_reset_of_a_password"],
         GuessesNotLimited => &["guesses_are_limited_even_if_their_logins_began_together"],

@@ -30,6 +30,7 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
+use highwater_protocol::metadata_version::SCHEMAS;
 
 use self::deleted_topics::DeletedTopics;
 pub use self::error::ApplyError;
@@ -49,6 +50,7 @@ pub struct ClusterImage {
     /// Ids of removed nodes, which are never assigned again.
     removed: BTreeSet<NodeId>,
     producer_id_next: ProducerId,
+    schema_id_next: u32,
     deleted: DeletedTopics,
     security: SecurityImage,
     throttles: Throttles,
@@ -64,6 +66,7 @@ impl Default for ClusterImage {
             brokers: BTreeMap::new(),
             removed: BTreeSet::new(),
             producer_id_next: ProducerId::ZERO,
+            schema_id_next: 1,
             deleted: DeletedTopics::default(),
             security: SecurityImage::default(),
             throttles: Throttles::default(),
@@ -257,6 +260,12 @@ impl ClusterImage {
     #[must_use]
     pub fn producer_id_next(&self) -> ProducerId {
         self.producer_id_next
+    }
+
+    /// The lowest id for schemas that is not reserved.
+    #[must_use]
+    pub fn schema_id_next(&self) -> u32 {
+        self.schema_id_next
     }
 
     /// The topics that were deleted since an earlier image, including those that it does not have yet.
@@ -504,6 +513,9 @@ impl ClusterImage {
             MetadataRecord::ProducerIdsAllocated { next } => {
                 self.producer_id_next = self.producer_id_next.max(*next);
             }
+            MetadataRecord::SchemaIdsAllocated { next } => {
+                self.schema_id_next = self.schema_id_next.max(*next);
+            }
             MetadataRecord::TopicSettled { id, settled } => {
                 self.topics.settings_mut(*id)?.is_settled = *settled;
             }
@@ -567,6 +579,9 @@ impl ClusterImage {
         let ids = MetadataRecord::ProducerIdsAllocated {
             next: self.producer_id_next,
         };
+        let next = self.schema_id_next;
+        let schema_ids = (self.metadata_version >= SCHEMAS)
+            .then_some(MetadataRecord::SchemaIdsAllocated { next });
         let removed = self
             .removed
             .iter()
@@ -612,6 +627,7 @@ impl ClusterImage {
             .chain(std::iter::once(ids))
             .chain(deleted)
             .chain(purges)
+            .chain(schema_ids)
             .chain(removed)
             .chain(brokers)
             .chain(self.throttles.records())

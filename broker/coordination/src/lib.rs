@@ -30,6 +30,7 @@
 //! - [`witness`] when a broker vouches for another one, and when it gives it up
 //! - [`groups`] consumer groups: members, their assignments, and committed offsets
 //! - [`queues`] queues: leases of single records, and their stored state
+//! - [`schemas`] the state of the schema registry
 //! - [`shard`] coordinators of groups and transactions: what they promise each other and their host
 //! - [`transactions`] the coordinator of transactions
 //! - [`moment`] time, as an input
@@ -69,6 +70,7 @@ pub mod quotas;
 pub mod reassignment;
 mod replica_sizes;
 pub mod safe_mode;
+pub mod schemas;
 pub mod security_image;
 pub mod shard;
 mod surplus;

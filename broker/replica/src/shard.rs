@@ -189,8 +189,8 @@ impl<M: Machine> Shard<M> {
         gauges
     }
 
-    /// Looks at the machine, for metrics only: its map may have changes that are not committed. `None` if the shard does
-    /// not serve.
+    /// Looks at the machine. What it shows is only known to be committed once this shard has answered a later request.
+    /// `None` if the shard does not serve.
     pub fn look<T>(&self, look: impl FnOnce(&M) -> T) -> Option<T> {
         match &*self.state.lock() {
             State::Serving(serving) => contain(|| look(&serving.machine)).ok(),

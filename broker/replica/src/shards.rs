@@ -8,8 +8,7 @@ use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::controller::internal_topics::internal_topic;
 use highwater_coordination::shard::Machine;
 use highwater_protocol::ids::{LeaderEpoch, PartitionId};
-use highwater_protocol::internal_topics::partition_of_id;
-use highwater_protocol::messages::CoordinatorKind;
+use highwater_protocol::internal_topics::{InternalTopic, partition_of_id};
 use parking_lot::RwLock;
 
 use crate::dirty_keys::DirtyKeys;
@@ -20,7 +19,7 @@ use crate::shard::{MayAppend, Shard, not_coordinator};
 
 /// The shards of one kind of coordinators.
 pub struct Shards<M: Machine> {
-    kind: CoordinatorKind,
+    kind: InternalTopic,
     settings: Arc<M::Settings>,
     may_append: MayAppend,
     shards: RwLock<BTreeMap<PartitionId, Hosted<M>>>,
@@ -36,9 +35,13 @@ struct Hosted<M: Machine> {
 
 impl<M: Machine> Shards<M> {
     /// No shards yet.
-    pub fn new(kind: CoordinatorKind, settings: M::Settings, may_append: MayAppend) -> Self {
+    pub fn new(
+        kind: impl Into<InternalTopic>,
+        settings: M::Settings,
+        may_append: MayAppend,
+    ) -> Self {
         Self {
-            kind,
+            kind: kind.into(),
             settings: Arc::new(settings),
             may_append,
             shards: RwLock::default(),

@@ -35,6 +35,8 @@ whole! {
     HelloRequest, AuthenticateRequest => |_, _| Ok(());
     // No rule is needed. Kafka demanded one on the cluster, and idempotent producers failed everywhere (KIP-679).
     InitProducerIdRequest => |_, rights| rights.check_logged_in();
+    // Its routes check the subjects.
+    CallRegistryRequest => |_, rights| rights.check_logged_in();
 
     RestoreBatchesRequest => |request, rights| {
         rights.check_topic(Write, request.topic_id).and_then(|()| rights.check_topic(Read, request.topic_id))
@@ -71,7 +73,8 @@ whole! {
     DiscoverRequest, RegisterBrokerRequest, BrokerHeartbeatRequest, AlterPartitionRequest, AllocateProducerIdsRequest,
     RaftAppendRequest, RaftVoteRequest, RaftSnapshotRequest, RaftProbeRequest, ReplicaLogsRequest, FencedMarkersRequest,
     VerifyTransactionRequest, CreateInternalTopicRequest, ForwardRequest, MeasureStorageRequest, ReportDeathRequest,
-    RaftResignRequest, WitnessRequest, CommitTierRequest, LoadQueueRequest, StoreQueueRequest, AppendDeadLettersRequest
+    RaftResignRequest, WitnessRequest, CommitTierRequest, LoadQueueRequest, StoreQueueRequest, AppendDeadLettersRequest,
+    AllocateSchemaIdsRequest
         => |_, rights| rights.check_node(None);
 }
 

@@ -262,7 +262,13 @@ impl World {
         self.insist(&m::CreateAclsRequest { acls }).await;
     }
 
-    async fn allow(&self, user: &str, operation: AclOperation, kind: ResourceKind, name: &str) {
+    pub(crate) async fn allow(
+        &self,
+        user: &str,
+        operation: AclOperation,
+        kind: ResourceKind,
+        name: &str,
+    ) {
         let rule = Acl::allow(user, operation, kind, name);
         self.add(vec![rule]).await;
     }

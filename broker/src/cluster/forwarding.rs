@@ -21,8 +21,8 @@ use crate::cluster::peers::Peers;
 /// admin endpoint asks of coordinators and leaders.
 pub(crate) const fn is_wrapped(api: ApiKey) -> bool {
     use ApiKey::{
-        AbortHangingTransaction, AbortTransaction, AlterQueue, DeleteGroups, JoinCluster,
-        OffsetCommit,
+        AbortHangingTransaction, AbortTransaction, AlterQueue, CallRegistry, DeleteGroups,
+        JoinCluster, OffsetCommit,
     };
     matches!(
         (api.asked_by(), api.answered_by()),
@@ -33,6 +33,7 @@ pub(crate) const fn is_wrapped(api: ApiKey) -> bool {
             | OffsetCommit
             | DeleteGroups
             | AlterQueue
+            | CallRegistry
             | AbortTransaction
             | AbortHangingTransaction
     )

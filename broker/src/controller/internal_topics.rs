@@ -3,10 +3,13 @@
 use std::sync::Arc;
 
 use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordination::controller::internal_topics::allocate_schema_ids;
 use highwater_coordination::controller::{CreateInternalTopic, create_internal_topic};
 use highwater_protocol::ids::TopicId;
+use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::messages::{
-    ConfigEntry, CoordinatorKind, CreateInternalTopicRequest, CreateInternalTopicResponse,
+    AllocateSchemaIdsRequest, AllocateSchemaIdsResponse, ConfigEntry, CoordinatorKind,
+    CreateInternalTopicRequest, CreateInternalTopicResponse,
 };
 
 use super::Controller;
@@ -28,7 +31,7 @@ impl ControllerRequest for CreateInternalTopicRequest {
         };
         let command = CreateInternalTopic {
             id: TopicId::random(),
-            kind: self.kind,
+            kind: self.kind.into(),
             partitions,
             configs: configs(controller.settings.frame_bytes_max),
         };
@@ -40,6 +43,29 @@ impl ControllerRequest for CreateInternalTopicRequest {
     fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<CreateInternalTopicResponse>> {
         let topic = self.kind.topic();
         Some(Box::new(move |_, image| image.topic(topic).is_some()))
+    }
+}
+
+impl ControllerRequest for AllocateSchemaIdsRequest {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
+        let topic = CreateInternalTopic {
+            id: TopicId::random(),
+            kind: InternalTopic::Schemas,
+            partitions: 1,
+            configs: configs(controller.settings.frame_bytes_max),
+        };
+        let change =
+            controller.change_image(move |image| allocate_schema_ids(image, &self, &topic));
+        Ok(AllocateSchemaIdsResponse {
+            first: change.await?,
+        })
+    }
+
+    fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<AllocateSchemaIdsResponse>> {
+        let count = self.count;
+        Some(Box::new(move |ids, image| {
+            image.schema_id_next() >= ids.first + count
+        }))
     }
 }
 

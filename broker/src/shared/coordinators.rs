@@ -7,8 +7,10 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwap;
 use highwater_config::CoordinatorConfig;
 use highwater_coordination::groups::{GroupSettings, Groups};
+use highwater_coordination::schemas::{BYTES_MAX, Schemas};
 use highwater_coordination::transactions::{Settings as TransactionSettings, Transactions};
 use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::messages::CoordinatorKind;
 use highwater_replica::markers::fence::Arrivals;
 use highwater_replica::refusal::Refusal;
@@ -17,6 +19,7 @@ use highwater_replica::shards::Shards;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
+use super::registry::Registry;
 use crate::cluster::peers::Peers;
 use crate::controller::millis;
 use crate::resources::disk_space::{DiskSpace, Writers};
@@ -27,6 +30,8 @@ use crate::telemetry::lag::GroupLags;
 pub(crate) struct Coordinators {
     groups: Arc<Shards<Groups>>,
     transactions: Arc<Shards<Transactions>>,
+    schemas: Arc<Shards<Schemas>>,
+    pub(crate) registry: Registry,
     lags: ArcSwap<GroupLags>,
     /// The newest requests for markers that have arrived from the coordinators of all brokers.
     pub(crate) arrivals: Arrivals,
@@ -60,10 +65,13 @@ impl Coordinators {
             ..TransactionSettings::default()
         };
         let groups = Shards::new(CoordinatorKind::Group, groups, Arc::clone(&may_append));
+        let schemas = Shards::new(InternalTopic::Schemas, BYTES_MAX, Arc::clone(&may_append));
         let transactions = Shards::new(CoordinatorKind::Transaction, transactions, may_append);
         Self {
             groups: Arc::new(groups),
             transactions: Arc::new(transactions),
+            schemas: Arc::new(schemas),
+            registry: Registry::new(),
             lags: ArcSwap::default(),
             arrivals: Arrivals::default(),
             requests: AtomicU64::new(0),
@@ -89,6 +97,11 @@ impl Coordinators {
     /// The coordinators of transactions.
     pub(crate) fn transactions(&self) -> &Arc<Shards<Transactions>> {
         &self.transactions
+    }
+
+    /// The coordinator of the schema registry.
+    pub(crate) fn schemas(&self) -> &Arc<Shards<Schemas>> {
+        &self.schemas
     }
 
     /// Counts a request, and ends the rest of the coordinators' tasks.

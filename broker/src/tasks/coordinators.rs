@@ -53,6 +53,7 @@ impl CoordinatorTasks {
         let peers = shared.bulk_peers()(runtime);
         shared.coordinators.set_peers(peers);
         start(runtime, shared, shared.coordinators.groups(), |_, _| {});
+        start(runtime, shared, shared.coordinators.schemas(), |_, _| {});
         let transactions = shared.coordinators.transactions();
         start(runtime, shared, transactions, |shared, shard| {
             spawn::here(markers::write_all(Arc::clone(shared), Arc::clone(shard)));

@@ -167,6 +167,21 @@ impl Wire for Bytes {
     }
 }
 
+/// Text that may be longer than a `string`.
+impl Wire for Box<str> {
+    const SIZE_MIN: usize = 4;
+    fn encode(&self, out: &mut Encoder, _: ApiVersion) {
+        out.put_bytes(&Bytes::copy_from_slice(self.as_bytes()));
+    }
+    fn decode(input: &mut Decoder, _: ApiVersion) -> Result<Self, DecodeError> {
+        let text = str::from_utf8(&input.take_bytes()?).map(Self::from);
+        text.map_err(|_| DecodeError::Utf8)
+    }
+    fn describe(schema: &mut Schema) -> Type {
+        Bytes::describe(schema)
+    }
+}
+
 impl<T: Wire> Wire for Option<T> {
     const SIZE_MIN: usize = 1;
     fn encode(&self, out: &mut Encoder, version: ApiVersion) {

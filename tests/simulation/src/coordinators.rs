@@ -144,7 +144,7 @@ pub(crate) fn create(
     configs.push(durability(Durability::Synced));
     let command = CreateInternalTopic {
         id: topic_id(kind),
-        kind,
+        kind: kind.into(),
         partitions: plan.shards,
         configs,
     };

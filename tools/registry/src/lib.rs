@@ -1,5 +1,7 @@
 //! A client of schema registries, and the decoding of records with their schemas.
 
+#![forbid(unsafe_code)]
+
 mod decoder;
 mod text;
 

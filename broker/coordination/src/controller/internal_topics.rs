@@ -4,11 +4,13 @@
 //! first the number of replicas, so that healing adds the missing ones, and `min.insync.replicas` only when all partitions
 //! have three replicas in sync. Otherwise nothing could be committed until the new replicas are complete.
 
-use highwater_protocol::ids::{TopicId, TopicName};
-use highwater_protocol::internal_topics::is_internal;
-use highwater_protocol::messages::{ConfigChange, ConfigEntry, CoordinatorKind, KAFKA_TEXT_PREFIX};
+use highwater_protocol::ids::{MetadataVersion, TopicId, TopicName};
+use highwater_protocol::internal_topics::{InternalTopic, is_internal};
+use highwater_protocol::messages::{
+    AllocateSchemaIdsRequest, ConfigChange, ConfigEntry, KAFKA_TEXT_PREFIX,
+};
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::COORDINATORS;
+use highwater_protocol::schema_record::SCHEMA_ID_MAX;
 
 use crate::cluster_image::{ClusterImage, TopicImage};
 use crate::placement::candidates;
@@ -42,26 +44,33 @@ pub struct CreateInternalTopic {
     /// The topic's id, chosen by the caller: randomness is an input.
     pub id: TopicId,
     /// The coordinators that need it.
-    pub kind: CoordinatorKind,
+    pub kind: InternalTopic,
     /// Number of partitions.
     pub partitions: u32,
     /// Its settings.
     pub configs: Vec<ConfigEntry>,
 }
 
-/// The topic of these coordinators, if it exists. Before [`COORDINATORS`], a topic of that name is one that a user made
-/// with release 07874dc, and its records are not theirs.
+/// The topic of these coordinators, if it exists. Before [`InternalTopic::since`], a topic of that name is one that a user
+/// made with an older build, and its records are not theirs.
 #[must_use]
-pub fn internal_topic(image: &ClusterImage, kind: CoordinatorKind) -> Option<&TopicImage> {
-    let topic = image.topic(kind.topic())?;
-    (image.metadata_version() >= COORDINATORS).then_some(topic.as_ref())
+pub fn internal_topic(image: &ClusterImage, kind: impl Into<InternalTopic>) -> Option<&TopicImage> {
+    let kind = kind.into();
+    let topic = image.topic(kind.name())?;
+    (image.metadata_version() >= kind.since()).then_some(topic.as_ref())
 }
 
 /// Refuses to introduce coordinators while a topic of a user has the name of theirs.
-pub(super) fn check_names_are_free(image: &ClusterImage) -> Result<(), ControllerError> {
-    for kind in CoordinatorKind::ALL {
-        if image.topic(kind.topic()).is_some() && internal_topic(image, kind).is_none() {
-            return Err(ControllerError::NameOfInternalTopic { name: kind.topic() });
+pub(super) fn check_names_are_free(
+    image: &ClusterImage,
+    wanted: MetadataVersion,
+) -> Result<(), ControllerError> {
+    for &kind in InternalTopic::ALL
+        .iter()
+        .filter(|one| one.since() <= wanted)
+    {
+        if image.topic(kind.name()).is_some() && internal_topic(image, kind).is_none() {
+            return Err(ControllerError::NameOfInternalTopic { name: kind.name() });
         }
     }
     Ok(())
@@ -76,13 +85,16 @@ pub fn create_internal_topic(
     image: &ClusterImage,
     command: &CreateInternalTopic,
 ) -> Result<Decision<u32>, ControllerError> {
-    let name = command.kind.topic();
+    let name = command.kind.name();
     if let Some(topic) = internal_topic(image, command.kind) {
         // Cannot truncate: at most PARTITIONS_PER_TOPIC_MAX.
         return Ok(Decision::nothing(topic.partitions.len() as u32));
     }
-    let what = "coordinators of groups and transactions";
-    check_in_force(image, COORDINATORS, what)?;
+    let what = match command.kind {
+        InternalTopic::Schemas => "schemas",
+        _ => "coordinators of groups and transactions",
+    };
+    check_in_force(image, command.kind.since(), what)?;
     let replicas = replicas_wanted(image).max(1);
     let topic = CreateTopic {
         id: command.id,
@@ -94,6 +106,33 @@ pub fn create_internal_topic(
         assigned: Vec::new(),
     };
     Ok(create(image, &topic)?.map(|_| command.partitions))
+}
+
+/// Reserves ids for schemas, and returns the first. The counter is here, and not in the registry's log, so that no id is given
+/// out again after that log has lost records.
+///
+/// # Errors
+/// [`ControllerError::SchemaIdsExhausted`], and those of [`create_internal_topic`].
+pub fn allocate_schema_ids(
+    image: &ClusterImage,
+    request: &AllocateSchemaIdsRequest,
+    topic: &CreateInternalTopic,
+) -> Result<Decision<u32>, ControllerError> {
+    if request.lowest == 0 && internal_topic(image, topic.kind).is_none() {
+        return Ok(Decision::nothing(0));
+    }
+    let first = image.schema_id_next().max(request.lowest);
+    let next = first.saturating_add(request.count);
+    if request.count > 0 && next > SCHEMA_ID_MAX {
+        return Err(ControllerError::SchemaIdsExhausted);
+    }
+    let mut decision = create_internal_topic(image, topic)?.map(|_| first);
+    if next > image.schema_id_next() {
+        decision
+            .records
+            .push(MetadataRecord::SchemaIdsAllocated { next });
+    }
+    Ok(decision)
 }
 
 /// Gives internal topics more replicas if there are more brokers, and a higher `min.insync.replicas` once all of the
@@ -108,8 +147,8 @@ pub fn grow_internal_topics(image: &ClusterImage) -> Decision<Vec<TopicName>> {
     }
     let wanted = replicas_wanted(image);
     let nodes = u16::try_from(image.brokers().len()).unwrap_or(u16::MAX);
-    let topics = CoordinatorKind::ALL.map(|kind| internal_topic(image, kind));
-    for topic in topics.into_iter().flatten() {
+    let topics = InternalTopic::ALL.iter();
+    for topic in topics.filter_map(|kind| internal_topic(image, *kind)) {
         let replicas = topic.replicas.min(nodes.max(topic.isr_min)).max(wanted);
         let isr_min = if may_raise_minimum(topic) {
             ISR_MIN
@@ -189,12 +228,12 @@ mod tests {
     use super::super::*;
     use super::*;
 
-    const OFFSETS: &str = CoordinatorKind::Group.topic();
+    const OFFSETS: &str = InternalTopic::Offsets.name();
 
     fn new_offsets() -> CreateInternalTopic {
         CreateInternalTopic {
             id: TopicId::from_bytes([7; 16]),
-            kind: CoordinatorKind::Group,
+            kind: InternalTopic::Offsets,
             partitions: 4,
             configs: Vec::new(),
         }
@@ -286,12 +325,49 @@ mod tests {
     }
 
     #[test]
+    fn a_users_topic_with_the_name_of_the_registry_holds_back_only_its_version() {
+        let name = InternalTopic::Schemas.name();
+        let image = replay(&[created(name, 9)]);
+        assert!(check_names_are_free(&image, MetadataVersion::new(6)).is_ok());
+        let refused = check_names_are_free(&image, MetadataVersion::new(7));
+        assert!(refused.unwrap_err().to_string().contains(name));
+    }
+
+    #[test]
+    fn schema_ids_are_reserved_once_and_end_at_31_bits() {
+        let mut cluster = TestCluster::of(1);
+        let topic = CreateInternalTopic {
+            kind: InternalTopic::Schemas,
+            ..new_offsets()
+        };
+        let allocate = |image: &ClusterImage, lowest, count| {
+            allocate_schema_ids(image, &AllocateSchemaIdsRequest { lowest, count }, &topic)
+        };
+        for (lowest, count, first) in [
+            (0, 0, 0),
+            (1, 0, 1),
+            (0, 0, 1),
+            (1, 100, 1),
+            (1, 100, 101),
+            (900, 0, 900),
+            (1, 100, 900),
+        ] {
+            assert_eq!(
+                cluster.apply(allocate(&cluster.image, lowest, count)),
+                first
+            );
+        }
+        assert_eq!(replay(&cluster.image.snapshot()).schema_id_next(), 1000);
+        assert!(allocate(&cluster.image, SCHEMA_ID_MAX - 50, 100).is_err());
+    }
+
+    #[test]
     fn a_users_topic_with_an_internal_name_holds_the_upgrade_back_until_it_is_deleted() {
         let mut image = replay(&[created(OFFSETS, 9)]);
-        assert!(internal_topic(&image, CoordinatorKind::Group).is_none());
+        assert!(internal_topic(&image, InternalTopic::Offsets).is_none());
         assert!(create_internal_topic(&image, &new_offsets()).is_err());
         let raise = RaiseMetadataVersionRequest {
-            version: Some(COORDINATORS),
+            version: Some(InternalTopic::Offsets.since()),
         };
         let refused = raise_metadata_version(&image, &raise).unwrap_err();
         assert_eq!(

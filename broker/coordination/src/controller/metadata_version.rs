@@ -47,7 +47,7 @@ pub fn raise_metadata_version(
     if !too_old.is_empty() {
         return Err(ControllerError::MembersTooOld { wanted, too_old });
     }
-    check_names_are_free(image)?;
+    check_names_are_free(image, wanted)?;
     let raised = MetadataRecord::MetadataVersionRaised { version: wanted };
     Ok(Decision::one(raised, reply))
 }

@@ -106,6 +106,10 @@ fn with_new_numbers(record: MetadataRecord, skipped: NumbersSkipped) -> Metadata
         MetadataRecord::ProducerIdsAllocated { next } => MetadataRecord::ProducerIdsAllocated {
             next: ProducerId::new(next.get().saturating_add(skipped.ids)),
         },
+        // They have 31 bits, like epochs.
+        MetadataRecord::SchemaIdsAllocated { next } => MetadataRecord::SchemaIdsAllocated {
+            next: next.saturating_add(skipped.epochs),
+        },
         other => other,
     }
 }
@@ -140,6 +144,8 @@ mod tests {
         assert!(
             cluster.image.producer_id_next().get() >= before.producer_id_next().get() + IDS_SKIPPED
         );
+
+        assert!(cluster.image.schema_id_next() > 1 << 20);
 
         // Even a clean shutdown of this node proves nothing about the logs of the others.
         let request = cluster.register_request(1, SessionEnd::Clean, &[]);

@@ -440,6 +440,9 @@ pub enum ControllerError {
     /// All producer ids are used up.
     #[error("all producer ids are used up")]
     ProducerIdsExhausted,
+    /// All ids for schemas are used up.
+    #[error("all ids for schemas are used up")]
+    SchemaIdsExhausted,
 }
 
 /// Formats node ids as `node 1, node 2`.
@@ -509,7 +512,9 @@ impl ControllerError {
             Self::Listeners { .. } | Self::MoveTarget { .. } | Self::UncleanNeedsPartitions => {
                 ErrorCode::InvalidRequest
             }
-            Self::BrokerEpochUsed { .. } | Self::ProducerIdsExhausted => ErrorCode::Internal,
+            Self::BrokerEpochUsed { .. }
+            | Self::ProducerIdsExhausted
+            | Self::SchemaIdsExhausted => ErrorCode::Internal,
         }
     }
 }

@@ -352,7 +352,7 @@ fn an_internal_topic_is_not_lowered_by_a_move() {
     let kind = CoordinatorKind::Group;
     let command = CreateInternalTopic {
         id: TopicId::from_bytes([9; 16]),
-        kind,
+        kind: kind.into(),
         partitions: 1,
         configs: Vec::new(),
     };

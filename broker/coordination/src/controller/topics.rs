@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, TopicId, TopicName};
+use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::limits::{PARTITIONS_PER_TOPIC_MAX, REPLICAS_PER_BROKER_MAX};
 use highwater_protocol::messages::{ConfigChange, ConfigEntry};
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::COORDINATORS;
 
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
 use crate::mutant::{self, Mutant};
@@ -102,7 +102,7 @@ pub fn delete_topic(
     image: &ClusterImage,
     name: &str,
 ) -> Result<Decision<TopicId>, ControllerError> {
-    if image.metadata_version() >= COORDINATORS {
+    if InternalTopic::named(name).is_some_and(|one| image.metadata_version() >= one.since()) {
         check_not_internal(name)?;
     }
     let topic = topic(image, name)?;

@@ -6,6 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::MemberValue;
 use highwater_protocol::ids::{TopicId, TopicName};
+use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::GroupSubscription;
 
 use super::assignor::Selected;
@@ -18,9 +19,6 @@ use crate::shard::{At, ShardRefusal};
 /// Names of the assignors.
 pub(super) const UNIFORM: &str = "uniform";
 pub(super) const RANGE: &str = "range";
-
-/// Patterns do not match the topics of coordinators: a consumer of `.*` would read what its own commits write.
-const INTERNAL_TOPICS: [&str; 2] = ["__offsets", "__transactions"];
 
 /// Notices when topics or their partitions have changed. Most changes of the metadata concern neither.
 #[derive(Debug, Default)]
@@ -74,7 +72,7 @@ impl Matches {
                 |mut compiled| {
                     let named = cluster.topics().filter(|topic| {
                         let name = topic.name.as_str();
-                        !INTERNAL_TOPICS.contains(&name) && compiled.matches(name)
+                        !is_internal(name) && compiled.matches(name)
                     });
                     named.map(|topic| topic.id).collect()
                 },

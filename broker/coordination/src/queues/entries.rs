@@ -247,30 +247,52 @@ impl Entries {
         let Some(first) = self.find(State::Done, Offset::ZERO) else {
             return;
         };
-        let mut freed = BTreeSet::new();
+        let mut freed = Vec::new();
         let is_stored = |entry: &mut Entry| entry.state == State::Done && entry.due <= serial;
         for entry in self.list.extract_if(first.., is_stored) {
             self.counts[State::Done as usize] -= 1;
             match entry.key {
-                Some(key) if decrement(&mut self.followers, key) => _ = freed.insert(key),
+                Some(key) if decrement(&mut self.followers, key) => freed.push((key, true)),
                 Some(key) => _ = self.keys.remove(&key),
                 None => {}
             }
         }
         let first = if self.has_done_out_of_turn { 0 } else { first };
         self.has_done_out_of_turn &= self.count(State::Done) > 0;
-        for index in first..self.list.len() {
-            if freed.is_empty() {
-                break;
-            }
-            let entry = &self.list[index];
-            if entry.key.is_some_and(|key| freed.remove(&key)) && entry.state == State::Blocked {
-                self.change(index, |entry| entry.wait_until(entry.due, now));
-            }
+        if !freed.is_empty() {
+            self.unblock(freed, first, now);
         }
         let length = self.list.len();
         if self.list.capacity() > length + length / 4 + 2048 {
             self.list.shrink_to(length + length / 8);
+        }
+    }
+
+    /// Unblocks the first entry of each of these keys, from an index on. A key's flag says that it is still looked for.
+    fn unblock(&mut self, mut keys: Vec<(NonZeroU32, bool)>, first: usize, now: u64) {
+        keys.sort_unstable();
+        keys.dedup();
+        // Most entries have another key, and this filter spares them the search.
+        let mut filter = [false; 8192];
+        let slot = |key: NonZeroU32| key.get() as usize % 8192;
+        for (key, _) in &keys {
+            filter[slot(*key)] = true;
+        }
+        let mut left = keys.len();
+        for index in first..self.list.len() {
+            let Entry { key, state, .. } = self.list[index];
+            if let Some(key) = key.filter(|key| filter[slot(*key)])
+                && let Ok(at) = keys.binary_search_by_key(&key, |one| one.0)
+                && std::mem::take(&mut keys[at].1)
+            {
+                if state == State::Blocked {
+                    self.change(index, |entry| entry.wait_until(entry.due, now));
+                }
+                left -= 1;
+                if left == 0 {
+                    break;
+                }
+            }
         }
     }
 }

@@ -3,7 +3,8 @@
 use highwater_protocol::ids::{
     LeaderEpoch, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId, TopicName,
 };
-use highwater_protocol::messages::CoordinatorKind;
+use highwater_protocol::internal_topics::InternalTopic;
+
 use highwater_protocol::transaction_record::{
     Transaction, TransactionResult, TransactionState, TransactionVersion,
 };
@@ -26,10 +27,7 @@ pub type TopicPartition = (TopicId, PartitionId);
 /// offsets that it commits. The coordinator's own log does not: a transaction with a partition of it would never end.
 #[must_use]
 pub fn takes_markers(topic: &TopicName) -> bool {
-    match CoordinatorKind::of_topic(topic.as_str()) {
-        None | Some(CoordinatorKind::Group) => true,
-        Some(CoordinatorKind::Transaction) => false,
-    }
+    InternalTopic::named(topic.as_str()).is_none_or(|one| one == InternalTopic::Offsets)
 }
 
 /// A request.

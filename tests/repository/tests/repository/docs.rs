@@ -11,11 +11,12 @@ const README_BYTES_MAX: usize = 7_000;
 const MANUAL_BYTES_MAX: usize = 170_000;
 
 /// The pages that a user reads through. The others are for look-up, or for those who change the code.
-const MANUAL: [&str; 16] = [
+const MANUAL: [&str; 17] = [
     "README.md",
     "CHANGELOG.md",
     "docs/CLIENT.md",
     "docs/QUEUES.md",
+    "docs/SCHEMAS.md",
     "docs/ADMIN.md",
     "docs/OPERATIONS.md",
     "docs/SECURITY.md",

@@ -1,8 +1,4 @@
 //! Loading configurations as a broker's start does, with everything that can be wrong with them.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails here has found something"
-)]
 
 mod forms;
 mod layers;
@@ -13,7 +9,7 @@ mod topics;
 use std::ffi::OsString;
 use std::path::Path;
 
-use highwater_config::{ConfigErrors, LoadOptions, Loaded, load, load_text};
+use crate::{ConfigErrors, LoadOptions, Loaded, load, load_text};
 
 /// Loads the text of a file.
 fn file(text: &str) -> Result<Loaded, ConfigErrors> {

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use highwater_config::{
+use crate::{
     BrokerConfig, Durability, Flag, LoadOptions, LogFormat, Origin, Switch, load, variable,
 };
 use highwater_protocol::ids::NodeId;
@@ -77,7 +77,7 @@ fn each_layer_overrides_those_before_it_and_says_so() {
 
 #[test]
 fn the_environment_alone_can_set_every_setting() {
-    for setting in highwater_config::SETTINGS {
+    for setting in crate::SETTINGS {
         if setting.key == "cluster.seeds" {
             continue;
         }

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_config::{
-    Durability, TopicConfig, TopicOverrides, TopicSettingSource, topic_settings,
-};
+use crate::{Durability, TopicConfig, TopicOverrides, TopicSettingSource, topic_settings};
 
 use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use highwater_config::{BrokerConfig, LoadOptions, load};
+use crate::{BrokerConfig, LoadOptions, load};
 
 use super::*;
 
@@ -407,7 +407,7 @@ fn a_secret_in_a_setting_of_the_store_is_refused_and_not_repeated() {
         ),
         ("tier.credentials=id:s3cret", "the path of a file"),
     ] {
-        let error = crate::load_sets(&[set]).unwrap_err().to_string();
+        let error = load_sets(&[set]).unwrap_err().to_string();
         assert!(
             error.contains(remedy) && !error.contains("s3cret"),
             "{error}"

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use highwater_config::BrokerConfig;
+use crate::BrokerConfig;
 
 use super::*;
 
@@ -117,10 +117,10 @@ fn a_directory_with_kafkas_data_is_never_adopted() {
 
 #[test]
 fn an_empty_variable_is_unset() {
-    let single = highwater_config::SETTINGS
+    let single = crate::SETTINGS
         .iter()
         .filter(|one| one.key != "kafka.listeners");
-    let names = single.map(highwater_config::variable);
+    let names = single.map(crate::variable);
     for name in names.chain(["HIGHWATER_OTHER".to_owned()]) {
         for blank in ["", " \t", "\r", "\"\"", "''\r"] {
             let loaded = load_environment(&[(&name, blank)]).unwrap();

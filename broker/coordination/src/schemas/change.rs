@@ -1,0 +1,375 @@
+//! The registry's decisions.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use highwater_protocol::schema_record::{
+    Digest, Level, Mode, SCHEMA_ID_MAX, SchemaRecord, StoredReference, StoredSchema,
+    SubjectSettings, VersionKey, VersionValue,
+};
+
+use super::mutant::{Mutant, is_on};
+use super::{Schemas, size};
+
+/// Maximum number of versions of a subject, so that its deletion fits into one batch.
+const VERSIONS_MAX: usize = 10_000;
+
+/// A request to the machine. The empty subject stands for the defaults.
+#[derive(Debug, Clone)]
+pub enum Change {
+    /// Changes nothing. The reply says that all which was read before is committed.
+    Confirm,
+    /// The controller has reserved these ids for this machine. Lower ones are no longer used.
+    Grant(Range<u32>),
+    /// Adds a version, unless the subject has the schema.
+    Register(Box<Registration>),
+    /// Hides versions, or removes hidden ones.
+    Delete {
+        /// Their subject.
+        subject: String,
+        /// `None`: all.
+        version: Option<u32>,
+        /// Whether to remove them.
+        is_permanent: bool,
+    },
+    /// Sets or removes the level of a subject.
+    Level(String, Option<Level>),
+    /// Sets or removes its mode.
+    Mode(String, Option<Mode>),
+}
+
+/// A schema that was parsed and compared.
+#[derive(Debug, Clone)]
+pub struct Registration {
+    /// Its subject.
+    pub subject: String,
+    /// The schema.
+    pub schema: Arc<StoredSchema>,
+    /// What [`Schemas::basis`] was when that began.
+    pub basis: Basis,
+    /// Its numbers in another registry. The controller's counter must be past the id.
+    pub import: Option<Import>,
+    /// Whether to write nothing.
+    pub is_dry_run: bool,
+}
+
+/// The numbers that an imported schema keeps.
+#[derive(Debug, Clone)]
+pub struct Import {
+    /// By default the next one.
+    pub version: Option<u32>,
+    /// The id, and whether the version is deleted.
+    pub value: VersionValue,
+}
+
+/// All that the check of a new version depends on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Basis {
+    /// The level in force.
+    pub level: Option<Level>,
+    mode: Mode,
+    /// The versions that are not deleted.
+    pub versions: Vec<(u32, VersionValue)>,
+    references: Vec<Option<VersionValue>>,
+}
+
+/// The result of a change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Done {
+    /// There is nothing to tell.
+    Nothing,
+    /// The schema's version, id and GUID.
+    Registered(u32, u32, Digest),
+    /// These versions.
+    Deleted(Vec<u32>),
+}
+
+/// Why nothing was changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Refused {
+    /// The basis is another by now: check the schema again.
+    Outdated,
+    /// A [`Change::Grant`] must come first.
+    NeedsIds,
+    /// An error code of the registry's API, and the reason.
+    Because(u32, String),
+}
+
+type Decided = Result<(Done, Vec<SchemaRecord>), Refused>;
+
+fn refuse<T>(code: u32, reason: impl Into<String>) -> Result<T, Refused> {
+    Err(Refused::Because(code, reason.into()))
+}
+
+fn version_record(subject: &str, version: u32, value: Option<VersionValue>) -> SchemaRecord {
+    let subject = subject.to_owned();
+    SchemaRecord::Version(VersionKey { subject, version }, value)
+}
+
+impl Schemas {
+    /// The basis of a new version with these references.
+    pub fn basis(&self, subject: &str, references: &[StoredReference]) -> Basis {
+        let value = |at: &VersionKey| self.version(&at.subject, at.version).cloned();
+        Basis {
+            level: self.level(subject),
+            mode: self.mode(subject),
+            versions: self.versions(subject, false).cloned().collect(),
+            references: references.iter().map(|one| value(&one.at)).collect(),
+        }
+    }
+
+    /// Whether the numbers of an import were never in use.
+    pub fn is_free(&self, subject: &str, import: &Import) -> bool {
+        let version = import.version.and_then(|one| self.version(subject, one));
+        version.is_none() && !self.schemas.contains_key(&import.value.id)
+    }
+
+    pub(super) fn change(&mut self, change: Change) -> Decided {
+        match change {
+            Change::Confirm => Ok((Done::Nothing, Vec::new())),
+            Change::Grant(ids) => {
+                self.fresh = self.fresh.start.max(ids.start)..self.fresh.end.max(ids.end);
+                Ok((Done::Nothing, Vec::new()))
+            }
+            Change::Register(new) => self.register(&new),
+            Change::Delete {
+                subject,
+                version,
+                is_permanent,
+            } => self.delete(&subject, version, is_permanent),
+            Change::Level(subject, level) => self.configure(subject, |own| own.level = level),
+            Change::Mode(subject, mode) => self.configure(subject, |own| own.mode = mode),
+        }
+    }
+
+    fn register(&self, new: &Registration) -> Decided {
+        let Registration {
+            subject, schema, ..
+        } = new;
+        let done = |version, id| {
+            Done::Registered(
+                version,
+                id,
+                self.schemas.get(&id).unwrap_or(schema).guid.clone(),
+            )
+        };
+        let same = self.find(subject, &schema.hash, false);
+        if let Some((version, value)) =
+            same.filter(|_| new.import.is_none() && !is_on(Mutant::RegisteredTwice))
+        {
+            return Ok((done(*version, value.id), Vec::new()));
+        }
+        if new.basis != self.basis(subject, &schema.references) && !is_on(Mutant::BasisNotCompared)
+        {
+            return Err(Refused::Outdated);
+        }
+        let next = self
+            .versions(subject, true)
+            .next_back()
+            .map_or(1, |last| last.0 + 1);
+        let (version, value) = match &new.import {
+            Some(Import { version, value }) => {
+                let same = same.filter(|same| same.1.id == value.id);
+                let version = version.unwrap_or(same.map_or(next, |same| same.0));
+                self.check_import(new, version, value.id)?;
+                (version, value.clone())
+            }
+            None => {
+                self.check_mode(subject, &[Mode::ReadWrite])?;
+                let (id, is_deleted) = (
+                    if new.is_dry_run {
+                        0
+                    } else {
+                        self.id_for(schema)?
+                    },
+                    false,
+                );
+                (next, VersionValue { id, is_deleted })
+            }
+        };
+        let (id, mut records) = (value.id, Vec::new());
+        match self.version(subject, version) {
+            Some(old) if *old == value => {
+                return Ok((done(version, id), records));
+            }
+            Some(_) => {}
+            None if version > SCHEMA_ID_MAX
+                || self.versions(subject, true).count() >= VERSIONS_MAX =>
+            {
+                return refuse(
+                    42205,
+                    format!("subject {subject} takes no more versions: delete some permanently"),
+                );
+            }
+            None => self.check_room(size(schema))?,
+        }
+        if new.is_dry_run {
+            return Ok((Done::Nothing, records));
+        }
+        if self.schema(id).is_none() || is_on(Mutant::ImportTakesUsedId) {
+            let guid = self.schemas.get(&id).unwrap_or(schema).guid.clone();
+            records.push(SchemaRecord::Schema(
+                id,
+                Arc::new(StoredSchema {
+                    guid,
+                    ..(**schema).clone()
+                }),
+            ));
+        }
+        records.push(version_record(subject, version, Some(value)));
+        Ok((done(version, id), records))
+    }
+
+    fn id_for(&self, schema: &StoredSchema) -> Result<u32, Refused> {
+        let is_same = |id: &u32| self.schemas[id].hash == schema.hash;
+        let after_log = self.id_after_last();
+        let fresh = match is_on(Mutant::SchemaIdFromLog) {
+            true => Some(after_log),
+            false => (self.fresh.start.max(after_log)..self.fresh.end).next(),
+        };
+        self.ids_of(&schema.hash)
+            .find(is_same)
+            .or(fresh)
+            .ok_or(Refused::NeedsIds)
+    }
+
+    fn check_import(&self, new: &Registration, version: u32, id: u32) -> Result<(), Refused> {
+        let StoredSchema { hash, guid, .. } = &*new.schema;
+        let differs =
+            |old: &Arc<StoredSchema>| old.hash != *hash || ![hash, &old.guid].contains(&guid);
+        let taken =
+            if self.schemas.get(&id).is_some_and(differs) && !is_on(Mutant::ImportTakesUsedId) {
+                format!("id {id}")
+            } else if self.ids_of(guid).any(|id| self.schemas[&id].hash != *hash) {
+                format!("the GUID of id {id}")
+            } else if self
+                .version(&new.subject, version)
+                .is_some_and(|old| old.id != id)
+            {
+                format!("version {version} of {}", new.subject)
+            } else {
+                return Ok(());
+            };
+        refuse(
+            42205,
+            format!("{taken} means another schema here: import into an unused registry"),
+        )
+    }
+
+    fn delete(&self, subject: &str, version: Option<u32>, is_permanent: bool) -> Decided {
+        let is_meant = |one: u32| version.is_none_or(|version| version == one);
+        let all = self.versions(subject, true).filter(|one| is_meant(one.0));
+        let (hidden, live): (Vec<_>, Vec<_>) = all.partition(|one| one.1.is_deleted);
+        let (what, [unknown, is_hidden, is_live]) = match version {
+            Some(version) => (
+                format!("version {version} of {subject}"),
+                [40402, 40406, 40407],
+            ),
+            None => (format!("subject {subject}"), [40401, 40404, 40405]),
+        };
+        let meant = match (is_permanent, live.is_empty()) {
+            (_, true) if hidden.is_empty() => {
+                return refuse(unknown, format!("there is no {what}"));
+            }
+            (false, true) => {
+                return refuse(
+                    is_hidden,
+                    format!("{what} is already deleted, but not permanently"),
+                );
+            }
+            (true, false) => {
+                return refuse(
+                    is_live,
+                    format!("delete {what} before you delete it permanently"),
+                );
+            }
+            (false, false) => live,
+            (true, true) => hidden,
+        };
+        self.check_mode(subject, &[Mode::ReadWrite, Mode::Import])?;
+        let stays = |id: &u32| {
+            self.uses(*id, is_permanent)
+                .any(|one| one.0 != subject || !is_meant(one.1))
+        };
+        let (mut records, mut ids) = (Vec::new(), BTreeSet::new());
+        for &&(version, VersionValue { id, .. }) in &meant {
+            if let Some(id) = self.referrers(subject, version).find(stays)
+                && !is_on(Mutant::ReferencedDeleted)
+            {
+                return refuse(
+                    42206,
+                    format!(
+                        "schema {id} refers to version {version} of {subject}: delete that one first"
+                    ),
+                );
+            }
+            let hidden = VersionValue {
+                id,
+                is_deleted: true,
+            };
+            records.push(version_record(
+                subject,
+                version,
+                (!is_permanent).then_some(hidden),
+            ));
+            if is_permanent
+                && ids.insert(id)
+                && !stays(&id)
+                && let Some(schema) = self.schema(id)
+            {
+                let (text, references) = Default::default();
+                let retired = StoredSchema {
+                    text,
+                    references,
+                    ..(**schema).clone()
+                };
+                records.push(SchemaRecord::Schema(id, Arc::new(retired)));
+            }
+        }
+        if is_permanent && version.is_none() {
+            records.push(SchemaRecord::Settings(subject.to_owned(), None));
+        }
+        Ok((
+            Done::Deleted(meant.iter().map(|one| one.0).collect()),
+            records,
+        ))
+    }
+
+    fn configure(&self, subject: String, change: impl FnOnce(&mut SubjectSettings)) -> Decided {
+        let none = SubjectSettings {
+            level: None,
+            mode: None,
+        };
+        let mut own = self.settings.get(&subject).unwrap_or(&none).clone();
+        if own == none {
+            self.check_room(0)?;
+        }
+        change(&mut own);
+        let record = SchemaRecord::Settings(subject, (own != none).then_some(own));
+        Ok((Done::Nothing, vec![record]))
+    }
+
+    fn check_mode(&self, subject: &str, allowed: &[Mode]) -> Result<(), Refused> {
+        match self.mode(subject) {
+            mode if allowed.contains(&mode) => Ok(()),
+            mode => refuse(
+                42205,
+                format!(
+                    "subject {subject} is in mode {}: set it to READWRITE",
+                    mode.name()
+                ),
+            ),
+        }
+    }
+
+    fn check_room(&self, bytes: usize) -> Result<(), Refused> {
+        match self.bytes + bytes <= self.bytes_max {
+            true => Ok(()),
+            false => refuse(
+                42205,
+                "the registry is full: delete unused subjects permanently",
+            ),
+        }
+    }
+}

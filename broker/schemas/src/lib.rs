@@ -1,0 +1,226 @@
+//! Avro, Protobuf and JSON Schema: parsing, compatibility, and records as JSON. No I/O: a schema reaches only the
+//! references that it is given.
+//!
+//! [`rest`] has the messages of the registry's API, and [`transfer`] copies a registry through it.
+
+#![forbid(unsafe_code)]
+
+mod avro;
+pub mod fuzzing;
+mod json;
+mod protobuf;
+pub mod rest;
+pub mod transfer;
+
+pub use highwater_protocol::schema_record::{Level, Mode, SchemaType};
+pub use protobuf::imports as proto_imports;
+use serde_json::Value;
+
+/// Maximum size of a schema, in bytes.
+pub const TEXT_BYTES_MAX: usize = 1 << 20;
+/// Maximum nesting of a schema, and of a record.
+pub const DEPTH_MAX: usize = 64;
+/// Maximum number of schemas that one refers to, directly or not.
+pub const REFERENCES_MAX: usize = 100;
+/// Maximum size of these together, in bytes.
+pub const REFERENCES_BYTES_MAX: usize = 8 << 20;
+/// Maximum size of a record as JSON, in bytes.
+pub const OUTPUT_BYTES_MAX: usize = 16 << 20;
+
+/// Why a schema or a record is refused. The text may quote untrusted input.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0:.1000}")]
+pub struct Invalid(pub String);
+
+fn invalid(reason: impl std::fmt::Display) -> Invalid {
+    Invalid(reason.to_string())
+}
+
+/// A schema that another one names: its name there, and its text.
+pub type Referenced<'a> = (&'a str, &'a str);
+
+/// A parsed schema, with all that it refers to.
+#[derive(Debug)]
+pub struct Schema {
+    text: String,
+    format: Format,
+}
+
+#[derive(Debug)]
+enum Format {
+    Avro(Box<avro::Avro>),
+    Protobuf(protobuf::Protobuf),
+    Json(json::JsonSchema),
+}
+
+/// Which message of a Protobuf schema a record is. The other formats have no choice.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Message<'a> {
+    /// Its name; by default the first message of the file.
+    pub name: Option<&'a str>,
+    /// Whether the record begins with Confluent's message indexes, which then decide when it is decoded.
+    pub is_indexed: bool,
+}
+
+impl Schema {
+    /// Parses a schema. `references` has the indirect ones too, each after those that it names.
+    pub fn parse(
+        kind: SchemaType,
+        text: &str,
+        references: &[Referenced<'_>],
+    ) -> Result<Self, Invalid> {
+        check_size(text)?;
+        let bytes: usize = references.iter().map(|(_, text)| text.len()).sum();
+        if references.len() > REFERENCES_MAX || bytes > REFERENCES_BYTES_MAX {
+            return Err(invalid(
+                "a schema may refer to 100 others, with 8 MiB in all",
+            ));
+        }
+        let (text, format) = match kind {
+            SchemaType::Avro => avro::parse(text, references)
+                .map(|(text, avro)| (text, Format::Avro(avro.into())))?,
+            SchemaType::Protobuf => protobuf::parse(text, references)
+                .map(|(text, file)| (text, Format::Protobuf(file)))?,
+            SchemaType::Json => (compact(text), Format::Json(json::parse(text, references)?)),
+        };
+        check_size(&text)?;
+        Ok(Self { text, format })
+    }
+
+    /// The text that a registry stores and returns.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// The same for all ways to write one schema. Its hash is stored, so it must never change.
+    pub fn normal_form(&self) -> Vec<u8> {
+        match &self.format {
+            Format::Protobuf(file) => file.normal_form(),
+            // The maps of `Value` are sorted by key.
+            _ => parse_json(&self.text)
+                .unwrap_or_default()
+                .to_string()
+                .into(),
+        }
+    }
+
+    /// The text for `format=serialized`: for Protobuf, the descriptor in base64.
+    pub fn serialized(&self) -> String {
+        match &self.format {
+            Format::Protobuf(file) => file.serialized(),
+            _ => self.text.clone(),
+        }
+    }
+
+    /// Why this schema cannot read all that `writer` can write; empty if it can. Each reason has a path and a remedy.
+    pub fn can_read(&self, writer: &Self) -> Vec<String> {
+        let mut found = Findings::default();
+        match (&self.format, &writer.format) {
+            (Format::Avro(reader), Format::Avro(writer)) => reader.can_read(writer, &mut found),
+            (Format::Protobuf(reader), Format::Protobuf(writer)) => {
+                reader.can_read(writer, &mut found)
+            }
+            (Format::Json(reader), Format::Json(writer)) => reader.can_read(writer, &mut found),
+            _ => found.add("/", "the schema types differ", "use another subject"),
+        }
+        if !found.step() {
+            found.add(
+                "/",
+                "the schemas are too complex to compare",
+                "simplify them, or set the level NONE",
+            );
+        }
+        found.reasons
+    }
+
+    /// Appends a record, without its schema id, as one line of JSON. After an error `out` is as it was.
+    pub fn decode(
+        &self,
+        record: &[u8],
+        message: Message<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Invalid> {
+        let before = out.len();
+        let decoded = match &self.format {
+            Format::Avro(avro) => avro.decode(record, out),
+            Format::Protobuf(file) => file.decode(record, message, out),
+            Format::Json(_) => json::decode(record, out),
+        };
+        decoded.inspect_err(|_| out.truncate(before))
+    }
+
+    /// Appends the record that [`Self::decode`] shows as `json`.
+    pub fn encode(
+        &self,
+        json: &str,
+        message: Message<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Invalid> {
+        match &self.format {
+            Format::Avro(avro) => avro.encode(json, out),
+            Format::Protobuf(file) => file.encode(json, message, out),
+            Format::Json(schema) => schema.encode(json, out),
+        }
+    }
+}
+
+fn check_size(text: &str) -> Result<(), Invalid> {
+    match text.len() {
+        ..=TEXT_BYTES_MAX => Ok(()),
+        bytes => Err(Invalid(format!(
+            "the schema has {bytes} bytes; the limit is 1 MiB"
+        ))),
+    }
+}
+
+/// The result of a comparison, and its budget.
+#[derive(Debug, Default)]
+struct Findings {
+    reasons: Vec<String>,
+    steps: usize,
+}
+
+impl Findings {
+    /// Counts a step. Once it returns false the comparison must end, and the schemas count as incompatible.
+    fn step(&mut self) -> bool {
+        self.steps += 1;
+        self.steps <= 1_000_000
+    }
+
+    fn add(&mut self, path: &str, reason: &str, remedy: &str) {
+        if self.reasons.len() < 20 {
+            self.reasons
+                .push(format!("{path:.500}: {reason:.500}; {remedy:.500}"));
+        }
+    }
+}
+
+/// Parses JSON of at most [`DEPTH_MAX`] levels.
+fn parse_json(text: &str) -> Result<Value, Invalid> {
+    let mut depth = 0usize;
+    for (character, _) in quoted(text).filter(|(_, is_quoted)| !is_quoted) {
+        match character {
+            '{' | '[' if depth == DEPTH_MAX => return Err(invalid("it has more than 64 levels")),
+            '{' | '[' => depth += 1,
+            '}' | ']' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+    serde_json::from_str(text).map_err(|error| Invalid(format!("it is not JSON: {error}")))
+}
+
+/// JSON without its white space. Keys keep their order, and numbers their digits.
+fn compact(json: &str) -> String {
+    let kept = quoted(json).filter(|(one, is_quoted)| *is_quoted || !one.is_ascii_whitespace());
+    kept.map(|(character, _)| character).collect()
+}
+
+/// The characters of JSON, and whether each is within a string.
+fn quoted(json: &str) -> impl Iterator<Item = (char, bool)> {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    json.chars().map(move |character| {
+        is_quoted ^= character == '"' && !is_escaped;
+        is_escaped = character == '\\' && !is_escaped;
+        (character, is_quoted)
+    })
+}
