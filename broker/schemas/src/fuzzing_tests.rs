@@ -28,7 +28,7 @@ fn mutate(bytes: &[u8], random: &mut Random) -> Vec<u8> {
 }
 
 fn run(name: &str, kind: SchemaType) {
-    let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fuzz");
+    let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz");
     let read = |path: &str| std::fs::read_to_string(fuzz.join(path)).unwrap();
     assert!(read("Cargo.toml").contains(&format!("\nname = \"{name}\"\n")));
     assert!(

@@ -6,7 +6,7 @@ use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
 use highwater_schemas::{Message, Schema, SchemaType};
 use highwater_tests::workspace_root;
 
-#[path = "../../../schemas/src/avro/generator_tests.rs"]
+#[path = "../../../broker/schemas/src/avro/generator_tests.rs"]
 mod generator;
 
 fn verdict(pair: &[String; 2]) -> &'static str {
@@ -55,7 +55,7 @@ async fn confluent_judges_avro_schemas_as_we_do() {
             .filter(|[reader, writer]| reader != writer)
             .take(3000),
     );
-    let table = include_str!("../../../schemas/src/avro/validity_tests.txt").lines();
+    let table = include_str!("../../../broker/schemas/src/avro/validity_tests.txt").lines();
     pairs.extend(table.filter_map(|line| Some([line.split_once(" | ")?.1; 2].map(str::to_owned))));
     let (file, records) = (tempfile::NamedTempFile::new().unwrap(), records());
     let lines = |verb, all: &[[String; 2]]| {

@@ -40,6 +40,7 @@ Examples:
   highwater bench groups --consumers 16
   highwater bench transactions --producers 16
   highwater bench queue leases order
+  highwater bench schema
   highwater bench kafka --size 256MiB
   highwater bench mirror --size 500MB
   highwater bench tier --size 256MiB
