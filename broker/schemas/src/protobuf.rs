@@ -16,6 +16,7 @@ use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, ReflectMessa
 /// The file name that Confluent's clients give a schema.
 const ROOT: &str = "default";
 const DESCRIPTOR: &str = "google/protobuf/descriptor.proto";
+const META: &str = "confluent/meta.proto";
 const EDITIONS: &str = "Protobuf editions are not supported; use syntax proto2 or proto3";
 
 type Result<T = ()> = std::result::Result<T, Invalid>;
@@ -90,7 +91,13 @@ fn reflect(pool: &DescriptorPool, bytes: &[u8]) -> Result<DynamicMessage> {
 
 fn load(pool: &mut DescriptorPool, name: &str, text: &str) -> Result<(String, FileDescriptor)> {
     let Ok(bytes) = BASE64_STANDARD.decode(text.trim()) else {
-        return Ok((text.to_owned(), link(pool, read(name, text)?)?));
+        let mut file = read(name, text)?;
+        // Kafka Connect uses Confluent's options without their import.
+        let may_lack = text.contains("(confluent.") && !file.dependency.contains(&META.into());
+        if may_lack && link(&mut pool.clone(), file.clone()).is_err() {
+            file.dependency.push(META.into());
+        }
+        return Ok((text.to_owned(), link(pool, file)?));
     };
     ensure(!bytes.is_empty(), "the schema is empty")?;
     let (before, mut given, mut lost) = (pool.clone(), reflect(pool, &bytes)?, String::new());

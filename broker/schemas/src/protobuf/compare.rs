@@ -30,7 +30,9 @@ impl Protobuf {
 
 /// Returns the writer's message types that both use, which may be imported.
 fn compare(reader: &Message, writer: &Message, found: &mut Findings) -> Vec<Message> {
-    let oneofs: HashSet<_> = reader.fields().filter_map(|one| oneof(&one)).collect();
+    // A oneof remains if its name or one of its fields does.
+    let kept = (reader.fields()).filter_map(|one| writer.get_field(one.number()));
+    let oneofs: HashSet<_> = (kept.chain(reader.fields()).filter_map(|one| oneof(&one))).collect();
     let (mut origins, mut used) = (HashMap::new(), Vec::new());
     for (one, other) in [(reader, writer), (writer, reader)] {
         for field in one.fields().filter(FieldDescriptor::is_required) {
@@ -44,9 +46,8 @@ fn compare(reader: &Message, writer: &Message, found: &mut Findings) -> Vec<Mess
     for written in writer.fields() {
         let (path, read) = (written.full_name(), reader.get_field(written.number()));
         let (was, is) = (oneof(&written), read.as_ref().and_then(oneof));
-        let remains = was.as_ref().is_some_and(|name| oneofs.contains(name));
-        if was != is && (remains || read.is_some() && is.is_none()) {
-            found.add(path, "the reader lacks it in its oneof", "keep it there");
+        if read.is_none() && was.as_ref().is_some_and(|name| oneofs.contains(name)) {
+            found.add(path, "the reader lacks it in its oneof", "keep the field");
         }
         let Some(read) = read else { continue };
         let origin = was.ok_or(written.number());

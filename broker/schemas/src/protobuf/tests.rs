@@ -216,6 +216,33 @@ fn imports_are_built_in_or_references() {
 }
 
 #[test]
+fn confluents_options_need_no_import() {
+    let text =
+        "import 'confluent/type/decimal.proto'; message A { optional confluent.type.Decimal a = 1
+        [(confluent.field_meta) = { params: [{ value: '2', key: 'scale' }] }]; }";
+    let explicit = schema(&format!("import 'confluent/meta.proto'; {text}"));
+    assert_eq!(schema(text).normal_form(), explicit.normal_form());
+    assert_printed(text);
+    assert_refused(parse(&text.replace("field_meta", "typo"), &[]), "typo");
+    assert!(
+        descriptor(&schema("message A {} // (confluent.field_meta)"))
+            .dependency
+            .is_empty()
+    );
+}
+
+/// Python gives `N` the index 1 in the first, and 0 in the second.
+#[test]
+fn a_map_before_a_message_differs_from_one_after_it() {
+    let [before, after] = [
+        "map<bool, N> m = 1; message N {}",
+        "message N {} map<bool, N> m = 1;",
+    ]
+    .map(|body| schema(&format!("message M {{ {body} }}")).normal_form());
+    assert_ne!(before, after);
+}
+
+#[test]
 fn bad_schemas_are_refused_with_the_cause() {
     let within = |body: String| format!("message A {{ {body} }}");
     let ranges = many(2000, |n| format!("{n},"));
@@ -314,7 +341,13 @@ fn compatibility_follows_the_wire() {
         A a = 1; | B a = 1; |A.a: the reader's B
         repeated int32 a = 1; | int32 a = 1; |A.a: only the writer repeats
         message C {} | |A.C: the reader lacks
-        oneof o { bool a = 1; } | bool a = 1; |A.a: the reader lacks it in its oneof
+        oneof o { bool a = 1; } | optional bool a = 1; |
+        oneof o { bool a = 1; bool b = 2; } | |
+        oneof o { bool a = 1; bool b = 2; } | oneof o { bool a = 1; } bool b = 2; |
+        oneof o { bool a = 1; bool b = 2; } | oneof o { bool a = 1; } oneof p { bool b = 2; } |
+        oneof o { bool a = 1; bool b = 2; } | oneof p { bool a = 1; } |A.b: the reader lacks
+        oneof o { bool a = 1; bool b = 2; } | bool a = 1; |A.b: the reader lacks
+        oneof o { bool a = 1; } oneof p { bool b = 2; } | oneof p { bool a = 1; bool b = 2; } |A.b: it joins
         oneof o { bool a = 1; bool b = 2; } | oneof o { bool a = 1; } |A.b: the reader lacks
         bool a = 1; bool b = 2; | oneof o { bool a = 1; bool b = 2; } |A.b: it joins
         required bool a = 1; | optional bool a = 1; |A.a: only one schema requires
