@@ -7,6 +7,7 @@ mod compare;
 mod decimal;
 mod decode;
 mod encode;
+mod normal;
 #[cfg(test)]
 mod tests;
 
@@ -15,7 +16,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use crate::{Invalid, Referenced, compact, invalid, parse_json};
+use crate::{Invalid, Message, Referenced, compact, invalid, parse_json, quoted};
 
 type Result<T = ()> = std::result::Result<T, Invalid>;
 
@@ -85,7 +86,30 @@ pub(crate) fn parse(text: &str, references: &[Referenced<'_>]) -> Result<(String
     }
 }
 
+/// The text with spaces for its comments, which Java allows. Errors keep their line and column.
+pub(crate) fn without_comments(mut rest: &str) -> String {
+    let mut kept = String::new();
+    loop {
+        let code = quoted(rest).take_while(|one| *one != ('/', false));
+        let (code, tail) = rest.split_at(code.map(|one| one.0.len_utf8()).sum());
+        let end = match tail.split_at_checked(2) {
+            Some(("//", _)) => tail.find(['\n', '\r']).or(Some(tail.len())),
+            Some(("/*", body)) => body.find("*/").map(|at| at + 4),
+            _ => None,
+        };
+        let Some(end) = end else { return kept + rest };
+        let blank = |byte| if byte == b'\n' { '\n' } else { ' ' };
+        kept.extend(code.chars().chain(tail[..end].bytes().map(blank)));
+        rest = &tail[end..];
+    }
+}
+
 impl Avro {
+    /// In Confluent's frame, a record that is just `bytes` has no length before it.
+    pub(crate) fn omits_length(&self, message: Message<'_>) -> bool {
+        message.is_indexed && self.nodes[self.root].kind == Kind::Bytes
+    }
+
     /// Adds a type that is within the namespace `space`, or finds it. Returns its position.
     fn add<'a>(&mut self, json: &'a Value, space: &str, names: &mut Names<'a>) -> Result<usize> {
         let word = json.as_str().or(json["type"].as_str());

@@ -24,6 +24,8 @@ pub const DEPTH_MAX: usize = 64;
 pub const REFERENCES_MAX: usize = 100;
 /// Maximum size of these together, in bytes.
 pub const REFERENCES_BYTES_MAX: usize = 8 << 20;
+/// Maximum of [`Schema::memory`].
+pub const MEMORY_BYTES_MAX: usize = 128 << 20;
 /// Maximum size of a record as JSON, in bytes.
 pub const OUTPUT_BYTES_MAX: usize = 16 << 20;
 
@@ -44,6 +46,7 @@ pub type Referenced<'a> = (&'a str, &'a str);
 pub struct Schema {
     text: String,
     format: Format,
+    memory: usize,
 }
 
 #[derive(Debug)]
@@ -53,12 +56,13 @@ enum Format {
     Json(json::JsonSchema),
 }
 
-/// Which message of a Protobuf schema a record is. The other formats have no choice.
+/// How a record is framed, and which message of a Protobuf schema it is.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Message<'a> {
     /// Its name; by default the first message of the file.
     pub name: Option<&'a str>,
-    /// Whether the record begins with Confluent's message indexes, which then decide when it is decoded.
+    /// Whether the record is in Confluent's frame. Protobuf then begins with message indexes, which decide when it is
+    /// decoded, and Avro's plain `bytes` have no length.
     pub is_indexed: bool,
 }
 
@@ -76,6 +80,14 @@ impl Schema {
                 "a schema may refer to 100 others, with 8 MiB in all",
             ));
         }
+        let clean = |text: &str| match (kind, text.trim_start_matches('\u{feff}')) {
+            (SchemaType::Avro, text) => avro::without_comments(text),
+            (_, text) => text.to_owned(),
+        };
+        let text = &clean(text);
+        let cleaned = Vec::from_iter(references.iter().map(|one| (one.0, clean(one.1))));
+        let references = &Vec::from_iter(cleaned.iter().map(|one| (one.0, &*one.1)));
+        check_memory(kind, text, references)?;
         let (text, format) = match kind {
             SchemaType::Avro => avro::parse(text, references)
                 .map(|(text, avro)| (text, Format::Avro(avro.into())))?,
@@ -84,7 +96,18 @@ impl Schema {
             SchemaType::Json => (compact(text), Format::Json(json::parse(text, references)?)),
         };
         check_size(&text)?;
-        Ok(Self { text, format })
+        // A descriptor in base64 shows its parts only now.
+        let memory = check_memory(kind, &text, references)?;
+        Ok(Self {
+            text,
+            format,
+            memory,
+        })
+    }
+
+    /// An estimate of the bytes that parsing this schema and its references takes.
+    pub fn memory(&self) -> usize {
+        self.memory
     }
 
     /// The text that a registry stores and returns.
@@ -94,14 +117,15 @@ impl Schema {
 
     /// The same for all ways to write one schema. Its hash is stored, so it must never change.
     pub fn normal_form(&self) -> Vec<u8> {
-        match &self.format {
-            Format::Protobuf(file) => file.normal_form(),
-            // The maps of `Value` are sorted by key.
-            _ => parse_json(&self.text)
-                .unwrap_or_default()
-                .to_string()
-                .into(),
+        if let Format::Protobuf(file) = &self.format {
+            return file.normal_form();
         }
+        // The maps of `Value` are sorted by key.
+        let mut json = parse_json(&self.text).unwrap_or_default();
+        if let Format::Avro(avro) = &self.format {
+            avro.normalize(&mut json);
+        }
+        json.to_string().into()
     }
 
     /// The text for `format=serialized`: for Protobuf, the descriptor in base64.
@@ -142,6 +166,11 @@ impl Schema {
     ) -> Result<(), Invalid> {
         let before = out.len();
         let decoded = match &self.format {
+            Format::Avro(avro) if avro.omits_length(message) => {
+                let mut length = Vec::new();
+                prost_reflect::prost::encoding::encode_varint(2 * record.len() as u64, &mut length);
+                avro.decode(&[&length, record].concat(), out)
+            }
             Format::Avro(avro) => avro.decode(record, out),
             Format::Protobuf(file) => file.decode(record, message, out),
             Format::Json(_) => json::decode(record, out),
@@ -157,7 +186,7 @@ impl Schema {
         out: &mut Vec<u8>,
     ) -> Result<(), Invalid> {
         match &self.format {
-            Format::Avro(avro) => avro.encode(json, out),
+            Format::Avro(avro) => avro.encode(json, message, out),
             Format::Protobuf(file) => file.encode(json, message, out),
             Format::Json(schema) => schema.encode(json, out),
         }
@@ -171,6 +200,41 @@ fn check_size(text: &str) -> Result<(), Invalid> {
             "the schema has {bytes} bytes; the limit is 1 MiB"
         ))),
     }
+}
+
+fn check_memory(kind: SchemaType, text: &str, others: &[Referenced<'_>]) -> Result<usize, Invalid> {
+    let estimate = |text: &str| match kind {
+        SchemaType::Protobuf => {
+            text.len() + 3000 * text.matches('{').count() + 500 * text.matches(';').count()
+        }
+        // Defaults and constants are copied out of the parsed JSON.
+        _ => 2 * json_memory(text),
+    };
+    match others
+        .iter()
+        .map(|one| one.1)
+        .chain([text])
+        .map(estimate)
+        .sum()
+    {
+        bytes @ 0..=MEMORY_BYTES_MAX => Ok(bytes),
+        bytes => Err(Invalid(format!(
+            "the schema and its references would take about {} MiB of memory; the limit is 128 MiB, so use fewer \
+             types or smaller defaults",
+            bytes.div_ceil(1 << 20)
+        ))),
+    }
+}
+
+/// An estimate of the bytes that `text` takes as a [`Value`], which can be over 100 times its length.
+pub fn json_memory(text: &str) -> usize {
+    let costs = quoted(text).map(|one| match one {
+        ('{', false) => 700,
+        ('[', false) => 150,
+        (',', false) => 100,
+        _ => 0,
+    });
+    text.len() + costs.sum::<usize>()
 }
 
 /// The result of a comparison, and its budget.

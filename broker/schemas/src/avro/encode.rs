@@ -2,18 +2,23 @@
 
 use std::collections::HashMap;
 
+use prost_reflect::prost::encoding::decode_varint;
 use serde_json::Value;
 
 use super::{Avro, DEEP, Kind, Node, Result, decimal, require, within};
-use crate::{DEPTH_MAX, Invalid, OUTPUT_BYTES_MAX, parse_json};
+use crate::{DEPTH_MAX, Invalid, Message, OUTPUT_BYTES_MAX, parse_json};
 
 impl Avro {
-    pub(crate) fn encode(&self, text: &str, out: &mut Vec<u8>) -> Result {
+    pub(crate) fn encode(&self, text: &str, message: Message<'_>, out: &mut Vec<u8>) -> Result {
         let json = parse_json(text)?;
         let mut encoder = Encoder::default();
         (encoder.nodes, encoder.steps) = (&self.nodes, 1_000_000 + 16 * text.len());
         encoder.value(self.root, &json, 0, false)?;
-        out.append(&mut encoder.out);
+        let mut record = &encoder.out[..];
+        if self.omits_length(message) {
+            decode_varint(&mut record).map_err(crate::invalid)?;
+        }
+        out.extend_from_slice(record);
         Ok(())
     }
 }

@@ -397,3 +397,85 @@ fn random_records_come_back_and_damage_does_no_harm() {
         }
     }
 }
+
+#[test]
+fn the_normal_form_is_fixed_and_shared_with_java() {
+    let normal =
+        |text: &str| String::from_utf8(parse(&text.parse().unwrap()).normal_form()).unwrap();
+    let file = r#"{"type":"record","name":"a.R","doc":"d","aliases":["a.Q","b.Q"],"fields":[
+        {"name":"e","order":"ascending","aliases":[],"doc":null,
+            "type":{"type":"enum","name":"E","namespace":"a","symbols":["A"]}},
+        {"name":"f","type":{"type":"array","name":"x","items":[{"type":"int"},{"type":"a.E"}]}},
+        {"name":"g","type":[{"type":"fixed","name":".F","size":1},{"type":"map","values":".F"}]},
+        {"name":"h","type":{"type":"double"},"default":"1.5","order":"IGNORE","p":{"type":"int"}}]}"#;
+    let java = r#"{"type":"record","name":"R","namespace":"a","doc":"d","fields":[
+        {"name":"e","type":{"type":"enum","name":"E","symbols":["A"]}},
+        {"name":"f","type":{"type":"array","items":["int","E"]}},
+        {"name":"g","type":[{"type":"fixed","name":"F","namespace":"","size":1},{"type":"map","values":"F"}]},
+        {"name":"h","type":"double","default":1.5,"order":"ignore","p":{"type":"int"}}],"aliases":["Q","b.Q"]}"#;
+    let expected = r#"{"aliases":["Q","b.Q"],"doc":"d","fields":[
+        {"name":"e","type":{"name":"E","symbols":["A"],"type":"enum"}},
+        {"name":"f","type":{"items":["int","E"],"type":"array"}},
+        {"name":"g","type":[{"name":".F","size":1,"type":"fixed"},{"type":"map","values":".F"}]},
+        {"default":1.5,"name":"h","order":"ignore","p":{"type":"int"},"type":"double"}],"name":"a.R","type":"record"}"#;
+    assert_eq!(normal(file), crate::compact(expected));
+    assert_eq!(normal(java), normal(file));
+
+    // Schemas without namespaces, as in the fixture of `metadata.version` 7, are only sorted.
+    let plain = record("R", [field("a", symbols(&["A"])), field("b", "E")]).to_string();
+    assert_eq!(normal(&plain), plain);
+}
+
+#[test]
+fn plain_bytes_have_no_length_in_a_frame() {
+    let (name, is_indexed, long) = (None, true, "a".repeat(200));
+    for (schema, text, record) in [
+        ("bytes", "", ""),
+        ("bytes", &long, &long),
+        ("string", "a", "\x02a"),
+    ] {
+        let (schema, json) = (parse(&json!(schema)), format!("{text:?}"));
+        let (message, mut out) = (Message { name, is_indexed }, vec![0]);
+        schema.encode(&json, message, &mut out).unwrap();
+        schema.decode(record.as_bytes(), message, &mut out).unwrap();
+        assert_eq!(out, format!("\0{record}{json}").as_bytes());
+    }
+}
+
+#[test]
+fn comments_and_byte_order_marks_are_skipped() {
+    let stored = |kind, text: &str| {
+        let parsed = Schema::parse(kind, &format!("\u{feff}{text}"), &[]);
+        parsed.map(|one| one.text).map_err(|error| error.0)
+    };
+    let text = "/*/ \"é */{\"type\": // \"\n\"int\",\"doc\":\"é//b/*\"} // end";
+    assert_eq!(
+        stored(SchemaType::Avro, text).unwrap(),
+        r#"{"type":"int","doc":"é//b/*"}"#
+    );
+    refused(
+        stored(SchemaType::Avro, "/*\n*/\"int\" /*"),
+        "line 2 column 9",
+    );
+    for (kind, text) in [
+        (SchemaType::Json, "{}"),
+        (SchemaType::Protobuf, "message A {}"),
+    ] {
+        assert_eq!(stored(kind, text).unwrap(), text);
+    }
+}
+
+#[test]
+fn schemas_that_would_take_too_much_memory_are_refused_unparsed() {
+    for (kind, text) in [
+        (SchemaType::Avro, "/*\"*/".to_owned() + &"{".repeat(15_000)),
+        (SchemaType::Json, "{".repeat(15_000)),
+        (SchemaType::Protobuf, "{;".repeat(5000)),
+    ] {
+        let parsed = Schema::parse(kind, "", &[("a", &*text); 8]);
+        refused(parsed.map_err(|error| error.0), "the limit is 128 MiB");
+    }
+    assert_eq!(crate::json_memory(r#""{[,""#), 5);
+    let wide = record("R", (0..34_000).map(|at| field(&format!("n{at}"), "int")));
+    assert!((32 << 20..64 << 20).contains(&parse(&wide).memory()));
+}
