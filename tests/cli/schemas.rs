@@ -102,6 +102,10 @@ fn a_subject_from_its_first_version_to_its_deletion() {
     shell.prints("schema diff s", "\n+      \"name\": \"tip\"");
     shell.prints("schema diff s 2 1", "\n-      \"name\": \"tip\"");
     shell.ok("schema config s --compatibility none --dry-run");
+    for verb in ["config", "add", "show", "diff", "delete"] {
+        run_args(&["schema", verb, "", "-b", &broker.address])
+            .fails_with(64, "a value is required");
+    }
     assert_eq!(shell.ok("schema config s"), "BACKWARD\n");
     shell.ok("schema config --compatibility full-transitive");
     assert_eq!(shell.ok("schema config s"), "FULL_TRANSITIVE\n");
@@ -228,6 +232,19 @@ async fn an_endless_chain_of_references_is_refused() {
     failure.message.assert_has("over 100 schemas");
 }
 
+#[tokio::test]
+async fn a_registry_reports_memory_and_faults_in_its_own_terms() {
+    let (address, _heads) = mock(|path| match path {
+        "/int" => json!({ "schema": "\"int\"" }),
+        _ => json!(302),
+    });
+    let registry = Registry::at(&format!("http://{address}")).unwrap();
+    let (_, schema, size) = registry.schema("/int").await.unwrap();
+    assert_eq!(size, schema.memory());
+    let failure = registry.schema("/moved").await.unwrap_err();
+    failure.message.assert_has("the request; check the URL");
+}
+
 #[test]
 fn import_keeps_ids_and_versions() {
     let (address, _heads) = mock(|path| match path {
@@ -255,7 +272,10 @@ fn layout_differences_and_conditions() {
     );
     assert_eq!(pretty("}} x"), "}} x");
     let long = "x\n".repeat(1200);
+    // The budget ends before the common line.
+    let far = ["x\n", "y\n"].map(|line| line.repeat(6001) + "z");
     for (old, new, same) in [
+        (&*far[0], &*far[1], 0),
         ("a\nb\nc", "a\nx\ny\nc\nd", 2),
         ("", "a", 0),
         (&long, "a", 0),
@@ -270,6 +290,10 @@ fn layout_differences_and_conditions() {
         assert!(without('+').eq(old.lines()) && without('-').eq(new.lines()));
         assert_eq!(lines.len() - without(' ').count(), same);
     }
+    let condition: Where = "a=1".parse().unwrap();
+    assert!(condition.matches(br#" { "b" : { } , "\u0061" : [ [ ] , "]" , null , 1 ] } "#));
+    assert!(!condition.matches(br#"{"a":1,"#));
+    assert!(!condition.matches(("[".repeat(9999) + &"]".repeat(9999)).as_bytes()));
     let record = br#"{"a":[{"b":1},{"b":"x=y"}],"c.d":{"e":2.0},"n":null,"l":9007199254740993}"#;
     let holds = |text: &str| text.parse::<Where>().unwrap().matches(record);
     assert_eq!(

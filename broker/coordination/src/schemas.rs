@@ -212,7 +212,8 @@ impl Schemas {
     }
 }
 
-fn size(schema: &StoredSchema) -> usize {
+/// What a schema counts towards [`BYTES_MAX`].
+pub fn size(schema: &StoredSchema) -> usize {
     let names = schema
         .references
         .iter()

@@ -1,6 +1,7 @@
 //! JSON Schema, drafts 4 to 2020-12, as a graph of constraints. Annotations, `format` among them,
 //! are dropped, and patterns are compared but never run.
 
+mod decode;
 mod judge;
 #[cfg(test)]
 mod tests;
@@ -9,15 +10,20 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde_json::{Value, json};
 
-use crate::{DEPTH_MAX, Invalid, OUTPUT_BYTES_MAX, Referenced, invalid, parse_json, rest};
+pub(crate) use self::decode::decode;
+use crate::{Invalid, Referenced, parse_json, rest};
 
 /// A set of kinds has a bit for each of these. That of "number" stands for fractions.
 const KINDS: [&str; 7] = [
     "integer", "number", "string", "array", "object", "boolean", "null",
 ];
+/// The keywords beside which `unevaluatedProperties` is not the same as `additionalProperties`.
+const EVALUATORS: &str = "additionalProperties allOf anyOf oneOf if dependencies dependentSchemas $ref $dynamicRef $recursiveRef";
 /// The node that accepts everything.
 const ANY: usize = 0;
 const ROOT: usize = 1;
+const AVRO: &str =
+    ": \"record\" is Avro, but this was read as JSON Schema; name the schema type AVRO";
 
 #[derive(Debug, PartialEq)]
 pub(crate) struct JsonSchema(Vec<Node>);
@@ -32,6 +38,7 @@ struct Node {
     parts: BTreeMap<String, BTreeMap<String, usize>>,
     /// The size of the constraints as text, without those of subschemas.
     bytes: usize,
+    has_default: bool,
 }
 
 #[derive(Default)]
@@ -113,6 +120,7 @@ impl<'a> Parser<'a> {
                 base = if key == "$id" { schema } else { base };
             }
         }
+        let is_plain = || !is_old && !EVALUATORS.split(' ').any(|key| keywords.contains_key(key));
         for (key, value) in keywords {
             // Older drafts are translated to 2020-12.
             let modern = match key.as_str() {
@@ -121,6 +129,7 @@ impl<'a> Parser<'a> {
                 "minimum" if schema["exclusiveMinimum"] == true => "exclusiveMinimum",
                 "maximum" if schema["exclusiveMaximum"] == true => "exclusiveMaximum",
                 "exclusiveMinimum" | "exclusiveMaximum" if value.is_boolean() => continue,
+                "unevaluatedProperties" if is_plain() => "additionalProperties",
                 "definitions" => "$defs",
                 key => key,
             };
@@ -135,6 +144,7 @@ impl<'a> Parser<'a> {
             self.nodes[index].facts.insert("$ref".into(), Value::Null);
             self.pending.push((link, index, base));
         }
+        self.nodes[index].has_default = keywords.contains_key("default");
         if self.nodes.len() > 100_000 || self.bytes > 2 * crate::REFERENCES_BYTES_MAX {
             return Err(": the limit is 100,000 subschemas with 16 MiB of constraints".into());
         }
@@ -152,6 +162,7 @@ impl<'a> Parser<'a> {
         let one = std::slice::from_ref(value);
         let (mut fact, mut parts) = (Value::Null, Vec::new());
         match key {
+            "type" if value == "record" => return Err(AVRO.into()),
             "type" => {
                 self.nodes[index].excluded = u8::MAX;
                 for name in list.map_or(one, Vec::as_slice) {
@@ -239,31 +250,4 @@ fn canonical(value: &Value) -> Value {
         (_, Some(float)) if float.fract() == 0.0 && float.abs() < 9e18 => json!(float as i64),
         _ => value.clone(),
     }
-}
-
-/// Appends a document without its white space. Keys keep their order, and numbers their digits.
-pub(crate) fn decode(record: &[u8], out: &mut Vec<u8>) -> Result<(), Invalid> {
-    if record.len() > OUTPUT_BYTES_MAX {
-        return Err(invalid("it has more than 16 MiB"));
-    }
-    let text = str::from_utf8(record).map_err(|_| invalid("it is not UTF-8"))?;
-    serde_json::from_str::<serde::de::IgnoredAny>(text)
-        .map_err(|error| Invalid(format!("it is not JSON: {error}")))?;
-    let (mut copied, mut depth, mut bytes) = (0, 0, record.iter().enumerate());
-    while let Some((at, byte)) = bytes.next() {
-        match byte {
-            b'"' => {
-                while let Some((_, b'\\')) = bytes.find(|(_, one)| matches!(one, b'"' | b'\\')) {
-                    bytes.next();
-                }
-            }
-            b'{' | b'[' if depth == DEPTH_MAX => return Err(invalid("it has more than 64 levels")),
-            b'{' | b'[' => depth += 1,
-            b'}' | b']' => depth -= 1,
-            ..=b' ' => out.extend(&record[std::mem::replace(&mut copied, at + 1)..at]),
-            _ => {}
-        }
-    }
-    out.extend(&record[copied..]);
-    Ok(())
 }

@@ -10,6 +10,7 @@ pub mod fuzzing;
 mod json;
 mod protobuf;
 pub mod rest;
+mod text;
 pub mod transfer;
 
 pub use highwater_protocol::schema_record::{Level, Mode, SchemaType};
@@ -34,6 +35,7 @@ pub const OUTPUT_BYTES_MAX: usize = 16 << 20;
 #[error("{0:.1000}")]
 pub struct Invalid(pub String);
 
+#[cold]
 fn invalid(reason: impl std::fmt::Display) -> Invalid {
     Invalid(reason.to_string())
 }
@@ -142,7 +144,7 @@ impl Schema {
         match (&self.format, &writer.format) {
             (Format::Avro(reader), Format::Avro(writer)) => reader.can_read(writer, &mut found),
             (Format::Protobuf(reader), Format::Protobuf(writer)) => {
-                reader.can_read(writer, &mut found)
+                reader.can_read(writer, &mut found);
             }
             (Format::Json(reader), Format::Json(writer)) => reader.can_read(writer, &mut found),
             _ => found.add("/", "the schema types differ", "use another subject"),

@@ -105,16 +105,18 @@ impl Registry {
         rights.map_err(|_| Failure::new(40101, remedy))?;
 
         let too_large = || Failure::new(42201, "the request is larger than 4 MiB");
-        let size = HttpBody::size_hint(body).upper();
-        let size = size.map_or(Some(BODY_BYTES_MAX), |size| size.try_into().ok());
-        let size = size.filter(|size| *size <= BODY_BYTES_MAX);
-        let size = size.ok_or_else(too_large)?;
-        let (reserved, mut bytes) = (self.reserve(size)?, Vec::with_capacity(size));
+        if HttpBody::size_hint(body).lower() > BODY_BYTES_MAX as u64 {
+            return Err(too_large());
+        }
+        // Only what has arrived counts, so that idle uploads keep nobody out.
+        let (mut reserved, mut bytes) = (self.reserve(0)?, Vec::new());
         while let Some(part) = body.next().await {
             let part = part.map_err(|error| Failure::new(400, error))?;
-            if bytes.len() + part.len() > size {
+            let size = bytes.len() + part.len();
+            if size > BODY_BYTES_MAX {
                 return Err(too_large());
             }
+            reserved.merge(self.reserve(size - reserved.num_permits())?);
             bytes.extend_from_slice(&part);
         }
         let is_head = head.method == Method::HEAD;

@@ -124,7 +124,7 @@ pub(crate) async fn call(
         (503, Some(stale)) => return stale,
         (404, Some(_)) => registry.forget(),
         (200, _) if request.method == "DELETE" && request.target.contains("permanent") => {
-            registry.forget()
+            registry.forget();
         }
         (200, _) if response.valid_for.is_some() => registry.remember(&request.target, &response),
         _ => {}
@@ -134,6 +134,14 @@ pub(crate) async fn call(
 
 async fn attempt(shared: &Arc<Shared>, origin: &Origin, request: &CallRegistryRequest) -> Reply {
     shared.check_serves_clients().map_err(failure)?;
+    // At the coordinator too, so that every broker gives the same answer.
+    if request.body.len() + request.target.len() > shared.config.network.batch_bytes_max() as usize
+    {
+        return Err(Failure::new(
+            42201,
+            "the request is too large for network.frame.bytes.max",
+        ));
+    }
     let image = shared.metadata.image();
     let Some(topic) = internal_topic(&image, InternalTopic::Schemas) else {
         return before_first_use(shared, origin, request).await;
@@ -234,8 +242,12 @@ async fn plan(
     request: &CallRegistryRequest,
     shard: Option<Arc<Shard<Schemas>>>,
 ) -> Result<Plan, Failure> {
-    let compares = request.method == "POST" && request.target.contains("/versions");
-    let turns = &shared.coordinators.registry.turns[usize::from(compares)];
+    let [reading, parsing, comparing] = &shared.coordinators.registry.turns;
+    let turns = match request.method.as_str() {
+        "POST" if request.target.contains("/versions") => comparing,
+        method if method == "POST" || request.target.contains("format=") => parsing,
+        _ => reading,
+    };
     let turn = Arc::clone(turns).acquire_owned().await;
     let (shared, origin, request) = (Arc::clone(shared), origin.clone(), request.clone());
     let planned = spawn::blocking(move || {

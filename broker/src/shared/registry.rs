@@ -17,15 +17,15 @@ type Cached = (Instant, CallRegistryResponse);
 pub(crate) struct Registry {
     /// Look-ups by id with the time of their response, and the size of all.
     cache: RwLock<(HashMap<String, Cached>, usize)>,
-    /// Threads for look-ups, and for comparisons, which must not hold them up.
-    pub(crate) turns: [Arc<Semaphore>; 2],
+    /// Threads for reading, parsing and comparing: slow work must not hold up quicker work.
+    pub(crate) turns: [Arc<Semaphore>; 3],
 }
 
 impl Registry {
     pub(crate) fn new() -> Self {
         Self {
             cache: RwLock::default(),
-            turns: [2, 2].map(|count| Arc::new(Semaphore::new(count))),
+            turns: [2, 1, 2].map(|count| Arc::new(Semaphore::new(count))),
         }
     }
 

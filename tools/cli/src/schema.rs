@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use clap::builder::NonEmptyStringValueParser;
 use highwater_client::Client;
 use highwater_registry::{Local, Registry, diff, pretty, version_path};
 use highwater_schemas::rest::{self, Api as _, escape};
@@ -52,6 +53,7 @@ enum Verb {
     },
     /// Show or set the compatibility level of a subject, or the default
     Config {
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
         subject: Option<String>,
         /// none, backward, forward or full; the last three also with -transitive
         #[arg(long = "compatibility")]
@@ -78,12 +80,14 @@ enum Verb {
 
 #[derive(Debug, clap::Args)]
 struct At {
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     subject: String,
     version: Option<u32>,
 }
 
 #[derive(Debug, clap::Args)]
 struct Add {
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     subject: String,
     file: PathBuf,
     /// avro, protobuf or json [default: by the extension]

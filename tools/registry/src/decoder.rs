@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use crate::Registry;
 
-/// Limit of the cached schemas' text. Each counts as at least 4 KiB.
-const CACHE_BYTES_MAX: usize = 16 << 20;
+/// Limit of the cached schemas' memory. Each counts as at least 4 KiB.
+const CACHE_BYTES_MAX: usize = 64 << 20;
 const FAILURES_MAX: usize = 1024;
 const FAILURES_KEPT_FOR: Duration = Duration::from_secs(10);
 
@@ -36,6 +36,7 @@ pub enum SchemaId {
 
 impl SchemaId {
     /// The id at the start of `bytes`, and the rest. No schema has id 0, but many a 64-bit number begins so.
+    #[inline]
     pub fn split(bytes: &[u8], is_header: bool) -> Option<(Self, &[u8])> {
         if let ([1, rest @ ..], true) = (bytes, is_header) {
             let (guid, rest) = rest.split_first_chunk()?;
@@ -79,18 +80,32 @@ impl Decoder {
         part: Part,
         out: &mut Vec<u8>,
     ) -> Result<bool, Invalid> {
+        loop {
+            match self.decode_now(record, part, out) {
+                Ok(decoded) => return decoded,
+                Err(id) => Box::pin(self.load(id)).await?,
+            }
+        }
+    }
+
+    /// Like [`Self::decode`], but returns the id of a schema that is not cached.
+    #[inline]
+    pub fn decode_now(
+        &mut self,
+        record: &RecordRef<'_>,
+        part: Part,
+        out: &mut Vec<u8>,
+    ) -> Result<Result<bool, Invalid>, SchemaId> {
         let (bytes, name, has_local) = match part {
             Part::Key => (record.key, "__key_schema_id", false),
             Part::Value => (record.value, "__value_schema_id", self.local.is_some()),
         };
-        let Some(bytes) = bytes else { return Ok(false) };
+        let Some(bytes) = bytes else {
+            return Ok(Ok(false));
+        };
         let headers = record.headers.into_iter().filter(|header| header.0 == name);
         let header = headers.last().and_then(|one| SchemaId::split(one.1?, true));
         let mut frame = header.or_else(|| SchemaId::split(bytes, false));
-        let needed = frame.filter(|_| !has_local).map(|(id, _)| id);
-        if let Some(id) = needed.filter(|id| !self.schemas.contains_key(id)) {
-            Box::pin(self.load(id)).await?;
-        }
         if let Some((id, indexes)) = header {
             // Protobuf's message indexes follow the id, in a header too.
             indexes.clone_into(&mut self.joined);
@@ -99,17 +114,17 @@ impl Decoder {
         }
         let (schema, name) = match (self.local.as_deref(), frame) {
             (Some((schema, name)), _) if has_local => (schema, name.as_deref()),
-            (_, Some((id, _))) => (&self.schemas[&id], None),
-            (_, None) => return Ok(false),
+            (_, Some((id, _))) => (self.schemas.get(&id).ok_or(id)?, None),
+            (_, None) => return Ok(Ok(false)),
         };
         let mut read = |bytes, is_indexed| schema.decode(bytes, Message { name, is_indexed }, out);
-        match frame.map(|(_, rest)| read(rest, true)) {
+        let decoded = match frame.map(|(_, rest)| read(rest, true)) {
             // Avro without a frame can begin like one.
-            Some(Err(error)) if has_local => read(bytes, false).or(Err(error))?,
-            Some(decoded) => decoded?,
-            None => read(bytes, false)?,
-        }
-        Ok(true)
+            Some(Err(error)) if has_local => read(bytes, false).or(Err(error)),
+            Some(decoded) => decoded,
+            None => read(bytes, false),
+        };
+        Ok(decoded.map(|()| true))
     }
 
     async fn load(&mut self, id: SchemaId) -> Result<(), Invalid> {

@@ -66,7 +66,7 @@ impl Registry {
         Ok(Self(Route::Http(http, url.to_owned(), login)))
     }
 
-    /// The entry at `target`, its schema, and the size of its text with all that it refers to.
+    /// The entry at `target`, its schema, and the memory that the schema takes.
     pub async fn schema(&self, target: &str) -> Result<(Entry, Schema, usize), Failure> {
         let invalid = |reason: &str| Failure::new(42201, format!("{target}: {reason}"));
         let entry: Entry = self.get(target).await?;
@@ -93,8 +93,9 @@ impl Registry {
         done.pop();
         let references: Vec<_> = done.iter().map(|one| (&*one.0, &*one.1)).collect();
         let schema = Schema::parse(entry.kind()?, &entry.schema, &references);
-        bytes += entry.schema.len();
-        Ok((entry, schema.map_err(|error| invalid(&error.0))?, bytes))
+        let schema = schema.map_err(|error| invalid(&error.0))?;
+        let memory = schema.memory();
+        Ok((entry, schema, memory))
     }
 }
 
@@ -125,7 +126,12 @@ impl Api for Registry {
         let request = request.body(body).map_err(|why| Failure::new(400, why))?;
         let away = |why| Failure::new(50301, format!("the registry cannot be used: {why}"));
         let answer = tokio::time::timeout(TIMEOUT, http.send(request)).await;
-        let answer = answer.map_err(|_| away(format!("{url} takes over {TIMEOUT:?}").into()))?;
-        answer.map_err(away)
+        let answer = answer.map_err(|_| away(format!("{url} takes over {TIMEOUT:?}")))?;
+        // The transport words its errors for object stores.
+        answer.map_err(|fault| {
+            let why = fault.to_string().replace("the object", "the answer");
+            let why = why.replace("the store, or the source of its credentials,", "it");
+            away(why.replace("the region and the endpoint", "the URL"))
+        })
     }
 }

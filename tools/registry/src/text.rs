@@ -1,6 +1,6 @@
 //! Schemas and decoded records for people: layout, differences and search.
 
-use serde_json::Value;
+use serde_json::{Deserializer, Value, value::RawValue};
 
 /// Indents JSON, whose keys keep their order. Other text, such as Protobuf's, is returned as it is.
 pub fn pretty(text: &str) -> String {
@@ -32,9 +32,12 @@ pub fn pretty(text: &str) -> String {
 pub fn diff<'a>(old: &'a str, new: &'a str) -> Vec<(char, &'a str)> {
     let [old, new] = [old, new].map(|text| text.lines().collect::<Vec<_>>());
     let (mut old, mut new, mut lines) = (&old[..], &new[..], Vec::new());
+    // For the whole search. Once it is spent, lines are common only where they are side by side.
+    let mut budget = 0..5_000_000;
     while old.len() + new.len() > 0 {
-        // The nearest common line. The limit keeps the time linear.
-        let mut skips = (0..1000).flat_map(|sum| (0..=sum).map(move |o| (o, sum - o)));
+        // The nearest common line.
+        let skips = (0..1000).flat_map(|sum| (0..=sum).map(move |o| (o, sum - o)));
+        let mut skips = skips.take_while(|skip| *skip == (0, 0) || budget.next().is_some());
         let common = skips.find(|(o, n)| *o < old.len() && old.get(*o) == new.get(*n));
         let (o, n) = common.unwrap_or((old.len().min(500), new.len().min(500)));
         let same = usize::from(common.is_some());
@@ -63,19 +66,35 @@ impl std::str::FromStr for Where {
 impl Where {
     /// Whether `json` is JSON that meets the condition.
     pub fn matches(&self, json: &[u8]) -> bool {
-        serde_json::from_slice(json).is_ok_and(|value| self.holds(&value, &self.0))
+        serde_json::from_slice::<&RawValue>(json).is_ok_and(|all| self.holds(all.get(), &self.0, 0))
     }
 
-    fn holds(&self, value: &Value, path: &str) -> bool {
-        match value {
-            Value::Array(items) => items.iter().any(|item| self.holds(item, path)),
+    /// Walks the text, because a tree can take a hundred times its memory.
+    fn holds(&self, json: &str, path: &str, depth: usize) -> bool {
+        let Some(mut rest) = json.strip_prefix(['[', '{']) else {
+            return path.is_empty() && json.parse().is_ok_and(|value| self.equals(&value));
+        };
+        let mut next = || {
+            let mut values = Deserializer::from_str(rest).into_iter::<&RawValue>();
+            let value = values.next()?.ok()?;
+            // A comma, a colon or the closing bracket follows.
+            rest = rest[values.byte_offset()..].trim_start().get(1..)?;
+            Some(value.get())
+        };
+        let mut members = std::iter::from_fn(|| {
+            if json.starts_with('[') {
+                return Some((next()?, Some(path)));
+            }
             // A name may have dots of its own.
-            Value::Object(fields) => fields.iter().any(|(name, field)| {
-                let rest = path.strip_prefix(name).and_then(|to| to.strip_prefix('.'));
-                let rest = rest.or((path == name).then_some(""));
-                rest.is_some_and(|rest| self.holds(field, rest))
-            }),
-            _ if !path.is_empty() => false,
+            let name: String = serde_json::from_str(next()?).ok()?;
+            let below = path.strip_prefix(&name).and_then(|to| to.strip_prefix('.'));
+            Some((next()?, below.or((path == name).then_some(""))))
+        });
+        depth < 128 && members.any(|(one, at)| at.is_some_and(|at| self.holds(one, at, depth + 1)))
+    }
+
+    fn equals(&self, value: &Value) -> bool {
+        match value {
             Value::String(text) => *text == self.1,
             _ if value.is_f64() => value.as_f64() == self.1.parse().ok(),
             _ => self.1.parse().is_ok_and(|wanted: Value| wanted == *value),

@@ -119,6 +119,12 @@ impl Schemas {
         }
     }
 
+    /// The number that a new version gets.
+    pub fn next_version(&self, subject: &str) -> u32 {
+        let last = self.versions(subject, true).next_back();
+        last.map_or(1, |last| last.0 + 1)
+    }
+
     /// Whether the numbers of an import were never in use.
     pub fn is_free(&self, subject: &str, import: &Import) -> bool {
         let version = import.version.and_then(|one| self.version(subject, one));
@@ -164,10 +170,7 @@ impl Schemas {
         {
             return Err(Refused::Outdated);
         }
-        let next = self
-            .versions(subject, true)
-            .next_back()
-            .map_or(1, |last| last.0 + 1);
+        let next = self.next_version(subject);
         let (version, value) = match &new.import {
             Some(Import { version, value }) => {
                 let same = same.filter(|same| same.1.id == value.id);
@@ -327,7 +330,7 @@ impl Schemas {
                 records.push(SchemaRecord::Schema(id, Arc::new(retired)));
             }
         }
-        if is_permanent && version.is_none() {
+        if version.is_none() {
             records.push(SchemaRecord::Settings(subject.to_owned(), None));
         }
         Ok((

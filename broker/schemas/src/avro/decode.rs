@@ -1,7 +1,7 @@
 //! From a record straight to the text of JSON. Bytes are the characters up to U+00FF, as in Avro's own JSON.
 
 use super::{Avro, DEEP, Kind, Member, Node, Result, decimal, require, within};
-use crate::{DEPTH_MAX, OUTPUT_BYTES_MAX, invalid};
+use crate::{DEPTH_MAX, OUTPUT_BYTES_MAX, invalid, text::quote};
 
 const SHORT: &str = "the record ends early; is this its schema?";
 const LARGE: &str = "the record has over 16 MiB as JSON";
@@ -25,6 +25,7 @@ impl<'a> Input<'a> {
         self.take(N)?.try_into().map_err(invalid)
     }
 
+    #[inline(always)]
     fn long(&mut self) -> Result<i64> {
         let (mut bits, mut shift) = (0, 0);
         loop {
@@ -37,6 +38,7 @@ impl<'a> Input<'a> {
         }
     }
 
+    #[inline(always)]
     fn bytes(&mut self) -> Result<&'a [u8]> {
         self.long().and_then(|count| self.take(count as usize))
     }
@@ -55,6 +57,7 @@ struct Decoder<'a> {
 
 impl Decoder<'_> {
     /// Every value prints something, so the limit of the output also bounds the time.
+    #[inline(always)]
     fn value(&mut self, input: &mut Input<'_>, at: usize, depth: usize) -> Result {
         let mut node = &self.avro.nodes[at];
         if node.kind == Kind::Union {
@@ -89,7 +92,9 @@ impl Decoder<'_> {
                 self.out.push(b'"');
                 self.out.extend_from_slice(field.name.as_bytes());
                 self.out.extend_from_slice(b"\":");
-                within(&field.name, self.value(input, field.node, depth))?;
+                if let failed @ Err(_) = self.value(input, field.node, depth) {
+                    return within(&field.name, failed);
+                }
                 self.out.push(b',');
             }
         } else {
@@ -123,9 +128,10 @@ impl Decoder<'_> {
         }
     }
 
+    #[inline(always)]
     fn text(&mut self, bytes: &[u8]) -> Result {
         require(self.out.len() + bytes.len() <= self.end, LARGE)?;
-        self.print(str::from_utf8(bytes).map_err(|_| invalid("a string is not UTF-8"))?)
+        quote(bytes, self.out)
     }
 
     fn bytes(&mut self, node: &Node, bytes: &[u8]) -> Result {

@@ -16,6 +16,7 @@ const PROPERTIES: [&str; 3] = ["properties", "patternProperties", "additionalPro
 const ITEMS: [&str; 3] = ["prefixItems", "", "items"];
 const RELAX: &str = "relax the reader's schema, or leave this as it was";
 const OPEN: &str = "to add optional properties, begin with `additionalProperties: false`";
+const TAG: &str = "list the property that tells them apart in `required`, or use `anyOf`";
 
 /// A path, a reason and a remedy.
 type Problem = (String, String, &'static str);
@@ -78,6 +79,11 @@ impl<'a> At<'a> {
         Some(At(self.0, *self.node().parts.get(key)?.get(name)?))
     }
 
+    /// The one subschema of `key`; without it, everything is allowed.
+    fn only(self, key: &str) -> Self {
+        self.part(key, "").unwrap_or(At(self.0, ANY))
+    }
+
     /// A schema that the member `name` is sure to be held to.
     fn member(self, [named, patterns, rest]: [&str; 3], name: &str) -> Self {
         let rest = self
@@ -92,6 +98,7 @@ fn scope(key: &str) -> u8 {
     match key {
         _ if key.ends_with("imum") || key == "multipleOf" => 3,
         "minLength" | "maxLength" | "pattern" => 4,
+        "propertyNames" => OBJECT,
         _ if key.ends_with("Items") || key == "items" => 8,
         _ if key.ends_with("Properties") || key == "properties" || key == "required" => OBJECT,
         _ => ALL,
@@ -353,17 +360,8 @@ impl Judge {
                 let mut each = (0..7).map(|bit| kinds & 1 << bit).filter(|kind| *kind != 0);
                 each.try_for_each(|kind| self.option(reader, key, writer, kind))
             }
-            "required" => reader
-                .set(key)
-                .into_iter()
-                .flatten()
-                .try_for_each(|(name, _)| {
-                    match writer.fact(key).and_then(|names| names.get(name)) {
-                        Some(_) => Ok(()),
-                        None => refuse("only the reader requires it", "keep `required` as it was")
-                            .map_err(within(name)),
-                    }
-                }),
+            "required" => required(reader, writer),
+            "propertyNames" => self.covers(reader.only(key), writer.only(key), 4),
             _ if group == PROPERTIES || group == ITEMS => self.members(reader, group, writer),
             "minLength" | "minItems" | "minProperties" if fact == 0 => Ok(()),
             _ if writer.node().facts.iter().any(is_tighter) => Ok(()),
@@ -376,7 +374,7 @@ impl Judge {
 
     fn members(&mut self, reader: At<'_>, group: [&str; 3], writer: At<'_>) -> Verdict {
         let [named, patterns, rest] = group;
-        let [ours, theirs] = [reader, writer].map(|at| at.part(rest, "").unwrap_or(At(at.0, ANY)));
+        let [ours, theirs] = [reader, writer].map(|at| at.only(rest));
         for (name, part) in reader.parts(named) {
             let is_new = group == PROPERTIES && writer.part(named, name).is_none();
             let verdict = match self.member(part, writer.member(group, name)) {
@@ -413,18 +411,19 @@ impl Judge {
 
     /// Looks for an option of the reader that takes all the writer's values of one kind.
     fn option(&mut self, reader: At<'_>, key: &str, writer: At<'_>, kind: u8) -> Verdict {
-        let mut problems = Vec::new();
+        let (mut problems, mut overlap) = (Vec::new(), None);
+        let remedy = if kind == OBJECT { TAG } else { "use `anyOf`" };
         for (name, option) in reader.parts(key) {
             let mut rivals = reader
                 .parts(key)
                 .filter(|one| key == "oneOf" && one.0 != name);
             match self.covers(option, writer, kind) {
                 Ok(()) if rivals.all(|one| self.disjoint(one.1, writer, kind)) => return Ok(()),
-                Ok(()) => return refuse("several options of `oneOf` may match", "use `anyOf`"),
+                Ok(()) => overlap = Some(refuse("several options of `oneOf` may match", remedy)),
                 Err(problem) => problems.push(problem),
             }
         }
-        deepest(problems)
+        overlap.unwrap_or_else(|| deepest(problems))
     }
 
     /// Whether types, constants or required properties show that no value satisfies both.
@@ -446,6 +445,20 @@ impl Judge {
         let either = |judge: &mut Self| shows(judge, left, right) || shows(judge, right, left);
         kinds == 0 || self.nested(left.node().bytes + right.node().bytes, either) == Some(true)
     }
+}
+
+/// As at Confluent, the reader is trusted to fill in its defaults, though a validator does not.
+fn required(reader: At<'_>, writer: At<'_>) -> Verdict {
+    for (name, _) in reader.set("required").into_iter().flatten() {
+        let (ours, theirs) = (reader.part("properties", name), writer.set("required"));
+        if !ours.is_some_and(|at| at.node().has_default)
+            && !theirs.is_some_and(|all| all.contains_key(name))
+        {
+            let remedy = "keep `required` as it was, or give it a default";
+            return refuse("only the reader requires it", remedy).map_err(within(name));
+        }
+    }
+    Ok(())
 }
 
 /// Of several failed attempts, the one that came furthest says most.

@@ -46,6 +46,10 @@ true | false | only the writer
 {'minimum':1} | {'exclusiveMinimum':1} | `exclusiveMinimum`
 {'maximum':9007199254740993} | {'maximum':9007199254740992} | `maximum`
 {'multipleOf':2} | {'multipleOf':6} | `multipleOf`
+{'propertyNames':{'enum':['a','b']}} | {'propertyNames':{'enum':['a']}} | \"b\" is not in
+{'propertyNames':{'type':'string'}} | {'propertyNames':{'maxLength':3}} | `maxLength`
+{'properties':{'a':{}},'unevaluatedProperties':false} | {'unevaluatedProperties':false} | /a:
+{'properties':{'a':{'default':0}},'required':['a'],CLOSED} | {CLOSED} | /a:
 {} | {'pattern':'a'} | `pattern`
 {} | {'uniqueItems':true} | `uniqueItems`
 {'required':['a']} | {'required':['b','a']} | /b: only the reader requires
@@ -91,6 +95,7 @@ fn changes_that_cannot_be_judged_are_incompatible() {
 {'if':{'minimum':1},'then':false} | {'if':{'minimum':2},'then':false}
 {'unevaluatedProperties':false} | {'unevaluatedProperties':false,'properties':{'a':{}}}
 {'not':{'$ref':'#/x'},'x':{'minimum':1}} | {'not':{'$ref':'#/x'},'x':{'minimum':2}}
+{CLOSED} | {'unevaluatedProperties':false,'allOf':[{'properties':{'a':{}}}]}
 {'dependencies':{'a':['b']}} | {'dependencies':{'a':['c']}}
 {'oneOf':[{'type':'integer'},{'minimum':1}]} | {'type':'integer'}";
     for [reader, writer] in rows(table) {
@@ -122,10 +127,22 @@ fn a_tagged_union_of_references_can_grow() {
 }
 
 #[test]
+fn a_union_with_an_optional_tag_is_told_to_require_it() {
+    let union = |tags: &str, required: &[&str]| {
+        let option = |tag| json!({"type": "object", "required": required, "properties": {"k": {"const": tag, "default": tag}}});
+        json!({"oneOf": Value::from_iter(tags.chars().map(option))}).to_string()
+    };
+    let found = reasons(&union("abc", &[]), &union("ab", &[]));
+    assert!(found.contains("apart in `required`"), "{found}");
+    assert_eq!(reasons(&union("abc", &["k"]), &union("ab", &[])), "");
+}
+
+#[test]
 fn bad_keywords_and_unresolved_references_are_refused() {
     let table = "
 [] | an object or a boolean
-{'type':'record'} | #/type: \"record\"
+{'type':'record'} | #/type: \"record\" is Avro, but this was read as JSON Schema
+{'type':'int'} | #/type: \"int\" is not one of
 {'properties':{'a':{'required':true}}} | #/properties/a/required: must
 {'$defs':{'a':{'minLength':-1}}} | #/$defs/a/minLength
 {'multipleOf':0} | above 0

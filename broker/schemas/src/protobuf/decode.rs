@@ -2,7 +2,7 @@
 
 use super::record::{Field, Form, Table, Tables};
 use super::{Result, ensure};
-use crate::{DEPTH_MAX, OUTPUT_BYTES_MAX, invalid};
+use crate::{DEPTH_MAX, OUTPUT_BYTES_MAX, invalid, text::quote};
 use base64::{display::Base64Display, prelude::BASE64_STANDARD};
 use bytes::Buf;
 use prost_reflect::prost::encoding::{self as wire, WireType, decode_varint};
@@ -48,17 +48,23 @@ impl<'a> Decoder<'a> {
             let mut data = self.stack[part].1;
             self.cost += data.len();
             while !data.is_empty() && self.cost <= COST_MAX {
-                let ((number, kind), all) = (wire::decode_key(&mut data).map_err(invalid)?, data);
-                wire::skip_field(kind, number, &mut data, Default::default()).map_err(invalid)?;
-                if let Ok(at) = table.fields.binary_search_by_key(&number, |one| one.number) {
-                    let (field, mut own) = (&table.fields[at], &all[..all.len() - data.len()]);
+                let (number, kind) = wire::decode_key(&mut data).map_err(invalid)?;
+                let own = content(number, kind, &mut data)?;
+                // Most messages number their fields from 1 without gaps.
+                let dense = table
+                    .fields
+                    .get(number as usize - 1)
+                    .filter(|one| one.number == number);
+                let search = || {
+                    table
+                        .fields
+                        .binary_search_by_key(&number, |one| one.number)
+                        .ok()
+                };
+                if let Some(field) = dense.or_else(|| table.fields.get(search()?)) {
                     let is_sized = kind == WireType::LengthDelimited;
                     if kind != field.wire && !(is_sized && field.is_list && field.is_number()) {
                         return Err(invalid(format!("{} wrong wire type", field.label)));
-                    } else if is_sized {
-                        decode_varint(&mut own).map_err(invalid)?;
-                    } else if kind == WireType::StartGroup {
-                        own = &own[..own.len() - wire::key_len(number)];
                     }
                     self.stack.push((field.slot, own, number as usize));
                     self.cost += size_of::<Item<'_>>();
@@ -86,6 +92,16 @@ impl<'a> Decoder<'a> {
         ensure(depth <= DEPTH_MAX, LARGE)?;
         let all = self.split(table, parts.clone())?;
         match (&table.form, &table.fields[..]) {
+            (Form::Text(kind), [seconds, nanos]) if kind.name() == "Timestamp" => {
+                let [seconds, nanos] =
+                    [seconds, nanos].map(|one| bits(one, &mut self.last(self.find(one, &all))));
+                let (seconds, nanos) = (seconds? as i64, nanos? as i32);
+                ensure(
+                    (-62_135_596_800..253_402_300_800).contains(&seconds),
+                    "timestamp out of range",
+                )?;
+                self.quote(prost_reflect::prost_types::Timestamp { seconds, nanos })?;
+            }
             (Form::Text(kind), _) => {
                 let data = Vec::from_iter(self.stack[parts].iter().flat_map(|one| one.1).copied());
                 ensure(data.len() <= 64 << 10, LARGE)?;
@@ -101,8 +117,19 @@ impl<'a> Decoder<'a> {
             (Form::Any, [url, value]) => self.any(url, value, &all, depth)?,
             (_, fields) => {
                 self.out.push(b'{');
+                // Outside of oneofs, fields and their occurrences have the same order.
+                let mut next = all.start;
                 for field in fields {
-                    let run = self.find(field, &all);
+                    let run = if field.slot == u64::from(field.number) {
+                        let own = self.stack[next..all.end]
+                            .iter()
+                            .take_while(|one| one.0 == field.slot);
+                        let run = next..next + own.count();
+                        next = run.end;
+                        run
+                    } else {
+                        self.find(field, &all)
+                    };
                     if field.is_always_shown || !run.is_empty() {
                         self.out.extend_from_slice(field.label.as_bytes());
                         self.field(field, run, depth)?;
@@ -191,12 +218,13 @@ impl<'a> Decoder<'a> {
         self.close(b'}')
     }
 
+    #[inline(always)]
     fn scalar(&mut self, field: &Field, data: &mut &[u8]) -> Result {
         let bits = bits(field, data)?;
         let zigzag = (bits >> 1) as i64 ^ -((bits & 1) as i64);
         let symbol = || self.tables.symbols.get(&(field.target, bits as i32));
         match field.kind {
-            Type::String => self.print(str::from_utf8(data).map_err(invalid)?),
+            Type::String => quote(data, self.out).and_then(|()| self.comma()),
             Type::Bytes => self.quote(Base64Display::new(data, &BASE64_STANDARD)),
             Type::Bool => self.print(bits == 1),
             Type::Float => self.real(f32::from_bits(bits as u32)),
@@ -225,18 +253,42 @@ impl<'a> Decoder<'a> {
 
     fn print(&mut self, value: impl serde::Serialize) -> Result {
         serde_json::to_writer(&mut *self.out, &value).map_err(invalid)?;
+        self.comma()
+    }
+
+    #[inline]
+    fn comma(&mut self) -> Result {
         self.out.push(b',');
         ensure(self.out.len() <= self.end, "as JSON it exceeds 16 MiB")
     }
 
     fn close(&mut self, bracket: u8) -> Result {
         self.out.pop_if(|last| *last == b',');
-        self.out.extend_from_slice(&[bracket, b',']);
-        ensure(self.out.len() <= self.end, "as JSON it exceeds 16 MiB")
+        self.out.push(bracket);
+        self.comma()
     }
 }
 
+/// Takes the content of a field, without its length or the end of its group.
+#[inline(always)]
+fn content<'a>(number: u32, kind: WireType, data: &mut &'a [u8]) -> Result<&'a [u8]> {
+    let length = match kind {
+        WireType::LengthDelimited => decode_varint(data).map_err(invalid)? as usize,
+        WireType::Varint => 1 + data.iter().take_while(|byte| **byte >= 0x80).count(),
+        WireType::ThirtyTwoBit => 4,
+        WireType::SixtyFourBit => 8,
+        WireType::StartGroup | WireType::EndGroup => {
+            let all = *data;
+            wire::skip_field(kind, number, data, Default::default()).map_err(invalid)?;
+            return Ok(&all[..all.len() - data.len() - wire::key_len(number)]);
+        }
+    };
+    data.split_off(..length)
+        .ok_or_else(|| invalid("the record ends early; is this its schema?"))
+}
+
 /// Takes a number, cut to the width of its type; 0 if there is none.
+#[inline(always)]
 fn bits(field: &Field, data: &mut &[u8]) -> Result<u64> {
     Ok(match (field.wire, field.kind) {
         _ if data.is_empty() || !field.is_number() => 0,

@@ -143,16 +143,34 @@ async fn bodies_are_limited_one_by_one_and_together() {
     }
 
     let mut stalled = Vec::new();
-    for _ in 0..16 {
-        let stream = begin(format!(
+    for _ in 0..17 {
+        let mut stream = begin(format!(
             "Content-Length: {LIMIT}\r\nExpect: 100-continue\r\n\r\n"
         ))
         .await;
-        in_time(stream.readable()).await.unwrap();
+        let mut interim = [0; 25];
+        in_time(stream.read_exact(&mut interim)).await.unwrap();
+        assert_eq!(&interim, b"HTTP/1.1 100 Continue\r\n\r\n");
         stalled.push(stream);
     }
     let post = async |size| code(&request(at, "POST", VERSIONS, "", &padded(size)).await);
-    assert_eq!((post(LIMIT).await, post(100).await), (50301, 200));
+    assert_eq!(post(LIMIT).await, 200, "idle uploads take no memory");
+    let unfinished = padded(LIMIT - 1);
+    for stream in &mut stalled {
+        in_time(stream.write_all(unfinished.as_bytes()))
+            .await
+            .unwrap();
+    }
+    let statuses = stalled.iter_mut().map(|stream| {
+        Box::pin(async move {
+            let mut status = [0; 12];
+            stream.read_exact(&mut status).await.unwrap();
+            status
+        })
+    });
+    let first = in_time(futures_util::future::select_all(statuses)).await.0;
+    assert_eq!(&first, b"HTTP/1.1 503", "only 16 fit");
+    assert_eq!(post(100).await, 200);
     drop(stalled);
     eventually("the memory is free", async || post(LIMIT).await == 200).await;
 }

@@ -132,9 +132,12 @@ impl Asked<'_> {
     ) -> Result<Source, Failure> {
         let mut references = Vec::new();
         for one in given.references.iter().flatten() {
-            if references.len() == REFERENCES_MAX || one.name.len() > 1024 {
+            if references.len() == REFERENCES_MAX
+                || one.name.len() > 1024
+                || one.name.contains(char::is_control)
+            {
                 return Err(invalid(
-                    "it may have 100 references, with names of 1024 bytes",
+                    "it may have 100 references, with names of 1024 printable bytes",
                 ));
             }
             self.check(Describe, &one.subject)?;
@@ -240,7 +243,10 @@ impl Asked<'_> {
                 earlier,
             ))
         })?;
-        let reasons = self.compare(subject, &source.parse()?, level, &earlier)?;
+        let reasons = match source.parse() {
+            Err(invalid) if self.flag("verbose") => vec![invalid.message],
+            parsed => self.compare(subject, &parsed?, level, &earlier)?,
+        };
         let mut verdict = json!({ "is_compatible": reasons.is_empty() });
         if self.flag("verbose") {
             verdict["messages"] = reasons.into();
@@ -274,6 +280,9 @@ impl Asked<'_> {
                 "only a subject in mode IMPORT takes an id",
             )),
             (None, _) if self.flag("import") => Err(invalid("an import needs an id from 1")),
+            (None, _) if version > Some(schemas.next_version(subject)) => {
+                Err(invalid("its version is not the next one"))
+            }
             (None, _) => Ok(None),
         }
     }
@@ -323,7 +332,7 @@ impl Asked<'_> {
                 return Err(Failure::new(
                     409,
                     format!(
-                        "the schema is incompatible with subject {subject}, whose level is {level}:\n{reasons}"
+                        "the schema is incompatible with subject {subject}, whose level is {level}: {reasons}"
                     ),
                 ));
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use highwater_coordination::schemas::Schemas;
+use highwater_coordination::schemas::{Schemas, size};
 use highwater_protocol::messages::AclOperation::Describe;
 use highwater_protocol::schema_record::{Digest, Level, Mode, SchemaType, VersionValue};
 use highwater_schemas::rest::{Entry, Failure, Reference, State};
@@ -257,11 +257,7 @@ impl Asked<'_> {
         });
         let page = self.page(all);
         let stored = page.iter().filter_map(|one| schemas.schema(one.1.1.id));
-        if stored
-            .map(|one| one.text.len() + 256 * (1 + one.references.len()))
-            .sum::<usize>()
-            > LIST_BYTES_MAX
-        {
+        if stored.map(|one| size(one)).sum::<usize>() > LIST_BYTES_MAX {
             return Err(Failure::new(
                 42205,
                 "the list has more than 8 MiB: use offset and limit",

@@ -7,6 +7,7 @@ use highwater_protocol::messages::AclOperation::{self, Alter, AlterConfigs, Dele
 use highwater_protocol::messages::{CallRegistryRequest, CallRegistryResponse, ResourceKind};
 use highwater_protocol::schema_record::{Level, Mode};
 use highwater_replica::shard::Shard;
+use highwater_schemas::json_memory;
 use highwater_schemas::rest::{Failure, State, unescape};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -86,7 +87,10 @@ pub(super) fn unsupported(what: &str) -> Failure {
 /// Whether a field asks for nothing.
 pub(super) fn is_blank(value: &Value) -> bool {
     match value {
-        Value::Object(fields) => fields.values().all(is_blank),
+        // Confluent repeats the number of a version in its metadata.
+        Value::Object(fields) => fields
+            .iter()
+            .all(|(name, one)| name == "confluent:version" || is_blank(one)),
         Value::Array(items) => items.is_empty(),
         value => value.is_null() || *value == false,
     }
@@ -125,6 +129,7 @@ pub(super) fn plan(
     asked.rights.check_logged_in().map_err(failure)?;
     if let ["subjects" | "config" | "mode", subject, ..] | ["compatibility", _, subject, ..] =
         path[..]
+        && !matches!(path[..], ["config" | "mode", ""])
     {
         check_name(subject)?;
     }
@@ -188,10 +193,16 @@ impl Asked<'_> {
     }
 
     pub(super) fn body<T: DeserializeOwned>(&self) -> Result<T, Failure> {
-        if self.body.len() > 4 << 20 {
-            return Err(Failure::new(42201, "the request has more than 4 MiB"));
+        let text =
+            str::from_utf8(self.body).map_err(|_| Failure::new(400, "the body is not UTF-8"))?;
+        if text.len() > 4 << 20 || text.len() > 16 << 10 && json_memory(text) > 8 << 20 {
+            return Err(Failure::new(
+                42201,
+                "the request has more than 4 MiB, or too many values",
+            ));
         }
-        let read = serde_json::from_slice(self.body).map_err(|error| error.to_string());
+        let read = serde_json::from_str(text.trim_start_matches('\u{feff}'))
+            .map_err(|error| error.to_string());
         read.map_err(|error| {
             Failure::new(
                 400,
@@ -284,7 +295,15 @@ impl Asked<'_> {
             return Err(unsupported(name));
         }
         let name = value.as_str().unwrap_or("null");
-        let invalid = |error| Failure::new(code, format!("the {key} {error}"));
+        let invalid = |error| {
+            Failure::new(
+                code,
+                format!(
+                    "Invalid {}: {error}",
+                    if is_mode { key } else { "compatibility level" }
+                ),
+            )
+        };
         let change = match is_mode {
             false if is_normalized && value.is_null() => Change::Confirm,
             false => Change::Level(subject.to_owned(), Some(name.parse().map_err(invalid)?)),

@@ -196,7 +196,10 @@ async fn each_level_compares_its_versions_in_its_directions() {
     at.expect(r#"DELETE /config => {"compatibilityLevel":"NONE"}"#)
         .await;
     join_all(["a", "b", "c", "d"].map(|field| at.add("raced", record(&[field])))).await;
-    at.expect("GET /subjects/raced/versions => [1]").await;
+    at.expect(
+        "GET /subjects/raced/versions => [1]\nDELETE /subjects/s => [1,2]\nGET /config/s => 40408",
+    )
+    .await;
     broker.shutdown().await.unwrap();
 }
 
@@ -232,6 +235,12 @@ async fn limits_and_modes_refuse_and_change_nothing() {
         ),
         ("t", with(record(&[]), "id", 7), 42205),
         ("fixed", record(&[]), 42205),
+        ("t", with(record(&[]), "version", 7), 42201),
+        (
+            "t",
+            with(record(&[]), "metadata", vec![json!({}); 20_000]),
+            42201,
+        ),
         ("new", with(record(&[]), "id", i32::MAX), 42205),
         ("new", record(&[]), 42205),
         ("new", with(record(&["other"]), "id", 1), 42205),
@@ -249,7 +258,12 @@ async fn limits_and_modes_refuse_and_change_nothing() {
         at.add("new", with(record(&["a"]), "id", 5000)).await["id"],
         5000
     );
-    assert_eq!(at.add("t", record(&["b"])).await["id"], 5001);
+    let numbered = json!({ "properties": { "confluent:version": "1" } });
+    assert_eq!(
+        at.add("t", with(record(&["b"]), "metadata", numbered))
+            .await["id"],
+        5001
+    );
     at.send("PUT /highwater/state", json!({ "nextId": 9000 }))
         .await;
     assert_eq!(at.add("u", record(&["c"])).await["id"], 9000);

@@ -44,6 +44,19 @@ impl Decoding {
                 crate::output::note(format!("{at}: cannot decode the {name}: {reason}"));
             }
         }
+        self.is_wanted(record)
+    }
+
+    /// Like [`Self::take`], if the record can be decoded with cached schemas.
+    pub(super) fn take_now(&mut self, record: &RecordRef<'_>) -> Option<bool> {
+        for ((result, json), (part, _)) in self.parts.iter_mut().zip(&PARTS) {
+            json.clear();
+            *result = Ok(self.decoder.decode_now(record, *part, json).ok()?.ok()?);
+        }
+        Some(self.is_wanted(record))
+    }
+
+    fn is_wanted(&self, record: &RecordRef<'_>) -> bool {
         let value = self.json(0).or(record.value).unwrap_or_default();
         self.conditions.iter().all(|one| one.matches(value))
     }

@@ -60,6 +60,7 @@ impl<W: Write> Printer<W> {
     }
 
     /// Appends a record; writes when the buffer is full.
+    #[inline]
     pub(crate) fn print(&mut self, record: &RecordView<'_>) -> io::Result<()> {
         let (start, record) = (self.buffer.len(), &mut { *record });
         if let Some(decoding) = &self.decoding {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::poll_immediate;
 use highwater_client::range::{PartitionFacts, Span};
 use highwater_client::{
-    Admin, Client, PartitionName, ReadBatch, ReadError, Reader, RecordView, Start,
+    Admin, Client, PartitionName, ReadBatch, ReadError, Reader, RecordRef, RecordView, Start,
 };
 use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages::OffsetSpec;
@@ -326,10 +326,28 @@ impl<W: Write> Consumption<W> {
         let Some(span) = self.spans.get(&batch.partition()).copied() else {
             return Ok(false);
         };
-        let topic = batch.topic().as_str();
-        let wants_headers = self.printer.style.wants_headers();
+        let mut records = batch.records();
+        while let Some(record) = self.print_ready(batch, span, &mut records)? {
+            if let Some(decoding) = &mut self.printer.decoding
+                && decoding.take(batch.partition(), &record).await
+            {
+                self.print_record(batch, &record, &mut Vec::new())?;
+            }
+        }
+        self.progress
+            .advance(batch.raw().len() as u64, self.printed);
+        Ok(span.is_done_at(batch.next_offset()))
+    }
+
+    /// Prints records, and returns the first that may need the registry. An `await` in this loop would slow every record.
+    fn print_ready<'a>(
+        &mut self,
+        batch: &ReadBatch,
+        span: Span,
+        records: impl Iterator<Item = Result<RecordRef<'a>, ReadError>>,
+    ) -> Result<Option<RecordRef<'a>>, Trouble> {
         let mut headers = Vec::new();
-        for record in batch.records() {
+        for record in records {
             let record = record.map_err(|error| Trouble::Failed(error.into()))?;
             if !span.contains(record.offset) {
                 continue;
@@ -337,31 +355,40 @@ impl<W: Write> Consumption<W> {
             if self.left == 0 {
                 break;
             }
-            if let Some(decoding) = &mut self.printer.decoding
-                && !decoding.take(batch.partition(), &record).await
-            {
-                continue;
+            let decoding = self.printer.decoding.as_mut();
+            match decoding.map_or(Some(true), |one| one.take_now(&record)) {
+                Some(true) => self.print_record(batch, &record, &mut headers)?,
+                Some(false) => {}
+                None => return Ok(Some(record)),
             }
-            headers.clear();
-            if wants_headers {
-                headers.extend(record.headers);
-            }
-            self.printer.print(&RecordView {
-                topic,
-                partition: batch.partition(),
-                offset: record.offset,
-                timestamp: record.timestamp,
-                key: record.key,
-                value: record.value,
-                headers: &headers,
-            })?;
-            self.left -= 1;
-            self.printed += 1;
-            self.reached = record.offset.next();
         }
-        self.progress
-            .advance(batch.raw().len() as u64, self.printed);
-        Ok(span.is_done_at(batch.next_offset()))
+        Ok(None)
+    }
+
+    #[inline]
+    fn print_record<'a>(
+        &mut self,
+        batch: &ReadBatch,
+        record: &RecordRef<'a>,
+        headers: &mut Vec<(&'a str, Option<&'a [u8]>)>,
+    ) -> io::Result<()> {
+        headers.clear();
+        if self.printer.style.wants_headers() {
+            headers.extend(record.headers);
+        }
+        self.printer.print(&RecordView {
+            topic: batch.topic().as_str(),
+            partition: batch.partition(),
+            offset: record.offset,
+            timestamp: record.timestamp,
+            key: record.key,
+            value: record.value,
+            headers,
+        })?;
+        self.left -= 1;
+        self.printed += 1;
+        self.reached = record.offset.next();
+        Ok(())
     }
 
     pub(super) fn outcome(&self, exit: Exit) -> Exit {

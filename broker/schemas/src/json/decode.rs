@@ -1,0 +1,125 @@
+//! Checks in one pass that a record is JSON, and copies it without its white space.
+
+use crate::{DEPTH_MAX, Invalid, OUTPUT_BYTES_MAX, invalid, text::plain};
+
+pub(crate) fn decode(record: &[u8], out: &mut Vec<u8>) -> Result<(), Invalid> {
+    if record.len() > OUTPUT_BYTES_MAX {
+        return Err(invalid("it has more than 16 MiB"));
+    }
+    let mut copy = Copier {
+        pending: record,
+        out,
+    };
+    if (record.is_ascii() || str::from_utf8(record).is_ok())
+        && let Some([]) = copy.value(record, 0)
+    {
+        copy.out.extend_from_slice(copy.pending);
+        return Ok(());
+    }
+    let text = str::from_utf8(record).map_err(|_| invalid("it is not UTF-8"))?;
+    Err(match serde_json::from_str::<serde::de::IgnoredAny>(text) {
+        Err(error) => Invalid(format!("it is not JSON: {error}")),
+        Ok(_) => invalid("it has more than 64 levels"),
+    })
+}
+
+/// Its methods take the rest of the record, and return what follows their part.
+struct Copier<'a> {
+    /// The end of the record that is not copied yet.
+    pending: &'a [u8],
+    out: &'a mut Vec<u8>,
+}
+
+impl<'a> Copier<'a> {
+    #[inline(always)]
+    fn space(&mut self, mut rest: &'a [u8]) -> &'a [u8] {
+        while let [b' ' | b'\n' | b'\r' | b'\t', after @ ..] = rest {
+            self.out
+                .extend_from_slice(&self.pending[..self.pending.len() - rest.len()]);
+            (self.pending, rest) = (after, after);
+        }
+        rest
+    }
+
+    #[inline(always)]
+    fn value(&mut self, rest: &'a [u8], depth: usize) -> Option<&'a [u8]> {
+        let rest = match self.space(rest) {
+            [b'"', rest @ ..] => string(rest)?,
+            [b'{', rest @ ..] if depth < DEPTH_MAX => self.members(rest, b'}', depth + 1)?,
+            [b'[', rest @ ..] if depth < DEPTH_MAX => self.members(rest, b']', depth + 1)?,
+            [b't', rest @ ..] => rest.strip_prefix(b"rue")?,
+            [b'f', rest @ ..] => rest.strip_prefix(b"alse")?,
+            [b'n', rest @ ..] => rest.strip_prefix(b"ull")?,
+            [b'-', rest @ ..] | rest => number(rest)?,
+        };
+        Some(self.space(rest))
+    }
+
+    fn members(&mut self, rest: &'a [u8], end: u8, depth: usize) -> Option<&'a [u8]> {
+        let mut rest = self.space(rest);
+        if let Some(rest) = rest.strip_prefix(&[end]) {
+            return Some(rest);
+        }
+        loop {
+            if end == b'}' {
+                rest = string(self.space(rest).strip_prefix(b"\"")?)?;
+                rest = self.space(rest).strip_prefix(b":")?;
+            }
+            match self.value(rest, depth)? {
+                [b',', after @ ..] => rest = after,
+                rest => return rest.strip_prefix(&[end]),
+            }
+        }
+    }
+}
+
+#[inline(always)]
+fn string(mut rest: &[u8]) -> Option<&[u8]> {
+    loop {
+        rest = match &rest[plain(rest)..] {
+            [b'"', rest @ ..] => return Some(rest),
+            [b'\\', b'u', rest @ ..] if rest.get(..4)?.iter().all(u8::is_ascii_hexdigit) => rest,
+            [b'\\', escaped, rest @ ..] if b"\"\\/bfnrt".contains(escaped) => rest,
+            [0x80..=0xff, rest @ ..] => rest,
+            _ => return None,
+        };
+    }
+}
+
+fn number(rest: &[u8]) -> Option<&[u8]> {
+    fn digits(rest: &[u8]) -> Option<&[u8]> {
+        let count = rest.iter().take_while(|one| one.is_ascii_digit()).count();
+        (count > 0).then(|| &rest[count..])
+    }
+    let rest = rest.strip_prefix(b"0").or_else(|| digits(rest))?;
+    match rest.strip_prefix(b".").map_or(Some(rest), digits)? {
+        [b'e' | b'E', b'+' | b'-', rest @ ..] | [b'e' | b'E', rest @ ..] => digits(rest),
+        rest => Some(rest),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::random::Random;
+
+    #[test]
+    fn mutated_documents_get_the_verdict_of_the_library() {
+        let mut random = Random::new(1);
+        for _ in 0..20_000 {
+            let mut bytes = Vec::from(
+                r#" {"a b" : [0, -10.5e+3, true, false, null, { }, []], "é\u00e9\n": "" } "#,
+            );
+            let at = random.below(bytes.len());
+            let new = [*random.one_of(b" \t\x0c\xff\"\\{}[],:-+.01eEun")];
+            bytes.splice(at..at + random.below(2), new.repeat(random.below(2)));
+            let is_json = |text: &&str| serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
+            let expected = str::from_utf8(&bytes)
+                .ok()
+                .filter(is_json)
+                .map(crate::compact);
+            let mut out = Vec::new();
+            let got = super::decode(&bytes, &mut out).map(|()| String::from_utf8(out).unwrap());
+            assert_eq!(got.ok(), expected, "{}", bytes.escape_ascii());
+        }
+    }
+}
