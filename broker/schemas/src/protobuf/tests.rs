@@ -516,7 +516,7 @@ fn an_unknown_any_is_bytes_and_no_field_overruns_its_message() {
         json!({ "@type": "x/Nope", "value": "/w==" })
     );
     let overrun = [field(1, &[10, 100]), field(8, &[]).repeat(50)].concat();
-    assert_refused(decode(&file, &overrun, BARE), "underflow");
+    assert_refused(decode(&file, &overrun, BARE), "ends early");
     assert_refused(
         decode(&file, &[24, 0], BARE),
         "\"user_name\": wrong wire type",
