@@ -2,10 +2,11 @@
 #
 #   docker build -t highwater .
 #   docker run -d --read-only -v highwater-data:/var/lib/highwater \
-#       -p 127.0.0.1:7171:7171 -p 127.0.0.1:9092:9092 -p 127.0.0.1:7170:7170 -p 127.0.0.1:7190:7190 highwater
+#       -p 127.0.0.1:7171:7171 -p 127.0.0.1:9092:9092 -p 127.0.0.1:7170:7170 highwater
 #
 # Clients with Kafka's protocol then use localhost:9092. docs/KAFKA.md says how those in other containers do.
-# The console is at https://localhost:7170, and the schema registry at port 7190; docs/INSTALL.md says how to log in.
+# The console is at https://localhost:7170; docs/INSTALL.md says how to log in.
+# For the schema registry, add `-e HIGHWATER_SCHEMAS_LISTEN=0.0.0.0:7190 -p 127.0.0.1:7190:7190`.
 #
 # PROFILE is a Cargo profile: `dist` is what is shipped, `dev` compiles fastest.
 
@@ -64,7 +65,6 @@ ENV XDG_CONFIG_HOME=/etc/xdg \
     HIGHWATER_LISTEN=0.0.0.0:7171 \
     HIGHWATER_ADMIN_LISTEN=0.0.0.0:7180 \
     HIGHWATER_CONSOLE_LISTEN=0.0.0.0:7170 \
-    HIGHWATER_SCHEMAS_LISTEN=0.0.0.0:7190 \
     HIGHWATER_KAFKA_LISTENERS=0.0.0.0:9092 \
     HIGHWATER_KAFKA_ADVERTISED_LISTENERS=localhost:9092
 USER 7171:7171

@@ -125,6 +125,7 @@ spec:
             - { name: HIGHWATER_CLIENT_USER, value: admin }
             - { name: HIGHWATER_CLIENT_PASSWORD_FILE, value: /etc/highwater/admin.password }
             - { name: HIGHWATER_ADMIN_HOSTS, value: "highwater.$(NAMESPACE).svc" }
+            - { name: HIGHWATER_SCHEMAS_LISTEN, value: "0.0.0.0:7190" }
           ports:
             - { name: client, containerPort: 7171 }
             - { name: kafka, containerPort: 9092 }

@@ -100,6 +100,7 @@ class Chart(Case):
             "HIGHWATER_SECURITY_PLAIN": "on",
             "HIGHWATER_ADMIN_HOSTS": "highwater.streams.svc,a.example,b.example",
             "HIGHWATER_HEAL_AFTER": "1h",
+            "HIGHWATER_SCHEMAS_LISTEN": "0.0.0.0:7190",
         }
         found = variables(objects, "highwater-2")
         self.assertEqual({name: found[name] for name in expected}, expected)

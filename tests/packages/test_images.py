@@ -10,7 +10,7 @@ from release import DEADLINE, Case, load_image, run, wait_until
 class Images(Case):
     def check(self, variant):
         tag = load_image(variant)
-        ports = ["--publish=127.0.0.1::7170", "--publish=127.0.0.1::7190"]
+        ports = ["--publish=127.0.0.1::7170", "--publish=127.0.0.1::7190", "--env=HIGHWATER_SCHEMAS_LISTEN=0.0.0.0:7190"]
         broker = self.start("--read-only", "--cap-drop=ALL", *ports, "--health-interval=500ms", tag)
         wait_until("the container is healthy", lambda: broker.inspect("{{.State.Health.Status}}") == "healthy")
         wait_until("the administrator is served", lambda: broker.attempt("highwater", "topic", "create", "t").returncode == 0)

@@ -84,7 +84,7 @@ spec:
             {{- $settings := include "highwater.settings" (list "" .Values.settings) | fromYaml }}
             {{- /* Clients of the schema registry name the service as the host. */}}
             {{- $hosts := list "highwater.$(NAMESPACE).svc" (get $settings "admin.hosts") | compact | join "," }}
-            {{- range $key, $value := set $settings "admin.hosts" $hosts }}
+            {{- range $key, $value := set $settings "admin.hosts" $hosts | mergeOverwrite (dict "schemas.listen" "0.0.0.0:7190") }}
             - { name: {{ include "highwater.variable" $key }}, value: {{ quote $value }} }
             {{- end }}
           ports:
