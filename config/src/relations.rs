@@ -56,6 +56,17 @@ pub(crate) fn broker(config: &BrokerConfig, faults: &mut Vec<Fault>) {
     config.check_tier(faults);
     let mut relation = |keys, problem| faults.push(Fault::Relation { keys, problem });
 
+    if config
+        .console
+        .registry_url
+        .as_ref()
+        .is_some_and(|url| url.contains('@'))
+    {
+        let problem =
+            "settings are shown to operators: put the login into HIGHWATER_CLI_REGISTRY_LOGIN";
+        relation(&["console.registry.url"], problem.to_owned());
+    }
+
     const PER_CONNECTION: &str = "network.connection.in.flight.bytes.max";
     let per_connection = network.connection_in_flight_bytes_max;
     if per_connection < frame_max {

@@ -290,7 +290,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "PEM file with the authorities that have signed `tls.certificate.file` of the other brokers. The console is a client of all brokers, and checks their certificates. With auto it is `broker.tls.trust.file`."
 
     "console.registry.url" => Broker console.registry_url, Kind::Text, "none", none "none";
-    "Another schema registry, with which the console decodes records. All viewers share the login in the URL."
+    "Another schema registry, with which the console decodes records. All viewers share the login in HIGHWATER_CLI_REGISTRY_LOGIN."
 
     "schemas.listen" => Broker schemas.listen, Kind::Address { port_zero: true }, "127.0.0.1:7190", none "off";
     "Address of the registry's HTTP API. `admin.hosts` and `admin.request.timeout` also apply to it. If the default port is in use, the broker starts without this listener."

@@ -406,6 +406,10 @@ fn a_secret_in_a_setting_of_the_store_is_refused_and_not_repeated() {
             "`tier.credentials`",
         ),
         ("tier.credentials=id:s3cret", "the path of a file"),
+        (
+            "console.registry.url=http://id:s3cret@host",
+            "REGISTRY_LOGIN",
+        ),
     ] {
         let error = load_sets(&[set]).unwrap_err().to_string();
         assert!(

@@ -291,3 +291,50 @@ fn the_schema_registry_keeps_its_invariants() {
         assert!(count > 50, "{event} happened only {count} times");
     }
 }
+
+#[test]
+fn a_full_registry_has_room_again_after_a_permanent_deletion() {
+    fn apply(schemas: &mut Schemas, change: Change) -> Result<(), Refused> {
+        for record in schemas.change(change)?.1 {
+            schemas.apply(record);
+        }
+        Ok(())
+    }
+    let add = |schemas: &mut Schemas, low: u64| {
+        let (subject, hash) = (low.to_string(), Digest { high: 0, low });
+        let schema = StoredSchema {
+            kind: SchemaType::Avro,
+            text: "x".repeat(6000).into(),
+            references: Vec::new(),
+            guid: hash.clone(),
+            hash,
+        };
+        let new = Registration {
+            basis: schemas.basis(&subject, &[]),
+            subject,
+            schema: schema.into(),
+            import: None,
+            is_dry_run: false,
+        };
+        apply(schemas, Change::Register(new.into()))
+    };
+    let mut schemas = Schemas::new(&10_000);
+    apply(&mut schemas, Change::Grant(1..9)).unwrap();
+    add(&mut schemas, 1).unwrap();
+    for is_permanent in [false, true] {
+        assert!(matches!(
+            add(&mut schemas, 2),
+            Err(Refused::Because(42205, _))
+        ));
+        apply(
+            &mut schemas,
+            Change::Delete {
+                subject: "1".into(),
+                version: None,
+                is_permanent,
+            },
+        )
+        .unwrap();
+    }
+    add(&mut schemas, 2).unwrap();
+}

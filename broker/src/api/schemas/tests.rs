@@ -281,6 +281,21 @@ async fn the_stored_hash_of_a_schema_never_changes() {
 }
 
 #[tokio::test]
+async fn a_request_that_could_not_be_relayed_is_refused_at_once() {
+    let broker = EmbeddedBroker::start_with(|config| {
+        config.network.frame_bytes_max = 1 << 20;
+        config.topic_defaults.max_message_bytes = 512 << 10;
+    });
+    let broker = broker.await.unwrap();
+    let refused = At::of(&broker)
+        .add("s", documented(1_000_000))
+        .await
+        .to_string();
+    assert!(refused.contains("network.frame.bytes.max"), "{refused}");
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
 async fn an_older_metadata_version_has_an_empty_registry() {
     let broker = EmbeddedBroker::start_build(QUEUES).await.unwrap();
     let at = At::of(&broker);
