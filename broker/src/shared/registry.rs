@@ -8,7 +8,7 @@ use highwater_protocol::messages::CallRegistryResponse;
 use parking_lot::RwLock;
 use tokio::sync::Semaphore;
 
-/// Size in bytes at which the cache begins anew.
+/// Size in bytes at which the cache is cleared.
 const CACHE_BYTES_MAX: usize = 8 << 20;
 
 type Cached = (Instant, CallRegistryResponse);

@@ -24,8 +24,8 @@ fn look<T>(rights: &Rights<'_>, name: &str, see: impl FnOnce(&Queues) -> T) -> R
     seen.ok_or_else(not_coordinator)
 }
 
-/// Whoever gives a new topic to a queue with dead letters must be allowed to copy its records there. Without `topics`, those
-/// of the worker count: its heartbeat adds again what was removed or did not exist.
+/// Adding a topic to a queue needs Read on it and Write on the dead-letter topic. Without `topics`, the worker's subscription
+/// is checked, because its heartbeat re-adds removed topics and adds newly created ones.
 fn check_gained(
     rights: &Rights<'_>,
     name: &str,
