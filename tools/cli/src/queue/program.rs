@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use highwater_client::Job;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
@@ -29,8 +29,14 @@ const STDERR_WAIT: Duration = Duration::from_secs(1);
 /// The process groups of the programs that have not been reaped.
 static RUNNING: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
+/// For a process that is about to exit: the lock stays held, so that no program starts afterwards.
 pub(super) fn kill_all() {
-    RUNNING.lock().iter().copied().for_each(kill);
+    let running = MutexGuard::leak(RUNNING.lock());
+    running.iter().copied().for_each(kill);
+}
+
+fn group_of(child: &Child) -> Option<Pid> {
+    Pid::from_raw(child.id()?.cast_signed())
 }
 
 fn kill(group: Pid) {
@@ -61,9 +67,21 @@ pub(super) fn start(words: &[OsString], queue: &str, job: &Job) -> io::Result<Ch
             None => command.env_remove(name),
         };
     }
-    // In a group of its own, it gets no Ctrl-C from the terminal, and can be killed with its children.
-    command.args(&words[1..]).process_group(0);
-    command.stdin(value).stderr(Stdio::piped()).spawn()
+    spawn(
+        command
+            .args(&words[1..])
+            .stdin(value)
+            .stderr(Stdio::piped()),
+    )
+}
+
+/// In a group of its own, a program gets no Ctrl-C from the terminal, and can be killed with its children.
+fn spawn(command: &mut Command) -> io::Result<Child> {
+    // The program runs before `spawn` returns, and `kill_all` must not miss it.
+    let mut running = RUNNING.lock();
+    let child = command.process_group(0).spawn()?;
+    running.extend(group_of(&child));
+    Ok(child)
 }
 
 /// Waits for the program, and kills it if `stop` comes first. Returns its status or why it has none, and the end of its stderr.
@@ -71,8 +89,7 @@ pub(super) async fn finish(
     mut child: Child,
     stop: impl Future<Output = &'static str>,
 ) -> (Result<ExitStatus, String>, String) {
-    let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-    RUNNING.lock().extend(group);
+    let group = group_of(&child);
     let (exited, has_exited) = tokio::sync::oneshot::channel::<()>();
     let stderr = child.stderr.take();
     let wait = async {
@@ -113,4 +130,18 @@ async fn forward(stderr: Option<ChildStderr>, give_up: impl Future<Output = ()>)
         tail.drain(..tail.ceil_char_boundary(tail.len().saturating_sub(TAIL_BYTES)));
     }
     Some(tail.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_program_can_be_killed_before_anyone_waits_for_it() {
+        let child = spawn(&mut Command::new("true")).unwrap();
+        let group = group_of(&child).unwrap();
+        assert!(RUNNING.lock().contains(&group));
+        finish(child, std::future::pending()).await.0.unwrap();
+        assert!(!RUNNING.lock().contains(&group));
+    }
 }
