@@ -34,6 +34,7 @@ use highwater_protocol::metadata_version::SCHEMAS;
 
 use self::deleted_topics::DeletedTopics;
 pub use self::error::ApplyError;
+use self::shared_map::SharedMap;
 pub use self::shared_vec::{Iter, SharedVec};
 use self::topics::Topics;
 pub(crate) use self::totals::Held;
@@ -54,7 +55,7 @@ pub struct ClusterImage {
     deleted: DeletedTopics,
     security: SecurityImage,
     throttles: Throttles,
-    tier_purges: Arc<BTreeSet<TopicId>>,
+    tier_purges: SharedMap<TopicId, ()>,
 }
 
 impl Default for ClusterImage {
@@ -70,7 +71,7 @@ impl Default for ClusterImage {
             deleted: DeletedTopics::default(),
             security: SecurityImage::default(),
             throttles: Throttles::default(),
-            tier_purges: Arc::default(),
+            tier_purges: SharedMap::default(),
         }
     }
 }
@@ -253,7 +254,11 @@ impl ClusterImage {
 
     /// The deleted topics of which the store may still have objects.
     pub fn tier_purges(&self) -> impl Iterator<Item = TopicId> + '_ {
-        self.tier_purges.iter().copied()
+        self.tier_purges.iter().map(|entry| entry.0)
+    }
+
+    pub(crate) fn has_tier_purge(&self, id: TopicId) -> bool {
+        self.tier_purges.get(&id).is_some()
     }
 
     /// The first producer id that has not been allocated.
@@ -323,7 +328,7 @@ impl ClusterImage {
     }
 
     /// The topics that are new or may have changed since another image, by name.
-    pub(crate) fn topics_changed_since<'a>(
+    pub fn topics_changed_since<'a>(
         &'a self,
         before: &'a Self,
     ) -> impl Iterator<Item = &'a Arc<TopicImage>> {
@@ -552,11 +557,10 @@ impl ClusterImage {
                 pointer,
             } => self.topics.change_tier(*topic_id, *partition, pointer)?,
             MetadataRecord::TierPurged { topic_id, is_done } => {
-                let purges = Arc::make_mut(&mut self.tier_purges);
                 if *is_done {
-                    purges.remove(topic_id);
+                    self.tier_purges.remove(topic_id);
                 } else {
-                    purges.insert(*topic_id);
+                    self.tier_purges.insert(*topic_id, ());
                 }
             }
             MetadataRecord::MetadataVersionRaised { version } => {

@@ -97,7 +97,7 @@ impl Metadata {
     }
 
     /// Waits until the image meets a condition.
-    pub(crate) async fn until(&self, wanted: impl Fn(&ClusterImage) -> bool) {
+    pub(crate) async fn until(&self, mut wanted: impl FnMut(&ClusterImage) -> bool) {
         let mut changes = self.watch();
         while !wanted(&self.published.load()) {
             // Never fails: `self` has the sender.

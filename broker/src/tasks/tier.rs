@@ -32,9 +32,11 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     tokio::join!(start_when_needed(&shared), send_commits(&shared));
 }
 
-fn is_needed(image: &ClusterImage) -> bool {
+/// Visits only the topics that have changed since the last call. Otherwise creating topics would be quadratic.
+fn is_needed(image: &ClusterImage, seen: &mut ClusterImage) -> bool {
+    let before = std::mem::replace(seen, image.clone());
     image.tier_purges().next().is_some()
-        || image.topics().any(|topic| {
+        || image.topics_changed_since(&before).any(|topic| {
             // Turning it off gives every partition a pointer.
             topic.is_tiered()
                 || topic
@@ -46,7 +48,11 @@ fn is_needed(image: &ClusterImage) -> bool {
 }
 
 async fn start_when_needed(shared: &Arc<Shared>) {
-    shared.metadata.until(is_needed).await;
+    let mut seen = ClusterImage::default();
+    shared
+        .metadata
+        .until(move |image| is_needed(image, &mut seen))
+        .await;
     let runtime = loop {
         match shared.tier.runtime() {
             Ok(runtime) => break runtime,
@@ -109,4 +115,33 @@ async fn tell_controller(
         purged,
     };
     shared.controller_client.call(request, ANSWER_MAX).await
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::ids::TopicName;
+    use highwater_protocol::messages::ConfigEntry;
+    use highwater_protocol::metadata_record::MetadataRecord;
+
+    use super::*;
+
+    #[test]
+    fn only_changed_topics_are_visited() {
+        let (mut image, mut seen) = <(ClusterImage, ClusterImage)>::default();
+        for (id, tiered) in (1..).zip(["off", "on", "off", "paused"]) {
+            let created = MetadataRecord::TopicCreated {
+                id: TopicId::from_bytes([id; 16]),
+                name: TopicName::new(&format!("t{id}")).unwrap(),
+                partitions: 1,
+                replicas: 1,
+                isr_min: 1,
+                configs: vec![ConfigEntry {
+                    key: "tiered".into(),
+                    value: tiered.into(),
+                }],
+            };
+            image.apply(&created).unwrap();
+            assert_eq!(is_needed(&image, &mut seen), tiered != "off", "{id}");
+        }
+    }
 }

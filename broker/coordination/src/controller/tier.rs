@@ -69,8 +69,10 @@ pub fn commit_tier(
     request: &CommitTierRequest,
 ) -> Result<Decision<CommitTierResponse>, ControllerError> {
     registered_broker(image, request.node_id, request.broker_epoch)?;
-    let purged = image.tier_purges().filter(|id| request.purged.contains(id));
+    let purged: BTreeSet<_> = request.purged.iter().copied().collect();
     let mut records: Vec<_> = purged
+        .into_iter()
+        .filter(|id| image.has_tier_purge(*id))
         .map(|topic_id| MetadataRecord::TierPurged {
             topic_id,
             is_done: true,

@@ -44,9 +44,7 @@ pub fn recover_topic(
     {
         return Ok(Decision::nothing(topic_id));
     }
-    let is_free = same.is_none()
-        && !image.was_deleted(topic_id)
-        && image.tier_purges().all(|id| id != topic_id);
+    let is_free = same.is_none() && !image.was_deleted(topic_id) && !image.has_tier_purge(topic_id);
     require(
         is_free,
         "this cluster has or had a topic with its id; use a new cluster",
