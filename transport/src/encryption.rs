@@ -16,13 +16,15 @@ use tokio::net::TcpStream;
 use crate::buffers::LEAD_BYTES;
 use crate::spacers::Feed;
 
-/// Plain text that is encrypted for one write to the socket, in bytes. So it limits the ciphertext that a connection holds
+/// Plain text that is encrypted for one write to the socket, in bytes. So it limits the ciphertext that a server holds
 /// while its socket is full.
 pub const CIPHERTEXT_BYTES_MAX: usize = 128 << 10;
+/// The same for a client, which has few connections. With the headers of its records, this just fills four packets of 64 KiB.
+const CLIENT_CIPHERTEXT_BYTES_MAX: usize = 255 << 10;
 
 /// Size of a read from the socket: what the caller has room for, within these limits. rustls itself reads 4 KiB at a time.
 const READ_BYTES_MIN: usize = 4 << 10;
-const READ_BYTES_MAX: usize = 128 << 10;
+const READ_BYTES_MAX: usize = 256 << 10;
 
 /// Ciphertext costs its length, and plain text earns this many times its own, up to the maximum: enough for records of one
 /// byte. Without it, records that carry nothing, such as updates of the key, would keep a read busy for ever.
@@ -60,7 +62,10 @@ impl Encryption {
     #[must_use]
     pub fn new(tls: impl Into<rustls::Connection>) -> Self {
         let mut tls = tls.into();
-        tls.set_buffer_limit(Some(CIPHERTEXT_BYTES_MAX));
+        tls.set_buffer_limit(Some(match tls {
+            rustls::Connection::Client(_) => CLIENT_CIPHERTEXT_BYTES_MAX,
+            rustls::Connection::Server(_) => CIPHERTEXT_BYTES_MAX,
+        }));
         Self(Mutex::new(State {
             tls,
             surplus: VecDeque::new(),
@@ -96,7 +101,7 @@ impl Encryption {
     /// Like [`TcpStream::try_write_vectored`]: bytes count as written when the socket has accepted their ciphertext, so
     /// there is nothing to flush. After [`io::ErrorKind::WouldBlock`] the next call must begin with the same bytes.
     ///
-    /// `prepare` is called before up to [`CIPHERTEXT_BYTES_MAX`] bytes of the slices are read.
+    /// `prepare` is called before the slices are read: by a server, up to [`CIPHERTEXT_BYTES_MAX`] bytes of them.
     ///
     /// # Errors
     /// Those of the socket, and of `prepare`.
