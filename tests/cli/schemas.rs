@@ -147,6 +147,42 @@ fn records_of_every_format_return_as_the_same_json() {
     assert_eq!([shell.ok(search), shell.ok(search)], ["13", "57"]);
 }
 
+/// Other threads decode these batches, except with a limit or a group.
+#[test]
+fn large_batches_are_decoded_whole_and_in_order() {
+    let (broker, dir) = (with_topic("t -p 1"), files());
+    let shell = Shell::new(&dir, &broker.address);
+    let line = |a| format!("{{\"a\":{a},\"b\":\"{:200}\"}}\n", "");
+    let lines = |range: std::ops::Range<u32>| range.map(line).collect::<String>();
+    let consume =
+        |options: &str| shell.run(&format!("consume t -e --schema-file order.json {options}"));
+    shell.feed("produce t --linger 1m", lines(0..2000));
+    assert_eq!(consume("").ok(), lines(0..2000));
+    assert_eq!(consume("-o 1500:1900").ok(), lines(1500..1900));
+    assert_eq!(consume("-n 1999").ok(), lines(0..1999));
+    assert_eq!(consume("--where a=1999").ok(), line(1999));
+    // More than such a thread may hold.
+    let repeated = consume(&format!("-f {}", "%v".repeat(40))).ok();
+    let expected: String = (0..2000).map(|a| line(a).trim_end().repeat(40)).collect();
+    assert!(repeated == expected);
+    // The first batches need the registry.
+    shell.ok("topic create u -p 1");
+    shell.ok("schema add u-value pair.avsc");
+    shell.feed(
+        "produce u --schema latest --linger 1m --batch 150KiB",
+        lines(0..5000),
+    );
+    assert_eq!(shell.ok("consume u -e --decode"), lines(0..5000));
+
+    let damaged = lines(2000..3900) + "no JSON\n" + &lines(3901..4000);
+    shell.feed("produce t --linger 1m --batch 150KiB", damaged.repeat(3));
+    for options in ["", "-g g"] {
+        let run = consume(options);
+        assert_eq!(run.stdout, lines(0..2000) + &damaged.repeat(3));
+        run.fails_with(1, "offset 3900: cannot decode");
+    }
+}
+
 #[test]
 fn a_file_serves_for_records_without_a_frame() {
     let (broker, dir) = (with_topic("t -p 1"), files());

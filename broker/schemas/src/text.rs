@@ -22,7 +22,7 @@ pub(crate) fn plain(bytes: &[u8]) -> usize {
 }
 
 /// Appends UTF-8 as a string.
-#[inline]
+#[inline(always)]
 pub(crate) fn quote(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Invalid> {
     if plain(bytes) < bytes.len() {
         let text = str::from_utf8(bytes).map_err(|_| invalid("a string is not UTF-8"))?;

@@ -1,6 +1,6 @@
 //! Keys and values in Confluent's framing, as JSON.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use highwater_protocol::record::RecordRef;
 use highwater_schemas::{Invalid, Message, Schema};
@@ -14,7 +14,7 @@ const FAILURES_MAX: usize = 1024;
 const FAILURES_KEPT_FOR: Duration = Duration::from_secs(10);
 
 /// A schema, and the name of its Protobuf message.
-pub type Local = std::sync::Arc<(Schema, Option<String>)>;
+pub type Local = Arc<(Schema, Option<String>)>;
 
 /// A part of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,12 +48,12 @@ impl SchemaId {
 }
 
 /// Decodes records. It caches what its registry's login may read, so users must not share one.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Decoder {
     registry: Registry,
     /// The schema of all values, framed or not.
     pub local: Option<Local>,
-    schemas: BTreeMap<SchemaId, Schema>,
+    schemas: BTreeMap<SchemaId, Arc<Schema>>,
     bytes: usize,
     /// With their expiry. `None` stands for all ids: the registry is away.
     failures: BTreeMap<Option<SchemaId>, (Instant, Invalid)>,
@@ -114,7 +114,7 @@ impl Decoder {
         }
         let (schema, name) = match (self.local.as_deref(), frame) {
             (Some((schema, name)), _) if has_local => (schema, name.as_deref()),
-            (_, Some((id, _))) => (self.schemas.get(&id).ok_or(id)?, None),
+            (_, Some((id, _))) => (&**self.schemas.get(&id).ok_or(id)?, None),
             (_, None) => return Ok(Ok(false)),
         };
         let mut read = |bytes, is_indexed| schema.decode(bytes, Message { name, is_indexed }, out);
@@ -151,7 +151,7 @@ impl Decoder {
             (self.schemas, self.bytes) = Default::default();
         }
         self.bytes += bytes.max(4 << 10);
-        self.schemas.insert(id, schema);
+        self.schemas.insert(id, Arc::new(schema));
         Ok(())
     }
 }

@@ -73,7 +73,9 @@ impl<'a> Decoder<'a> {
         }
         self.cost += table.fields.len();
         ensure(self.cost <= COST_MAX, LARGE)?;
-        self.stack[start..].sort_unstable_by_key(|one| (one.0, one.1.as_ptr()));
+        if !self.stack[start..].is_sorted_by_key(|one| one.0) {
+            self.stack[start..].sort_unstable_by_key(|one| (one.0, one.1.as_ptr()));
+        }
         Ok(start..self.stack.len())
     }
 
@@ -132,7 +134,11 @@ impl<'a> Decoder<'a> {
                     };
                     if field.is_always_shown || !run.is_empty() {
                         self.out.extend_from_slice(field.label.as_bytes());
-                        self.field(field, run, depth)?;
+                        // Most fields are scalars, which save the call.
+                        match field.is_list || field.target < self.tables.messages.len() {
+                            true => self.field(field, run, depth)?,
+                            false => self.scalar(field, &mut self.last(run))?,
+                        }
                     }
                 }
                 self.close(b'}')?;

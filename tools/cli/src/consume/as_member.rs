@@ -62,7 +62,7 @@ pub(super) async fn run(
     };
     member.consumption.printer.decoding = decoding;
     let printed = member.print_all(interrupt).await;
-    let is_cut_short = interrupt.is_set() && member.consumption.left > 0;
+    let is_cut_short = interrupt.is_set() && member.consumption.printer.left > 0;
     member.consumption.progress.finish();
     let flushed = member.flush().await;
     let closed = member.consumer.close(CLOSE_WITHIN).await;
@@ -100,7 +100,7 @@ struct Member<W> {
 
 impl<W: Write> Member<W> {
     async fn print_all(&mut self, interrupt: &mut Interrupt) -> Result<(), Trouble> {
-        while self.consumption.left > 0 && !interrupt.is_set() && !self.is_at_end().await? {
+        while self.consumption.printer.left > 0 && !interrupt.is_set() && !self.is_at_end().await? {
             let batch = {
                 let mut next = std::pin::pin!(self.consumer.next_batch());
                 match poll_immediate(next.as_mut()).await {
@@ -150,8 +150,8 @@ impl<W: Write> Member<W> {
         // The group knows which records are wanted.
         self.consumption.read_all_of(partition);
         self.consumption.print_batch(&batch).await?;
-        let printed = match self.consumption.left {
-            0 => batch.up_to(self.consumption.reached),
+        let printed = match self.consumption.printer.left {
+            0 => batch.up_to(self.consumption.printer.reached),
             _ => batch,
         };
         self.unflushed.insert(partition, printed);

@@ -8,7 +8,7 @@ use highwater_schemas::Invalid;
 use crate::{consume::ConsumeArgs, exit::Failure};
 
 /// Decodes one record at a time.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Decoding {
     decoder: Decoder,
     conditions: Vec<Where>,

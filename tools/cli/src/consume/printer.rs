@@ -1,8 +1,11 @@
 //! Prints records to stdout, many in one write.
 
+mod batch;
+
 use std::io::{self, Write};
 
 use highwater_client::RecordView;
+use highwater_protocol::ids::Offset;
 
 use super::decoding::Decoding;
 use super::format::{Format, rewrite};
@@ -12,7 +15,7 @@ use crate::output::{escaped_lines, printable_lines};
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Format of the output.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum Style {
     /// The value and a line feed, like `-f '%v\n'`.
     Value,
@@ -40,7 +43,20 @@ pub(crate) struct Printer<W> {
     /// A terminal does not get the control characters of records. Pipes and files get every byte.
     is_terminal: bool,
     pub(super) decoding: Option<Decoding>,
+    /// Number of records that may still be printed.
+    pub(super) left: u64,
+    pub(super) printed: u64,
+    /// The offset after the last printed record.
+    pub(super) reached: Offset,
     buffer: Vec<u8>,
+    /// The buffer is written when it has this many bytes.
+    buffer_bytes: usize,
+    /// Not with a limit or a group, which need to know after each batch what was printed.
+    pub(super) decodes_ahead: bool,
+    /// Oldest first.
+    pub(super) ahead: Vec<batch::Ahead>,
+    /// Empty buffers for them.
+    spare: Vec<Vec<u8>>,
     output: W,
     /// A write has failed, and its records are gone. No later flush may pass for theirs, which a group would then commit.
     failed: Option<io::ErrorKind>,
@@ -48,11 +64,18 @@ pub(crate) struct Printer<W> {
 
 impl<W: Write> Printer<W> {
     /// Prints to `output`.
-    pub(crate) fn new(style: Style, output: W, is_terminal: bool) -> Self {
+    pub(crate) fn new(style: Style, output: W, is_terminal: bool, limit: Option<u64>) -> Self {
         Self {
+            left: limit.unwrap_or(u64::MAX),
+            printed: 0,
+            reached: Offset::ZERO,
             style,
             is_terminal,
-            buffer: Vec::with_capacity(BUFFER_BYTES + (BUFFER_BYTES >> 2)),
+            buffer: Vec::new(),
+            buffer_bytes: BUFFER_BYTES,
+            decodes_ahead: false,
+            ahead: Vec::new(),
+            spare: Vec::new(),
             output,
             failed: None,
             decoding: None,
@@ -86,7 +109,7 @@ impl<W: Write> Printer<W> {
             (Style::Json, true) => rewrite(&mut self.buffer, start, escaped_lines),
             (Style::Format(_), _) | (_, false) => {}
         }
-        if self.buffer.len() >= BUFFER_BYTES {
+        if self.buffer.len() >= self.buffer_bytes {
             self.flush()?;
         }
         Ok(())
@@ -114,7 +137,7 @@ mod tests {
 
     fn print(style: Style, value: Option<&[u8]>) -> Vec<u8> {
         let mut out = Vec::new();
-        let mut printer = Printer::new(style, &mut out, false);
+        let mut printer = Printer::new(style, &mut out, false, None);
         let record = RecordView {
             topic: "t",
             partition: PartitionId::ZERO,

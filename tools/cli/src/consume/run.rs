@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::poll_immediate;
 use highwater_client::range::{PartitionFacts, Span};
-use highwater_client::{
-    Admin, Client, PartitionName, ReadBatch, ReadError, Reader, RecordRef, RecordView, Start,
-};
+use highwater_client::{Admin, Client, PartitionName, ReadBatch, ReadError, Reader, Start};
 use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages::OffsetSpec;
 use tokio::time::sleep;
@@ -55,13 +53,16 @@ async fn print_records(args: &ConsumeArgs, client: &Client, interrupt: &mut Inte
     }
     let mut consumption = Consumption::new(args, spans, io::stdout());
     consumption.printer.decoding = Decoding::of(args, client)?;
+    consumption.printer.decodes_ahead =
+        consumption.printer.decoding.is_some() && args.limit.is_none();
     if consumption.is_done() {
         return Ok(Exit::Ok);
     }
     let mut reader = open_reader(args, client, &consumption.spans).await?;
     let printed = consumption.print_all(&mut reader, interrupt).await;
-    consumption.progress.finish();
     // Also after an error: the records before it are valid.
+    let printed = consumption.printer.catch_up(0).await.and(printed);
+    consumption.progress.finish();
     let flushed = consumption.printer.flush().map_err(Trouble::from);
     printed.and(flushed).or_else(Trouble::into_result)?;
     Ok(consumption.outcome(args.status(interrupt.is_set() && !consumption.is_done())))
@@ -150,14 +151,9 @@ async fn open_reader(
 /// State of the command: the rest of the ranges, and the output.
 pub(super) struct Consumption<W> {
     spans: BTreeMap<PartitionId, Span>,
-    /// Number of records that may still be printed.
-    pub(super) left: u64,
     pub(super) printer: Printer<W>,
     pub(super) hangup: Hangup,
     pub(super) progress: Progress,
-    printed: u64,
-    /// The offset after the last printed record.
-    pub(super) reached: Offset,
     pub(super) skip_damaged: bool,
 }
 
@@ -193,16 +189,13 @@ impl<W: Write> Consumption<W> {
     pub(super) fn new(args: &ConsumeArgs, spans: BTreeMap<PartitionId, Span>, output: W) -> Self {
         Self {
             spans,
-            left: args.limit.unwrap_or(u64::MAX),
-            printer: Printer::new(style(args), output, io::stdout().is_terminal()),
+            printer: Printer::new(style(args), output, io::stdout().is_terminal(), args.limit),
             hangup: Hangup::of_stdout(),
             progress: if io::stdout().is_terminal() {
                 Progress::hidden()
             } else {
                 Progress::bytes(None)
             },
-            printed: 0,
-            reached: Offset::ZERO,
             skip_damaged: args.skip_damaged,
         }
     }
@@ -229,6 +222,11 @@ impl<W: Write> Consumption<W> {
                 let mut next = std::pin::pin!(reader.next_batch());
                 match poll_immediate(next.as_mut()).await {
                     Some(batch) => Some(batch),
+                    None if !self.printer.ahead.is_empty() => {
+                        // Only the oldest: the next batch may arrive meanwhile.
+                        self.printer.catch_up(self.printer.ahead.len() - 1).await?;
+                        continue;
+                    }
                     None => {
                         // No record is available: print the buffer before waiting for more.
                         self.printer.flush()?;
@@ -326,69 +324,10 @@ impl<W: Write> Consumption<W> {
         let Some(span) = self.spans.get(&batch.partition()).copied() else {
             return Ok(false);
         };
-        let mut records = batch.records();
-        while let Some(record) = self.print_ready(batch, span, &mut records)? {
-            if let Some(decoding) = &mut self.printer.decoding
-                && decoding.take(batch.partition(), &record).await
-            {
-                self.print_record(batch, &record, &mut Vec::new())?;
-            }
-        }
+        self.printer.print_batch(batch, span).await?;
         self.progress
-            .advance(batch.raw().len() as u64, self.printed);
+            .advance(batch.raw().len() as u64, self.printer.printed);
         Ok(span.is_done_at(batch.next_offset()))
-    }
-
-    /// Prints records, and returns the first that may need the registry. An `await` in this loop would slow every record.
-    fn print_ready<'a>(
-        &mut self,
-        batch: &ReadBatch,
-        span: Span,
-        records: impl Iterator<Item = Result<RecordRef<'a>, ReadError>>,
-    ) -> Result<Option<RecordRef<'a>>, Trouble> {
-        let mut headers = Vec::new();
-        for record in records {
-            let record = record.map_err(|error| Trouble::Failed(error.into()))?;
-            if !span.contains(record.offset) {
-                continue;
-            }
-            if self.left == 0 {
-                break;
-            }
-            let decoding = self.printer.decoding.as_mut();
-            match decoding.map_or(Some(true), |one| one.take_now(&record)) {
-                Some(true) => self.print_record(batch, &record, &mut headers)?,
-                Some(false) => {}
-                None => return Ok(Some(record)),
-            }
-        }
-        Ok(None)
-    }
-
-    #[inline]
-    fn print_record<'a>(
-        &mut self,
-        batch: &ReadBatch,
-        record: &RecordRef<'a>,
-        headers: &mut Vec<(&'a str, Option<&'a [u8]>)>,
-    ) -> io::Result<()> {
-        headers.clear();
-        if self.printer.style.wants_headers() {
-            headers.extend(record.headers);
-        }
-        self.printer.print(&RecordView {
-            topic: batch.topic().as_str(),
-            partition: batch.partition(),
-            offset: record.offset,
-            timestamp: record.timestamp,
-            key: record.key,
-            value: record.value,
-            headers,
-        })?;
-        self.left -= 1;
-        self.printed += 1;
-        self.reached = record.offset.next();
-        Ok(())
     }
 
     pub(super) fn outcome(&self, exit: Exit) -> Exit {
@@ -397,6 +336,6 @@ impl<W: Write> Consumption<W> {
     }
 
     fn is_done(&self) -> bool {
-        self.left == 0 || self.spans.is_empty()
+        self.printer.left == 0 || self.spans.is_empty()
     }
 }
