@@ -4,8 +4,10 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::hint::black_box;
 use std::io::{self, BufRead, IoSlice, Write};
 use std::pin::Pin;
+use std::sync::Once;
 use std::task::{Context, Poll, ready};
 
 use highwater_security::tls::explain;
@@ -61,6 +63,14 @@ impl Encryption {
     /// Takes over a connection whose handshake is complete.
     #[must_use]
     pub fn new(tls: impl Into<rustls::Connection>) -> Self {
+        // glibc returns free memory beyond 128 KiB to the kernel, until a larger block has been freed. Each write would then
+        // fault its pages in again.
+        static LARGE_BLOCK: Once = Once::new();
+        LARGE_BLOCK.call_once(|| {
+            drop(black_box(Vec::<u8>::with_capacity(
+                2 * CLIENT_CIPHERTEXT_BYTES_MAX,
+            )))
+        });
         let mut tls = tls.into();
         tls.set_buffer_limit(Some(match tls {
             rustls::Connection::Client(_) => CLIENT_CIPHERTEXT_BYTES_MAX,

@@ -14,8 +14,8 @@ use highwater_security::pki::{Holder, Pki, YEAR, end_of, random_password};
 use highwater_security::tls::BrokerTls;
 use rustls::{ClientConnection, Connection, ServerConnection};
 
-/// Bytes of one read from the socket, and of one write: about as many as a producer and its broker use.
-const PIECE_BYTES: usize = 255 << 10;
+/// Bytes of one read from the socket, and of one write. Larger ones do not make this stream faster.
+const PIECE_BYTES: usize = 128 << 10;
 
 /// These keep copies away from slow addresses (see `transport/src/spacers.rs`). Otherwise the limit is too low.
 const LEAD_BYTES: usize = 64;
