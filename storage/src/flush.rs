@@ -102,7 +102,9 @@ impl Log {
         sync: &mut SyncState,
         reason: FlushReason,
     ) -> Result<Offset, StorageError> {
+        let began = self.shared.has_threads().then(Instant::now);
         let dirty = self.sync_bytes(&mut self.data.lock(), Next::Checkpoint(sync))?;
+        sync.synced_at = began;
         let point = dirty.point;
         if !dirty.segments.is_empty() || point != sync.checkpoint.recovery_point {
             sync.checkpoint_dirty = true;
@@ -141,6 +143,11 @@ impl Log {
 
     /// Background task: a sync that does not wait for the lock `sync`. Otherwise a seal could occupy all flush threads.
     pub(crate) fn run_flush(&self, reason: FlushReason) {
+        if reason == FlushReason::Timer
+            && let Some(rest) = self.rest_of_timer(Instant::now())
+        {
+            return self.shared.flush.arm(self.me.clone(), rest, reason);
+        }
         // Cleared before the log end is read: a request that arrives during the sync needs another sync.
         // A swap, so that this sync sees the `owes_callbacks` of every request that found the flag set.
         match reason {
@@ -160,6 +167,20 @@ impl Log {
             self.notify_durable();
             self.write_back(&mut self.data.lock());
         }
+    }
+
+    /// How much longer the timer can wait: all unsynced bytes are younger than the begin of the last sync. So it adds no syncs
+    /// to a log that has them anyway.
+    pub(crate) fn rest_of_timer(&self, now: Instant) -> Option<Duration> {
+        let synced_at = self.sync.try_lock()?.synced_at?;
+        let timer_ms = self.sync_limits(&self.writer.lock()).after_ms;
+        let interval = Duration::from_millis(timer_ms.min(CHECKPOINT_INTERVAL_MS));
+        let from = if is_on(Mutant::TimerPostponedForEver) {
+            now
+        } else {
+            synced_at
+        };
+        (from + interval).checked_duration_since(now)
     }
 
     /// Syncs the batches, and keeps the log out of the journal.

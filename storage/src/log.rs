@@ -126,6 +126,8 @@ pub(crate) struct SyncState {
     pub(crate) checkpoint_dirty: bool,
     /// When a sync first left the checkpoint or the epochs to a later one.
     pub(crate) deferred_since: Option<std::time::Instant>,
+    /// When the last successful sync began. A run that can be replayed has no clock.
+    pub(crate) synced_at: Option<std::time::Instant>,
     /// The name of the checkpoint file is known to be durable.
     pub(crate) is_checkpoint_named: bool,
     /// The files would mislead the next recovery, so the next sync must write the epochs and the checkpoint.

@@ -65,6 +65,30 @@ fn the_timer_writes_the_checkpoint_once_a_log_has_no_new_bytes() {
 }
 
 #[test]
+fn the_timer_counts_from_the_begin_of_the_last_sync() {
+    use std::time::{Duration, Instant};
+
+    let disk = SimDisk::new();
+    let engine = start(&disk);
+    let quick = LogOptions {
+        flush_interval_ms: 100,
+        ..options()
+    };
+    let log = engine.create_log(meta(), quick).unwrap();
+    let batch = crate::testing::one_record(1, None, None);
+    log.append(&batch, LeaderEpoch::ZERO, crate::testing::ms(2))
+        .unwrap();
+    // In the future, so that no pause of this test makes the timer due.
+    let began = Instant::now() + Duration::from_hours(1);
+    log.sync.lock().synced_at = Some(began);
+    let rest = [30, 101].map(|ms| log.rest_of_timer(began + Duration::from_millis(ms)));
+    assert_eq!(rest, [Some(Duration::from_millis(70)), None]);
+    assert_eq!(syncs_of(&disk, || log.run_flush(FlushReason::Timer)), 0);
+    log.run_flush(FlushReason::Requested);
+    assert_eq!(log.durable_end(), log.end());
+}
+
+#[test]
 fn a_timer_that_defers_the_checkpoint_fires_again() {
     let dir = tempfile::tempdir().unwrap();
     let engine = crate::Engine::open(dir.path(), crate::EngineOptions::default()).unwrap();
