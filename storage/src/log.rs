@@ -357,7 +357,14 @@ impl Log {
 
     /// Changes the options, starting with the next append.
     pub fn set_options(&self, options: LogOptions) {
-        self.writer.lock().options = options;
+        let mut writer = self.writer.lock();
+        let before = self.sync_limits(&writer).after_ms;
+        writer.options = options;
+        let after_ms = self.sync_limits(&writer).after_ms;
+        // Appends would rely on the timer that runs with the longer delay.
+        if after_ms < before && self.timer_armed.swap(false, Ordering::AcqRel) {
+            self.arm_timer(after_ms);
+        }
     }
 
     /// The current options.

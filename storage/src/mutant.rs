@@ -9,8 +9,8 @@ highwater_protocol::mutants! {
     CheckpointBeforeEpochs,
     /// Each timer of a busy log writes the checkpoint.
     CheckpointAtEveryTimer,
-/// A timer that follows a sync waits for a whole interval again.
-TimerPostponedForEver,
+    /// A timer that follows a sync waits for a whole interval again.
+    TimerPostponedForEver,
     /// The log start passes the start of an epoch that is not in the epoch file: after a crash a log without records names
     /// an earlier epoch than that of its last record.
     TrimBeforeEpochs,

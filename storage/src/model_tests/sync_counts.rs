@@ -107,6 +107,26 @@ fn a_timer_that_defers_the_checkpoint_fires_again() {
 }
 
 #[test]
+fn a_shorter_delay_applies_at_once_and_a_postponed_timer_fires() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = crate::Engine::open(dir.path(), crate::EngineOptions::default()).unwrap();
+    let delayed = |flush_interval_ms| LogOptions {
+        durability: crate::Durability::Replicated,
+        flush_interval_ms,
+        ..LogOptions::default()
+    };
+    let log = engine.create_log(meta(), delayed(3_600_000)).unwrap();
+    let batch = crate::testing::one_record(1, None, None);
+    let append = || log.append(&batch, LeaderEpoch::ZERO, crate::testing::ms(2));
+    append().unwrap();
+    log.set_options(delayed(200));
+    log.flush().unwrap();
+    assert!(log.sync.lock().synced_at.is_some());
+    append().unwrap();
+    until("the timer has synced", || log.durable_end() == log.end());
+}
+
+#[test]
 fn a_start_after_a_kill_syncs_only_logs_with_new_records() {
     let start_after = |use_log: &dyn Fn(&Log)| {
         let disk = SimDisk::new();
