@@ -27,7 +27,9 @@ RUN cargo metadata --no-deps --offline --format-version 1 >/targets.json \
 # The dependencies alone, so that a change of our own sources does not compile them again.
 FROM rust:1.95-bookworm AS dependencies
 ARG PROFILE
-ENV CARGO_INCREMENTAL=0
+# Releases have fat LTO, which saves a tenth of the CPU time of small requests, but needs 4 GB and ten minutes of one core.
+ARG LTO=thin
+ENV CARGO_INCREMENTAL=0 CARGO_PROFILE_DIST_LTO=$LTO
 WORKDIR /src
 COPY --from=outline /src .
 RUN cargo build --profile "$PROFILE" --locked --package highwater
