@@ -169,7 +169,7 @@ impl Log {
         }
     }
 
-    /// How much longer the timer can wait: all unsynced bytes are younger than the begin of the last sync. So it adds no syncs
+    /// How much longer the timer can wait: all unsynced bytes are younger than the start of the last sync. So it adds no syncs
     /// to a log that has them anyway.
     pub(crate) fn rest_of_timer(&self, now: Instant) -> Option<Duration> {
         let synced_at = self.sync.try_lock()?.synced_at?;

@@ -103,7 +103,7 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         JournalIdIgnored => &["a_record_cannot_imitate_a_block"],
         ZerosOverBlock => &["zeros_ahead_of_the_head_overwrite_no_block"],
         CheckpointAtEveryTimer => &["the_timer_writes_the_checkpoint_once_a_log_has_no_new_bytes"],
-        TimerPostponedForEver => &["the_timer_counts_from_the_begin_of_the_last_sync"],
+        TimerPostponedForEver => &["the_timer_counts_from_the_start_of_the_last_sync"],
         SlowCommitBlocksCaller => &["a_gathering_commits_only_while_the_journal_is_quick_and_free"],
         FreeingFallsBehind => &["steps_speed_up_as_files_age_or_pile_up"],
         SlowLogAllocatesFar => &["only_a_log_that_grows_fast_allocates_far_ahead"],

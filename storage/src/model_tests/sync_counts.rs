@@ -65,7 +65,7 @@ fn the_timer_writes_the_checkpoint_once_a_log_has_no_new_bytes() {
 }
 
 #[test]
-fn the_timer_counts_from_the_begin_of_the_last_sync() {
+fn the_timer_counts_from_the_start_of_the_last_sync() {
     use std::time::{Duration, Instant};
 
     let disk = SimDisk::new();
