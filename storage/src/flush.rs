@@ -14,8 +14,8 @@
 //! nothing. The log goes offline, and a note tells the next startup not to trust the page cache.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
@@ -146,7 +146,7 @@ impl Log {
         if reason == FlushReason::Timer
             && let Some(rest) = self.rest_of_timer(Instant::now())
         {
-            return self.shared.flush.arm(self.me.clone(), rest, reason);
+            return self.shared.flush.arm(Weak::clone(&self.me), rest, reason);
         }
         // Cleared before the log end is read: a request that arrives during the sync needs another sync.
         // A swap, so that this sync sees the `owes_callbacks` of every request that found the flag set.
