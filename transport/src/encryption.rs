@@ -69,7 +69,7 @@ impl Encryption {
         LARGE_BLOCK.call_once(|| {
             drop(black_box(Vec::<u8>::with_capacity(
                 2 * CLIENT_CIPHERTEXT_BYTES_MAX,
-            )))
+            )));
         });
         let mut tls = tls.into();
         tls.set_buffer_limit(Some(match tls {
