@@ -5,7 +5,8 @@ use std::net::TcpListener;
 use std::sync::mpsc::{Receiver, channel};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use highwater_registry::{Registry, Where, diff, pretty};
+use highwater_protocol::random::Random;
+use highwater_registry::{Registry, SchemaId, Where, diff, pretty};
 use highwater_tests::broker_process::binary;
 use highwater_tests::command_line::{clean, run_args, run_command};
 use serde_json::{Value, json};
@@ -340,4 +341,61 @@ fn layout_differences_and_conditions() {
         ["a=1", "a.b.c=1", "m=null", "l=9007199254740992"].map(holds),
         [false; 4]
     );
+}
+
+/// Copies of `bytes` in which up to three short runs are removed or replaced, one for each seed.
+fn mutations(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    (0..3000).map(move |seed| {
+        let (mut random, mut bytes) = (Random::new(seed), bytes.to_vec());
+        for _ in 0..=random.below(3) {
+            let from = random.below(bytes.len() + 1);
+            let to = bytes.len().min(from + random.below(3));
+            let syntax = *random.one_of(b"{}[]\",:.\\ \n\0\x01");
+            let choices = [None, Some(syntax), Some(random.bits() as u8)];
+            bytes.splice(from..to, *random.one_of(&choices));
+        }
+        bytes
+    })
+}
+
+#[test]
+fn mutated_json_keeps_its_meaning_in_layouts_and_conditions() {
+    let record = r#"{"a":[[ ],{},"\\","é,{\" ",{"b":2.5}], "c.d":null,"e":{"\u0066":"tea"}}"#;
+    let conditions: [Where; 4] =
+        ["e.f=tea", "a.b=2.5", "c.d=null", "="].map(|one| one.parse().unwrap());
+    let verdicts = |json: &[u8]| conditions.each_ref().map(|one| one.matches(json));
+    let mut valid = 0;
+    for bytes in mutations(record.as_bytes()) {
+        let text = String::from_utf8_lossy(&bytes).into_owned();
+        let (shown, found) = (pretty(&text), verdicts(&bytes));
+        match text.parse::<Value>() {
+            Ok(tree) => assert_eq!(shown.parse::<Value>().ok(), Some(tree), "{text}"),
+            Err(_) => assert_eq!(shown, text),
+        }
+        if let Ok(tree) = serde_json::from_slice::<Value>(&bytes) {
+            assert_eq!(verdicts(shown.as_bytes()), found, "{text}");
+            assert!(found[0] || tree["e"]["f"] != "tea", "{text}");
+            assert!(!found[0] || text.contains("\"tea\""), "{text}");
+            valid += 1;
+        }
+    }
+    assert!(valid > 100, "only {valid} mutations are JSON");
+}
+
+#[test]
+fn mutated_frames_split_into_an_id_and_the_rest() {
+    for bytes in mutations(b"\0\0\0\0\x07x").chain(mutations(&[1; 18])) {
+        for is_header in [false, true] {
+            let is_framed = match bytes[..] {
+                [0, a, b, c, d, ..] => [a, b, c, d] != [0; 4],
+                [1, ..] => is_header && bytes.len() > 16,
+                _ => false,
+            };
+            let joined = SchemaId::split(&bytes, is_header).map(|(id, rest)| match id {
+                SchemaId::Id(id) => [&[0_u8][..], &id.to_be_bytes()[..], rest].concat(),
+                SchemaId::Guid(guid) => [&[1_u8][..], &guid.as_bytes()[..], rest].concat(),
+            });
+            assert_eq!(joined.as_ref(), is_framed.then_some(&bytes));
+        }
+    }
 }

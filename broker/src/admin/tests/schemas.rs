@@ -3,17 +3,20 @@
 use axum::body::Body;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use highwater_config::SecurityMode;
+use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{
     Acl, AclOperation, AlterUserRequest, DeleteUserRequest, ResourceKind, UserPresence,
 };
 use highwater_protocol::principal::Principal;
 use highwater_security::hosts::AllowedHosts;
+use highwater_security::pki::{Holder, YEAR, end_of};
 use highwater_security::scram::new_keys;
+use highwater_security::tls::ClientTls;
 use tokio::sync::Semaphore;
 
 use super::*;
 use crate::EmbeddedBroker;
-use crate::access::tests::{World, audit_of, eventually};
+use crate::access::tests::{World, audit_of, authority, eventually};
 use crate::admin::Visitor;
 use crate::admin::backend::Backend;
 use crate::admin::schemas::Registry;
@@ -243,6 +246,42 @@ async fn tokens_of_the_cluster_and_of_its_provider_are_logins() {
     }
     for wrong in ["", "Bearer x", "Bearer a.b.c", "Basic !", "Digest x"] {
         assert_eq!(register(broker, wrong).await, 40101, "{wrong}");
+    }
+}
+
+#[tokio::test]
+async fn a_client_certificate_is_a_login() {
+    let (_certificates, pki) = authority();
+    let [shop, guest] = ["shop", "guest"].map(|name| {
+        let holder = Holder::User(name.to_owned());
+        pki.issue(&holder, &[], end_of(&holder, YEAR)).unwrap();
+        pki.client_tls(&holder).unwrap()
+    });
+    let files = pki.broker_files(NodeId::new(1));
+    let nobody = ClientTls::from_files(files.node_trust.clone(), None).unwrap();
+    let world = World::start(SecurityMode::On, |config| {
+        config.tls.node_certificate = Some(files.node.certificate);
+        config.tls.node_key = Some(files.node.key);
+        config.tls.node_trust = Some(files.node_trust);
+        config.tls.user_trust = files.user_trust;
+    });
+    let world = world.await;
+    allow_shop(&world).await;
+    let post = format!(
+        "POST {VERSIONS} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{SCHEMA}",
+        SCHEMA.len()
+    );
+    for (tls, expected) in [(shop, 200), (guest, 40301), (nobody, 40101)] {
+        let stream = TcpStream::connect(address(&world.broker)).await.unwrap();
+        let tls = tokio_rustls::TlsConnector::from(tls.config());
+        let host = "127.0.0.1".try_into().unwrap();
+        let mut stream = in_time(tls.connect(host, stream)).await.unwrap();
+        stream.write_all(post.as_bytes()).await.unwrap();
+        stream.flush().await.unwrap();
+        let mut bytes = Vec::new();
+        let _ = in_time(stream.read_to_end(&mut bytes)).await;
+        let answer = Answer::parse(&String::from_utf8_lossy(&bytes));
+        assert_eq!(code(&answer), expected);
     }
 }
 

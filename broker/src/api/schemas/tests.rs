@@ -1,8 +1,11 @@
+use std::cell::{Cell, RefCell};
+
 use futures_util::future::join_all;
 use highwater_config::SecurityMode;
 use highwater_protocol::messages::AclOperation::{AlterConfigs, Delete, Describe, Write};
 use highwater_protocol::messages::ResourceKind::Topic;
 use highwater_protocol::metadata_version::QUEUES;
+use highwater_protocol::schema_record::Level;
 use serde_json::{Value, json};
 
 use super::*;
@@ -204,6 +207,39 @@ async fn each_level_compares_its_versions_in_its_directions() {
 }
 
 #[tokio::test]
+async fn the_configured_level_and_the_parameters_shape_the_answers() {
+    let broker = EmbeddedBroker::start_with(|config| config.schemas.compatibility = Level::Forward);
+    let broker = broker.await.unwrap();
+    let at = At::of(&broker);
+    at.expect(
+        r#"GET /config => {"compatibilityLevel":"FORWARD"}
+        GET /schemas/types => ["JSON","PROTOBUF","AVRO"]"#,
+    )
+    .await;
+    at.add("s", record(&["a"])).await;
+    assert_eq!(at.add("s", record(&["a", "price"])).await["id"], 2);
+    assert_eq!(at.add("s", record(&[])).await["error_code"], 409);
+    at.add("t", record(&[])).await;
+    for (query, ids) in [("", json!([1, 2, 3])), ("?latestOnly=true", json!([2, 3]))] {
+        let all = at.send(&format!("GET /schemas{query}"), Value::Null).await;
+        let got = all.as_array().unwrap().iter().map(|one| one["id"].clone());
+        assert_eq!(got.collect::<Value>(), ids);
+    }
+    let line = "POST /compatibility/subjects/s/versions/latest";
+    let brief = at.send(line, record(&["a"])).await;
+    assert_eq!(brief, json!({ "is_compatible": false }));
+    for (body, reason) in [
+        (record(&["a"]), "price"),
+        (json!({ "schema": "{" }), "not JSON"),
+    ] {
+        let got = at.send(&format!("{line}?verbose=true"), body).await;
+        assert_eq!(got["is_compatible"], false);
+        assert!(got["messages"][0].to_string().contains(reason), "{got}");
+    }
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
 async fn limits_and_modes_refuse_and_change_nothing() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let at = At::of(&broker);
@@ -267,6 +303,48 @@ async fn limits_and_modes_refuse_and_change_nothing() {
     at.send("PUT /highwater/state", json!({ "nextId": 9000 }))
         .await;
     assert_eq!(at.add("u", record(&["c"])).await["id"], 9000);
+    broker.shutdown().await.unwrap();
+}
+
+/// A JSON Schema that refers to one subject under `count` names.
+fn referring(subject: &str, count: usize) -> Value {
+    let one = |n| json!({ "name": format!("{subject}{n}"), "subject": subject, "version": 1 });
+    json!({ "schemaType": "JSON", "schema": "{}", "references": Vec::from_iter((0..count).map(one)) })
+}
+
+#[tokio::test]
+async fn references_are_limited_with_the_indirect_ones_and_never_fetched() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let at = At::of(&broker);
+    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    server.set_nonblocking(true).unwrap();
+    let url = format!("http://{}/a.json", server.local_addr().unwrap());
+    let plain = |schema: Value| json!({ "schemaType": "JSON", "schema": schema.to_string() });
+    let linked = plain(json!({ "$ref": url }));
+    let named = json!([{ "name": url, "subject": "leaf", "version": 1 }]);
+    let ninth = plain(json!({ "title": "x".repeat((8 << 20) / 9) }));
+    for (subject, body) in [
+        ("leaf", plain(json!({}))),
+        ("wide", referring("leaf", 99)),
+        ("hundred", referring("wide", 1)),
+        ("ninth", ninth),
+        ("linked", with(linked.clone(), "references", named)),
+    ] {
+        let got = at.add(subject, body).await;
+        assert!(got["id"].is_u64(), "{subject}: {got}");
+    }
+    let before = at.send("GET /highwater/state", Value::Null).await;
+    for (body, reason) in [
+        (referring("hundred", 1), "more than 100 schemas"),
+        (referring("ninth", 9), "8 MiB in all"),
+        (linked, "neither the schema nor its references"),
+    ] {
+        let got = at.add("t", body).await;
+        assert_eq!(got["error_code"], 42201, "{reason}");
+        assert!(got.to_string().contains(reason), "{got}");
+    }
+    assert_eq!(at.send("GET /highwater/state", Value::Null).await, before);
+    assert!(server.accept().is_err(), "the URL was fetched");
     broker.shutdown().await.unwrap();
 }
 
@@ -412,6 +490,30 @@ fn coordinator(cluster: &EmbeddedCluster) -> usize {
     (0..cluster.len()).find(leads).unwrap()
 }
 
+/// Kills one of three brokers while callers register at the others. Returns the acknowledged ids with their requests.
+async fn kill_amid_registrations(cluster: &mut EmbeddedCluster, lost: usize) -> Vec<(u64, Value)> {
+    let (sent, is_killed) = (Cell::new(0_u32), Cell::new(false));
+    let acknowledged = RefCell::new(Vec::<(u64, Value)>::new());
+    let callers = [1, 2, 1, 2].map(|step| At::of(cluster.broker((lost + step) % 3)));
+    let register = async |at: At| {
+        while !is_killed.get() {
+            let name = format!("f{}", sent.replace(sent.get() + 1));
+            let body = record(&[name.as_str()]);
+            // A slow failover may outlast a request.
+            if let Some(id) = at.add(&name, body.clone()).await["id"].as_u64() {
+                acknowledged.borrow_mut().push((id, body));
+            }
+        }
+    };
+    let kill = async {
+        eventually("registrations", async || acknowledged.borrow().len() >= 8).await;
+        cluster.kill(lost).await.unwrap();
+        is_killed.set(true);
+    };
+    tokio::join!(join_all(callers.map(&register)), kill);
+    acknowledged.take()
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_acknowledged_schema_is_at_every_broker_and_outlives_its_coordinator() {
     let mut cluster = EmbeddedCluster::start(3).await.unwrap();
@@ -425,7 +527,7 @@ async fn an_acknowledged_schema_is_at_every_broker_and_outlives_its_coordinator(
     let large = documented(900_000);
     assert_eq!(at(&cluster, 0).add("large", large.clone()).await["id"], 4);
     let lost = coordinator(&cluster);
-    cluster.kill(lost).await.unwrap();
+    let acknowledged = kill_amid_registrations(&mut cluster, lost).await;
     let other = at(&cluster, lost + 1);
     eventually("a new coordinator", async || {
         other.send("GET /subjects", Value::Null).await.is_array()
@@ -434,6 +536,13 @@ async fn an_acknowledged_schema_is_at_every_broker_and_outlives_its_coordinator(
     assert_eq!(other.add("c", record(&["c"])).await["id"], 3);
     assert!(other.add("d", record(&["d"])).await["id"].as_u64() > Some(BLOCK.into()));
     assert!(other.send("GET /schemas/ids/4", Value::Null).await["schema"] == large["schema"]);
+    for (id, body) in acknowledged {
+        let line = format!("GET /schemas/ids/{id}");
+        for index in [lost + 1, lost + 2] {
+            let got = at(&cluster, index).send(&line, Value::Null).await;
+            assert_eq!(got["schema"], body["schema"], "{line}: {got}");
+        }
+    }
     drop(other);
     cluster.shutdown().await.unwrap();
 }
