@@ -1,4 +1,5 @@
-//! From a record straight to the text of JSON. A field may occur anywhere and often, so each message is first split and sorted.
+//! From a record straight to the text of JSON. A field may occur anywhere and often, so in general each message is first split and
+//! sorted. Serializers write fields in the order of their numbers, and one pass over such a record is tried first.
 
 use super::record::{Field, Form, Table, Tables};
 use super::{Result, ensure};
@@ -11,6 +12,8 @@ use prost_reflect::{DynamicMessage, prost_types::field_descriptor_proto::Type};
 /// Bounds time and memory. A byte read, a byte of the stack and a field visited each cost 1.
 const COST_MAX: usize = 64 << 20;
 const LARGE: &str = "it is too large, or has over 64 levels";
+/// Ends the first pass, and is never shown.
+const UNUSUAL: &str = "";
 
 /// An occurrence of a field: slot, content, number. Or a key of a map: bits, text, place of its entry.
 type Item<'a> = (u64, &'a [u8], usize);
@@ -23,24 +26,77 @@ struct Decoder<'a> {
     out: &'a mut Vec<u8>,
     end: usize,
     cost: usize,
+    expects_order: bool,
 }
 
 pub(super) fn decode(tables: &Tables, table: &Table, data: &[u8], out: &mut Vec<u8>) -> Result {
     // The first cost keeps a record under 4 MiB, and so bounds what a single value prints.
-    let (end, cost) = (out.len() + OUTPUT_BYTES_MAX, data.len() * 16);
+    let (start, cost) = (out.len(), data.len() * 16);
     let mut decoder = Decoder {
         tables,
-        stack: Vec::with_capacity(32),
+        stack: Vec::new(),
         out,
-        end,
+        end: start + OUTPUT_BYTES_MAX,
         cost,
+        expects_order: true,
     };
+    if table.form == Form::Plain && decoder.in_order(table, data, 1).is_ok() {
+        out.pop();
+        return Ok(());
+    }
+    // The whole record again: a second attempt at every level would take exponential time.
+    decoder.out.truncate(start);
+    (decoder.cost, decoder.expects_order) = (cost, false);
+    decoder.stack.clear();
     decoder.stack.push((0, data, 0));
     decoder.message(table, 0..1, 1).map(|()| _ = out.pop())
 }
 
 /// These methods end each value with a comma, which a closing bracket replaces.
 impl<'a> Decoder<'a> {
+    /// Fails unless the fields are known and in order, no single scalar repeats, and no oneof has two members.
+    fn in_order(&mut self, table: &Table, mut data: &'a [u8], depth: usize) -> Result {
+        self.cost += data.len() + table.fields.len();
+        ensure(self.cost <= COST_MAX, LARGE)?;
+        self.out.push(b'{');
+        let mut oneofs = 0u64;
+        for field in &table.fields {
+            let mut next = take(field, &mut data);
+            if next.is_none() && !field.is_always_shown {
+                continue;
+            }
+            if field.slot != u64::from(field.number) {
+                let oneof = 1 << (field.slot % 64);
+                ensure(oneofs & oneof == 0, UNUSUAL)?;
+                oneofs |= oneof;
+            }
+            self.out.extend_from_slice(field.label.as_bytes());
+            if field.target < self.tables.messages.len() {
+                let start = self.stack.len();
+                while let Some(own) = next {
+                    self.stack.push((field.slot, own, field.number as usize));
+                    self.cost += size_of::<Item<'_>>();
+                    ensure(self.cost <= COST_MAX, LARGE)?;
+                    next = take(field, &mut data);
+                }
+                self.field(field, start..self.stack.len(), depth)?;
+                self.stack.truncate(start);
+            } else if field.is_list {
+                self.out.push(b'[');
+                while let Some(own) = next {
+                    self.cost += size_of::<Item<'_>>();
+                    self.scalars(field, own)?;
+                    next = take(field, &mut data);
+                }
+                self.close(b']')?;
+            } else {
+                self.scalar(field, &mut next.unwrap_or_default())?;
+            }
+        }
+        ensure(data.is_empty() && self.cost <= COST_MAX, UNUSUAL)?;
+        self.close(b'}')
+    }
+
     /// Pushes the known fields of all `parts` of a message, by slot and then as they were written.
     fn split(&mut self, table: &Table, parts: Run) -> Result<Run> {
         let start = self.stack.len();
@@ -50,20 +106,9 @@ impl<'a> Decoder<'a> {
             while !data.is_empty() && self.cost <= COST_MAX {
                 let (number, kind) = wire::decode_key(&mut data).map_err(invalid)?;
                 let own = content(number, kind, &mut data)?;
-                // Most messages number their fields from 1 without gaps.
-                let dense = table
-                    .fields
-                    .get(number as usize - 1)
-                    .filter(|one| one.number == number);
-                let search = || {
-                    table
-                        .fields
-                        .binary_search_by_key(&number, |one| one.number)
-                        .ok()
-                };
-                if let Some(field) = dense.or_else(|| table.fields.get(search()?)) {
-                    let is_sized = kind == WireType::LengthDelimited;
-                    if kind != field.wire && !(is_sized && field.is_list && field.is_number()) {
+                if let Ok(at) = table.fields.binary_search_by_key(&number, |one| one.number) {
+                    let field = &table.fields[at];
+                    if !field.accepts(kind) {
                         return Err(invalid(format!("{} wrong wire type", field.label)));
                     }
                     self.stack.push((field.slot, own, number as usize));
@@ -73,9 +118,7 @@ impl<'a> Decoder<'a> {
         }
         self.cost += table.fields.len();
         ensure(self.cost <= COST_MAX, LARGE)?;
-        if !self.stack[start..].is_sorted_by_key(|one| one.0) {
-            self.stack[start..].sort_unstable_by_key(|one| (one.0, one.1.as_ptr()));
-        }
+        self.stack[start..].sort_unstable_by_key(|one| (one.0, one.1.as_ptr()));
         Ok(start..self.stack.len())
     }
 
@@ -92,6 +135,9 @@ impl<'a> Decoder<'a> {
 
     fn message(&mut self, table: &Table, parts: Run, depth: usize) -> Result {
         ensure(depth <= DEPTH_MAX, LARGE)?;
+        if self.expects_order && table.form == Form::Plain && parts.len() == 1 {
+            return self.in_order(table, self.last(parts), depth);
+        }
         let all = self.split(table, parts.clone())?;
         match (&table.form, &table.fields[..]) {
             (Form::Text(kind), [seconds, nanos]) if kind.name() == "Timestamp" => {
@@ -119,26 +165,11 @@ impl<'a> Decoder<'a> {
             (Form::Any, [url, value]) => self.any(url, value, &all, depth)?,
             (_, fields) => {
                 self.out.push(b'{');
-                // Outside of oneofs, fields and their occurrences have the same order.
-                let mut next = all.start;
                 for field in fields {
-                    let run = if field.slot == u64::from(field.number) {
-                        let own = self.stack[next..all.end]
-                            .iter()
-                            .take_while(|one| one.0 == field.slot);
-                        let run = next..next + own.count();
-                        next = run.end;
-                        run
-                    } else {
-                        self.find(field, &all)
-                    };
+                    let run = self.find(field, &all);
                     if field.is_always_shown || !run.is_empty() {
                         self.out.extend_from_slice(field.label.as_bytes());
-                        // Most fields are scalars, which save the call.
-                        match field.is_list || field.target < self.tables.messages.len() {
-                            true => self.field(field, run, depth)?,
-                            false => self.scalar(field, &mut self.last(run))?,
-                        }
+                        self.field(field, run, depth)?;
                     }
                 }
                 self.close(b'}')?;
@@ -181,18 +212,24 @@ impl<'a> Decoder<'a> {
             _ => self.out.push(b'['),
         }
         for at in run {
-            let mut data = self.stack[at].1;
             match table {
                 Some(table) => self.message(table, at..at + 1, depth + 1)?,
-                None if !field.is_number() => self.scalar(field, &mut data)?,
-                None => {
-                    while !data.is_empty() {
-                        self.scalar(field, &mut data)?;
-                    }
-                }
+                None => self.scalars(field, self.stack[at].1)?,
             }
         }
         self.close(b']')
+    }
+
+    /// One element of a list, or any number of packed ones.
+    #[inline(always)]
+    fn scalars(&mut self, field: &Field, mut data: &[u8]) -> Result {
+        if !field.is_number() {
+            return self.scalar(field, &mut data);
+        }
+        while !data.is_empty() {
+            self.scalar(field, &mut data)?;
+        }
+        Ok(())
     }
 
     /// Of entries with equal keys the last one counts.
@@ -273,6 +310,19 @@ impl<'a> Decoder<'a> {
         self.out.push(bracket);
         self.comma()
     }
+}
+
+/// Takes the content of the next field, if it is this one and well-formed.
+#[inline(always)]
+fn take<'a>(field: &Field, data: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let mut rest = Some(*data).filter(|rest| !rest.is_empty())?;
+    let (number, kind) = wire::decode_key(&mut rest).ok()?;
+    if number != field.number || !field.accepts(kind) {
+        return None;
+    }
+    let own = content(number, kind, &mut rest).ok()?;
+    *data = rest;
+    Some(own)
 }
 
 /// Takes the content of a field, without its length or the end of its group.

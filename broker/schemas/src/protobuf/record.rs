@@ -51,6 +51,11 @@ pub(super) struct Field {
 }
 
 impl Field {
+    /// A list of numbers may be packed.
+    pub(super) fn accepts(&self, kind: WireType) -> bool {
+        kind == self.wire || (kind == WireType::LengthDelimited && self.is_list && self.is_number())
+    }
+
     pub(super) fn is_number(&self) -> bool {
         !matches!(self.wire, WireType::LengthDelimited | WireType::StartGroup)
     }

@@ -623,6 +623,12 @@ fn records_decode_as_the_library_decodes_them() {
             // The library's maps have no order. The length reveals a key that is printed twice.
             let read = |json: &[u8]| (serde_json::from_slice::<Value>(json).unwrap(), json.len());
             assert_eq!(read(&ours), read(&theirs), "{record:?}");
+            let (in_order, mut again) = (
+                prost_reflect::prost::Message::encode_to_vec(&message),
+                vec![],
+            );
+            file.decode(&in_order, of, &mut again).unwrap();
+            assert_eq!(read(&again), read(&theirs), "{in_order:?}");
             if !record.is_empty() {
                 let (mutant, mut out) = (mutate(&mut random, record), vec![]);
                 assert!(file.decode(&mutant, of, &mut out).is_err() || read(&out).0.is_object());
