@@ -129,6 +129,8 @@ struct Queue {
     value: Option<QueueValue>,
     partitions: BTreeMap<TopicPartition, QueuePartitionValue>,
     members: BTreeMap<String, Member>,
+    /// The subscription and id of each member, sorted, so that a heartbeat finds its rank without visiting the others.
+    ranks: Vec<(u64, String)>,
     /// The partitions that are loaded: when their leaders were last heard, and what they reported under which token.
     leaders: BTreeMap<TopicPartition, (Moment, Option<(u64, QueueReport)>)>,
 }
@@ -251,7 +253,7 @@ impl Queues {
         let mut records = Vec::new();
         let mut unused: BTreeSet<u64> = self.pages.keys().copied().collect();
         for (name, queue) in &mut self.queues {
-            queue.members.retain(|_, member| member.until > at.now);
+            queue.expire_members(at.now);
             queue
                 .leaders
                 .retain(|_, (heard, _)| at.now.millis_since(*heard) < state::SILENT_MS);

@@ -42,6 +42,38 @@ impl Member {
     }
 }
 
+impl Queue {
+    fn find_rank(&self, subscription: u64, id: &str) -> Result<usize, usize> {
+        let key = (subscription, id);
+        self.ranks
+            .binary_search_by(|rank| (rank.0, rank.1.as_str()).cmp(&key))
+    }
+
+    fn insert_member(&mut self, id: String, member: Member) {
+        if self.find_rank(member.subscription, &id).is_err() {
+            self.remove_member(&id);
+            let (Ok(at) | Err(at)) = self.find_rank(member.subscription, &id);
+            self.ranks.insert(at, (member.subscription, id.clone()));
+        }
+        self.members.insert(id, member);
+    }
+
+    fn remove_member(&mut self, id: &str) {
+        if let Some(member) = self.members.remove(id)
+            && let Ok(at) = self.find_rank(member.subscription, id)
+        {
+            self.ranks.remove(at);
+        }
+    }
+
+    pub(super) fn expire_members(&mut self, now: Moment) {
+        self.members.retain(|_, member| member.until > now);
+        if self.ranks.len() > self.members.len() {
+            self.ranks.retain(|(_, id)| self.members.contains_key(id));
+        }
+    }
+}
+
 impl Queues {
     /// The topics that a worker has subscribed to by name.
     #[must_use]
@@ -60,7 +92,7 @@ impl Queues {
         check_name("member id", &id)?;
         if request.is_leaving {
             if let Some(queue) = self.queues.get_mut(&name) {
-                queue.members.remove(&id);
+                queue.remove_member(&id);
             }
             return Ok(QueueHeartbeatResponse {
                 epoch: GroupEpoch::ZERO,
@@ -116,7 +148,7 @@ impl Queues {
         self.member_bytes += growth;
         member.until = turn.at.now.plus_millis(settings.session_ms.into());
         let epoch = member.shown.epoch;
-        queue.members.insert(id, member);
+        queue.insert_member(id, member);
         let topics = topics.iter().map(|topic| topic.name.clone()).collect();
         Ok(QueueHeartbeatResponse {
             epoch,
@@ -191,13 +223,13 @@ impl Queues {
 fn assign(queue: &Queue, member: &mut Member, topics: &[&TopicImage]) -> Vec<PartitionsOfTopic> {
     member.subscription = BuildHasherDefault::<DefaultHasher>::new().hash_one(&member.shown.topics);
     let total: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
-    let (own, mut rank, mut subscribers) = (&member.shown.member_id, 0, 1);
-    for (id, other) in queue.members.iter().take_while(|_| total > ASSIGNED_MAX) {
-        if other.subscription == member.subscription && id != own {
-            subscribers += 1;
-            rank += usize::from(id < own);
-        }
-    }
+    let own = member.subscription;
+    let first = queue.ranks.partition_point(|rank| rank.0 < own);
+    let known = queue.ranks.partition_point(|rank| rank.0 <= own) - first;
+    let (rank, subscribers) = match queue.find_rank(own, &member.shown.member_id) {
+        Ok(at) => (at - first, known),
+        Err(at) => (at - first, known + 1),
+    };
     let share = |topic: &&TopicImage| {
         let count = topic.partitions.len();
         let length = count

@@ -175,28 +175,32 @@ fn workers_cover_every_partition_and_silent_ones_are_replaced() {
 #[test]
 fn the_workers_of_each_subscription_cover_its_partitions() {
     let mut coordinator = Coordinator::new("");
-    let mut beat = |worker: usize| {
+    let mut beat = |worker: usize, topics: usize| {
         let names = ["t", "missing"].map(|name| TopicName::new(name).unwrap());
         let request = QueueHeartbeatRequest {
             queue: "q".to_owned(),
             member_id: worker.to_string(),
             epoch: GroupEpoch::ZERO,
-            is_leaving: false,
-            topics: Some(names[..=worker % 2].to_vec()),
+            is_leaving: topics == 0,
+            topics: Some(names[..topics].to_vec()),
             rack: None,
         };
         let request = QueueRequest::Heartbeat(request, String::new(), String::new());
-        let Ok(QueueReply::Heartbeat(mut response)) = coordinator.ask(request) else {
+        let Ok(QueueReply::Heartbeat(response)) = coordinator.ask(request) else {
             panic!("refused")
         };
-        response.assigned.remove(0).partitions
+        response.assigned.into_iter().flat_map(|one| one.partitions)
     };
-    for worker in 0..4 {
-        beat(worker);
-    }
-    for workers in [[0, 2], [1, 3]] {
-        let assigned = workers.into_iter().flat_map(&mut beat);
-        assert!(assigned.eq((0..PARTITIONS).map(PartitionId::new)));
+    // The number of topics of each worker. They join, change their subscriptions, and leave.
+    for round in [[1, 2, 1, 2], [2, 2, 1, 1], [0, 2, 1, 0]] {
+        for (worker, topics) in round.into_iter().enumerate() {
+            assert_eq!(beat(worker, topics).count() == 0, topics == 0);
+        }
+        for topics in [1, 2] {
+            let workers = (0..4).filter(|worker| round[*worker] == topics);
+            let assigned = workers.flat_map(|worker| beat(worker, topics));
+            assert!(assigned.eq((0..PARTITIONS).map(PartitionId::new)));
+        }
     }
 }
 
