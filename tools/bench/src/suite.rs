@@ -35,7 +35,7 @@ use crate::cluster::ClusterArgs;
 use crate::limit::{Limit, one_at_a_time};
 use crate::limits::PIPELINE_BYTES;
 use crate::scratch::Scratch;
-use crate::warm::warm_memory;
+use crate::warm::warm_memory_for;
 use crate::{disk, own_brokers, pipelines};
 
 /// The rate of `sustained`, as a share of the disk's.
@@ -109,7 +109,8 @@ pub(crate) fn measure_suite(
     };
     let chosen = choose(&args.workloads, brokers)?;
     if args.warm {
-        warm_memory();
+        let sizes = chosen.iter().map(|workload| args.bounds(workload.kind).1);
+        warm_memory_for(sizes.max().unwrap_or(0));
     }
     let mut rows = Vec::new();
     for &workload in &chosen {

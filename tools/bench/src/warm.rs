@@ -18,8 +18,8 @@ use highwater_terminal::output::note;
 use rustix::fs::{FallocateFlags, MemfdFlags, fallocate, memfd_create};
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 
-/// Most memory that is warmed: more than one run writes.
-const WARM_BYTES_MAX: u64 = 4 << 30;
+/// More than most runs write.
+const WARM_BYTES: u64 = 4 << 30;
 /// The usual maximum for a user without privileges.
 const PIPE_BYTES: usize = 1 << 20;
 /// The smallest free block that the kernel returns.
@@ -30,11 +30,16 @@ const fn stride_bytes(page: u64) -> u64 {
     BLOCK_BYTES - 3 * page
 }
 
-/// Holds up to 4 GiB warm from now on, and never more than half of what is available. Only the first call takes time.
+/// Holds 4 GiB warm from now on, but never more than half of what is available. Only the first call takes time.
 pub(crate) fn warm_memory() {
+    warm_memory_for(0);
+}
+
+/// The same for a run whose files may hold more.
+pub(crate) fn warm_memory_for(file_bytes: u64) {
     static HELD: OnceLock<Option<(File, Vec<OwnedFd>)>> = OnceLock::new();
     HELD.get_or_init(|| {
-        let bytes = (available_memory()? / 2).min(WARM_BYTES_MAX);
+        let bytes = (available_memory()? / 2).min(file_bytes.max(WARM_BYTES));
         let failed = |error: &io::Error| note(format!("Memory cannot be held warm: {error}"));
         hold(bytes).inspect_err(failed).ok()
     });
