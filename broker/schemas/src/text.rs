@@ -2,17 +2,35 @@
 
 use crate::{Invalid, invalid};
 
+/// Zero if all bytes are plain. Otherwise its lowest bit is in the first one that is not.
+#[inline(always)]
+fn special(word: u64) -> u64 {
+    const ONES: u64 = u64::MAX / 255;
+    // A subtraction sets the high bit of a smaller byte. Its borrow only affects later ones.
+    let equal = |byte: u8| (word ^ (ONES * u64::from(byte))).wrapping_sub(ONES);
+    (word | word.wrapping_sub(ONES * 0x20) | equal(b'"') | equal(b'\\')) & (ONES * 0x80)
+}
+
+/// Overlapping words cover the end, which saves a loop over its bytes.
+#[inline(always)]
+fn is_plain(bytes: &[u8]) -> bool {
+    if let Some(last) = bytes.last_chunk() {
+        let is_plain = |word: &[u8; 8]| special(u64::from_le_bytes(*word)) == 0;
+        is_plain(last) && bytes.as_chunks().0.iter().all(is_plain)
+    } else if let (Some(first), Some(last)) = (bytes.first_chunk(), bytes.last_chunk()) {
+        let half = |half: &[u8; 4]| u64::from(u32::from_le_bytes(*half));
+        special(half(first) << 32 | half(last)) == 0
+    } else {
+        plain(bytes) == bytes.len()
+    }
+}
+
 /// The length of the prefix that is ASCII and needs no escape.
 #[inline]
 pub(crate) fn plain(bytes: &[u8]) -> usize {
-    const ONES: u64 = u64::MAX / 255;
     let (words, rest) = bytes.as_chunks();
     for (at, word) in words.iter().enumerate() {
-        let word = u64::from_le_bytes(*word);
-        // A subtraction sets the high bit of a smaller byte. Its borrow only affects later ones.
-        let equal = |byte: u8| (word ^ (ONES * u64::from(byte))).wrapping_sub(ONES);
-        let found =
-            (word | word.wrapping_sub(ONES * 0x20) | equal(b'"') | equal(b'\\')) & (ONES * 0x80);
+        let found = special(u64::from_le_bytes(*word));
         if found != 0 {
             return at * 8 + found.trailing_zeros() as usize / 8;
         }
@@ -24,7 +42,7 @@ pub(crate) fn plain(bytes: &[u8]) -> usize {
 /// Appends UTF-8 as a string.
 #[inline(always)]
 pub(crate) fn quote(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Invalid> {
-    if plain(bytes) < bytes.len() {
+    if !is_plain(bytes) {
         let text = str::from_utf8(bytes).map_err(|_| invalid("a string is not UTF-8"))?;
         return serde_json::to_writer(out, text).map_err(invalid);
     }
@@ -43,6 +61,9 @@ mod tests {
             bytes[at] = byte;
             let is_plain = (0x20..0x80).contains(&byte) && !b"\"\\".contains(&byte);
             assert_eq!(super::plain(&bytes), if is_plain { 19 } else { at });
+            for length in 0..19 {
+                assert_eq!(super::is_plain(&bytes[..length]), is_plain || length <= at);
+            }
         }
     }
 }

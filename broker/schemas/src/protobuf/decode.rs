@@ -6,7 +6,7 @@ use super::{Result, ensure};
 use crate::{DEPTH_MAX, OUTPUT_BYTES_MAX, invalid, text::quote};
 use base64::{display::Base64Display, prelude::BASE64_STANDARD};
 use bytes::Buf;
-use prost_reflect::prost::encoding::{self as wire, WireType, decode_varint};
+use prost_reflect::prost::encoding::{self as wire, WireType};
 use prost_reflect::{DynamicMessage, prost_types::field_descriptor_proto::Type};
 
 /// Bounds time and memory. A byte read, a byte of the stack and a field visited each cost 1.
@@ -54,7 +54,7 @@ pub(super) fn decode(tables: &Tables, table: &Table, data: &[u8], out: &mut Vec<
 
 /// These methods end each value with a comma, which a closing bracket replaces.
 impl<'a> Decoder<'a> {
-    /// Fails unless the fields are known and in order, no single scalar repeats, and no oneof has two members.
+    /// Fails unless the fields are known, in order and no groups, no single scalar repeats, and no oneof has two members.
     fn in_order(&mut self, table: &Table, mut data: &'a [u8], depth: usize) -> Result {
         self.cost += data.len() + table.fields.len();
         ensure(self.cost <= COST_MAX, LARGE)?;
@@ -263,11 +263,14 @@ impl<'a> Decoder<'a> {
 
     #[inline(always)]
     fn scalar(&mut self, field: &Field, data: &mut &[u8]) -> Result {
+        if field.kind == Type::String {
+            quote(data, self.out)?;
+            return self.comma();
+        }
         let bits = bits(field, data)?;
         let zigzag = (bits >> 1) as i64 ^ -((bits & 1) as i64);
         let symbol = || self.tables.symbols.get(&(field.target, bits as i32));
         match field.kind {
-            Type::String => quote(data, self.out).and_then(|()| self.comma()),
             Type::Bytes => self.quote(Base64Display::new(data, &BASE64_STANDARD)),
             Type::Bool => self.print(bits == 1),
             Type::Float => self.real(f32::from_bits(bits as u32)),
@@ -299,12 +302,13 @@ impl<'a> Decoder<'a> {
         self.comma()
     }
 
-    #[inline]
+    #[inline(always)]
     fn comma(&mut self) -> Result {
         self.out.push(b',');
         ensure(self.out.len() <= self.end, "as JSON it exceeds 16 MiB")
     }
 
+    #[inline(always)]
     fn close(&mut self, bracket: u8) -> Result {
         self.out.pop_if(|last| *last == b',');
         self.out.push(bracket);
@@ -315,32 +319,55 @@ impl<'a> Decoder<'a> {
 /// Takes the content of the next field, if it is this one and well-formed.
 #[inline(always)]
 fn take<'a>(field: &Field, data: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let mut rest = Some(*data).filter(|rest| !rest.is_empty())?;
-    let (number, kind) = wire::decode_key(&mut rest).ok()?;
-    if number != field.number || !field.accepts(kind) {
-        return None;
-    }
-    let own = content(number, kind, &mut rest).ok()?;
+    let mut rest = *data;
+    let key = varint(&mut rest).filter(|key| key >> 3 == u64::from(field.number))?;
+    let kind = match key & 7 {
+        kind if kind == field.wire as u64 => field.wire,
+        2 if field.accepts(WireType::LengthDelimited) => WireType::LengthDelimited,
+        _ => return None,
+    };
+    let own = sized(kind, &mut rest)?;
     *data = rest;
     Some(own)
 }
 
-/// Takes the content of a field, without its length or the end of its group.
 #[inline(always)]
-fn content<'a>(number: u32, kind: WireType, data: &mut &'a [u8]) -> Result<&'a [u8]> {
-    let length = match kind {
-        WireType::LengthDelimited => decode_varint(data).map_err(invalid)? as usize,
-        WireType::Varint => 1 + data.iter().take_while(|byte| **byte >= 0x80).count(),
-        WireType::ThirtyTwoBit => 4,
-        WireType::SixtyFourBit => 8,
-        WireType::StartGroup | WireType::EndGroup => {
-            let all = *data;
-            wire::skip_field(kind, number, data, Default::default()).map_err(invalid)?;
-            return Ok(&all[..all.len() - data.len() - wire::key_len(number)]);
+fn varint(data: &mut &[u8]) -> Option<u64> {
+    let (mut bits, mut shift) = (0, 0);
+    loop {
+        let byte = *data
+            .split_off_first()
+            .filter(|byte| shift < 63 || **byte < 2)?;
+        (bits, shift) = (bits | u64::from(byte & 0x7f) << shift, shift + 7);
+        if byte < 0x80 {
+            return Some(bits);
         }
+    }
+}
+
+/// Like [`content`], but not for groups.
+#[inline(always)]
+fn sized<'a>(kind: WireType, data: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = if kind == WireType::LengthDelimited {
+        varint(data)? as usize
+    } else if kind == WireType::Varint {
+        1 + data.iter().position(|byte| *byte < 0x80)?
+    } else if kind == WireType::SixtyFourBit {
+        8
+    } else {
+        (kind == WireType::ThirtyTwoBit).then_some(4)?
     };
     data.split_off(..length)
-        .ok_or_else(|| invalid("the record ends early; is this its schema?"))
+}
+
+/// Takes the content of a field, without its length or the end of its group.
+fn content<'a>(number: u32, kind: WireType, data: &mut &'a [u8]) -> Result<&'a [u8]> {
+    if matches!(kind, WireType::StartGroup | WireType::EndGroup) {
+        let all = *data;
+        wire::skip_field(kind, number, data, Default::default()).map_err(invalid)?;
+        return Ok(&all[..all.len() - data.len() - wire::key_len(number)]);
+    }
+    sized(kind, data).ok_or_else(|| invalid("the record ends early; is this its schema?"))
 }
 
 /// Takes a number, cut to the width of its type; 0 if there is none.
@@ -350,8 +377,11 @@ fn bits(field: &Field, data: &mut &[u8]) -> Result<u64> {
         _ if data.is_empty() || !field.is_number() => 0,
         (WireType::ThirtyTwoBit, _) => data.try_get_u32_le().map_err(invalid)?.into(),
         (WireType::SixtyFourBit, _) => data.try_get_u64_le().map_err(invalid)?,
-        (_, Type::Int64 | Type::Uint64 | Type::Sint64) => decode_varint(data).map_err(invalid)?,
-        (_, Type::Bool) => decode_varint(data).map_err(invalid)?.min(1),
-        _ => decode_varint(data).map_err(invalid)? & 0xffff_ffff,
+        (_, kind) => match (varint(data), kind) {
+            (None, _) => return Err(invalid("invalid varint")),
+            (Some(bits), Type::Int64 | Type::Uint64 | Type::Sint64) => bits,
+            (Some(bits), Type::Bool) => bits.min(1),
+            (Some(bits), _) => bits & 0xffff_ffff,
+        },
     })
 }
