@@ -102,6 +102,8 @@ highwater_protocol::mutants! {
     FetchSessionSkipsLoad,
     /// The same for a fetch that asks for no wait.
     FetchSkipsLoad,
+    /// Network threads with equally many connections get the next ones in turn.
+    ThreadsInStrictTurns,
     /// Eviction frees a storage quota, so the store grows without a limit.
     QuotaIgnoresStore,
     /// A deletion of records leaves those in the store readable.

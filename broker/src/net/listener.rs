@@ -11,6 +11,7 @@ use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::{debug, warn};
 
+use crate::mutant::{Mutant, is_on};
 use crate::net::connection::Dialect;
 use crate::net::network_thread::NetworkThread;
 use crate::net::slots::Slots;
@@ -78,12 +79,29 @@ pub(crate) async fn accept(
         };
         match prepare(stream) {
             Ok(stream) => {
-                threads[turn % threads.len()].serve((stream, address, dialect, slot));
-                turn = turn.wrapping_add(1);
+                let is_kafka = matches!(dialect, Dialect::Kafka(_));
+                turn = next_thread(turn, threads.len(), is_kafka, |at| {
+                    threads[at].open_connections()
+                });
+                threads[turn].serve((stream, address, dialect, slot));
             }
             Err(error) => debug!(%address, %error, "connection lost while it was accepted"),
         }
     }
+}
+
+/// The thread with the fewest connections; in a tie, the next one after `last`. But Kafka's clients open one connection for
+/// metadata and then one for records, so with strict turns half of an even number of threads would stay idle.
+fn next_thread(
+    last: usize,
+    threads: usize,
+    is_kafka: bool,
+    connections: impl Fn(usize) -> usize,
+) -> usize {
+    let repeats = is_kafka && threads.is_multiple_of(2) && !is_on(Mutant::ThreadsInStrictTurns);
+    let first = last + usize::from(!repeats);
+    let order = (first..first + threads).map(|at| at % threads);
+    order.min_by_key(|at| connections(*at)).unwrap_or(last)
 }
 
 /// The next connection at any door.
@@ -106,4 +124,21 @@ fn prepare(stream: TcpStream) -> io::Result<std::net::TcpStream> {
     stream.set_nodelay(true)?;
     SockRef::from(&stream).set_tcp_user_timeout(Some(UNREAD_MAX))?;
     stream.into_std()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_second_connections_of_clients_are_spread_over_all_threads() {
+        for threads in 1..9 {
+            let (mut open, mut busy, mut last) = (vec![0; threads], vec![0; threads], 0);
+            for connection in 0..2 * threads {
+                last = super::next_thread(last, threads, true, |at| open[at]);
+                open[last] += 1;
+                busy[last] += connection % 2;
+            }
+            assert_eq!(busy, vec![1; threads]);
+        }
+        assert_eq!(super::next_thread(1, 4, false, |at| [4, 1, 4, 1][at]), 3);
+    }
 }

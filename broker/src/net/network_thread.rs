@@ -47,7 +47,9 @@ type Handover = (std::net::TcpStream, SocketAddr, Dialect, Slot);
 /// A running network thread.
 #[derive(Debug)]
 pub(crate) struct NetworkThread {
-    connections: mpsc::Sender<Handover>,
+    connections: mpsc::Sender<(Handover, Arc<()>)>,
+    /// Every connection holds a clone, so the number of references counts them.
+    open: Arc<()>,
     thread: JoinHandle<()>,
 }
 
@@ -80,15 +82,21 @@ impl NetworkThread {
         })?;
         Ok(Self {
             connections,
+            open: Arc::default(),
             thread,
         })
+    }
+
+    pub(crate) fn open_connections(&self) -> usize {
+        Arc::strong_count(&self.open) - 1
     }
 
     /// Passes a connection to the thread. If the thread is overloaded, the connection is closed,
     /// and the client tries again.
     pub(crate) fn serve(&self, handover: Handover) {
         let (_, address, ..) = handover;
-        if self.connections.try_send(handover).is_err() {
+        let open = Arc::clone(&self.open);
+        if self.connections.try_send((handover, open)).is_err() {
             debug!(%address, "connection closed: the network thread is overloaded");
         }
     }
@@ -110,7 +118,7 @@ fn own_cores(config: &BrokerConfig, cores: usize) -> usize {
 /// Starts a task for each connection that is handed over, until `stop` is cancelled.
 async fn serve_all(
     shared: &Arc<Shared>,
-    accepted: &mut mpsc::Receiver<Handover>,
+    accepted: &mut mpsc::Receiver<(Handover, Arc<()>)>,
     stop: &CancellationToken,
 ) {
     let (doorbell, activity) = (Doorbell::new(), Arc::<Activity>::default());
@@ -127,7 +135,7 @@ async fn serve_all(
             () = stop.cancelled() => break,
             handover = accepted.recv() => handover,
         };
-        let Some((stream, address, dialect, slot)) = handover else {
+        let Some(((stream, address, dialect, slot), open)) = handover else {
             break;
         };
         match TcpStream::from_std(stream) {
@@ -142,6 +150,7 @@ async fn serve_all(
                         served.as_mut().poll(context)
                     }));
                     doorbell.relay(noted).await;
+                    drop(open);
                 });
             }
             Err(error) => debug!(%address, %error, "connection lost"),
