@@ -432,7 +432,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "Maximum number of segment files that are mapped into memory. Beyond it the oldest are unmapped, and mapped again when they are read. A mapped file needs no file descriptor. Keep it below the kernel's vm.max_map_count, which is 65530 by default."
 
     "storage.prefault.ahead.bytes" => Broker storage.prefault_ahead_bytes, size(64 * KIB, GIB), "16MiB";
-    "Memory that is prepared ahead of the end of a partition, so that appends never wait for it. It costs about this much memory for every partition that is written to."
+    "Memory that is prepared ahead of the end of a partition, so that appends never wait for it. It costs about this much memory for every partition that is written to. From Linux 6.16 on, none is prepared."
 
     "storage.journal.bytes" => Broker storage.journal_bytes, size(64 * KIB, 4 * GIB), "64MiB", none "off";
     "Size of the journal, in which one sync makes small appends to all `synced` partitions durable. It is created on ext4 and XFS when such appends are frequent, and takes at most a sixteenth of the free space above `storage.min.free.bytes`. While it is full or off, each partition is synced by itself, which is slower and just as safe."

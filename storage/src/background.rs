@@ -20,6 +20,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use parking_lot::{Condvar, Mutex};
 
 use crate::disk::Disk;
+use crate::folios;
 use crate::journal::{self, Journal};
 use crate::log::Log;
 use crate::options::{Background, EngineOptions};
@@ -147,7 +148,12 @@ impl Shared {
             _open_file: Arc::clone(&self.open_files),
             allocation_min: self.options.allocation_bytes_min.max(1),
             allocation_max: self.options.allocation_bytes_max,
-            prefault_ahead: self.options.prefault_ahead_bytes,
+            // With large folios, one fault serves many appends.
+            prefault_ahead: if *folios::ARE_LARGE {
+                0
+            } else {
+                self.options.prefault_ahead_bytes
+            },
         }
     }
 

@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use rustix::fs::{FallocateFlags, FsWord};
 
@@ -26,9 +26,9 @@ use crate::map::{Map, MapWriter};
 use crate::mutant::{Mutant, is_on};
 
 /// Appends of at least this size use `write` instead of copying into the map. A write of whole pages needs no zeroed
-/// pages, uses large folios and leaves no dirty mapped pages for a sync to clean, so it needs less CPU than prefaulting
+/// pages, uses large folios and leaves no dirty mapped pages for a sync to clean, so it needs less CPU than faulting
 /// and copying, or than several smaller writes. Below this size the system call and the partial pages cost more than a
-/// copy into prefaulted pages.
+/// copy into the map.
 pub(crate) const WRITE_BYTES_MIN: usize = 4 << 10;
 
 static ZEROS: [u8; FOLIO_BYTES] = [0; FOLIO_BYTES];
@@ -225,6 +225,8 @@ struct FsFile {
     file: File,
     /// The end of the bytes that a failed append has left after the published end; 0 if there are none.
     leftover_end: AtomicU64,
+    /// The end of the zeros that were written for stores into the map.
+    zeroed_end: AtomicUsize,
 }
 
 /// Opens a file for reading and writing, and creates it if it is missing.
@@ -357,8 +359,11 @@ impl Disk for FsDisk {
 
 impl FsFile {
     fn shared(file: File) -> Arc<dyn DiskFile> {
-        let leftover_end = AtomicU64::new(0);
-        Arc::new(Self { file, leftover_end })
+        Arc::new(Self {
+            file,
+            leftover_end: AtomicU64::new(0),
+            zeroed_end: AtomicUsize::new(0),
+        })
     }
 
     /// Writes the bytes of an append, and notes how far it got if it fails. File and map share the page cache: the map
@@ -402,6 +407,9 @@ impl FsFile {
         finish: Finish<'_>,
     ) -> io::Result<bool> {
         let position = writer.position() as u64;
+        if *folios::ARE_LARGE && self.create_folio(writer, bytes.len()).is_err() {
+            return Ok(false);
+        }
         let is_stored = writer.try_store(&self.file, bytes.len(), |copy| {
             copy.copy_from_slice(bytes);
             if let Some(finish) = finish {
@@ -413,6 +421,18 @@ impl FsFile {
             self.leftover_end.store(end, Ordering::Relaxed);
         }
         Ok(is_stored)
+    }
+
+    /// Puts the pages of the next store into the page cache, so that its fault reads nothing ahead.
+    fn create_folio(&self, writer: &MapWriter, length: usize) -> io::Result<()> {
+        let store = writer.position()..writer.position() + length;
+        let zeroed = self.zeroed_end.load(Ordering::Relaxed);
+        if store.end > zeroed {
+            let zeros = folios::zeros_for_store(&store, zeroed, writer.writable());
+            self.write_zeros(zeros.start as u64..zeros.end as u64)?;
+            self.zeroed_end.store(zeros.end, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     fn write_zeros(&self, range: Range<u64>) -> io::Result<()> {
@@ -551,6 +571,7 @@ mod tests {
     #[test]
     fn what_a_failed_append_left_is_cleared_before_the_next() {
         let file = FsFile {
+            zeroed_end: AtomicUsize::new(0),
             file: tempfile::tempfile().unwrap(),
             leftover_end: AtomicU64::new(8),
         };

@@ -1,7 +1,7 @@
-//! Makes the page cache keep busy segments in large folios.
+//! Chooses the size of the folios in which the page cache keeps busy segments.
 //!
 //! The kernel allocates, maps and writes back a folio at nearly the same cost whatever its size, but makes none larger than
-//! the write that creates it. So the first append to reach a stretch of [`FOLIO_BYTES`] fills the rest of it with zeros. They
+//! the write that creates it. So the first append to reach a stretch of the file fills the rest of it with zeros. They
 //! replace zeros, so the content of the file does not depend on them.
 
 use std::ops::Range;
@@ -11,8 +11,9 @@ use crate::mutant::{Mutant, is_on};
 
 pub(crate) const FOLIO_BYTES: usize = 128 << 10;
 
-/// The largest folio that faults usually create. It depends on the read-ahead of the device.
-const MAPPED_FOLIO_BYTES: usize = 512 << 10;
+/// A store into the map dirties its whole folio, so each sync writes the last one again. The folios that faults create would be
+/// as large as the read-ahead of the device.
+const MAPPED_FOLIO_BYTES: usize = 64 << 10;
 
 /// A segment with fewer bytes may belong to one of many idle logs, which should take little memory.
 const BUSY_BYTES_MIN: usize = 4 * FOLIO_BYTES;
@@ -50,9 +51,36 @@ pub(crate) fn padding(append: &Range<usize>, allocated: usize) -> usize {
     }
 }
 
+/// The zeros to write before a store into the map, if those before `zeroed` are written. Folios grow with the segment.
+pub(crate) fn zeros_for_store(
+    store: &Range<usize>,
+    zeroed: usize,
+    allocated: usize,
+) -> Range<usize> {
+    let folio = 1 << (store.start / 4).clamp(4096, MAPPED_FOLIO_BYTES).ilog2();
+    let start = if is_on(Mutant::ZerosOverRecords) {
+        zeroed
+    } else {
+        zeroed.max(store.start)
+    };
+    start..store.end.next_multiple_of(folio).min(allocated)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn zeros_for_a_store_lie_between_the_records_and_the_end_of_the_file() {
+        let (at, end) = (BUSY_BYTES_MIN, BUSY_BYTES_MIN + MAPPED_FOLIO_BYTES);
+        assert_eq!(zeros_for_store(&(0..9), 0, end), 0..4096);
+        assert_eq!(zeros_for_store(&(at - 9..at + 1), at, 2 * end), at..end);
+        assert_eq!(
+            zeros_for_store(&(at + 1..at + 9), 0, end - 1),
+            at + 1..end - 1
+        );
+        assert!(zeros_for_store(&(at + 1..end), end, 2 * end).is_empty());
+    }
 
     #[test]
     fn only_the_first_append_to_an_allocated_folio_is_padded() {

@@ -43,6 +43,12 @@ highwater_protocol::mutants! {
     LeftoverStays,
     /// The zeros after an append extend the file beyond its allocated space.
     PaddingBeyondAllocation,
+    /// The zeros for a store begin where the last ones ended, although larger appends have passed that.
+    ZerosOverRecords,
+    /// Logs that the journal has pinned together are synced together.
+    WriteBackInBursts,
+    /// Cold reads wait for syncs even on a disk that never catches up.
+    ColdReadsStarve,
     /// A copy of a data directory proves that the last incarnation has ended: a running broker is fenced within its lease.
     CopyProvesDeath,
     /// Recovery does not record evidence against a clean end of the last incarnation before it removes that evidence.

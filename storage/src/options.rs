@@ -151,7 +151,7 @@ pub struct EngineOptions {
     /// The number of open segment files beyond which a log with several finished segments waits for their seals before
     /// it begins another one. Each log may always have two finished segments that are not sealed yet.
     pub open_segments_max: usize,
-    /// How far ahead of the published end of a busy log pages are prefaulted.
+    /// How far ahead of the published end of a busy log pages are prefaulted, before Linux 6.16.
     pub prefault_ahead_bytes: u64,
     /// The first allocation of disk space for a segment.
     pub allocation_bytes_min: u64,

@@ -6,6 +6,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use highwater_protocol::ids::{Offset, Timestamp};
@@ -196,6 +197,19 @@ impl Log {
             None => IoError::on("read", self.dir())(source),
         };
         Ok(map.populate_read(range.clone()).map_err(failed)?)
+    }
+
+    /// Waits while the disk is briefly behind with its syncs. Called before [`Log::bring_in`], it keeps a reader of old records
+    /// from delaying producers. The reads of one request share `waited`, which is limited.
+    pub fn let_syncs_pass(&self, waited: &mut Duration) {
+        while self.shared.has_threads() {
+            let now = Instant::now();
+            if !self.shared.flush.delays_read(*waited, now) {
+                break;
+            }
+            std::thread::sleep(Duration::from_millis(1));
+            *waited += now.elapsed();
+        }
     }
 
     /// Whether all bytes of a slice are in memory right now.

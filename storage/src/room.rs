@@ -268,7 +268,7 @@ impl Log {
         let number = self.shared.next_prepared_number();
         let path = self.dir.join(layout::prepared_name(number));
         let sizes = self.shared.sizes();
-        let first = sizes.prefault_ahead.min(capacity);
+        let first = self.shared.options.prefault_ahead_bytes.min(capacity);
         let tail = Tail::create(self.shared.disk(), &path, capacity, first, sizes, true)
             .inspect_err(|error| tracing::debug!(%error, "cannot prepare the next segment"))
             .ok()?;

@@ -1,9 +1,9 @@
 //! The active end of a segment file: how and when its disk space is allocated.
 //!
 //! The file is mapped at its maximal size from the start, so it can grow under the map. Disk space is allocated in
-//! steps that double, from `Sizes::allocation_min` to `Sizes::allocation_max`. Pages are prefaulted ahead of the
-//! published end, by a distance that grows with the amount written. So a log with one record takes little space, and a
-//! busy log never waits. A background thread does both (`Tail::prepare`); an append that overtakes it allocates its own
+//! steps that double, from `Sizes::allocation_min` to `Sizes::allocation_max`. Without large folios, pages are prefaulted
+//! ahead of the published end, by a distance that grows with the amount written. So a log with one record takes little space, and a
+//! busy log rarely waits. A background thread does both (`Tail::prepare`); an append that overtakes it allocates its own
 //! space (`Tail::make_room`).
 
 use std::io;
@@ -190,8 +190,12 @@ impl Tail {
         self.writes_left.load(Ordering::Relaxed) > 0
     }
 
-    fn needs_prefaults(&self) -> bool {
+    fn uses_map(&self) -> bool {
         !self.has_large_appends() && self.map.takes_stores()
+    }
+
+    fn needs_prefaults(&self) -> bool {
+        self.uses_map() && self.sizes.prefault_ahead > 0
     }
 
     /// Records the size of an append. Going back to the map wakes the background thread, so that the next appends find
@@ -199,7 +203,9 @@ impl Tail {
     pub(crate) fn note_append(&self, bytes: u64) {
         if bytes >= WRITE_BYTES_MIN as u64 {
             self.writes_left.store(SMALL_IN_A_ROW, Ordering::Relaxed);
-        } else if self.has_large_appends() && self.writes_left.fetch_sub(1, Ordering::Relaxed) == 1
+        } else if self.has_large_appends()
+            && self.writes_left.fetch_sub(1, Ordering::Relaxed) == 1
+            && self.needs_prefaults()
         {
             self.wake_at.store(0, Ordering::Relaxed);
         }
@@ -309,7 +315,7 @@ impl Tail {
 
     /// Makes a published range durable.
     pub(crate) fn sync(&self, range: Range<usize>) -> io::Result<()> {
-        if self.needs_prefaults() && range.len() >= UNMAPPED_BYTES_MIN {
+        if self.uses_map() && range.len() >= UNMAPPED_BYTES_MIN {
             self.map.unmap_pages(folios::around(&range));
         }
         self.file.sync_mapped(&self.map, range)
@@ -353,6 +359,22 @@ mod tests {
     use super::*;
     use crate::sim_disk::SimDisk;
     use crate::testing;
+
+    #[test]
+    fn pages_are_prefaulted_only_if_the_sizes_ask_for_it() {
+        let dir = tempfile::tempdir().unwrap();
+        for prefault_ahead in [0, 8192] {
+            let (path, disk) = (dir.path().join("tail"), crate::disk::FsDisk);
+            let sizes = Sizes {
+                prefault_ahead,
+                ..testing::start(&SimDisk::new()).shared.sizes()
+            };
+            let tail = Tail::create(&disk, &path, 1 << 16, 1 << 16, sizes, true).unwrap();
+            tail.prepare(&path, None).unwrap();
+            let expected = prefault_ahead * u64::from(tail.map.takes_stores());
+            assert_eq!(tail.prefaulted.load(Ordering::Relaxed), expected);
+        }
+    }
 
     #[test]
     fn only_a_log_that_grows_fast_allocates_far_ahead() {

@@ -35,6 +35,9 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         RecordsNotCompared => &["the_same_numbers_with_other_records_are_no_repetition"],
         BootOfTheStart => &["starts_that_are_killed_do_not_turn_a_power_loss_into_a_process_crash"],
         PaddingBeyondAllocation => &["only_the_first_append_to_an_allocated_folio_is_padded"],
+        ZerosOverRecords => &["zeros_for_a_store_lie_between_the_records_and_the_end_of_the_file"],
+        WriteBackInBursts => &["logs_that_are_pinned_together_are_synced_one_by_one"],
+        ColdReadsStarve => &["a_cold_read_waits_briefly_and_only_for_a_brief_backlog"],
         LeftoverStays => &["what_a_failed_append_left_is_cleared_before_the_next"],
         RemountIgnored => &["a_remount_is_no_process_crash_however_many_starts_follow"],
         CopyProvesDeath => &["a_copy_or_another_boot_proves_no_death"],
@@ -288,6 +291,7 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         PurgeMissesLateUploads => &["an_upload_that_lands_after_the_deletion_is_purged_too"],
         KafkaTiersToDataDirectory => &["kafkas_name_does_not_tier_into_the_data_directory"],
         FetchSessionSkipsLoad => &["a_load_wakes_a_fetch_session"],
+        ThreadsInStrictTurns => &["the_second_connections_of_clients_are_spread_over_all_threads"],
         FetchSkipsLoad => &["a_fetch_without_a_wait_waits_for_the_store"],
         QuotaIgnoresStore | DeletionSparesStore => {
             &["offsets_quotas_and_deletions_cover_both_tiers"]

@@ -161,7 +161,16 @@ impl Fetch {
     /// Brings the records into memory. So a disk error becomes an error of its partition. Blocks while the
     /// disk works.
     pub fn bring_in(&mut self) {
-        self.found.bring_in();
+        self.load(false);
+    }
+
+    /// Like [`Self::bring_in`], but a consumer first lets waiting syncs pass. A follower does not: producers wait for it too.
+    pub fn bring_in_after_syncs(&mut self) {
+        self.load(self.request.replica.is_none());
+    }
+
+    fn load(&mut self, lets_syncs_pass: bool) {
+        self.found.bring_in(lets_syncs_pass);
         self.found.make_offers(self.request.bytes_max as usize);
     }
 

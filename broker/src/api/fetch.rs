@@ -295,7 +295,7 @@ async fn bring_in(
 ) -> Response {
     if !fetch.is_resident() {
         let work = tokio::task::spawn_blocking(move || {
-            fetch.bring_in();
+            fetch.bring_in_after_syncs();
             fetch
         });
         fetch = match work.await {

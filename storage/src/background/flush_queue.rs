@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 use crate::log::Log;
+use crate::mutant::{Mutant, is_on};
 
 /// When more logs than this wait for a sync, there is a rush. One request over thousands of partitions causes one, such as
 /// the markers of a large transaction.
@@ -14,6 +15,11 @@ const RUSH: usize = 16;
 
 /// Requests go before timers. A timer that is this late takes turns with them, so that no load delays a checkpoint for ever.
 const TIMER_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// A disk that has not caught up with its syncs in this time is overloaded, and readers must get their share of it.
+const BACKLOG_BRIEF: Duration = Duration::from_millis(500);
+/// The longest time for which a request for cold data waits for syncs.
+const READ_DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// Why a log must be synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,6 +78,8 @@ pub(super) enum FlushTurn {
 #[derive(Debug, Default)]
 struct FlushState {
     requests: VecDeque<Arc<Log>>,
+    /// When `requests` was last empty.
+    backlog_since: Option<Instant>,
     timers: BinaryHeap<Timer>,
     /// The last log that a thread took had a late timer.
     took_late: bool,
@@ -115,9 +123,21 @@ impl FlushQueue {
         !self.state.lock().requests.is_empty()
     }
 
+    /// See [`Log::let_syncs_pass`].
+    pub(crate) fn delays_read(&self, waited: Duration, now: Instant) -> bool {
+        let state = self.state.lock();
+        let is_brief = |since| now - since < BACKLOG_BRIEF || is_on(Mutant::ColdReadsStarve);
+        !state.requests.is_empty()
+            && state.backlog_since.is_some_and(is_brief)
+            && waited < READ_DELAY_MAX
+    }
+
     pub(crate) fn request(&self, log: Arc<Log>) {
         let mut state = self.state.lock();
         if !state.stopped {
+            if state.requests.is_empty() {
+                state.backlog_since = Some(Instant::now());
+            }
             state.requests.push_back(log);
             let is_rush = state.is_rush();
             drop(state);
@@ -204,6 +224,20 @@ mod tests {
     use super::*;
     use crate::sim_disk::SimDisk;
     use crate::testing::{self, create, partition};
+
+    #[test]
+    fn a_cold_read_waits_briefly_and_only_for_a_brief_backlog() {
+        let engine = testing::start(&SimDisk::new());
+        let queue = FlushQueue::default();
+        queue.request(create(&engine, partition(0)));
+        let since = queue.state.lock().backlog_since.unwrap();
+        queue.request(create(&engine, partition(1)));
+        assert!(queue.delays_read(Duration::ZERO, since));
+        assert!(!queue.delays_read(READ_DELAY_MAX, since));
+        assert!(!queue.delays_read(Duration::ZERO, since + BACKLOG_BRIEF));
+        while queue.try_pop().is_some() {}
+        assert!(!queue.delays_read(Duration::ZERO, since));
+    }
 
     /// A request over very many partitions must not hold up the sync of a single record.
     #[test]

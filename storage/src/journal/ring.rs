@@ -26,7 +26,9 @@ use crate::stats::count;
 use crate::tail::{Tail, to_usize};
 
 /// The most old pins whose logs are asked to sync at once. More would delay the commits.
-const PINS_ASKED: usize = 4;
+const PINS_ASKED: usize = 8;
+/// Every pin has its turn within this part of the ring. The rest is for the commits until its sync has ended.
+const WRITE_BACK_SIXTEENTHS: u64 = 13;
 /// How long a commit waits for an append before it leaves that log to a direct sync. All other logs wait with it.
 const WRITER_WAIT: Duration = Duration::from_millis(1);
 /// Beside a longer commit, the wake-ups that [`super::Gathering::commit`] saves do not matter.
@@ -47,7 +49,9 @@ struct Pin {
 
 impl Pin {
     fn ask(&mut self) {
-        if !std::mem::replace(&mut self.is_asked, true) {
+        if !std::mem::replace(&mut self.is_asked, true)
+            && !self.log.has_synced_since(self.syncs_begun)
+        {
             self.log.request_flush();
         }
     }
@@ -80,6 +84,10 @@ pub(super) struct Ring {
     zeroed_to: u64,
     /// Oldest first.
     pins: VecDeque<Pin>,
+    /// The position from which the next step of the write-back counts.
+    paced_to: Lsn,
+    /// The largest number of pins, and the head at that time. It sets the pace until those pins are released.
+    peak: (usize, Lsn),
     /// The newest block of each log that has entries anywhere in the file. Also before the tail: if the newest header is
     /// damaged, replay begins at an older tail.
     last_entry: BTreeMap<LogKey, Lsn>,
@@ -104,6 +112,8 @@ impl Ring {
             data_end: 0,
             zeroed_to: PAGE_BYTES,
             pins: VecDeque::new(),
+            paced_to: 0,
+            peak: (0, 0),
             last_entry: BTreeMap::new(),
             refused: BTreeMap::new(),
             is_slow: false,
@@ -301,6 +311,8 @@ impl Ring {
     fn overflow(&mut self, log: &Log) {
         count(&log.shared.counters.journal_overflows);
         log.request_flush();
+        // The head stands still, so no pin would get its turn.
+        self.pins.iter_mut().take(PINS_ASKED).for_each(Pin::ask);
         if let Some(pin) = self.pins.front()
             && pin.log.offline.get().is_some()
             && !std::mem::replace(&mut self.has_warned, true)
@@ -323,13 +335,31 @@ impl Ring {
         }
     }
 
-    /// Drops released pins, and requests a sync for those that hold more than three quarters of the ring.
+    /// Drops released pins, and requests syncs of the oldest: one for each step of the head, so that all have their turn before
+    /// the ring is full. Logs that were pinned together would otherwise be synced together, and commits would wait for the disk.
     fn review_pins(&mut self) {
         self.drop_released_pins();
-        for pin in self.pins.iter_mut().take(PINS_ASKED) {
-            if self.head - pin.at > self.bytes / 4 * 3 {
-                pin.ask();
+        let Some(oldest) = self.pins.front().map(|pin| pin.at) else {
+            return;
+        };
+        if self.pins.len() >= self.peak.0 || oldest >= self.peak.1 {
+            self.peak = (self.pins.len(), self.head);
+        }
+        let step = self.bytes / 16 * WRITE_BACK_SIXTEENTHS / self.peak.0 as u64;
+        for pin in self
+            .pins
+            .iter_mut()
+            .take(PINS_ASKED)
+            .filter(|pin| !pin.is_asked)
+        {
+            let turn = self.paced_to.max(pin.at) + step;
+            if turn > self.head {
+                break;
             }
+            if !is_on(Mutant::WriteBackInBursts) {
+                self.paced_to = turn;
+            }
+            pin.ask();
         }
     }
 

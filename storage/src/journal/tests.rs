@@ -100,6 +100,32 @@ fn one_sync_makes_many_logs_durable_and_a_start_restores_them() {
 }
 
 #[test]
+fn logs_that_are_pinned_together_are_synced_one_by_one() {
+    let engine = testing::start(&SimDisk::new());
+    let mut logs = vec![begin(&engine)];
+    for number in 1..4 {
+        logs.push(create(&engine, partition(number)));
+        commit_one(&engine, logs.last().unwrap(), 10);
+    }
+    for log in &logs {
+        append(log, 10);
+        log.request_durable();
+    }
+    let (mover, mut counts) = (create(&engine, partition(4)), Vec::new());
+    for _ in 0..RING_BYTES / block::PAGE_BYTES {
+        commit_one(&engine, &mover, 10);
+        counts.push(
+            logs.iter()
+                .filter(|log| log.synced_end() == log.end())
+                .count(),
+        );
+    }
+    counts.dedup();
+    assert_eq!(counts, [0, 1, 2, 3, 4]);
+    assert_eq!(engine.stats().journal_overflows, 0);
+}
+
+#[test]
 fn a_nearly_full_ring_takes_an_empty_block_only_if_that_gains_room() {
     let engine = testing::start(&SimDisk::new());
     let mut logs = vec![begin(&engine)];

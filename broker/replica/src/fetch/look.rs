@@ -261,10 +261,14 @@ impl Found {
     }
 
     /// See [`super::Fetch::bring_in`].
-    pub(super) fn bring_in(&mut self) {
+    pub(super) fn bring_in(&mut self, lets_syncs_pass: bool) {
+        let mut waited = std::time::Duration::ZERO;
         for cold in std::mem::take(&mut self.cold) {
             let (topic, index) = cold.place;
             let result = &mut self.topics[topic].partitions[index];
+            if lets_syncs_pass {
+                cold.partition.log().let_syncs_pass(&mut waited);
+            }
             match cold.partition.log().bring_in(&cold.slice) {
                 Ok(()) => result.records = cold.slice.records,
                 Err(error) => {
