@@ -105,6 +105,11 @@ where
                 .await?
         }
     };
+    if R::CATCHES_UP && asker == Asker::Client && shared.check_serves_clients().is_ok() {
+        let caught_up = shared.heartbeats.catch_up(&shared.metadata);
+        // The change is committed either way.
+        let _ = tokio::time::timeout(APPLY_TIMEOUT, caught_up).await;
+    }
     if let Some(is_visible) = is_visible {
         let is_applied = |image: &ClusterImage| is_visible(&response, image);
         until_applied(&shared, &is_applied).await;
