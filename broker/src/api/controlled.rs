@@ -108,7 +108,12 @@ where
     if R::CATCHES_UP && asker == Asker::Client && shared.check_serves_clients().is_ok() {
         let caught_up = shared.heartbeats.catch_up(&shared.metadata);
         // The change is committed either way.
-        let _ = tokio::time::timeout(APPLY_TIMEOUT, caught_up).await;
+        if tokio::time::timeout(APPLY_TIMEOUT, caught_up)
+            .await
+            .is_err()
+        {
+            tracing::warn!("this broker has not caught up with the controller in time");
+        }
     }
     if let Some(is_visible) = is_visible {
         let is_applied = |image: &ClusterImage| is_visible(&response, image);
