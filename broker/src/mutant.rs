@@ -82,6 +82,8 @@ highwater_protocol::mutants! {
     JoinRelayedAsNode,
     /// A request that waits for the controller is decided although its rule was removed meanwhile.
     QueuedRequestKeepsRight,
+    /// A broker whose metadata lags answers a change before it has applied it.
+    LaggingImageConfirms,
     /// A deletion of records is acknowledged before the followers know of it.
     TrimmedByLeaderAlone,
     /// A lower replication factor keeps replicas on a broker that has failed and is not fenced yet.

@@ -13,6 +13,7 @@ use highwater_config::SecurityMode;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::controller::ControllerError;
 use highwater_protocol::ids::MetadataVersion;
+use highwater_protocol::messages::DescribeQuorumRequest;
 use highwater_protocol::principal::Principal;
 use highwater_replica::refusal::Refusal;
 
@@ -21,10 +22,14 @@ use crate::access::{Guarded, Rights};
 use crate::auth::caller::Origin;
 use crate::controller::client::ControllerRequest;
 use crate::controller::{IsAllowed, Mandate};
+use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 
 /// Time limit for the controller and its quorum to make a change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Time limit for the controller to name its commit index.
+const INDEX_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time limit for this broker to apply a committed change.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -105,19 +110,10 @@ where
                 .await?
         }
     };
-    if R::CATCHES_UP && asker == Asker::Client && shared.check_serves_clients().is_ok() {
-        let caught_up = shared.heartbeats.catch_up(&shared.metadata);
-        // The change is committed either way.
-        if tokio::time::timeout(APPLY_TIMEOUT, caught_up)
-            .await
-            .is_err()
-        {
-            tracing::warn!("this broker has not caught up with the controller in time");
-        }
-    }
     if let Some(is_visible) = is_visible {
         let is_applied = |image: &ClusterImage| is_visible(&response, image);
-        until_applied(&shared, &is_applied).await;
+        let catches_up = R::CATCHES_UP && asker == Asker::Client;
+        until_applied(&shared, catches_up, &is_applied).await;
     }
     Ok(response)
 }
@@ -136,12 +132,82 @@ fn check_in_force(since: MetadataVersion, image: &ClusterImage) -> Result<(), Re
     Ok(())
 }
 
-async fn until_applied(shared: &Shared, is_applied: &(dyn Fn(&ClusterImage) -> bool + Sync)) {
+async fn until_applied(
+    shared: &Shared,
+    catches_up: bool,
+    is_visible: &(dyn Fn(&ClusterImage) -> bool + Sync),
+) {
     // A broker that does not serve clients yet does not wait for the change.
-    if shared.check_serves_clients().is_ok()
-        && !shared.metadata.wait_for(is_applied, APPLY_TIMEOUT).await
+    if shared.check_serves_clients().is_err() {
+        return;
+    }
+    let metadata = &shared.metadata;
+    let mut is_applied = metadata.wait_for(is_visible, APPLY_TIMEOUT).await;
+    if is_applied
+        && catches_up
+        && !is_on(Mutant::LaggingImageConfirms)
+        && let Some(index) = commit_index(shared).await
     {
+        is_applied = metadata
+            .wait_for(|_| metadata.index() >= index, APPLY_TIMEOUT)
+            .await;
+    }
+    if !is_applied {
         // The change is committed. This client's next request waits for it.
         tracing::warn!("this broker has not applied a committed metadata change in time");
+    }
+}
+
+/// An index in the metadata log that covers every change that a controller has confirmed to this broker. A heartbeat
+/// names one too, but its answer may wait for the quorum's next round.
+async fn commit_index(shared: &Shared) -> Option<u64> {
+    let request = DescribeQuorumRequest { reserved: false };
+    match shared.controller_client.call(request, INDEX_TIMEOUT).await {
+        Ok(quorum) => Some(quorum.commit_index),
+        Err(refused) => {
+            tracing::warn!(
+                reason = refused.message,
+                "this broker cannot check that its metadata is up to date"
+            );
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use highwater_protocol::messages::DeleteTopicsRequest;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::EmbeddedBroker;
+    use crate::api::test_peer::call;
+    use crate::api::test_requests::create_topic;
+
+    /// A client repeats a deletion on a broker that still lists the topic. That commits nothing, so the image stays behind.
+    #[tokio::test]
+    async fn a_lagging_broker_catches_up_before_it_answers_a_change() {
+        let broker = EmbeddedBroker::start().await.unwrap();
+        let shared = broker.running().shared();
+        call(shared, &create_topic("orders", 1, &[])).await;
+        let (index, lagging) = shared.metadata.with_index();
+        let delete = DeleteTopicsRequest {
+            topics: vec!["orders".to_owned()],
+            ids: Vec::new(),
+        };
+        call(shared, &delete).await;
+        shared.metadata.publish(index, lagging);
+
+        let mut answer = pin!(call(shared, &delete));
+        let early = timeout(Duration::from_millis(300), &mut answer).await;
+        if early.is_err() {
+            // The next change ends the lag.
+            call(shared, &create_topic("invoices", 1, &[])).await;
+            timeout(APPLY_TIMEOUT / 2, answer).await.unwrap();
+        }
+        let image = shared.metadata.image();
+        assert!(image.topic("orders").is_none(), "the topic is still listed");
     }
 }

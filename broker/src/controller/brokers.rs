@@ -227,6 +227,8 @@ impl ControllerRequest for RemoveNodeRequest {
 }
 
 impl ControllerRequest for RaiseMetadataVersionRequest {
+    const CATCHES_UP: bool = false;
+
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let raise =
             controller.change_image(move |image| decide::raise_metadata_version(image, &self));

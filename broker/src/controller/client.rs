@@ -48,9 +48,9 @@ pub(crate) trait ControllerRequest:
     /// Whether the request is given up if the controller's build lacks the API, instead of waiting for another controller.
     const IS_OPTIONAL: bool = false;
 
-    /// Whether the broker catches up with the controller before it answers. A lagging image may show an earlier change that
-    /// looks the same and has been undone.
-    const CATCHES_UP: bool = false;
+    /// Whether the broker also catches up with the controller once [`Self::is_visible`] holds: a lagging image may lack what
+    /// was deleted, or have an older, equal value. False saves a round trip where no older image can show the change.
+    const CATCHES_UP: bool = true;
 
     /// Executes the request on the active controller.
     fn carry_out(self, controller: &Arc<Controller>) -> impl Future<Output = Outcome<Self>> + Send;

@@ -88,6 +88,9 @@ impl ControllerRequest for DescribeQuorumRequest {
         controller.term()?;
         let described = controller.quorum.describe();
         let mut described = described.ok_or(ChangeError::NotController)?;
+        // Brokers catch up to this index, and Raft's metrics may lack a change that was just confirmed.
+        described.commit_index = controller.quorum.applied().index;
+        described.last_index = described.last_index.max(described.commit_index);
         // The quorum keeps the address with which a node has joined.
         let image = controller.image();
         for member in &mut described.members {

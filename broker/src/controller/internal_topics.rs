@@ -23,6 +23,8 @@ const BATCH_BYTES_MAX: u32 = 16 << 20;
 const FRAME_OVERHEAD_BYTES: u32 = 64 << 10;
 
 impl ControllerRequest for CreateInternalTopicRequest {
+    const CATCHES_UP: bool = false;
+
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let coordinators = &controller.settings.coordinators;
         let partitions = match self.kind {
@@ -47,6 +49,8 @@ impl ControllerRequest for CreateInternalTopicRequest {
 }
 
 impl ControllerRequest for AllocateSchemaIdsRequest {
+    const CATCHES_UP: bool = false;
+
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let topic = CreateInternalTopic {
             id: TopicId::random(),

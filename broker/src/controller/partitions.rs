@@ -29,8 +29,6 @@ impl ControllerRequest for AlterPartitionRequest {
 }
 
 impl ControllerRequest for MoveReplicasRequest {
-    const CATCHES_UP: bool = true;
-
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let moves = self.moves.clone();
         let isr_min = controller.topic_settings.isr_min_default();

@@ -234,6 +234,8 @@ fn or_elsewhere<T>(
 }
 
 impl ControllerRequest for CreateTopicsRequest {
+    const CATCHES_UP: bool = false;
+
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let mut topics = Vec::with_capacity(self.topics.len());
         for topic in self.topics {
