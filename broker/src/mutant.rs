@@ -84,6 +84,8 @@ highwater_protocol::mutants! {
     QueuedRequestKeepsRight,
     /// A broker whose metadata lags answers a change before it has applied it.
     LaggingImageConfirms,
+    /// A network thread waits awake for a producer that pauses between its requests.
+    SpinsForPacedProducer,
     /// A deletion of records is acknowledged before the followers know of it.
     TrimmedByLeaderAlone,
     /// A lower replication factor keeps replicas on a broker that has failed and is not fenced yet.

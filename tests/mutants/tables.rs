@@ -311,6 +311,7 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
             &["a_node_joins_only_with_its_own_certificate_also_through_an_open_broker"]
         }
         QueuedRequestKeepsRight => &["a_queued_request_loses_a_right_that_is_withdrawn"],
+        SpinsForPacedProducer => &["a_thread_stays_awake_only_for_a_single_producer_in_lockstep"],
         LaggingImageConfirms => &["a_lagging_broker_catches_up_before_it_answers_a_change"],
         TrimmedByLeaderAlone => {
             &["records_are_deleted_on_all_in_sync_replicas_before_the_response"]

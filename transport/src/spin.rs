@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// If offering the core to other threads takes this long, one of them has taken it.
@@ -24,6 +25,7 @@ const BACKOFF_MAX: u32 = 10;
 pub struct Activity {
     turns: AtomicU64,
     began: Notify,
+    expected_until: Mutex<Option<Instant>>,
 }
 
 impl Activity {
@@ -31,6 +33,11 @@ impl Activity {
     pub fn note(&self) {
         self.turns.fetch_add(1, Ordering::Relaxed);
         self.began.notify_waiters();
+    }
+
+    /// A turn is expected by this deadline. Spins last until then, and share the core with the threads that cause the turn.
+    pub fn expect_until(&self, deadline: Instant) {
+        *self.expected_until.lock() = Some(deadline);
     }
 
     /// Spins for up to `window` after the turns of connections. Never returns.
@@ -48,10 +55,10 @@ impl Activity {
         }
     }
 
-    /// Whether a connection gets a turn within the window, while no other thread wants the core.
+    /// Whether a connection gets a turn while one is expected, or within the window while no other thread wants the core.
     async fn finds_work(&self, window: Duration) -> bool {
         let seen = self.turns.load(Ordering::Relaxed);
-        let began = Instant::now();
+        let (began, expected_until) = (Instant::now(), *self.expected_until.lock());
         loop {
             // The runtime polls its sockets without sleeping, and runs the tasks that are ready.
             tokio::task::yield_now().await;
@@ -60,7 +67,10 @@ impl Activity {
             }
             let offered = Instant::now();
             std::thread::yield_now();
-            if offered.elapsed() >= CORE_TAKEN || offered - began >= window {
+            let now = Instant::now();
+            if expected_until.is_none_or(|deadline| now >= deadline)
+                && (now - offered >= CORE_TAKEN || offered - began >= window)
+            {
                 return false;
             }
         }
@@ -130,5 +140,19 @@ mod tests {
         let (found, ()) =
             tokio::join!(biased; activity.finds_work(window), async { activity.note() });
         assert!(found);
+    }
+
+    #[tokio::test]
+    async fn a_spin_outlasts_its_window_only_while_a_turn_is_expected() {
+        let (activity, delay) = (Activity::default(), Duration::from_millis(5));
+        activity.expect_until(Instant::now() + Duration::from_secs(60));
+        let late_turn = async {
+            tokio::time::sleep(delay).await;
+            activity.note();
+        };
+        let (found, ()) = tokio::join!(biased; activity.finds_work(Duration::ZERO), late_turn);
+        assert!(found);
+        activity.expect_until(Instant::now() + delay);
+        assert!(!activity.finds_work(Duration::ZERO).await);
     }
 }

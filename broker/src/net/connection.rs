@@ -9,6 +9,7 @@
 
 mod in_flight;
 mod inbox;
+mod lockstep;
 mod memory_quotas;
 mod outbox;
 mod throttle;
@@ -28,12 +29,14 @@ use highwater_protocol::frame::FrameError;
 use highwater_protocol::ids::CorrelationId;
 use highwater_protocol::principal::Principal;
 use highwater_security::tls::FIRST_BYTE;
+use highwater_transport::Activity;
 use tokio::io::{Interest, Ready};
 use tokio::net::TcpStream;
 use tracing::debug;
 
 use self::in_flight::InFlight;
 use self::inbox::Inbox;
+use self::lockstep::Lockstep;
 use self::outbox::Outbox;
 use self::throttle::Throttle;
 use self::wire::{Reader, Wire, Writer};
@@ -133,6 +136,7 @@ pub(crate) async fn serve(
     address: SocketAddr,
     dialect: Dialect,
     slot: &Slot,
+    activity: &Activity,
 ) {
     let share = slot.share();
     let local = stream.local_addr().ok();
@@ -161,6 +165,8 @@ pub(crate) async fn serve(
         throttle: Throttle::default(),
         all_overlap: false,
         quick_ack_at: None,
+        lockstep: Lockstep::new(number),
+        activity,
         in_flight_bytes: 0,
         reservation: Reservation::empty(share),
         shortage: None,
@@ -250,6 +256,9 @@ struct Connection<'a> {
     all_overlap: bool,
     /// The bytes that had been sent when a large produce request began to wait, until [`Self::send_quick_ack`].
     quick_ack_at: Option<u64>,
+    lockstep: Lockstep<'a>,
+    /// Of this connection's thread.
+    activity: &'a Activity,
     /// Memory held by the requests in flight.
     in_flight_bytes: usize,
     /// Memory for the requests in flight and for responses that the client has not read.
@@ -402,6 +411,9 @@ impl Connection<'_> {
                 finished = self.in_flight.try_next();
             }
         }
+        if self.in_flight.is_empty() {
+            self.lockstep.on_all_answered(Instant::now(), self.received);
+        }
         Ok(())
     }
 
@@ -493,6 +505,11 @@ impl Connection<'_> {
                 // A Kafka client has given its name.
                 self.limit_memory();
             }
+        }
+        if gathering.has_requests()
+            && let Some(deadline) = self.lockstep.on_commit(self.last_heard, self.received)
+        {
+            self.activity.expect_until(deadline);
         }
         // A request that is held back is a part of the receive buffer, whose memory has to stay reserved.
         if self.throttle.bytes() == 0 {

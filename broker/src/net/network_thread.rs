@@ -36,7 +36,7 @@ const BLOCKING_THREADS_MAX: usize = 16;
 /// Time limit for blocking work when the thread stops.
 const BLOCKING_WORK_MAX: Duration = Duration::from_secs(5);
 
-/// How long the thread waits awake for the next request (`network.spin`). Longer spins gained nothing.
+/// How long the thread waits awake for the next request (`network.spin`). Longer spins pay only in `lockstep.rs`.
 const SPIN: Duration = Duration::from_micros(50);
 
 /// Shorter than the usual long poll of followers and consumers, which is 500 ms.
@@ -143,7 +143,7 @@ async fn serve_all(
                 let (shared, turns) = (Arc::clone(shared), Arc::clone(&turns));
                 let (doorbell, activity) = (Arc::clone(&doorbell), Arc::clone(&activity));
                 tokio::spawn(async move {
-                    let mut served = pin!(serve(shared, stream, address, dialect, slot));
+                    let mut served = pin!(serve(shared, stream, address, dialect, slot, &activity));
                     let noted = pin!(poll_fn(|context| {
                         activity.note();
                         turns.notify_one();
@@ -173,9 +173,12 @@ async fn serve(
     address: SocketAddr,
     dialect: Dialect,
     slot: Slot,
+    activity: &Activity,
 ) {
     let own = Arc::clone(&shared);
-    let mut served = pin!(connection::serve(own, stream, address, dialect, &slot));
+    let mut served = pin!(connection::serve(
+        own, stream, address, dialect, &slot, activity
+    ));
     let Some(close) = slot.pending().map(Pending::close) else {
         return served.await;
     };
