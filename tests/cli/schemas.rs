@@ -282,6 +282,34 @@ async fn a_registry_reports_memory_and_faults_in_its_own_terms() {
     failure.message.assert_has("the request; check the URL");
 }
 
+/// As when `consume --decode` waits for a pager.
+#[tokio::test]
+async fn a_connection_that_closed_while_the_thread_was_blocked_is_not_reused() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let registry = Registry::at(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
+    let (answered, connections) = channel();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            BufReader::new(&stream)
+                .lines()
+                .map_while(Result::ok)
+                .find(String::is_empty);
+            let body = json!({ "schema": "\"int\"" }).to_string();
+            write!(
+                stream,
+                "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}",
+                body.len()
+            )
+            .unwrap();
+            let _ = answered.send(stream);
+        }
+    });
+    registry.schema("/first").await.unwrap();
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    drop(connections.recv().unwrap());
+    registry.schema("/second").await.unwrap();
+}
+
 #[test]
 fn import_keeps_ids_and_versions() {
     let (address, _heads) = mock(|path| match path {

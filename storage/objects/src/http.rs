@@ -7,7 +7,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use highwater_security::tls::{ClientTls, explain};
@@ -34,6 +34,9 @@ use crate::stall::Watched;
 
 /// For answers other than objects. The largest is a page of a listing.
 const ANSWER_BYTES_MAX: u64 = 8 << 20;
+
+/// For requests without retries. Servers close idle connections after a few seconds, which a blocked runtime does not notice.
+const IDLE_MAX: Duration = Duration::from_secs(1);
 
 /// The extension of a request for an object.
 #[derive(Clone, Copy)]
@@ -65,8 +68,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 pub struct Http {
     tls: Option<Arc<ClientConfig>>,
     patience: Duration,
-    /// Connections with their origins, the most recently used last.
-    idle: Arc<Mutex<Vec<(String, Sender)>>>,
+    /// Connections with their origins and their last use, the most recent last.
+    idle: Arc<Mutex<Vec<(String, Sender, Instant)>>>,
 }
 
 impl HttpConnector for Http {
@@ -108,6 +111,7 @@ impl Http {
 
     /// A request to another service than a store. Returns the status, and a body of at most 32 MiB.
     pub async fn send(&self, mut request: hyper::Request<Bytes>) -> Result<(u16, Bytes), Fault> {
+        self.idle.lock().retain(|(.., at)| at.elapsed() < IDLE_MAX);
         request.extensions_mut().insert(BytesMax(32 << 20));
         let (head, body) = self.call(request.map(Into::into)).await?.into_parts();
         Ok((head.status.as_u16(), body.bytes().await?))
@@ -157,14 +161,16 @@ impl Http {
         let body = if is_page { escape_keys(&body) } else { body };
         // After a refusal, the server may not have read all of the request.
         if head.status.is_success() {
-            self.idle.lock().push((origin.to_owned(), sender));
+            self.idle
+                .lock()
+                .push((origin.to_owned(), sender, Instant::now()));
         }
         Ok(HttpResponse::from_parts(head, body.into()))
     }
 
     fn take_idle(&self, origin: &str) -> Option<Sender> {
         let mut idle = self.idle.lock();
-        let at = idle.iter().rposition(|(of, _)| of == origin)?;
+        let at = idle.iter().rposition(|(of, ..)| of == origin)?;
         Some(idle.remove(at).1)
     }
 
