@@ -11,7 +11,7 @@ use highwater_rig::{Cleanup, Cluster};
 use highwater_schemas::rest::{Api, Entry};
 use highwater_schemas::{Message, Schema};
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::clients::{connect, local_runtime};
 use crate::figure::{Figure, Sample, figures_text};
