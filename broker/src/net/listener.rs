@@ -37,14 +37,20 @@ pub(crate) async fn bind(listen: &str, backlog: u32) -> io::Result<TcpListener> 
 }
 
 fn bind_address(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
+    let socket = reserve(address)?;
+    socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
+    TcpListener::from_std(socket.into())
+}
+
+/// Keeps the kernel from choosing this port for another socket. Connections are refused, and a listener can still bind it.
+pub(crate) fn reserve(address: SocketAddr) -> io::Result<Socket> {
     let domain = Domain::for_address(address);
     let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
     // A restarted broker gets its port back while old connections are in TIME_WAIT.
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
-    socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
-    TcpListener::from_std(socket.into())
+    Ok(socket)
 }
 
 /// A socket that accepts connections, and their protocol.

@@ -7,9 +7,11 @@ use std::time::Duration;
 use highwater_config::{BrokerConfig, KafkaConfig};
 use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::metadata_version::MetadataVersions;
+use socket2::Socket;
 use tempfile::TempDir;
 use thiserror::Error;
 
+use crate::net::listener::reserve;
 use crate::server::{Broker, Launch, RunningBroker, ShutdownError, StartError};
 
 /// A broker on free ports of the loopback interface with a temporary data directory, which is removed
@@ -32,6 +34,8 @@ pub struct EmbeddedBroker {
     config: BrokerConfig,
     known: MetadataVersions,
     data_dir: TempDir,
+    /// The ports of a stopped broker.
+    reserved: Vec<Socket>,
 }
 
 /// The reason why an embedded broker did not start.
@@ -138,6 +142,7 @@ impl EmbeddedBroker {
             config,
             known,
             data_dir,
+            reserved: Vec::new(),
         })
     }
 
@@ -210,10 +215,7 @@ impl EmbeddedBroker {
     /// # Errors
     /// [`ShutdownError`].
     pub async fn stop(&mut self) -> Result<(), ShutdownError> {
-        match self.take_running() {
-            Some(running) => running.shutdown().await,
-            None => Ok(()),
-        }
+        self.end(RunningBroker::shutdown).await
     }
 
     /// Stops the broker like `kill -9`. It can be restarted.
@@ -221,10 +223,7 @@ impl EmbeddedBroker {
     /// # Errors
     /// [`ShutdownError`].
     pub async fn kill(&mut self) -> Result<(), ShutdownError> {
-        match self.take_running() {
-            Some(running) => running.kill().await,
-            None => Ok(()),
-        }
+        self.end(RunningBroker::kill).await
     }
 
     /// Starts the broker again with its data directory and port. Stops it first if it is running.
@@ -235,6 +234,7 @@ impl EmbeddedBroker {
         self.stop().await?;
         let launch = Launch::new(self.config.clone(), self.known.clone());
         self.running = Some(Broker::launch(launch).await?);
+        self.reserved.clear();
         Ok(())
     }
 
@@ -266,6 +266,21 @@ impl EmbeddedBroker {
         Ok(self.data_dir.keep())
     }
 
+    async fn end<F>(&mut self, how: fn(RunningBroker) -> F) -> F::Output
+    where
+        F: Future<Output = Result<(), ShutdownError>>,
+    {
+        let Some(running) = self.take_running() else {
+            return Ok(());
+        };
+        let mut addresses = running.kafka_addresses().to_vec();
+        addresses.push(running.address());
+        addresses.extend(running.broker_address());
+        let ended = how(running).await;
+        self.reserved = addresses.into_iter().flat_map(reserve).collect();
+        ended
+    }
+
     /// The running broker. Its ports are reused at the next start.
     fn take_running(&mut self) -> Option<RunningBroker> {
         let running = self.running.take()?;
@@ -281,3 +296,6 @@ impl EmbeddedBroker {
         Some(running)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,20 @@
+//! Tests of the embedded broker.
+
+use std::io::ErrorKind;
+
+use tokio::net::TcpSocket;
+
+use super::*;
+
+#[tokio::test]
+async fn a_stopped_broker_keeps_its_ports_and_refuses_connections() {
+    let mut broker = EmbeddedBroker::start().await.unwrap();
+    let address = broker.kafka_address();
+    broker.kill().await.unwrap();
+    let bound = TcpSocket::new_v4().unwrap().bind(address);
+    assert_eq!(bound.unwrap_err().kind(), ErrorKind::AddrInUse);
+    let connected = std::net::TcpStream::connect(address);
+    assert_eq!(connected.unwrap_err().kind(), ErrorKind::ConnectionRefused);
+    broker.restart().await.unwrap();
+    assert_eq!(broker.kafka_address(), address);
+}
