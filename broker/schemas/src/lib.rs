@@ -83,13 +83,13 @@ impl Schema {
             ));
         }
         let clean = |text: &str| match (kind, text.trim_start_matches('\u{feff}')) {
-            (SchemaType::Avro, text) if text.contains('/') => avro::without_comments(text),
+            (SchemaType::Avro, text) => avro::without_comments(text),
             (_, text) => text.to_owned(),
         };
         let text = &clean(text);
         let cleaned = Vec::from_iter(references.iter().map(|one| (one.0, clean(one.1))));
         let references = &Vec::from_iter(cleaned.iter().map(|one| (one.0, &*one.1)));
-        let (given, mut memory) = (text, check_memory(kind, text, references)?);
+        check_memory(kind, text, references)?;
         let (text, format) = match kind {
             SchemaType::Avro => avro::parse(text, references)
                 .map(|(text, avro)| (text, Format::Avro(avro.into())))?,
@@ -99,9 +99,7 @@ impl Schema {
         };
         check_size(&text)?;
         // A descriptor in base64 shows its parts only now.
-        if text != *given {
-            memory = check_memory(kind, &text, references)?;
-        }
+        let memory = check_memory(kind, &text, references)?;
         Ok(Self {
             text,
             format,
@@ -266,13 +264,7 @@ impl Findings {
 /// Parses JSON of at most [`DEPTH_MAX`] levels.
 fn parse_json(text: &str) -> Result<Value, Invalid> {
     let mut depth = 0usize;
-    // Counting is much quicker than tracking strings.
-    let opening = text
-        .bytes()
-        .filter(|one| matches!(one, b'{' | b'['))
-        .count();
-    let checked = if opening > DEPTH_MAX { text } else { "" };
-    for (character, _) in quoted(checked).filter(|(_, is_quoted)| !is_quoted) {
+    for (character, _) in quoted(text).filter(|(_, is_quoted)| !is_quoted) {
         match character {
             '{' | '[' if depth == DEPTH_MAX => return Err(invalid("it has more than 64 levels")),
             '{' | '[' => depth += 1,
