@@ -14,7 +14,7 @@ use std::process::Child;
 
 use highwater_client::ClientConfig;
 use highwater_tests::broker_process::binary;
-use highwater_tests::cluster_process::{QUICK, free_addresses};
+use highwater_tests::cluster_process::{PATIENT_QUORUM, free_addresses, quick_but};
 use highwater_tests::command_line::{self, Run, clean, highwater, run_command};
 use highwater_tests::waiting::{retry, until};
 use rustix::process::Signal;
@@ -24,8 +24,12 @@ use tempfile::TempDir;
 use super::changes::FORM;
 use super::page::{Mode, Script};
 
-/// Besides [`QUICK`]: no shared ports, no dependence on the host's disk, and little load.
+/// No shared ports, no dependence on the host's disk, and little load. The page's commands run only once, so a stall of a
+/// busy disk must cause no failover.
 const SETTINGS: &[&str] = &[
+    PATIENT_QUORUM,
+    "cluster.session.timeout=6s",
+    "replica.lag.time.max=10s",
     "admin.listen=off",
     "console.listen=off",
     "kafka.listeners=off",
@@ -218,7 +222,7 @@ impl Site {
         let line = self.localize(&self.launches[&node]);
         let mut command = highwater();
         command.args(line.split_whitespace().skip(1));
-        for setting in QUICK.iter().chain(SETTINGS) {
+        for setting in quick_but(SETTINGS) {
             command.args(["--set", setting]);
         }
         let file = self.config_file(node);
