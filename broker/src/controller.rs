@@ -332,6 +332,7 @@ impl Controller {
             Err(ProposeError::NotLeader { .. } | ProposeError::NotApplied) => {
                 Err(ChangeError::NotController)
             }
+            Err(ProposeError::Unknown(reason)) => Err(ChangeError::InDoubt(reason)),
             Err(error) => Err(ChangeError::InDoubt(error.to_string())),
         }
     }
