@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use crate::{Invalid, Message, Referenced, compact, invalid, parse_json, quoted};
+use crate::{Invalid, Message, Referenced, compact, invalid, parse_json, text::unquoted};
 
 type Result<T = ()> = std::result::Result<T, Invalid>;
 
@@ -90,8 +90,8 @@ pub(crate) fn parse(text: &str, references: &[Referenced<'_>]) -> Result<(String
 pub(crate) fn without_comments(mut rest: &str) -> String {
     let mut kept = String::new();
     loop {
-        let code = quoted(rest).take_while(|one| *one != ('/', false));
-        let (code, tail) = rest.split_at(code.map(|one| one.0.len_utf8()).sum());
+        let slash = unquoted(rest).find(|(_, byte)| *byte == b'/');
+        let (code, tail) = rest.split_at(slash.map_or(rest.len(), |(at, _)| at));
         let end = match tail.split_at_checked(2) {
             Some(("//", _)) => tail.find(['\n', '\r']).or(Some(tail.len())),
             Some(("/*", body)) => body.find("*/").map(|at| at + 4),

@@ -16,6 +16,7 @@ pub mod transfer;
 pub use highwater_protocol::schema_record::{Level, Mode, SchemaType};
 pub use protobuf::imports as proto_imports;
 use serde_json::Value;
+use text::unquoted;
 
 /// Maximum size of a schema, in bytes.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;
@@ -83,7 +84,7 @@ impl Schema {
             ));
         }
         let clean = |text: &str| match (kind, text.trim_start_matches('\u{feff}')) {
-            (SchemaType::Avro, text) => avro::without_comments(text),
+            (SchemaType::Avro, text) if text.contains('/') => avro::without_comments(text),
             (_, text) => text.to_owned(),
         };
         let text = &clean(text);
@@ -195,6 +196,20 @@ impl Schema {
     }
 }
 
+/// Takes a number of up to 64 bits. Most have one byte.
+#[inline(always)]
+fn varint(data: &mut &[u8]) -> Option<u64> {
+    let mut byte = *data.split_off_first()?;
+    let (mut bits, mut shift) = (u64::from(byte & 0x7f), 7);
+    while byte >= 0x80 {
+        byte = *data
+            .split_off_first()
+            .filter(|byte| shift < 63 || **byte < 2)?;
+        (bits, shift) = (bits | u64::from(byte & 0x7f) << shift, shift + 7);
+    }
+    Some(bits)
+}
+
 fn check_size(text: &str) -> Result<(), Invalid> {
     match text.len() {
         ..=TEXT_BYTES_MAX => Ok(()),
@@ -230,10 +245,10 @@ fn check_memory(kind: SchemaType, text: &str, others: &[Referenced<'_>]) -> Resu
 
 /// An estimate of the bytes that `text` takes as a [`Value`], which can be over 100 times its length.
 pub fn json_memory(text: &str) -> usize {
-    let costs = quoted(text).map(|one| match one {
-        ('{', false) => 700,
-        ('[', false) => 150,
-        (',', false) => 100,
+    let costs = unquoted(text).map(|(_, byte)| match byte {
+        b'{' => 700,
+        b'[' => 150,
+        b',' => 100,
         _ => 0,
     });
     text.len() + costs.sum::<usize>()
@@ -264,11 +279,11 @@ impl Findings {
 /// Parses JSON of at most [`DEPTH_MAX`] levels.
 fn parse_json(text: &str) -> Result<Value, Invalid> {
     let mut depth = 0usize;
-    for (character, _) in quoted(text).filter(|(_, is_quoted)| !is_quoted) {
-        match character {
-            '{' | '[' if depth == DEPTH_MAX => return Err(invalid("it has more than 64 levels")),
-            '{' | '[' => depth += 1,
-            '}' | ']' => depth = depth.saturating_sub(1),
+    for (_, byte) in unquoted(text) {
+        match byte {
+            b'{' | b'[' if depth == DEPTH_MAX => return Err(invalid("it has more than 64 levels")),
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' => depth = depth.saturating_sub(1),
             _ => {}
         }
     }
@@ -277,16 +292,10 @@ fn parse_json(text: &str) -> Result<Value, Invalid> {
 
 /// JSON without its white space. Keys keep their order, and numbers their digits.
 fn compact(json: &str) -> String {
-    let kept = quoted(json).filter(|(one, is_quoted)| *is_quoted || !one.is_ascii_whitespace());
-    kept.map(|(character, _)| character).collect()
-}
-
-/// The characters of JSON, and whether each is within a string.
-fn quoted(json: &str) -> impl Iterator<Item = (char, bool)> {
-    let (mut is_quoted, mut is_escaped) = (false, false);
-    json.chars().map(move |character| {
-        is_quoted ^= character == '"' && !is_escaped;
-        is_escaped = character == '\\' && !is_escaped;
-        (character, is_quoted)
-    })
+    let (mut kept, mut from) = (String::with_capacity(json.len()), 0);
+    for (at, _) in unquoted(json).filter(|(_, byte)| byte.is_ascii_whitespace()) {
+        kept += &json[from..at];
+        from = at + 1;
+    }
+    kept + &json[from..]
 }

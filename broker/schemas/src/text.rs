@@ -39,12 +39,30 @@ pub(crate) fn plain(bytes: &[u8]) -> usize {
     words.len() * 8 + rest.iter().take_while(is_plain).count()
 }
 
+/// The bytes of JSON outside its strings, with their positions.
+pub(crate) fn unquoted(json: &str) -> impl Iterator<Item = (usize, u8)> {
+    let (bytes, mut at) = (json.as_bytes(), 0);
+    std::iter::from_fn(move || {
+        while *bytes.get(at)? == b'"' {
+            loop {
+                at += 1 + plain(bytes.get(at + 1..)?);
+                match bytes.get(at)? {
+                    b'"' => break,
+                    byte => at += usize::from(*byte == b'\\'),
+                }
+            }
+            at += 1;
+        }
+        at += 1;
+        Some((at - 1, bytes[at - 1]))
+    })
+}
+
 /// Appends UTF-8 as a string.
 #[inline(always)]
 pub(crate) fn quote(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Invalid> {
     if !is_plain(bytes) {
-        let text = str::from_utf8(bytes).map_err(|_| invalid("a string is not UTF-8"))?;
-        return serde_json::to_writer(out, text).map_err(invalid);
+        return escape(bytes, out);
     }
     out.push(b'"');
     out.extend_from_slice(bytes);
@@ -52,8 +70,24 @@ pub(crate) fn quote(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Invalid> {
     Ok(())
 }
 
+#[inline(never)]
+fn escape(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Invalid> {
+    let text = str::from_utf8(bytes).map_err(|_| invalid("a string is not UTF-8"))?;
+    serde_json::to_writer(out, text).map_err(invalid)
+}
+
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn strings_are_skipped_wherever_the_text_ends() {
+        let json = r#"["","a\"[\\"{"é\é, and more than a word""]"}"#;
+        let outside = [(0, b'['), (3, b','), (12, b'{'), (json.len() - 1, b'}')];
+        for end in (0..=json.len()).filter(|end| json.is_char_boundary(*end)) {
+            let expected = outside.into_iter().filter(|(at, _)| *at < end);
+            assert!(super::unquoted(&json[..end]).eq(expected), "up to {end}");
+        }
+    }
+
     #[test]
     fn every_byte_is_judged_at_every_place() {
         for (byte, at) in (0..=255).flat_map(|byte| (0..19).map(move |at| (byte, at))) {

@@ -1,9 +1,10 @@
 //! From a record straight to the text of JSON. Bytes are the characters up to U+00FF, as in Avro's own JSON.
 
 use super::{Avro, DEEP, Kind, Member, Node, Result, decimal, require, within};
-use crate::{DEPTH_MAX, OUTPUT_BYTES_MAX, invalid, text::quote};
+use crate::{DEPTH_MAX, OUTPUT_BYTES_MAX, invalid, text::quote, varint};
 
 const SHORT: &str = "the record ends early; is this its schema?";
+const WIDE: &str = "a number has over 64 bits";
 const LARGE: &str = "the record has over 16 MiB as JSON";
 
 impl Avro {
@@ -27,15 +28,10 @@ impl<'a> Input<'a> {
 
     #[inline(always)]
     fn long(&mut self) -> Result<i64> {
-        let (mut bits, mut shift) = (0, 0);
-        loop {
-            let [byte] = self.array()?;
-            require(shift < 63 || byte < 2, "a number has over 64 bits")?;
-            (bits, shift) = (bits | u64::from(byte & 0x7f) << shift, shift + 7);
-            if byte < 0x80 {
-                return Ok((bits >> 1) as i64 ^ -((bits & 1) as i64));
-            }
-        }
+        let is_short = self.0.len() < 10;
+        let bits =
+            varint(&mut self.0).ok_or_else(|| invalid(if is_short { SHORT } else { WIDE }))?;
+        Ok((bits >> 1) as i64 ^ -((bits & 1) as i64))
     }
 
     #[inline(always)]

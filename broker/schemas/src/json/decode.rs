@@ -10,9 +10,7 @@ pub(crate) fn decode(record: &[u8], out: &mut Vec<u8>) -> Result<(), Invalid> {
         pending: record,
         out,
     };
-    if (record.is_ascii() || str::from_utf8(record).is_ok())
-        && let Some([]) = copy.value(record, 0)
-    {
+    if let Some([]) = copy.value(record, 0) {
         copy.out.extend_from_slice(copy.pending);
         return Ok(());
     }
@@ -80,12 +78,19 @@ fn string(mut rest: &[u8]) -> Option<&[u8]> {
             [b'"', rest @ ..] => return Some(rest),
             [b'\\', b'u', rest @ ..] if rest.get(..4)?.iter().all(u8::is_ascii_hexdigit) => rest,
             [b'\\', escaped, rest @ ..] if b"\"\\/bfnrt".contains(escaped) => rest,
-            [0x80..=0xff, rest @ ..] => rest,
+            rest @ [0x80..=0xff, ..] => non_ascii(rest)?,
             _ => return None,
         };
     }
 }
 
+#[inline(never)]
+fn non_ascii(rest: &[u8]) -> Option<&[u8]> {
+    let (run, rest) = rest.split_at(rest.iter().take_while(|one| !one.is_ascii()).count());
+    str::from_utf8(run).is_ok().then_some(rest)
+}
+
+#[inline(always)]
 fn number(rest: &[u8]) -> Option<&[u8]> {
     fn digits(rest: &[u8]) -> Option<&[u8]> {
         let count = rest.iter().take_while(|one| one.is_ascii_digit()).count();

@@ -3,7 +3,7 @@
 
 use super::record::{Field, Form, Table, Tables};
 use super::{Result, ensure};
-use crate::{DEPTH_MAX, OUTPUT_BYTES_MAX, invalid, text::quote};
+use crate::{DEPTH_MAX, OUTPUT_BYTES_MAX, invalid, text::quote, varint};
 use base64::{display::Base64Display, prelude::BASE64_STANDARD};
 use bytes::Buf;
 use prost_reflect::prost::encoding::{self as wire, WireType};
@@ -329,20 +329,6 @@ fn take<'a>(field: &Field, data: &mut &'a [u8]) -> Option<&'a [u8]> {
     let own = sized(kind, &mut rest)?;
     *data = rest;
     Some(own)
-}
-
-#[inline(always)]
-fn varint(data: &mut &[u8]) -> Option<u64> {
-    let (mut bits, mut shift) = (0, 0);
-    loop {
-        let byte = *data
-            .split_off_first()
-            .filter(|byte| shift < 63 || **byte < 2)?;
-        (bits, shift) = (bits | u64::from(byte & 0x7f) << shift, shift + 7);
-        if byte < 0x80 {
-            return Some(bits);
-        }
-    }
 }
 
 /// Like [`content`], but not for groups.
