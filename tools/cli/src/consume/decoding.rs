@@ -47,6 +47,14 @@ impl Decoding {
         self.is_wanted(record)
     }
 
+    /// Caches the schemas of a record. [`Self::take`] reports what fails.
+    pub(super) async fn load_schemas(&mut self, record: &RecordRef<'_>) {
+        for ((_, json), (part, _)) in self.parts.iter_mut().zip(PARTS) {
+            json.clear();
+            let _ = self.decoder.decode(record, part, json).await;
+        }
+    }
+
     /// Like [`Self::take`], if the record can be decoded with cached schemas.
     pub(super) fn take_now(&mut self, record: &RecordRef<'_>) -> Option<bool> {
         for ((result, json), (part, _)) in self.parts.iter_mut().zip(&PARTS) {
@@ -54,6 +62,16 @@ impl Decoding {
             *result = Ok(self.decoder.decode_now(record, *part, json).ok()?.ok()?);
         }
         Some(self.is_wanted(record))
+    }
+
+    /// Appends the JSON of the value, if its schema is cached and there are no conditions.
+    #[inline]
+    pub(super) fn append_value(&mut self, record: &RecordRef<'_>, out: &mut Vec<u8>) -> bool {
+        self.conditions.is_empty()
+            && matches!(
+                self.decoder.decode_now(record, Part::Value, out),
+                Ok(Ok(true))
+            )
     }
 
     fn is_wanted(&self, record: &RecordRef<'_>) -> bool {

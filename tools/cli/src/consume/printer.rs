@@ -109,6 +109,11 @@ impl<W: Write> Printer<W> {
             (Style::Json, true) => rewrite(&mut self.buffer, start, escaped_lines),
             (Style::Format(_), _) | (_, false) => {}
         }
+        self.flush_if_full()
+    }
+
+    #[inline]
+    fn flush_if_full(&mut self) -> io::Result<()> {
         if self.buffer.len() >= self.buffer_bytes {
             self.flush()?;
         }

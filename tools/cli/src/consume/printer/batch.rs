@@ -6,7 +6,7 @@ use std::thread::{self, JoinHandle};
 use highwater_client::range::Span;
 use highwater_client::{ReadBatch, ReadError, RecordRef, RecordView};
 
-use super::Printer;
+use super::{Printer, Style};
 use crate::consume::run::Trouble;
 
 /// A smaller batch is not worth a thread, and several larger ones would take too much memory.
@@ -29,7 +29,7 @@ impl<W: Write> Printer<W> {
     ) -> Result<(), Trouble> {
         if self.decodes_ahead
             && AHEAD_BYTES.contains(&batch.unpacked_bytes())
-            && self.decode_ahead(batch, span).is_ok()
+            && self.decode_ahead(batch, span).await.is_ok()
         {
             return self.catch_up(AHEAD_MAX).await;
         }
@@ -53,7 +53,12 @@ impl<W: Write> Printer<W> {
         Ok(())
     }
 
-    fn decode_ahead(&mut self, batch: &ReadBatch, span: Span) -> io::Result<()> {
+    async fn decode_ahead(&mut self, batch: &ReadBatch, span: Span) -> io::Result<()> {
+        // Otherwise this thread would give up at a new schema, and so would those after it.
+        if let (Some(decoding), Some(Ok(first))) = (&mut self.decoding, batch.records().next()) {
+            decoding.load_schemas(&first).await;
+        }
+
         // Its output has no room, so a full buffer is an error.
         let mut printer = Printer {
             decoding: self.decoding.clone(),
@@ -95,6 +100,7 @@ impl<W: Write> Printer<W> {
         records: impl Iterator<Item = Result<RecordRef<'a>, ReadError>>,
     ) -> Result<Option<RecordRef<'a>>, Trouble> {
         let mut headers = Vec::new();
+        let is_bare = matches!(self.style, Style::Value) && !self.is_terminal;
         for record in records {
             let record = record.map_err(|error| Trouble::Failed(error.into()))?;
             if !span.contains(record.offset) {
@@ -102,6 +108,16 @@ impl<W: Write> Printer<W> {
             }
             if self.left == 0 {
                 break;
+            }
+            // The usual output needs no copy.
+            if let Some(decoding) = &mut self.decoding
+                && is_bare
+                && decoding.append_value(&record, &mut self.buffer)
+            {
+                self.buffer.push(b'\n');
+                self.flush_if_full()?;
+                self.count(&record);
+                continue;
             }
             let decoding = self.decoding.as_mut();
             match decoding.map_or(Some(true), |one| one.take_now(&record)) {
@@ -133,9 +149,13 @@ impl<W: Write> Printer<W> {
             value: record.value,
             headers,
         })?;
+        self.count(record);
+        Ok(())
+    }
+
+    fn count(&mut self, record: &RecordRef<'_>) {
         self.left -= 1;
         self.printed += 1;
         self.reached = record.offset.next();
-        Ok(())
     }
 }
