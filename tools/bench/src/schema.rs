@@ -11,7 +11,7 @@ use highwater_rig::{Cleanup, Cluster};
 use highwater_schemas::rest::{Api, Entry};
 use highwater_schemas::{Message, Schema};
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::clients::{connect, local_runtime};
 use crate::figure::{Figure, Sample, figures_text};
@@ -109,13 +109,13 @@ pub(crate) fn measure_schema(args: &SchemaArgs, cleanup: &Cleanup) -> Result<Sch
     })
 }
 
-/// An Avro schema of about 2 KB. Any two differ, and are compatible.
+/// An Avro schema of about 2 KB. Any two differ, and are compatible. Built as text, since that time counts as registration.
 fn wide(number: u64) -> String {
     let fields = (0..20).map(|at| {
-        let doc = format!("Column {at} of revision {number:012}");
-        json!({"name": format!("field_{at}"), "type": ["null", "string"], "default": null, "doc": doc})
+        format!(r#"{{"default":null,"doc":"Column {at} of revision {number:012}","name":"field_{at}","type":["null","string"]}}"#)
     });
-    json!({"type": "record", "name": "Row", "fields": fields.collect::<Value>()}).to_string()
+    let fields = fields.collect::<Vec<_>>().join(",");
+    format!(r#"{{"fields":[{fields}],"name":"Row","type":"record"}}"#)
 }
 
 async fn register(registry: &Registry, topic: &str, kind: &str, text: &str) -> Result<i32> {
