@@ -54,8 +54,13 @@ impl<W: Write> Printer<W> {
     }
 
     async fn decode_ahead(&mut self, batch: &ReadBatch, span: Span) -> io::Result<()> {
-        // Otherwise this thread would give up at a new schema, and so would those after it.
-        if let (Some(decoding), Some(Ok(first))) = (&mut self.decoding, batch.records().next()) {
+        // Otherwise this thread would give up at a new schema, and so would those after it. Only for the next record to
+        // be printed, because a failed look-up affects all others.
+        if let Some(decoding) = &mut self.decoding
+            && self.ahead.is_empty()
+            && let Some(Ok(first)) = batch.records().next()
+            && span.contains(first.offset)
+        {
             decoding.load_schemas(&first).await;
         }
 
