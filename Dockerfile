@@ -4,8 +4,8 @@
 #   docker run -d --read-only -v highwater-data:/var/lib/highwater \
 #       -p 127.0.0.1:7171:7171 -p 127.0.0.1:9092:9092 -p 127.0.0.1:7170:7170 highwater
 #
-# Clients with Kafka's protocol then use localhost:9092. docs/KAFKA.md says how those in other containers do.
-# The console is at https://localhost:7170; docs/INSTALL.md says how to log in.
+# Clients with Kafka's protocol then use localhost:9092. docs/start/KAFKA.md says how those in other containers do.
+# The console is at https://localhost:7170; docs/start/INSTALL.md says how to log in.
 # For the schema registry, add `-e HIGHWATER_SCHEMAS_LISTEN=0.0.0.0:7190 -p 127.0.0.1:7190:7190`.
 #
 # PROFILE is a Cargo profile: `dist` is what is shipped, `dev` compiles fastest.

@@ -19,7 +19,7 @@
 # host. Another address for the host to publish on: PUBLISH_ON=10.0.0.5; Kafka's clients are then told
 # KAFKA_HOST=10.0.0.5, which must be set from the first start on, because the certificates name it.
 #
-# The cluster is closed (docs/SECURITY.md). Its first start makes the certificates, and the service `client` is the
+# The cluster is closed (docs/operating/SECURITY.md). Its first start makes the certificates, and the service `client` is the
 # administrator. Clients on the host need its files, or a user that it has created:
 #
 #   mkdir -m 700 admin && docker-compose run --rm -T client tar -cC /etc/highwater . | tar -xC admin
@@ -36,7 +36,7 @@
 # their images.
 #
 # `docker-compose --env-file packaging/tiered.env --profile tiered up -d` adds an S3 server, SeaweedFS, for topics with
-# `-c tiered=on` (docs/TIERED-STORAGE.md). It is for trials: it keeps one copy, its key is public, and no test runs its image.
+# `-c tiered=on` (docs/operating/TIERED-STORAGE.md). It is for trials: it keeps one copy, its key is public, and no test runs its image.
 # For a bucket elsewhere, change the values of that file and leave the profile out. Every later `up` needs the file too.
 #
 # `SECURITY=permissive docker-compose up -d` also lets everybody in without TLS and login, for experiments.

@@ -1,8 +1,9 @@
 //! The admin HTTP endpoint: health, metrics, topics, consumer groups, queues, transactions.
 //!
-//! It accesses the broker only through [`AdminBackend`], which answers from memory or moves
-//! blocking work to another thread. One table of routes ([`routes::ROUTES`]) defines the router,
-//! and a test compares it with `openapi.json`.
+//! A handler reaches the broker in two ways. [`AdminBackend`] answers from memory or moves blocking
+//! work to another thread. The request's [`Visit`] checks the caller's rights, and makes requests of
+//! Highwater's own protocol as that caller. One table of routes ([`routes::ROUTES`]) defines the
+//! router, and a test compares it with `openapi.json`.
 //!
 //! `visit.rs` finds the caller of a request and checks the rule of its route. Everything
 //! that a client can make the endpoint hold is limited: connections, head, body, time and unread

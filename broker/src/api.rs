@@ -94,7 +94,7 @@ use self::controlled::Asker;
 pub(crate) use self::fetch::{WAIT_MS_MAX, pause};
 use self::gaps::Gaps;
 use self::login::Login;
-pub(crate) use self::metadata::reachable_host;
+pub(crate) use self::metadata::{knows_leaders, reachable_host};
 pub(crate) use self::producer_turns::ProducerTurns;
 use self::queues::UsedQueues;
 pub(crate) use self::reply::Reply;
@@ -289,7 +289,7 @@ macro_rules! answer_each {
     (@Leader) => { Handle::handle };
     (@Coordinator) => { coordinated::answer };
 }
-highwater_protocol::for_each_api!(answer_each);
+highwater_protocol::for_each_extended_api!(answer_each);
 
 /// Decodes a frame and hands it to its handler.
 pub(crate) fn dispatch(

@@ -2,6 +2,7 @@
 
 pub(crate) mod addresses;
 pub(crate) mod forwarding;
+pub(crate) mod health;
 pub(crate) mod identity;
 pub(crate) mod lease;
 pub(crate) mod metadata;

@@ -12,6 +12,8 @@
 mod acls;
 mod brokers;
 pub(crate) mod client;
+mod clocks;
+mod comparisons;
 mod creation_rate;
 mod description;
 pub(crate) mod identities;
@@ -33,6 +35,7 @@ use std::time::Duration;
 use highwater_config::Switch;
 use highwater_coordination::active_controller::{ActiveController, PolicySettings, Situation};
 use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordination::cluster_time::HeardClocks;
 use highwater_coordination::controller::{ControllerError, Decision};
 use highwater_coordination::healing::HealingSettings;
 use highwater_protocol::error_code::ErrorCode;
@@ -47,6 +50,7 @@ use tracing::error;
 
 use crate::cluster::lease;
 use crate::cluster::peers::Peers;
+use crate::resources::clock::Clock;
 use crate::resources::spawn::{self, Erased, erase, restore};
 use crate::telemetry::load::Load;
 
@@ -174,13 +178,15 @@ pub(crate) struct Controller {
     /// The policy as the last scrape saw it.
     scraped: Mutex<ActiveController>,
     creation_rate: Mutex<creation_rate::CreationRate>,
+    clock: Arc<Clock>,
+    heard_clocks: Mutex<HeardClocks>,
     /// Starts the upkeep before its next tick.
     wake: tokio::sync::Notify,
 }
 
 impl Controller {
     pub(crate) fn new(
-        (me, incarnation): (NodeId, IncarnationId),
+        (me, incarnation, clock): (NodeId, IncarnationId, Arc<Clock>),
         quorum: Arc<Quorum>,
         peers: Arc<Peers>,
         topic_settings: Arc<TopicSettings>,
@@ -189,6 +195,10 @@ impl Controller {
         runtime: tokio::runtime::Handle,
     ) -> Arc<Self> {
         let policy = ActiveController::new(me, incarnation, settings.for_policy(&topic_settings));
+        let heard_clocks = HeardClocks::new(
+            millis(settings.cluster.session_timeout),
+            settings.healing.after.map(millis),
+        );
         Arc::new(Self {
             me,
             quorum,
@@ -202,6 +212,8 @@ impl Controller {
             scraped: Mutex::new(policy.clone()),
             policy: Mutex::new(policy),
             creation_rate: Mutex::default(),
+            clock,
+            heard_clocks: Mutex::new(heard_clocks),
             wake: tokio::sync::Notify::new(),
         })
     }

@@ -3,12 +3,13 @@
 //! ```text
 //! connection.rs -> kafka::dispatch    the request of a Kafka client (crate kafka: its messages and error codes)
 //!   -> kafka/...                      translated into requests of Highwater's own protocol: names become ids
-//!     -> api/...                      the handlers, which know nothing of Kafka
+//!     -> api/...                      the handlers, which serve both protocols
 //!   <- kafka/...                      their responses, translated back
 //! ```
 //!
 //! Nothing here reads records, decides for a group, or changes metadata. What a client cannot have of Highwater's own
-//! protocol, it cannot have here.
+//! protocol, it cannot have here. The handlers see none of Kafka's messages. Where Kafka's clients need other behaviour,
+//! such as a fetch without empty batches, a handler recognizes them by `Peer::kafka_listener`.
 //!
 //! A client may send requests without waiting for responses, and relies on the order of their effects. So the connection
 //! handles one request after the other, and sends the responses in order. Only produce requests overlap, and only behind one
@@ -65,7 +66,7 @@ use uuid::Uuid;
 
 use self::rules::Guarded;
 use crate::access::Rights;
-use crate::api::{Answer, Answered, Client, Peer, Response, carry_out, translated};
+use crate::api::{Answer, Answered, Client, Peer, Response, carry_out, knows_leaders, translated};
 use crate::auth::audit::NOT_LOGGED_IN;
 use crate::auth::caller::Origin;
 use crate::shared::Shared;
@@ -152,6 +153,10 @@ pub(crate) fn dispatch(
         received,
     };
     let api = ApiKey::from_number(start.api);
+    if api.is_some_and(shows_the_way) && !knows_leaders(shared) {
+        debug!("a Kafka client has to ask another broker, because this one is behind or cut off");
+        return CLOSE;
+    }
     if api == Some(ApiKey::ApiVersions) && !ApiKey::ApiVersions.versions().contains(&start.version)
     {
         // The layout of such a request is unknown.
@@ -196,6 +201,22 @@ pub(crate) fn dispatch(
             to,
             held,
         },
+    )
+}
+
+/// Whether a client takes a response as a reason to rely on this broker for finding leaders and coordinators.
+///
+/// Java's client and librdkafka ask a broker with an open connection, and open one to the leader that they know for as long as
+/// they have records for it. They would be back before their next request for metadata, so it is not enough to close the
+/// connection then: without a response to ApiVersions, the new one never counts as open.
+const fn shows_the_way(api: ApiKey) -> bool {
+    matches!(
+        api,
+        ApiKey::ApiVersions
+            | ApiKey::Metadata
+            | ApiKey::FindCoordinator
+            | ApiKey::DescribeCluster
+            | ApiKey::DescribeTopicPartitions
     )
 }
 

@@ -1,11 +1,14 @@
-//! How a broker becomes a member of a cluster and remains one: the first start, registration, heartbeats, and the successor of a
-//! lost quorum.
+//! How a broker becomes a member of a cluster and remains one: the first start, registration, heartbeats, the successor of a
+//! lost quorum, and the return of a node with damaged files.
 
 pub(crate) mod death_report;
 pub(crate) mod formation;
 pub(crate) mod life;
+pub(crate) mod mending;
 pub(crate) mod pings;
+pub(crate) mod probes;
 pub(crate) mod recovery;
+pub(crate) mod rejoin;
 pub(crate) mod seeds;
 pub(crate) mod stale_copy;
 pub(crate) mod succession;

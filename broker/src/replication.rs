@@ -73,6 +73,7 @@ impl Replication {
             broker_epoch: Arc::clone(&broker_epoch),
             partitions: Arc::clone(&shared.partitions),
             lag_time_max: shared.config.replication.lag_time_max,
+            outlook: shared.health.watch(),
             call: Arc::new(move |request, timeout| {
                 let client = Arc::clone(&client);
                 Box::pin(async move { client.call(request, timeout).await })
@@ -82,9 +83,11 @@ impl Replication {
         };
         spawn::on(runtime, proposer.run());
         let applied = shared.quorum.watch_applied();
+        // Appends date their segments, so they wait until the cluster has checked this broker's clock.
+        let clock = Arc::clone(&shared.clock);
         let deps = FetcherDeps {
             node: shared.node_id,
-            broker_epoch,
+            broker_epoch: Arc::new(move || broker_epoch().filter(|_| clock.is_checked())),
             image: Arc::new(move || Arc::clone(&applied.borrow().image)),
             following: Arc::clone(reconcile.following()),
             engine: Arc::clone(&shared.engine),

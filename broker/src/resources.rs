@@ -2,6 +2,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod clock;
+pub(crate) mod disk_probe;
 pub(crate) mod disk_space;
 pub(crate) mod disk_turns;
 pub(crate) mod machine;

@@ -355,7 +355,8 @@ impl RunningBroker {
         &self.started.shared
     }
 
-    /// Changes the broker's wall clock, to test that only timestamps depend on it.
+    /// Changes the wall clock of the broker's machine, for tests. A single broker follows it at once, but after a jump of more
+    /// than a minute it deletes nothing by age for 10 minutes. In a cluster the other clocks outvote it.
     pub fn jump_clock(&self, by_ms: i64) {
         self.started.shared.clock.jump(by_ms);
     }
@@ -367,7 +368,7 @@ impl RunningBroker {
         crate::tasks::group_watch::count_rebalances(shared);
         let step_ms = u128::from(highwater_protocol::messages::LOAD_STEP_MS);
         for _ in 0..by.as_millis() / step_ms {
-            crate::api::inspection::load::step(shared, shared.clock.now());
+            crate::api::inspection::load::step(shared, shared.clock.of_machine());
         }
     }
 

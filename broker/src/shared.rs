@@ -12,6 +12,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 
 use highwater_config::{BrokerConfig, Origins};
+use highwater_coordination::health::Stance;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{
     BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, NodeId, PartitionId, TopicName,
@@ -42,6 +43,7 @@ use crate::auth::audit::Audit;
 use crate::auth::certificates::Certificates;
 use crate::auth::logins::Logins;
 use crate::cluster::addresses::Addresses;
+use crate::cluster::health::Health;
 use crate::cluster::identity::Identity;
 use crate::cluster::lease::Lease;
 use crate::cluster::metadata::Metadata;
@@ -111,6 +113,7 @@ pub(crate) struct Shared {
     pub(crate) lease: Arc<Lease>,
     pub(crate) witness: Arc<OwnWitness>,
     pub(crate) heartbeats: Heartbeats,
+    pub(crate) health: Arc<Health>,
     pub(crate) audit: Audit,
     pub(crate) accounts: Accounts,
     pub(crate) metrics: Arc<Metrics>,
@@ -144,6 +147,11 @@ impl Shared {
     /// The broker epoch of this incarnation; zero before the registration.
     pub(crate) fn broker_epoch(&self) -> BrokerEpoch {
         self.broker_epoch.get()
+    }
+
+    /// Whether this broker presents itself to the other brokers, and guides clients. One that is behind or cut off does not.
+    pub(crate) fn stance(&self) -> Stance {
+        self.health.stance(&self.lease, &self.metadata)
     }
 
     /// The request with which this node joins its cluster under the id that it has.

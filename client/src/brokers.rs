@@ -247,7 +247,14 @@ impl Brokers {
                     addresses.push(address);
                 }
             }
-            self.open_or_stay(addresses).await
+            let connection = self.open_or_stay(addresses).await?;
+            if avoid.contains(&connection.node_id())
+                && let Some(other) = self.live_besides(avoid)
+            {
+                // Another task has connected to it meanwhile.
+                return Ok(self.prefer(other));
+            }
+            Ok(connection)
         })
     }
 
@@ -262,23 +269,29 @@ impl Brokers {
             // one would give `NoSeeds`, which callers do not retry.
             addresses.retain(|address| !self.seeds.contains(address));
             let all = self.seeds.iter().cloned().chain(addresses).collect();
-            let connection = self.open_first(all).await?;
+            let connection = self.open_first(all, false).await?;
             return Ok(self.prefer(self.keep(connection)));
         };
-        match timeout(OTHERS_TIMEOUT, self.open_first(addresses)).await {
+        match timeout(OTHERS_TIMEOUT, self.open_first(addresses, true)).await {
             Ok(Ok(connection)) => Ok(self.prefer(self.keep(connection))),
             Ok(Err(_)) | Err(_) => Ok(avoided),
         }
     }
 
-    fn prefer(&self, connection: Arc<Connection>) -> Arc<Connection> {
+    /// Requests that any broker can answer go to this one from now on.
+    pub(crate) fn prefer(&self, connection: Arc<Connection>) -> Arc<Connection> {
         *self.favourite.lock() = Some(connection.node_id());
         connection
     }
 
     /// Opens a connection to the first address that responds. The next address is tried as soon as
-    /// one fails, and in parallel to slow ones.
-    async fn open_first(&self, addresses: Vec<Arc<str>>) -> Result<Connection, ConnectError> {
+    /// one fails, and in parallel to slow ones. With `wants_another`, a broker that has an open connection does not count: a seed
+    /// may be a second name of the very broker that is to be avoided.
+    async fn open_first(
+        &self,
+        addresses: Vec<Arc<str>>,
+        wants_another: bool,
+    ) -> Result<Connection, ConnectError> {
         type Attempt<'a> = BoxFuture<'a, (usize, Result<Connection, ConnectError>)>;
         let mut waiting: VecDeque<(usize, Arc<str>)> = addresses.into_iter().enumerate().collect();
         let mut running: Vec<Attempt<'_>> = Vec::new();
@@ -304,7 +317,12 @@ impl Brokers {
                 timeout(HEAD_START, any_done).await.ok()
             };
             match done {
-                Some((_, (_, Ok(connection)))) => return Ok(connection),
+                Some((index, (_, Ok(connection)))) => {
+                    if !wants_another || self.live(connection.node_id()).is_none() {
+                        return Ok(connection);
+                    }
+                    drop(running.swap_remove(index));
+                }
                 Some((index, (place, Err(error)))) => {
                     drop(running.swap_remove(index));
                     errors.push((place, error));

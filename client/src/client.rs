@@ -451,7 +451,7 @@ impl ClientCore {
     ) -> BoxFuture<'a, Result<(NodeId, MetadataResponse), RequestError>> {
         Box::pin(async move {
             let request = Metadata::request(name);
-            let (node, mut answer) = self.ask_until(&request, |_| false, last).await?;
+            let (node, mut answer) = self.ask_for_metadata(&request, last).await?;
             let unknown = |answer: &MetadataResponse| {
                 let mut topics = answer.topics.iter();
                 topics.any(|topic| topic.error == ErrorCode::UnknownTopicOrPartition)
@@ -476,7 +476,8 @@ impl ClientCore {
         topics: Option<Vec<String>>,
     ) -> BoxFuture<'_, Result<MetadataResponse, RequestError>> {
         Box::pin(async move {
-            let answer = self.ask_any(&MetadataRequest { topics }).await?;
+            let request = MetadataRequest { topics };
+            let (_, answer) = self.ask_for_metadata(&request, Vec::new()).await?;
             self.take_over(&answer);
             Ok(answer)
         })
@@ -488,7 +489,7 @@ impl ClientCore {
         self.metadata.apply(answer);
     }
 
-    fn take_over_addresses(&self, answer: &MetadataResponse) {
+    pub(crate) fn take_over_addresses(&self, answer: &MetadataResponse) {
         let brokers = answer.brokers.iter();
         self.brokers
             .set_addresses(brokers.map(|broker| (broker.node_id, address_of(broker))));
@@ -523,7 +524,13 @@ impl<'a> Turns<'a> {
             if let Some(pause) = self.pause {
                 tokio::time::sleep(pause).await;
             }
-            let connection = self.core.brokers.any(&self.avoid).await?;
+            let mut connection = self.core.brokers.any(&self.avoid).await?;
+            if self.avoid.contains(&connection.node_id())
+                && self.api != ApiKey::Metadata
+                && self.core.learn_brokers(&connection).await
+            {
+                connection = self.core.brokers.any(&self.avoid).await?;
+            }
             if self.avoid.contains(&connection.node_id()) {
                 // All brokers were asked.
                 self.avoid.clear();

@@ -106,6 +106,7 @@ mod client;
 mod config;
 mod consumer;
 mod coordinators;
+mod detour;
 mod error;
 #[cfg(feature = "serde")]
 mod json;

@@ -74,6 +74,11 @@ impl Metadata {
         self.topics.read().get(name).cloned()
     }
 
+    /// Whether any response was stored, and with it the addresses of the brokers.
+    pub(crate) fn has_response(&self) -> bool {
+        self.generation.load(Ordering::Acquire) > 0
+    }
+
     pub(crate) fn request(name: &str) -> MetadataRequest {
         let topics = Some(vec![name.to_owned()]);
         MetadataRequest { topics }
@@ -146,7 +151,7 @@ impl Metadata {
 }
 
 /// The leaders in a response, except where a newer leader is already known. A broker may lag behind
-/// the others, and an older leader would be useless.
+/// the others, and an older leader would be useless. A broker that does not know the leader changes nothing.
 fn leaders(topic: &TopicMetadata, known: Option<&Topic>) -> Vec<Leader> {
     let newest = |p: &PartitionMetadata| {
         let told = Leader {
@@ -154,7 +159,7 @@ fn leaders(topic: &TopicMetadata, known: Option<&Topic>) -> Vec<Leader> {
             epoch: p.leader_epoch,
         };
         let known = known.and_then(|known| known.leader(p.partition));
-        let newer = known.filter(|known| known.epoch > told.epoch);
+        let newer = known.filter(|known| known.epoch > told.epoch || p.is_leader_unknown());
         newer.unwrap_or(told)
     };
     topic.partitions.iter().map(newest).collect()

@@ -1,4 +1,4 @@
-//! All settings in words: the texts of `config/highwater.toml` and `docs/CONFIG.md`.
+//! All settings in words: the texts of `config/highwater.toml` and `docs/reference/CONFIG.md`.
 
 use crate::error::list;
 use crate::setting::{Kind, Setting};
@@ -45,7 +45,7 @@ const HEAD: &str = "\
 #   HIGHWATER_TEST_BLESS=1 cargo test -p highwater-config
 ";
 
-/// The text of `docs/CONFIG.md`: how settings are given, and all of them in tables.
+/// The text of `docs/reference/CONFIG.md`: how settings are given, and all of them in tables.
 #[must_use]
 pub fn reference_document() -> String {
     let mut text = String::from(DOCUMENT_HEAD);
@@ -81,7 +81,7 @@ from. This page is generated from `config/src/table.rs`.
 Settings come from five places. Each overrides those before it:
 
 1. the defaults
-2. a TOML file or [Kafka's `server.properties`](reference/FILES.md): `highwater broker --config FILE`
+2. a TOML file or [Kafka's `server.properties`](FILES.md): `highwater broker --config FILE`
 3. the environment: `HIGHWATER_`, then the name in upper case with `_` for each dot, so that
    `retention.ms` is `HIGHWATER_RETENTION_MS`
 4. `--set key=value`

@@ -11,7 +11,7 @@ const FOLLOWER_READS: &str = "consumers read from leaders only; remove the setti
 const REPLICA_TIMES: &str =
     "time limits between brokers follow from `cluster.session.timeout`; remove the setting";
 const SECURITY: &str =
-    "security has other settings here: see `security.mode`, and docs/SECURITY.md";
+    "security has other settings here: see `security.mode`, and docs/operating/SECURITY.md";
 const TIERED: &str =
     "tiered storage has other settings here: `tier.store` of the brokers, and `tiered` of a topic";
 const CONSENSUS: &str =

@@ -214,7 +214,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "Id of this broker in the cluster. With auto the cluster assigns one at the first start, and the data directory keeps it. An id that differs from the one in the data directory is rejected."
 
     "cluster.seeds" => Broker seeds, Kind::Addresses, "";
-    "Addresses of brokers of the cluster to form or to join; use the same list on every broker. If it is empty, this broker forms a cluster of its own. At the very first start all seeds must be reachable: if none belongs to a cluster, the first one forms it and the others join. Later one reachable seed is enough."
+    "Addresses of brokers of the cluster to form or to join; use the same list on every broker. A host name stands for all its addresses, so one name of all brokers is enough. If the list is empty, this broker forms a cluster of its own. At the very first start all seeds must be reachable: if none belongs to a cluster, the first one forms it and the others join. Later one reachable seed is enough."
 
     "cluster.voters" => Broker cluster.voters, number(1, 9), "3";
     "Number of brokers that vote in the metadata quorum, if there are enough brokers. The cluster adds and removes voters by itself, and their number is always odd: with 3, one voter may fail; with 5, two."
@@ -508,7 +508,7 @@ pub static SETTINGS: &[Setting] = settings! {
 
     "replication.catchup.rate" => Broker replication.catchup_rate, size(64 * KIB, TIB), "128MiB", none "unlimited",
         aliases ["follower.replication.throttled.rate"];
-    "Maximum rate, in bytes per second, at which a broker fetches records for replicas that are not in sync, so that a broker that comes back does not starve producers. In-sync replicas are never throttled."
+    "Maximum rate, in bytes per second, at which a broker works off the backlog of its replicas that are not in sync, so that a broker that comes back does not starve producers. What producers write meanwhile is fetched on top of it, so catching up takes about the backlog divided by this rate. In-sync replicas are never throttled."
 
     "heal.after" => Broker healing.after, time(100, YEAR), "10m", none "never";
     "Time after which the replicas of an unavailable broker are rebuilt on other brokers. A broker that comes back earlier continues with its data."
@@ -633,9 +633,9 @@ pub static SETTINGS: &[Setting] = settings! {
 
     "message.timestamp.before.max.ms" => Topic timestamp_before_max, time(0, 1000 * YEAR), "unlimited",
         none "unlimited", aliases ["log.message.timestamp.before.max.ms"];
-    "Maximum time by which a record's timestamp may precede the broker's clock. Batches with older records are rejected."
+    "Maximum time by which a record's timestamp may precede the cluster's time. Batches with older records are rejected."
 
     "message.timestamp.after.max.ms" => Topic timestamp_after_max, time(0, 1000 * YEAR), "1h",
         none "unlimited", aliases ["log.message.timestamp.after.max.ms"];
-    "Maximum time by which a record's timestamp may exceed the broker's clock. Batches with later records are rejected, because they would keep their segment from expiring."
+    "Maximum time by which a record's timestamp may exceed the cluster's time. Batches with later records are rejected, because they would keep their segment from expiring."
 };

@@ -78,11 +78,21 @@ pub(crate) trait ApiVisitor {
     fn visit<R: Request>(self) -> Self::Output;
 }
 
+/// Picks the first request type of each row for `for_each_extended_api!`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! with_newest_requests {
+    ($then:ident $( $name:ident [$newest:ident $($released:ident)?] $answered_by:ident; )*) => {
+        $then! { $( $name $newest $answered_by; )* }
+    };
+}
+
 macro_rules! apis {
     // The first token is `$`, which the macro made below needs.
     (($d:tt) $(
         $(#[$doc:meta])*
         $name:ident = $key:literal, versions $min:literal ..= $max:literal, $request:ident => $response:ident,
+            $( extended $extended_request:ident => $extended_response:ident, )?
             asked by $asked_by:ident $(($($sender:tt)+))?, answered by $answered_by:ident,
             repeat $repeat:ident, needs $needs:ident;
     )*) => {
@@ -144,13 +154,13 @@ macro_rules! apis {
 
             /// Calls the visitor with the types of this API.
             pub(crate) fn visit<V: ApiVisitor>(self, visitor: V) -> V::Output {
-                match self { $( Self::$name => visitor.visit::<m::$request>(), )* }
+                match self { $( Self::$name => visitor.visit::<apis!(@newest $($extended_request)? $request)>(), )* }
             }
 
             /// Calls the visitor with the types of this API.
             #[cfg(test)]
             pub(crate) fn visit_sampled<V: crate::sample::SampledVisitor>(self, visitor: V) {
-                match self { $( Self::$name => visitor.visit::<m::$request>(), )* }
+                match self { $( Self::$name => visitor.visit::<apis!(@newest $($extended_request)? $request)>(), )* }
             }
         }
 
@@ -169,13 +179,32 @@ macro_rules! apis {
             }
         } )*
 
-        /// Calls a macro with every API: `Name RequestType AnsweredBy;`. The broker's dispatcher is
-        /// generated with it, so that an API without a handler does not compile.
+        $( $( impl Request for m::$extended_request {
+            const API: ApiKey = ApiKey::$name;
+            type Response = m::$extended_response;
+
+            fn sender(&self) -> Option<NodeId> {
+                self.base.sender()
+            }
+        } )? )*
+
+        /// Calls a macro with every API: `Name RequestType AnsweredBy;`.
         #[macro_export]
         macro_rules! for_each_api {
             ($d then:ident) => { $d then! { $( $name $request $answered_by; )* } };
         }
+
+        /// Like [`for_each_api`], with the extension of each request that has one. The broker's dispatcher is
+        /// generated with it, so that an API without a handler does not compile.
+        #[doc(hidden)]
+        #[macro_export]
+        macro_rules! for_each_extended_api {
+            ($d then:ident) => {
+                $crate::with_newest_requests! { $d then $( $name [$($extended_request)? $request] $answered_by; )* }
+            };
+        }
     };
+    (@newest $newest:ident $($released:ident)?) => { m::$newest };
     (@sender $request:ident Brokers (_)) => { None };
     (@sender $request:ident Brokers ($($field:ident).+)) => { Some($request.$($field).+) };
     (@sender $request:ident Both ($optional:ident?.$field:ident)) => {
@@ -304,7 +333,8 @@ apis! {
     RegisterBroker = 42, versions 1..=1, RegisterBrokerRequest => RegisterBrokerResponse,
         asked by Brokers(node_id), answered by Controller, repeat Harmless, needs Hello;
     /// Between brokers: a heartbeat, which renews the lease.
-    BrokerHeartbeat = 43, versions 1..=1, BrokerHeartbeatRequest => BrokerHeartbeatResponse,
+    BrokerHeartbeat = 43, versions 1..=2, BrokerHeartbeatRequest => BrokerHeartbeatResponse,
+        extended ExtendedBrokerHeartbeatRequest => ExtendedBrokerHeartbeatResponse,
         asked by Brokers(node_id), answered by Controller, repeat Harmless, needs Hello;
     /// Between brokers: a leader's ISR proposals.
     AlterPartition = 44, versions 1..=1, AlterPartitionRequest => AlterPartitionResponse,
@@ -322,10 +352,12 @@ apis! {
     RaftSnapshot = 48, versions 1..=1, RaftSnapshotRequest => RaftSnapshotResponse,
         asked by Brokers(ballot.node), answered by AnyBroker, repeat Harmless, needs Hello;
     /// Between brokers: a voter's contact with the leader.
-    RaftProbe = 49, versions 1..=1, RaftProbeRequest => RaftProbeResponse,
+    RaftProbe = 49, versions 1..=2, RaftProbeRequest => RaftProbeResponse,
+        extended ExtendedRaftProbeRequest => ExtendedRaftProbeResponse,
         asked by Brokers(from), answered by AnyBroker, repeat Freely, needs Hello;
     /// Between brokers: the log ends of replicas.
-    ReplicaLogs = 50, versions 1..=1, ReplicaLogsRequest => ReplicaLogsResponse,
+    ReplicaLogs = 50, versions 1..=2, ReplicaLogsRequest => ReplicaLogsResponse,
+        extended ExtendedReplicaLogsRequest => ExtendedReplicaLogsResponse,
         asked by Brokers(_), answered by AnyBroker, repeat Freely, needs Hello;
     /// Between brokers: the end of transactions.
     WriteMarkers = 51, versions 1..=2, FencedMarkersRequest => WriteMarkersResponse,
@@ -424,7 +456,8 @@ apis! {
     DescribeThrottles = 97, versions 1..=1, DescribeThrottlesRequest => DescribeThrottlesResponse,
         asked by Clients, answered by AnyBroker, repeat Freely, needs Hello;
     /// Between brokers: vouch for a broker, or give it up.
-    Witness = 98, versions 1..=1, WitnessRequest => WitnessResponse,
+    Witness = 98, versions 1..=2, WitnessRequest => WitnessResponse,
+        extended ExtendedWitnessRequest => ExtendedWitnessResponse,
         asked by Brokers(from), answered by AnyBroker, repeat Freely, needs Hello;
 
     /// Between brokers: a leader changes pointers to the tier.

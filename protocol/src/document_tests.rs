@@ -1,4 +1,4 @@
-//! `docs/PROTOCOL.md` and `docs/reference/MESSAGES.md` against the code: a client that is written from them must be right.
+//! `docs/reference/PROTOCOL.md` and `docs/reference/MESSAGES.md` against the code: a client that is written from them must be right.
 
 #[path = "schema_tests.rs"]
 mod schema_tests;
@@ -19,7 +19,10 @@ fn protocol() -> &'static Path {
 
 /// Both pages as one text.
 fn document() -> String {
-    let pages = ["../docs/PROTOCOL.md", "../docs/reference/MESSAGES.md"];
+    let pages = [
+        "../docs/reference/PROTOCOL.md",
+        "../docs/reference/MESSAGES.md",
+    ];
     let read = |page| std::fs::read_to_string(protocol().join(page)).unwrap();
     pages.map(read).join("\n")
 }
@@ -68,6 +71,7 @@ fn no_message_was_forgotten() {
     for entry in std::fs::read_dir(protocol().join("src/messages")).unwrap() {
         let source = std::fs::read_to_string(entry.unwrap().path()).unwrap();
         declared += source.matches("wire_struct! {").count();
+        declared += source.matches("extended_struct! {").count();
     }
     let schema = Schema::of_messages();
     let used = schema.structs().count();

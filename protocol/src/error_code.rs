@@ -142,7 +142,7 @@ error_codes! {
     BatchTooLarge = 61, Fail;
     /// The batch's compression codec is unknown.
     UnsupportedCompression = 62, Fail;
-    /// A batch's timestamp differs too much from the broker's clock.
+    /// A batch's timestamp differs too much from the cluster's time.
     InvalidTimestamp = 63, Fail;
     /// The produce request has no records, or a batch that clients must not write.
     InvalidBatch = 64, Fail;

@@ -30,6 +30,8 @@ pub mod control_batch;
 #[cfg(test)]
 mod document_tests;
 pub mod error_code;
+#[doc(hidden)]
+pub mod expiry_time;
 pub mod frame;
 pub mod fuzzing;
 pub mod group_record;

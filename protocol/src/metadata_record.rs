@@ -261,7 +261,8 @@ metadata_records! { MetadataRecord
         isr: Vec<NodeId>,
         /// The ELR (KIP-966): replicas that are not in sync, but have every committed record.
         elr: Vec<NodeId>,
-        /// Replicas that were eligible before their brokers may have lost data.
+        /// Replicas that were eligible before their brokers may have lost data. From `metadata.version` 8 on, one that is
+        /// also in `elr` is still eligible, but unproven.
         last_known_elr: Vec<NodeId>,
         /// Replicas that a move adds.
         adding: Vec<NodeId>,

@@ -86,11 +86,15 @@ pub const QUEUES: MetadataVersion = MetadataVersion::new(6);
 /// The version that introduces the schema registry. An older build would take its topic for a user's.
 pub const SCHEMAS: MetadataVersion = MetadataVersion::new(7);
 
+/// The version from which on the controller compares logs before it elects from an empty ISR, and marks the eligible replicas
+/// that are unproven. An older controller would elect one of them unseen.
+pub const UNPROVEN_REPLICAS: MetadataVersion = MetadataVersion::new(8);
+
 impl MetadataVersions {
     /// What this build knows.
     pub const KNOWN: Self = Self {
         lowest: MetadataVersion::FIRST,
-        highest: SCHEMAS,
+        highest: UNPROVEN_REPLICAS,
     };
 
     /// Whether the build can work with this version.

@@ -79,7 +79,7 @@ pub struct EnumValue {
 /// The type of a field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Type {
-    /// One of the values of section 2 of `docs/PROTOCOL.md`.
+    /// One of the values of section 2 of `docs/reference/PROTOCOL.md`.
     Plain {
         /// How it lies on the wire: `u8`, `u16`, `u32`, `u64`, `i64`, `bool`, `string`, `bytes` or `uuid`.
         wire: &'static str,
@@ -103,7 +103,7 @@ impl Type {
         Self::Plain { wire, name }
     }
 
-    /// The type as `docs/PROTOCOL.md` names it: by how it lies on the wire.
+    /// The type as `docs/reference/PROTOCOL.md` names it: by how it lies on the wire.
     #[must_use]
     pub fn wire(&self) -> String {
         match self {

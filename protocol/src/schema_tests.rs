@@ -33,7 +33,11 @@ struct TypeNames;
 impl ApiVisitor for TypeNames {
     type Output = (&'static str, &'static str);
     fn visit<R: Request>(self) -> Self::Output {
-        let last = |path: &'static str| path.rsplit("::").next().unwrap();
+        // An extension has the name of its released struct.
+        let last = |path: &'static str| {
+            let name = path.rsplit("::").next().unwrap();
+            name.strip_prefix("Extended").unwrap_or(name)
+        };
         let response = std::any::type_name::<R::Response>();
         (last(std::any::type_name::<R>()), last(response))
     }
@@ -142,7 +146,7 @@ pub(crate) fn schema() -> Value {
     let document = document();
     let messages = Schema::of_messages();
     json!({
-        "about": "The protocol of Highwater, as docs/PROTOCOL.md describes it, made from the code of the broker. \
+        "about": "The protocol of Highwater, as docs/reference/PROTOCOL.md describes it, made from the code of the broker. \
                   `type` is one of section 2, a struct, or an enum that holds something; `is` says what a number \
                   or string stands for. A field with `since` is absent in lower versions of its API. `needs` says what \
                   must come before a request: `Hello`, or for clients also a broker that has recovered (`Recovery`; \

@@ -96,7 +96,7 @@ pub fn now() -> i64 {
     rustls_pki_types::UnixTime::now().as_secs().cast_signed()
 }
 
-// Deprecated for its lack of a post-quantum key exchange, which docs/SECURITY.md names among the limits.
+// Deprecated for its lack of a post-quantum key exchange, which docs/operating/SECURITY.md names among the limits.
 #[allow(deprecated)]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())

@@ -2,11 +2,12 @@
 //! memory and in producer snapshots.
 //!
 //! The seal has length and checksum of the file. If it is lost or damaged, the entries are read from the batches again,
-//! from the last producer snapshot before the segment.
+//! from the last producer snapshot before the segment, and the file is written again.
 
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use highwater_protocol::ids::Offset;
 
@@ -109,9 +110,10 @@ impl Log {
                         let from = found.range.start;
                         let first = aborted.partition_point(|one| one.marker < from);
                         found.look_at(&aborted[first..]);
+                        self.repair_if_needed(segment);
                     }
                     Err(_) if segment.is_gone() => return Ok(None),
-                    Err(error) => return Err(error),
+                    Err(error) => return Err(self.on_failed_read(error)),
                 }
             }
             if found.is_complete {
@@ -131,9 +133,11 @@ impl Log {
         }
         let disk = self.shared.disk();
         let path = segment.path(SegmentFileKind::Aborted);
-        let bytes = small_file::read_all(disk, &path)?.unwrap_or_default();
-        let is_whole = bytes.len() == seal.aborted_bytes as usize
-            && crc32fast::hash(&bytes) == seal.aborted_crc;
+        let bytes = match small_file::read_all(disk, &path) {
+            Err(error) if error.is_transient() => return Err(error.into()),
+            read => read.ok().flatten().unwrap_or_default(),
+        };
+        let is_whole = fits_seal(&bytes, seal);
         let aborted: Aborted = match AbortedTransaction::decode(&bytes).filter(|_| is_whole) {
             Some(entries) => entries.into(),
             None if segment.is_gone() => {
@@ -141,6 +145,7 @@ impl Log {
             }
             None => {
                 tracing::warn!(path = %path.display(), "the list of aborted transactions does not fit its seal; reading the batches");
+                segment.needs_repair.store(true, Ordering::Relaxed);
                 let saved = producer_snapshot::list(disk, &self.dir)?;
                 scan_aborted(disk, &self.dir, &self.segment_list(), &saved, segment)?.into()
             }
@@ -160,6 +165,11 @@ impl Log {
             None => Ok(self.transactions.aborted(offsets).into()),
         }
     }
+}
+
+/// Whether these are the bytes of the list that a seal describes.
+pub(crate) fn fits_seal(bytes: &[u8], seal: &Seal) -> bool {
+    bytes.len() == seal.aborted_bytes as usize && crc32fast::hash(bytes) == seal.aborted_crc
 }
 
 /// Writes the aborted transactions of a segment that is about to be sealed. Returns length and checksum for the seal.

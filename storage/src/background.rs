@@ -6,7 +6,7 @@
 //! | `hw-flush-N` | syncs, shared by all who wait for the same log | `request_flush`, or its timer |
 //! | `hw-rush-N` | the same, while many logs wait | `request_flush` |
 //! | `hw-journal` | commits of the journal, shared by all logs | `request_durable` |
-//! | `hw-maintain` | seals, deletions | a roll, a deleted log |
+//! | `hw-maintain` | seals, repairs, deletions | a roll, a damaged index, a deleted log |
 //! | `hw-shrink` | frees disk space in steps | a large segment that was deleted |
 //!
 //! A log is in each queue at most once, so the queues are bounded by the number of logs.
@@ -21,6 +21,7 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::disk::Disk;
 use crate::folios;
+use crate::header_checks::HeaderChecks;
 use crate::journal::{self, Journal};
 use crate::log::Log;
 use crate::options::{Background, EngineOptions};
@@ -55,6 +56,7 @@ pub(crate) struct Shared {
     pub(crate) flush: FlushQueue,
     pub(crate) journal: Journal,
     pub(crate) maps: MapCache,
+    pub(crate) header_checks: HeaderChecks,
     pub(crate) on_durable: OnceLock<DurableCallback>,
     /// A file operation failed and left the state of the disk unknown, and the failure was recorded.
     pub(crate) io_failed: AtomicBool,
@@ -80,6 +82,8 @@ pub(crate) enum Maintenance {
     Seal(Arc<Log>),
     /// Verify what recovery did not read after a crash.
     Verify(Arc<Log>),
+    /// Check the files that follow from the batches of a sealed segment, and write damaged ones again.
+    Repair(Arc<Log>, Arc<Segment>),
     /// Remove directories that were renamed for deletion.
     RemoveDirs(Vec<PathBuf>),
     /// Remove the surplus damaged logs of the partition with this directory.
@@ -100,6 +104,7 @@ impl Shared {
             flush: FlushQueue::default(),
             journal,
             maps,
+            header_checks: HeaderChecks::default(),
             on_durable: OnceLock::new(),
             io_failed: AtomicBool::new(false),
             producers,
@@ -389,6 +394,11 @@ pub(crate) fn run_maintenance(shared: &Shared, job: Maintenance) {
             // An orderly close does not wait for it.
             if !shared.maintain.is_stopped() {
                 log.verify_last_segment();
+            }
+        }
+        Maintenance::Repair(log, segment) => {
+            if !shared.maintain.is_stopped() {
+                log.repair(&segment);
             }
         }
         Maintenance::RemoveDirs(dirs) => crate::deletion::remove_dirs(shared, &dirs),

@@ -22,6 +22,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, Timestamp};
 
 use crate::error::StorageError;
@@ -61,7 +62,7 @@ use swap::Source;
 #[derive(Debug, Clone, Copy)]
 pub struct CompactionInput {
     /// The time now.
-    pub now: Timestamp,
+    pub now: ExpiryTime,
     /// Everything before this offset is committed and belongs to no open transaction.
     pub stable_end: Offset,
     /// Everything before this offset is committed, also the markers of the transactions before `stable_end`.
@@ -141,12 +142,12 @@ impl From<StorageError> for Stop {
 impl Log {
     /// How much the log would gain from compaction; `None` if it is not compacted or offline. Reads no file.
     #[must_use]
-    pub fn dirt(&self, now: Timestamp, stable_end: Offset) -> Option<Dirt> {
+    pub fn dirt(&self, now: ExpiryTime, stable_end: Offset) -> Option<Dirt> {
         let options = self.options().compaction?;
         self.check_online().ok()?;
-        let infos = self.segment_infos(now);
+        let infos = self.segment_infos(now.stamp());
         let eligible = range::eligible(&infos, &options, now, stable_end);
-        let mut dirt = range::dirt(eligible, &options, now, self.clean_end());
+        let mut dirt = range::dirt(eligible, &options, now.stamp(), self.clean_end());
         dirt.is_due |= self.has_only_tombstones_to_remove(eligible, &options, now);
         Some(dirt)
     }
@@ -161,7 +162,7 @@ impl Log {
         &self,
         eligible: &[SegmentInfo],
         options: &CompactionOptions,
-        now: Timestamp,
+        now: ExpiryTime,
     ) -> bool {
         let clean_end = self.clean_end();
         let Some(last) = eligible.last().filter(|last| last.end <= clean_end) else {
@@ -202,7 +203,7 @@ impl Log {
             return Ok(None);
         }
         let history = self.history.load(Ordering::Acquire);
-        let infos = self.segment_infos(input.now);
+        let infos = self.segment_infos(input.now.stamp());
         let eligible = range::eligible(&infos, &options, input.now, input.stable_end);
         let Some(end) = eligible.last().map(|last| last.end) else {
             return Ok(None);

@@ -244,7 +244,8 @@ impl Engine {
         self.remove_later(&deleted);
         self.review_set_aside(&set_aside);
         dirs.sort();
-        let opened = self.open_dirs(&dirs, options_for, progress);
+        let last_close = self.last_life.closed.as_ref();
+        let opened = self.open_dirs(&dirs, last_close, options_for, progress);
         self.last_life
             .on_opened(self.shared.disk(), &opened, self.closed_before.as_ref());
         self.know_found(&opened);
@@ -256,14 +257,24 @@ impl Engine {
     }
 
     /// Opens one log like [`Engine::open_logs`], without reading the directories of the others. `None` if there is no
-    /// directory that names this partition. Does not replay the journal, so the log must never use
-    /// [`Log::request_durable`].
+    /// directory that names this partition; a name that cannot be read is an error in the result.
+    ///
+    /// Does not replay the journal, so the log must never use
+    /// [`Log::request_durable`]. The log may change before [`Engine::begin_life`], so it is compared only with what the
+    /// previous engine session has closed.
     pub fn open_log(&self, meta: &PartitionMeta, options: &LogOptions) -> Option<OpenedLog> {
         let (disk, dir) = (self.shared.disk(), self.dir.join(meta.dir_name()));
-        if partition_meta::read(disk, &dir).ok()? != *meta {
-            return None;
-        }
-        let mut opened = self.open_dirs(&[dir], &|_| Some(options.clone()), &|_| {});
+        let mut opened = match partition_meta::read(disk, &dir) {
+            Ok(found) if found == *meta => {
+                self.open_dirs(&[dir], None, &|_| Some(options.clone()), &|_| {})
+            }
+            Err(error @ OpenError::Io(_)) => vec![OpenedLog {
+                path: dir,
+                meta: None,
+                result: Err(error),
+            }],
+            _ => return None,
+        };
         self.last_life.on_opened(disk, &opened, None);
         let opened = opened.pop()?;
         if let Ok((log, _)) = &opened.result {
@@ -275,6 +286,7 @@ impl Engine {
     fn open_dirs(
         &self,
         dirs: &[PathBuf],
+        last_close: Option<&ClosedLogs>,
         options_for: &(dyn Fn(&PartitionMeta) -> Option<LogOptions> + Sync),
         progress: &(dyn Fn(RecoveryProgress) + Sync),
     ) -> Vec<OpenedLog> {
@@ -294,7 +306,7 @@ impl Engine {
             }
         };
         parallel::for_each(self.shared.log_threads(), dirs, |dir| {
-            let (meta, result) = self.open_dir(dir, options_for, &on_scanned);
+            let (meta, result) = self.open_dir(dir, last_close, options_for, &on_scanned);
             done.fetch_add(1, Ordering::Relaxed);
             report();
             let path = dir.clone();
@@ -305,6 +317,7 @@ impl Engine {
     fn open_dir(
         &self,
         dir: &Path,
+        last_close: Option<&ClosedLogs>,
         options_for: &(dyn Fn(&PartitionMeta) -> Option<LogOptions> + Sync),
         on_scanned: &(dyn Fn(u64) + Sync),
     ) -> (Option<PartitionMeta>, OpenResult) {
@@ -331,12 +344,14 @@ impl Engine {
         let synced = options.durability == Durability::Synced;
         let closed = self.closed_before.as_ref();
         let closed = closed.and_then(|logs| logs.logs.get(&key(&meta)));
+        let expected = last_close.and_then(|logs| logs.logs.get(&key(&meta)));
         let recovery = Recovery {
             shared: &self.shared,
             dir,
             meta: meta.clone(),
             options,
             closed: closed.copied(),
+            expected: expected.or(closed).copied(),
             on_scanned,
         };
         let result = recovery.run().and_then(|(log, report)| {
@@ -411,8 +426,20 @@ fn after_recovery(log: &Arc<Log>, report: &RecoveryReport, synced: bool) -> Resu
         let job = crate::background::Maintenance::Verify(Arc::clone(log));
         log.shared.maintain.push(job);
     }
+    let segments = log.segment_list();
+    for segment in segments.iter() {
+        log.repair_if_needed(segment);
+    }
     let is_dirty = log.sync.lock().checkpoint_dirty;
-    if report.clean || (log.end() == log.durable_end() && !report.was_poisoned && !is_dirty) {
+    // A clean start is no proof of this: a log that has lost its newest checkpoint is as it was closed, but has records after
+    // its recovery point.
+    let is_durable = log.end() == log.durable_end();
+    if is_durable && (report.clean || (!report.was_poisoned && !is_dirty)) {
+        // Only the last segment may take further appends, and not if compaction wrote it.
+        let mut newest_first = segments.iter().rev().enumerate();
+        if newest_first.any(|(n, one)| !one.is_sealed() && (n > 0 || one.generation > 0)) {
+            log.queue_seal();
+        }
         return Ok(());
     }
     if synced || report.was_poisoned {
@@ -445,7 +472,7 @@ fn after_recovery(log: &Arc<Log>, report: &RecoveryReport, synced: bool) -> Resu
 }
 
 impl Log {
-    /// Closes the log in order. `None`: the log is offline.
+    /// Closes the log in order. `None`: the log is offline, or its state is not known.
     fn close(&self) -> Result<Option<ClosedLog>, StorageError> {
         if self.offline.get().is_some() {
             return Ok(None);
@@ -469,6 +496,14 @@ impl Log {
         }
         drop(writer);
         self.go_offline(OfflineReason::Closed);
+        let has_grown = {
+            let _writer = self.writer.lock();
+            self.end() != end
+        };
+        if has_grown {
+            // An append has overtaken the close. The next start must not take its records for a fault of the disk.
+            return Ok(None);
+        }
         // Recovery does not keep a segment that was begun and never written.
         let last = list.iter().rev().find(|segment| segment.log_bytes() > 0);
         Ok(Some(ClosedLog::new(self.log_start(), end, last)))

@@ -49,6 +49,12 @@ impl EpochCache {
         self.entries[..begun].last().map(|(epoch, _)| *epoch)
     }
 
+    /// The epoch of the last record before `offset`.
+    pub(crate) fn epoch_before(&self, offset: Offset) -> Option<LeaderEpoch> {
+        let before = self.entries.iter().rfind(|(_, from)| *from < offset);
+        before.map(|(epoch, _)| *epoch)
+    }
+
     /// Whether [`EpochCache::assign`] would change nothing.
     #[must_use]
     pub fn knows(&self, epoch: LeaderEpoch, start: Offset) -> bool {

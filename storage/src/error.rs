@@ -149,6 +149,14 @@ pub enum DamageKind {
         /// Epoch of the batch.
         found: LeaderEpoch,
     },
+    /// The leader epoch of the batch is not the one that the log has for its offset.
+    #[error("the batch has leader epoch {found} where the log has {expected}")]
+    OtherEpoch {
+        /// Epoch of the offset.
+        expected: LeaderEpoch,
+        /// Epoch of the batch.
+        found: LeaderEpoch,
+    },
     /// The batch has no leader epoch.
     #[error("the batch has no leader epoch")]
     EpochMissing,

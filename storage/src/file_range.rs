@@ -35,6 +35,11 @@ impl FileRange {
         self.range.end as u64
     }
 
+    /// The positions of the bytes in the file.
+    pub(crate) const fn positions(&self) -> Range<u64> {
+        self.range.start as u64..self.end()
+    }
+
     /// Opens the file for `sendfile`. `None` if that fails, for example because the segment was removed, or if its name
     /// belongs to another file by now.
     ///

@@ -25,7 +25,7 @@ use crate::mutant::{Mutant, is_on};
 use crate::segment::Segment;
 use crate::small_file::{self, Fields, Kind, SmallFileError, require};
 
-const IDENTITY_KIND: Kind = *b"HWid";
+pub(crate) const IDENTITY_KIND: Kind = *b"HWid";
 const MARKER_KIND: Kind = *b"HWcm";
 const VERSION: u16 = 1;
 

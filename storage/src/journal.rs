@@ -19,6 +19,7 @@ pub(crate) mod block;
 mod contents;
 pub(crate) mod fence;
 mod keep;
+mod reach;
 mod replay;
 mod ring;
 

@@ -23,7 +23,7 @@ use crate::session::is_unborn;
 use crate::small_file::{self, Fields, Kind, SmallFileError};
 use crate::trim::remove_if_there;
 
-const KIND: Kind = *b"HWkl";
+pub(crate) const KIND: Kind = *b"HWkl";
 const VERSION: u16 = 1;
 
 /// Content of `known-logs`.

@@ -5,6 +5,7 @@
 //!   lock                        held by the broker that uses the directory
 //!   data-dir                    id of the directory, current session, start number
 //!   clean-shutdown              only between an orderly close and the next open
+//!   last-close                  a copy of it, until the next incarnation begins
 //!   broker-epoch                broker epoch and boot id of the current or last incarnation
 //!   known-logs                  partitions whose logs have existed here
 //!   dir-died                    only after a failed sync or another failed file operation
@@ -16,6 +17,8 @@
 //!     checkpoint                recovery point, log start, high watermark
 //!     poisoned                  only after a failed sync
 //!     damaged                   only after damage was found while the log was in use
+//!     incomplete                only after a start found that synced records are lost, until the controller knows
+//!     suspect                   only after a start found that the log start or the epochs may be wrong
 //!     restart                   only while the log restarts at another offset
 //!     journal-fence             voids the older entries of this log in the journal
 //!     cleaned                   only in a compacted log: how far, and when
@@ -43,6 +46,8 @@ pub(crate) const LOCK: &str = "lock";
 pub(crate) const IDENTITY: &str = "data-dir";
 /// Marker of an orderly close.
 pub(crate) const CLEAN_SHUTDOWN: &str = "clean-shutdown";
+/// A copy of that marker, until the next incarnation begins.
+pub(crate) const LAST_CLOSE: &str = "last-close";
 /// Broker epoch and boot id of the last incarnation.
 pub(crate) const BROKER_EPOCH: &str = "broker-epoch";
 /// Names the partitions whose logs have existed in the directory.
@@ -63,6 +68,10 @@ pub(crate) const CHECKPOINT: &str = "checkpoint";
 pub(crate) const POISONED: &str = "poisoned";
 /// Created when damage is found in a log that is in use.
 pub(crate) const DAMAGED: &str = "damaged";
+/// Marks a log that may lack records which it had synced.
+pub(crate) const INCOMPLETE: &str = "incomplete";
+/// Marks a log whose start or leader epochs may be wrong.
+pub(crate) const SUSPECT: &str = "suspect";
 /// Exists only while a log restarts at another offset.
 pub(crate) const RESTART: &str = "restart";
 /// Voids the older entries of a log in the journal.
@@ -254,7 +263,8 @@ pub(crate) fn belongs_to_log(name: &str) -> bool {
     matches!(
         name,
         PARTITION_META | LEADER_EPOCHS | CHECKPOINT | POISONED | DAMAGED | RESTART | CLEANED
-    ) || parse_segment_name(name).is_some()
+    ) || matches!(name, INCOMPLETE | SUSPECT)
+        || parse_segment_name(name).is_some()
         || parse_producer_snapshot_name(name).is_some()
         || is_disposable(name)
 }

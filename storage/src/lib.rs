@@ -1,8 +1,8 @@
 //! The storage engine: the logs of a broker, in memory-mapped segment files.
 //!
 //! Synchronous, without network access and without a clock: times are passed in. The engine knows offsets, batches and
-//! files, but no brokers, replicas or protocols. `docs/STORAGE.md` specifies the file formats, and
-//! `docs/reference/INVARIANTS.md` lists the invariants with the tests that check them.
+//! files, but no brokers, replicas or protocols. `docs/internals/STORAGE.md` specifies the file formats, and
+//! `docs/internals/INVARIANTS.md` lists the invariants with the tests that check them.
 //!
 //! - `engine`: a data directory with its logs; `background`: its threads; `identity`: its ids and the clean-shutdown
 //!   marker; `session`: how its last incarnation ended; `known_logs`: which logs have existed in it; `set_aside`:
@@ -18,6 +18,9 @@
 //! - `producer_state`: idempotent producers, as a pure state machine; `producer_tracking`: keeps it in step with a log;
 //!   `producer_budget`: bounds its memory
 //! - `recovery`: opens logs after a crash; `scan`: verifies batches; `verify` and `scrub`: verify them later
+//! - `read_damage`: verifies what is read from the disk; `repair`: writes damaged indexes and seals again
+//! - `header_checks`: checks the offsets of what is read from memory
+//! - `doubts`: marks logs that open although the disk was wrong; `last_close`: what they are compared with
 //! - `fuzzing`: properties that hold for arbitrary bytes in these files
 //! - `disk`: the interface to the file system; `sim_disk`: a simulated disk that loses power; `mutant`: rules that can
 //!   be broken deliberately
@@ -37,6 +40,7 @@ mod compaction;
 mod creation;
 mod deletion;
 pub mod disk;
+mod doubts;
 pub mod durable_file;
 mod engine;
 mod epoch_checkpoint;
@@ -46,13 +50,16 @@ mod flush;
 mod folios;
 pub mod fuzzing;
 mod guards;
+mod header_checks;
 mod identity;
 pub mod journal;
 mod known_damage;
 mod known_logs;
+mod last_close;
 pub mod layout;
 pub mod links;
 mod log;
+pub mod lost_identity;
 pub mod map;
 mod mount;
 pub mod mutant;
@@ -66,7 +73,9 @@ mod producer_snapshot;
 pub mod producer_state;
 mod producer_tracking;
 mod read;
+mod read_damage;
 mod recovery;
+mod repair;
 mod restart;
 pub mod retention;
 mod room;
@@ -107,6 +116,7 @@ pub use read::{LOOKUP_BYTES_MAX, ReadSlice, record_at_time};
 pub use recovery::RecoveryReport;
 pub use scrub::{ScrubNext, ScrubRound, ScrubStep, SealedSegment, SegmentKey, SegmentScrub};
 pub use seal::{LogChecksum, RunningChecksum, Seal};
+pub use segment::is_untimed;
 pub use session::{Doubt, SessionEvidence};
 pub use shrink::keep_whole;
 pub use small_file::SmallFileError;

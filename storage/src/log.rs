@@ -19,6 +19,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::background::{DurableCallback, Shared};
 use crate::checkpoint::{Checkpoint, RecoveryPoint};
 use crate::compaction::Cleaned;
+use crate::doubts::Doubts;
 use crate::epoch_checkpoint::{EpochCache, EpochEnd};
 use crate::error::{DamageKind, OfflineReason, ReadError, StorageError};
 use crate::map::MapWriter;
@@ -189,6 +190,9 @@ pub struct Log {
     pub(crate) cleaned: Mutex<Cleaned>,
     /// Counts truncations and restarts, so that a pass of compaction notices them.
     pub(crate) history: AtomicU64,
+    pub(crate) doubts: Doubts,
+    /// See [`Log::set_has_other_copy`].
+    pub(crate) has_other_copy: AtomicBool,
     pub(crate) offline: OnceLock<Arc<OfflineReason>>,
     pub(crate) disk_full: AtomicBool,
     pub(crate) flush_queued: AtomicBool,
@@ -282,6 +286,8 @@ impl Log {
             earlier: Earlier::default(),
             cleaned: Mutex::new(parts.cleaned),
             history: AtomicU64::new(0),
+            doubts: Doubts::default(),
+            has_other_copy: AtomicBool::new(false),
             offline: OnceLock::new(),
             disk_full: AtomicBool::new(false),
             flush_queued: AtomicBool::new(false),
@@ -523,6 +529,31 @@ impl Log {
             end: self.end(),
             latest_epoch: epochs.latest(),
         }
+    }
+
+    /// The [position](Self::position), and from the same moment the ends of the latest `count` epochs that have records, the
+    /// oldest first.
+    #[must_use]
+    pub fn history(&self, count: usize) -> (Position, Vec<EpochEnd>) {
+        let epochs = self.epochs.read();
+        let position = Position {
+            start: self.log_start(),
+            end: self.end(),
+            latest_epoch: epochs.latest(),
+        };
+        let mut ends = Vec::new();
+        let mut end_offset = position.end;
+        for &(epoch, from) in epochs.entries().iter().rev() {
+            if ends.len() == count || end_offset <= position.start {
+                break;
+            }
+            if from < end_offset {
+                ends.push(EpochEnd { epoch, end_offset });
+                end_offset = from;
+            }
+        }
+        ends.reverse();
+        (position, ends)
     }
 
     /// The latest leader epoch.

@@ -240,6 +240,16 @@ impl Map {
         })
     }
 
+    /// Whether a file is behind the map, unlike that of a simulated disk.
+    pub(crate) const fn has_file(&self) -> bool {
+        self.file.is_some()
+    }
+
+    /// Whether an access to a range would read from the disk right now.
+    pub(crate) fn needs_disk(&self, range: Range<usize>) -> bool {
+        self.has_file() && !self.is_resident(range)
+    }
+
     /// Removes the whole pages of a range from the page table; the page cache keeps them, dirty or not. A sync
     /// would otherwise write-protect them one by one, and interrupt the other cores for each.
     pub(crate) fn unmap_pages(&self, range: Range<usize>) {

@@ -1,6 +1,6 @@
 //! Tests of the engine against a model, on a disk that loses power.
 //!
-//! Invariants checked here (`docs/reference/INVARIANTS.md` has the list):
+//! Invariants checked here (`docs/internals/INVARIANTS.md` has the list):
 //! - S1 after a crash the log is a prefix of what was written, ends at a batch boundary, and includes everything before
 //!   the durable end
 //! - S2 recovery gives the same result if it is interrupted at any of its steps and repeated
@@ -18,6 +18,7 @@ mod compaction;
 mod crash_points;
 mod cuts;
 mod damage;
+mod damaged_reads;
 mod deferred;
 mod expiry;
 mod failures;
@@ -32,6 +33,7 @@ mod resumes;
 mod sync_counts;
 mod transactions;
 mod wide_batches;
+mod wrong_disk;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -40,6 +42,7 @@ use std::sync::Arc;
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::control_batch::{Control, Marker};
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp,
 };
@@ -294,6 +297,7 @@ impl Harness {
     #[track_caller]
     fn recover(&mut self, context: &str) -> RecoveryReport {
         let report = self.open().expect(context);
+        assert!(!self.log().is_incomplete(), "{context}: a false alarm");
         self.check_recovered(context);
         report
     }

@@ -204,6 +204,19 @@ highwater_protocol::mutants! {
     JournalDamageKeepsRecord,
     /// A damaged journal is ended before the record of the last incarnation is removed: a crash in between hides the loss.
     JournalEndedBeforeDoubt,
+    /// An invalid batch before an entry of the journal is taken for a torn tail: a replica that lost records counts as complete.
+    HoleBeforeEntryIgnored,
+    /// A start ends the journal, after which recovery cuts the log, before it marks the log as incomplete: a crash in between
+    /// hides the loss.
+    CutBeforeMarker,
+    /// A start keeps no copy of the marker of an orderly close: if it is killed, the next one takes an older log for complete.
+    CloseForgotten,
+    /// A log without a checkpoint is believed to start at its first segment: followers delete what this replica has lost.
+    StartWithoutCheckpoint,
+    /// Bytes from the disk are served without a check: a client that verifies no checksum gets a changed record.
+    ReadsUnverified,
+    /// Damage that a read meets leaves the log online: a leader that cannot serve its records does not make way.
+    ReadDamageIgnored,
     /// A tiered log is trimmed without a snapshot at its new start: a replica that resumes lacks the older producers.
     StartLacksProducers,
     /// A tiered log keeps only its newest producer snapshots.

@@ -248,7 +248,7 @@ pub(crate) fn remove(
     Ok(())
 }
 
-/// Reads the newest readable snapshot among those at the given offsets, which are sorted.
+/// Reads the newest readable snapshot among those at the given offsets, which are sorted. Removes damaged ones on the way.
 pub(crate) fn newest(
     disk: &dyn Disk,
     dir: &Path,
@@ -266,6 +266,12 @@ pub(crate) fn newest(
             }
             Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "producer snapshot is unreadable; reading more of the log");
+                // The log has the same, and nothing would replace this file before retention reaches it.
+                if !matches!(error, SmallFileError::Version(_))
+                    && let Err(error) = remove_if_there(disk, &path)
+                {
+                    tracing::warn!(%error, "an unreadable producer snapshot stays on the disk");
+                }
             }
         }
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use highwater_protocol::control_batch::Marker;
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::ProducerId;
 use highwater_protocol::transaction_record::TransactionResult;
 use proptest::prelude::*;
@@ -10,7 +11,7 @@ use proptest::prelude::*;
 use super::table::Entry;
 use super::*;
 use crate::producer_budget::{ProducerBudget, SILENT_MS_MIN};
-use crate::testing::{ms, one_record};
+use crate::testing::{exactly, ms, one_record};
 
 /// Sequence number 0 on the wire, with room to look back.
 const ZERO: u64 = 5 * SEQUENCES;
@@ -281,22 +282,22 @@ fn producers_are_forgotten_after_a_day_of_silence_by_a_steady_clock() {
     producers.record(&header(1, 0, ZERO, 1, 0), None);
     producers.record(&header(2, 0, ZERO, 1, 1), Some(ms(HOUR)));
     for hour in 1..=24 {
-        producers.forget_idle(ms(hour * HOUR));
+        producers.forget_idle(exactly(hour * HOUR));
         assert_eq!(producers.len(), 2, "hour {hour}");
     }
     producers.record(&header(2, 0, ZERO + 1, 1, 2), Some(ms(24 * HOUR)));
-    producers.forget_idle(ms(25 * HOUR));
-    producers.forget_idle(ms(25 * HOUR + 1));
+    producers.forget_idle(exactly(25 * HOUR));
+    producers.forget_idle(exactly(25 * HOUR + 1));
     assert_eq!(producers.len(), 1, "active at hour 1, silent since");
     assert!(producers.get(ProducerId::new(2)).is_some());
     // A clock that jumps, forward or back, does not make producers silent.
-    producers.forget_idle(ms(1000 * HOUR));
-    producers.forget_idle(ms(1001 * HOUR));
-    producers.forget_idle(ms(-1000 * HOUR));
-    producers.forget_idle(ms(-999 * HOUR));
+    producers.forget_idle(exactly(1000 * HOUR));
+    producers.forget_idle(exactly(1001 * HOUR));
+    producers.forget_idle(exactly(-1000 * HOUR));
+    producers.forget_idle(exactly(-999 * HOUR));
     assert_eq!(producers.len(), 1);
     for hour in -998..=-975 {
-        producers.forget_idle(ms(hour * HOUR));
+        producers.forget_idle(exactly(hour * HOUR));
     }
     assert_eq!(producers.len(), 0);
 }
@@ -429,7 +430,7 @@ fn all_partitions_together_remember_a_bounded_number_of_producers() {
     // Most of them were active within the last minutes, until they fall silent.
     for now in [ms(0), ms(SILENT_MS_MIN)] {
         for log in &mut logs {
-            log.forget_idle(now);
+            log.forget_idle(ExpiryTime::exact(now));
         }
     }
     assert!(budget.held() <= 1000, "{}", budget.held());
@@ -460,7 +461,7 @@ fn producers_that_write_to_many_partitions_are_all_remembered() {
             }
         }
         for log in &mut logs {
-            log.forget_idle(ms(2));
+            log.forget_idle(exactly(2));
         }
         for id in 0..8 {
             let retry = header(id, 0, ZERO + 1, 1, 100);
@@ -502,7 +503,7 @@ fn an_active_producer_is_forgotten_last() {
     assert_eq!(budget.active_removed(), 10);
 }
 
-/// `EngineOptions::producers_max` and docs/STORAGE.md say how much memory a producer takes: a hash table is
+/// `EngineOptions::producers_max` and docs/internals/STORAGE.md say how much memory a producer takes: a hash table is
 /// about two thirds full on average.
 #[test]
 fn a_producer_takes_no_more_memory_than_documented() {

@@ -2,7 +2,7 @@
 //!
 //! Recent data is read without a system call and without a lock that may block. Data that may be only on disk is loaded
 //! in a way that reports a disk error as an error: [`Log::bring_in`] does that for the bytes of a slice, on a thread
-//! that may block.
+//! that may block. It also verifies bytes that come from the disk or are older than this process (`read_damage`).
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::record::{BatchRecords, RecordLimits};
 use highwater_protocol::record_batch::BatchHeader;
 
-use crate::error::{IoError, ReadError};
+use crate::error::{DamageKind, IoError, ReadError};
 use crate::file_range::FileRange;
 use crate::log::Log;
 use crate::map::Map;
@@ -41,7 +41,7 @@ pub struct ReadSlice {
     pub next: Offset,
     /// The offset after the batches without records at the start, if there are any. Compaction leaves such batches.
     pub empty_until: Option<Offset>,
-    /// Whether all bytes are in memory, so that accessing them does not wait for the disk.
+    /// Whether all bytes are in memory and known to be intact. Otherwise they must not be used before [`Log::bring_in`].
     pub resident: bool,
     /// The place of the records in their file; `None` without records.
     pub source: Option<FileRange>,
@@ -131,7 +131,8 @@ impl Log {
         };
         match self.read_segment(segment, from, bound, bytes_max) {
             Err(_) if segment.is_gone() => Ok(None),
-            answer => answer.map(Some),
+            Err(error) => Err(self.on_failed_read(error)),
+            Ok(slice) => Ok(Some(slice)),
         }
     }
 
@@ -145,6 +146,11 @@ impl Log {
         let map = self.map_of(segment)?;
         let log_bytes = segment.log_bytes();
         let Some(first) = self.find_batch(segment, &map, from, log_bytes)? else {
+            // The end first: an append publishes it last.
+            if from < segment.end() && segment.log_bytes() == log_bytes {
+                let kind = DamageKind::SegmentMissing { expected: from };
+                return Err(segment.damage(log_bytes, from, kind).into());
+            }
             // The log was truncated after the log end was read.
             let (start, end) = (self.log_start(), self.end());
             return Err(ReadError::OutOfRange {
@@ -154,6 +160,7 @@ impl Log {
             });
         };
         let limit = log_bytes.min(first.position.saturating_add(bytes_max as u64));
+        let limit = limit.min(segment.unverified.sound_until(first.position));
         let last = self.last_batch(segment, &map, first, limit, bound, log_bytes)?;
 
         let (from_position, to_position) = (first.position, last.end_position());
@@ -162,11 +169,20 @@ impl Log {
             let mut batches = walk(segment, &map, from_position, to_position);
             let is_empty = |place: &BatchPlace| place.header.record_count == 0;
             while let Some(empty) = batches.next()?.filter(is_empty) {
+                // Readers skip these batches without bringing them in.
+                self.verify_once(segment, &map, &empty.range())?;
                 empty_until = Some(empty.header.next_offset());
             }
         }
         let range = to_usize(from_position)..to_usize(to_position);
-        let resident = segment.is_hot(from_position..to_position) || map.is_resident(range.clone());
+        let positions = from_position..to_position;
+        let resident = !segment.unverified.overlaps(&positions)
+            && (segment.is_fresh(from_position) || !segment.note_load(&map, &positions));
+        if resident {
+            // `bring_in` checks the others.
+            let checks = &self.shared.header_checks;
+            checks.check(segment, &map, &first, to_position)?;
+        }
         Ok(ReadSlice {
             records: map.slice(range.clone()),
             next: last.header.next_offset(),
@@ -180,23 +196,35 @@ impl Log {
         })
     }
 
-    /// Loads the bytes of a slice into memory. Blocks while the disk works, so do not call this on a thread that must
-    /// not block. Cheap if the bytes are in memory already.
+    /// Loads the bytes of a slice into memory, and verifies those that come from the disk or are older than this process. Blocks
+    /// while the disk works, so do not call this on a thread that must not block. Cheap if the slice is resident.
     ///
     /// # Errors
-    /// The error of the disk; the bytes must not be accessed then.
+    /// The disk fails or bytes are damaged; they must not be used then.
     pub fn bring_in(&self, slice: &ReadSlice) -> Result<(), ReadError> {
         let Some(source) = slice.source.as_ref().filter(|_| !slice.resident) else {
             return Ok(());
         };
-        let (segment, map, range) = (&source.segment, &source.map, &source.range);
+        let (map, range) = (&source.map, &source.range);
         let ahead = range.end.saturating_add(READ_AHEAD_BYTES);
-        map.will_need(range.end..ahead.min(map.published()));
-        let failed = |source| match segment.upgrade() {
-            Some(segment) => segment.read_failed(source),
-            None => IoError::on("read", self.dir())(source),
+        let ahead = ahead.min(map.published());
+        if let Some(segment) = source.segment.upgrade() {
+            segment.note_load(map, &(range.start as u64..ahead as u64));
+        }
+        map.will_need(range.end..ahead);
+        let loaded = map.populate_read(range.clone());
+        let Some(segment) = source.segment.upgrade() else {
+            loaded.map_err(IoError::on("read", self.dir()))?;
+            return Ok(self.verify_removed(map, &source.positions())?);
         };
-        Ok(map.populate_read(range.clone()).map_err(failed)?)
+        let verified = match loaded {
+            Ok(()) => self.verify_once(&segment, map, &source.positions()),
+            Err(error) => Err(segment.read_failed(error).into()),
+        };
+        match verified {
+            Err(error) if !segment.is_gone() => Err(self.on_failed_read(error)),
+            verified => verified,
+        }
     }
 
     /// Waits while the disk is briefly behind with its syncs. Called before [`Log::bring_in`], it keeps a reader of old records
@@ -212,11 +240,15 @@ impl Log {
         }
     }
 
-    /// Whether all bytes of a slice are in memory right now.
+    /// Whether all bytes of a slice are in memory right now, and known to be intact.
     #[must_use]
     pub fn is_resident(&self, slice: &ReadSlice) -> bool {
-        let source = slice.source.as_ref();
-        slice.resident || source.is_none_or(|source| source.map.is_resident(source.range.clone()))
+        let Some(source) = slice.source.as_ref().filter(|_| !slice.resident) else {
+            return true;
+        };
+        let segment = source.segment.upgrade();
+        segment.is_some_and(|segment| !segment.unverified.overlaps(&source.positions()))
+            && source.map.is_resident(source.range.clone())
     }
 
     /// The first record at or after a time, among those before `bound`: its offset and timestamp.
@@ -249,7 +281,7 @@ impl Log {
                     Ok(None) => {}
                     Ok(found) => return Ok(found.filter(|(offset, _)| *offset < bound)),
                     Err(_) if segment.is_gone() => continue 'again,
-                    Err(error) => return Err(error),
+                    Err(error) => return Err(self.on_failed_read(error)),
                 }
             }
             return Ok(None);
@@ -312,7 +344,7 @@ impl Log {
                 Ok(None) => {}
                 Ok(found) => return Ok(ControlFlow::Break(found)),
                 Err(_) if segment.is_gone() => return Ok(ControlFlow::Continue(())),
-                Err(error) => return Err(error),
+                Err(error) => return Err(self.on_failed_read(error)),
             }
         }
         Ok(ControlFlow::Break(None))
@@ -326,12 +358,13 @@ impl Log {
     ) -> Result<Option<BatchHeader>, ReadError> {
         let map = self.map_of(segment)?;
         let relative = u32::try_from(from.records_since(segment.base)).unwrap_or(u32::MAX);
-        let floor = segment.with_index(self.shared.disk(), &map, |offsets, _| {
+        let floor = self.with_index(segment, &map, |offsets, _| {
             offset_index::floor_of_offset(offsets, relative)
         })?;
         let position = u64::from(floor.position);
-        let mut walk = walk(segment, &map, position, segment.log_bytes());
+        let mut walk = walk(segment, &map, position, segment.log_bytes()).at_entry(floor);
         while let Some(place) = walk.next()? {
+            self.verify_once(segment, &map, &place.range())?;
             let header = place.header;
             if header.base_offset >= bound {
                 break;
@@ -352,15 +385,21 @@ impl Log {
         bytes_left: &mut usize,
     ) -> Result<Option<(Offset, Timestamp)>, ReadError> {
         let map = self.map_of(segment)?;
-        let position = segment.with_index(self.shared.disk(), &map, |offsets, times| {
+        let floor = self.with_index(segment, &map, |offsets, times| {
             let relative = time_index::scan_start(times, timestamp.millis());
-            offset_index::floor_of_offset(offsets, relative).position
+            offset_index::floor_of_offset(offsets, relative)
         })?;
-        let mut walk = Walk::new(segment, &map, u64::from(position), segment.log_bytes());
+        let position = u64::from(floor.position);
+        let mut walk = Walk::new(segment, &map, position, segment.log_bytes()).at_entry(floor);
         while let Some(place) = walk.next()? {
+            // A changed timestamp would make the look-up pass its batch.
+            self.verify_once(segment, &map, &place.range())?;
             let newest = place.header.newest_timestamp();
             if newest < Some(timestamp) || place.header.next_offset() <= start {
                 continue;
+            }
+            if segment.note_load(&map, &place.range()) {
+                self.verify_once(segment, &map, &place.range())?;
             }
             let range = to_usize(place.position)..to_usize(place.end_position());
             map.populate_read(range.clone())
@@ -380,6 +419,18 @@ impl Log {
         })
     }
 
+    /// [`Segment::with_index`], which also has a damaged index written again.
+    fn with_index<T>(
+        &self,
+        segment: &Arc<Segment>,
+        map: &Arc<Map>,
+        use_it: impl FnOnce(&[u8], &[u8]) -> T,
+    ) -> Result<T, ReadError> {
+        let found = segment.with_index(self.shared.disk(), map, use_it)?;
+        self.repair_if_needed(segment);
+        Ok(found)
+    }
+
     /// The batch that contains an offset.
     pub(crate) fn find_batch(
         &self,
@@ -389,10 +440,10 @@ impl Log {
         log_bytes: u64,
     ) -> Result<Option<BatchPlace>, ReadError> {
         let relative = u32::try_from(wanted.records_since(segment.base)).unwrap_or(u32::MAX);
-        let floor = segment.with_index(self.shared.disk(), map, |offsets, _| {
+        let floor = self.with_index(segment, map, |offsets, _| {
             offset_index::floor_of_offset(offsets, relative)
         })?;
-        let mut walk = walk(segment, map, u64::from(floor.position), log_bytes);
+        let mut walk = walk(segment, map, u64::from(floor.position), log_bytes).at_entry(floor);
         while let Some(place) = walk.next()? {
             if place.header.next_offset() > wanted {
                 return Ok(Some(place));
@@ -417,21 +468,30 @@ impl Log {
         // Jump close to whichever bound comes first, then iterate over the batches.
         let relative = u32::try_from(bound.records_since(segment.base)).unwrap_or(u32::MAX);
         let limit_position = u32::try_from(limit).unwrap_or(u32::MAX);
-        let jump = segment.with_index(self.shared.disk(), map, |offsets, _| {
+        let jump = self.with_index(segment, map, |offsets, _| {
             let by_offset = offset_index::floor_of_offset(offsets, relative.saturating_sub(1));
             let by_position = offset_index::floor_of_position(offsets, limit_position);
             // One entry before that of the position, whose batch may extend past the limit.
             let before = by_position.position.saturating_sub(1);
             let by_position = offset_index::floor_of_position(offsets, before);
-            u64::from(by_offset.position.min(by_position.position))
+            std::cmp::min_by_key(by_offset, by_position, |entry| entry.position)
         })?;
         let mut last = first;
-        let mut walk = walk(segment, map, jump.max(first.end_position()), log_bytes);
+        let start = u64::from(jump.position).max(first.end_position());
+        let walk = walk(segment, map, start, log_bytes);
+        let mut walk = match start == first.end_position() {
+            true => walk.after(&first),
+            false => walk.at_entry(jump),
+        };
         while let Some(place) = walk.next()? {
             if place.end_position() > limit || place.header.base_offset >= bound {
                 break;
             }
             last = place;
+            if last.end_position() == limit {
+                // The next header may be known to be damaged.
+                break;
+            }
         }
         Ok(last)
     }
@@ -439,7 +499,7 @@ impl Log {
 
 /// Iterates without system calls where the bytes were written recently.
 fn walk<'a>(segment: &'a Segment, map: &'a Map, position: u64, log_bytes: u64) -> Walk<'a> {
-    if segment.is_hot(position..position) {
+    if segment.is_fresh(position) {
         Walk::hot(segment, map, position, log_bytes)
     } else {
         Walk::new(segment, map, position, log_bytes)

@@ -8,6 +8,8 @@
 //! - Before the recovery point, durable bytes were lost: [`Damage`]. Nothing is truncated, deleted or repaired; the log
 //!   stays closed and its files stay as they are.
 //!
+//! A log that opens although other files prove that it has lost something is marked: see `proofs`.
+//!
 //! Compaction may have been interrupted: then some offsets are covered by two generations of segments. `generations`
 //! chooses between them before anything else is decided.
 //!
@@ -15,6 +17,7 @@
 
 mod generations;
 mod one_segment;
+mod proofs;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -27,6 +30,7 @@ use crate::background::Shared;
 use crate::checkpoint::{self, Checkpoint, RecoveryPoint};
 use crate::compaction::Cleaned;
 use crate::disk::Disk;
+use crate::doubts::Marks;
 use crate::epoch_checkpoint::EpochCache;
 use crate::error::{Damage, DamageKind, IoError, OpenError, ReadError};
 use crate::identity::ClosedLog;
@@ -81,7 +85,10 @@ pub(crate) struct Recovery<'a> {
     pub(crate) dir: &'a Path,
     pub(crate) meta: PartitionMeta,
     pub(crate) options: LogOptions,
+    /// The log as the previous engine session closed it.
     pub(crate) closed: Option<ClosedLog>,
+    /// The log as it must be found: as the last incarnation closed it, or else the previous engine session.
+    pub(crate) expected: Option<ClosedLog>,
     /// Called with the number of bytes that were scanned.
     pub(crate) on_scanned: &'a (dyn Fn(u64) + Sync),
 }
@@ -91,6 +98,8 @@ struct Found {
     name: SegmentName,
     file_bytes: u64,
     seal: Option<Seal>,
+    /// A file that the seal describes is missing.
+    lacks_file: bool,
 }
 
 impl Found {
@@ -109,6 +118,7 @@ struct Listed {
     /// Offsets of the producer snapshots, in order.
     producers: Vec<Offset>,
     has_cleaned: bool,
+    marks: Marks,
 }
 
 /// The contents of the small files.
@@ -133,6 +143,13 @@ struct Progress {
     index_written: IndexWritten,
     /// The log was truncated: the remaining segments are not part of it.
     cut: bool,
+    /// Segments that were begun and never written.
+    unwritten: Vec<SegmentName>,
+    marks: Marks,
+    /// Why the log start or the epochs may be wrong.
+    suspicion: Option<&'static str>,
+    /// A segment, and a position in it at which a verified batch ends.
+    verified_end: Option<(Offset, u64)>,
 }
 
 impl Progress {
@@ -182,6 +199,7 @@ impl Recovery<'_> {
             (Some(checkpoint), _) => checkpoint.log_start,
             (None, first) => first.map_or(Offset::ZERO, |first| first.name.base),
         };
+        let suspicion = self.doubt_start(log_start).filter(|_| checkpoint.is_none());
         let checkpoint = checkpoint.unwrap_or(Checkpoint {
             log_start,
             recovery_point: RecoveryPoint::at_start(log_start),
@@ -205,6 +223,8 @@ impl Recovery<'_> {
         };
         let mut progress = Progress {
             expected: found.first().map_or(log_start, |first| first.name.base),
+            marks: listed.marks,
+            suspicion,
             ..Progress::default()
         };
         progress.report.was_poisoned = was_poisoned;
@@ -232,6 +252,8 @@ impl Recovery<'_> {
         for file in disk.names_in(self.dir)? {
             listed.was_poisoned |= file == layout::POISONED;
             listed.has_cleaned |= file == layout::CLEANED;
+            listed.marks.is_incomplete |= file == layout::INCOMPLETE;
+            listed.marks.is_suspect |= file == layout::SUSPECT;
             if layout::is_leftover(&file) {
                 remove_if_there(disk, &self.dir.join(&file))?;
             } else if let Some((name, kind)) = parse_segment_name(&file) {
@@ -257,10 +279,17 @@ impl Recovery<'_> {
             } else {
                 None
             };
+            let lacks = |kind, bytes: u32| bytes > 0 && !kinds.contains(&kind);
+            let lacks_file = seal.is_some_and(|seal| {
+                lacks(SegmentFileKind::Index, seal.index_bytes)
+                    || lacks(SegmentFileKind::TimeIndex, seal.time_index_bytes)
+                    || lacks(SegmentFileKind::Aborted, seal.aborted_bytes)
+            });
             listed.found.push(Found {
                 name,
                 file_bytes,
                 seal,
+                lacks_file,
             });
         }
         Ok(listed)
@@ -330,6 +359,12 @@ impl Recovery<'_> {
                 _ => self.take_unsealed(segment, next_base, known, progress)?,
             }
         }
+        // Last, or an interruption could leave a log that starts with one of the later segments.
+        for name in &progress.unwritten {
+            self.remove_segment(*name)?;
+            // Otherwise the name may reappear and hide records that are appended to the previous segment.
+            self.disk().sync_names(self.dir)?;
+        }
         Ok(())
     }
 
@@ -376,10 +411,13 @@ impl Recovery<'_> {
     fn finish(
         &self,
         known: Known,
-        progress: Progress,
+        mut progress: Progress,
         cleaned: Cleaned,
     ) -> Result<(Arc<Log>, RecoveryReport), OpenError> {
         let (mut checkpoint, point) = (known.checkpoint, known.point);
+        let last = progress.segments.last();
+        let found = ClosedLog::new(checkpoint.log_start, progress.expected, last);
+        self.mark(&found, &mut progress)?;
         let known_epochs = known.epochs.unwrap_or_default();
         let (segments, end) = (progress.segments, progress.expected);
         let (mut epochs, mut report) = (progress.epochs, progress.report);
@@ -396,8 +434,10 @@ impl Recovery<'_> {
         report.producer_scanned_bytes = producers.scanned_bytes;
         report.segments = segments.len();
         report.end = end;
-        let last_batch_is_good = self.closed.is_none() || self.check_last_batch(&segments)?;
-        let found = ClosedLog::new(checkpoint.log_start, end, segments.last());
+        let is_verified =
+            progress.verified_end == Some((found.last_segment, found.last_segment_bytes));
+        let last_batch_is_good =
+            self.closed.is_none() || is_verified || self.check_last_batch(&segments)?;
         report.clean = last_batch_is_good && self.closed == Some(found);
         // A log start that was read only from the page cache must not move back later. And records found after the
         // recovery point must not count as durable before the file names are.
@@ -426,6 +466,7 @@ impl Recovery<'_> {
             cleaned,
         };
         let log = Log::new(self.shared, self.meta.clone(), self.dir, parts);
+        log.doubts.set(progress.marks);
         log.check();
         Ok((log, report))
     }

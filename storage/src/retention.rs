@@ -1,5 +1,6 @@
 //! Selects the segments that retention deletes: a pure function, and its input.
 
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, Timestamp};
 
 use crate::log::Log;
@@ -34,6 +35,7 @@ impl SegmentInfo {
 
 impl Log {
     /// The segments with records from an offset on. The first is cut there, so its size is an estimate. Opens no file.
+    /// Before records are deleted for these ages, see [`Self::ages_checked_until`].
     #[must_use]
     pub fn segments_from(&self, from: Offset) -> Vec<SegmentInfo> {
         let list = self.segment_list();
@@ -54,14 +56,15 @@ impl Log {
     }
 
     /// The end of the segments before `bound` that exceed a local retention. Their records are not deleted, so a timestamp in
-    /// the future does not hold them back.
+    /// the future does not hold them back, nor does a time that is suspended.
     #[must_use]
-    pub fn evictable(&self, policy: &Policy, now: Timestamp, bound: Offset) -> Option<Offset> {
-        let list = self.dated_segments(now);
+    pub fn evictable(&self, policy: &Policy, now: ExpiryTime, bound: Offset) -> Option<Offset> {
+        let list = self.dated_segments(now.stamp());
         let infos = list.iter().map(|segment| SegmentInfo {
             max_timestamp_ms: Some(segment.written_ms()),
             ..SegmentInfo::of(segment)
         });
+        let now = ExpiryTime::exact(now.due());
         plan(&infos.collect::<Vec<_>>(), policy, now, bound).filter(|to| *to > self.log_start())
     }
 }
@@ -81,7 +84,7 @@ pub struct Policy {
 pub fn plan(
     segments: &[SegmentInfo],
     policy: &Policy,
-    now: Timestamp,
+    now: ExpiryTime,
     high_watermark: Offset,
 ) -> Option<Offset> {
     let mut left: u64 = segments.iter().map(|segment| segment.bytes).sum();
@@ -90,8 +93,8 @@ pub fn plan(
     let deletable = &segments[..segments.len().saturating_sub(spared)];
     for segment in deletable.iter().filter(|segment| segment.bytes > 0) {
         let times = policy.retention_ms.zip(segment.max_timestamp_ms);
-        let too_old =
-            times.is_some_and(|(keep, newest)| now.millis().saturating_sub(newest) > keep);
+        let too_old = times
+            .is_some_and(|(keep, newest)| now.age_ms(Timestamp::from_millis(newest)) > Some(keep));
         let rest = left.saturating_sub(segment.bytes);
         let too_much = policy.retention_bytes.is_some_and(|keep| rest >= keep);
         if segment.end > high_watermark || !(too_old || too_much) {
@@ -127,8 +130,19 @@ mod tests {
     };
 
     fn at(policy: Policy, list: &[(u64, i64)], now: i64, high_watermark: u64) -> Option<u64> {
-        let now = Timestamp::from_millis(now);
+        let now = ExpiryTime::exact(Timestamp::from_millis(now));
         plan(&segments(list), &policy, now, Offset::new(high_watermark)).map(Offset::get)
+    }
+
+    #[test]
+    fn only_the_size_counts_while_the_time_is_suspended() {
+        let all = segments(&[(100, 0); 3]);
+        let now = ExpiryTime::suspended(Timestamp::from_millis(1_000_000));
+        let policy = Policy {
+            retention_ms: Some(1),
+            retention_bytes: Some(200),
+        };
+        assert_eq!(plan(&all, &policy, now, Offset::MAX), Some(Offset::new(10)));
     }
 
     #[test]

@@ -279,6 +279,7 @@ impl Log {
             }
             Err(error) => return Err(IoError::on("open", &path)(error).into()),
         };
+        self.queue_repair(segment);
         // Otherwise the scrub would read the page cache, not the disk.
         let _ = file.drop_cache();
         Ok(Some(SegmentScrub {
@@ -310,13 +311,18 @@ impl Engine {
         logs.get(&(key.topic_id, key.partition)).map(Arc::clone)
     }
 
-    /// The last saved round; a new one if there is none or it is unreadable.
+    /// The last saved round; a new one if there is none or it is unreadable. A damaged one is replaced.
     #[must_use]
     pub fn scrub_round(&self, now: Timestamp) -> ScrubRound {
         let path = self.dir().join(layout::SCRUB);
         let read = durable_file::read(self.disk(), &path, KIND, VERSION);
         let payload = read.unwrap_or_else(|error| {
             tracing::warn!(%error, "scrubbing begins from the start");
+            if matches!(error, DurableFileError::Damaged { .. })
+                && let Err(error) = self.keep_scrub_round(&ScrubRound::begin(now))
+            {
+                tracing::warn!(%error, "the damaged progress of scrubbing stays on the disk");
+            }
             None
         });
         let round = payload.and_then(|payload| ScrubRound::decode(&payload).ok());

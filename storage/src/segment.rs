@@ -20,10 +20,15 @@ use crate::seal::Seal;
 use crate::tail::{Tail, to_usize};
 use crate::time_index::{self, IndexBuilder};
 
+mod loads;
 mod times;
+mod unverified;
 
+use loads::FreshMark;
+pub(crate) use times::SavedTime;
 use times::Times;
-pub(crate) use times::{SavedTime, is_untimed};
+pub use times::is_untimed;
+use unverified::Unverified;
 
 /// No record so far.
 const NO_TIMESTAMP: i64 = i64::MIN;
@@ -118,6 +123,11 @@ pub(crate) struct Segment {
     has_tail: AtomicBool,
     /// Bytes before this position were on disk when the segment was opened: they may not be in memory.
     cold_bytes: AtomicU64,
+    fresh: FreshMark,
+    /// The bytes that must be verified before a reader gets them.
+    pub(crate) unverified: Unverified,
+    /// A file that follows from the batches was found damaged or missing, and no repair is queued yet.
+    pub(crate) needs_repair: AtomicBool,
     /// The aborted transactions, once they were read from their file.
     aborted: RwLock<Option<Aborted>>,
     /// Whether the segment was used since the map cache last checked.
@@ -155,6 +165,10 @@ impl BatchPlace {
     pub(crate) fn end_position(&self) -> u64 {
         self.position + u64::from(self.header.batch_bytes)
     }
+
+    pub(crate) fn range(&self) -> std::ops::Range<u64> {
+        self.position..self.end_position()
+    }
 }
 
 impl Segment {
@@ -181,6 +195,9 @@ impl Segment {
             tail: Mutex::new(None),
             has_tail: AtomicBool::new(false),
             cold_bytes: AtomicU64::new(state.log_bytes),
+            fresh: FreshMark::new(state.log_bytes),
+            unverified: Unverified::new(state.log_bytes),
+            needs_repair: AtomicBool::new(false),
             aborted: RwLock::new(None),
             touched: AtomicBool::new(false),
             is_gone: AtomicBool::new(false),
@@ -424,7 +441,7 @@ impl Segment {
         !self.has_lent_pages.load(Ordering::SeqCst)
     }
 
-    /// Whether this process wrote the range recently, so that it is still in memory.
+    /// Whether this process wrote the range and it is near the end, so that it is probably in memory.
     pub(crate) fn is_hot(&self, range: std::ops::Range<u64>) -> bool {
         const RECENT: u64 = 64 << 20;
         range.start >= self.cold_bytes.load(Ordering::Relaxed)
@@ -502,7 +519,8 @@ impl Segment {
             return Ok(MappedIndex::Files { offsets, times });
         }
         let path = self.path(Index);
-        tracing::warn!(path = %path.display(), "index does not fit its seal; rebuilt in memory");
+        tracing::warn!(path = %path.display(), "index does not fit its seal; rebuilding it");
+        self.needs_repair.store(true, Ordering::Relaxed);
         self.rebuild_index(map, seal.log_bytes, seal.index_interval_bytes)
             .map(MappedIndex::Rebuilt)
     }
@@ -544,7 +562,7 @@ impl Segment {
 /// Bytes per step that are loaded when headers are read in sequence.
 const WALK_STEP: u64 = 16 << 10;
 
-/// Iterates over batches by their headers.
+/// Iterates over batches by their headers. The checksum of a batch does not cover its offset, so each must follow from the last.
 pub(crate) struct Walk<'a> {
     segment: &'a Segment,
     map: &'a Map,
@@ -552,6 +570,8 @@ pub(crate) struct Walk<'a> {
     end: u64,
     /// Everything before this position is presumably in memory.
     present_to: u64,
+    /// The offset of the next batch, if it is known.
+    expected: Option<Offset>,
 }
 
 impl<'a> Walk<'a> {
@@ -563,6 +583,28 @@ impl<'a> Walk<'a> {
             position,
             end,
             present_to: position,
+            expected: if position == 0 {
+                Some(segment.base)
+            } else {
+                None
+            },
+        }
+    }
+
+    /// The same for a walk that starts at this entry of the index.
+    pub(crate) fn at_entry(self, entry: IndexEntry) -> Self {
+        let offset = self.segment.base.get() + u64::from(entry.relative_offset);
+        Self {
+            expected: Some(Offset::new(offset)),
+            ..self
+        }
+    }
+
+    /// The same for a walk that starts right after this batch.
+    pub(crate) const fn after(self, batch: &BatchPlace) -> Self {
+        Self {
+            expected: Some(batch.header.next_offset()),
+            ..self
         }
     }
 
@@ -583,12 +625,16 @@ impl<'a> Walk<'a> {
         let header_end = (self.position + BATCH_HEADER_BYTES as u64).min(self.end);
         if header_end > self.present_to {
             let to = (self.position + WALK_STEP).min(self.end);
-            let loaded = self.map.populate_read(from..to_usize(to));
-            loaded.map_err(|source| self.segment.read_failed(source))?;
+            let step = self.position..to;
+            if self.segment.note_load(self.map, &step) || !self.segment.is_hot(step) {
+                let loaded = self.map.populate_read(from..to_usize(to));
+                loaded.map_err(|source| self.segment.read_failed(source))?;
+            }
             self.present_to = to;
         }
         let bytes = self.map.bytes(from..to_usize(header_end));
-        let damaged = |kind| self.segment.damage(self.position, self.segment.base, kind);
+        let offset = self.expected.unwrap_or(self.segment.base);
+        let damaged = |kind| self.segment.damage(self.position, offset, kind);
         let header = BatchHeader::parse(bytes)
             .map_err(|error| ReadError::Damaged(damaged(DamageKind::Batch(error))))?;
         let position = self.position;
@@ -598,7 +644,13 @@ impl<'a> Walk<'a> {
             let kind = DamageKind::FileTooShort { expected, found };
             return Err(ReadError::Damaged(damaged(kind)));
         }
+        let found = header.base_offset;
+        if let Some(expected) = self.expected.filter(|expected| *expected != found) {
+            let kind = DamageKind::OffsetGap { expected, found };
+            return Err(ReadError::Damaged(damaged(kind)));
+        }
         self.position = place.end_position();
+        self.expected = Some(header.next_offset());
         Ok(Some(place))
     }
 }

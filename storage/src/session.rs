@@ -35,6 +35,7 @@
 //!   crash at the second attempt.
 //! - If recovery finds evidence against a clean end of the last incarnation, it records this durably in `dir-died`,
 //!   before it removes the evidence.
+//! - The marker of an orderly close is kept (`last_close`), and so are the marks of incomplete logs (`doubts`).
 //! - Once everything that the last incarnation wrote is known to be on disk, the record says so, and the boot no longer
 //!   matters.
 //! - The record names the sessions that went on to register. The controller may know the registration of any of them as
@@ -57,9 +58,9 @@ use crate::error::{IoError, OpenError, StorageError};
 use crate::identity::{Begun, ClosedLogs, DirId, Identity};
 use crate::mutant::{Mutant, is_on};
 use crate::small_file::{self, Fields, Kind, SmallFileError, require};
-use crate::{layout, parallel};
+use crate::{last_close, layout, parallel};
 
-const KIND: Kind = *b"HWbe";
+pub(crate) const KIND: Kind = *b"HWbe";
 const VERSION: u16 = 1;
 /// Length of the payload of the first release, which has the same version. Later payloads are longer.
 const SHORT_PAYLOAD_BYTES: usize = 72;
@@ -103,6 +104,9 @@ pub enum Doubt {
     /// A log is missing, or has changed since the engine was closed.
     #[error("the logs are not as they were when they were closed")]
     NotAsClosed,
+    /// A log [lacks records](crate::Log::is_incomplete) that it had synced.
+    #[error("the disk has lost or changed a part of the log at {0}")]
+    Incomplete(PathBuf),
     /// The recovered data could not be made durable.
     #[error("what was recovered could not be synced")]
     NotSynced,
@@ -297,6 +301,8 @@ pub(crate) struct LastLife {
     note: Option<String>,
     /// See [`Engine::ended_incarnation`].
     ended: Option<BrokerEpoch>,
+    /// The logs as the incarnation closed them, if an earlier start has removed its marker.
+    pub(crate) closed: Option<ClosedLogs>,
     findings: Mutex<Findings>,
 }
 
@@ -307,6 +313,8 @@ struct Findings {
     not_as_closed: bool,
     /// See [`Engine::disown_last_life`].
     is_disowned: bool,
+    /// See [`Engine::reports_incomplete_logs`].
+    reports_incomplete: bool,
     doubt: Option<Doubt>,
     evidence: Option<SessionEvidence>,
 }
@@ -327,6 +335,7 @@ impl LastLife {
             ended: ended.map(|record| BrokerEpoch::new(record.broker_epoch)),
             record,
             session: None,
+            closed: None,
             note: note.map(|text| {
                 let text = String::from_utf8_lossy(&text);
                 text.lines().next().unwrap_or_default().to_owned()
@@ -357,6 +366,7 @@ impl LastLife {
         if let Some(closed) = &begun.closed
             && record.life == before.session
         {
+            last_close::keep(disk, dir, before, closed)?;
             if let Some(missing) = closed.first_missing(disk, dir) {
                 // The marker that proves this is about to be removed.
                 let doubt = format!("{} is not as it was when it was closed", missing.display());
@@ -366,6 +376,12 @@ impl LastLife {
             } else {
                 record.on_disk = true;
             }
+        } else {
+            let life = Identity {
+                session: record.life,
+                ..*before
+            };
+            self.closed = last_close::read(disk, dir, &life)?;
         }
         let mut taken = LifeRecord {
             sessions: [before.session, begun.identity.session],
@@ -457,6 +473,22 @@ impl Engine {
         self.last_life.ended
     }
 
+    /// Whether the page cache has outlasted the last incarnation: its process ended in this boot, in this very directory,
+    /// and the file system was not mounted again since. Known before any log is opened.
+    #[must_use]
+    pub fn kept_page_cache(&self) -> bool {
+        let record = self.last_life.record.as_ref();
+        let then = record.and_then(|record| record.mount);
+        let mounts = then.zip(self.disk().mount(self.dir()));
+        self.ended_incarnation().is_some() && mounts.is_none_or(|(then, now)| then == now)
+    }
+
+    /// Promises that the registration names every [incomplete](Engine::incomplete_logs) log of a partition as damaged. Then
+    /// [`Engine::session_evidence`] still vouches for what the other logs have synced. Call this before it.
+    pub fn reports_incomplete_logs(&self) {
+        self.last_life.findings.lock().reports_incomplete = true;
+    }
+
     /// How the last incarnation before this start ended. Call this after the last [`Engine::open_logs`] of the start:
     /// the first answer is final. A log that was not opened is taken to be unused.
     ///
@@ -472,7 +504,9 @@ impl Engine {
             Err(doubt) => (SessionEnd::Unclean, Some(doubt)),
         };
         let identity = &self.identity;
-        let record = life.record.as_ref().filter(|_| !findings.is_disowned);
+        let hides_loss = !findings.reports_incomplete && !self.incomplete_logs().is_empty();
+        let record = life.record.as_ref();
+        let record = record.filter(|_| !findings.is_disowned && !hides_loss);
         let record = record.filter(|record| record.directory == identity.dir.into_bytes());
         let here = Surroundings::of(self.disk(), self.dir());
         let abandoned_starts = record
@@ -526,6 +560,9 @@ impl Engine {
         }
         if findings.is_disowned {
             return Err(Doubt::NoLife);
+        }
+        if let Some(meta) = self.incomplete_logs().first() {
+            return Err(Doubt::Incomplete(self.dir().join(meta.dir_name())));
         }
         let as_closed = self.was_clean() && !findings.not_as_closed;
         let clean = as_closed.then_some(SessionEnd::Clean);
@@ -584,6 +621,9 @@ impl Engine {
         self.session_evidence();
         let disk = self.disk();
         LifeRecord::of(disk, self.dir(), &self.identity, broker_epoch).write(disk, self.dir())?;
+        self.forget_incomplete_logs()?;
+        // The new record has made it void, so its removal need not be durable.
+        crate::trim::remove_if_there(disk, &self.dir().join(layout::LAST_CLOSE))?;
         if !self.has_failed() {
             // The old failure was reported, and the logs have been checked since.
             let note = self.dir().join(layout::DIR_DIED);

@@ -106,3 +106,24 @@ fn opening_one_log_costs_the_same_beside_any_number_of_others() {
     };
     assert_eq!(operations_with(2), operations_with(50));
 }
+
+#[test]
+fn a_lack_of_descriptors_does_not_hide_that_the_page_cache_was_kept() {
+    let disk = SimDisk::new();
+    drop(live(start(&disk)));
+    let engine = start(&disk);
+    disk.set_out_of_descriptors(true);
+    assert!(engine.kept_page_cache());
+}
+
+#[test]
+fn a_log_whose_name_cannot_be_read_is_not_taken_for_missing() {
+    let (disk, options) = (SimDisk::new(), LogOptions::default());
+    let engine = live(start(&disk));
+    engine.create_log(partition(0), options.clone()).unwrap();
+    drop(engine);
+    let engine = start(&disk);
+    disk.set_out_of_descriptors(true);
+    let opened = engine.open_log(&partition(0), &options).unwrap();
+    assert!(opened.result.unwrap_err().is_transient());
+}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, PartitionId, Timestamp, TopicId, TopicName};
 
 use crate::layout::{SegmentFileKind, segment_path};
@@ -24,6 +25,11 @@ pub(crate) fn partition(number: u32) -> PartitionMeta {
 /// The partition of a test that has only one.
 pub(crate) fn meta() -> PartitionMeta {
     partition(0)
+}
+
+/// The time of expiry of a clock that is right.
+pub(crate) fn exactly(millis: i64) -> ExpiryTime {
+    ExpiryTime::exact(ms(millis))
 }
 
 pub(crate) fn ms(millis: i64) -> Timestamp {

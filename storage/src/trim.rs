@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, Timestamp};
 
 use crate::background::FlushReason;
@@ -457,7 +458,7 @@ impl Log {
     /// The log is offline; the disk is full or failing.
     pub fn apply_retention(
         &self,
-        now: Timestamp,
+        now: ExpiryTime,
         high_watermark: Offset,
     ) -> Result<RetentionOutcome, StorageError> {
         self.check_online().map_err(StorageError::Offline)?;
@@ -468,15 +469,16 @@ impl Log {
             retention_ms: options.retention_ms,
             retention_bytes: options.retention_bytes,
         };
-        let mut outcome =
-            self.delete_by(&self.dated_segments(now), &policy, now, high_watermark)?;
+        let list = self.dated_segments(now.stamp());
+        self.check_ages(&list, &policy, now, high_watermark)?;
+        let mut outcome = self.delete_by(&list, &policy, now, high_watermark)?;
         if let Some(keep) = options.retention_bytes {
             let start = self.start_for_size(keep);
             if let Some(to) = start.map_err(|error| self.cannot_read(error))? {
                 outcome.log_start = self.trim_prefix(to.min(high_watermark))?;
             }
         }
-        self.roll_for_retention(now, policy.retention_ms)?;
+        self.roll_for_retention(now.stamp(), policy.retention_ms)?;
         Ok(outcome)
     }
 
@@ -484,11 +486,38 @@ impl Log {
     ///
     /// # Errors
     /// The log is offline; the disk is full or failing.
-    pub fn age(&self, now: Timestamp, retention_ms: Option<i64>) -> Result<(), StorageError> {
+    pub fn age(&self, now: ExpiryTime, retention_ms: Option<i64>) -> Result<(), StorageError> {
         self.check_online().map_err(StorageError::Offline)?;
         self.writer.lock().producers.state.forget_idle(now);
         self.finish_trim()?;
-        self.roll_for_retention(now, retention_ms)
+        let policy = retention::Policy {
+            retention_ms,
+            retention_bytes: None,
+        };
+        self.check_ages(&self.dated_segments(now.stamp()), &policy, now, Offset::MAX)?;
+        self.roll_for_retention(now.stamp(), retention_ms)
+    }
+
+    /// [Checks the floors](Self::check_floor) of the segments that `policy` would delete only for their age.
+    fn check_ages(
+        &self,
+        list: &[Arc<Segment>],
+        policy: &retention::Policy,
+        now: ExpiryTime,
+        high_watermark: Offset,
+    ) -> Result<(), StorageError> {
+        let infos: Vec<_> = list.iter().map(|one| SegmentInfo::of(one)).collect();
+        let Some(to) = retention::plan(&infos, policy, now, high_watermark) else {
+            return Ok(());
+        };
+        let by_size = retention::Policy {
+            retention_ms: None,
+            ..*policy
+        };
+        let from = retention::plan(&infos, &by_size, now, high_watermark).unwrap_or(Offset::ZERO);
+        list.iter()
+            .filter(|segment| (from..to).contains(&segment.base))
+            .try_for_each(|segment| self.check_floor(segment))
     }
 
     fn roll_for_retention(
@@ -579,14 +608,15 @@ impl Log {
             retention_bytes: self.writer.lock().options.retention_bytes,
         };
         let list = self.segment_list();
-        self.delete_by(&list, &policy, Timestamp::default(), high_watermark)
+        let never = ExpiryTime::suspended(Timestamp::default());
+        self.delete_by(&list, &policy, never, high_watermark)
     }
 
     fn delete_by(
         &self,
         list: &[Arc<Segment>],
         policy: &retention::Policy,
-        now: Timestamp,
+        now: ExpiryTime,
         high_watermark: Offset,
     ) -> Result<RetentionOutcome, StorageError> {
         let infos: Vec<_> = list.iter().map(|one| SegmentInfo::of(one)).collect();

@@ -26,7 +26,7 @@ use highwater_protocol::record_batch::{set_max_timestamp, set_producer, set_tran
 use highwater_tests::embedded::start_broker;
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::stamp_of;
-use highwater_tests::waiting::until;
+use highwater_tests::waiting::{retry, until};
 use uuid::Uuid;
 
 mod amplification;
@@ -224,12 +224,20 @@ fn with_coordinator(
         NOT_COORDINATOR,
     ];
     loop {
-        let code = ask(client);
+        let code = when_decided(|| ask(client));
         if !transient.contains(&code) {
             return code;
         }
         std::thread::sleep(Duration::from_millis(20));
     }
+}
+
+/// Repeats a request, as Kafka's clients do, if the broker has given up waiting for the coordinator. That takes a stall of 3 seconds.
+fn when_decided(mut ask: impl FnMut() -> i16) -> i16 {
+    retry("the coordinator decides", || match ask() {
+        CONCURRENT_TRANSACTIONS => Err("CONCURRENT_TRANSACTIONS"),
+        code => Ok(code),
+    })
 }
 
 /// The id and epoch of a transactional producer.

@@ -2,6 +2,8 @@
 //! No test here needs root.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod catch_up;
+mod clocks;
 mod cluster_view;
 mod compaction;
 mod connection_limits;

@@ -1,17 +1,13 @@
-//! Every setting, metric and log line in `docs/OPERATIONS.md` and its reference pages exists.
+//! Every setting, metric and log line in `docs/operating/OPERATIONS.md`, its procedures and its reference pages exists.
 
 use std::path::Path;
 
-use highwater_tests::workspace_root;
+use highwater_tests::{PROCEDURE_PAGES, read, workspace_root};
 
 fn document() -> String {
-    [
-        "docs/OPERATIONS.md",
-        "docs/reference/ALARMS.md",
-        "docs/reference/LIMITS.md",
-    ]
-    .map(|page| std::fs::read_to_string(workspace_root().join(page)).unwrap())
-    .concat()
+    let reference = ["docs/reference/ALARMS.md", "docs/reference/LIMITS.md"];
+    let pages = PROCEDURE_PAGES.into_iter().chain(reference);
+    pages.map(read).collect()
 }
 
 /// The sources of all crates that write logs or metrics.

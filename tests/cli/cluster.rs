@@ -1,9 +1,9 @@
 //! `highwater cluster`, `node` and `partition`.
 
-use highwater_tests::command_line::{launches, run, start_cluster};
+use highwater_tests::command_line::{Broker, launches, run, start_cluster};
 
 use crate::output::{Outcome as _, len};
-use crate::shell::{Cli as _, with_topic};
+use crate::shell::{Cli as _, PATIENT_WITH_DISK, with_topic};
 
 #[test]
 fn a_new_cluster_is_healthy_only_with_all_its_brokers_and_voters() {
@@ -28,7 +28,9 @@ fn a_new_cluster_is_healthy_only_with_all_its_brokers_and_voters() {
 
 #[test]
 fn one_broker_with_all_its_partitions_is_healthy() {
-    let broker = with_topic("orders -p 3");
+    let dir = tempfile::tempdir().unwrap();
+    let broker = Broker::start_in(dir.path(), &["--set", PATIENT_WITH_DISK]);
+    broker.ok("topic create orders -p 3");
     let health = broker.json("cluster health -o json");
     assert_eq!(health["state"], "healthy", "{health}");
     assert_eq!(health["partitions"], 3);

@@ -39,6 +39,11 @@ fn the_demo_survives_its_own_kill() {
     std::fs::write(dir.path().join("poem.txt"), poem).unwrap();
     let files = dir.path().to_str().unwrap();
     let demo = run_args(&["demo", "--duration", "3s", "--files", files]);
+    // The binary is built with the same profile as this test.
+    for text in [&demo.stderr, &demo.stdout] {
+        let warns = text.contains("an unoptimized build, so its rates and times are not those");
+        assert_eq!(warns, cfg!(debug_assertions), "{text}");
+    }
     let verdict = demo.ok();
     verdict.assert_has("Killed after");
     verdict.assert_has("Killed consumer 2 of 3");

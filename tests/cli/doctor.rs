@@ -1,16 +1,21 @@
 //! `highwater doctor` against broker processes. `tests/faults/remedies` plants the faults, and follows the remedies.
 
+use std::process::Child;
 use std::time::{Duration, Instant};
 
 use highwater_client::Client;
 use highwater_diagnosis::{Report, Scope, State, Subject, Surveyor};
 use highwater_rig::{BrokerProcess, Cleanup, Launch, Observer, node_of, number_of};
 use highwater_tests::broker_process::binary;
-use highwater_tests::command_line::{Broker, Run, as_user, launches, run, run_args, start_cluster};
+use highwater_tests::cluster_process::{ClusterProcess, QUICK};
+use highwater_tests::command_line::{
+    Broker, Run, as_user, command_at, launches, run, run_args, run_command, start_cluster,
+};
 use highwater_tests::waiting::retry;
 use serde_json::Value;
 
 use crate::output::{Outcome as _, Text as _, len};
+use crate::shell::PATIENT_WITH_DISK;
 
 /// Repeats a run of `doctor -o json` until it has a finding with this code. Returns the finding and the report.
 #[track_caller]
@@ -32,7 +37,7 @@ fn a_low_limit_of_files_is_reported_with_its_remedy() {
     let dir = tempfile::tempdir().unwrap();
     let limited = ["sh", "-c", "ulimit -n 512 && exec \"$0\" \"$@\""].map(str::to_owned);
     let launch = Launch::new(binary(), "127.0.0.1:0", dir.path())
-        .settings(["log.level=error"])
+        .settings(["log.level=error", PATIENT_WITH_DISK])
         .behind(&limited);
     let broker = BrokerProcess::start(&launch, &Cleanup::default()).unwrap();
     let address = broker.address().to_string();
@@ -60,7 +65,9 @@ fn a_low_limit_of_files_is_reported_with_its_remedy() {
 #[test]
 fn faults_of_a_closed_broker_are_found_and_missing_rights_are_named() {
     let dir = tempfile::tempdir().unwrap();
-    let broker = Broker::start_in(dir.path(), &["--secure", "--set", "audit.file=/dev/full"]);
+    let audit = "audit.file=/dev/full";
+    let flags = ["--secure", "--set", audit, "--set", PATIENT_WITH_DISK];
+    let broker = Broker::start_in(dir.path(), &flags);
     let pki = dir.path().join("security");
     let (admin, pki_text) = (pki.join("user-admin"), pki.to_str().unwrap());
     let doctor = || as_user(&admin, "doctor -o json", b"");
@@ -103,5 +110,34 @@ fn a_broker_that_hangs_blanks_nothing() {
             }
             assert!(began.elapsed() < within, "{report:#?}");
         }
+    });
+}
+
+/// A broker that cannot serve yet. It is killed when this is dropped.
+struct Starting(Child);
+
+impl Drop for Starting {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn an_election_that_waits_names_the_missing_voter() {
+    let mut cluster = ClusterProcess::start(3, QUICK);
+    let seeds = cluster.seeds().to_vec();
+    let ask = |seed: &str, line: &str| run_command(&mut command_at(seed, line), b"");
+    ask(&seeds[0], "cluster health --wait healthy --timeout 55s").ok();
+    for index in 0..3 {
+        cluster.kill(index);
+    }
+    std::fs::write(cluster.data_dir(0).join("raft/unproven-cut"), "").unwrap();
+    let _starting = [0, 1].map(|index| Starting(cluster.spawn(index)));
+    retry("doctor names the missing voter", || {
+        // Only a voter that the other one would elect knows of the wait.
+        let reports = [0, 1].map(|index| ask(&seeds[index], "doctor -o json").stdout);
+        let names_it = |report: &String| report.contains("a controller waits for node 3");
+        reports.iter().any(names_it).then_some(()).ok_or(reports)
     });
 }

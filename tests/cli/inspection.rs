@@ -13,7 +13,7 @@ use highwater_tests::command_line::{Broker, launches, run, run_command, start_cl
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::output::{Outcome as _, Text as _};
-use crate::shell::{Cli as _, with_topic};
+use crate::shell::{Cli as _, PATIENT_WITH_DISK, with_topic};
 
 /// The files of a bundle, without its folder.
 fn unpacked(path: &Path) -> BTreeMap<String, String> {
@@ -128,7 +128,8 @@ fn a_bundle_has_no_secret_and_no_record() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     // The most talkative log is the most likely to leak.
-    let flags = ["--secure", "--set", "log.level=warn,highwater=trace"];
+    let talkative = "log.level=warn,highwater=trace";
+    let flags = ["--secure", "--set", talkative, "--set", PATIENT_WITH_DISK];
     let broker = Broker::start_in(&data, &flags);
     let config = data.join("security/user-admin/client.toml");
     let as_admin = |line: &str, input: &str| {

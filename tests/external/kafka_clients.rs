@@ -6,15 +6,17 @@ use std::process::Command;
 use std::time::Duration;
 
 use highwater_broker::EmbeddedCluster;
-use highwater_client::{Offset, OffsetSpec, Until};
+use highwater_client::{Client, Offset, OffsetSpec, Until};
 use highwater_config::BrokerConfig;
 use highwater_tests::{embedded, http, workspace_root};
 
 mod avro_judge;
+mod cut_off;
 mod exchange;
 mod logins;
 mod mirror;
 mod queues;
+mod resume;
 mod schemas;
 mod system_calls;
 mod tier;
@@ -55,6 +57,12 @@ enum Runtime {
 
 /// A driver in `tests/kafka` with its first arguments, and then the addresses of the brokers.
 fn driver(runtime: Runtime, words: &str, cluster: &EmbeddedCluster) -> Command {
+    let servers = (0..BROKERS).map(|index| cluster.broker(index).kafka_address().to_string());
+    driver_at(runtime, words, &servers.collect::<Vec<_>>().join(","))
+}
+
+/// Like [`driver`], with these addresses, which are separated by commas.
+fn driver_at(runtime: Runtime, words: &str, servers: &str) -> Command {
     let mut command = Command::new("timeout");
     command.arg("300").env("PYTHONDONTWRITEBYTECODE", "1");
     let class_path = |version: u8| variable(&format!("KAFKA_{version}_CLASSPATH"));
@@ -68,10 +76,9 @@ fn driver(runtime: Runtime, words: &str, cluster: &EmbeddedCluster) -> Command {
         Runtime::Rskafka => command.arg(variable("KAFKA_RSKAFKA")),
         Runtime::KafkaGo => command.arg(variable("KAFKA_GO")),
     };
-    let servers = (0..BROKERS).map(|index| cluster.broker(index).kafka_address().to_string());
     command.current_dir(workspace_root().join("tests/kafka"));
     command.args(words.split_whitespace());
-    command.arg(servers.collect::<Vec<_>>().join(","));
+    command.arg(servers);
     command
 }
 
@@ -139,7 +146,10 @@ async fn aiokafka() {
 
 /// The committed values of a topic, as the native client reads them.
 async fn values(cluster: &EmbeddedCluster, topic: &str) -> Vec<String> {
-    let client = embedded::client(cluster).await;
+    values_of(&embedded::client(cluster).await, topic).await
+}
+
+async fn values_of(client: &Client, topic: &str) -> Vec<String> {
     let reader = client.reader(topic).until(Until::End).build();
     let mut reader = reader.await.unwrap();
     let mut values = Vec::new();

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod bit_rot;
+mod detours;
 mod disk_full;
 mod exactly_once;
 mod full_disk_of_one;

@@ -19,7 +19,7 @@ const PARTITIONS: u32 = 3;
 /// Longer than the session timeout of the quick settings.
 const LONG: Duration = Duration::from_secs(2);
 
-/// Time limit for a client to find the new leader after the cluster has elected it. See docs/PROTOCOL.md, "Who leads a
+/// Time limit for a client to find the new leader after the cluster has elected it. See docs/reference/PROTOCOL.md, "Who leads a
 /// partition".
 const FOUND_WITHIN: Duration = Duration::from_secs(2);
 

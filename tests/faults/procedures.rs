@@ -1,4 +1,4 @@
-//! The procedures of `docs/OPERATIONS.md`, with the page's own commands, on an open and on a closed cluster.
+//! The procedures in `docs/operating`, with the pages' own commands, on an open and on a closed cluster.
 //!
 //! A chain is a list of sections that are followed on one cluster. The step of a section prepares what the page assumes,
 //! runs the commands, and checks what the page promises. After each step no command may be left, and no record lost.
@@ -7,6 +7,7 @@ mod changes;
 mod daily;
 mod page;
 mod repairs;
+mod shrinking;
 mod site;
 
 use self::page::{Mode, Script};
@@ -18,6 +19,7 @@ type Step = (&'static str, fn(&mut Site, &mut Script));
 const CHANGES: &[Step] = &[
     (changes::FORM, changes::form),
     ("Monitor the cluster", daily::monitor),
+    ("A link or a disk fails", daily::monitor),
     (changes::ADD, changes::add),
     ("Move partitions", changes::move_partitions),
     ("Throttling moves", changes::unthrottle),
@@ -37,6 +39,11 @@ const GROWTH: &[Step] = &[
     ("Compacted topics", daily::compact),
     ("Consumer groups", daily::groups),
     ("Disk full", daily::free_space),
+];
+
+const SHRINKING: &[Step] = &[
+    (changes::FORM, changes::form),
+    ("Shrink to one broker", shrinking::shrink_and_grow),
 ];
 
 const DISASTERS: &[Step] = &[
@@ -79,6 +86,16 @@ fn a_closed_broker_grows_and_is_upgraded() {
 }
 
 #[test]
+fn an_open_cluster_shrinks_to_one_broker_and_grows_again() {
+    follow(SHRINKING, Mode::Open);
+}
+
+#[test]
+fn a_closed_cluster_shrinks_to_one_broker_and_grows_again() {
+    follow(SHRINKING, Mode::Closed);
+}
+
+#[test]
 fn an_open_cluster_recovers_from_disasters() {
     follow(DISASTERS, Mode::Open);
 }
@@ -90,9 +107,12 @@ fn a_closed_cluster_recovers_from_disasters() {
 
 #[test]
 fn every_command_of_the_page_is_run_or_excused() {
-    let steps = [CHANGES, GROWTH, DISASTERS].concat();
+    let steps = [CHANGES, GROWTH, SHRINKING, DISASTERS].concat();
     let sections = page::sections();
     for (heading, text) in &sections {
+        // A script is found by its heading, so a second section of that name would never run.
+        let namesakes = sections.iter().filter(|(other, _)| other == heading);
+        assert_eq!(namesakes.count(), 1, "{heading:?} is not unique");
         let has_step = steps.iter().any(|(followed, _)| followed == heading);
         let needs_step = !page::commands(text).is_empty();
         assert!(has_step || !needs_step, "no test follows {heading:?}");

@@ -3,8 +3,10 @@
 
 mod brokers;
 mod builds;
+mod catch_up;
 mod clients;
 mod disks;
+mod links;
 mod memory;
 mod placement;
 mod queues;
@@ -23,7 +25,7 @@ use highwater_diagnosis::{Report, Scope, State, Survey, Surveyor, findings};
 use highwater_tests::broker_process::binary;
 use highwater_tests::command_line::{Run, clean, run_command};
 use highwater_tests::embedded::start_cluster;
-use highwater_tests::waiting::DEADLINE;
+use highwater_tests::waiting::{DEADLINE, eventually};
 use serde_json::Value;
 
 const MINUTE_MS: i64 = 60_000;
@@ -115,6 +117,16 @@ impl Operator {
             passed.any(|one| one == code).then_some(())
         };
         self.until(&format!("without {code}"), has_passed).await;
+    }
+
+    /// Waits until `cluster health` fails, and names a finding.
+    async fn sees_unhealthy(&self, code: &str) {
+        let line = with_options("highwater cluster health --timeout 3s", &self.options);
+        let is_named = || async {
+            let run = shell(&line).await;
+            run.status == 2 && run.stdout.contains(code)
+        };
+        eventually("`cluster health` names the finding", is_named).await;
     }
 
     /// Shows that a finding about past events outlasts its cause, and ends when its remedy says.

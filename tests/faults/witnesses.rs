@@ -118,7 +118,7 @@ async fn a_leader_that_only_clients_reach_stops_before_it_is_fenced_early() {
     let says_so = async || {
         cluster
             .log(victim)
-            .contains("nor another broker vouches for it")
+            .contains("nor enough other brokers vouch for it")
     };
     eventually("it warns that it is cut off", says_so).await;
 

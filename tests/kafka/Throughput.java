@@ -5,7 +5,7 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** The speed of Kafka's own producer, for docs/BENCHMARKS.md. Arguments: SERVERS RECORDS RECORD-BYTES BATCH-BYTES. */
+/** The speed of Kafka's own producer, for docs/reference/BENCHMARKS.md. Arguments: SERVERS RECORDS RECORD-BYTES BATCH-BYTES. */
 public class Throughput {
     public static void main(String[] arguments) {
         int records = Integer.parseInt(arguments[1]);

@@ -158,12 +158,22 @@ async fn a_replica_that_lost_its_page_cache_does_not_lead() {
 
         scene.pause(complete);
         scene.cluster.kill(victim);
-        block_in_place(|| {
-            disks[victim].lose_power();
-            scene.cluster.restart_all();
+        block_in_place(|| disks[victim].lose_power());
+        // The quorum may wait for the paused voter too. An operator ends that wait, so that the partitions' own wait shows.
+        let marker = scene.cluster.data_dir(victim).join("raft/unproven-cut");
+        let operator = tokio::spawn(async move {
+            loop {
+                let _ = std::fs::remove_file(&marker);
+                tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+            }
         });
+        block_in_place(|| scene.cluster.restart_all());
+        operator.abort();
         assert_eq!(doubts(&scene), before + 1);
-        let is_so = |topic: &TopicDescription| topic.partitions.iter().all(|p| p.leader.is_none());
+        let is_so = |topic: &TopicDescription| {
+            let mut partitions = topic.partitions.iter();
+            partitions.all(|p| p.leader.is_none() && !p.is_leader_unknown())
+        };
         let what = "nobody leads";
         scene.until_seen_without(complete, what, is_so).await;
         scene.resume(complete);

@@ -30,6 +30,12 @@ fn quick(_: usize, config: &mut BrokerConfig) {
     config.healing.disk_percent_max = 100;
 }
 
+async fn restart_with_session(cluster: &mut EmbeddedCluster, session: Duration) {
+    let broker = cluster.broker_mut(0);
+    broker.configure(|config| config.cluster.session_timeout = session);
+    broker.restart().await.unwrap();
+}
+
 /// A node that exists only in messages.
 struct Invented {
     node: NodeId,
@@ -98,10 +104,15 @@ async fn nodes_that_do_not_exist_get_neither_votes_nor_replicas() {
     let refused = admin.alter_voters(&[invented[0].node], &[]).await;
     assert_fails(refused, &["not active"]);
 
-    // The number of such nodes is limited, and the limit does not keep a real node out.
-    let more = std::iter::repeat_with(|| Invented::join(address));
-    let refused = more.take(2 * NEWCOMERS_MAX).find_map(Result::err).unwrap();
-    assert_eq!(refused.code, ErrorCode::Busy, "{refused:?}");
+    // The number of such nodes is limited. Each makes room after a session, so the session must outlast all these joins.
+    restart_with_session(&mut cluster, 10 * DEADLINE).await;
+    for _ in invented.len()..NEWCOMERS_MAX {
+        Invented::join(address).unwrap();
+    }
+    assert_refused(Invented::join(address).map(drop), ErrorCode::Busy);
+
+    // The limit does not keep a real node out.
+    restart_with_session(&mut cluster, SESSION).await;
     let added = cluster.add(|config| {
         quick(0, config);
         config.node_id = None;

@@ -132,6 +132,13 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         RestartLacksProducers => {
             &["a_crash_leaves_the_old_log_or_the_resumed_one_with_its_producers"]
         }
+        HoleBeforeEntryIgnored => &["an_invalid_batch_before_an_entry_makes_its_log_incomplete"],
+        CutBeforeMarker => &["no_crash_makes_a_start_forget_a_hole_before_an_entry"],
+        CloseForgotten => &["no_crash_makes_a_start_forget_that_a_log_is_older_than_its_close"],
+        StartWithoutCheckpoint => &["a_start_that_no_checkpoint_proves_makes_a_log_suspect"],
+        ReadsUnverified | ReadDamageIgnored => {
+            &["no_changed_bit_is_served_and_each_takes_the_log_offline"]
+        }
         ReplayMakesHole => &["replay_does_not_hide_that_a_segment_is_too_short"],
     }
 }
@@ -339,6 +346,9 @@ pub(crate) fn of_transactions(mutant: TransactionMutant) -> &'static [&'static s
         UnknownConnectionCounts => &["a_new_coordinator_asks_for_the_end_again"],
         TimeoutDoesNotFence => &["a_timeout_fences_a_producer_of_version_one"],
         ForeignIdIsFenced => &["version_one_tells_a_foreign_producer_id_from_an_old_epoch"],
+        ResumedEndKeepsEpoch | ResumedEndNotRepeated => {
+            &["an_end_of_version_one_ends_a_transaction_of_version_two"]
+        }
         EmptyAbortKeepsEpoch => &["an_abort_without_a_transaction_begins_another_epoch"],
         _ => &["transactions_are_whole_and_end_whatever_happens"],
     }
@@ -355,5 +365,10 @@ pub(crate) fn of_quorum(mutant: QuorumMutant) -> &'static [&'static str] {
         EarlierRoundConfirms => &["only_responses_after_the_question_confirm_a_leader"],
         VotesForTheAsking => &["a_node_that_does_not_store_the_log_gets_no_vote"],
         UnsentEntriesAcknowledged => &["the_response_to_a_part_acknowledges_only_that_part"],
+        UnprovenVoterCounts => &["a_voter_with_a_shortened_log_does_not_help_to_undo_an_entry"],
+        FencedVoterIsWitness => &["an_unproven_voter_and_a_fenced_one_wait_for_the_third"],
+        FloorIgnored => &["a_node_that_rejoins_supports_no_log_below_its_floor"],
+        UnfitLeaderGoesOn => &["any_two_of_three_voters_that_can_call_each_other_get_a_leader"],
+        CutOffLeaderGoesOn => &["a_leader_without_a_majority_releases_the_voter_that_it_reaches"],
     }
 }

@@ -27,8 +27,8 @@ class Kubernetes(Case):
         self.follow_document("highwater security init")
 
     def follow_document(self, start):
-        """Runs the command of docs/INSTALL.md's chapter that begins so."""
-        chapter = (ROOT / "docs/INSTALL.md").read_text().split("## Kubernetes")[1].replace("\\\n", "")
+        """Runs the command of docs/start/INSTALL.md's chapter that begins so."""
+        chapter = (ROOT / "docs/start/INSTALL.md").read_text().split("## Kubernetes")[1].replace("\\\n", "")
         line = next(line for line in chapter.splitlines() if line.startswith(start))
         run("sh", "-c", line.replace("highwater", str(BINARY), 1), cwd=self.home)
 

@@ -16,16 +16,19 @@
 //! [`on_tick`]: ActiveController::on_tick
 //! [`on_heartbeat`]: ActiveController::on_heartbeat
 
+mod comparisons;
 mod copies;
 mod deaths;
 mod heartbeats;
+mod joint_fencing;
 mod moves;
 mod newcomers;
 mod silence;
+mod teams;
 mod upkeep;
 mod voters;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_protocol::ids::{BrokerEpoch, IncarnationId, NodeId, TopicId};
@@ -35,12 +38,14 @@ use crate::broker_registry::BrokerRegistry;
 use crate::cluster_image::ClusterImage;
 use crate::controller::{ControllerError, registered_broker};
 use crate::healing::HealingSettings;
+use crate::health::HealthView;
 use crate::node_loads::{NodeLoad, NodeLoads};
 use crate::reassignment::MovesBegun;
 use crate::safe_mode::SafeMode;
 
+pub use comparisons::{Awaited, Compared, Grounds, LogQuestion, log_questions};
 pub use heartbeats::Judged;
-pub use silence::Suspicion;
+pub use silence::{Inquired, Suspicion};
 pub use upkeep::{Event, Tick, Ticked};
 
 /// What a decision is based on.
@@ -92,9 +97,11 @@ pub struct ActiveController {
     /// The term that `memory` belongs to; 0: none yet.
     term: u64,
     memory: Memory,
-    /// Per node: the last registered incarnation whose death was reported here.
-    dead: BTreeMap<NodeId, BrokerEpoch>,
+    /// Per node: the last registered incarnation whose death was reported here, and the time of the first report in ms.
+    dead: BTreeMap<NodeId, (BrokerEpoch, u64)>,
     votes: voters::Votes,
+    /// The links and disks of the cluster, as this broker has last seen them.
+    health: HealthView,
 }
 
 /// What the controller knows and remembers in one term.
@@ -106,6 +113,17 @@ struct Memory {
     claims: BTreeMap<NodeId, Vec<copies::Claim>>,
     /// The brokers that are no witnesses any more, but may have vouched lately.
     departures: silence::Departures,
+    /// The nodes whose next process waits to register until the last one is fenced.
+    replaced: BTreeSet<NodeId>,
+    /// When the last round of upkeep began. Only sessions that had expired by then count as ended: that round has made sure
+    /// that this process was not suspended.
+    round_began_ms: u64,
+    /// Since when the fencing of failed brokers waits for others that are overdue.
+    deferred_since_ms: Option<u64>,
+    /// The partitions that wait for the log of an eligible replica.
+    waits: comparisons::Waits,
+    /// The leaders that are being replaced for lack of a team.
+    teams: teams::Teams,
     /// The reasons for the moves under way.
     begun: MovesBegun,
     /// The balancing plan that is being carried out, in waves.
@@ -132,6 +150,11 @@ impl Memory {
             registry,
             claims: BTreeMap::new(),
             departures: silence::Departures::default(),
+            replaced: BTreeSet::new(),
+            round_began_ms: now_ms,
+            deferred_since_ms: None,
+            waits: comparisons::Waits::new(),
+            teams: teams::Teams::default(),
             begun: MovesBegun::new(),
             balancing: None,
             safe_mode: SafeMode::at_activation(now_ms, session_ms),
@@ -158,6 +181,7 @@ impl ActiveController {
             memory: Memory::new(BrokerRegistry::default(), 0, settings.session_ms),
             dead: BTreeMap::new(),
             votes: voters::Votes::default(),
+            health: HealthView::default(),
         }
     }
 
@@ -186,7 +210,7 @@ impl ActiveController {
     fn activate(&mut self, term: u64, now: &Situation<'_>) {
         let mut registry = BrokerRegistry::default();
         registry.activate(now.image, self.me, self.incarnation, now.now_ms);
-        for (node, epoch) in &self.dead {
+        for (node, (epoch, _)) in &self.dead {
             if registered_broker(now.image, *node, *epoch).is_ok() {
                 registry.ended(*node);
             }

@@ -30,6 +30,8 @@ pub struct BrokerVitals {
     pub disk_total_bytes: Option<u64>,
     /// Whether the session has not been ended. It may still have expired.
     has_session: bool,
+    /// Whether the broker was fenced for its silence or death, and has neither sent a heartbeat nor registered since.
+    is_given_up: bool,
     /// Position in the metadata log of the last change that took leaderships or ISR memberships from the
     /// broker while it shuts down.
     left_at: u64,
@@ -109,6 +111,15 @@ impl BrokerRegistry {
     pub fn fencing_early(&mut self, node: NodeId) {
         self.to_apply.remove(&node);
         self.being_fenced.insert(node);
+        if let Some(vitals) = self.brokers.get_mut(&node) {
+            vitals.is_given_up = true;
+        }
+    }
+
+    /// Whether a broker was fenced for its silence or death, and has not been heard since.
+    #[must_use]
+    pub fn is_given_up(&self, node: NodeId) -> bool {
+        self.vitals(node).is_some_and(|vitals| vitals.is_given_up)
     }
 
     /// The image has the outcome of every decision, so no broker is about to be fenced.
@@ -187,6 +198,7 @@ impl BrokerRegistry {
         // exits.
         vitals.has_session |= !heartbeat.wants_shutdown;
         vitals.has_reported = true;
+        vitals.is_given_up = false;
         vitals.metadata_index = vitals.metadata_index.max(heartbeat.metadata_index);
         vitals.log_bytes = heartbeat.log_bytes;
         // The first heartbeats of a broker are sent before it has measured its disk.
@@ -315,7 +327,7 @@ impl BrokerRegistry {
     }
 
     /// Whether a broker has reported that it has applied the metadata log up to `index`.
-    fn has_applied(&self, node: NodeId, index: u64) -> bool {
+    pub(crate) fn has_applied(&self, node: NodeId, index: u64) -> bool {
         let vitals = self.vitals(node);
         vitals.is_some_and(|vitals| vitals.metadata_index >= index)
     }
@@ -331,6 +343,7 @@ impl BrokerVitals {
             disk_free_bytes: None,
             disk_total_bytes: None,
             has_session: true,
+            is_given_up: false,
             left_at: 0,
             led: None,
         }

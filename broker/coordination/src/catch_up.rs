@@ -9,6 +9,7 @@ use highwater_protocol::ids::NodeId;
 use thiserror::Error;
 
 use crate::cluster_image::{ClusterImage, PartitionImage};
+use crate::drain::is_drained;
 use crate::quorum_members::voters_of;
 
 /// Why a broker has not caught up.
@@ -62,8 +63,8 @@ pub fn check_caught_up(
         }
     }
     let members = voters.iter().filter(|one| !image.was_removed(**one));
-    if !voters.contains(&node) && members.count() < voters_of(image.brokers().len(), voters_wanted)
-    {
+    let nodes = image.brokers().filter(|(one, _)| !is_drained(image, *one));
+    if !voters.contains(&node) && members.count() < voters_of(nodes.count(), voters_wanted) {
         return Err(Behind::Vote);
     }
     Ok(())
@@ -131,6 +132,9 @@ mod tests {
         assert_eq!(check(&image, 1, &[1]), Ok(()));
         assert_eq!(check(&image, 4, &[1]), Err(Behind::Vote));
         assert_eq!(check(&image, 4, &[1, 2, 3]), Ok(()));
+        let mut shrinking = TestCluster::of(3);
+        shrinking.drain(3, true);
+        assert_eq!(check(&shrinking.image, 2, &[1]), Ok(()));
     }
 
     #[test]

@@ -115,6 +115,8 @@ pub struct PartitionImage {
     pub isr: Vec<NodeId>,
     /// Eligible leader replicas: not in sync, but complete (KIP-966).
     pub elr: Vec<NodeId>,
+    /// Members of the ELR whose disks have not been checked against a leader since they may have lost records.
+    pub unproven: Vec<NodeId>,
     /// Replicas that were eligible before their brokers may have lost data.
     pub last_known_elr: Vec<NodeId>,
     /// Replicas that a move adds; among `replicas`.
@@ -743,7 +745,8 @@ impl PartitionImage {
         self.replicas.iter().filter(stays).copied().collect()
     }
 
-    /// The record that brings the partition into this state.
+    /// The record that brings the partition into this state. It lists an unproven replica in both the ELR and the last known
+    /// ELR, which otherwise exclude each other.
     #[must_use]
     pub fn record(&self, topic_id: TopicId, partition: PartitionId) -> MetadataRecord {
         MetadataRecord::PartitionChanged {
@@ -756,7 +759,7 @@ impl PartitionImage {
             replicas: self.replicas.clone(),
             isr: self.isr.clone(),
             elr: self.elr.clone(),
-            last_known_elr: self.last_known_elr.clone(),
+            last_known_elr: [&self.last_known_elr[..], &self.unproven].concat(),
             adding: self.adding.clone(),
             removing: self.removing.clone(),
         }

@@ -5,7 +5,7 @@
 //! each on an image with the effects of all earlier ones.
 //!
 //! - [`topics`] creating, deleting, enlarging topics, and their settings
-//! - [`internal_topics`] the topics of coordinators, which grow with the cluster
+//! - [`internal_topics`] the topics of coordinators, which grow and shrink with the cluster
 //! - [`nodes`] membership in the cluster: its creation, joining, draining, removing
 //! - [`brokers`] the lifecycle of a broker: registration, heartbeats, fencing, shutdown
 //! - [`acls`] adding and removing rules of who may do what
@@ -48,13 +48,13 @@ pub mod tier_recovery;
 pub mod topics;
 
 pub use brokers::{
-    HeartbeatOutcome, Registered, fence_broker, heartbeat, proves_end_of_last_life,
+    HeartbeatOutcome, Registered, fence_broker, fence_brokers, heartbeat, proves_end_of_last_life,
     register_broker, shut_down_broker, take_offline, unfence_broker,
 };
 pub use election::{
     Elect, LongestLog, choose_winners, elect_leaders, elect_nodes, replicas_to_ask,
 };
-pub use internal_topics::{CreateInternalTopic, create_internal_topic, grow_internal_topics};
+pub use internal_topics::{CreateInternalTopic, create_internal_topic, resize_internal_topics};
 pub use isr::alter_partition;
 pub(crate) use listeners::check_modes;
 pub use listeners::open_members;

@@ -10,6 +10,7 @@ use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
 use highwater_protocol::messages::{AbsentNode, MoveReason};
 
 use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
+use crate::drain;
 use crate::node_loads::NodeLoads;
 use crate::outage::outage;
 use crate::placement::{Spread, candidates};
@@ -357,7 +358,13 @@ fn begin_moves(
             many => (format!("{many} partitions have to move"), "them"),
         };
         plan.paused = blocked.into_iter().max().map(|worst| match worst {
-            NoPlace::Nodes => format!("{need}, and every broker that is up holds {them} already"),
+            NoPlace::Nodes => {
+                let reason = format!("{need}, and every broker that is up holds {them} already");
+                match drain::obstacle(image) {
+                    Some(obstacle) => format!("{reason}; {obstacle}"),
+                    None => reason,
+                }
+            }
             NoPlace::Reports => {
                 format!("{need}, and a broker that could take {them} has not reported its disk yet")
             }

@@ -4,8 +4,8 @@
 //! moment at which the heartbeat was *sent*, and is shorter than the session, which the controller counts from
 //! the moment at which the heartbeat *arrived*.
 //!
-//! A *watched* broker also needs a recent vouch of any one other broker ([`crate::witness`]). Without one its lease
-//! *lapses*: it ends, and returns with the next vouch.
+//! A *watched* broker also needs recent vouches of other brokers ([`crate::witness`]), or of the controller. Without them its
+//! lease *lapses*: it ends, and returns with the next vouch.
 
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::BrokerHeartbeatResponse;
@@ -93,7 +93,8 @@ impl LeaseState {
         }
     }
 
-    /// A ping was answered with yes, or a heartbeat with [`LeaseChange::ValidUntil`]. `sent` is when the request was sent.
+    /// Enough pings were answered with yes, or a heartbeat with [`LeaseChange::ValidUntil`]. `sent` is when the earliest of
+    /// these requests was sent.
     pub fn vouched(&mut self, sent: Moment, timeout_ms: u64) {
         let until = sent.plus_millis(lease_ms(timeout_ms));
         self.vouched_until = self.vouched_until.max(until);

@@ -11,6 +11,7 @@
 //! - [`controller`] commands in, records and a reply out
 //! - [`active_controller`] what the controller decides unasked: sessions, fencing, healing, balancing
 //! - [`partition_change`] the rules of in-sync replicas, eligible replicas and elections
+//! - [`log_comparison`] which of several eligible replicas is complete, if one disk may be wrong
 //! - [`broker_registry`] the sessions of brokers, and their last heartbeats
 //! - [`placement`] chooses the brokers for new partitions
 //! - [`reassignment`] moves of replicas: their targets and their progress
@@ -24,36 +25,42 @@
 //! - [`image_changes`] what a broker has to do when the image changes
 //! - [`partition_health`] counts of partitions by state, for operators
 //! - [`catch_up`] whether a broker has its replicas and its vote, so that another one may stop
+//! - [`backlog`] what a replica that is not in sync lacks, and how fast it may fetch that
 //! - [`partition_leader`] the leader's view of a partition: ends, high watermark, in-sync replicas
 //! - [`partition_follower`] the follower's view: where its log diverges from the leader's
 //! - [`lease`] until when a broker may answer clients
 //! - [`witness`] when a broker vouches for another one, and when it gives it up
+//! - [`health`] which links and disks work, and what a broker does that is half alive
 //! - [`groups`] consumer groups: members, their assignments, and committed offsets
 //! - [`queues`] queues: leases of single records, and their stored state
 //! - [`schemas`] the state of the schema registry
 //! - [`shard`] coordinators of groups and transactions: what they promise each other and their host
 //! - [`transactions`] the coordinator of transactions
 //! - [`moment`] time, as an input
-//! - [`clock_watch`] jumps of the wall clock
+//! - [`cluster_time`] the time by which brokers stamp and expire, whatever one wall clock says
 //! - [`mutant`] rules that tests can break on purpose
 #![forbid(unsafe_code)]
 
 pub mod active_controller;
 pub mod authorizer;
+pub mod backlog;
 pub mod balance;
 mod balance_board;
 pub mod broker_registry;
 pub mod catch_up;
-pub mod clock_watch;
 pub mod cluster_image;
+pub mod cluster_time;
 pub mod controller;
+mod drain;
 mod failure_domains;
 pub mod groups;
 pub mod healing;
+pub mod health;
 pub mod identities;
 pub mod image_changes;
 mod leader_spread;
 pub mod lease;
+pub mod log_comparison;
 pub mod long_ids;
 pub mod moment;
 pub mod mutant;

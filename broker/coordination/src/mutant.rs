@@ -27,6 +27,12 @@ highwater_protocol::mutants! {
     RollBackWhenUnknown,
     /// `min.insync.replicas` changes, but the eligible replicas stay the same.
     MinimumKeepsEligible,
+    /// Of the eligible replicas, the longest log leads although it contains no other.
+    ElectedByLength,
+    /// An eligible replica leads at once, without waiting for another log to compare with.
+    CandidateLeadsUnseen,
+    /// A broker that has failed leaves the ISR without waiting for others that are overdue.
+    FailedLeaveOneByOne,
     /// A late registration of a dead process replaces that of the running process.
     LateRegistrationCounts,
     /// A leader applies new topic settings before the in-sync replicas that were decided with them.
@@ -61,6 +67,10 @@ highwater_protocol::mutants! {
     TrimmedWithoutEligible,
     /// A balance plan that is empty for lack of room passes for a balanced cluster.
     NoRoomIsBalanced,
+    /// A broker stamps by its own wall clock, however far that is from the cluster's time.
+    StampsByOwnClock,
+    /// A broker deletes and releases by its own wall clock.
+    ExpiresByOwnClock,
     /// A node that shuts down is removed before its session ends, although it has replicas and may still lead them.
     RemovedWhileItServes,
     /// A voter that shuts down helps to commit its own removal, although the other voters are no majority.
@@ -73,6 +83,8 @@ highwater_protocol::mutants! {
     HeartbeatAfterQuestionIgnored,
     /// A broker is fenced early although only some witnesses have given it up.
     OneWitnessSuffices,
+    /// One vouch holds a lease in a cluster of any size, although the controller does not ask every witness.
+    OneVouchSuffices,
     /// A broker vouches for others after its own session has ended.
     VouchWithoutSession,
     /// A broker is fenced early although a broker that has just stopped being a witness may have vouched for it.
@@ -89,4 +101,20 @@ highwater_protocol::mutants! {
     OwnPauseCounts,
     /// A former leader may move the pointer to the tier.
     TierCommitUnfenced,
+    /// A follower whose link or disk is slow or down stays in the ISR until it has lagged for too long.
+    TroubledFollowerStays,
+    /// A leader without a team keeps its partition, although another replica has one.
+    LeaderWithoutTeamStays,
+    /// The controller takes a leader that it has replaced out of the ISR before that broker knows of it.
+    ReplacedLeaderDroppedAtOnce,
+    /// A controller that cannot work with a majority goes on leading the quorum.
+    UnfitControllerStays,
+    /// A broker that gets no metadata goes on with its heartbeats and pings.
+    BehindBrokerStays,
+    /// A broker that is behind or cut off tells clients the leaders of its outdated metadata.
+    LostBrokerGuidesClients,
+    /// A link or a disk is trusted as soon as it works again.
+    NothingIsHeld,
+    /// A link or a disk is accused although all others are as slow.
+    SlownessIsNotCompared,
 }

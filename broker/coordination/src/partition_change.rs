@@ -10,6 +10,8 @@
 //!   as enough replicas are in sync again the ELR is emptied, because its members now fall behind.
 //! - Only a complete replica (one that has all committed records) is elected. The one exception is an unclean
 //!   election, which an operator must ask for.
+//! - One disk may be wrong, so a member of the ELR is elected only after its log was compared with the others, or if it is
+//!   the only one (`active_controller/comparisons.rs`).
 //! - A running broker may have led the partition a moment ago, and may not know yet that it was replaced. While it is in
 //!   the ISR, its successor commits nothing without it. So a move hands the leadership over first, and removes in-sync
 //!   replicas only when the leader has confirmed that they follow it.
@@ -17,6 +19,7 @@
 use std::collections::BTreeSet;
 
 use highwater_protocol::ids::{LeaderEpoch, NodeId};
+use highwater_protocol::metadata_version::UNPROVEN_REPLICAS;
 
 use crate::cluster_image::{ClusterImage, PartitionImage};
 use crate::mutant::{self, Mutant};
@@ -30,13 +33,18 @@ pub struct Standings {
     active: BTreeSet<NodeId>,
     leaving: BTreeSet<NodeId>,
     unconfirming: BTreeSet<NodeId>,
+    /// Whether the `metadata.version` has comparisons of logs. Without them every member of the ELR is trusted.
+    compares_logs: bool,
 }
 
 impl Standings {
     /// Takes the standings from the cluster image.
     #[must_use]
     pub fn of(image: &ClusterImage) -> Self {
-        let mut standings = Self::default();
+        let mut standings = Self {
+            compares_logs: image.metadata_version() >= UNPROVEN_REPLICAS,
+            ..Self::default()
+        };
         for (id, broker) in image.brokers() {
             let registration = broker.registration.as_ref();
             if registration.is_some_and(|one| one.version == UNCONFIRMING_VERSION) {
@@ -81,6 +89,12 @@ impl Standings {
         self.active.contains(&node)
     }
 
+    /// Whether the logs of eligible replicas are compared before one of them is elected.
+    #[must_use]
+    pub const fn compares_logs(&self) -> bool {
+        self.compares_logs
+    }
+
     /// Active, or shutting down but still running: may go on leading while no other replica can.
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
@@ -92,7 +106,7 @@ impl Standings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Election {
     /// The current leader while it is valid; otherwise the first active in-sync replica in replica order;
-    /// with an empty ISR, the first active member of the ELR.
+    /// with an empty ISR, the first active member of the ELR that needs no comparison.
     #[default]
     Keep,
     /// The first replica, if it is in sync and active; otherwise as `Keep`.
@@ -100,7 +114,12 @@ pub enum Election {
     /// This node, if it is in sync and active; otherwise as `Keep`.
     Node(NodeId),
     /// As `Keep`; but a leader that is alone in the ISR is replaced by the first active member of the ELR, and stays in sync.
+    /// Where logs are compared this is `Keep`, and the successor has to join the ISR first.
     Successor,
+    /// No leader, although replicas are in sync: they make way for the ELR (`active_controller/teams.rs`).
+    Nobody,
+    /// With an empty ISR: this member of the ELR, which a comparison of the logs has chosen.
+    Compared(NodeId),
     /// If no complete replica can lead: this replica, in sync or not. Committed records may be lost.
     Unclean(NodeId),
 }
@@ -116,6 +135,7 @@ pub struct PartitionChange<'a> {
     adding: Vec<NodeId>,
     removing: Vec<NodeId>,
     lost: BTreeSet<NodeId>,
+    unproven: BTreeSet<NodeId>,
     readmitted: Option<NodeId>,
     election: Election,
     is_recovered: bool,
@@ -138,6 +158,7 @@ impl<'a> PartitionChange<'a> {
             adding: before.adding.clone(),
             removing: before.removing.clone(),
             lost: BTreeSet::new(),
+            unproven: before.unproven.iter().copied().collect(),
             readmitted: None,
             election: Election::Keep,
             is_recovered: false,
@@ -166,6 +187,15 @@ impl<'a> PartitionChange<'a> {
     #[must_use]
     pub fn lost(mut self, node: NodeId) -> Self {
         self.lost.insert(node);
+        self
+    }
+
+    /// Marks `node` as unproven while it is in the ELR: it should be complete, but nothing shows that its disk is right.
+    #[must_use]
+    pub fn unproven(mut self, node: NodeId) -> Self {
+        if self.standings.compares_logs {
+            self.unproven.insert(node);
+        }
         self
     }
 
@@ -278,6 +308,7 @@ impl<'a> PartitionChange<'a> {
             recovering: elected.is_unclean || (before.recovering && !self.is_recovered),
             replicas: self.replicas,
             isr,
+            unproven: in_order(&elr, |node| self.unproven.contains(&node)),
             elr,
             last_known_elr,
             adding: self.adding,
@@ -349,7 +380,11 @@ impl<'a> PartitionChange<'a> {
         let wanted = match self.election {
             Election::Preferred => self.replicas.first().copied(),
             Election::Node(node) => Some(node),
-            Election::Keep | Election::Successor | Election::Unclean(_) => None,
+            Election::Keep
+            | Election::Successor
+            | Election::Nobody
+            | Election::Compared(_)
+            | Election::Unclean(_) => None,
         };
         let candidates = wanted.iter().chain(&self.before.leader).chain(in_sync);
         candidates
@@ -359,11 +394,14 @@ impl<'a> PartitionChange<'a> {
 
     fn elect(&self, complete: &BTreeSet<NodeId>, lost: &BTreeSet<NodeId>) -> Elected {
         let leader = self.before.leader;
-        let eligible = self
-            .replicas
-            .iter()
-            .copied()
-            .find(|node| complete.contains(node) && self.standings.is_active(*node));
+        let may_lead = |node: NodeId| {
+            !self.standings.compares_logs
+                || complete.len() == 1
+                || self.election == Election::Compared(node)
+        };
+        let eligible = self.replicas.iter().copied().find(|node| {
+            complete.contains(node) && self.standings.is_active(*node) && may_lead(*node)
+        });
         if self.election == Election::Successor
             && leader.is_some_and(|leader| self.isr == [leader])
             && let Some(successor) = eligible
@@ -381,7 +419,8 @@ impl<'a> PartitionChange<'a> {
             // A leader that is shutting down goes on until another replica can take over.
             .or_else(|| {
                 leader.filter(|node| self.isr.contains(node) && self.standings.is_up(*node))
-            });
+            })
+            .filter(|_| self.election != Election::Nobody);
         if in_sync.is_some() || !self.isr.is_empty() {
             return Elected {
                 leader: in_sync,
@@ -460,6 +499,9 @@ pub enum BrokenRule {
     /// The ELR is not empty although enough replicas are in sync.
     #[error("the ELR is not empty though enough replicas are in sync")]
     NeedlessElr,
+    /// A replica is marked as unproven, but is not in the ELR.
+    #[error("an unproven replica is not in the ELR")]
+    UnprovenNotEligible,
     /// The leader is not in the ISR.
     #[error("the leader is not in the ISR")]
     LeaderNotInSync,
@@ -481,6 +523,7 @@ pub fn check(partition: &PartitionImage, isr_min: usize) -> Result<(), BrokenRul
         &partition.replicas,
         &partition.isr,
         &partition.elr,
+        &partition.unproven,
         &partition.last_known_elr,
         &partition.adding,
         &partition.removing,
@@ -503,6 +546,13 @@ pub fn check(partition: &PartitionImage, isr_min: usize) -> Result<(), BrokenRul
     }
     if partition.isr.len() >= isr_min.max(1) && !partition.elr.is_empty() {
         return Err(BrokenRule::NeedlessElr);
+    }
+    if partition
+        .unproven
+        .iter()
+        .any(|node| !partition.elr.contains(node))
+    {
+        return Err(BrokenRule::UnprovenNotEligible);
     }
     if partition
         .leader

@@ -2,10 +2,11 @@
 //! replicas.
 //!
 //! All ends are exclusive. `high_watermark <= log_end` and `durable_end <= log_end` hold after every
-//! event. What counts as written on a replica depends on the topic's durability (docs/STORAGE.md): with
+//! event. What counts as written on a replica depends on the topic's durability (docs/internals/STORAGE.md): with
 //! `synced`, what `fdatasync` covered; with `replicated`, what is in the page cache.
 //!
 //! - `follower` the leader's knowledge of one follower; `isr` changes of the in-sync replicas
+//! - `team` followers whose link or disk is in trouble
 //! - `handover` former leaders that are still running; `trim` deleted records; `tier` logs that begin in the tier
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,12 +15,14 @@ use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use highwater_protocol::messages::{Acks, EpochEnd};
 
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
+use crate::health::FollowerConditions;
 use crate::moment::Moment;
 use crate::mutant::{self, Mutant};
 
 mod follower;
 mod handover;
 mod isr;
+mod team;
 mod tier;
 mod trim;
 
@@ -120,6 +123,7 @@ pub struct PartitionLeader {
     /// metadata.
     is_held: bool,
     followers: BTreeMap<NodeId, Follower>,
+    conditions: FollowerConditions,
     departure: Departure,
     /// The departure was confirmed since the last tick. A controller of 0.1.0 accepts that without ever ending some moves.
     has_confirmed: bool,
@@ -260,6 +264,7 @@ impl PartitionLeader {
             partition_epoch: from.view.partition_epoch,
             recovering: from.view.recovering,
             followers: followers.collect(),
+            conditions: FollowerConditions::default(),
             isr: from.view.isr,
             isr_min: from.view.isr_min,
             pending: None,
@@ -532,6 +537,7 @@ impl PartitionLeader {
             };
             let counts = counts
                 || (follower.is_eligible()
+                    && self.is_welcome(*node)
                     && follower.is_caught_up(
                         self.written_means,
                         self.log_end,

@@ -1,4 +1,4 @@
-//! Queues: workers share a topic record by record. `docs/reference/QUEUE-DESIGN.md` has the rules.
+//! Queues: workers share a topic record by record. `docs/internals/QUEUE-DESIGN.md` has the rules.
 //!
 //! The leader of a partition keeps a [`QueuePartition`] for each queue. The coordinator of the queue's name stores it in
 //! [`Queues`], which shares the log of the consumer groups.

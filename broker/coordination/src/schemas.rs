@@ -1,4 +1,4 @@
-//! The state of the schema registry (`docs/reference/SCHEMA-DESIGN.md`). The machine never parses a schema, so none can stall
+//! The state of the schema registry (`docs/internals/SCHEMA-DESIGN.md`). The machine never parses a schema, so none can stall
 //! it or keep its log from loading. `change` has its decisions.
 
 mod change;

@@ -15,6 +15,7 @@
 
 use bytes::Bytes;
 use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, ProducerId, Timestamp};
 pub use highwater_protocol::shard_record::UnreadableRecord;
 
@@ -30,8 +31,10 @@ pub struct Ticket(pub u64);
 pub struct At<'a> {
     /// Monotonic time, for sessions and timeouts.
     pub now: Moment,
-    /// Wall-clock time, for what is stored.
+    /// The time to stamp, for what is stored.
     pub wall: Timestamp,
+    /// The time by which what was stored expires.
+    pub expiry: ExpiryTime,
     /// The cluster, as far as this broker knows.
     pub cluster: &'a ClusterImage,
     /// Position in the metadata log of `cluster`. As long as it is the same, so is the cluster: machines need not compare

@@ -7,7 +7,7 @@
 //! | state | `Add`, epoch e | `End`, epoch e | `Initialize` | without a request |
 //! |---|---|---|---|---|
 //! | Empty | e = epoch → Ongoing | e = epoch, abort: epoch + 1 → `CompleteAbort`; else refused | epoch + 1 | 7 days: removed |
-//! | Complete | the same | the same; e = epoch − 1 and the same result: the same response | epoch + 1 → Empty | the same |
+//! | Complete | the same | the same; e = epoch − 1 and the same result: the same response | epoch + 1 → Empty; with epoch − 1 after a commit: the identity in force | the same |
 //! | Ongoing | e = epoch: the partitions are added | e = epoch: epoch + 1 → Prepare | as the timeout, then held | timeout: epoch + 1 → `PrepareAbort` |
 //! | Prepare | e = next epoch: held | e = epoch − 1 and the same result: the same response; e = next epoch: held | held | all partitions have the marker: → Complete |
 //!
@@ -15,7 +15,8 @@
 //! - *Prepare is the point of no return.* The producer gets its response when this state is committed, and the markers
 //!   are sent only then: they are the response to a request of their own ([`Request::Markers`]).
 //! - *A transaction that timed out does not fence a version 2 producer.* It gets an abortable error and then the next
-//!   epoch, and continues. Only another producer with the transactional id fences it.
+//!   epoch, and continues. Only another producer with the transactional id fences it. Kafka's clients are told otherwise
+//!   ([`kafka_errors`]).
 //! - *Held requests* are decided as soon as the transaction has ended, in the order of their arrival. So the producer
 //!   need not ask again and again, and begins its next transaction without a delay.
 //! - *Epochs end.* After the epoch [`Settings::epoch_max`] the producer gets a new producer id. The epoch after it is
@@ -29,7 +30,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ProducerEpoch, Timestamp};
 use highwater_protocol::transaction_record::{Transaction, TransactionRecord, TransactionState};
 
-use crate::clock_watch::Expiry;
+use crate::cluster_time::Grace;
 use crate::long_ids;
 use crate::moment::Moment;
 use crate::shard::{At, Decision, Machine, ShardRecord, ShardRefusal, Ticket, UnreadableRecord};
@@ -43,6 +44,7 @@ use unmarked::Unmarked;
 mod connections;
 mod held;
 mod idle;
+pub mod kafka_errors;
 #[cfg(test)]
 mod model_tests;
 pub mod mutant;
@@ -128,7 +130,7 @@ pub struct Transactions {
     /// The last one that was answered.
     polled: Option<Ticket>,
     idle: Idle,
-    expiry: Expiry,
+    grace: Grace,
 }
 
 impl ShardRecord for TransactionRecord {
@@ -198,7 +200,7 @@ impl Transactions {
             );
             return Some(refused(ErrorCode::InvalidTransactionTimeout, message));
         }
-        let displaced = self.idle.dispensable(at.wall);
+        let displaced = self.idle.dispensable(at.expiry);
         let has_room = self.has_room_for(id)
             || displaced.is_some_and(|other| long_ids::weight(other) >= long_ids::weight(id));
         if !has_room && !self.map.contains_key(id) {
@@ -226,7 +228,7 @@ impl Transactions {
             let id = known.map_or_else(|| transactional_id.into(), |(id, _)| Arc::clone(id));
             self.decide_on(&id, vec![(ticket, request)], false, round);
             let is_added = !round.decision.records.is_empty();
-            let displaced = self.idle.dispensable(round.at.wall);
+            let displaced = self.idle.dispensable(round.at.expiry);
             if let Some(displaced) = displaced.filter(|_| is_full && is_added) {
                 round.change(displaced, None);
             }
@@ -304,7 +306,7 @@ impl Transactions {
     fn expire_unused(&self, round: &mut Round<'_>) {
         let unused = self
             .idle
-            .expired(round.at.wall, self.settings.expiration_ms);
+            .expired(round.at.expiry, self.settings.expiration_ms);
         for id in unused.take(EXPIRED_AT_ONCE) {
             if round.can_change(id) {
                 round.change(id, None);
@@ -322,7 +324,7 @@ impl Transactions {
             let timeout_ms = u64::from(entry.transaction.timeout_ms);
             let begun = entry.transaction.begun.unwrap_or(at.wall);
             let open_ms =
-                u64::try_from(at.wall.millis().saturating_sub(begun.millis())).unwrap_or(0);
+                u64::try_from(at.expiry.due().millis().saturating_sub(begun.millis())).unwrap_or(0);
             let left_ms = if is_new {
                 timeout_ms
             } else {
@@ -406,7 +408,7 @@ impl Machine for Transactions {
             poll: None,
             polled: None,
             idle: Idle::default(),
-            expiry: Expiry::default(),
+            grace: Grace::default(),
         }
     }
 
@@ -521,7 +523,7 @@ impl Machine for Transactions {
             let waiting = self.held.take(&id);
             self.decide_on(&id, waiting, false, &mut round);
         }
-        if self.expiry.is_allowed(at) {
+        if self.grace.is_over(at.now) {
             self.expire_unused(&mut round);
         }
         self.send_markers(round)

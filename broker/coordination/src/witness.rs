@@ -1,7 +1,7 @@
 //! Every broker is a witness of the others: it vouches for those that ping it, and gives up those that are silent.
 //!
-//! A watched broker has a lease only while any one other broker has vouched for it lately ([`crate::lease`]). So the
-//! controller may fence a broker before its session ends once *all* other active brokers have given it up. To give a
+//! A watched broker has a lease only while enough other brokers have vouched for it lately ([`vouches_needed`]). So the
+//! controller may fence a broker before its session ends once so many have given it up that the rest are too few. To give a
 //! broker up is a promise: the last vouch has run out, and no other follows while it could renew the lease.
 //!
 //! The caller keeps a [`Witness`] under one lock, and reads the clock while it holds that lock.
@@ -9,8 +9,9 @@
 use std::collections::BTreeMap;
 
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
+use highwater_protocol::metadata_version::UNPROVEN_REPLICAS;
 
-use crate::cluster_image::ClusterImage;
+use crate::cluster_image::{BrokerImage, ClusterImage};
 use crate::lease::is_watched;
 use crate::moment::Moment;
 use crate::mutant::{self, Mutant};
@@ -30,10 +31,22 @@ const MISSED_MIN: u8 = 5;
 /// The longest session that can be configured, and so the longest ban.
 const SESSION_MAX_MS: u64 = 3_600_000;
 
+/// The number of other brokers whose vouches a lease needs, in a cluster with this many registered brokers. It is the most
+/// that leaves every lease in a majority of the brokers valid: one among three or four, two among five or six, and so on.
+pub(crate) fn vouches_needed(brokers: usize) -> usize {
+    (brokers.saturating_sub(1) / 2).max(1)
+}
+
+/// Whether the build of a broker waits for [`vouches_needed`]. Earlier builds are content with one vouch. The rule came with the
+/// same release as this `metadata.version`, but does not need it to be in force.
+pub(crate) fn counts_vouches(broker: &BrokerImage) -> bool {
+    broker.metadata_versions.highest >= UNPROVEN_REPLICAS
+}
+
 /// One registration of a node.
 pub type Incarnation = (NodeId, BrokerEpoch);
 
-/// One process's record of the brokers in its image: their last pings, and their bans.
+/// One process's record of the brokers in its image: their last pings, their vouches for it, and their bans.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Witness {
     peers: BTreeMap<NodeId, Peer>,
@@ -49,6 +62,8 @@ struct Peer {
     missed: u8,
     heard: Option<Heard>,
     ban: Option<Ban>,
+    /// When this broker sent the latest ping that the peer has answered with a vouch.
+    vouched: Option<Moment>,
 }
 
 /// The last ping of a broker, with that broker's settings.
@@ -84,6 +99,7 @@ impl Witness {
                 is_fenced: broker.fenced,
                 missed: known.map_or(0, |peer| peer.missed),
                 heard: known.and_then(|peer| peer.heard),
+                vouched: known.and_then(|peer| peer.vouched),
                 ban: ban.filter(|ban| !broker.fenced || index <= ban.index),
             };
             self.peers.insert(node, peer);
@@ -106,6 +122,21 @@ impl Witness {
         if let Some(peer) = self.peer_mut(from) {
             peer.missed = 0;
         }
+    }
+
+    /// A ping that this broker has `sent` was answered with a vouch. Returns the time for
+    /// [`LeaseState::vouched`](crate::lease::LeaseState::vouched): the latest one since which enough brokers have vouched.
+    #[must_use]
+    pub fn on_vouch(&mut self, from: NodeId, sent: Moment) -> Option<Moment> {
+        let peer = self.peers.get_mut(&from)?;
+        peer.vouched = peer.vouched.max(Some(sent));
+        if mutant::is_on(Mutant::OneVouchSuffices) {
+            return Some(sent);
+        }
+        let mut times: Vec<Moment> = self.peers.values().filter_map(|one| one.vouched).collect();
+        times.sort_unstable();
+        let needed = vouches_needed(self.peers.len());
+        times.into_iter().nth_back(needed - 1)
     }
 
     /// Notes a ping with the failover timeout and the session of its sender, and returns whether this broker vouches for

@@ -234,3 +234,20 @@ fn an_unfenced_broker_pings_all_other_active_ones() {
     assert_eq!(pinged(1, cluster.epoch(1), None), nodes(&[]));
     assert_eq!(pinged(1, cluster.epoch(2), Some(TIMEOUT)), nodes(&[]));
 }
+
+#[test]
+fn a_lease_needs_the_vouches_of_as_many_brokers_as_a_majority_can_give() {
+    let at = Moment::from_millis;
+    for (brokers, needed) in [(3, 1), (4, 1), (5, 2), (6, 2), (7, 3)] {
+        let mut witness = Witness::default();
+        witness.on_image(1, &TestCluster::of(brokers).image);
+        for id in 2..=needed {
+            assert_eq!(witness.on_vouch(node(id), at(100)), None, "{brokers}");
+            assert_eq!(witness.on_vouch(node(id), at(300)), None, "the same one");
+        }
+        let last = node(brokers);
+        assert_eq!(witness.on_vouch(last, at(200)), Some(at(200)), "{brokers}");
+        assert_eq!(witness.on_vouch(last, at(100)), Some(at(200)), "a late one");
+        assert_eq!(witness.on_vouch(node(99), at(900)), None, "a stranger");
+    }
+}

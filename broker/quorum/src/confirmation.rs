@@ -80,6 +80,9 @@ impl Quorum {
 
     async fn confirm_by_own_round(&self) -> Result<(), ProposeError> {
         loop {
+            if self.is_silent() {
+                return Err(self.not_leader());
+            }
             match self.raft.ensure_linearizable().await {
                 Ok(_) => return Ok(()),
                 // One round may fail, for example while a connection is opened again.

@@ -12,7 +12,11 @@
 //! A voter that has voted gives the candidate time to win before it stands itself, as in Raft.
 //! Otherwise it would depose the new leader before that leader's first message arrives.
 //!
-//! After a `resignation` a voter probes without waiting for the election timeout.
+//! While a voter of that majority has not caught up since its start, the candidate must also have
+//! every entry of one more voter (`canvass`), until the wait of the first is over (`proof`).
+//!
+//! After a `resignation` a voter probes without waiting for the election timeout. A voter that is not fit
+//! stands later than the others (`reluctance`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,18 +24,30 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use highwater_coordination::cluster_image::{BrokerImage, ClusterImage};
+use highwater_coordination::health::Fitness;
 use highwater_protocol::ids::{IncarnationId, NodeId};
-use highwater_protocol::messages::RaftProbeRequest;
+use highwater_protocol::messages::{
+    ExtendedRaftProbeRequest, ExtendedRaftProbeResponse, RaftProbeRequest,
+};
 use openraft::ServerState;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::canvass::Canvass;
+use super::error::QuorumError;
 use super::links::round_trip_max;
 use super::log_store::LogStore;
+use super::mutant::{Mutant, is_on};
+use super::proof::Proof;
+use super::reluctance::Reluctance;
 use super::resignation::Resignation;
-use super::types::{LogId, Metrics, Raft, node_id, raft_id};
-use super::wire::log_id_in;
+use super::silence::Silence;
+use super::state_machine::Applied;
+use super::stopped;
+use super::types::{Metrics, Raft, node_id, raft_id};
 use crate::peers::Peers;
 
 /// This node's last contact with a leader.
@@ -68,25 +84,58 @@ pub(super) struct Elections {
     pub(super) peers: Arc<Peers>,
     pub(super) leader_contact: Arc<LeaderContact>,
     pub(super) resignation: Arc<Resignation>,
+    pub(super) silence: Arc<Silence>,
+    pub(super) proof: Arc<Proof>,
+    pub(super) applied: watch::Receiver<Arc<Applied>>,
+    pub(super) expects_voters: bool,
     pub(super) timeout: Duration,
     pub(super) stop: CancellationToken,
 }
 
 impl Elections {
+    /// Starts an election now if no other node can lead, so that a single broker is ready at once.
+    pub(super) async fn lead_if_alone(&self) -> Result<(), QuorumError> {
+        let voters = self.raft.with_raft_state(|state| {
+            let effective = state.membership_state.effective();
+            effective.voter_ids().collect::<Vec<_>>()
+        });
+        if voters.await.map_err(stopped)? != [raft_id(self.me)] {
+            return Ok(());
+        }
+        if self.may_lead_alone() {
+            self.raft.trigger().elect().await.map_err(stopped)?;
+        } else {
+            tracing::warn!(
+                "the metadata log names no other voter, but it is incomplete; waiting for a leader among the other nodes"
+            );
+        }
+        Ok(())
+    }
+
+    fn may_lead_alone(&self) -> bool {
+        let last = self.log.last_id();
+        self.proof.may_lead_alone(last, self.expects_voters)
+    }
+
     pub(super) async fn run(self) {
         let pause = (self.timeout / 20).max(Duration::from_millis(1));
         // A time in which no election can become due.
         let mut rest = Duration::ZERO;
         let mut stand_at = self.arm();
+        let mut reluctance = Reluctance::new(self.timeout);
         let mut vote = self.raft.metrics().borrow().vote;
         loop {
             tokio::select! {
                 () = self.resignation.sleep(vote, pause.max(std::mem::take(&mut rest))) => {}
                 () = self.stop.cancelled() => return,
             }
+            self.proof.review_files().await;
             let metrics = self.raft.metrics().borrow().clone();
             if metrics.running_state.is_err() {
                 return;
+            }
+            if metrics.state == ServerState::Leader {
+                self.proof.caught_up(self.log.last_id());
             }
             if std::mem::replace(&mut vote, metrics.vote) != metrics.vote {
                 stand_at = self.arm();
@@ -107,10 +156,12 @@ impl Elections {
             let was_led = is_led();
             if was_led {
                 rest = self.timeout.saturating_sub(self.leader_contact.age());
-                stand_at = Instant::now() + rest + jitter(self.timeout / 2);
+                let turn = self.resignation.turn();
+                stand_at = Instant::now() + rest + turn.unwrap_or_else(|| jitter(self.timeout / 2));
             }
             let is_early = was_led || Instant::now() < stand_at;
-            let resigned = self.resignation.due(vote).filter(|_| is_early);
+            let is_fit = self.silence.fitness() == Fitness::Fit;
+            let resigned = self.resignation.due(vote).filter(|_| is_early && is_fit);
             if is_early && resigned.is_none() {
                 continue;
             }
@@ -119,9 +170,22 @@ impl Elections {
             if self.raft.with_raft_state(|_| ()).await.is_err() {
                 return;
             }
-            if !is_alone && !self.may_stand(configs, resigned).await {
-                // A probe disturbs no one, so the next one may follow soon.
-                stand_at = Instant::now() + jitter(self.timeout / 2);
+            let may_stand = match is_alone {
+                true => self.may_lead_alone(),
+                false if resigned.is_none() => self.may_stand(configs, None).await,
+                // A former leader that does not answer must not hold up the ordinary election.
+                false => {
+                    rest = Duration::ZERO;
+                    let early = self.may_stand(configs, resigned);
+                    tokio::time::timeout_at(stand_at, early).await == Ok(true)
+                }
+            };
+            let fitness = self.silence.fitness();
+            if !may_stand || (!is_alone && reluctance.holds_back(fitness, Instant::now())) {
+                if resigned.is_none() {
+                    // A probe disturbs no one, so the next one may follow soon.
+                    stand_at = Instant::now() + jitter(self.timeout / 2);
+                }
                 continue;
             }
             // During the probe this node may have voted, won an earlier election, or received a
@@ -135,6 +199,9 @@ impl Elections {
             };
             if now != vote || is_overtaken {
                 continue;
+            }
+            if fitness == Fitness::Unfit {
+                self.silence.note_last_resort(vote.leader_id.term + 1);
             }
             tracing::info!(term = metrics.current_term + 1, "standing for election");
             if self.raft.trigger().elect().await.is_err() {
@@ -151,54 +218,113 @@ impl Elections {
 
     /// Whether a majority would vote for this node: it has no contact with a leader, and no entry
     /// that this node lacks. A leader that is said to have `resigned` must be part of that majority.
+    /// If the logs of that majority are unproven, one more voter must be compared while their wait lasts.
     async fn may_stand(&self, configs: &[BTreeSet<u64>], resigned: Option<u64>) -> bool {
-        let is_quorum = |nodes: &BTreeSet<u64>| {
-            resigned.is_none_or(|leader| nodes.contains(&leader))
-                && configs.iter().all(|voters| is_majority(nodes, voters))
-        };
-        let last = self.log.last_id();
-        let mut supporters = BTreeSet::from([raft_id(self.me)]);
-        let mut possible: BTreeSet<u64> = configs.iter().flatten().copied().collect();
-        let others = possible.iter().filter(|id| **id != raft_id(self.me));
+        let (me, last) = (raft_id(self.me), self.log.last_id());
+        let mut canvass = Canvass::new(configs, resigned, me, last, self.proof.wait_left());
+        let voters: BTreeSet<u64> = configs.iter().flatten().copied().collect();
+        let others = voters.iter().filter(|id| **id != me);
         // In a later term the former leader has voted for another candidate, whom this one would depose.
         let term_max = resigned.map_or(u64::MAX, |_| self.raft.metrics().borrow().current_term);
-        let mut answers: FuturesUnordered<_> = others
-            .map(|id| self.probe(node_id(*id), last, term_max))
-            .collect();
-        while !is_quorum(&supporters) {
-            // Do not wait for nodes that cannot change the result.
-            if !is_quorum(&possible) {
-                return false;
-            }
-            let Some((node, is_supporter)) = answers.next().await else {
-                return false;
+        let applied = Arc::clone(&self.applied.borrow());
+        let mut behind = None;
+        let (mut answered, mut silent) = (BTreeSet::new(), BTreeSet::new());
+        let mut answers: FuturesUnordered<_> = others.map(|id| self.probe(*id)).collect();
+        // Do not wait for nodes that cannot change the result.
+        while canvass.is_open()
+            && let Some((voter, answer)) = answers.next().await
+        {
+            canvass.count(voter, answer.as_ref(), term_max);
+            let Some(answer) = answer else {
+                silent.insert(voter);
+                continue;
             };
-            if is_supporter {
-                supporters.insert(raft_id(node));
-            } else {
-                possible.remove(&raft_id(node));
+            answered.insert(voter);
+            let last_index = answer.last.as_ref().map(|last| last.index);
+            if has_lost_entries(&applied, self.me, voter, last_index) {
+                behind = Some(voter);
             }
         }
-        true
+        if !canvass.is_complete() {
+            if let Some(voter) = behind {
+                self.proof.saw_loss(voter).await;
+            }
+            if let Some(voter) = missing_witness(&applied.image, configs, me, &answered, &silent) {
+                self.proof.misses_witness(voter).await;
+            }
+            canvass.wait_at_least(me, self.proof.wait_left());
+        }
+        let wait_left = canvass.wait_left();
+        if wait_left.is_some()
+            && !canvass.is_complete()
+            && let Some(longer) = canvass.longer()
+        {
+            self.proof.saw_longer(longer);
+        }
+        if !canvass.is_supported() || self.proof.required() > last {
+            return false;
+        }
+        if canvass.is_complete() {
+            return true;
+        }
+        if wait_left.is_none_or(|left| left.is_zero()) {
+            tracing::warn!("the wait for one more voter is over; standing without it");
+            return true;
+        }
+        if let Some(awaited) = canvass.awaited() {
+            self.proof.note_awaited(awaited);
+        }
+        false
     }
 
-    /// Whether the node would vote for a candidate with this last entry, and is in no later term than `term_max`.
-    async fn probe(&self, node: NodeId, last: Option<LogId>, term_max: u64) -> (NodeId, bool) {
-        let request = RaftProbeRequest {
-            target: node,
+    /// The answer of a voter, if it gives one in time.
+    async fn probe(&self, voter: u64) -> (u64, Option<ExtendedRaftProbeResponse>) {
+        let target = node_id(voter);
+        let request = ExtendedRaftProbeRequest::from(RaftProbeRequest {
+            target,
             from: self.me,
-        };
-        let answer = self
-            .peers
-            .call(node, &request, round_trip_max(self.timeout))
-            .await;
-        let is_supporter = answer.is_ok_and(|answer| {
-            answer.leader.is_none()
-                && answer.term <= term_max
-                && answer.last.as_ref().map(log_id_in) <= last
         });
-        (node, is_supporter)
+        let timeout = round_trip_max(self.timeout);
+        (voter, self.peers.call(target, &request, timeout).await.ok())
     }
+}
+
+/// Whether a voter whose log ends at `last_index` lacks entries that it must have had. A broker that stops in order waits until
+/// all active brokers have applied its departure. So if this node's metadata ends with that, none of those brokers can have less.
+pub(super) fn has_lost_entries(
+    applied: &Applied,
+    me: NodeId,
+    voter: u64,
+    last_index: Option<u64>,
+) -> bool {
+    let broker = |node: NodeId| applied.image.broker(node);
+    broker(me).is_some_and(|own| own.shutting_down)
+        && broker(node_id(voter)).is_some_and(BrokerImage::is_active)
+        && last_index.is_some_and(|last| last < applied.index)
+}
+
+/// A `silent` voter that was active, if those that have `answered` would make a majority with this node and none of them was
+/// active. The last commits were then probably made without them, so their logs cannot show that this node has lost any.
+pub(super) fn missing_witness(
+    image: &ClusterImage,
+    configs: &[BTreeSet<u64>],
+    me: u64,
+    answered: &BTreeSet<u64>,
+    silent: &BTreeSet<u64>,
+) -> Option<u64> {
+    let is_active = |voter: u64| image.broker(node_id(voter)).map(BrokerImage::is_active);
+    let present: BTreeSet<u64> = answered.iter().copied().chain([me]).collect();
+    let relies_on_own_log = configs.iter().all(|voters| is_majority(&present, voters))
+        && answered
+            .iter()
+            .all(|voter| is_active(*voter) == Some(false));
+    if !relies_on_own_log || is_on(Mutant::FencedVoterIsWitness) {
+        return None;
+    }
+    silent
+        .iter()
+        .copied()
+        .find(|voter| is_active(*voter) == Some(true))
 }
 
 /// Whether this node is the only voter, so that there is no other node to probe.

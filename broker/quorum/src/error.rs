@@ -23,6 +23,37 @@ pub enum QuorumError {
     Raft(String),
 }
 
+impl QuorumError {
+    /// Whether this node's files are wrong. A full disk or a build that is too old is no damage.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Log(error) => error.is_damage(),
+            Self::Snapshot(SnapshotError::Io(error)) => {
+                error.kind() == std::io::ErrorKind::UnexpectedEof
+            }
+            Self::Snapshot(SnapshotError::Build(_)) | Self::Io(_) => false,
+            Self::Snapshot(_) => true,
+            Self::Raft(reason) => reports_damage(reason),
+        }
+    }
+}
+
+/// Whether the reason for which openraft stopped is a damaged entry of the log. openraft keeps only the text of an error.
+#[must_use]
+pub fn reports_damage(reason: &str) -> bool {
+    // Whole phrases, because the text may contain paths.
+    let signs = [
+        "metadata log is damaged at index ",
+        "damaged below the recovery point ",
+        " is damaged: ",
+        "has the index or term of another entry",
+        // No checksum covers the epoch of a batch. One that has grown shows only at the next append.
+        "metadata log: the batch has leader epoch ",
+    ];
+    signs.iter().any(|sign| reason.contains(sign))
+}
+
 /// A change was not made, or its outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ProposeError {
@@ -53,4 +84,28 @@ pub enum ProposeError {
     /// The outcome is unknown: the change may still be made.
     #[error("the outcome of the change is unknown, it may still be made: {0}")]
     Unknown(String),
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::ids::Offset;
+    use highwater_storage::{Damage, DamageKind, ReadError};
+
+    use super::*;
+
+    #[test]
+    fn damage_is_recognized_by_its_message_and_not_by_a_path() {
+        let damage = Damage {
+            file: "/data/0.log".into(),
+            position: 0,
+            offset: Offset::ZERO,
+            recovery_point: Offset::ZERO,
+            kind: DamageKind::EpochMissing,
+        };
+        let read = LogStoreError::Read(ReadError::Damaged(damage));
+        for error in [read, LogStoreError::Misplaced { index: 1 }] {
+            assert!(reports_damage(&error.to_string()), "{error}");
+        }
+        assert!(!reports_damage("cannot sync /damaged/0.log: no space left"));
+    }
 }

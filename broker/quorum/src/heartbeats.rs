@@ -71,6 +71,9 @@ impl Heartbeats {
     }
 
     fn keep_contact(&self, node: NodeId, vote: &Vote) {
+        if self.network.silence.forbids(vote, node) {
+            return;
+        }
         let request = RaftAppendRequest {
             target: node,
             ballot: wire::ballot_out(vote),

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::log_store::LogStore;
+use super::silence::Silence;
 use super::types::{Metrics, Raft, raft_id};
 
 /// A snapshot is made when the log has grown by this many bytes since the last one.
@@ -30,12 +31,14 @@ pub(super) struct Watcher {
     pub(super) failure: watch::Sender<Option<Arc<str>>>,
     /// Set while openraft's task is blocked.
     pub(super) is_blocked: Arc<AtomicBool>,
+    pub(super) silence: Arc<Silence>,
     pub(super) stop: CancellationToken,
 }
 
 impl Watcher {
     pub(super) async fn run(mut self) {
         let mut metrics = self.raft.metrics();
+        let mut silences = self.silence.watch();
         let mut snapshot = SnapshotBySize::default();
         // `heartbeats` makes openraft update its metrics several times in this interval, unless it waits for the disk.
         // Then their information about responses is outdated, and the other nodes elect another
@@ -55,7 +58,8 @@ impl Watcher {
             }
             let is_retiring = is_retiring(&now, self.me);
             let doubts = self.doubts.borrow_and_update().clone();
-            let may_lead = |term: &u64| !is_blocked && !is_retiring && !doubts.contains_key(term);
+            let is_silent = is_retiring || self.silence.is_kept(&now.vote);
+            let may_lead = |term: &u64| !is_blocked && !is_silent && !doubts.contains_key(term);
             self.lead(self.term_to_lead(&now).filter(may_lead));
             if snapshot.is_due(&now, self.log.size_bytes()) {
                 // Fails only if openraft has stopped, which the next iteration detects.
@@ -68,8 +72,9 @@ impl Watcher {
                     }
                     renewed = Instant::now();
                 }
-                // The sender exists as long as the quorum.
+                // The senders exist as long as the quorum.
                 _ = self.doubts.changed() => {}
+                _ = silences.changed() => {}
                 () = tokio::time::sleep_until(renewed + blocked_max), if !is_blocked => {}
                 () = self.stop.cancelled() => return self.end("shutdown"),
             }

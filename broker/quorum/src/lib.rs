@@ -8,10 +8,14 @@
 //! - `patience`: waits for disk space instead of stopping
 //! - `peers`: what the quorum needs of the broker's connections
 //! - `network`: messages to other nodes; `incoming`: validation of their messages
+//! - `divergence`: reports a leader whose log contradicts a committed entry
 //! - `heartbeats`: when the leader sends them; `links`: time limits and sizes of its messages
 //! - `followers`: the entries that the other nodes have stored, according to their responses
 //! - `elections`: when this node stands for election; `absence`: when there can be no leader
-//! - `resignation`: a leader that was started again lets the others elect at once
+//! - `canvass`: counts the answers to its probes; `proof`: what a node that has just started asks of an election
+//! - `trust`: whether a start may have lost entries; `floor`: a node that has lost all; `purge_mark`: a file that is rebuilt
+//! - `resignation`: a leader that was started again or stands aside lets the others elect at once
+//! - `silence`, `tenure`: a leader that is unfit or cut off falls silent; `reluctance`: a voter that is not fit stands late
 //! - `recovery`: a new quorum after the old one was lost permanently
 //! - `proposals`: changes; `leadership`: whether this node may decide; `confirmation`: the proof
 //!   that it still leads; `members`: voters and learners
@@ -23,9 +27,12 @@
 #![forbid(unsafe_code)]
 
 mod absence;
+mod canvass;
 mod confirmation;
+mod divergence;
 mod elections;
 mod error;
+mod floor;
 mod followers;
 mod heartbeats;
 mod incoming;
@@ -39,15 +46,21 @@ mod network;
 mod patience;
 mod peers;
 mod preflight;
+mod proof;
 mod proposals;
+mod purge_mark;
 mod recovery;
+mod reluctance;
 mod resignation;
+mod silence;
 mod snapshot_file;
 mod snapshot_store;
 mod state_files;
 mod state_machine;
+mod tenure;
 #[cfg(test)]
 mod tests;
+mod trust;
 mod types;
 mod wire;
 
@@ -60,9 +73,9 @@ use std::time::Duration;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ClusterId, NodeId, QuorumGeneration};
 use highwater_protocol::messages::{
-    RaftAppendOutcome, RaftAppendRequest, RaftAppendResponse, RaftBallot, RaftProbeRequest,
-    RaftProbeResponse, RaftSnapshotRequest, RaftSnapshotResponse, RaftVoteRequest,
-    RaftVoteResponse,
+    ExtendedRaftProbeResponse, RaftAppendOutcome, RaftAppendRequest, RaftAppendResponse,
+    RaftBallot, RaftProbeRequest, RaftProbeResponse, RaftSnapshotRequest, RaftSnapshotResponse,
+    RaftVoteRequest, RaftVoteResponse,
 };
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_replica::refusal::Refusal;
@@ -70,14 +83,17 @@ use highwater_storage::Engine;
 use openraft::SnapshotPolicy;
 use openraft::error::{InitializeError, RaftError};
 use openraft::network::snapshot_transport::{Chunked, SnapshotTransport, Streaming};
+use openraft::raft::AppendEntriesResponse;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
 
+use divergence::Divergence;
 use elections::{Elections, LeaderContact};
-pub use error::{ProposeError, QuorumError};
+pub use error::{ProposeError, QuorumError, reports_damage};
+pub use floor::{floor_path, write_floor};
 use followers::Followers;
 use futures_util::future::BoxFuture;
 use incoming::{InvalidMessage, Known};
@@ -90,12 +106,15 @@ use network::Network;
 pub use peers::Connections;
 use peers::Peers;
 pub use preflight::check_files;
+use proof::Proof;
 use proposals::Doubts;
 pub use recovery::{Stored, raft_dir, write_first_snapshot};
 use resignation::Resignation;
+use silence::{Silence, Silencer};
 pub use snapshot_file::SnapshotError;
 pub use state_machine::Applied;
 use state_machine::StateMachine;
+pub use trust::{Trust, open_log};
 use types::{Member, Metrics, Raft, TypeConfig, node_id, raft_id};
 
 /// A snapshot is made after this many entries.
@@ -130,6 +149,12 @@ pub struct QuorumOptions {
     pub connections: Arc<dyn Connections>,
     /// `cluster.election.timeout`
     pub election_timeout: Duration,
+    /// How far the log can be trusted, according to [`open_log`].
+    pub trust: Trust,
+    /// How long a node whose log was cut waits for one more voter: `heal.after`. `None`: for ever.
+    pub cut_wait: Option<Duration>,
+    /// Whether the configuration is that of a cluster with several voters.
+    pub expects_voters: bool,
     /// Number of entries after which a snapshot is made: [`SNAPSHOT_ENTRIES`].
     pub snapshot_entries: u64,
     /// The versions of the metadata that this build supports.
@@ -148,6 +173,9 @@ pub struct Quorum {
     failure: watch::Receiver<Option<Arc<str>>>,
     leader_contact: Arc<LeaderContact>,
     resignation: Arc<Resignation>,
+    silence: Arc<Silence>,
+    proof: Arc<Proof>,
+    divergence: Divergence,
     followers: Arc<Followers>,
     peers: Arc<Peers>,
     doubts: Doubts,
@@ -187,14 +215,26 @@ impl Quorum {
             let (engine, dir) = (Arc::clone(&options.engine), options.dir.clone());
             let known = options.metadata_versions.clone();
             let node = (me, options.generation);
-            let opened = tokio::task::spawn_blocking(move || open(&engine, &dir, node, known));
-            let (log, machine) = opened.await.map_err(std::io::Error::other)??;
+            let (timeout, cut_wait) = (options.election_timeout, options.cut_wait);
+            let trust = options.trust;
+            let opened = tokio::task::spawn_blocking(move || {
+                let (log, machine) = open(&engine, &dir, node, known)?;
+                let trust = if log.lacks_committed() {
+                    Trust::Cut
+                } else {
+                    trust
+                };
+                let proof = Proof::new(&dir, trust, log.floor(), timeout, cut_wait);
+                Ok::<_, QuorumError>((log, machine, Arc::new(proof)))
+            });
+            let (log, machine, proof) = opened.await.map_err(std::io::Error::other)??;
             let applied = machine.watch();
             let followers = Arc::new(Followers::new(options.election_timeout));
             let network = Network {
                 peers: Arc::clone(&peers),
                 followers: Arc::clone(&followers),
                 links: Arc::new(Links::new(options.election_timeout)),
+                silence: Arc::default(),
                 stop: CancellationToken::new(),
             };
             let raft = Raft::new(raft_id(me), config, network.clone(), log.clone(), machine);
@@ -211,6 +251,9 @@ impl Quorum {
                 failure: failed,
                 leader_contact: Arc::default(),
                 resignation: Arc::new(Resignation::new(options.election_timeout)),
+                silence: Arc::clone(&network.silence),
+                proof,
+                divergence: Divergence::default(),
                 followers,
                 peers: Arc::clone(&peers),
                 doubts: Doubts::default(),
@@ -233,6 +276,7 @@ impl Quorum {
                     leadership,
                     failure,
                     is_blocked: Arc::clone(&quorum.is_blocked),
+                    silence: Arc::clone(&quorum.silence),
                     stop: quorum.stop.clone(),
                 }
                 .run(),
@@ -243,6 +287,15 @@ impl Quorum {
                 network,
                 options.election_timeout,
             ));
+            let silencer = Silencer {
+                me,
+                raft: raft.clone(),
+                peers: Arc::clone(&peers),
+                silence: Arc::clone(&quorum.silence),
+                timeout: options.election_timeout,
+                stop: quorum.stop.clone(),
+            };
+            quorum.tasks.spawn(silencer.run());
             let elections = Elections {
                 me,
                 raft: raft.clone(),
@@ -250,17 +303,14 @@ impl Quorum {
                 peers,
                 leader_contact: Arc::clone(&quorum.leader_contact),
                 resignation: Arc::clone(&quorum.resignation),
+                silence: Arc::clone(&quorum.silence),
+                proof: Arc::clone(&quorum.proof),
+                applied: quorum.watch_applied(),
+                expects_voters: options.expects_voters,
                 timeout: options.election_timeout,
                 stop: quorum.stop.clone(),
             };
-            // No other node can lead, so a single broker is ready at once.
-            let membership = raft.with_raft_state(|state| {
-                let effective = state.membership_state.effective();
-                effective.voter_ids().collect::<Vec<_>>()
-            });
-            if membership.await.map_err(stopped)? == [raft_id(me)] {
-                raft.trigger().elect().await.map_err(stopped)?;
-            }
+            elections.lead_if_alone().await?;
             quorum.tasks.spawn(elections.run());
             let finish = Self::finish_changes(Arc::downgrade(&quorum), quorum.stop.clone());
             quorum.tasks.spawn(finish);
@@ -307,22 +357,22 @@ impl Quorum {
     }
 
     /// The leader, if there was recent contact: of this node with the leader, or, if this node
-    /// leads, with a quorum. openraft also reports a leader that is cut off.
+    /// leads, with a quorum. openraft also reports a leader that is cut off or stands aside.
     pub fn leader(&self) -> Option<NodeId> {
         let lately = self.election_timeout * 2;
         let (leader, in_contact) =
             self.metrics(|metrics| (metrics.current_leader, in_contact(metrics, lately)));
         let leader = leader.map(node_id)?;
         let has_contact = match leader == self.me {
-            true => in_contact && !self.is_blocked.load(Ordering::Acquire),
+            true => in_contact && !self.is_blocked.load(Ordering::Acquire) && !self.is_silent(),
             false => self.leader_contact.within(lately) == Some(leader),
         };
         has_contact.then_some(leader)
     }
 
     /// `Some(term)` while this node leads and may decide. It must have applied the first entry of
-    /// its own term, have had a recent response from a quorum, and know the outcome of all its
-    /// proposals.
+    /// its own term, have had a recent response from a quorum, know the outcome of all its
+    /// proposals, and not stand aside.
     pub fn watch_leadership(&self) -> watch::Receiver<Option<u64>> {
         self.leadership.clone()
     }
@@ -331,6 +381,16 @@ impl Quorum {
     /// any more.
     pub fn watch_failure(&self) -> watch::Receiver<Option<Arc<str>>> {
         self.failure.clone()
+    }
+
+    /// For which voter an election waits, for how long, and how to end the wait; `None` if none waits.
+    pub fn awaited_voter(&self) -> Option<String> {
+        self.proof.awaited()
+    }
+
+    /// The cause and the remedy if the leader's log contradicts an entry that this node has committed.
+    pub fn divergence(&self) -> Option<String> {
+        self.divergence.report()
     }
 
     /// Handles entries or a heartbeat from the leader.
@@ -348,7 +408,7 @@ impl Quorum {
                 code: ErrorCode::MalformedRequest,
                 message: error.to_string(),
             })?;
-            reject_invalid(incoming::check_entries(&known, &request))?;
+            self.reject_entries(leader, incoming::check_entries(&known, &request))?;
             self.check_claim(&known, &ballot).await?;
             // Before the entries are stored, so that a slow disk does not look like a leader without
             // heartbeats.
@@ -364,9 +424,19 @@ impl Quorum {
             // election timeout has passed.
             let raft = self.raft.clone();
             let contact = Arc::clone(&self.leader_contact);
+            let proof = Arc::clone(&self.proof);
+            let matched = request.entries.last().map(|entry| entry.log_id);
+            let matched = matched.or(request.prev_log_id);
+            // A new leader knows what is committed only when it has committed an entry of its own.
+            let has_all = request.leader_commit.is_some_and(|commit| {
+                commit.leader_id == request.vote.leader_id && Some(commit) <= matched
+            });
             let append = self.runtime.spawn(async move {
                 let _turn = turn;
                 let answer = raft.append_entries(request).await?;
+                if has_all && matches!(answer, AppendEntriesResponse::Success) {
+                    proof.caught_up(matched);
+                }
                 let response = wire::append_answer_out(&answer);
                 if response.outcome != RaftAppendOutcome::HigherBallot {
                     contact.note(leader);
@@ -386,17 +456,19 @@ impl Quorum {
             self.check_target(request.target)?;
             let known = self.known();
             reject_invalid(incoming::check_vote(&known, &request))?;
-            if self.leads_in_contact() && !is_on(Mutant::PeersBelieved) {
+            let last = request.last.as_ref().map(wire::log_id_in);
+            let is_leading = self.leads_in_contact() && !is_on(Mutant::PeersBelieved);
+            if is_leading || last < self.proof.required() {
                 // A real candidate does not stand for election while a majority receives heartbeats
                 // from a leader. openraft rejects such requests on followers, but not on the leader
-                // itself.
+                // itself. Nor does it know of the entries that this node requires and lacks.
                 return Ok(RaftVoteResponse {
                     ballot: wire::ballot_out(&known.vote),
                     granted: false,
                     last: None,
                 });
             }
-            if request.last.as_ref().map(wire::log_id_in) >= self.log.last_id() {
+            if last >= self.log.last_id() {
                 self.resignation.yield_to(request.ballot.term);
             }
             let answer = self.raft.vote(wire::vote_in(&request)).await;
@@ -466,14 +538,21 @@ impl Quorum {
     }
 
     /// Reports this node's knowledge of a leader to another voter.
-    pub fn on_probe(&self, request: &RaftProbeRequest) -> Result<RaftProbeResponse, Refusal> {
+    pub fn on_probe(
+        &self,
+        request: &RaftProbeRequest,
+    ) -> Result<ExtendedRaftProbeResponse, Refusal> {
         self.check_target(request.target)?;
         let leads = self.leadership.borrow().map(|_| self.me);
-        Ok(RaftProbeResponse {
+        let mut response = ExtendedRaftProbeResponse::from(RaftProbeResponse {
             term: self.term(),
             leader: leads.or_else(|| self.leader_contact.within(self.election_timeout)),
             last: self.log.last_id().map(wire::log_id_out),
-        })
+        });
+        let millis = |left: Duration| u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
+        response.unproven_ms = self.proof.wait_left().map(millis);
+        response.required = self.proof.required().map(wire::log_id_out);
+        Ok(response)
     }
 
     /// Stops the node. Pending requests are answered or fail, and the log is closed.
@@ -549,6 +628,27 @@ impl Quorum {
                 })
             }
         }
+    }
+
+    /// Like [`reject_invalid`], but logs a divergence from the leader once, with its remedy. While this node leads, the
+    /// sender is the one that is wrong.
+    fn reject_entries(
+        &self,
+        leader: NodeId,
+        checked: Result<(), InvalidMessage>,
+    ) -> Result<(), Refusal> {
+        if let Err(error @ InvalidMessage::NotAsCommitted { index }) = &checked
+            && !self.leads_in_contact()
+            && !is_on(Mutant::PeersBelieved)
+        {
+            if self.divergence.note(leader, *index)
+                && let Some(report) = self.divergence.report()
+            {
+                tracing::error!("{report}");
+            }
+            return Err(invalid(error));
+        }
+        reject_invalid(checked)
     }
 
     /// Records contact with a leader, unless a newer leader or candidate is known.
@@ -633,10 +733,14 @@ fn reject_invalid(checked: Result<(), InvalidMessage>) -> Result<(), Refusal> {
         return Ok(());
     }
     warn!(%error, "rejected an invalid message of the metadata quorum");
-    Err(Refusal {
+    Err(invalid(&error))
+}
+
+fn invalid(error: &InvalidMessage) -> Refusal {
+    Refusal {
         code: ErrorCode::InvalidRequest,
         message: format!("invalid message of the metadata quorum: {error}"),
-    })
+    }
 }
 
 fn precondition(error: &impl fmt::Display) -> Refusal {

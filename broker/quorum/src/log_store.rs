@@ -25,10 +25,12 @@ use parking_lot::Mutex;
 use thiserror::Error;
 
 use super::log_writer::{Job, LogWriter, WriteError};
+use super::mutant::{Mutant, is_on};
 use super::patience::Patience;
 use super::state_files::StateFiles;
 use super::types::{Entry, LogId, StorageError, TypeConfig, Vote, raft_id};
 use super::wire::{decoded, entry_in};
+use super::{floor, purge_mark};
 
 /// Name in the metadata of the log's directory. It is not a valid topic name, so clients cannot
 /// create it.
@@ -85,11 +87,7 @@ pub enum LogStoreError {
     #[error("metadata log: {0}")]
     Read(#[from] ReadError),
     /// A batch of the log is damaged.
-    #[error(
-        "metadata log is damaged at index {index}: {source}. A node that does not know any more what it \
-         answered for cannot go on: remove it with `node remove --force`, and let it join anew with an empty \
-         directory and without its old node.id"
-    )]
+    #[error("metadata log is damaged at index {index}: {source}")]
     Batch {
         /// Index of the damaged entry.
         index: u64,
@@ -132,6 +130,20 @@ impl LogStoreError {
         }
     }
 
+    /// Whether a file is wrong, as opposed to an operation that failed.
+    pub(super) fn is_damage(&self) -> bool {
+        match self {
+            Self::Storage(_) | Self::Io(_) => false,
+            Self::File(error) => matches!(error, DurableFileError::Damaged { .. }),
+            Self::Read(error) => !error.is_transient(),
+            Self::Batch { .. }
+            | Self::Record { .. }
+            | Self::Decode { .. }
+            | Self::Misplaced { .. }
+            | Self::Lost(_) => true,
+        }
+    }
+
     fn reading(&self) -> StorageError {
         StorageIOError::read_logs(AnyError::new(self)).into()
     }
@@ -143,6 +155,8 @@ pub(crate) struct LogStore {
     inner: Arc<Inner>,
     writer: LogWriter,
     led_in: Option<u64>,
+    floor: Option<LogId>,
+    lacks_committed: bool,
 }
 
 impl fmt::Debug for LogStore {
@@ -202,9 +216,11 @@ impl LogStore {
             led_in = vote.committed.then_some(vote.leader_id.term);
             vote.committed = false;
         }
-        let purged = files.purged()?;
         let partition = raft_partition(generation);
-        let log = match engine.log(&partition) {
+        let log = engine.log(&partition);
+        let start = log.as_ref().map_or(0, |log| log.log_start().get());
+        let purged = purge_mark::read_or_mend(&files, dir, start)?;
+        let log = match log {
             Some(log) => log,
             None if vote.is_none() && purged.is_none() => {
                 engine.create_log(partition, raft_log_options())?
@@ -214,6 +230,15 @@ impl LogStore {
                 return Err(LogStoreError::Lost(what.to_owned()));
             }
         };
+        let floor = floor::read(engine.disk(), dir)?.filter(|_| !is_on(Mutant::FloorIgnored));
+        if let Some(leader) = floor.map(|floor| floor.leader_id)
+            && vote.is_none_or(|vote| vote.leader_id < leader)
+        {
+            // Only now, because a vote without a log is refused.
+            let raised = Vote::new(leader.term, leader.node_id);
+            files.save_vote(&raised)?;
+            vote = Some(raised);
+        }
         keep_private(dir);
         keep_private(log.dir());
         if let Some(purged) = purged {
@@ -231,13 +256,27 @@ impl LogStore {
         };
         inner.find_last()?;
         inner.check_found()?;
+        // The check has lowered the commit index to the end of the log.
+        let lacks_committed = inner.state.lock().committed < committed;
         let inner = Arc::new(inner);
         let writer = LogWriter::start(Arc::clone(&inner))?;
         Ok(Self {
             inner,
             writer,
             led_in,
+            floor,
+            lacks_committed,
         })
+    }
+
+    /// The floor that the start found, if this node rejoins.
+    pub(super) const fn floor(&self) -> Option<LogId> {
+        self.floor
+    }
+
+    /// Whether the start found a commit index beyond the end of the log.
+    pub(super) const fn lacks_committed(&self) -> bool {
+        self.lacks_committed
     }
 
     /// The term in which this node led when its last process ended.
@@ -359,14 +398,14 @@ impl Inner {
         let vote_term = state.vote.map_or(0, |vote| vote.leader_id.term);
         if vote_term < last_term {
             return Err(LogStoreError::Lost(format!(
-                "the last entry has term {last_term}, but the vote has the lower term {vote_term}"
+                "the last entry has term {last_term}, but the file `vote` is missing or has the lower term {vote_term}"
             )));
         }
         let start = self.log.log_start().get();
         let purged_to = state.purged.map_or(0, |id| id.index + 1);
         if start > purged_to {
             return Err(LogStoreError::Lost(format!(
-                "the log starts at {start}, but only entries before {purged_to} were purged"
+                "the log starts at {start}, but by the file `purged` and the snapshot only entries before {purged_to} were purged"
             )));
         }
         // The commit index was written without a sync, so after a crash it may be older or newer

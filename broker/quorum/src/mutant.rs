@@ -10,4 +10,14 @@ highwater_protocol::mutants! {
     VotesForTheAsking,
     /// The response to a part of the entries counts for all of them, so an entry is committed without a majority.
     UnsentEntriesAcknowledged,
+    /// A voter that may have lost entries counts like any other, so a majority elects a log without a committed entry.
+    UnprovenVoterCounts,
+    /// An unproven voter waits only briefly although its supporter was fenced, so the two elect a log without a committed entry.
+    FencedVoterIsWitness,
+    /// A node that has lost its log votes for a candidate that lacks entries which the node had acknowledged.
+    FloorIgnored,
+    /// An unfit leader does not stand aside, so a controller that nobody can call is never replaced.
+    UnfitLeaderGoesOn,
+    /// A leader without a majority goes on sending heartbeats, so the voters that it reaches elect nobody else.
+    CutOffLeaderGoesOn,
 }

@@ -26,7 +26,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::followers::Followers;
 use super::links::{Links, PART_BYTES_MIN};
-use super::types::{LogId, Member, TypeConfig, node_id, raft_id};
+use super::silence::Silence;
+use super::types::{LogId, Member, TypeConfig, Vote, node_id, raft_id};
 use super::{incoming, wire};
 use crate::mutant::{Mutant, is_on};
 use crate::peers::Peers;
@@ -45,6 +46,7 @@ pub(super) struct Network {
     pub(super) peers: Arc<Peers>,
     pub(super) followers: Arc<Followers>,
     pub(super) links: Arc<Links>,
+    pub(super) silence: Arc<Silence>,
     pub(super) stop: CancellationToken,
 }
 
@@ -70,31 +72,39 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 impl Connection {
-    /// Sends a message of the leader with a payload of `bytes`, and adapts the size of the next part.
+    /// Sends a message of the leader of `vote` with a payload of `bytes`, and adapts the size of the next part.
     async fn send<R: Request>(
         &mut self,
+        vote: Vote,
         request: &R,
         bytes: usize,
         extra_time: Duration,
     ) -> Result<R::Response, RequestError> {
+        if self.network.silence.forbids(&vote, self.target) {
+            return Err(self.unsent("this leader has fallen silent"));
+        }
         let Network {
             peers, links, stop, ..
         } = &self.network;
         let (_in_flight, sent) = (links.send(self.target), Instant::now());
         let call = peers.call(self.target, request, links.time_limit(bytes) + extra_time);
         // openraft does not end its tasks for replication at a shutdown, and they hold the log.
-        let answer = stop.run_until_cancelled(call).await.unwrap_or_else(|| {
-            Err(RequestError::ConnectionLost {
-                address: format!("node {}", self.target).into(),
-                reason: "this broker is shutting down".into(),
-                sent: false,
-            })
-        });
+        let answer = stop.run_until_cancelled(call).await;
+        let answer = answer.unwrap_or_else(|| Err(self.unsent("this broker is shutting down")));
         self.part_bytes = match answer {
             Ok(_) => links.next_part_bytes(bytes, sent.elapsed()),
             Err(_) => PART_BYTES_MIN,
         };
         answer
+    }
+
+    /// An error after which openraft pauses, as for an unreachable node.
+    fn unsent(&self, reason: &'static str) -> RequestError {
+        RequestError::ConnectionLost {
+            address: format!("node {}", self.target).into(),
+            reason: reason.into(),
+            sent: false,
+        }
     }
 
     /// Sends a chunk of a snapshot in parts. Returns the last response, which may name a later leader.
@@ -106,6 +116,7 @@ impl Connection {
             // The link may have changed since the last snapshot.
             self.part_bytes = PART_BYTES_MIN;
         }
+        let vote = wire::ballot_in(&chunk.ballot);
         let mut start = 0;
         loop {
             let end = chunk.data.len().min(start + self.part_bytes);
@@ -116,8 +127,8 @@ impl Connection {
                 done: chunk.done && is_last,
                 ..chunk.clone()
             };
-            let response = self.send(&part, end - start, INSTALL_TIME).await?;
-            if is_last || wire::ballot_in(&response.ballot) > wire::ballot_in(&chunk.ballot) {
+            let response = self.send(vote, &part, end - start, INSTALL_TIME).await?;
+            if is_last || wire::ballot_in(&response.ballot) > vote {
                 return Ok(response);
             }
             start = end;
@@ -176,7 +187,9 @@ impl RaftNetwork<TypeConfig> for Connection {
         message.entries.truncate(count);
         request.entries.truncate(count);
         let sent = Instant::now();
-        let response = self.send(&message, bytes, Duration::ZERO).await;
+        let response = self
+            .send(request.vote, &message, bytes, Duration::ZERO)
+            .await;
         let response = response.map_err(|error| call_failed(&error))?;
         if count == 0 {
             self.network

@@ -12,37 +12,64 @@ use highwater_storage::SmallFileError;
 use highwater_storage::disk::FsDisk;
 use highwater_storage::durable_file::{self, DurableFileError, FileKind};
 
+use super::floor::{self, floor_path};
 use super::snapshot_file::{self, SnapshotError};
 use super::state_files::{PURGED, VERSION, VOTE};
 
-/// Checks the vote, and the snapshot if the log is not complete without it. An error names the file and the remedy.
-pub fn check_files(dir: &Path) -> Result<(), String> {
+/// Checks the vote, and the snapshot if the log is not complete without it. An error names the file, and for damage
+/// the `remedy`.
+pub fn check_files(dir: &Path, remedy: &str) -> Result<(), String> {
+    check(dir).map_err(|fault| match fault {
+        Fault::Damaged(what) => format!("{what}. {remedy}. Nothing was changed"),
+        Fault::TooNew(what) => format!("{what}. Nothing was changed"),
+    })
+}
+
+enum Fault {
+    Damaged(String),
+    TooNew(String),
+}
+
+fn check(dir: &Path) -> Result<(), Fault> {
     check_state(&dir.join("vote"), VOTE)?;
-    if !check_state(&dir.join("purged"), PURGED)? {
-        return Ok(());
-    }
+    check_state(&floor_path(dir), floor::KIND)?;
     let snapshots = snapshot_file::find(dir).unwrap_or_default();
-    let Some(path) = snapshots.first() else {
+    let is_purged = match check_state(&dir.join("purged"), PURGED) {
+        // The start writes it again from the snapshot.
+        Err(Fault::Damaged(_)) if !snapshots.is_empty() => true,
+        checked => checked?,
+    };
+    let Some(path) = snapshots.first().filter(|_| is_purged) else {
         return Ok(());
     };
+    // A flipped bit may look like a later version. That is believed only with a right checksum.
     let checked = File::open(path)
         .map_err(SnapshotError::Io)
         .and_then(|mut file| {
-            snapshot_file::check_version(&mut file)?;
-            snapshot_file::verify(&mut file)
+            let version = snapshot_file::check_version(&mut file);
+            match (snapshot_file::verify(&mut file), version) {
+                (Err(_), Err(SnapshotError::Version(version))) => Ok(Some(version)),
+                (verified, version) => version.and(verified).map(|()| None),
+            }
         });
     match checked {
         Err(SnapshotError::Io(error)) if error.kind() == ErrorKind::UnexpectedEof => {
             Err(damaged(path, &"it is too short"))
         }
-        Ok(()) | Err(SnapshotError::Io(_)) => Ok(()),
+        Ok(None) | Err(SnapshotError::Io(_)) => Ok(()),
+        Ok(Some(version)) => Err(damaged(
+            path,
+            &format!(
+                "its checksum is wrong, unless a later build has written it in version {version}"
+            ),
+        )),
         Err(error @ SnapshotError::Version(_)) => Err(too_new(path, &error)),
         Err(error) => Err(damaged(path, &error)),
     }
 }
 
 /// Returns whether the file exists.
-fn check_state(path: &Path, kind: FileKind) -> Result<bool, String> {
+fn check_state(path: &Path, kind: FileKind) -> Result<bool, Fault> {
     match durable_file::read(&FsDisk, path, kind, VERSION) {
         Ok(payload) => Ok(payload.is_some()),
         Err(DurableFileError::Damaged { reason, .. }) => Err(match reason {
@@ -53,14 +80,10 @@ fn check_state(path: &Path, kind: FileKind) -> Result<bool, String> {
     }
 }
 
-fn too_new(path: &Path, reason: &dyn Display) -> String {
-    format!("{}: {reason}. Nothing was changed", path.display())
+fn too_new(path: &Path, reason: &dyn Display) -> Fault {
+    Fault::TooNew(format!("{}: {reason}", path.display()))
 }
 
-fn damaged(path: &Path, reason: &dyn Display) -> String {
-    format!(
-        "{} is damaged: {reason}; restore the whole directory from a copy, or remove this node from its cluster \
-         (`highwater node remove --force`) and start it with an empty data directory. Nothing was changed",
-        path.display()
-    )
+fn damaged(path: &Path, reason: &dyn Display) -> Fault {
+    Fault::Damaged(format!("{} is damaged: {reason}", path.display()))
 }

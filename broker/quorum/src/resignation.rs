@@ -1,16 +1,18 @@
-//! A leader that was started again tells the voters, so that they need not wait for an election timeout.
+//! A leader that was started again, or that stands aside, tells the voters, so that they need not wait for an election timeout.
 //!
 //! The message is only a hint to probe now. A voter forgets nothing because of it, and stands only if the former leader
 //! supports that at its own address. So a late or forged message deposes nobody.
 //!
 //! The other voters still refuse their votes for an election timeout (openraft's leader lease), but the former leader does
-//! not. With three voters that is a majority. With more, or if the former leader has the longest log, the election takes as
-//! long as without the message.
+//! not. With three voters that is a majority. With more, or if the former leader has the longest log or cannot be called,
+//! the voters stand when the lease ends, in their order instead of after a random time.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{RaftResignRequest, RaftResignResponse};
 use highwater_replica::refusal::Refusal;
 use parking_lot::Mutex;
@@ -19,6 +21,7 @@ use tokio::time::Instant;
 use tracing::{debug, info};
 
 use super::Quorum;
+use super::peers::Peers;
 use super::types::{Metrics, Vote, node_id, raft_id};
 
 /// The head start of a voter over the next one: enough for a probe, and to store and request a vote.
@@ -81,6 +84,14 @@ impl Resignation {
         (heard.at.elapsed() >= HEAD_START * heard.rank).then_some(vote.leader_id.node_id)
     }
 
+    /// How long after the end of the lease this node stands, if a leader has just resigned. This also holds for a node that
+    /// stood early in vain. Even the first one waits a moment, because the leases of the others may end slightly later.
+    pub(super) fn turn(&self) -> Option<Duration> {
+        let last = *self.last.lock();
+        let heard = last.filter(|heard| heard.at.elapsed() < self.lifetime)?;
+        Some(self.lifetime / 20 + HEAD_START.min(self.lifetime / 8) * heard.rank)
+    }
+
     /// Sleeps until the next check for an election: for `pause`, or less after a resignation.
     pub(super) async fn sleep(&self, vote: Vote, pause: Duration) {
         let pause = self.about(vote).map_or(pause, |_| pause.min(PROBE_PAUSE));
@@ -104,16 +115,8 @@ impl Quorum {
                 effective.voter_ids().map(node_id).collect::<Vec<_>>()
             });
             let voters = voters.await.unwrap_or_default();
-            let others = voters.into_iter().filter(|voter| *voter != self.me);
-            let told = others.map(|target| async move {
-                let from = self.me;
-                let request = RaftResignRequest { target, from, term };
-                let answer = self.peers.call(target, &request, self.election_timeout);
-                if let Err(error) = answer.await {
-                    debug!(node = %target, %error, "cannot send the resignation to a voter");
-                }
-            });
-            futures_util::future::join_all(told).await;
+            let peers = Arc::clone(&self.peers);
+            tell(peers, self.me, term, voters, self.election_timeout).await;
         })
     }
 
@@ -127,6 +130,33 @@ impl Quorum {
             self.resignation.note(vote, rank(me, leader, &voters));
         }
         Ok(RaftResignResponse { was_following })
+    }
+}
+
+/// Tells the other voters that the leadership of `from` in this term has ended.
+pub(super) async fn tell(
+    peers: Arc<Peers>,
+    from: NodeId,
+    term: u64,
+    voters: Vec<NodeId>,
+    timeout: Duration,
+) {
+    let mut told = Vec::new();
+    for target in voters {
+        if target != from {
+            told.push(tell_one(
+                &peers,
+                RaftResignRequest { target, from, term },
+                timeout,
+            ));
+        }
+    }
+    futures_util::future::join_all(told).await;
+}
+
+async fn tell_one(peers: &Peers, request: RaftResignRequest, timeout: Duration) {
+    if let Err(error) = peers.call(request.target, &request, timeout).await {
+        debug!(node = %request.target, %error, "cannot send the resignation to a voter");
     }
 }
 
@@ -162,5 +192,17 @@ mod tests {
         assert_eq!(resignation.due(vote), Some(3));
         resignation.yield_to(8);
         assert_eq!(resignation.due(vote), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_a_resignation_the_voters_stand_in_turn_when_the_lease_ends() {
+        let timeout = Duration::from_secs(1);
+        for (rank, millis) in [(0, 50), (1, 175), (3, 425)] {
+            let resignation = Resignation::new(timeout);
+            resignation.note(Vote::new_committed(7, 3), rank);
+            assert_eq!(resignation.turn(), Some(Duration::from_millis(millis)));
+            tokio::time::advance(timeout).await;
+            assert_eq!(resignation.turn(), None);
+        }
     }
 }

@@ -5,6 +5,7 @@ mod confirmation;
 mod conformance;
 mod elections;
 mod full_disk;
+mod half_alive;
 mod invalid_messages;
 mod log;
 mod members;
@@ -14,3 +15,4 @@ mod snapshots;
 #[expect(dead_code, reason = "the tests of the broker use the rest")]
 #[path = "../../src/cluster/peers/test_broker.rs"]
 mod test_broker;
+mod witnesses;

@@ -52,7 +52,7 @@ pub struct Fetches<'a> {
     /// `replica.lag.time.max`
     pub lag_time_max: Duration,
     /// Whether a consumer's answer begins behind batches without records. Some of Kafka's clients advance by one offset, or
-    /// not at all, after an answer that has no others.
+    /// not at all, after an answer that has no others. So this marks Kafka's clients, which need not verify checksums either.
     pub skips_empty_batches: bool,
     /// Where consumers get evicted records.
     pub tier: Option<&'a dyn TierReads>,
@@ -82,6 +82,12 @@ pub struct Answer {
 }
 
 impl Fetches<'_> {
+    /// Whether a reader that is no follower is a consumer of Highwater's own protocol: neither a client of Kafka nor a queue.
+    const fn is_for_own_consumer(&self) -> bool {
+        let (is_kafka_client, is_queue) = (self.skips_empty_batches, self.reader & JUMPS != 0);
+        !is_kafka_client && !is_queue
+    }
+
     /// Reads what is there for a request.
     ///
     /// # Errors
@@ -153,13 +159,13 @@ impl Fetch {
         };
     }
 
-    /// Whether all records are in memory, so that sending them does not wait for the disk.
+    /// Whether all records are in memory and verified, so that sending them does not wait for the disk.
     pub fn is_resident(&self) -> bool {
         self.found.cold.is_empty() && self.found.offers.is_empty()
     }
 
-    /// Brings the records into memory. So a disk error becomes an error of its partition. Blocks while the
-    /// disk works.
+    /// Brings the records into memory, and verifies them. So damage or a disk error becomes an error of its partition. Blocks
+    /// while the disk works.
     pub fn bring_in(&mut self) {
         self.load(false);
     }

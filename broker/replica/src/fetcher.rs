@@ -11,14 +11,16 @@
 //!
 //! - `request` one fetch for many partitions; `session` while all partitions are in sync, a fetch only has
 //!   those that changed
+//! - `pacing` how much the replicas that are not in sync may fetch
 //! - `report` tells the leader at once how far logs are durable, beside the fetch that waits for records
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use highwater_coordination::backlog::Answered;
 use highwater_coordination::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, PartitionId, Timestamp};
+use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp};
 use highwater_protocol::messages::{FetchPartitionResult, FetchRequest, FetchResponse};
 use tracing::{debug, error, warn};
 
@@ -27,15 +29,15 @@ use crate::key::Key;
 use crate::mutant::{Mutant, is_on};
 use crate::partition::{Followed, Partition};
 
+mod pacing;
 mod report;
 mod request;
 mod session;
 
-use request::{Asked, Draft, PARTITION_BYTES_MAX, PARTITIONS_MAX, paired};
+use pacing::{Allowance, Pacing};
+use request::{Asked, Draft, PARTITIONS_MAX, paired};
 use session::Session;
 
-/// Fewest bytes to request for a partition that is not in sync, however many partitions share the limit.
-const CATCHUP_BYTES_MIN: u64 = 64 << 10;
 /// First pause after a failure. It doubles with each further failure up to the longest.
 const BACKOFF_MIN_MS: u64 = 20;
 const BACKOFF_MAX_MS: u64 = 1000;
@@ -55,6 +57,7 @@ pub struct Fetcher {
     /// Number of consecutive failed requests.
     failures: u32,
     lacks_catchup: bool,
+    pacing: Pacing,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -79,7 +82,7 @@ pub struct Situation {
     pub wait_ms_max: u32,
     /// Most record bytes in the answer; `None`: the disk has no room for records.
     pub bytes_max: Option<u32>,
-    /// Record bytes that replicas that are not in sync may get now.
+    /// Record bytes that replicas that are not in sync may get now, beyond the growth of their partitions.
     pub catchup_bytes: u64,
     /// Time until they may get more, in ms.
     pub catchup_wait_ms: u64,
@@ -87,20 +90,6 @@ pub struct Situation {
     pub move_bytes: u64,
     /// Time until they allow more, in ms.
     pub move_wait_ms: u64,
-}
-
-impl Situation {
-    /// The record bytes that replicas of this standing may get now, and the time until they may get more, in ms.
-    fn allowance(&self, standing: Standing) -> (u64, u64) {
-        match standing {
-            Standing::InSync | Standing::CaughtUp => (u64::MAX, 0),
-            Standing::Behind => (self.catchup_bytes, self.catchup_wait_ms),
-            Standing::Added => (
-                self.catchup_bytes.min(self.move_bytes),
-                self.catchup_wait_ms.max(self.move_wait_ms),
-            ),
-        }
-    }
 }
 
 /// The next step of a fetcher.
@@ -132,8 +121,9 @@ pub struct Received {
 pub struct Applied {
     /// The partition.
     pub key: Key,
-    epoch: LeaderEpoch,
-    has_records: bool,
+    /// The standing of the replica at the time of the request.
+    standing: Standing,
+    answer: Answered,
     /// The replica is not in sync, and has reached the high watermark of the answer.
     is_caught_up: bool,
     /// The outcome.
@@ -151,6 +141,7 @@ impl Fetcher {
             session: None,
             failures: 0,
             lacks_catchup: false,
+            pacing: Pacing::default(),
         }
     }
 
@@ -158,6 +149,7 @@ impl Fetcher {
     pub fn next(&mut self, now: &Situation) -> Next {
         let revision = self.source.revision();
         self.lacks_catchup = false;
+        self.pacing.begin_request(now);
         // Without room on the disk a replica that lacks no record still stays in sync, and one that diverges is
         // truncated.
         if let Some(session) = self.session.take().filter(|_| now.bytes_max.is_some()) {
@@ -167,7 +159,11 @@ impl Fetcher {
             }
         }
         let mut draft = Draft::new(now);
-        let later = self.fill(&mut draft, now);
+        let mut throttled = Vec::new();
+        let later = self.fill(&mut draft, &mut throttled, now);
+        if let Some(look) = self.pacing.look(throttled, now) {
+            return Self::send(look, None);
+        }
         if draft.is_empty() {
             return Next::Pause(later.unwrap_or(BACKOFF_MAX_MS));
         }
@@ -188,13 +184,32 @@ impl Fetcher {
         self.lacks_catchup
     }
 
-    /// Adds all partitions that may be requested now. Returns when to request the others, in ms, if some have
-    /// to wait.
-    fn fill(&mut self, draft: &mut Draft, now: &Situation) -> Option<u64> {
+    /// The bytes of the answers since the last call that count against `replication.catchup.rate`.
+    pub fn take_backlog_bytes(&mut self) -> u64 {
+        self.pacing.take_counted()
+    }
+
+    /// The number of replicas that are not in sync, and whose gap to the leader grows.
+    pub fn falling_behind(&self) -> usize {
+        self.pacing.falling_behind()
+    }
+
+    /// Adds all partitions that may be requested now, and to `throttled` those that wait for a throttle, with their durable
+    /// ends. Returns when to request the others, in ms, if some have to wait.
+    fn fill(
+        &mut self,
+        draft: &mut Draft,
+        throttled: &mut Vec<(Asked, Offset)>,
+        now: &Situation,
+    ) -> Option<u64> {
         let followed = self.source.partitions();
         let is_followed = |key: &Key| followed.binary_search_by_key(key, |(key, _)| *key).is_ok();
         self.pauses.retain(|key, _| is_followed(key));
         self.caught_up.retain(is_followed);
+        self.pacing.retain(|key| {
+            let found = followed.binary_search_by_key(key, |(key, _)| *key);
+            found.is_ok_and(|at| followed[at].1.standing != Standing::InSync)
+        });
         let start = self
             .first
             .map_or(0, |first| followed.partition_point(|(key, _)| *key < first));
@@ -217,12 +232,6 @@ impl Fetcher {
                 }
                 standing => standing,
             };
-            let (allowed, wait_ms) = now.allowance(standing);
-            if allowed == 0 {
-                self.lacks_catchup = true;
-                wait_for(wait_ms);
-                continue;
-            }
             let Some((ask, durable_end)) = partition.ask() else {
                 continue;
             };
@@ -238,14 +247,19 @@ impl Fetcher {
                 wait_for(pause.until.millis_since(now.now));
                 continue;
             }
-            let share = (allowed / behind_count.max(1)).max(CATCHUP_BYTES_MIN);
-            let bytes_max = PARTITION_BYTES_MAX.min(u32::try_from(share).unwrap_or(u32::MAX));
             let asked = Asked {
                 partition: Arc::clone(partition),
                 ask,
                 standing,
             };
-            draft.push(asked, durable_end, bytes_max);
+            match self.pacing.allowance(*key, standing, behind_count, now) {
+                Allowance::Bytes(bytes_max) => draft.push(asked, durable_end, bytes_max),
+                Allowance::Wait(millis) => {
+                    self.lacks_catchup = true;
+                    wait_for(millis);
+                    throttled.push((asked, durable_end));
+                }
+            }
         }
         if let Some(later) = later {
             draft.wait_at_most(u32::try_from(later).unwrap_or(u32::MAX).max(1));
@@ -277,17 +291,24 @@ impl Fetcher {
         Some(received)
     }
 
-    /// The answers were applied. Returns whether any log changed.
+    /// The answers were applied. Returns whether the next request is due at once: a log has changed, or the request was only a
+    /// look at the throttled partitions.
     pub fn on_applied(&mut self, applied: &[Applied], now: Moment, random: u64) -> bool {
         for one in applied {
             self.note(one, now, random);
         }
-        let has_changed = |one: &Applied| one.has_records || matches!(one.outcome, Followed::Cut);
-        applied.iter().any(has_changed)
+        let has_changed =
+            |one: &Applied| one.answer.bytes > 0 || matches!(one.outcome, Followed::Cut);
+        self.pacing.is_looking() || applied.iter().any(has_changed)
     }
 
     fn note(&mut self, applied: &Applied, now: Moment, random: u64) {
-        let (key, epoch, outcome) = (applied.key, applied.epoch, &applied.outcome);
+        let (key, epoch, outcome) = (applied.key, applied.answer.epoch, &applied.outcome);
+        self.pacing.on_applied(applied, now);
+        // Looks have their own pace. A pause would only make the partition miss its turn for records.
+        if self.pacing.is_looking() && matches!(outcome, Followed::Refused(_)) {
+            return;
+        }
         if applied.is_caught_up && !is_on(Mutant::CaughtUpReplicaThrottled) {
             self.caught_up.insert(key);
         } else {
@@ -364,13 +385,20 @@ impl Received {
     pub fn apply(&self, now: Timestamp) -> Applied {
         let Asked { partition, ask, .. } = &self.asked;
         let outcome = partition.on_followed(ask, &self.result, now);
+        let end = partition.log().end();
         let is_caught_up = self.standing() != Standing::InSync
             && matches!(outcome, Followed::Took)
-            && partition.log().end() >= self.result.high_watermark;
+            && end >= self.result.high_watermark;
         Applied {
             key: partition.key(),
-            epoch: ask.epoch,
-            has_records: !self.result.records.is_empty(),
+            standing: self.standing(),
+            answer: Answered {
+                epoch: ask.epoch,
+                high_watermark: self.result.high_watermark,
+                from: ask.position.log_end,
+                to: end,
+                bytes: self.result.records.len() as u64,
+            },
             is_caught_up,
             outcome,
         }

@@ -75,7 +75,7 @@ pub enum Standing {
     /// Not in the ISR according to the metadata, but at the leader's high watermark. It is never throttled either: the leader
     /// waits for it from the moment at which it proposes it for the ISR.
     CaughtUp,
-    /// Held to `replication.catchup.rate`.
+    /// Its backlog shrinks at `replication.catchup.rate`.
     Behind,
     /// Behind, and added by a move: also held to the throttles of moves.
     Added,

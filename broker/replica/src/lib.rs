@@ -6,6 +6,7 @@
 //!
 //! - `partition` one replica, as leader or follower; `partitions` all replicas, by `key`
 //! - `reconcile` applies changes of the metadata; `topic_settings` the settings of a topic on this broker
+//! - `doubts` replicas whose logs have opened although the disk was wrong
 //! - `fetch` how a leader answers fetches, `leaders` how requests find the partitions that it leads
 //! - `following` the followed partitions, by leader; `fetcher` how a follower fetches from one of them
 //! - `shard` a coordinator on a partition that this broker leads; `shards` all coordinators of one kind
@@ -20,6 +21,7 @@
 pub mod by_topic;
 pub mod counters;
 pub mod dirty_keys;
+pub mod doubts;
 pub mod fetch;
 pub mod fetcher;
 pub mod following;

@@ -25,9 +25,8 @@ use highwater_config::TopicConfig;
 use highwater_coordination::partition_follower::PartitionFollower;
 use highwater_coordination::partition_leader::{AckWhen, PartitionLeader, WrittenMeans};
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{
-    LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, TopicId, TopicName,
-};
+use highwater_protocol::expiry_time::ExpiryTime;
+use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::EpochEnd;
 use highwater_storage::{
     Compaction, CompactionInput, Dirt, Durability, Log, LogHealth, LogOptions, OfflineReason,
@@ -394,7 +393,7 @@ impl Partition {
     }
 
     /// How much the log would gain from compaction; `None` if the topic is not compacted, or the log is offline.
-    pub fn dirt(&self, now: Timestamp) -> Option<Dirt> {
+    pub fn dirt(&self, now: ExpiryTime) -> Option<Dirt> {
         // A leader without followers gets no fetch that would move the settled end.
         if let Role::Leader(leader) = &self.state.lock().role
             && self.config().cleanup_policy.compacts()
@@ -411,7 +410,7 @@ impl Partition {
     /// [`StorageError`]
     pub fn begin_compaction(
         &self,
-        now: Timestamp,
+        now: ExpiryTime,
         memory_bytes: usize,
     ) -> Result<Option<Compaction>, StorageError> {
         match &self.state.lock().role {
@@ -441,7 +440,7 @@ impl Partition {
     ///
     /// # Errors
     /// [`StorageError`]
-    pub fn apply_retention(&self, now: Timestamp) -> Result<RetentionOutcome, StorageError> {
+    pub fn apply_retention(&self, now: ExpiryTime) -> Result<RetentionOutcome, StorageError> {
         if matches!(self.state.lock().role, Role::Idle) {
             return Ok(RetentionOutcome::default());
         }

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 use std::sync::{Arc, Weak};
 
+use highwater_coordination::health::FollowerConditions;
 use highwater_coordination::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{
-    PartitionsOfTopic, ReplicaLog, ReplicaLogsRequest, ReplicaLogsResponse, ReplicaToRebuild,
+    EpochSpan, ExtendedReplicaLogsResponse, LogHistory, PartitionsOfTopic, ReplicaLog,
+    ReplicaLogsRequest, ReplicaLogsResponse, ReplicaToRebuild,
 };
 use highwater_storage::{Engine, Log};
 use parking_lot::{Mutex, RwLock};
@@ -19,6 +21,9 @@ use crate::key::Key;
 use crate::mutant::{Mutant, is_on};
 use crate::partition::Partition;
 use crate::refusal::Refusal;
+
+/// The controller learns this many of a log's leader epochs. Eligible replicas differ only in their last ones.
+const REPORTED_EPOCHS_MAX: usize = 16;
 
 /// A partition on this broker.
 #[derive(Debug, Clone)]
@@ -58,6 +63,8 @@ pub struct Partitions {
     unused: RwLock<BTreeMap<Key, LeaderEpoch>>,
     /// When replicas were last rebuilt, and how long to wait before the next attempt if they fail again.
     rebuilds: RwLock<BTreeMap<Key, Rebuild>>,
+    /// How well this broker works with the others, for the partitions that it begins to lead.
+    conditions: Mutex<FollowerConditions>,
 }
 
 /// The last rebuild of a replica.
@@ -74,6 +81,27 @@ const REBUILD_PAUSE_MS: u64 = 10_000;
 const REBUILD_PAUSE_MAX_MS: u64 = 10 * 60_000;
 
 impl Partitions {
+    /// Tells all leaders how well the links and disks of their followers work. Must be called in every round of probes. It
+    /// costs nothing while no broker is in trouble.
+    pub fn on_conditions(&self, conditions: &FollowerConditions, now: Moment) {
+        let before = std::mem::replace(&mut *self.conditions.lock(), conditions.clone());
+        if before.troubled.is_empty() && conditions.troubled.is_empty() {
+            return;
+        }
+        for partition in self.online() {
+            partition.on_conditions(conditions, now);
+        }
+    }
+
+    /// Tells a partition that has just begun to lead what [`Self::on_conditions`] has last told the others.
+    pub(crate) fn share_conditions(&self, partition: &Partition, now: Moment) {
+        // Locked throughout, so that it cannot overwrite what a later round tells the partition.
+        let conditions = self.conditions.lock();
+        if !conditions.troubled.is_empty() {
+            partition.on_conditions(&conditions, now);
+        }
+    }
+
     /// Notifies partitions when more of their log is durable, or when it went offline.
     pub fn notify_on_progress(self: &Arc<Self>, engine: &Engine) {
         // Weak: the engine must not keep the partitions, which hold its logs, alive.
@@ -201,40 +229,48 @@ impl Partitions {
         replicas.collect()
     }
 
-    /// Positions of logs, which the controller compares before an unclean election.
+    /// Positions of logs, which the controller compares before it elects a replica that is not in sync.
     pub fn replica_logs(
         &self,
         request: &ReplicaLogsRequest,
         broker_epoch: BrokerEpoch,
-    ) -> ReplicaLogsResponse {
+    ) -> ExtendedReplicaLogsResponse {
         let asked = request.topics.iter().flat_map(|topic| {
             let partitions = topic.partitions.iter();
             partitions.map(|partition| (topic.topic_id, *partition))
         });
-        let logs = asked.map(|key| {
-            let found = self.online_one(key);
-            let usable = found.filter(|partition| partition.offline_reason().is_none());
-            let mut log = ReplicaLog {
-                topic_id: key.0,
-                partition: key.1,
-                error: ErrorCode::PartitionOffline,
-                last_epoch: None,
-                end: Offset::ZERO,
-                high_watermark: Offset::ZERO,
-            };
-            if let Some(partition) = usable {
-                let position = partition.log().position();
-                log.error = ErrorCode::None;
-                log.last_epoch = position.latest_epoch;
-                log.end = position.end;
-                log.high_watermark = partition.high_watermark();
-            }
-            log
+        let (logs, histories) = asked.map(|key| self.replica_log(key)).unzip();
+        let mut response =
+            ExtendedReplicaLogsResponse::from(ReplicaLogsResponse { broker_epoch, logs });
+        response.histories = histories;
+        response
+    }
+
+    fn replica_log(&self, key: Key) -> (ReplicaLog, LogHistory) {
+        let mut log = ReplicaLog {
+            topic_id: key.0,
+            partition: key.1,
+            error: ErrorCode::PartitionOffline,
+            last_epoch: None,
+            end: Offset::ZERO,
+            high_watermark: Offset::ZERO,
+        };
+        let found = self.online_one(key);
+        let Some(partition) = found.filter(|partition| partition.offline_reason().is_none()) else {
+            let (start, epochs) = (Offset::ZERO, Vec::new());
+            return (log, LogHistory { start, epochs });
+        };
+        let (position, epochs) = partition.log().history(REPORTED_EPOCHS_MAX);
+        log.error = ErrorCode::None;
+        log.last_epoch = position.latest_epoch;
+        log.end = position.end;
+        log.high_watermark = partition.high_watermark();
+        let epochs = epochs.into_iter().map(|one| EpochSpan {
+            epoch: one.epoch,
+            end: one.end_offset,
         });
-        ReplicaLogsResponse {
-            broker_epoch,
-            logs: logs.collect(),
-        }
+        let (start, epochs) = (position.start, epochs.collect());
+        (log, LogHistory { start, epochs })
     }
 
     /// All partitions whose logs are open, sorted.

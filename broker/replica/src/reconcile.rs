@@ -22,7 +22,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use highwater_coordination::cluster_image::{ClusterImage, PartitionImage, TopicImage};
+use highwater_coordination::cluster_image::{
+    BrokerImage, ClusterImage, PartitionImage, TopicImage,
+};
 use highwater_coordination::image_changes::{LocalChange, LocalRole, led_elsewhere, local_changes};
 use highwater_coordination::moment::Moment;
 use highwater_coordination::partition_leader::PartitionView;
@@ -35,6 +37,7 @@ use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
 use crate::by_topic;
+use crate::doubts::judge_suspect;
 use crate::following::{Following, Standing};
 use crate::key::Key;
 use crate::mutant::{Mutant, is_on};
@@ -42,9 +45,12 @@ use crate::partition::{Follow, Lead, Opened, Partition, written_means};
 use crate::partitions::{Hosted, Partitions};
 use crate::topic_settings::{InForce, Settings, TopicSettings};
 
-/// Why a partition without a directory is offline.
+/// Why the only replica of a partition is offline without its directory.
 const MISSING: &str =
     "its directory is missing; put it back and restart the broker, or delete the topic";
+/// The same if the partition has other replicas.
+const MISSING_WITH_OTHERS: &str =
+    "its directory is missing; it is copied again by itself as soon as another replica leads";
 
 /// Reads the clock. Changing thousands of roles takes seconds, so a single time for all of them would be
 /// stale.
@@ -441,6 +447,13 @@ impl Reconcile {
         let becomes_synced = !is_on(Mutant::SettingsOfLastLife)
             && held.configure(Arc::clone(&settings.config), settings.log_options.clone());
         held.set_tier(partition.tier.clone());
+        let node = self.deps.node;
+        let mut complete = partition.isr.iter().chain(&partition.elr);
+        // A copy on a broker that is down cannot take over. Roles are taken again when that broker returns.
+        let is_active = |other| image.broker(other).is_some_and(BrokerImage::is_active);
+        let has_other_copy = complete.any(|other| *other != node && is_active(*other));
+        held.log().set_has_other_copy(has_other_copy);
+        judge_suspect(&held, partition, node, self.has_own_registration(image));
         match LocalRole::of(partition, self.deps.node) {
             Some(LocalRole::Lead) if self.has_own_registration(image) => {
                 self.deps.following.unfollow(key);
@@ -459,7 +472,7 @@ impl Reconcile {
                         .unwrap_or(u64::MAX),
                 };
                 match held.become_leader(lead, now()) {
-                    Ok(()) => {}
+                    Ok(()) => self.deps.partitions.share_conditions(&held, now()),
                     Err(error) if error.is_transient() && !is_on(Mutant::FullDiskIsDamage) => {
                         warn!(topic = %topic.name, partition = %index, %error, "the partition cannot be led yet");
                         self.unfinished.lock().insert(key);
@@ -566,8 +579,16 @@ impl Reconcile {
         if self.may_begin_empty(image, topic, partition) {
             return self.host_new(topic, settings, partition);
         }
-        error!(topic = %topic.name, %partition, "partition is offline: {MISSING}");
-        Hosted::Offline(MISSING.into())
+        let has_others = topic
+            .partition(partition)
+            .is_some_and(|one| one.replicas.iter().any(|node| *node != self.deps.node));
+        let reason = if has_others {
+            MISSING_WITH_OTHERS
+        } else {
+            MISSING
+        };
+        error!(topic = %topic.name, %partition, "partition is offline: {reason}");
+        Hosted::Offline(reason.into())
     }
 
     /// Creates the logs of all partitions that are new on this broker at once, which costs little more than

@@ -1,7 +1,6 @@
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
 use highwater_config::BrokerConfig;
-use highwater_coordination::cluster_image::BrokerImage;
 use highwater_coordination::partition_leader::FollowerFetch;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{
@@ -16,6 +15,9 @@ use tempfile::TempDir;
 use super::*;
 use crate::partition::{Appended, PartitionAppendError};
 use crate::test_replica::{batch, key, new_topic, registration};
+
+#[path = "reconcile_damage_tests.rs"]
+mod damage;
 
 const ME: NodeId = NodeId::new(1);
 const OTHER: NodeId = NodeId::new(2);
@@ -360,6 +362,18 @@ fn a_log_that_is_missing_is_begun_anew_only_where_nobody_counts_on_it() {
         assert_eq!(broker.is_followed(), is_anew, "{isr:?}");
         let offline = broker.reconcile.deps.partitions.offline();
         assert_eq!(offline.is_empty(), is_anew);
+    }
+}
+
+#[test]
+fn only_the_only_replica_asks_the_operator_for_its_missing_directory() {
+    for (replicas, advice) in [(&[ME, OTHER][..], "by itself"), (&[ME][..], "put it back")] {
+        let broker = Broker::holding(partition(1, ME, replicas, replicas));
+        broker.append();
+        std::fs::remove_dir_all(broker.dir_of_log()).unwrap();
+        let broker = broker.restart(true);
+        let offline = format!("{:?}", broker.reconcile.deps.partitions.get(key()));
+        assert!(offline.contains(advice), "{offline}");
     }
 }
 

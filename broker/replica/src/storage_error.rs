@@ -48,7 +48,8 @@ fn append_code(error: &AppendError) -> ErrorCode {
     }
 }
 
-/// Why records of this partition cannot be read.
+/// Why records of this partition cannot be read. Clients retry after damage: it has taken the log offline if another replica is
+/// complete, and that one is about to lead.
 pub fn read_refusal(partition: &Partition, error: &ReadError) -> Refusal {
     let code = match error {
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -60,7 +61,7 @@ pub struct Replica {
     sessions: FetchSessions,
     /// The metadata: three brokers and no topic.
     image: ArcSwap<ClusterImage>,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 /// The partition that all these replicas belong to.
@@ -253,6 +254,26 @@ impl Replica {
             ..LogOptions::default()
         };
         let log = engine.create_log(meta(), options).unwrap();
+        Self::hosting(NodeId::new(node), dir, engine, log)
+    }
+
+    /// Stops in order, and starts again without a role. In between, `change` gets the directory of the log.
+    #[must_use]
+    pub fn reopened(self, options: EngineOptions, change: impl FnOnce(&Path)) -> Self {
+        let (log_dir, log_options) = (self.log().dir().to_owned(), self.log().options());
+        let Self {
+            node, engine, dir, ..
+        } = self;
+        engine.close().unwrap();
+        drop(engine);
+        change(&log_dir);
+        let engine = Engine::open(dir.path(), options).unwrap();
+        let mut opened = engine.open_logs(&|_| Some(log_options.clone()), &|_| {});
+        let (log, _) = opened.remove(0).result.unwrap();
+        Self::hosting(node, dir, engine, log)
+    }
+
+    fn hosting(node: NodeId, dir: TempDir, engine: Arc<Engine>, log: Arc<Log>) -> Self {
         let partitions = Arc::new(Partitions::default());
         let partition = Partition::open(Opened {
             topic: meta().topic,
@@ -264,14 +285,14 @@ impl Replica {
         partitions.insert(key(), Hosted::Online(Arc::clone(&partition)));
         partitions.notify_on_progress(&engine);
         Self {
-            node: NodeId::new(node),
+            node,
             partitions,
             partition,
             engine,
             now: || Moment::from_millis(1),
             sessions: FetchSessions::default(),
             image: ArcSwap::from_pointee(three_brokers()),
-            _dir: dir,
+            dir,
         }
     }
 
@@ -540,7 +561,8 @@ impl Replica {
     pub(crate) fn compact(&self, now: Timestamp) -> bool {
         self.log().roll().unwrap();
         self.engine.run_pending();
-        let Some(mut pass) = self.partition.begin_compaction(now, 1 << 20).unwrap() else {
+        let expiry = highwater_protocol::expiry_time::ExpiryTime::exact(now);
+        let Some(mut pass) = self.partition.begin_compaction(expiry, 1 << 20).unwrap() else {
             return false;
         };
         while let highwater_storage::CompactionStep::Working { .. } =

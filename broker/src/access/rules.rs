@@ -70,10 +70,10 @@ whole! {
     };
 
     JoinClusterRequest => |request, rights| rights.check_joining(request.node_id);
-    DiscoverRequest, RegisterBrokerRequest, BrokerHeartbeatRequest, AlterPartitionRequest, AllocateProducerIdsRequest,
-    RaftAppendRequest, RaftVoteRequest, RaftSnapshotRequest, RaftProbeRequest, ReplicaLogsRequest, FencedMarkersRequest,
+    DiscoverRequest, RegisterBrokerRequest, ExtendedBrokerHeartbeatRequest, AlterPartitionRequest, AllocateProducerIdsRequest,
+    RaftAppendRequest, RaftVoteRequest, RaftSnapshotRequest, ExtendedRaftProbeRequest, ExtendedReplicaLogsRequest, FencedMarkersRequest,
     VerifyTransactionRequest, CreateInternalTopicRequest, ForwardRequest, MeasureStorageRequest, ReportDeathRequest,
-    RaftResignRequest, WitnessRequest, CommitTierRequest, LoadQueueRequest, StoreQueueRequest, AppendDeadLettersRequest,
+    RaftResignRequest, ExtendedWitnessRequest, CommitTierRequest, LoadQueueRequest, StoreQueueRequest, AppendDeadLettersRequest,
     AllocateSchemaIdsRequest
         => |_, rights| rights.check_node(None);
 }

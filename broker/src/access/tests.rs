@@ -279,7 +279,7 @@ impl World {
 
     fn batch(&self) -> Bytes {
         let mut builder = BatchBuilder::new(Compression::None, None);
-        builder.push(self.shared().clock.now(), None, Some(b"secret"), &[]);
+        builder.push(self.shared().clock.stamp(), None, Some(b"secret"), &[]);
         builder.build()
     }
 

@@ -103,9 +103,9 @@ impl Backend {
         self.client.get().cloned().ok_or_else(not_yet)
     }
 
-    /// The broker's wall clock.
-    fn now(&self) -> Result<Timestamp, AdminError> {
-        Ok(self.attached()?.clock.now())
+    /// The cluster's time, as this broker stamps it.
+    fn stamp(&self) -> Result<Timestamp, AdminError> {
+        Ok(self.attached()?.clock.stamp())
     }
 }
 
@@ -166,6 +166,12 @@ impl AdminBackend for Backend {
                 };
             }
             Phase::Stopping => view.status = Status::Stopping,
+        }
+        // Whatever else the broker waits for, it cannot get there without an operator.
+        if view.waits_for.is_some()
+            && let Some(divergence) = self.shared().and_then(|shared| shared.quorum.divergence())
+        {
+            view.waits_for = Some(divergence);
         }
         view
     }
@@ -380,12 +386,12 @@ impl AdminBackend for Backend {
     }
 
     fn transactions(&self, older_ms: u64) -> BackendFuture<TransactionsView> {
-        let (client, now) = (self.client(), self.now());
+        let (client, now) = (self.client(), self.stamp());
         Box::pin(async move { Ok(transactions::list(&client?, older_ms, now?).await?) })
     }
 
     fn transaction(&self, id: String) -> BackendFuture<TransactionView> {
-        let (client, now) = (self.client(), self.now());
+        let (client, now) = (self.client(), self.stamp());
         Box::pin(async move { Ok(transactions::describe(&client?, &id, now?).await?) })
     }
 
@@ -443,7 +449,10 @@ fn kept_from_serving(shared: &Shared) -> Option<String> {
         },
         _ => "the controller has fenced it, and will unfence it when it has caught up",
     };
-    Some(reason.to_owned())
+    Some(match shared.quorum.awaited_voter() {
+        Some(awaited) => format!("{reason}; {awaited}"),
+        None => reason.to_owned(),
+    })
 }
 
 fn not_yet() -> AdminError {

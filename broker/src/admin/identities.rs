@@ -116,7 +116,7 @@ pub(super) async fn tokens(visit: Extension<Visit>) -> Reply {
 }
 
 pub(super) async fn create_token(visit: Extension<Visit>, new: Posted<NewToken>) -> Reply {
-    let (JsonBody(new), now_ms) = (new?, visit.now_ms()?);
+    let (JsonBody(new), now_ms) = (new?, visit.clock()?.of_machine().millis());
     let end = |seconds| Timestamp::from_millis(now_ms + i64::from(seconds) * 1000);
     let secret = token::generate();
     let request = CreateTokenRequest {

@@ -7,7 +7,7 @@ use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
-use highwater_protocol::ids::{Offset, Timestamp, TopicName};
+use highwater_protocol::ids::{Offset, TopicName};
 use highwater_protocol::messages::ResourceKind::{Group, Topic};
 use highwater_protocol::messages::{self as m, AclOperation, AlterQueueRequest, QueueAction};
 use highwater_protocol::metadata_version::QUEUES;
@@ -78,7 +78,7 @@ async fn alter(
 ) -> Result<m::QueueDefinition, AdminError> {
     let asking = client.ask_coordinator(KIND, &request.queue, request, Ok);
     let altered = asking.await.map_err(|refusal| match refusal.code {
-        ErrorCode::InvalidConfig => AdminError::from(refusal).hint("see docs/QUEUES.md"),
+        ErrorCode::InvalidConfig => AdminError::from(refusal).hint("see docs/guides/QUEUES.md"),
         _ => refusal.into(),
     });
     Ok(altered?.definition)
@@ -139,7 +139,7 @@ pub(super) async fn one(app: AppState, visit: Extension<Visit>, path: NamePath) 
     let (client, name) = (client(&app, &visit)?, name(path)?);
     let mut queue = state(&client, &name).await?;
     queue.topics.retain(|t| visit.may_see((Topic, t.as_str())));
-    let now = Timestamp::from_millis(visit.now_ms()?);
+    let now = visit.clock()?.stamp();
     Ok(Json(measure(&client, &[(name, queue)], now).await.pop()).into_response())
 }
 
@@ -174,7 +174,10 @@ pub(super) async fn create(app: AppState, visit: Extension<Visit>, new: Posted<N
     start.to = match settings.start {
         QueueStart::Earliest => ResetTo::Start,
         QueueStart::Latest => ResetTo::End,
-        QueueStart::Ago(ms) => ResetTo::Time(visit.now_ms()?.saturating_sub_unsigned(ms).max(0)),
+        QueueStart::Ago(ms) => {
+            let now_ms = visit.clock()?.expiry().due().millis();
+            ResetTo::Time(now_ms.saturating_sub_unsigned(ms).max(0))
+        }
     };
     place(&client, &start, &BTreeMap::new(), &mut request).await?;
     if let Some(name) = settings.dead_letters

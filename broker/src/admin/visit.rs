@@ -23,6 +23,7 @@ use crate::access::{CLUSTER, Resource, Rights};
 use crate::api::{Answered, Peer, carry_out};
 use crate::auth::caller::{Caller, Origin};
 use crate::mutant::{Mutant, is_on};
+use crate::resources::clock::Clock;
 use crate::shared::Shared;
 
 /// The right that a route requires.
@@ -112,10 +113,9 @@ impl Visit {
         rights.is_none_or(|rights| rights.may(operation, resource))
     }
 
-    /// The broker's wall clock, in ms since 1970.
-    pub(super) fn now_ms(&self) -> Result<i64, AdminError> {
-        let shared = self.shared.as_ref().ok_or_else(not_ready)?;
-        Ok(shared.clock.now().millis())
+    /// The clock of the broker.
+    pub(super) fn clock(&self) -> Result<&Clock, AdminError> {
+        Ok(&self.shared.as_ref().ok_or_else(not_ready)?.clock)
     }
 
     /// Makes a request of Highwater's protocol as the caller.

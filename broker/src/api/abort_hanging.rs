@@ -62,7 +62,7 @@ async fn abort(
     };
     // As in version 1, the marker has the epoch of the transaction: no coordinator has given the producer another one.
     let appended = partition
-        .append_marker(&marker, TransactionVersion::One, shared.clock.now())
+        .append_marker(&marker, TransactionVersion::One, shared.clock.stamp())
         .map_err(|error| refusal(error.code(), error.to_string()))?;
     let offset = appended.base_offset.ok_or_else(not_open)?;
     let wait = Wait {

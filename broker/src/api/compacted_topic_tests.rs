@@ -57,7 +57,7 @@ pub(super) fn batch(
     let mut builder = BatchBuilder::new(codec, None);
     for key in keys {
         let key = key.map(str::as_bytes);
-        builder.push(shared.clock.now(), key, Some(value), &[]);
+        builder.push(shared.clock.stamp(), key, Some(value), &[]);
     }
     builder.build()
 }
@@ -121,7 +121,7 @@ async fn a_log_that_cannot_be_compacted_does_not_keep_the_others_from_it() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();
     let (_, partitions) = create(shared, "delete").await;
-    let now = shared.clock.now();
+    let now = shared.clock.stamp();
     for partition in &partitions {
         let log = partition.log();
         let keyless = batch(shared, Compression::None, &[None], b"older than the policy");

@@ -17,7 +17,7 @@ use crate::shared::Shared;
 pub(crate) struct Now {
     index: u64,
     image: Arc<ClusterImage>,
-    wall: highwater_protocol::ids::Timestamp,
+    expiry: highwater_protocol::expiry_time::ExpiryTime,
     now: highwater_coordination::moment::Moment,
 }
 
@@ -27,7 +27,7 @@ impl Now {
         Self {
             index,
             image,
-            wall: shared.clock.now(),
+            expiry: shared.clock.expiry(),
             now: lease::now(),
         }
     }
@@ -40,7 +40,8 @@ impl Now {
     pub(crate) fn at(&self, fresh_id: Option<ProducerId>) -> At<'_> {
         At {
             now: self.now,
-            wall: self.wall,
+            wall: self.expiry.stamp(),
+            expiry: self.expiry,
             cluster: &self.image,
             cluster_index: self.index,
             // The shard replaces it by its own.

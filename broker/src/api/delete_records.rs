@@ -284,7 +284,7 @@ mod tests {
         };
         until("there is a leader", || find_leader().is_some()).await;
         let (shared, leader) = find_leader().unwrap();
-        let now = shared.clock.now();
+        let now = shared.clock.stamp();
         let mut batch = BatchBuilder::new(Compression::None, None);
         for _ in 0..10 {
             let _ = batch.push(now, None, Some(b"secret"), &[]);

@@ -15,7 +15,7 @@ use highwater_replica::refusal::Refusal;
 
 use super::controlled::{Asker, call_controller};
 use super::coordinated::{PARTS_MAX, in_parts};
-use super::metadata::reachable_host;
+use super::metadata::{knows_leaders, reachable_host};
 use super::{Answer, Call, Handle};
 
 impl Handle for FindCoordinatorRequest {
@@ -35,8 +35,16 @@ impl Handle for FindCoordinatorRequest {
             let host = |endpoint: &BrokerEndpoint| {
                 reachable_host(&shared, local, endpoint.node_id, &endpoint.host)
             };
+            // Another broker is still named: it may be the only way on for a client that has no other address, and the epoch
+            // keeps a client from going back to an earlier coordinator.
+            let withheld = (!knows_leaders(&shared)).then_some(shared.node_id);
             let coordinators = self.ids.into_iter().map(|id| {
-                let found = find(&image, self.kind, &id);
+                let found = match find(&image, self.kind, &id) {
+                    Ok((broker, _)) if Some(broker.node_id) == withheld => Err(unavailable(
+                        "this broker is behind or cut off, and does not know the coordinator",
+                    )),
+                    found => found,
+                };
                 answer(id, found, &host)
             });
             Ok(FindCoordinatorResponse {
@@ -52,10 +60,6 @@ pub(super) fn find(
     kind: CoordinatorKind,
     id: &str,
 ) -> Result<(BrokerEndpoint, LeaderEpoch), Refusal> {
-    let unavailable = |reason: &str| Refusal {
-        code: ErrorCode::CoordinatorUnavailable,
-        message: format!("{reason}; try again"),
-    };
     let topic: &TopicImage = image
         .topic(kind.topic())
         .ok_or_else(|| unavailable("the cluster is creating the coordinators"))?;
@@ -67,6 +71,13 @@ pub(super) fn find(
         Some((broker.endpoint(leader), partition.leader_epoch))
     });
     leader.ok_or_else(|| unavailable("no replica of the coordinator's log can lead"))
+}
+
+fn unavailable(reason: &str) -> Refusal {
+    Refusal {
+        code: ErrorCode::CoordinatorUnavailable,
+        message: format!("{reason}; try again"),
+    }
 }
 
 fn answer(

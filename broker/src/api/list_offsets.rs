@@ -206,7 +206,7 @@ fn one(
             leader_epoch,
             age_ms: timestamp
                 .filter(|_| matches!(spec, OffsetSpec::FromOffset(_)))
-                .map(|timestamp| age_ms(timestamp, shared.clock.now())),
+                .map(|timestamp| age_ms(timestamp, shared.clock.stamp())),
         },
         Err(refusal) => ListOffsetsPartitionResult {
             partition: key.1,

@@ -141,7 +141,7 @@ pub(crate) fn step(
             },
         };
         // Kafka's clients take 0 for "never".
-        let now = attempt.shared.clock.now().millis();
+        let now = attempt.shared.clock.of_machine().millis();
         let left = |end: Timestamp| end.millis().saturating_sub(now).max(1).unsigned_abs();
         // The receiver is gone if the connection is.
         let _ = report.send(progress);
@@ -197,7 +197,7 @@ impl Login {
             Proof::Password(keys) => user.and_then(|user| user.password(keys.hash)) != Some(keys),
             Proof::Token { expires } => {
                 let end = expires.millis().saturating_add(CLOCK_SKEW_MS);
-                user.is_some() || shared.clock.now().millis() >= end
+                user.is_some() || shared.clock.of_machine().millis() >= end
             }
         };
         has_ended && !is_on(Mutant::LoginNeverEnds)

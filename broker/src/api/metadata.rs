@@ -25,7 +25,7 @@ impl Handle for MetadataRequest {
 fn metadata(shared: &Shared, peer: &Peer, request: &MetadataRequest) -> MetadataResponse {
     let image = shared.metadata.image();
     let mut seen = HashSet::new();
-    let topics = match &request.topics {
+    let mut topics: Vec<TopicMetadata> = match &request.topics {
         None => image
             .topics()
             .filter(|topic| !is_internal(topic.name.as_str()))
@@ -42,12 +42,26 @@ fn metadata(shared: &Shared, peer: &Peer, request: &MetadataRequest) -> Metadata
             })
             .collect(),
     };
+    let mut controller = shared.quorum.leader();
+    if !knows_leaders(shared) {
+        // The rest stays: clients need the other brokers, and operators the replicas, above all when the quorum is lost.
+        for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            (partition.error, partition.leader) = (ErrorCode::NotLeader, None);
+        }
+        controller = controller.filter(|node| *node != shared.node_id);
+    }
     MetadataResponse {
         cluster_id: shared.cluster_id,
-        controller: shared.quorum.leader(),
+        controller,
         brokers: endpoints(shared, peer, &image).collect(),
         topics,
     }
+}
+
+/// Whether this broker may tell clients who leads. One that is behind or cut off would keep them from the new leaders, unless
+/// it is the only broker: then nobody knows better.
+pub(crate) fn knows_leaders(shared: &Shared) -> bool {
+    shared.stance().guides_clients || shared.metadata.image().brokers().len() <= 1
 }
 
 /// The addresses of all active brokers.

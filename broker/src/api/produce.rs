@@ -88,7 +88,7 @@ fn produce(
     request: &ProduceRequest,
     reply: Reply<ProduceRequest>,
 ) -> Answer {
-    let now = shared.clock.now();
+    let now = shared.clock.stamp();
     let mut transaction = match Transaction::of(shared, peer.transactions, request) {
         Ok(transaction) => transaction,
         Err(_) if request.acks == Acks::None => return Answer::Never,
@@ -343,6 +343,8 @@ fn verify(
         return Err(Refusal { code, message }.into());
     }
     let age_max = age_max(&config);
+    // Where two clocks differ, a timestamp is too new by the later one, and too old by the earlier one.
+    let earliest = age_max.map_or(now, |_| shared.clock.expiry().due());
     // The header has only the first and the newest timestamp. Kafka's clients rely on the limit for every record.
     let (batch_age_max, record_age_max) = match peer.kafka_listener {
         Some(_) => (None, age_max),
@@ -354,7 +356,7 @@ fn verify(
             .map_err(|error| batch_refusal(partition, &error))?;
         in_transaction::check(transaction.as_deref_mut(), &header)?;
         check_owner(shared, peer, &header)?;
-        check_timestamps(&config, &header, now, batch_age_max)?;
+        check_timestamps(&config, &header, (earliest, now), batch_age_max)?;
         let (batch, behind) = rest.split_at(header.batch_bytes as usize);
         let needs_keys = config.cleanup_policy.compacts();
         let is_verified = config.verify_compressed == Switch::On;
@@ -371,13 +373,13 @@ fn verify(
             }
             if let Some(limit) = record_age_max {
                 too_old.look_at(&opened, |record| {
-                    record.timestamp != NO_TIMESTAMP && is_older(record.timestamp, now, limit)
+                    record.timestamp != NO_TIMESTAMP && is_older(record.timestamp, earliest, limit)
                 });
             }
         }
         rest = behind;
     }
-    too_old.refuse_as_too_old(now)?;
+    too_old.refuse_as_too_old(earliest)?;
     keyless.refuse_as_keyless(partition)
 }
 
@@ -477,7 +479,7 @@ fn is_older(time: Timestamp, later: Timestamp, limit: Duration) -> bool {
 fn check_timestamps(
     config: &TopicConfig,
     header: &BatchHeader,
-    now: Timestamp,
+    (earliest, now): (Timestamp, Timestamp),
     age_max: Option<Duration>,
 ) -> Result<(), Refusal> {
     if config.timestamp == TimestampPolicy::LogAppend {
@@ -495,7 +497,7 @@ fn check_timestamps(
         return refused("message.timestamp.after.max.ms", header.max_timestamp);
     }
     if let Some(limit) = age_max
-        && is_older(header.base_timestamp, now, limit)
+        && is_older(header.base_timestamp, earliest, limit)
     {
         return refused("message.timestamp.before.max.ms", header.base_timestamp);
     }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use highwater_protocol::messages::{
-    RaftAppendRequest, RaftProbeRequest, RaftResignRequest, RaftSnapshotRequest, RaftVoteRequest,
+    ExtendedRaftProbeRequest, RaftAppendRequest, RaftResignRequest, RaftSnapshotRequest,
+    RaftVoteRequest,
 };
 
 use super::{Answer, Call, Handle};
@@ -29,7 +30,7 @@ impl Handle for RaftSnapshotRequest {
     }
 }
 
-impl Handle for RaftProbeRequest {
+impl Handle for ExtendedRaftProbeRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let quorum = Arc::clone(&call.shared.quorum);
         call.later(async move { quorum.on_probe(&self) })

@@ -1,7 +1,7 @@
 //! RestoreBatches: appends batches at given offsets to a topic that was created for a restore or as a mirror.
 //!
 //! The append is a leader's ordinary append in its own epoch, with one condition: the batches must begin at the log end. So
-//! replication needs nothing new, and a repeated request appends nothing. `docs/BACKUP.md` has the rules.
+//! replication needs nothing new, and a repeated request appends nothing. `docs/operating/BACKUP.md` has the rules.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,7 +75,7 @@ fn append(shared: &Shared, request: &RestoreBatchesRequest) -> Result<(Wait<()>,
         check_storage(shared, &partition)?;
     }
     let (appended, end) = partition
-        .append_at(first, &request.records, shared.clock.now())
+        .append_at(first, &request.records, shared.clock.stamp())
         .map_err(|error| append_refusal(&partition, &error))?;
     if !appended.is_duplicate {
         shared.metrics.produced(request.records.len());

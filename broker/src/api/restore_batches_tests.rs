@@ -107,7 +107,10 @@ async fn a_restore_writes_no_producer_state_and_no_damage() {
     malformed[17..21].copy_from_slice(&crc.to_be_bytes());
     for (records, code) in [
         (idempotent, ErrorCode::InvalidBatch),
-        (marker.to_batch(shared.clock.now()), ErrorCode::InvalidBatch),
+        (
+            marker.to_batch(shared.clock.stamp()),
+            ErrorCode::InvalidBatch,
+        ),
         ([gap(0, 5), at(shared, 6)].concat(), ErrorCode::InvalidBatch),
         (flipped, ErrorCode::CorruptBatch),
         (malformed, ErrorCode::CorruptBatch),

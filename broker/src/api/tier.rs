@@ -56,7 +56,7 @@ fn store_problem(shared: &Shared, is_needed: bool) -> Option<String> {
 }
 
 pub(super) fn scrape(shared: &Shared) -> TierScrape {
-    let (tier, keepers, now) = (&shared.tier, shared.tier.keepers(), shared.clock.now());
+    let (tier, keepers, now) = (&shared.tier, shared.tier.keepers(), shared.clock.stamp());
     let image = shared.metadata.image();
     let recovering = image.topics().filter(|topic| topic.is_being_recovered());
     let mut scrape = TierScrape {

@@ -323,7 +323,7 @@ pub(super) async fn list(
     let now = Now::of(&shared);
     let open_since = request.open_ms_min.map(|open_ms| {
         let open_ms = i64::try_from(open_ms).unwrap_or(i64::MAX);
-        Timestamp::from_millis(shared.clock.now().millis().saturating_sub(open_ms))
+        Timestamp::from_millis(shared.clock.stamp().millis().saturating_sub(open_ms))
     });
     let (mut listed, mut coordinators) = (Vec::<Listed>::new(), Vec::new());
     let shards = shared.coordinators.transactions().all();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_coordination::transactions::kafka_errors;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
     CommitInTransaction, CoordinatorKind, PartitionsOfTopic, ProducerIdentity,
@@ -76,8 +77,7 @@ pub(super) async fn check_partitions(
     }
 }
 
-/// [`check_partitions`] for Kafka's clients, which have another error for a foreign producer id than for an old epoch. An
-/// addition does not tell them apart, but a look-up does, and changes nothing.
+/// [`check_partitions`] for Kafka's clients, which get [other errors](kafka_errors).
 pub(super) async fn check_partitions_for_kafka(
     shared: &Arc<Shared>,
     transaction: &CommitInTransaction,
@@ -87,15 +87,19 @@ pub(super) async fn check_partitions_for_kafka(
 ) -> Result<(), Refusal> {
     let first = partitions.first().copied();
     let checked = check_partitions(shared, transaction, version, partitions, deadline).await;
-    let is_fenced = matches!(&checked, Err(refusal) if refusal.code == ErrorCode::ProducerFenced);
-    if !is_fenced || version == TransactionVersion::One {
-        return checked;
+    let Err(mut refusal) = checked else {
+        return Ok(());
+    };
+    let mut looked_up = None;
+    if kafka_errors::needs_look_up(version, refusal.code) {
+        let (version, partitions) = (TransactionVersion::One, Vec::from_iter(first));
+        let answer = check_partitions(shared, transaction, version, partitions, deadline).await;
+        looked_up = answer.err();
     }
-    let (version, partitions) = (TransactionVersion::One, Vec::from_iter(first));
-    match check_partitions(shared, transaction, version, partitions, deadline).await {
-        Err(refusal) if refusal.code == ErrorCode::TransactionNotFound => Err(refusal),
-        _ => checked,
-    }
+    refusal.code = kafka_errors::of_write(refusal.code, looked_up.as_ref().map(|other| other.code));
+    Err(looked_up
+        .filter(|other| other.code == refusal.code)
+        .unwrap_or(refusal))
 }
 
 async fn ask_coordinator(

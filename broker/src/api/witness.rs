@@ -1,28 +1,28 @@
-//! Witness: answers the pings of other brokers, and the controller's questions about them.
+//! Witness: answers the probes and pings of other brokers, and the controller's questions about them.
 
 use std::sync::Arc;
 
 use highwater_protocol::ids::BrokerEpoch;
-use highwater_protocol::messages::{WitnessRequest, WitnessResponse};
+use highwater_protocol::messages::{
+    ExtendedWitnessRequest, ExtendedWitnessResponse, WitnessResponse,
+};
 
 use super::{Answer, Call, Handle};
 use crate::shared::heartbeats::Wish;
 
-impl Handle for WitnessRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+impl Handle for ExtendedWitnessRequest {
+    fn handle(mut self, call: Call<'_, Self>) -> Answer {
         let shared = call.shared;
-        if shared.heartbeats.has_ended() {
+        if let Some(probe) = self.probe.take() {
+            let mut response = answer(BrokerEpoch::ZERO, false);
+            response.probe = Some(shared.health.monitor().on_probe(self.from, probe));
+            return call.now(response);
+        }
+        if shared.heartbeats.has_ended() || !shared.stance().sends_pings {
             // With its epoch, the answer would be a sign of life of a broker that serves nothing.
-            return call.now(WitnessResponse {
-                broker_epoch: BrokerEpoch::ZERO,
-                agrees: false,
-            });
+            return call.now(answer(BrokerEpoch::ZERO, false));
         }
         let broker_epoch = shared.broker_epoch();
-        let answer = move |agrees| WitnessResponse {
-            broker_epoch,
-            agrees,
-        };
         let subject = (self.subject, self.subject_epoch);
         let timeout_ms = u64::from(self.timeout_ms);
         let witness = Arc::clone(&shared.witness);
@@ -30,9 +30,19 @@ impl Handle for WitnessRequest {
             let is_stopping = shared.heartbeats.wished() == Wish::Stop;
             let may_vouch = shared.lease.may_vouch(is_stopping);
             let agrees = witness.on_ping(subject, timeout_ms, self.session_ms.into(), may_vouch);
-            return call.now(answer(agrees));
+            return call.now(answer(broker_epoch, agrees));
         }
         let index = self.metadata_index;
-        call.later(async move { Ok(answer(witness.give_up(subject, timeout_ms, index).await)) })
+        call.later(async move {
+            let agrees = witness.give_up(subject, timeout_ms, index).await;
+            Ok(answer(broker_epoch, agrees))
+        })
     }
+}
+
+fn answer(broker_epoch: BrokerEpoch, agrees: bool) -> ExtendedWitnessResponse {
+    ExtendedWitnessResponse::from(WitnessResponse {
+        broker_epoch,
+        agrees,
+    })
 }

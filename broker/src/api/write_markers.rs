@@ -48,7 +48,7 @@ pub(crate) fn write(
     request: &FencedMarkersRequest,
 ) -> impl Future<Output = WriteMarkersResponse> + Send + use<> {
     let now = Now::of(shared);
-    let wall = shared.clock.now();
+    let wall = shared.clock.stamp();
     let (mut waits, mut of_groups) = (Vec::new(), Vec::new());
     let mut timeout = COMMIT_TIMEOUT;
     let arrivals = &shared.coordinators.arrivals;

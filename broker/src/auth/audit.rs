@@ -224,7 +224,7 @@ impl Audit {
         event.detail = event
             .detail
             .map(|detail| detail[..detail.floor_char_boundary(DETAIL_BYTES_MAX)].to_owned());
-        let now_ms = self.clock.now().millis();
+        let now_ms = self.clock.of_machine().millis();
         if self.writer.is_none() {
             return;
         }
@@ -272,7 +272,7 @@ impl Audit {
             return;
         }
         let mut line = Vec::new();
-        event.write(self.clock.now().millis(), 1, &mut line);
+        event.write(self.clock.of_machine().millis(), 1, &mut line);
         let mut backlog = self.mailbox.backlog.lock();
         let is_full = backlog.changes.len() > QUEUED_BYTES_MAX;
         match is_full {

@@ -4,6 +4,7 @@
 //! brokers restart with new addresses: they look for each other at the old ones, and without a
 //! leader none can register. So a broker without a leader also asks its seeds for their node ids
 //! and for the controller. An address found in this way is valid until the node registers again.
+//! The node may leave it earlier, so the registered address is tried next.
 //!
 //! Unless its security is off, a broker uses the listeners for brokers. In `permissive` it also tries every other address
 //! of a node, which may have changed its mode and cannot register before it is reached.
@@ -63,7 +64,7 @@ impl Known {
         let for_clients = self.registered.get(&node).map(|place| &place.address);
         let for_brokers = self.for_brokers.get(&node);
         let all = match mode {
-            SecurityMode::Off => [found.or(for_clients), None, None],
+            SecurityMode::Off => [found, for_clients, None],
             SecurityMode::Permissive => [for_brokers, found, for_clients],
             SecurityMode::On => [found, for_brokers, None],
         };
@@ -224,6 +225,7 @@ mod tests {
         addresses.take_answers(&answers, NodeId::new(1));
         assert_eq!(addresses.controller(), Some(NodeId::new(2)));
         assert_eq!(of(2).as_deref(), Some("new2:1"));
+        assert_eq!(addresses.besides(NodeId::new(2), "new2:1"), ["old2:1"]);
         assert_eq!(of(3).as_deref(), Some("old3:1"));
         assert_eq!(of(1), None, "a broker does not connect to itself");
         addresses.known.write().registered = registered(&[(2, 7, "newer2:1"), (3, 6, "old3:1")]);

@@ -81,9 +81,11 @@ pub enum IdentityError {
     },
     /// The file is damaged or not an identity file.
     #[error(
-        "{} is damaged, or from a later build: expected lines `cluster`, `node`, `stage` and `quorum`; restore the \
-         file from a copy, or use the build that wrote it",
-        path.display()
+        "{} is damaged, or from a later build: expected lines `cluster`, `node`, `stage` and `quorum`; use the build \
+         that wrote it, or restore the file from a copy, or move it away so that the next start writes it again from \
+         the metadata, or run `{}`",
+        path.display(),
+        rejoin_command(path.parent().unwrap_or(path))
     )]
     Damaged {
         /// The file.
@@ -92,7 +94,8 @@ pub enum IdentityError {
     /// The directory belongs to another node.
     #[error(
         "the data directory belongs to node {found}, but node.id is {configured}; \
-         give the broker its own data.dir, or node.id = {found}"
+         give the broker its own data.dir, or node.id = {found}; if this is its own directory, the file `identity` \
+         is damaged: move it away, and the next start writes it again from the metadata"
     )]
     OtherNode {
         /// The node id in the directory.
@@ -199,6 +202,27 @@ impl Identity {
             source,
         })
     }
+}
+
+/// The path of the identity of `data_dir`.
+pub(crate) fn path(data_dir: &Path) -> PathBuf {
+    data_dir.join(FILE)
+}
+
+/// The command that lets the node of `data_dir` rejoin its quorum.
+pub(crate) fn rejoin_command(data_dir: &Path) -> String {
+    let dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
+    let dir = quoted(&dir.to_string_lossy());
+    format!("highwater quorum rejoin --data-dir {dir}")
+}
+
+/// A word as a shell needs it.
+pub(crate) fn quoted(word: &str) -> String {
+    let is_plain = |sign: char| sign.is_ascii_alphanumeric() || "/._-:".contains(sign);
+    if word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 /// Gives a new file the owner of the data directory. An administrator may run commands as another user than the

@@ -20,10 +20,10 @@ use highwater_coordination::lease::{LeaseChange, LeaseState};
 use highwater_coordination::moment::Moment;
 use highwater_coordination::witness::ROUNDS_PER_TIMEOUT;
 use parking_lot::Mutex;
-use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+use crate::resources::clock::since_boot;
 use crate::telemetry::metrics::ReplicationCounters;
 
 /// A time in ms since the machine was started. The clock goes on while the machine is suspended, because a
@@ -34,10 +34,12 @@ pub(crate) struct BootTime(u64);
 impl BootTime {
     /// The current time.
     pub(crate) fn now() -> Self {
-        let now = clock_gettime(ClockId::Boottime);
-        let seconds = u64::try_from(now.tv_sec).unwrap_or_default();
-        let millis = u64::try_from(now.tv_nsec / 1_000_000).unwrap_or_default();
-        Self(seconds.saturating_mul(1000).saturating_add(millis))
+        Self(since_boot().millis())
+    }
+
+    /// The inverse of [`Self::moment`].
+    pub(super) const fn at(moment: Moment) -> Self {
+        Self(moment.millis())
     }
 
     /// The time since then.
@@ -106,7 +108,7 @@ impl Lease {
         self.change(LeaseChange::End);
     }
 
-    /// A ping or a heartbeat that was sent at this time has brought a vouch.
+    /// A heartbeat, or enough pings, that were sent at this time or later have brought a vouch.
     pub(crate) fn vouched(&self, sent: BootTime) {
         if let Some(timeout_ms) = self.timeout_ms {
             self.update(|state| state.vouched(sent.moment(), timeout_ms));
@@ -162,6 +164,11 @@ impl Lease {
     pub(crate) fn left(&self) -> Duration {
         let until = self.valid_until.load(Ordering::Acquire);
         Duration::from_millis(until.saturating_sub(BootTime::now().0))
+    }
+
+    /// What the lease is made of.
+    pub(crate) fn state(&self) -> LeaseState {
+        self.parts.lock().state
     }
 
     /// Whether clients may be answered now.

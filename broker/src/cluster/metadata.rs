@@ -86,6 +86,11 @@ impl Metadata {
         self.leaderships_given_up.send_replace(index);
     }
 
+    /// The index up to which leaderships are given up.
+    pub(crate) fn leaderships_given_up(&self) -> u64 {
+        *self.leaderships_given_up.borrow()
+    }
+
     /// Watches the index up to which leaderships are given up. The lease depends on it.
     pub(crate) fn watch_leaderships_given_up(&self) -> watch::Receiver<u64> {
         self.leaderships_given_up.subscribe()

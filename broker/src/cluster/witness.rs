@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use super::lease::{Lease, now};
+use super::lease::{BootTime, Lease, now};
 use crate::resources::spawn;
 
 /// A runtime polls its sockets before it ends a sleep, however short.
@@ -80,6 +80,14 @@ impl OwnWitness {
     /// A ping of this broker was answered, with yes or no.
     pub(crate) fn on_answer(&self, from: Incarnation) {
         self.state.lock().on_answer(from);
+    }
+
+    /// A ping that was sent at this time has brought a vouch. Renews the lease if enough brokers have vouched.
+    pub(crate) fn on_vouch(&self, lease: &Lease, from: NodeId, sent: BootTime) {
+        let vouched = self.state.lock().on_vouch(from, sent.moment());
+        if let Some(since) = vouched {
+            lease.vouched(BootTime::at(since));
+        }
     }
 
     /// Notes a ping, and returns whether this broker vouches for its sender.

@@ -4,8 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_coordination::active_controller::Event;
 use highwater_coordination::cluster_image::{BrokerImage, ClusterImage, TopicImage};
-use highwater_coordination::controller::{self as decide, ControllerError};
+use highwater_coordination::controller::{self as decide, ControllerError, Decision};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, ClusterId, DirectoryId, NodeId};
 use highwater_protocol::messages::{
@@ -13,10 +14,11 @@ use highwater_protocol::messages::{
     RaiseMetadataVersionRequest, RegisterBrokerRequest, RegisterBrokerResponse, RemoveNodeRequest,
     ReportDeathRequest, SessionEnd,
 };
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_replica::refusal::Refusal;
 use tracing::{info, warn};
 
-use super::{ChangeError, Controller, now_ms, or_not_controller, refusal, when_free};
+use super::{ChangeError, Controller, now_ms, or_not_controller, refusal, upkeep, when_free};
 use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
 
 impl Controller {
@@ -97,7 +99,9 @@ impl ControllerRequest for RegisterBrokerRequest {
         let request = self.clone();
         let change = controller.change_by_policy(move |policy, now| {
             let is_synced = |topic: &TopicImage| settings.is_synced(topic);
-            policy.decide_registration(now, &request, &is_synced)
+            policy
+                .decide_registration(now, &request, &is_synced)
+                .map(with_fenced)
         });
         let decided = change.await;
         if let Err(ChangeError::Refused(ControllerError::DuplicateBroker { .. })) = &decided {
@@ -106,9 +110,16 @@ impl ControllerRequest for RegisterBrokerRequest {
                 controller.change_by_policy(move |policy, now| policy.decide_claim(now, &request));
             claim.await?;
         }
-        let (registered, metadata_index) = decided?;
+        let ((registered, fenced), metadata_index) = decided?;
+        log_fenced(self.node_id, &fenced);
         let broker_epoch = match registered {
             decide::Registered::As(epoch) => epoch,
+            decide::Registered::Deferred => {
+                controller.upkeep_soon();
+                let message = "other brokers may have failed at the same time, and the controller waits for them for at \
+                               most a broker session";
+                return Err(refusal(ErrorCode::Busy, message));
+            }
             decide::Registered::Outdated { by } => {
                 info!(node = %self.node_id, start = %self.start, registered = %by, "a registration of an earlier start, or from a copied directory, was refused");
                 return Ok(RegisterBrokerResponse {
@@ -136,6 +147,35 @@ impl ControllerRequest for RegisterBrokerRequest {
     }
 }
 
+/// Adds the incarnations that a decision fences to its reply.
+fn with_fenced<R>(decision: Decision<R>) -> Decision<(R, Vec<(NodeId, BrokerEpoch)>)> {
+    let mut fenced = Vec::new();
+    for record in &decision.records {
+        if let MetadataRecord::BrokerChanged {
+            node_id,
+            broker_epoch,
+            fenced: true,
+            ..
+        } = record
+        {
+            fenced.push((*node_id, *broker_epoch));
+        }
+    }
+    decision.map(|reply| (reply, fenced))
+}
+
+/// Logs the fencings that a request of a restarted broker has caused: none if they are deferred, and several if others have
+/// failed with it.
+fn log_fenced(restarted: NodeId, fenced: &[(NodeId, BrokerEpoch)]) {
+    for &(node, epoch) in fenced {
+        if node == restarted {
+            info!(%node, %epoch, "broker fenced: it was started again");
+        } else {
+            upkeep::log(&Event::Fenced { node });
+        }
+    }
+}
+
 /// How the broker's last incarnation ended, as text for the log. A new data directory had none.
 fn last_life(registration: Option<BrokerEpoch>, end: SessionEnd) -> &'static str {
     match (registration, end) {
@@ -151,11 +191,14 @@ impl ControllerRequest for ReportDeathRequest {
 
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let report = self.clone();
-        let change =
-            controller.change_by_policy(move |policy, now| policy.decide_death(now, &report));
-        let (response, _) = change.await?;
+        let change = controller.change_by_policy(move |policy, now| {
+            policy.decide_death(now, &report).map(with_fenced)
+        });
+        let ((response, fenced), _) = change.await?;
+        log_fenced(self.node_id, &fenced);
         if response.is_registered {
-            info!(node = %self.node_id, epoch = %self.broker_epoch, "broker fenced: it was started again");
+            // The upkeep completes a fencing that was deferred.
+            controller.upkeep_soon();
         }
         Ok(response)
     }
@@ -257,6 +300,22 @@ impl ControllerRequest for AllocateProducerIdsRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_brokers_that_a_decision_fences_are_said_to_be_fenced() {
+        let broker_epoch = BrokerEpoch::new(7);
+        let changed = |id, fenced| MetadataRecord::BrokerChanged {
+            node_id: NodeId::new(id),
+            broker_epoch,
+            fenced,
+            shutting_down: false,
+            draining: false,
+            last_active: None,
+        };
+        let records = vec![changed(1, true), changed(2, false), changed(3, true)];
+        let ((), fenced) = with_fenced(Decision { records, reply: () }).reply;
+        assert_eq!(fenced, [1, 3].map(|id| (NodeId::new(id), broker_epoch)));
+    }
 
     #[test]
     fn a_new_directory_is_not_said_to_have_ended_badly() {

@@ -1,6 +1,7 @@
 //! What the controller reports about the cluster: brokers, quorum, moves.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use highwater_coordination::active_controller::ActiveController;
 use highwater_coordination::broker_registry::BrokerRegistry;
@@ -19,7 +20,7 @@ use tracing::info;
 
 use super::{ChangeError, Controller, or_not_controller, refusal, when_free};
 use crate::controller::client::{ControllerRequest, Outcome};
-use crate::telemetry::metrics::ControllerScrape;
+use crate::telemetry::metrics::{AwaitedScrape, ControllerScrape};
 
 /// Describes the cluster by its image and by the brokers' heartbeats.
 pub(crate) fn describe_cluster(
@@ -185,11 +186,23 @@ impl Controller {
         let fenced = |broker: &BrokerImage| broker.registration.is_some() && broker.fenced;
         let image = self.image();
         let brokers_fenced = image.brokers().filter(|(_, broker)| fenced(broker));
+        let now_ms = super::now_ms();
+        let waits = policy.awaited_brokers(&image);
+        let awaited = image.brokers().map(|(node, _)| {
+            let wait = waits.get(&node);
+            let until_ms = wait.and_then(|wait| wait.until_ms);
+            AwaitedScrape {
+                node,
+                partitions: wait.map_or(0, |wait| wait.partitions),
+                left: until_ms.map(|ms| Duration::from_millis(ms.saturating_sub(now_ms))),
+            }
+        });
         Some(ControllerScrape {
             safe_mode,
             moves_under_way: moves.moves.len() as u64,
             moves_waiting: moves.waiting.into(),
             brokers_fenced: brokers_fenced.count() as u64,
+            awaited: awaited.collect(),
         })
     }
 

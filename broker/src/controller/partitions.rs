@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::controller::{self as decide, Elect};
@@ -10,16 +9,12 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{
     AlterPartitionRequest, ElectLeadersRequest, ElectLeadersResponse, ElectionKind, MoveReason,
-    MoveReplicasRequest, MoveReplicasResponse, ReplicaLogsRequest, ReplicaLogsResponse,
-    TopicPartition,
+    MoveReplicasRequest, MoveReplicasResponse, ReplicaLogsResponse, TopicPartition,
 };
-use tracing::{error, info, warn};
+use tracing::{error, info};
 
 use super::{Controller, refusal, when_free};
 use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
-
-/// Longest time for a replica to report its log end.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl ControllerRequest for AlterPartitionRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
@@ -130,18 +125,9 @@ impl Controller {
         let image = self.image();
         let to_ask = decide::replicas_to_ask(&image, asked);
         let probes = to_ask.into_iter().map(|(node, topics)| async move {
-            let request = ReplicaLogsRequest { topics };
-            (node, self.peers.call(node, &request, PROBE_TIMEOUT).await)
+            Some((node, self.ask_for_logs(node, topics).await?.base))
         });
-        let mut logs = BTreeMap::new();
-        for (node, answer) in futures_util::future::join_all(probes).await {
-            match answer {
-                Ok(answer) => {
-                    logs.insert(node, answer);
-                }
-                Err(error) => warn!(%node, %error, "a broker does not report its logs"),
-            }
-        }
-        logs
+        let answers = futures_util::future::join_all(probes).await;
+        answers.into_iter().flatten().collect()
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
-use highwater_coordination::active_controller::Suspicion;
+use highwater_coordination::active_controller::{Inquired, Suspicion};
 use highwater_coordination::lease::lease_ms;
 use highwater_coordination::witness::{Incarnation, LOOKS_PER_TIMEOUT};
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
@@ -30,11 +30,14 @@ impl Controller {
             if leadership.wait_for(Option::is_some).await.is_err() {
                 return;
             }
-            let mut fencings = Vec::new();
+            let mut questions = Vec::new();
             for suspicion in self.suspects(timeout_ms) {
-                fencings.push(self.fence_if_given_up(suspicion, &own, epoch));
+                questions.push(self.ask_witnesses(suspicion, &own, epoch));
             }
-            join_all(fencings).await;
+            let answers: Vec<_> = join_all(questions).await.into_iter().flatten().collect();
+            if !answers.is_empty() {
+                self.fence_given_up(answers).await;
+            }
             tokio::time::sleep(Duration::from_millis(timeout_ms / LOOKS_PER_TIMEOUT)).await;
         }
     }
@@ -48,22 +51,15 @@ impl Controller {
         self.ask(&mut policy, |policy, now| policy.suspects(now, timeout_ms))
     }
 
-    async fn fence_if_given_up(
-        self: &Arc<Self>,
-        suspicion: Suspicion,
-        own: &OwnWitness,
-        epoch: BrokerEpoch,
-    ) {
-        let Some(agreed) = self.ask_witnesses(&suspicion, own, epoch).await else {
-            return;
-        };
-        let (node, _) = suspicion.subject;
-        let change = self
-            .change_by_policy(move |policy, now| policy.decide_silence(now, &suspicion, &agreed));
+    async fn fence_given_up(self: &Arc<Self>, answers: Vec<Inquired>) {
+        let change = self.change_by_policy(move |policy, now| policy.decide_silence(now, &answers));
         match change.await {
-            Ok((true, _)) => warn!(%node, "broker fenced: no broker has heard from it"),
-            Ok((false, _)) => {}
-            Err(error) => debug!(%node, %error, "a silent broker is not fenced yet"),
+            Ok((fenced, _)) => {
+                for node in fenced {
+                    warn!(%node, "broker fenced: no broker has heard from it");
+                }
+            }
+            Err(error) => debug!(%error, "a silent broker is not fenced yet"),
         }
     }
 
@@ -71,22 +67,22 @@ impl Controller {
     /// so that no other stops vouching for a broker whose pings still arrive here.
     async fn ask_witnesses(
         &self,
-        suspicion: &Suspicion,
+        suspicion: Suspicion,
         own: &OwnWitness,
         epoch: BrokerEpoch,
-    ) -> Option<Vec<Incarnation>> {
+    ) -> Option<Inquired> {
         let (mut agreed, mut others) = (Vec::new(), Vec::new());
         for (node, _) in &suspicion.witnesses {
             if *node != self.me {
                 // Not sent before it is awaited.
-                others.push(self.ask_witness(*node, suspicion));
+                others.push(self.ask_witness(*node, &suspicion));
                 continue;
             }
             let asked = own.give_up(suspicion.subject, suspicion.timeout_ms, suspicion.index);
             agreed.push(asked.await.then_some((self.me, epoch))?);
         }
         agreed.extend(try_join_all(others).await.ok()?);
-        Some(agreed)
+        Some((suspicion, agreed))
     }
 
     /// Every error counts as no.

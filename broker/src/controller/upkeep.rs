@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use highwater_coordination::active_controller::{Event, Tick};
 use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordination::health::Outlook;
 use highwater_coordination::quorum_members::{Members, MembersPlan};
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{debug, info, warn};
 
-use super::{ChangeError, Controller, now_ms};
+use super::{ChangeError, Controller, now_ms, when_free};
 
 /// Ticks per session timeout, which determine how soon an expired session is noticed.
 const TICKS_PER_SESSION: u32 = 12;
@@ -44,6 +45,7 @@ impl Controller {
             let mut ticks = tokio::time::interval_at(Instant::now(), every);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             let mut idle_since = None;
+            let mut whole_round_at = Instant::now();
             loop {
                 tokio::select! {
                     _ = ticks.tick() => {}
@@ -55,7 +57,9 @@ impl Controller {
                         break;
                     }
                 }
-                match self.tick(Tick::begin(idle_since, now_ms())).await {
+                // Between the regular rounds, a deferred fencing needs only a look at the sessions.
+                let is_brief = Instant::now() < whole_round_at;
+                match self.tick(Tick::begin(idle_since, now_ms()), is_brief).await {
                     Ok(()) => idle_since = Some(now_ms()),
                     Err(error) => {
                         // The first tick has to be repeated until it succeeds.
@@ -66,25 +70,43 @@ impl Controller {
                         }
                     }
                 }
+                if !is_brief {
+                    whole_round_at = Instant::now() + every;
+                }
                 // Heartbeats poll for the policy's lock, so long plans must not follow each other without a pause.
-                ticks.reset();
+                let is_deferring = self.is_deferring_fencing().await;
+                ticks.reset_after(if is_deferring { TICK_MIN } else { every });
             }
             info!(term, "this broker is no longer the active controller");
         }
     }
 
+    /// Passes the health of the cluster on to the policy. If a long plan has locked that, the next round does it.
+    pub(crate) fn on_health(&self, outlook: &Outlook) {
+        if let Some(mut policy) = self.policy.try_lock() {
+            policy.on_health(outlook);
+        }
+    }
+
     /// Runs the upkeep now instead of at its next tick.
-    pub(super) fn upkeep_soon(&self) {
+    pub(crate) fn upkeep_soon(&self) {
         self.wake.notify_one();
     }
 
-    async fn tick(self: &Arc<Self>, tick: Tick) -> Result<(), ChangeError> {
-        let mut next = Some(tick);
+    async fn is_deferring_fencing(&self) -> bool {
+        when_free(&self.policy, |policy| policy.is_deferring_fencing()).await
+    }
+
+    async fn tick(self: &Arc<Self>, tick: Tick, is_brief: bool) -> Result<(), ChangeError> {
+        let mut next = Some(if is_brief { tick.brief() } else { tick });
         while let Some(tick) = next {
             let change = self.change_by_policy(move |policy, now| policy.on_tick(now, tick));
             let (ticked, _) = change.await?;
             ticked.events.iter().for_each(log);
             next = ticked.next;
+        }
+        if is_brief && self.is_deferring_fencing().await {
+            return Ok(());
         }
         self.keep_first_user().await;
         self.keep_members().await;
@@ -137,13 +159,18 @@ impl Controller {
     }
 }
 
-fn log(event: &Event) {
+pub(super) fn log(event: &Event) {
     match event {
         Event::Suspended { gap_ms } => warn!(
             gap_ms,
             "this broker was suspended: all sessions are extended"
         ),
-        Event::Fenced { node } => warn!(%node, "broker fenced: no heartbeat for a whole session"),
+        Event::Fenced { node } => {
+            warn!(%node, "broker fenced: no heartbeat for a whole session, or it was started again");
+        }
+        Event::LeaderReplaced { node, partitions } => {
+            warn!(%node, partitions, "leader replaced: other replicas have better links or disks");
+        }
         Event::TopicsSettled { topics } => {
             info!(topics, "topics that became synced are on all disks");
         }

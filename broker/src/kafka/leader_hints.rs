@@ -10,6 +10,7 @@ use highwater_protocol::ids::NodeId;
 use super::cluster::{Entrance, endpoints, node_number};
 use super::epoch_number;
 use super::partitions::Topic;
+use crate::api::knows_leaders;
 use crate::shared::Shared;
 
 /// Whether an error says that the partition has another leader, or another epoch, than the client thinks.
@@ -32,7 +33,7 @@ pub(super) fn name_leaders<'a>(
     partitions: impl Iterator<Item = Moved<'a>>,
 ) -> Vec<NodeEndpoint> {
     let mut partitions = partitions.peekable();
-    if partitions.peek().is_none() {
+    if partitions.peek().is_none() || !knows_leaders(shared) {
         return Vec::new();
     }
     let image = shared.metadata.image();

@@ -66,7 +66,7 @@ impl Translate for ProduceRequest {
         // As for other batches that the broker has to unfold: in proportion to the request.
         let unfolded_max = call.held.saturating_mul(UNFOLDED_RATIO_MAX);
         let left = Cell::new(unfolded_max);
-        let now = call.shared.clock.now();
+        let now = call.shared.clock.stamp();
         let request = m::ProduceRequest {
             acks,
             timeout_ms: u32::try_from(self.timeout_ms).unwrap_or(0),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_coordination::transactions::{
-    Identity, OUTDATED_CONNECTION, ProducerRequest, Reply, Request, is_foreign,
+    Identity, OUTDATED_CONNECTION, ProducerRequest, Reply, Request, is_foreign, kafka_errors,
 };
 use highwater_kafka::api::Request as KafkaRequest;
 use highwater_kafka::error::codes::{NONE, OPERATION_NOT_ATTEMPTED, UNKNOWN_TOPIC_OR_PARTITION};
@@ -332,13 +332,11 @@ async fn end(handlers: &Handlers, request: &EndTxnRequest) -> Result<Identity, R
         Ok(_) => super::groups::wrong_reply(),
         Err(refusal) => refusal,
     };
-    // The rules of version 2 are those of Highwater's own protocol, where a foreign producer id counts as fenced.
-    if version == TransactionVersion::Two
+    // The rules of version 1 have told a foreign producer id from an old epoch already.
+    let has_foreign_id = version == TransactionVersion::Two
         && refusal.code == ErrorCode::ProducerFenced
-        && is_foreign_to(handlers, id, identity.producer_id).await
-    {
-        refusal.code = ErrorCode::TransactionNotFound;
-    }
+        && is_foreign_to(handlers, id, identity.producer_id).await;
+    refusal.code = kafka_errors::of_end(refusal.code, has_foreign_id);
     Err(refusal)
 }
 

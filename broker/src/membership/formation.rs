@@ -1,29 +1,38 @@
 //! The first start of a broker: it forms a cluster with the other seeds, or joins the existing one.
 //!
 //! ```text
-//! ask every seed who is there (Discover), again and again:
+//! ask every address of every seed who is there (Discover), again and again:
 //!   one belongs to a cluster                    join it
 //!   all answer, none belongs to one:
-//!     this broker is the first of the list      form one
-//!     otherwise                                 wait for the first
+//!     this broker is the founder                form one
+//!     otherwise                                 wait for the founder
 //!   some do not answer                          wait: they may belong to a cluster
 //! ```
 //!
-//! Only one broker can ever form the cluster, and only if it can see that no other seed belongs to
-//! one. So a list of seeds never results in two clusters, even if the first seed comes back with an
-//! empty disk.
+//! The founder is the first seed; if that is a name of several brokers, the one with the lowest id of its data directory. It
+//! forms the cluster only if it can see that no other seed belongs to one. So a list of addresses never results in two
+//! clusters, even if the first seed comes back with an empty disk.
+//!
+//! Names may resolve differently for each broker, and to more addresses later. So a founder first waits until what it sees has
+//! stopped changing ([`seed`]), and then gets the [`promise`] of every broker that it sees. Two clusters remain possible only
+//! if two brokers go on seeing no broker in common.
 
-use std::collections::HashSet;
+mod promise;
+mod seed;
+
+use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::{BoxFuture, join_all};
 use highwater_protocol::api_key::{ApiKey, Request};
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{
-    FrameReader, decode_request_header, encode_error_response, encode_response,
+    FrameReader, decode_body, decode_request_header, encode_error_response, encode_response,
 };
 use highwater_protocol::ids::{ClusterId, DirectoryId, IncarnationId, NodeId, QuorumGeneration};
 use highwater_protocol::messages::{
@@ -36,10 +45,13 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::{debug, info, warn};
 
+use self::promise::{Promise, claim};
+use self::seed::{Heard, Seed};
 use crate::auth::certificates::Certificates;
 use crate::cluster::addresses::address;
 use crate::cluster::identity::{Identity, Stage};
 use crate::cluster::peers::Dialing;
+use crate::membership::seeds;
 use crate::membership::succession::{Successor, look_for_successor, newest};
 use crate::net::handshake::{self, Port};
 use crate::resources::spawn;
@@ -52,6 +64,13 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Pause between two rounds of discovery.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
+
+/// If a seed is a name, the founder waits until it has seen the same addresses and brokers for this long: a resolver may give only some
+/// addresses each time.
+const STEADY: Duration = Duration::from_secs(1);
+
+/// The same if there are signs of brokers that the founder has not heard yet.
+const STEADY_IN_DOUBT: Duration = Duration::from_secs(15);
 
 /// Interval of the log lines that name what the broker waits for.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -67,6 +86,9 @@ const QUIET_MAX: Duration = Duration::from_secs(5);
 
 /// Node id of the node that forms a cluster, unless it is configured.
 const NODE_ID_FIRST: NodeId = NodeId::new(1);
+
+/// Looks up the addresses of a seed.
+type Resolver = dyn Fn(&str) -> BoxFuture<'static, Vec<SocketAddr>> + Send + Sync;
 
 /// The reason why a broker could neither form nor join a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -89,7 +111,8 @@ pub enum FormationError {
     /// The data directory and the seeds belong to different clusters.
     #[error(
         "the data directory belongs to cluster {own}, but the seed {seed} belongs to cluster {other}: \
-         give the broker the seeds of its own cluster, or an empty data directory"
+         give the broker the seeds of its own cluster, or an empty data directory; if these are its seeds, the file \
+         `identity` is damaged: move it away, and the next start writes it again from the metadata"
     )]
     OtherCluster {
         /// The cluster of the data directory.
@@ -154,9 +177,17 @@ impl Newcomer {
         if self.seeds.is_empty() {
             return Ok((self.form(), 1));
         }
-        let me = self.introduction();
+        self.settle_with(asked, &resolve_by_system).await
+    }
+
+    async fn settle_with(
+        &self,
+        asked: Asked<'_>,
+        resolver: &Resolver,
+    ) -> Result<(Identity, usize), FormationError> {
+        let me = Arc::new(Answerer::new(self.introduction()));
         tokio::select! {
-            settled = self.find_cluster() => settled,
+            settled = self.find_cluster(resolver, &me.promise) => settled,
             never = answer_peers(asked, &me) => match never {},
         }
     }
@@ -178,6 +209,7 @@ impl Newcomer {
             quorum: own.quorum,
             ..self.introduction()
         };
+        let me = Arc::new(Answerer::new(me));
         let joining = async {
             loop {
                 let newer =
@@ -202,15 +234,26 @@ impl Newcomer {
         &self,
         own: &Identity,
     ) -> Result<Option<Successor>, FormationError> {
-        look_for_successor(&self.dialing, &self.other_seeds(), own, self.incarnation).await
+        let others = self.other_seeds().await;
+        look_for_successor(&self.dialing, &others, own, self.incarnation).await
     }
 
-    /// The seeds without those that this node advertises as its own addresses.
-    fn other_seeds(&self) -> Vec<String> {
-        let own = |listener: &Listener| address(&listener.host, listener.port);
-        let own: Vec<_> = self.listeners.iter().map(own).collect();
-        let others = self.seeds.iter().filter(|seed| !own.contains(seed));
-        others.cloned().collect()
+    /// The addresses of the seeds without those that this node advertises as its own.
+    async fn other_seeds(&self) -> Vec<String> {
+        let own = self.listeners.iter();
+        let own: Vec<_> = own.map(|at| address(&at.host, at.port)).collect();
+        let mut others = self.seeds.clone();
+        others.retain(|seed| !own.contains(seed));
+        if others.is_empty() {
+            return others;
+        }
+        // A name of all brokers has the address of this one, too.
+        let (mut others, own) = tokio::join!(
+            seeds::addresses(&others, seeds::RESOLVE_TIMEOUT),
+            seeds::addresses(&own, seeds::RESOLVE_TIMEOUT),
+        );
+        others.retain(|at| !own.contains(at));
+        others
     }
 
     /// The answer to Discover of a node without a cluster.
@@ -236,18 +279,29 @@ impl Newcomer {
         }
     }
 
-    async fn find_cluster(&self) -> Result<(Identity, usize), FormationError> {
+    async fn find_cluster(
+        &self,
+        resolver: &Resolver,
+        promise: &Promise,
+    ) -> Result<(Identity, usize), FormationError> {
+        let mut found: Vec<Seed> = self.seeds.iter().map(|seed| Seed::new(seed)).collect();
         let mut reported: Option<Instant> = None;
+        let mut seen = (view_of(&found), Instant::now());
         loop {
-            let (found, refusals) = self.discover().await;
-            let waits_for = match self.judge(&found)? {
-                Next::Form => {
-                    info!(seeds = ?self.seeds, "no seed belongs to a cluster; this broker is the first seed and forms one");
-                    // Two seeds can be addresses of one broker.
-                    let founders: HashSet<_> =
-                        found.iter().flatten().map(|seed| seed.directory).collect();
-                    return Ok((self.form(), founders.len()));
-                }
+            let refusals = self.discover(resolver, &mut found).await;
+            let view = view_of(&found);
+            if view != seen.0 {
+                seen = (view, Instant::now());
+            }
+            let waits_for = match self.judge(&found, seen.1.elapsed())? {
+                Next::Form => match self.claim_all(&found, promise).await {
+                    Ok(()) => {
+                        info!(seeds = ?self.seeds, "no seed belongs to a cluster; this broker is the first seed and forms one");
+                        // Two addresses can be those of one broker.
+                        return Ok((self.form(), brokers_of(&found).len()));
+                    }
+                    Err(reason) => reason,
+                },
                 Next::Join { through, quorum } => match self.join(&through, quorum).await? {
                     Join::Done(identity) => return Ok((identity, 0)),
                     Join::Wait { reason } => reason,
@@ -265,60 +319,146 @@ impl Newcomer {
         }
     }
 
-    /// The response of each seed, and the errors that waiting does not cure.
-    async fn discover(&self) -> (Vec<Option<DiscoverResponse>>, Vec<RequestError>) {
-        let incarnation = self.incarnation;
-        let (request, seeds) = (DiscoverRequest { incarnation }, self.seeds.iter());
-        let asked = seeds.map(|seed| self.dialing.call_at(seed, &request, DISCOVER_TIMEOUT));
-        let mut found = Vec::with_capacity(self.seeds.len());
-        let mut refusals = Vec::new();
-        for answer in futures_util::future::join_all(asked).await {
-            match answer {
-                Ok(answer) => found.push(Some(answer)),
-                Err(error) => {
-                    debug!(%error, "a seed does not respond");
-                    found.push(None);
-                    refusals.extend((!error.is_retriable()).then_some(error));
-                }
-            }
+    /// Asks all seeds once. Returns the errors that waiting does not cure.
+    async fn discover(&self, resolver: &Resolver, found: &mut [Seed]) -> Vec<RequestError> {
+        let mut asked = Vec::with_capacity(found.len());
+        for seed in found {
+            asked.push(self.discover_at(resolver, seed));
         }
-        (found, refusals)
+        join_all(asked).await.into_iter().flatten().collect()
     }
 
-    fn judge(&self, found: &[Option<DiscoverResponse>]) -> Result<Next, FormationError> {
-        let answers = || self.seeds.iter().zip(found);
-        let members = answers().filter_map(|(seed, answer)| {
-            let answer = answer.as_ref()?;
-            Some((seed, answer.cluster_id?, answer.quorum))
-        });
+    async fn discover_at(&self, resolver: &Resolver, seed: &mut Seed) -> Vec<RequestError> {
+        let resolved = resolver(&seed.name).await;
+        let addresses = seed.on_resolved(&resolved, Instant::now());
+        let mut asked = Vec::with_capacity(addresses.len());
+        for at in &addresses {
+            asked.push(self.ask(*at, self.incarnation));
+        }
+        let answers = join_all(asked).await;
+        let mut refusals = Vec::new();
+        seed.answers.clear();
+        for (at, answer) in addresses.into_iter().zip(answers) {
+            let answer = match answer {
+                Ok(answer) => Some(answer),
+                Err(error) => {
+                    debug!(%error, "a seed does not respond");
+                    refusals.extend((!error.is_retriable()).then_some(error));
+                    None
+                }
+            };
+            seed.answers.insert(at, answer);
+        }
+        refusals
+    }
+
+    async fn ask(
+        &self,
+        at: SocketAddr,
+        incarnation: IncarnationId,
+    ) -> Result<DiscoverResponse, RequestError> {
+        let (at, request) = (at.to_string(), DiscoverRequest { incarnation });
+        self.dialing.call_at(&at, &request, DISCOVER_TIMEOUT).await
+    }
+
+    /// Gets the promise of every broker that has answered, unless all seeds are addresses and so the same for all.
+    ///
+    /// # Errors
+    /// What the broker waits for instead.
+    async fn claim_all(&self, found: &[Seed], promise: &Promise) -> Result<(), String> {
+        if !found.iter().any(Seed::is_name) {
+            return Ok(());
+        }
+        let yields = || "the seeds to resolve to another broker that forms the cluster".to_owned();
+        if promise.is_given() {
+            return Err(yields());
+        }
+        for (at, broker) in in_order_of_claims(found) {
+            let request = claim(self.incarnation, broker);
+            let claimed = if broker == self.incarnation {
+                promise.admits(request).then_some(()).ok_or_else(yields)
+            } else {
+                match self.ask(at, request).await {
+                    Ok(answer) if answer.incarnation == broker && answer.cluster_id.is_none() => {
+                        Ok(())
+                    }
+                    Ok(_) => Err(format!("{at} to answer again")),
+                    Err(error) => Err(format!(
+                        "{at} to let this broker form the cluster ({error})"
+                    )),
+                }
+            };
+            if claimed.is_err() {
+                promise.withdraw_own();
+                return claimed;
+            }
+        }
+        Ok(())
+    }
+
+    /// `steady` is the time for which the seeds have had the same addresses, and the same brokers have answered.
+    fn judge(&self, found: &[Seed], steady: Duration) -> Result<Next, FormationError> {
+        let answers = found.iter().flat_map(Seed::answered);
+        let members = answers
+            .filter_map(|(at, answer)| Some((at.to_string(), answer.cluster_id?, answer.quorum)));
         let members: Vec<_> = members.collect();
-        if let Some(&(first, first_cluster, _)) = members.first()
-            && let Some(&(second, second_cluster, _)) =
-                members.iter().find(|(_, other, _)| *other != first_cluster)
+        if let Some((first, first_cluster, _)) = members.first()
+            && let Some((second, second_cluster, _)) =
+                members.iter().find(|(_, other, _)| other != first_cluster)
         {
             return Err(FormationError::TwoClusters {
                 first: first.clone(),
-                first_cluster,
+                first_cluster: *first_cluster,
                 second: second.clone(),
-                second_cluster,
+                second_cluster: *second_cluster,
             });
         }
         // Seeds that have not learned of the newer quorum yet still name the old one.
-        let quorums = members.iter().map(|(seed, _, quorum)| (*seed, *quorum));
+        let quorums = members.iter().map(|(seed, _, quorum)| (seed, *quorum));
         if let Some(Successor { quorum, through }) = newest(None, quorums)? {
             return Ok(Next::Join { through, quorum });
         }
-        let silent = answers().filter(|(_, answer)| answer.is_none());
-        let silent: Vec<&str> = silent.map(|(seed, _)| seed.as_str()).collect();
+        let reason = self.obstacle(found, steady);
+        Ok(reason.map_or(Next::Form, |reason| Next::Wait { reason }))
+    }
+
+    /// What this broker waits for although no seed belongs to a cluster; `None`: it is the founder, and may form one.
+    fn obstacle(&self, found: &[Seed], steady: Duration) -> Option<String> {
+        let is_in_doubt = steady < STEADY_IN_DOUBT;
+        // The only seed, unless it names this machine, has to stand for all brokers.
+        let is_shared = matches!(found, [only] if only.is_name() && !self.is_own_host(only.host()));
+        let silent = found.iter().filter(|seed| match seed.heard() {
+            Heard::All => false,
+            // A machine may have addresses at which its broker does not listen.
+            Heard::OneFamily => is_in_doubt,
+            Heard::Partly => is_in_doubt || is_shared,
+            Heard::Nothing => true,
+        });
+        let silent: Vec<String> = silent.map(Seed::with_silent).collect();
         if !silent.is_empty() {
-            let reason = format!("{} to answer", silent.join(", "));
-            return Ok(Next::Wait { reason });
+            return Some(format!("{} to answer", silent.join(", ")));
         }
-        if matches!(found.first(), Some(Some(first)) if first.incarnation == self.incarnation) {
-            return Ok(Next::Form);
+        let first = &found[0];
+        let candidates = first.answered();
+        let founder = candidates.min_by_key(|(_, answer)| (answer.directory, answer.incarnation));
+        if let Some((at, _)) = founder.filter(|(_, one)| one.incarnation != self.incarnation) {
+            return Some(match first.is_name() {
+                true => format!("{} (at {at}) to form the cluster", first.name),
+                false => format!("{} to form the cluster", first.name),
+            });
         }
-        let reason = format!("{} to form the cluster", self.seeds[0]);
-        Ok(Next::Wait { reason })
+        // A headless Service names more brokers as they start.
+        let may_name_others = |seed: &Seed| seed.is_name() && !self.is_own_host(seed.host());
+        let is_alone = brokers_of(found).len() == 1 && found.iter().any(may_name_others);
+        let is_early = steady < STEADY && found.iter().any(Seed::is_name);
+        ((is_alone && is_in_doubt) || is_early)
+            .then(|| "the names of the seeds to resolve to further brokers".to_owned())
+    }
+
+    fn is_own_host(&self, host: &str) -> bool {
+        let own = self.listeners.iter().map(|listener| listener.host.as_str());
+        own.chain(["localhost"])
+            .any(|own| own.eq_ignore_ascii_case(host))
     }
 
     async fn join(&self, through: &str, quorum: QuorumGeneration) -> Result<Join, FormationError> {
@@ -345,6 +485,32 @@ impl Newcomer {
             }
         }
     }
+}
+
+fn resolve_by_system(seed: &str) -> BoxFuture<'static, Vec<SocketAddr>> {
+    seeds::resolve(seed, DISCOVER_TIMEOUT)
+}
+
+/// The brokers that have answered.
+fn brokers_of(found: &[Seed]) -> BTreeSet<IncarnationId> {
+    let answers = found.iter().flat_map(Seed::answered);
+    answers.map(|(_, answer)| answer.incarnation).collect()
+}
+
+/// What has to stay the same while a founder waits. It includes silent addresses, whose brokers may still be starting.
+fn view_of(found: &[Seed]) -> (BTreeSet<IncarnationId>, BTreeSet<SocketAddr>) {
+    let addresses = found.iter().flat_map(|seed| seed.answers.keys());
+    (brokers_of(found), addresses.copied().collect())
+}
+
+/// An address of each broker. All founders claim them in this order, so that two founders do not get a part each.
+fn in_order_of_claims(found: &[Seed]) -> Vec<(SocketAddr, IncarnationId)> {
+    let answers = found.iter().flat_map(Seed::answered);
+    let brokers = answers.map(|(at, answer)| (at, answer.incarnation));
+    let mut brokers: Vec<_> = brokers.collect();
+    brokers.sort_by_key(|(_, broker)| *broker);
+    brokers.dedup_by_key(|(_, broker)| *broker);
+    brokers
 }
 
 /// The outcome of an attempt to join.
@@ -392,9 +558,23 @@ enum Next {
     },
 }
 
+/// What a broker without a cluster tells its peers.
+#[derive(Debug)]
+pub(crate) struct Answerer {
+    response: DiscoverResponse,
+    promise: Promise,
+}
+
+impl Answerer {
+    pub(crate) fn new(response: DiscoverResponse) -> Self {
+        let promise = Promise::new(response.incarnation);
+        Self { response, promise }
+    }
+}
+
 /// Answers Discover until this broker belongs to a cluster, and all other requests with `Busy`.
 /// Never returns.
-async fn answer_peers(asked: Asked<'_>, me: &DiscoverResponse) -> Infallible {
+async fn answer_peers(asked: Asked<'_>, me: &Arc<Answerer>) -> Infallible {
     let (secured, certificates) = asked.secured.unzip();
     tokio::select! {
         never = answer_at(asked.plain, None, me) => never,
@@ -405,7 +585,7 @@ async fn answer_peers(asked: Asked<'_>, me: &DiscoverResponse) -> Infallible {
 async fn answer_at(
     listener: Option<&TcpListener>,
     certificates: Option<&Arc<Certificates>>,
-    me: &DiscoverResponse,
+    me: &Arc<Answerer>,
 ) -> Infallible {
     let Some(listener) = listener else {
         return std::future::pending().await;
@@ -418,7 +598,7 @@ async fn answer_at(
                     tokio::task::yield_now().await;
                     continue;
                 };
-                let (me, certificates) = (me.clone(), certificates.cloned());
+                let (me, certificates) = (Arc::clone(me), certificates.cloned());
                 spawn::here(async move {
                     // The peer repeats a failed request.
                     let answering = answer_peer(stream, certificates.as_deref(), &me);
@@ -437,7 +617,7 @@ async fn answer_at(
 async fn answer_peer(
     stream: TcpStream,
     certificates: Option<&Certificates>,
-    me: &DiscoverResponse,
+    me: &Answerer,
 ) -> std::io::Result<()> {
     let Some(certificates) = certificates else {
         return answer(stream, me).await;
@@ -452,7 +632,7 @@ async fn answer_peer(
 
 pub(crate) async fn answer(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    me: &DiscoverResponse,
+    me: &Answerer,
 ) -> std::io::Result<()> {
     let mut reader = FrameReader::new(FRAME_BYTES_MAX);
     let mut received = BytesMut::new();
@@ -474,11 +654,17 @@ pub(crate) async fn answer(
     }
 }
 
-fn reply(frame: Bytes, me: &DiscoverResponse) -> Vec<Bytes> {
+fn reply(frame: Bytes, me: &Answerer) -> Vec<Bytes> {
     let mut input = Decoder::new(frame);
     match decode_request_header(&mut input) {
         Ok(header) if header.api == ApiKey::Discover.code() => {
-            encode_response(me, DiscoverRequest::API.versions().1, header.correlation)
+            let request = decode_body::<DiscoverRequest>(input, header.version);
+            if request.is_ok_and(|request| !me.promise.admits(request.incarnation)) {
+                let message = "it lets another broker form the cluster";
+                return encode_error_response(ErrorCode::Busy, message, header.correlation);
+            }
+            let version = DiscoverRequest::API.versions().1;
+            encode_response(&me.response, version, header.correlation)
         }
         Ok(header) => {
             let message = "the broker does not belong to a cluster yet; try again";

@@ -25,49 +25,196 @@ fn answer_of(
     })
 }
 
+fn blank() -> Option<DiscoverResponse> {
+    answer_of(IncarnationId::random(), None)
+}
+
+fn seed(name: &str, answers: Vec<(&str, Option<DiscoverResponse>)>) -> Seed {
+    let mut seed = Seed::new(name);
+    for (at, answer) in answers {
+        seed.answers.insert(at.parse().unwrap(), answer);
+    }
+    seed
+}
+
+const ADDRESSES: [&str; 3] = ["127.0.0.1:1", "127.0.0.2:1", "127.0.0.3:1"];
+
+/// Seeds that are addresses.
+fn listed(answers: &[Option<DiscoverResponse>]) -> Vec<Seed> {
+    let answers = ADDRESSES.into_iter().zip(answers);
+    let seeds = answers.map(|(at, answer)| seed(at, vec![(at, answer.clone())]));
+    seeds.collect()
+}
+
+/// One name with an address for each answer.
+fn named(answers: &[Option<DiscoverResponse>]) -> Vec<Seed> {
+    let answers = ADDRESSES.into_iter().zip(answers.iter().cloned());
+    vec![seed("brokers:1", answers.collect())]
+}
+
+#[track_caller]
+fn waits(me: &Newcomer, found: &[Seed], steady: Duration, what: &str) {
+    let Ok(Next::Wait { reason }) = me.judge(found, steady) else {
+        panic!("does not wait for {what}");
+    };
+    assert!(reason.contains(what), "{reason}");
+}
+
+/// A broker that is the founder among any others.
+fn lowest() -> Newcomer {
+    Newcomer {
+        directory: DirectoryId::from_bytes([0; 16]),
+        ..newcomer(&[])
+    }
+}
+
 #[test]
 fn only_the_first_seed_forms_and_only_when_all_answer() {
-    let me = newcomer(&["a:1", "b:1", "c:1"]);
-    let other = || answer_of(IncarnationId::random(), None);
-    let mine = || answer_of(me.incarnation, None);
-    assert_eq!(me.judge(&[mine(), other(), other()]), Ok(Next::Form));
-    let waits = |found: &[Option<DiscoverResponse>], what: &str| {
-        let Ok(Next::Wait { reason }) = me.judge(found) else {
-            panic!("does not wait for {what}");
-        };
-        assert!(reason.contains(what), "{reason}");
-    };
-    waits(&[mine(), None, other()], "b:1");
-    waits(&[other(), mine(), other()], "a:1 to form");
-    waits(&[None, mine(), other()], "a:1");
+    let me = newcomer(&ADDRESSES);
+    let mine = || Some(me.introduction());
+    let found = listed(&[mine(), blank(), blank()]);
+    assert_eq!(me.judge(&found, Duration::ZERO), Ok(Next::Form));
+    for (answers, what) in [
+        ([mine(), None, blank()], "127.0.0.2:1 to answer"),
+        ([blank(), mine(), blank()], "127.0.0.1:1 to form"),
+        ([None, mine(), blank()], "127.0.0.1:1 to answer"),
+    ] {
+        waits(&me, &listed(&answers), Duration::MAX, what);
+    }
+}
+
+#[test]
+fn one_name_of_all_brokers_has_one_founder() {
+    let brokers = [(); 3].map(|()| newcomer(&["brokers:1"]));
+    let mut answers = brokers.each_ref().map(|one| Some(one.introduction()));
+    let mut founders = 0;
+    for me in &brokers {
+        answers.rotate_left(1);
+        assert_ne!(me.judge(&named(&answers), Duration::ZERO), Ok(Next::Form));
+        founders += usize::from(me.judge(&named(&answers), STEADY) == Ok(Next::Form));
+    }
+    assert_eq!(founders, 1);
+}
+
+#[test]
+fn every_address_of_the_only_name_has_to_answer() {
+    let me = lowest();
+    let found = named(&[Some(me.introduction()), blank(), None]);
+    waits(&me, &found, Duration::MAX, "(at 127.0.0.3:1) to answer");
+    waits(&me, &named(&[]), Duration::MAX, "does not resolve");
+}
+
+#[test]
+fn a_broker_that_finds_only_itself_waits_for_others_unless_the_name_is_its_own() {
+    let mut me = lowest();
+    let alone = named(&[Some(me.introduction())]);
+    waits(&me, &alone, STEADY, "further brokers");
+    assert_eq!(me.judge(&alone, STEADY_IN_DOUBT), Ok(Next::Form));
+    me.listeners = vec![Listener::for_clients("brokers", 1)];
+    assert_eq!(me.judge(&alone, STEADY), Ok(Next::Form));
+}
+
+#[test]
+fn brokers_need_not_listen_on_both_families() {
+    let me = lowest();
+    let mine = || Some(me.introduction());
+    for v6 in [None, mine()] {
+        let answers = vec![("127.0.0.1:1", mine()), ("[::1]:1", v6)];
+        let found = [seed("localhost:1", answers)];
+        assert_eq!(brokers_of(&found).len(), 1);
+        assert_eq!(me.judge(&found, STEADY), Ok(Next::Form));
+    }
+    let answers = vec![
+        ("127.0.0.1:1", mine()),
+        ("[::1]:1", None),
+        ("[::1]:2", None),
+    ];
+    let found = [seed("localhost:1", answers)];
+    waits(&me, &found, STEADY, "[::1]:2");
+    assert_eq!(me.judge(&found, STEADY_IN_DOUBT), Ok(Next::Form));
+}
+
+#[test]
+fn in_a_list_of_names_a_machine_may_have_an_address_without_a_broker() {
+    let me = lowest();
+    let found = [
+        seed("a:1", vec![("127.0.0.1:1", Some(me.introduction()))]),
+        seed("b:1", vec![("127.0.0.2:1", blank()), ("127.0.0.3:1", None)]),
+    ];
+    waits(&me, &found, STEADY, "b:1 (at 127.0.0.3:1) to answer");
+    assert_eq!(me.judge(&found, STEADY_IN_DOUBT), Ok(Next::Form));
+}
+
+#[test]
+fn a_new_address_restarts_the_wait_even_if_it_is_silent() {
+    let answers = [blank(), None];
+    assert_ne!(view_of(&named(&answers[..1])), view_of(&named(&answers)));
 }
 
 #[test]
 fn a_member_is_joined_also_when_others_are_silent() {
-    let me = newcomer(&["a:1", "b:1", "c:1"]);
-    let cluster = ClusterId::random();
-    let found = [
-        answer_of(me.incarnation, None),
-        None,
-        answer_of(IncarnationId::random(), Some(cluster)),
-    ];
-    let (through, quorum) = ("c:1".to_owned(), QuorumGeneration::ZERO);
-    assert_eq!(me.judge(&found), Ok(Next::Join { through, quorum }));
+    let me = lowest();
+    let member = answer_of(IncarnationId::random(), Some(ClusterId::random()));
+    let answers = [Some(me.introduction()), None, member];
+    for found in [listed(&answers), named(&answers)] {
+        let (through, quorum) = (ADDRESSES[2].to_owned(), QuorumGeneration::ZERO);
+        let next = me.judge(&found, Duration::ZERO);
+        assert_eq!(next, Ok(Next::Join { through, quorum }));
+    }
 }
 
 #[test]
 fn seeds_of_two_clusters_are_refused() {
-    let me = newcomer(&["a:1", "b:1"]);
     let member = || answer_of(IncarnationId::random(), Some(ClusterId::random()));
-    let error = me.judge(&[member(), member()]).unwrap_err();
-    let text = error.to_string();
-    assert!(text.contains("a:1") && text.contains("b:1"), "{text}");
+    let answers = [member(), member()];
+    for found in [listed(&answers), named(&answers)] {
+        let error = lowest().judge(&found, Duration::ZERO).unwrap_err();
+        let text = error.to_string();
+        assert!(ADDRESSES[..2].iter().all(|at| text.contains(at)), "{text}");
+    }
 }
 
-#[test]
-fn a_member_that_starts_does_not_ask_itself() {
-    let me = newcomer(&["a:1", "127.0.0.1:1", "127.0.0.1:2"]);
-    assert_eq!(me.other_seeds(), ["a:1", "127.0.0.1:2"]);
+#[tokio::test]
+async fn a_member_that_starts_does_not_ask_itself() {
+    let me = newcomer(&["127.0.0.2:1", "127.0.0.1:1", "127.0.0.1:2"]);
+    assert_eq!(me.other_seeds().await, ["127.0.0.2:1", "127.0.0.1:2"]);
+    let others = newcomer(&["localhost:1"]).other_seeds().await;
+    assert!(!others.contains(&"127.0.0.1:1".to_owned()), "{others:?}");
+}
+
+/// The resolvers of two brokers have the address of a third one, but not yet those of each other.
+#[tokio::test]
+async fn of_two_founders_with_a_broker_in_common_only_one_forms() {
+    let bind = || TcpListener::bind("127.0.0.1:0");
+    let listeners = [bind().await, bind().await, bind().await].map(Result::unwrap);
+    let addresses = listeners.each_ref().map(|one| one.local_addr().unwrap());
+    let brokers = [1, 2, 3].map(|byte| Newcomer {
+        directory: DirectoryId::from_bytes([byte; 16]),
+        ..newcomer(&["brokers:1"])
+    });
+    let (formed, mut founders) = tokio::sync::mpsc::unbounded_channel();
+    for (index, (broker, listener)) in brokers.into_iter().zip(listeners).enumerate() {
+        let seen = match index {
+            2 => Vec::new(),
+            _ => vec![addresses[index], addresses[2]],
+        };
+        let resolver = move |_: &str| -> BoxFuture<'static, Vec<SocketAddr>> {
+            Box::pin(std::future::ready(seen.clone()))
+        };
+        let formed = formed.clone();
+        spawn::here(async move {
+            let asked = Asked {
+                plain: Some(&listener),
+                secured: None,
+            };
+            let (_, brokers) = broker.settle_with(asked, &resolver).await.unwrap();
+            formed.send(brokers).unwrap();
+        });
+    }
+    let first = tokio::time::timeout(Duration::from_secs(50), founders.recv());
+    assert_eq!(first.await, Ok(Some(2)));
+    let second = tokio::time::timeout(2 * STEADY, founders.recv());
+    assert!(second.await.is_err(), "two clusters were formed");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The broker's membership in its cluster: it registers once per start, and then keeps its session by
 //! heartbeats.
 //!
-//! The answers to heartbeats renew the lease by which this broker serves clients.
+//! The answers to heartbeats renew the lease by which this broker serves clients, and tell it the cluster's time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use highwater_coordination::lease::{LeaseChange, after_heartbeat};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, StartNumber};
 use highwater_protocol::messages::{
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, RegisterBrokerRequest, RegisterBrokerResponse,
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, ExtendedBrokerHeartbeatRequest,
+    RegisterBrokerRequest, RegisterBrokerResponse,
 };
 use highwater_replica::refusal::Refusal;
 use highwater_storage::Engine;
@@ -29,6 +30,9 @@ const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pause between two attempts to register.
 const REGISTER_PAUSE: Duration = Duration::from_millis(100);
+
+/// Pause between two heartbeats while the lease waits for a second clock.
+const SECOND_CLOCK_PAUSE: Duration = Duration::from_millis(50);
 
 /// Pause between two log lines that say what the registration waits for.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -65,6 +69,9 @@ pub(crate) async fn register(
                 {
                     refusal.message =
                         format!("{}; by the last known metadata, {open}", refusal.message);
+                }
+                if let Some(awaited) = shared.quorum.awaited_voter() {
+                    refusal.message = format!("{}; {awaited}", refusal.message);
                 }
                 shared.readiness.waits_for(&refusal.message);
                 if reported.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL) {
@@ -123,13 +130,26 @@ pub(crate) async fn send_heartbeats(shared: Arc<Shared>) {
     let mut was_fenced = None;
     let mut reported: Option<Instant> = None;
     while !standing.borrow().is_over {
-        let sent = BootTime::now();
-        let request = heartbeat(&shared);
+        if is_silent(&shared) {
+            stay_silent(&shared).await;
+            continue;
+        }
+        let (sent, term) = (BootTime::now(), shared.quorum.term());
+        let mut request = ExtendedBrokerHeartbeatRequest::from(heartbeat(&shared));
+        request.clock = Some(shared.clock.of_machine());
+        let mut pause = interval;
         // A later answer would renew the lease for hardly any time.
         let timeout = shared.config.cluster.session_timeout / 3;
         match client.call(request, timeout).await {
             Ok(answer) => {
-                renew(&shared, sent, &answer, timeout).await;
+                shared.clock.take_answer(sent.moment(), &answer);
+                shared.health.on_answer(&answer, &shared.metadata);
+                // With a lease, the broker would stamp by a clock that nothing has checked.
+                let may_serve = !shared.clock.awaits_second_clock();
+                if !may_serve {
+                    pause = pause.min(SECOND_CLOCK_PAUSE);
+                }
+                renew(&shared, sent, &answer.base, timeout, may_serve).await;
                 reported = None;
                 let fenced = answer.fenced;
                 if was_fenced.replace(fenced) != Some(fenced) {
@@ -147,10 +167,47 @@ pub(crate) async fn send_heartbeats(shared: Arc<Shared>) {
             }
         }
         tokio::select! {
-            () = tokio::time::sleep(interval) => {}
+            () = tokio::time::sleep(pause) => {}
             () = heartbeats.nudged() => {}
+            () = until_new_controller(&shared, term) => {}
         }
     }
+}
+
+/// A broker that is behind still asks to shut down.
+fn is_silent(shared: &Shared) -> bool {
+    let heartbeats = &shared.heartbeats;
+    !shared.stance().sends_heartbeats
+        && heartbeats.wished() != Wish::Stop
+        && !heartbeats.has_ended()
+}
+
+/// Waits until this broker has caught up with the metadata. Meanwhile the controller fences it.
+async fn stay_silent(shared: &Shared) {
+    warn!(
+        "this broker does not get the changes of the metadata, or cannot store them; it sends no heartbeats until it \
+         has caught up, so that other brokers take over"
+    );
+    let mut given_up = shared.metadata.watch_leaderships_given_up();
+    while is_silent(shared) {
+        tokio::select! {
+            // Never fails: `shared` has the sender.
+            _ = given_up.changed() => {}
+            () = shared.heartbeats.nudged() => {}
+        }
+    }
+    info!("this broker sends heartbeats again");
+}
+
+/// Waits until an entry of a later term is applied. A new controller defers fencings and expiry until it has heard every broker.
+async fn until_new_controller(shared: &Shared, term: u64) {
+    let mut applied = shared.quorum.watch_applied();
+    while applied.changed().await.is_ok() {
+        if shared.quorum.term() != term {
+            return;
+        }
+    }
+    std::future::pending::<()>().await;
 }
 
 fn heartbeat(shared: &Shared) -> BrokerHeartbeatRequest {
@@ -174,6 +231,7 @@ async fn renew(
     sent: BootTime,
     answer: &BrokerHeartbeatResponse,
     within: Duration,
+    may_serve: bool,
 ) {
     // The lease need not wait for new roles, which may take longer: it covers all other partitions, too.
     let mut given_up = shared.metadata.watch_leaderships_given_up();
@@ -183,7 +241,10 @@ async fn renew(
     }
     let session_ms = millis(shared.config.cluster.session_timeout);
     let gave_up_at = *given_up.borrow();
-    let change = after_heartbeat(sent.moment(), answer, session_ms, gave_up_at);
+    let change = match after_heartbeat(sent.moment(), answer, session_ms, gave_up_at) {
+        LeaseChange::ValidUntil(_) if !may_serve => LeaseChange::None,
+        change => change,
+    };
     if matches!(change, LeaseChange::ValidUntil(_)) {
         shared.lease.vouched(sent);
     }

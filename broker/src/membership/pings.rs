@@ -39,15 +39,17 @@ pub(crate) async fn send_pings(shared: Arc<Shared>) {
         shared.witness.on_round();
         if shared.lease.on_round() {
             warn!(
-                "this broker serves no clients: neither the controller nor another broker vouches for it"
+                "this broker serves no clients: neither the controller nor enough other brokers vouch for it"
             );
         }
         if shared.lease.needs_heartbeat() {
             shared.heartbeats.nudge();
         }
         // Pings overlap, so that a long round trip does not thin them out.
-        for node in nodes {
-            spawn::here(ping(Arc::clone(&shared), node, request.clone()));
+        if shared.stance().sends_pings {
+            for node in nodes {
+                spawn::here(ping(Arc::clone(&shared), node, request.clone()));
+            }
         }
         // No interval, which would catch up: a stall of this broker must count as one round.
         tokio::time::sleep(Duration::from_millis(timeout_ms / ROUNDS_PER_TIMEOUT)).await;
@@ -63,6 +65,6 @@ async fn ping(shared: Arc<Shared>, node: NodeId, request: WitnessRequest) {
     };
     shared.witness.on_answer((node, answer.broker_epoch));
     if answer.agrees {
-        shared.lease.vouched(sent);
+        shared.witness.on_vouch(&shared.lease, node, sent);
     }
 }

@@ -1,16 +1,26 @@
-//! The search for the other nodes while there is no leader; `cluster/addresses.rs` gives the reason.
+//! The addresses behind the seeds, and the search for the other nodes while there is no leader; `cluster/addresses.rs` gives the
+//! reason.
+//!
+//! A seed may be a name for several brokers. A connection to the name would reach any one of them, and the next connection
+//! another, so a broker asks each address.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-use highwater_protocol::messages::DiscoverRequest;
+use futures_util::future::{BoxFuture, join_all};
+use futures_util::stream::{BoxStream, FuturesUnordered, select_all};
+use futures_util::{FutureExt, StreamExt};
+use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse};
+use tracing::debug;
 
 use crate::shared::Shared;
 
 /// Time limit for the response of a seed: up to three round trips of a slow link.
 const DISCOVER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time limit for a look-up that delays the start of a broker.
+pub(crate) const RESOLVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Pause between two checks whether there is still a leader.
 const LED_PAUSE: Duration = Duration::from_secs(1);
@@ -18,35 +28,149 @@ const LED_PAUSE: Duration = Duration::from_secs(1);
 /// Pause between two searches.
 const SEARCH_PAUSE: Duration = Duration::from_millis(250);
 
-/// Asks the seeds for other nodes while this broker has no leader. Never returns.
-pub(crate) async fn search(shared: Arc<Shared>) {
-    let seeds = &shared.config.seeds;
+/// The addresses of a seed, sorted; none if its name does not resolve in time.
+pub(crate) fn resolve(seed: &str, timeout: Duration) -> BoxFuture<'static, Vec<SocketAddr>> {
+    let seed = seed.to_owned();
+    Box::pin(async move {
+        let lookup = tokio::time::timeout(timeout, tokio::net::lookup_host(seed.clone()));
+        let mut found: Vec<SocketAddr> = match lookup.await {
+            Ok(Ok(found)) => found.collect(),
+            Ok(Err(error)) => {
+                debug!(%seed, %error, "the name of a seed does not resolve");
+                Vec::new()
+            }
+            Err(_) => {
+                debug!(%seed, "the name of a seed does not resolve in time");
+                Vec::new()
+            }
+        };
+        found.sort_unstable();
+        found.dedup();
+        found
+    })
+}
+
+async fn resolve_all(seeds: &[String], timeout: Duration) -> Vec<Vec<SocketAddr>> {
+    let lookups: Vec<_> = seeds.iter().map(|seed| resolve(seed, timeout)).collect();
+    join_all(lookups).await
+}
+
+/// The addresses of all seeds, as `host:port`.
+pub(crate) async fn addresses(seeds: &[String], timeout: Duration) -> Vec<String> {
+    let found = resolve_all(seeds, timeout).await;
+    found.iter().flatten().map(ToString::to_string).collect()
+}
+
+/// The number of brokers behind the addresses of a seed. A broker may have an address of IPv4 and one of IPv6.
+fn brokers_at(addresses: &[SocketAddr]) -> usize {
+    let v6 = addresses.iter().filter(|at| at.is_ipv6()).count();
+    v6.max(addresses.len() - v6)
+}
+
+/// Whether the seeds may stand for at least this many brokers, as far as that is known without a look-up.
+pub(crate) fn may_be_at_least(seeds: &[String], brokers: usize) -> bool {
+    seeds.len() >= brokers || seeds.iter().any(|seed| seed.parse::<SocketAddr>().is_err())
+}
+
+/// Whether the seeds stand for at least this many brokers. A name that does not resolve in time counts as enough.
+pub(crate) async fn are_at_least(seeds: &[String], brokers: usize) -> bool {
+    if seeds.len() >= brokers {
+        return true;
+    }
+    let found = resolve_all(seeds, RESOLVE_TIMEOUT).await;
+    let counts = found.iter().map(|addresses| brokers_at(addresses));
+    found.iter().any(Vec::is_empty) || counts.sum::<usize>() >= brokers
+}
+
+/// Where to dial the broker that answers at one of the `addresses` of a seed. The name of a single broker follows it to a new
+/// address, but a name of several may lead to another broker.
+fn place_of(seed: &str, addresses: &[SocketAddr], at: SocketAddr) -> String {
+    if brokers_at(addresses) == 1 {
+        seed.to_owned()
+    } else {
+        at.to_string()
+    }
+}
+
+/// The answers from the addresses of a seed, each as soon as it arrives.
+fn answers_of(shared: &Arc<Shared>, seed: &str) -> BoxStream<'static, (String, DiscoverResponse)> {
+    let (shared, name) = (Arc::clone(shared), seed.to_owned());
+    let asked = resolve(seed, DISCOVER_TIMEOUT).map(move |addresses| {
+        let asked = FuturesUnordered::new();
+        for at in &addresses {
+            let place = place_of(&name, &addresses, *at);
+            asked.push(ask(Arc::clone(&shared), at.to_string(), place));
+        }
+        asked
+    });
+    let answers = asked.flatten_stream();
+    answers.filter_map(std::future::ready).boxed()
+}
+
+/// The answer from `address`, together with `place`; `None` unless a broker of this cluster answers.
+async fn ask(
+    shared: Arc<Shared>,
+    address: String,
+    place: String,
+) -> Option<(String, DiscoverResponse)> {
     let request = DiscoverRequest {
         incarnation: shared.incarnation,
     };
+    let asking = shared.dialing.call_at(&address, &request, DISCOVER_TIMEOUT);
+    let answer = asking.await.ok()?;
+    (answer.cluster_id == Some(shared.cluster_id)).then_some((place, answer))
+}
+
+/// Asks the seeds for other nodes while this broker has no leader. Never returns.
+pub(crate) async fn search(shared: Arc<Shared>) {
+    let seeds = &shared.config.seeds;
     loop {
         let is_led = shared.quorum.leader().is_some();
         if !is_led && !seeds.is_empty() {
-            let mut asked = FuturesUnordered::new();
-            for seed in seeds {
-                let answer = shared.dialing.call_at(seed, &request, DISCOVER_TIMEOUT);
-                asked.push(async move { (seed, answer.await) });
-            }
+            let asked: Vec<_> = seeds.iter().map(|seed| answers_of(&shared, seed)).collect();
+            let mut asked = select_all(asked);
             let mut answers = Vec::new();
-            while let Some((seed, answer)) = asked.next().await {
-                let answer = answer.ok();
-                let answer = answer.filter(|answer| answer.cluster_id == Some(shared.cluster_id));
-                let Some(answer) = answer else { continue };
+            while let Some((address, answer)) = asked.next().await {
                 let names_controller = answer.controller.is_some();
-                answers.push((seed, answer));
+                answers.push((address, answer));
                 // A seed that hangs must not delay the news.
                 if names_controller {
-                    shared.addresses.take_answers(&answers, shared.node_id);
+                    take_answers(&shared, &answers);
                 }
             }
-            shared.addresses.take_answers(&answers, shared.node_id);
+            take_answers(&shared, &answers);
         }
         let pause = if is_led { LED_PAUSE } else { SEARCH_PAUSE };
         tokio::time::sleep(pause).await;
+    }
+}
+
+fn take_answers(shared: &Shared, answers: &[(String, DiscoverResponse)]) {
+    let answers = answers.iter().map(|(at, answer)| (at, answer.clone()));
+    let answers: Vec<_> = answers.collect();
+    shared.addresses.take_answers(&answers, shared.node_id);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broker_is_dialled_by_name_unless_the_name_is_shared() {
+        let all = ["127.0.0.1:1", "[::1]:1", "127.0.0.2:1"];
+        let [a, a6, b] = all.map(|at| at.parse::<SocketAddr>().unwrap());
+        assert_eq!(place_of("a:1", &[a], a), "a:1");
+        assert_eq!(place_of("a:1", &[a, a6], a), "a:1");
+        assert_eq!(place_of("all:1", &[a, b], b), "127.0.0.2:1");
+    }
+
+    #[tokio::test]
+    async fn a_name_that_is_not_resolved_counts_as_enough_brokers() {
+        // Without a port, the look-up fails before it reaches a resolver.
+        let (name, address) = (["brokers".to_owned()], ["127.0.0.1:1".to_owned()]);
+        assert!(are_at_least(&name, 3).await);
+        assert!(may_be_at_least(&name, 3));
+        assert!(!are_at_least(&address, 3).await);
+        assert!(!may_be_at_least(&address, 3));
     }
 }

@@ -14,6 +14,7 @@ use tracing::warn;
 use crate::cluster::identity::Identity;
 use crate::cluster::peers::Dialing;
 use crate::membership::formation::FormationError;
+use crate::membership::seeds::addresses;
 
 /// Longest time for which an unresponsive seed delays the start of a broker that already belongs to
 /// a cluster.
@@ -99,6 +100,7 @@ async fn ask_seeds(
     timeout: Duration,
 ) -> Result<Option<Successor>, FormationError> {
     let request = DiscoverRequest { incarnation };
+    let seeds = addresses(seeds, timeout).await;
     let asked = seeds.iter();
     let asked = asked.map(|seed| dialing.call_at(seed, &request, timeout));
     let answers = futures_util::future::join_all(asked).await;

@@ -272,6 +272,7 @@ async fn a_removed_node_is_refused_with_its_valid_certificate() {
         };
         tokio::spawn(async move {
             let stream = acceptor.accept(listener.accept().await?.0).await?;
+            let lie = crate::membership::formation::Answerer::new(lie);
             crate::membership::formation::answer(stream, &lie).await
         });
         let request = DiscoverRequest { incarnation };

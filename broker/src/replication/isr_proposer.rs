@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use highwater_coordination::health::Outlook;
 use highwater_coordination::partition_leader::AlterOutcome;
 use highwater_protocol::api_key::{Repeat, Request};
 use highwater_protocol::ids::{BrokerEpoch, NodeId, TopicId};
@@ -17,6 +18,7 @@ use highwater_replica::by_topic;
 use highwater_replica::partition::Partition;
 use highwater_replica::partitions::Partitions;
 use highwater_replica::refusal::Refusal;
+use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
@@ -49,6 +51,8 @@ pub(crate) struct IsrProposer {
     pub(crate) partitions: Arc<Partitions>,
     /// `replica.lag.time.max`
     pub(crate) lag_time_max: Duration,
+    /// The health of the cluster, once in every round of probes.
+    pub(crate) outlook: watch::Receiver<Arc<Outlook>>,
     pub(crate) call: AlterCall,
     pub(crate) counters: Arc<ReplicationCounters>,
     pub(crate) stop: CancellationToken,
@@ -66,9 +70,14 @@ impl IsrProposer {
     pub(crate) async fn run(self) {
         let mut tick = interval((self.lag_time_max / 4).clamp(TICK_MIN, TICK_MAX));
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut outlook = self.outlook.clone();
         loop {
             tokio::select! {
                 () = self.stop.cancelled() => return,
+                Ok(()) = outlook.changed() => {
+                    let outlook = Arc::clone(&outlook.borrow_and_update());
+                    self.partitions.on_conditions(&outlook.followers, lease::now());
+                }
                 _ = tick.tick() => {
                     let now = lease::now();
                     for partition in self.partitions.online() {

@@ -56,7 +56,8 @@ pub(crate) type FetchCall = Arc<dyn Fn(NodeId, FetchRequest, Duration) -> Fetchi
 #[derive(Clone)]
 pub(crate) struct FetcherDeps {
     pub(crate) node: NodeId,
-    /// This broker's current broker epoch; `None` while it is not registered, and then nothing is fetched.
+    /// This broker's current broker epoch; `None` while it is not registered or does not know the cluster's time, and then
+    /// nothing is fetched.
     pub(crate) broker_epoch: Arc<dyn Fn() -> Option<BrokerEpoch> + Send + Sync>,
     /// The latest metadata, which has the throttles of moves.
     pub(crate) image: Arc<dyn Fn() -> Arc<ClusterImage> + Send + Sync>,
@@ -72,9 +73,9 @@ pub(crate) struct FetcherDeps {
 struct Shared {
     deps: FetcherDeps,
     call: FetchCall,
-    /// For all replicas that are behind.
+    /// For the backlog of all replicas that are behind.
     throttle: Throttle,
-    /// For those of them that moves add.
+    /// For all bytes of those of them that moves add.
     moves: Throttle,
     stop: CancellationToken,
 }

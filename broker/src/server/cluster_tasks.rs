@@ -17,7 +17,7 @@ use highwater_coordination::cluster_image::{BrokerImage, ClusterImage};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::BrokerEpoch;
 use highwater_protocol::messages::{PartitionsOfTopic, RegisterBrokerRequest};
-use highwater_replica::reconcile::damaged;
+use highwater_replica::doubts;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
@@ -25,7 +25,7 @@ use tracing::{error, warn};
 use crate::cluster::identity::{Identity, Stage};
 use crate::membership::life;
 use crate::membership::succession::{GivenUp, until_given_up};
-use crate::membership::{death_report, pings, seeds};
+use crate::membership::{death_report, mending, pings, probes, seeds};
 use crate::replication::{self, Replication, follow_metadata};
 use crate::resources::spawn::{self, Threads};
 use crate::server::opening::{open_partitions, storage_error};
@@ -78,9 +78,14 @@ impl ClusterTasks {
         let mut failure = shared.quorum.watch_failure();
         let mut standing = shared.heartbeats.standing();
         tokio::select! {
+            // A failed log also ends the incarnation, and is the better reason.
+            biased;
             taken = self.start_tasks(shared) => taken,
             Ok(reason) = failure.wait_for(Option::is_some) => {
-                let reason = reason.as_deref().unwrap_or_default().to_owned();
+                let mut reason = reason.as_deref().unwrap_or_default().to_owned();
+                if highwater_quorum::reports_damage(&reason) {
+                    reason = format!("{reason}. {}", mending::remedy(&shared.config));
+                }
                 Err(StartError::Quorum(reason))
             }
             Ok(_) = standing.wait_for(|standing| standing.is_over) => {
@@ -95,6 +100,8 @@ impl ClusterTasks {
         self.spawn(watch_quorum(Arc::clone(shared)));
         self.spawn(seeds::search(Arc::clone(shared)));
         self.spawn(Arc::clone(&shared.controller).keep_up());
+        let counters = Arc::clone(shared.metrics.replication());
+        self.spawn(Arc::clone(&shared.controller).compare_logs(counters));
         self.spawn(death_report::run(Arc::clone(shared)));
         if shared.identity.stage == Stage::Founding {
             shared.readiness.waits_for("forming its cluster");
@@ -108,7 +115,9 @@ impl ClusterTasks {
         });
         let opened = opened.await?;
         let opened = opened.map_err(|source| storage_error(&shared.config, source))?;
-        self.register(shared, damaged(&opened)).await?;
+        let image = Arc::clone(&shared.quorum.applied().image);
+        let damaged = doubts::to_report(&shared.engine, &image, shared.node_id, &opened);
+        self.register(shared, damaged).await?;
 
         let reconcile = replication::reconcile(shared);
         let replication =
@@ -117,6 +126,8 @@ impl ClusterTasks {
         self.spawn(follow_metadata(Arc::clone(shared), reconcile, opened));
         self.spawn(life::send_heartbeats(Arc::clone(shared)));
         self.spawn(pings::send_pings(Arc::clone(shared)));
+        let disk_probe = probes::start_disk_probe(shared).map_err(StartError::Thread)?;
+        self.spawn(probes::run(Arc::clone(shared), disk_probe));
         let (controller, witness) = (Arc::clone(&shared.controller), Arc::clone(&shared.witness));
         self.spawn(controller.fence_silent(witness, shared.broker_epoch()));
         shared.heartbeats.wish(Wish::Serve);

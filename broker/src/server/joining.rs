@@ -7,10 +7,13 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use highwater_config::{BrokerConfig, Origins};
-use highwater_protocol::ids::NodeId;
+use highwater_coordination::cluster_image::ClusterImage;
+use highwater_protocol::ids::{DirectoryId, NodeId};
 use highwater_protocol::messages::{AllocateProducerIdsRequest, Listener};
 use highwater_protocol::metadata_version::MetadataVersions;
-use highwater_quorum::{Quorum, QuorumOptions, SNAPSHOT_ENTRIES, raft_dir};
+use highwater_quorum::{
+    Quorum, QuorumError, QuorumOptions, SNAPSHOT_ENTRIES, Trust, raft_dir, raft_partition,
+};
 use highwater_replica::fetch::FetchSessions;
 use highwater_replica::partitions::Partitions;
 use highwater_replica::queues::LedQueues;
@@ -22,7 +25,8 @@ use crate::auth::audit::Audit;
 use crate::auth::certificates::Certificates;
 use crate::auth::logins::Logins;
 use crate::cluster::addresses::Addresses;
-use crate::cluster::identity::{Identity, Stage};
+use crate::cluster::health::Health;
+use crate::cluster::identity::{self, Identity, Stage};
 use crate::cluster::lease::Lease;
 use crate::cluster::metadata::Metadata;
 use crate::cluster::peers::{Dialing, Peers};
@@ -31,6 +35,8 @@ use crate::cluster::witness::OwnWitness;
 use crate::controller::client::ControllerClient;
 use crate::controller::{Controller, ControllerSettings, millis};
 use crate::membership::formation::{Asked, Newcomer};
+use crate::membership::mending::{node_of, remedy};
+use crate::membership::seeds::{are_at_least, may_be_at_least};
 use crate::resources::admission::Budgets;
 use crate::resources::clock::Clock;
 use crate::resources::disk_space::DiskSpace;
@@ -141,6 +147,13 @@ impl Joining {
         listeners: Vec<Listener>,
     ) -> Result<Arc<Shared>, StartError> {
         let (config, address) = (self.config, self.address);
+        // The answer matters only after a cut. The quorum may still find one when it reads the log, so other starts skip the
+        // look-up but stay cautious.
+        let has_three_seeds = if directory.trust == Trust::Cut {
+            are_at_least(&config.seeds, 3).await
+        } else {
+            may_be_at_least(&config.seeds, 3)
+        };
         let clock = Arc::new(Clock::default());
         let audit = Audit::start(&config, Arc::clone(&clock), Arc::clone(&self.metrics))
             .map_err(StartError::Audit)?;
@@ -163,20 +176,16 @@ impl Joining {
             dir: raft_dir(&config.data_dir, identity.quorum),
             connections: Arc::<Peers>::clone(&peers),
             election_timeout: config.cluster.election_timeout,
+            trust: directory.trust,
+            cut_wait: config.healing.after,
+            expects_voters: config.cluster.voters > 1 && has_three_seeds,
             snapshot_entries: SNAPSHOT_ENTRIES,
             metadata_versions: self.metadata_versions.clone(),
         };
         let quorum = tasks.run(Quorum::start(options)).await?;
-        let quorum = quorum.map_err(|error| StartError::Quorum(error.to_string()))?;
+        let quorum = quorum.map_err(|error| quorum_error(&config, &identity, &error))?;
         addresses.follow(&runtime, quorum.watch_applied());
-        let of_log = quorum.applied().image.cluster_id();
-        if let Some(other) = of_log.filter(|id| *id != identity.cluster_id) {
-            return Err(StartError::Quorum(format!(
-                "the data directory belongs to cluster {}, but its metadata log to cluster {other}: the \
-                 directory was mixed from two; restore it from one backup",
-                identity.cluster_id
-            )));
-        }
+        check_identity(&config, &identity, engine.dir_id(), &quorum.applied().image)?;
         if identity.stage == Stage::Founding {
             let (forming, at) = (Arc::clone(&quorum), advertised(&config, address));
             let form = async move { forming.form(&at.host, at.port).await };
@@ -190,7 +199,7 @@ impl Joining {
             address.ip().is_loopback() && beyond.iter().all(|(key, _)| *key != "admin.listen");
         let load = Arc::new(Load::new(Arc::clone(&partitions), is_loopback));
         let controller = Controller::new(
-            (me, incarnation),
+            (me, incarnation, Arc::clone(&clock)),
             Arc::clone(&quorum),
             Arc::clone(&peers),
             Arc::clone(&topic_settings),
@@ -220,6 +229,8 @@ impl Joining {
         let failover_ms = config.cluster.failover().map(millis);
         let lease = Lease::new(failover_ms, Arc::clone(self.metrics.replication()));
         let metadata = Arc::new(Metadata::default());
+        let session_ms = millis(config.cluster.session_timeout);
+        let health = Arc::new(Health::new(me, incarnation, session_ms));
         Ok(Arc::new(Shared {
             tier: Tier::new(
                 &config,
@@ -261,6 +272,7 @@ impl Joining {
             lease: Arc::new(lease),
             witness: Arc::new(OwnWitness::new(failover_ms)),
             heartbeats: Heartbeats::default(),
+            health,
             metrics: self.metrics,
             load,
             limits,
@@ -277,6 +289,46 @@ impl Joining {
             origins: self.origins,
         }))
     }
+}
+
+/// The error of a quorum that does not start. Damage is reported with the place of the files and the remedy.
+fn quorum_error(config: &BrokerConfig, own: &Identity, error: &QuorumError) -> StartError {
+    if !error.is_damage() {
+        return StartError::Quorum(error.to_string());
+    }
+    let log = config.data_dir.join(raft_partition(own.quorum).dir_name());
+    StartError::Quorum(format!(
+        "{error} (the vote and the snapshot are in {}, the log is in {}). {}",
+        raft_dir(&config.data_dir, own.quorum).display(),
+        log.display(),
+        remedy(config)
+    ))
+}
+
+/// Compares the file `identity`, which has no checksum, with the metadata in the same directory.
+fn check_identity(
+    config: &BrokerConfig,
+    own: &Identity,
+    directory: DirectoryId,
+    image: &ClusterImage,
+) -> Result<(), StartError> {
+    let cluster = image.cluster_id().filter(|id| *id != own.cluster_id);
+    let node = node_of(image, directory).filter(|node| *node != own.node_id);
+    let contradiction = match (cluster, node) {
+        (Some(other), _) => format!(
+            "cluster {}, but its metadata log to cluster {other}",
+            own.cluster_id
+        ),
+        (None, Some(other)) => {
+            format!("node {}, but its metadata log to node {other}", own.node_id)
+        }
+        (None, None) => return Ok(()),
+    };
+    Err(StartError::Quorum(format!(
+        "the data directory belongs to {contradiction}: {} is damaged, or the directory was mixed from two. {}",
+        identity::path(&config.data_dir).display(),
+        remedy(config)
+    )))
 }
 
 /// Producer ids, which the controller allocates in blocks.

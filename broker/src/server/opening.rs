@@ -9,7 +9,7 @@ use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::QuorumGeneration;
 use highwater_protocol::messages::{Listener, ListenerSecurity};
 use highwater_quorum::{
-    RAFT_TOPIC, check_files, is_raft, raft_dir, raft_log_options, raft_partition,
+    RAFT_TOPIC, Trust, check_files, floor_path, is_raft, open_log, raft_dir, raft_partition,
 };
 use highwater_replica::reconcile::OpenedPartition;
 use highwater_replica::topic_settings::TopicSettings;
@@ -20,6 +20,7 @@ use highwater_storage::{
 use tracing::{error, info, warn};
 
 use crate::cluster::identity::{Identity, Stage};
+use crate::membership::mending::{NotMended, mend_identity, remedy};
 use crate::membership::stale_copy;
 use crate::resources::machine::Machine;
 use crate::server::StartError;
@@ -31,6 +32,8 @@ pub(crate) struct Directory {
     pub(crate) engine: Arc<Engine>,
     /// `None` if the directory does not belong to a cluster yet.
     pub(crate) identity: Option<Identity>,
+    /// How far the metadata log can be trusted.
+    pub(crate) trust: Trust,
 }
 
 impl Directory {
@@ -44,53 +47,63 @@ impl Directory {
         })?;
         // Opening the engine writes to the directory, after which an older build may no longer read it.
         if let Some(own) = Identity::load(data_dir, config.node_id)? {
-            check_files(&raft_dir(data_dir, own.quorum)).map_err(StartError::Quorum)?;
+            let checked = check_files(&raft_dir(data_dir, own.quorum), &remedy(config));
+            checked.map_err(StartError::Quorum)?;
         }
         stale_copy::check(data_dir).map_err(StartError::Register)?;
         ballast::release_if_full(data_dir);
+        mend_identity(config).map_err(|error| match error {
+            NotMended::Storage(source) => storage_error(config, source),
+            NotMended::Identity(error) => StartError::Identity(error),
+            NotMended::Refused(reason) => StartError::Quorum(reason),
+        })?;
         let engine = Engine::open(data_dir, engine_options(config));
         let engine = engine.map_err(|source| storage_error(config, source))?;
         // Read after the lock, so that two simultaneous first starts cannot choose different
         // identities.
         let identity = Identity::load(data_dir, config.node_id)?;
-        let directory = Self { engine, identity };
-        directory.open_metadata_log(config)?;
+        let generation = identity.map_or(QuorumGeneration::ZERO, |own| own.quorum);
+        let (opened, trust) = open_log(&engine, &raft_dir(data_dir, generation), generation);
+        let directory = Self {
+            engine,
+            identity,
+            trust,
+        };
+        directory.check_metadata_log(config, generation, opened)?;
         Ok(directory)
     }
 
     /// Checks the metadata log. A broker without it no longer knows its votes, and must not vote
     /// again.
-    fn open_metadata_log(&self, config: &BrokerConfig) -> Result<(), StartError> {
-        let generation = self.identity.map(|own| own.quorum);
-        let generation = generation.unwrap_or(QuorumGeneration::ZERO);
+    fn check_metadata_log(
+        &self,
+        config: &BrokerConfig,
+        generation: QuorumGeneration,
+        opened: Option<OpenedLog>,
+    ) -> Result<(), StartError> {
         let raft = raft_partition(generation);
-        let only_raft = |meta: &PartitionMeta| (*meta == raft).then(raft_log_options);
         // The other brokers wait for this one's quorum node, so the directories of partitions are read only if needed.
-        let found = match self.engine.open_log(&raft, &raft_log_options()) {
-            Some(found) => vec![found],
-            None => {
-                let replayed = self.engine.replay_journal();
-                replayed.map_err(|source| storage_error(config, source))?;
-                self.engine.open_logs(&only_raft, &|_| {})
-            }
-        };
-        let is_raft = |opened: &OpenedLog| opened.meta.as_ref() == Some(&raft);
-        let partitions = found.iter().filter(|opened| opened.meta.is_some()).count();
-        match found.into_iter().find(is_raft).map(|opened| opened.result) {
+        let mut partitions = 0;
+        if opened.is_none() {
+            let replayed = self.engine.replay_journal();
+            replayed.map_err(|source| storage_error(config, source))?;
+            // Opens no log: recovery may cut the metadata log, and only `open_log` records that.
+            let found = self.engine.open_logs(&|_| None, &|_| {});
+            partitions = found.iter().filter(|one| one.meta.is_some()).count();
+        }
+        match opened.map(|opened| opened.result) {
             Some(Ok(_)) => Ok(()),
-            Some(Err(damage @ (OpenError::Damaged(_) | OpenError::KnownDamage { .. }))) => {
-                Err(StartError::Quorum(format!(
-                    "the metadata log is {damage}; a node that no longer knows its votes \
-                     cannot start: remove it from the cluster (`highwater node remove --force`) and start it with an \
-                     empty data directory and without its old node.id"
-                )))
-            }
+            Some(Err(damage @ (OpenError::Damaged(_) | OpenError::KnownDamage { .. }))) => Err(
+                StartError::Quorum(format!("the metadata log is {damage}. {}", remedy(config))),
+            ),
             Some(Err(source)) => Err(storage_error(config, source)),
+            // A node that rejoins has a floor in the place of its log.
+            None if floor_path(&raft_dir(&config.data_dir, generation)).exists() => Ok(()),
             None if self.identity.is_some_and(|own| own.stage == Stage::Member) => {
                 Err(StartError::Quorum(format!(
-                    "the metadata log of {} is missing; restore it, or remove this node from the \
-                     cluster (`highwater node remove --force`) and start it with an empty data directory",
-                    config.data_dir.display()
+                    "the metadata log {} is missing, or its partition.toml or the file `identity` is damaged. {}",
+                    config.data_dir.join(raft.dir_name()).display(),
+                    remedy(config)
                 )))
             }
             // The log of a recovered quorum does not exist at the first start, although the node's

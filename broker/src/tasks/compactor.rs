@@ -14,15 +14,13 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use highwater_coordination::clock_watch::ClockWatch;
-use highwater_protocol::ids::Timestamp;
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_replica::key::Key;
 use highwater_replica::panics::{Panicked, contain};
 use highwater_replica::partition::Partition;
 use highwater_storage::{CompactionReport, CompactionStep, Dirt, StorageError};
 use tracing::{error, info, warn};
 
-use crate::cluster::lease;
 use crate::resources::disk_space::Writers;
 use crate::shared::Shared;
 
@@ -57,14 +55,12 @@ impl Compactor {
     pub(crate) fn start(shared: &Arc<Shared>) -> io::Result<Self> {
         let (running, stopped) = mpsc::channel();
         let worker = Worker {
-            clock: ClockWatch::new(lease::now(), shared.clock.now()),
             shared: Arc::clone(shared),
             stopped,
             compacted: Vec::new(),
             listed: None,
             skipped: HashMap::new(),
             last_was_overdue: false,
-            waits_until: Instant::now(),
         };
         let thread = std::thread::Builder::new()
             .name("hw-compact".to_owned())
@@ -85,7 +81,6 @@ struct Worker {
     shared: Arc<Shared>,
     /// Closed when the thread must end.
     stopped: mpsc::Receiver<Infallible>,
-    clock: ClockWatch,
     /// The partitions of compacted topics and those with space to free, so that a look does not touch all the others.
     compacted: Vec<Key>,
     /// When they were listed, and the index of the metadata and the count of trims then.
@@ -94,8 +89,6 @@ struct Worker {
     skipped: HashMap<Key, Instant>,
     /// The last pass was over a log with records that had waited for `max.compaction.lag.ms`.
     last_was_overdue: bool,
-    /// Nothing is compacted before.
-    waits_until: Instant,
 }
 
 impl Worker {
@@ -131,21 +124,10 @@ impl Worker {
     /// The logs that are due, in the order in which to compact them.
     fn look(&mut self) -> Vec<(Dirt, Arc<Partition>)> {
         let shared = Arc::clone(&self.shared);
-        let now = shared.clock.now();
-        if let Some(jump_ms) = self.clock.jump(lease::now(), now) {
-            let pause = shared.config.storage.retention_check_interval;
-            self.waits_until = Instant::now() + pause;
-            error!(
-                jump_ms,
-                pause_ms = pause.as_millis() as u64,
-                "the wall clock was changed while the broker was running, so compaction pauses: it would remove \
-                 tombstones too early; for 10 minutes, unused offsets and transactional ids do not expire either; if the \
-                 clock is wrong, correct it"
-            );
-        }
+        let now = shared.clock.expiry();
         // Without a lease, this broker may not know that a topic is no longer compacted.
         let at = Instant::now();
-        if !shared.lease.is_valid() || at < self.waits_until {
+        if !shared.lease.is_valid() {
             return Vec::new();
         }
         self.skipped.retain(|_, until| *until > at);
@@ -267,10 +249,10 @@ fn processor_time() -> Duration {
 }
 
 /// How dirty a log is; `None` if no pass applies to it. Finishes the active segment if its records have waited too long.
-fn measure(partition: &Partition, now: Timestamp) -> Result<Option<Dirt>, StorageError> {
+fn measure(partition: &Partition, now: ExpiryTime) -> Result<Option<Dirt>, StorageError> {
     let dirt = partition.dirt(now);
     if dirt.is_some() {
-        partition.log().roll_for_compaction(now)?;
+        partition.log().roll_for_compaction(now.stamp())?;
     }
     Ok(partition.log().reclaimable().or(dirt))
 }
@@ -288,9 +270,9 @@ fn pass(
     let step_bytes = (rate / STEPS_A_SECOND).clamp(1, STEP_BYTES_MAX);
     let memory_bytes = usize::try_from(config.memory_bytes).unwrap_or(usize::MAX);
     let begun = if reclaims {
-        partition.log().begin_reclaim(shared.clock.now())?
+        partition.log().begin_reclaim(shared.clock.stamp())?
     } else {
-        partition.begin_compaction(shared.clock.now(), memory_bytes)?
+        partition.begin_compaction(shared.clock.expiry(), memory_bytes)?
     };
     let Some(mut compaction) = begun else {
         return Ok(None);
@@ -298,7 +280,7 @@ fn pass(
     let mut before = CompactionReport::default();
     loop {
         let began = Instant::now();
-        let step = compaction.step(step_bytes, shared.clock.now())?;
+        let step = compaction.step(step_bytes, shared.clock.stamp())?;
         let (CompactionStep::Working(report) | CompactionStep::Done(report)) = step else {
             return Ok(None);
         };

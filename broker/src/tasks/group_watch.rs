@@ -90,7 +90,7 @@ fn choose(shared: &Shared) -> Chosen {
     }
     uses.sort_by_key(|(_, group)| rank(group));
     let (mut chosen, mut room) = (Chosen::default(), LAGS_MAX);
-    let now = shared.clock.now().millis();
+    let now = shared.clock.stamp().millis();
     let mut measured = Vec::new();
     for (shard, group) in uses {
         let id = group.group_id;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::clock_watch::ClockWatch;
 use highwater_replica::partition::Partition;
 use highwater_storage::{RetentionOutcome, StorageError, ballast};
 use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
@@ -29,7 +28,6 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     }
     let mut sealed = 0;
-    let mut clock = ClockWatch::new(lease::now(), shared.clock.now());
     loop {
         tokio::select! {
             _ = space.tick() => {
@@ -50,16 +48,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 }
             }
             _ = retention.tick() => {
-                if let Some(jump_ms) = clock.jump(lease::now(), shared.clock.now()) {
-                    error!(
-                        jump_ms,
-                        "the wall clock was changed while the broker was running, so retention skips this check; \
-                         if the clock is wrong, correct it before the next check \
-                         (storage.retention.check.interval)"
-                    );
-                    continue;
-                }
-                let now = shared.clock.now();
+                let now = shared.clock.expiry();
                 retain(&shared, move |partition| partition.apply_retention(now)).await;
             }
         }

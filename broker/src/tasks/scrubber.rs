@@ -58,7 +58,7 @@ struct Scrubber {
 
 impl Scrubber {
     async fn run(self) {
-        let now = self.clock.now();
+        let now = self.clock.of_machine();
         let Some(mut round) = self.blocking(move |engine| engine.scrub_round(now)).await else {
             return;
         };
@@ -67,7 +67,7 @@ impl Scrubber {
             let Some(segments) = self.blocking(Engine::sealed_segments).await else {
                 return;
             };
-            let now = self.clock.now();
+            let now = self.clock.of_machine();
             match round.next(&segments, now, self.interval_ms) {
                 ScrubNext::WaitUntil(then) => {
                     let wait = then.millis().saturating_sub(now.millis()).max(1);

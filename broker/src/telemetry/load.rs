@@ -194,7 +194,7 @@ impl Load {
         let values = || recent.with_growth(sources.metrics.values(scrape()));
         let metrics = request.metrics.then(values);
         // Last, because clients compare it with their own clocks.
-        let now = clock.now();
+        let now = clock.of_machine();
         Figures {
             uptime_ms: reading.millis_since(&self.start),
             replicas: online.len(),

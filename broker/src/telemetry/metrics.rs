@@ -45,9 +45,9 @@ use self::logins::LoginCounters;
 pub(crate) use self::readings::{ApiDurations, Totals};
 pub(crate) use self::replication::ReplicationCounters;
 pub(crate) use self::scrape::{
-    ClusterScrape, CompactionScrape, ControllerScrape, CoordinatorScrape, DurationBuckets,
-    GroupScrape, PartitionScrape, Scrape, StorageScrape, TierCounts, TierScrape, TransactionScrape,
-    UnstableScrape,
+    AwaitedScrape, ClusterScrape, CompactionScrape, ControllerScrape, CoordinatorScrape,
+    DurationBuckets, GroupScrape, HealthScrape, PartitionScrape, PeerScrape, Scrape, StorageScrape,
+    TierCounts, TierScrape, TransactionScrape, UnstableScrape,
 };
 pub(crate) use self::tls::TlsMetrics;
 

@@ -368,13 +368,13 @@ impl Succession {
 /// # Errors
 /// The store fails, or has another owner.
 pub async fn prune(host: &impl Host, listed: &[Listed]) -> Result<(), TierError> {
-    let oldest = host.now().millis().saturating_sub(KEPT_MS);
+    let now = host.expiry();
     for pair in listed
         .windows(2)
         .take(listed.len().saturating_sub(KEPT_MIN))
     {
         let is_last = pair[0].owner != pair[1].owner && !is_on(Mutant::FormerOwnersCatalogPruned);
-        if pair[0].written.millis() < oldest && !is_last {
+        if now.age_ms(pair[0].written) > Some(KEPT_MS) && !is_last {
             host.confirm_owner().await?;
             host.delete(&pair[0].name()).await?;
         }
@@ -404,7 +404,7 @@ mod tests {
     fn write_by(host: &Memory, writer: &mut Writer) -> Result<Catalog, TierError> {
         let (earlier, catalog) = (
             run(list(host)).unwrap(),
-            Catalog::of(&ClusterImage::default(), host.now()),
+            Catalog::of(&ClusterImage::default(), host.stamp()),
         );
         run(writer.write(host, &earlier, catalog.clone()))?;
         run(prune(host, &earlier))?;

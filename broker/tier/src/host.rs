@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_coordination::moment::Moment;
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::messages::TierCommit;
 use highwater_replica::refusal::Refusal;
@@ -65,8 +66,11 @@ pub trait Host: Send + Sync {
     /// Whether this cluster owns the store, as far as is known.
     fn is_owner(&self) -> bool;
 
-    /// The wall clock.
-    fn now(&self) -> Timestamp;
+    /// The time to write down.
+    fn stamp(&self) -> Timestamp;
+
+    /// The time by which records and catalogs expire.
+    fn expiry(&self) -> ExpiryTime;
 
     /// The monotonic clock.
     fn moment(&self) -> Moment;

@@ -225,7 +225,7 @@ impl Keeper {
         let is_wanted = match step {
             Step::Audit => self.may_audit(&view) && (!is_audited || state.audit_at <= Some(now)),
             Step::Round => self.wants_round(&mut state, &view, host, conditions),
-            Step::Verify => self.wants_verification(&view, host.now(), conditions),
+            Step::Verify => self.wants_verification(&view, host.expiry(), conditions),
             Step::Recheck => is_audited && !state.lost.is_empty() && state.recheck_at <= Some(now),
             Step::Sweep => !self.ripe(&state, &view, now).is_empty(),
         };

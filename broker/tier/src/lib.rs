@@ -2,7 +2,7 @@
 //!
 //! The steps are async functions over a [`Host`], which has the store, the controller, the clock and randomness. The
 //! broker runs them on a runtime, and `tests/simulation` polls the same code in virtual time.
-//! `docs/reference/TIER-DESIGN.md` has the formats, rules and invariants.
+//! `docs/internals/TIER-DESIGN.md` has the formats, rules and invariants.
 //!
 //! - `host` what the steps need, and their limits; `error` how they fail
 //! - `names` of objects; `envelope` the frame of everything but batches; `index` of a piece; `manifest` of a partition

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use highwater_coordination::moment::Moment;
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::messages::{Acks, TierChange, TierCommit, TierPointer};
 use highwater_replica::partition::Partition;
@@ -174,8 +176,12 @@ impl Host for Memory {
         !self.world().is_foreign
     }
 
-    fn now(&self) -> Timestamp {
+    fn stamp(&self) -> Timestamp {
         Timestamp::from_millis(1_000_000 + self.world().millis as i64)
+    }
+
+    fn expiry(&self) -> ExpiryTime {
+        ExpiryTime::exact(self.stamp())
     }
 
     fn moment(&self) -> Moment {
@@ -186,6 +192,13 @@ impl Host for Memory {
         let mut world = self.world();
         world.nonce += 1;
         world.nonce
+    }
+}
+
+fn manual_engine() -> EngineOptions {
+    EngineOptions {
+        background: Background::Manual,
+        ..EngineOptions::default()
     }
 }
 
@@ -214,11 +227,18 @@ impl Fixture {
 
     /// An empty log without a pointer, which leads in epoch 1 and is the only one to see the host's commits.
     pub(crate) fn with(host: Arc<Memory>, limits: Limits) -> Self {
-        let options = EngineOptions {
-            background: Background::Manual,
-            ..EngineOptions::default()
-        };
-        let replica = Replica::open(1, Durability::Replicated, options);
+        let replica = Replica::open(1, Durability::Replicated, manual_engine());
+        Self::leading(host, limits, replica, 1)
+    }
+
+    /// Stops the broker in order, lets `change` work on the directory of its log, and leads again in epoch 2. The pointer and
+    /// the settings are those of a new fixture.
+    pub(crate) fn reopened(self, change: impl FnOnce(&Path)) -> Self {
+        let replica = self.replica.reopened(manual_engine(), change);
+        Self::leading(self.host, self.limits, replica, 2)
+    }
+
+    fn leading(host: Arc<Memory>, limits: Limits, replica: Replica, epoch: u32) -> Self {
         host.world().partitions = vec![Arc::clone(&replica.partition)];
         let fixture = Self {
             host,
@@ -232,7 +252,7 @@ impl Fixture {
             config.retention_ms = None;
             config.durability = highwater_config::Durability::Replicated;
         });
-        fixture.replica.lead(1, &[1], 1);
+        fixture.replica.lead(epoch, &[1], 1);
         fixture
     }
 
@@ -255,7 +275,10 @@ impl Fixture {
 
     /// Appends one record with the present time, and does not sync it.
     pub(crate) fn write(&self, key: &str, value: Option<&[u8]>) {
-        let (mut builder, now) = (BatchBuilder::new(Compression::None, None), self.host.now());
+        let (mut builder, now) = (
+            BatchBuilder::new(Compression::None, None),
+            self.host.stamp(),
+        );
         builder.push(now, Some(key.as_bytes()), value, &[]);
         self.partition()
             .append_as_leader(&builder.build(), Acks::All, now)

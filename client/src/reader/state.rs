@@ -244,20 +244,8 @@ impl State {
         };
         partition.on_success(result.high_watermark, readable_end);
         let high_watermark = partition.high_watermark.unwrap_or(result.high_watermark);
-        let mut damage = None;
-        let mut sound = 0;
-        for batch in Batches::new(&result.records) {
-            match batch {
-                Ok((header, bytes)) => {
-                    sound += bytes.len();
-                    partition.fetch_from = partition.fetch_from.max(header.next_offset());
-                }
-                Err(error) => {
-                    damage = Some((partition.fetch_from, error));
-                    break;
-                }
-            }
-        }
+        let (sound, next, damage) = sound_prefix(&result.records, partition.fetch_from);
+        partition.fetch_from = next;
         partition.has_backlog = partition.fetch_from < readable_end;
         if sound > 0 {
             self.buffered_bytes += sound;
@@ -269,7 +257,7 @@ impl State {
                 high_watermark,
             });
         }
-        damage.map_or(Ok(()), Err)
+        damage.map_or(Ok(()), |error| Err((next, error)))
     }
 
     /// The next batch to hand out, or what to wait for. Errors are reported once per call.
@@ -413,9 +401,60 @@ impl State {
     }
 }
 
+/// The bytes at the start of an answer to a fetch at `from` that may be handed out, the offset after them, and what is wrong with
+/// the rest.
+///
+/// No checksum covers the offset of a batch. One that is too high looks like a gap, until the next batch goes backwards.
+fn sound_prefix(records: &[u8], from: Offset) -> (usize, Offset, Option<BatchError>) {
+    let (mut sound, mut next) = (0, from);
+    // The end of the previous batch, and what is sound if the next one contradicts it.
+    let mut previous: Option<(Offset, (usize, Offset))> = None;
+    for batch in Batches::new(records) {
+        let (header, bytes) = match batch {
+            Ok(batch) => batch,
+            Err(error) => return (sound, next, Some(error)),
+        };
+        let base = header.base_offset;
+        if let Some((end, (sound, next))) = previous.filter(|(end, _)| base < *end) {
+            let reason = format!(
+                "the broker's offsets go backwards: a batch starts at {base}, after one that ends before {end}"
+            );
+            return (sound, next, Some(BatchError::Records { reason }));
+        }
+        let before_gap = (base > next).then_some((sound, next));
+        sound += bytes.len();
+        next = next.max(header.next_offset());
+        previous = Some((header.next_offset(), before_gap.unwrap_or((sound, next))));
+    }
+    (sound, next, None)
+}
+
 #[cfg(test)]
 mod tests {
+    use highwater_protocol::batch_builder::BatchBuilder;
+    use highwater_protocol::compression::Compression;
+
     use super::*;
+    use crate::Timestamp;
+
+    #[test]
+    fn an_answer_ends_with_an_error_before_offsets_that_contradict_each_other() {
+        let mut builder = BatchBuilder::new(Compression::None, None);
+        for _ in 0..10 {
+            let _ = builder.push(Timestamp::from_millis(1), None, None, &[]);
+        }
+        let batch = builder.build();
+        let judge = |bases: &[u64], from| {
+            let at = |base: &u64| [&base.to_be_bytes()[..], &batch[8..]].concat();
+            let records: Vec<u8> = bases.iter().flat_map(at).collect();
+            let (sound, next, damage) = sound_prefix(&records, Offset::new(from));
+            (sound / batch.len(), next.get(), damage.is_some())
+        };
+        assert_eq!(judge(&[0, 10, 50, 60], 5), (4, 70, false));
+        assert_eq!(judge(&[0, 10, 52, 30], 0), (2, 20, true));
+        assert_eq!(judge(&[52, 30], 20), (0, 20, true));
+        assert_eq!(judge(&[0, 10, 4, 30], 0), (2, 20, true));
+    }
 
     fn key(partition: u32) -> Key {
         (TopicId::from_bytes([7; 16]), PartitionId::new(partition))

@@ -21,3 +21,10 @@ mod release_52977083 {
     mod examples;
     mod readme;
 }
+
+#[allow(clippy::all, clippy::pedantic)] // Frozen.
+#[path = "releases/56071dce"]
+mod release_56071dce {
+    mod documentation;
+    mod examples;
+}

@@ -47,7 +47,7 @@ fn all_faults_of_all_layers_are_reported_at_once() {
             format!("{at}:5: `network.threads`: \"0\" is out of range; allowed is 1 to 1024"),
             format!(
                 "{at}:8: `ssl.keystore.location`: security has other settings here: \
-                 see `security.mode`, and docs/SECURITY.md"
+                 see `security.mode`, and docs/operating/SECURITY.md"
             ),
             "environment variable HIGHWATER_LISTEN: `listen`: \"7171\" is not an address: \
              the port is missing; write host:port"

@@ -10,7 +10,7 @@ use crate::suggest::nearest_word;
 use crate::table::{SETTINGS, find};
 
 const PROTECTS: &str = "the broker would run without this protection; remove the setting, and close the broker with \
-    `highwater broker --secure` or, for a cluster, `highwater security init` (docs/SECURITY.md)";
+    `highwater broker --secure` or, for a cluster, `highwater security init` (docs/operating/SECURITY.md)";
 const LIMITS: &str =
     "the broker would run without this limit; remove the setting, and use `highwater quota set`";
 const PLUGIN: &str = "Java plug-ins do not run here, so nothing would enforce it; remove the setting, and use \

@@ -1,4 +1,4 @@
-# The objects have fixed names, so a namespace holds one cluster. docs/INSTALL.md has the commands.
+# The objects have fixed names, so a namespace holds one cluster. docs/start/INSTALL.md has the commands.
 #
 # To take over an installation of kubernetes.yaml, add --take-ownership to `helm install`, and with Helm 4 --server-side=false.
 
@@ -31,7 +31,7 @@ resources:
   limits:
     memory: 2Gi
 
-# Settings of the brokers (docs/CONFIG.md), such as `retention.ms: 30d`. A value can use $(POD_NAME) and $(NAMESPACE).
+# Settings of the brokers (docs/reference/CONFIG.md), such as `retention.ms: 30d`. A value can use $(POD_NAME) and $(NAMESPACE).
 settings: {}
 
 # A minute longer than the setting shutdown.timeout: the broker hands over its partitions, and then flushes the logs.

@@ -42,12 +42,7 @@ macro_rules! wire_struct {
             fn describe(schema: &mut $crate::schema::Schema) -> $crate::schema::Type {
                 let doc = concat!($( $doc, "\n", )*);
                 schema.add_struct(stringify!($name), doc, |schema| vec![$(
-                    $crate::schema::Field {
-                        name: stringify!($field),
-                        ty: <$ty as $crate::codec::Wire>::describe(schema),
-                        since: 1 $( * $since )?,
-                        doc: concat!($( $field_doc, "\n", )*).trim(),
-                    },
+                    wire_struct!(@field schema, $field, $ty, [$($field_doc)*] $(, $since)?),
                 )*])
             }
         }
@@ -57,6 +52,14 @@ macro_rules! wire_struct {
             fn sample(source: &mut $crate::random::Random) -> Self {
                 Self { $( $field: $crate::sample::Sample::sample(source), )* }
             }
+        }
+    };
+    (@field $schema:ident, $field:ident, $ty:ty, [$($doc:literal)*] $(, $since:literal)?) => {
+        $crate::schema::Field {
+            name: stringify!($field),
+            ty: <$ty as $crate::codec::Wire>::describe($schema),
+            since: 1 $( * $since )?,
+            doc: concat!($( $doc, "\n", )*).trim(),
         }
     };
     (@size $ty:ty) => { <$ty as $crate::codec::Wire>::SIZE_MIN };

@@ -1,7 +1,7 @@
 //! BrokerHeartbeat: what keeps a broker's lease, and tells the controller how it is.
 
-use crate::codec::wire_struct;
-use crate::ids::{BrokerEpoch, LeaderEpoch, NodeId, PartitionId, TopicId};
+use crate::codec::{extended_struct, wire_struct};
+use crate::ids::{BrokerEpoch, LeaderEpoch, NodeId, PartitionId, Timestamp, TopicId};
 
 wire_struct! {
     /// Some partitions of one topic.
@@ -26,7 +26,7 @@ wire_struct! {
     }
 }
 
-wire_struct! {
+extended_struct! {
     /// A heartbeat of a broker.
     pub struct BrokerHeartbeatRequest {
         /// The broker.
@@ -50,9 +50,14 @@ wire_struct! {
         /// Size of its disk in bytes.
         pub disk_total_bytes: u64;
     }
+
+    pub extension ExtendedBrokerHeartbeatRequest {
+        /// Its wall clock when it sent the heartbeat.
+        pub clock: Option<Timestamp>, since 2;
+    }
 }
 
-wire_struct! {
+extended_struct! {
     /// Renews the lease, from the time at which the heartbeat was sent.
     pub struct BrokerHeartbeatResponse {
         /// Whether the broker is fenced.
@@ -65,5 +70,24 @@ wire_struct! {
         /// broker has applied as much; before that it may not know that other brokers lead its
         /// partitions.
         pub metadata_index: u64;
+    }
+
+    pub extension ExtendedBrokerHeartbeatResponse {
+        /// The cluster's time when the controller answered.
+        pub medians: Option<ClockMedians>, since 2;
+    }
+}
+
+wire_struct! {
+    /// The medians of the wall clocks that the controller has heard within a session, its own among them.
+    pub struct ClockMedians non_exhaustive {
+        /// The lower median.
+        pub lower: Timestamp;
+        /// The upper median.
+        pub upper: Timestamp;
+        /// The number of clocks.
+        pub clocks: u32;
+        /// Whether the controller waits for no other clock. Otherwise nothing may expire by these medians.
+        pub is_complete: bool;
     }
 }

@@ -58,7 +58,7 @@ wire_struct! {
 wire_struct! {
     /// A partition.
     pub struct PartitionMetadata non_exhaustive {
-        /// `None` or `PartitionOffline`.
+        /// `None`, `PartitionOffline`, or `NotLeader` from a broker that does not know the leader.
         pub error: ErrorCode;
         /// The partition's number.
         pub partition: PartitionId;
@@ -86,6 +86,13 @@ impl PartitionMetadata {
     #[must_use]
     pub fn is_offline(&self) -> bool {
         self.leader.is_none()
+    }
+
+    /// Whether the broker that described it is behind or cut off, and so names no leader. The replicas are the last that it
+    /// knows.
+    #[must_use]
+    pub fn is_leader_unknown(&self) -> bool {
+        self.error == ErrorCode::NotLeader
     }
 
     /// Whether some of its replicas are not in sync, or it has fewer than the replication factor. Those that a move adds

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::codec::{wire_enum, wire_struct};
+use crate::codec::{extended_struct, wire_enum, wire_struct};
 use crate::ids::NodeId;
 
 wire_struct! {
@@ -195,7 +195,7 @@ wire_struct! {
     }
 }
 
-wire_struct! {
+extended_struct! {
     /// Asks a voter for its contact with a leader. A voter without a leader sends it before it
     /// stands for election.
     pub struct RaftProbeRequest {
@@ -204,9 +204,11 @@ wire_struct! {
         /// The sender.
         pub from: NodeId;
     }
+
+    pub extension ExtendedRaftProbeRequest {}
 }
 
-wire_struct! {
+extended_struct! {
     /// The voter's contact with a leader.
     pub struct RaftProbeResponse {
         /// Its term.
@@ -215,6 +217,14 @@ wire_struct! {
         pub leader: Option<NodeId>;
         /// Its last entry. It votes only for candidates that have this entry, too.
         pub last: Option<RaftLogId>;
+    }
+
+    pub extension ExtendedRaftProbeResponse {
+        /// `None` if it has caught up with a leader since its start. Otherwise the time in ms for which it still asks that
+        /// one more voter is compared, which may be 0.
+        pub unproven_ms: Option<u64>, since 2;
+        /// An entry that it may lack itself, and without which it votes for no candidate.
+        pub required: Option<RaftLogId>, since 2;
     }
 }
 

@@ -1,26 +1,33 @@
-//! ReplicaLogs: how far the logs of replicas go, asked by the controller before an unclean election.
+//! ReplicaLogs: how far the logs of replicas go, asked by the controller before it elects a leader that is not in sync.
 
-use crate::codec::wire_struct;
+use crate::codec::{extended_struct, wire_struct};
 use crate::error_code::ErrorCode;
 use crate::ids::{BrokerEpoch, LeaderEpoch, Offset, PartitionId, TopicId};
 
 use super::PartitionsOfTopic;
 
-wire_struct! {
+extended_struct! {
     /// Requests the log ends of replicas.
     pub struct ReplicaLogsRequest {
         /// The partitions.
         pub topics: Vec<PartitionsOfTopic>;
     }
+
+    pub extension ExtendedReplicaLogsRequest {}
 }
 
-wire_struct! {
+extended_struct! {
     /// The log ends.
     pub struct ReplicaLogsResponse {
         /// Broker epoch of this broker.
         pub broker_epoch: BrokerEpoch;
         /// In the order of the request.
         pub logs: Vec<ReplicaLog>;
+    }
+
+    pub extension ExtendedReplicaLogsResponse {
+        /// One element for each of `logs`.
+        pub histories: Vec<LogHistory>, since 2;
     }
 }
 
@@ -39,5 +46,25 @@ wire_struct! {
         pub end: Offset;
         /// The high watermark, as far as this replica knows.
         pub high_watermark: Offset;
+    }
+}
+
+wire_struct! {
+    /// The leader epochs in which the records of a log were appended.
+    pub struct LogHistory {
+        /// The first offset of the log.
+        pub start: Offset;
+        /// The latest epochs that have records in the log, the oldest first.
+        pub epochs: Vec<EpochSpan>;
+    }
+}
+
+wire_struct! {
+    /// A leader epoch with records in a log.
+    pub struct EpochSpan {
+        /// The epoch.
+        pub epoch: LeaderEpoch;
+        /// The offset after its last record.
+        pub end: Offset;
     }
 }

@@ -1,9 +1,10 @@
 //! Witness: brokers vouch for each other's leases, and tell the controller when they have given a broker up.
 
-use crate::codec::wire_struct;
+use super::Probe;
+use crate::codec::extended_struct;
 use crate::ids::{BrokerEpoch, NodeId};
 
-wire_struct! {
+extended_struct! {
     /// A ping if the subject is the sender: "vouch for me". Otherwise the controller's question: "give it up".
     pub struct WitnessRequest {
         /// The sender.
@@ -19,14 +20,24 @@ wire_struct! {
         /// In a question: the index up to which the controller has applied the metadata log. Otherwise 0.
         pub metadata_index: u64;
     }
+
+    pub extension ExtendedWitnessRequest {
+        /// If present, the request is neither a ping nor a question, but measures the link to the receiver.
+        pub probe: Option<Probe>, since 2;
+    }
 }
 
-wire_struct! {
+extended_struct! {
     /// The answer of a witness.
     pub struct WitnessResponse {
         /// The broker epoch of the process that answers; 0 before it has registered, and after it has stopped serving for good.
         pub broker_epoch: BrokerEpoch;
         /// Whether it vouches for the subject, or has given it up.
         pub agrees: bool;
+    }
+
+    pub extension ExtendedWitnessResponse {
+        /// The answer to a probe.
+        pub probe: Option<Probe>, since 2;
     }
 }

@@ -9,6 +9,7 @@
 use std::ops::Range;
 use std::path::Path;
 
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, Timestamp};
 
 use crate::disk::Disk;
@@ -80,9 +81,8 @@ impl Cleaned {
     }
 
     /// Tombstones before this offset may go.
-    pub(crate) fn tombstones_end(&self, now: Timestamp, retention_ms: i64) -> Offset {
-        let kept_long_enough =
-            |pass: &&Pass| now.millis().saturating_sub(pass.at.millis()) >= retention_ms;
+    pub(crate) fn tombstones_end(&self, now: ExpiryTime, retention_ms: i64) -> Offset {
+        let kept_long_enough = |pass: &&Pass| now.age_ms(pass.at) >= Some(retention_ms);
         let expired = self.passes.iter().rev().find(kept_long_enough);
         let expired = expired.map_or(Offset::ZERO, |pass| pass.clean_end);
         if is_on(Mutant::TombstonesNotSettled) {
@@ -96,10 +96,10 @@ impl Cleaned {
     pub(super) fn has_expired_tombstones(
         &self,
         range: Range<Offset>,
-        now: Timestamp,
+        now: ExpiryTime,
         retention_ms: i64,
     ) -> bool {
-        let is_quiet = |last: Timestamp| now.millis().saturating_sub(last.millis()) >= retention_ms;
+        let is_quiet = |last: Timestamp| now.age_ms(last) >= Some(retention_ms);
         let end = self.tombstones_end(now, retention_ms).min(range.end);
         self.last_pass().is_some_and(is_quiet) && self.first_tombstone.max(range.start) < end
     }
@@ -259,7 +259,7 @@ impl Log {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::ms;
+    use crate::testing::{exactly, ms};
 
     const DAY: i64 = 24 * 3600 * 1000;
 
@@ -269,12 +269,18 @@ mod tests {
         cleaned.on_pass(Offset::new(100), ms(0), DAY);
         cleaned.on_pass(Offset::new(200), ms(1000), DAY);
         assert_eq!(cleaned.clean_end().get(), 200);
-        assert_eq!(cleaned.tombstones_end(ms(DAY), DAY).get(), 0, "not settled");
+        assert_eq!(
+            cleaned.tombstones_end(exactly(DAY), DAY).get(),
+            0,
+            "not settled"
+        );
         assert!(cleaned.settle(Offset::new(150)));
         assert!(!cleaned.settle(Offset::new(120)), "never back");
-        assert_eq!(cleaned.tombstones_end(ms(DAY - 1), DAY).get(), 0);
-        assert_eq!(cleaned.tombstones_end(ms(DAY), DAY).get(), 100);
-        assert_eq!(cleaned.tombstones_end(ms(DAY + 1000), DAY).get(), 150);
+        assert_eq!(cleaned.tombstones_end(exactly(DAY - 1), DAY).get(), 0);
+        assert_eq!(cleaned.tombstones_end(exactly(DAY), DAY).get(), 100);
+        assert_eq!(cleaned.tombstones_end(exactly(DAY + 1000), DAY).get(), 150);
+        let suspended = ExpiryTime::suspended(ms(2 * DAY));
+        assert_eq!(cleaned.tombstones_end(suspended, DAY).get(), 0);
         assert_eq!(Cleaned::decode(&cleaned.encode()), Ok(cleaned));
     }
 
@@ -301,7 +307,7 @@ mod tests {
             let now = ms(n * every);
             cleaned.on_pass(Offset::new(n as u64), now, DAY);
             assert!(cleaned.passes.len() <= PASSES_MAX);
-            let end = cleaned.tombstones_end(now, DAY).get() as i64;
+            let end = cleaned.tombstones_end(ExpiryTime::exact(now), DAY).get() as i64;
             assert!(end <= (n - 1000).max(0), "pass {n}: {end} is too early");
             assert!(end >= n - 1000 - 100, "pass {n}: {end} is too late");
         }

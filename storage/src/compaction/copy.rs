@@ -176,6 +176,8 @@ impl Compaction {
         let first_append = copying.sources[0].segment.first_append();
         let mut aborted = Vec::new();
         for source in &copying.sources {
+            // The copy inherits the time of its sources, and is not checked again.
+            self.log.check_floor(&source.segment)?;
             match self.log.aborted_of(&source.segment) {
                 Ok(found) => aborted.extend(found.iter().copied()),
                 Err(_) if source.segment.is_gone() => return Ok(false),

@@ -17,7 +17,7 @@ use crate::layout::{SegmentFileKind, SegmentName, segment_path};
 use crate::mutant::{Mutant, is_on};
 use crate::offset_index::IndexEntry;
 use crate::seal::{LogChecksum, Seal};
-use crate::segment::{SavedTime, newest_ms};
+use crate::segment::{SavedTime, is_untimed, newest_ms};
 use crate::small_file;
 use crate::time_index::IndexBuilder;
 use crate::transactions::AbortedTransaction;
@@ -52,6 +52,7 @@ pub(super) struct NewSegment {
     end: Offset,
     crc: u32,
     newest_ms: Option<i64>,
+    has_untimed: bool,
     last_epoch: LeaderEpoch,
     interval: u32,
     index: IndexBuilder,
@@ -78,6 +79,7 @@ impl NewSegment {
             end: name.base,
             crc: 0,
             newest_ms: None,
+            has_untimed: false,
             last_epoch: LeaderEpoch::ZERO,
             interval,
             index: IndexBuilder::default(),
@@ -136,6 +138,7 @@ impl NewSegment {
         let entry = IndexEntry::of(self.name.base, header.base_offset, position);
         self.index.on_batch(self.interval, entry, self.newest_ms);
         self.newest_ms = self.newest_ms.max(newest_ms(&header));
+        self.has_untimed |= is_untimed(&header);
         self.last_epoch = header.leader_epoch.unwrap_or_default();
         self.crc = append_batch_crc(self.crc, &header, batch);
         self.end = header.next_offset();
@@ -179,7 +182,9 @@ impl NewSegment {
         floor_ms: i64,
     ) -> Result<Option<SavedTime>, IoError> {
         self.fill_gap()?;
-        if self.newest_ms >= Some(floor_ms) || is_on(Mutant::CompactionForgetsTime) {
+        // With an untimed batch and no file, the segment would look as if it had lost its file.
+        let is_told = self.newest_ms >= Some(floor_ms) && !self.has_untimed;
+        if is_told || is_on(Mutant::CompactionForgetsTime) {
             return Ok(None);
         }
         let end = self.end;

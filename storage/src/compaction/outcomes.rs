@@ -8,6 +8,7 @@
 use std::collections::HashMap;
 
 use highwater_protocol::compacted_batch::with_delete_horizon;
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, ProducerId, Timestamp};
 use highwater_protocol::record_batch::BatchHeader;
 
@@ -30,7 +31,7 @@ pub(super) type Unfinished = HashMap<ProducerId, Left>;
 /// See the module.
 #[derive(Debug)]
 pub(super) struct Outcomes {
-    pub(super) now: Timestamp,
+    pub(super) now: ExpiryTime,
     /// Markers stay for this time after the last batch.
     pub(super) retention_ms: i64,
     /// Markers from here on stay.
@@ -44,7 +45,7 @@ pub(super) struct Outcomes {
 
 impl Outcomes {
     pub(super) fn new(
-        now: Timestamp,
+        now: ExpiryTime,
         retention_ms: i64,
         (markers_end, horizons_end): (Offset, Option<Timestamp>),
     ) -> Self {
@@ -105,7 +106,7 @@ impl Outcomes {
             }
             Some(_) => Fate::Stay,
             None => {
-                let at = self.now.millis().saturating_add(self.retention_ms);
+                let at = self.now.stamp().millis().saturating_add(self.retention_ms);
                 let marker = with_delete_horizon(batch, Timestamp::from_millis(at));
                 marker.map_or(Fate::Stay, Fate::Thin)
             }
@@ -115,6 +116,6 @@ impl Outcomes {
     /// Whether no replica needs a marker with this delete horizon.
     fn is_over(&self, horizon: Timestamp) -> bool {
         let is_settled = Some(horizon) < self.horizons_end || is_on(Mutant::MarkerNotSettled);
-        horizon <= self.now && is_settled
+        self.now.age_ms(horizon) >= Some(0) && is_settled
     }
 }

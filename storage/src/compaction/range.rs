@@ -1,5 +1,6 @@
 //! Which part of a log a pass compacts, when it is due, and which segments it merges: pure functions.
 
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, Timestamp};
 
 use crate::mutant::{Mutant, is_on};
@@ -77,12 +78,12 @@ impl Dirt {
 pub(super) fn eligible<'a>(
     segments: &'a [SegmentInfo],
     options: &CompactionOptions,
-    now: Timestamp,
+    now: ExpiryTime,
     stable_end: Offset,
 ) -> &'a [SegmentInfo] {
     let is_old_enough = |segment: &SegmentInfo| {
         options.lag_min_ms == 0
-            || now.millis().saturating_sub(segment.written_ms) >= options.lag_min_ms
+            || now.age_ms(Timestamp::from_millis(segment.written_ms)) >= Some(options.lag_min_ms)
     };
     let may_go = |segment: &SegmentInfo| {
         segment.is_sealed && segment.end <= stable_end && is_old_enough(segment)
@@ -176,7 +177,7 @@ mod tests {
     #[test]
     fn only_finished_committed_and_old_segments_are_eligible() {
         let mut all = segments(&[1; 5]);
-        let now = Timestamp::from_millis(499);
+        let now = ExpiryTime::exact(Timestamp::from_millis(499));
         let count = |all: &[SegmentInfo], options, stable_end| {
             eligible(all, &options, now, Offset::new(stable_end)).len()
         };

@@ -7,6 +7,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, Timestamp};
 
 use super::fate::{Counts, Rules};
@@ -100,7 +101,7 @@ impl Log {
                 last_record: Offset::MAX,
                 tombstones_end: Offset::ZERO,
                 known_batches: HashSet::new(),
-                outcomes: Outcomes::new(now, 0, (Offset::ZERO, None)),
+                outcomes: Outcomes::new(ExpiryTime::suspended(now), 0, (Offset::ZERO, None)),
                 counts: Counts::default(),
                 unfolded_bytes: 0,
             },

@@ -49,6 +49,8 @@ impl Log {
         }
         let state = SegmentState::sealed(seal);
         let segment = Segment::new(Arc::clone(&self.dir), seal.name(), state);
+        // This process has written it, from batches that it had verified.
+        segment.unverified.remove(&(0..seal.log_bytes));
         let appends = sources.iter().map(|source| source.segment.last_append_ms());
         segment.inherit_times(time, appends.max().unwrap_or(i64::MAX));
         self.commit_seal(&segment, seal)?;

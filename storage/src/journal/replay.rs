@@ -4,14 +4,18 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
+
+use highwater_protocol::record_batch::Batches;
 
 use super::block::{JournalId, Lsn};
 use super::contents::{Place, Source};
 use super::fence::Fence;
+use super::reach::reaches;
 use super::ring::Ring;
 use crate::disk::Disk;
+use crate::doubts::Marks;
 use crate::engine::{DirectoryLock, Engine, LogKey};
 use crate::error::{IoError, OpenError};
 use crate::identity::{NamedJournal, Stored};
@@ -71,6 +75,8 @@ struct Outcome {
     refused: BTreeMap<LogKey, String>,
     /// The number of those whose page cache cannot be trusted now.
     poisoned: u64,
+    /// The directories of the logs that do not reach their last entry.
+    incomplete: Vec<PathBuf>,
 }
 
 fn run(
@@ -102,9 +108,10 @@ fn run(
             flush::poison(disk, &dir, &format!("{error}\n"));
             session::note(disk, small_file::parent(&dir), error);
         }
-        (one, written)
+        (dir, one, written)
     });
-    for ((log, _), (one, written)) in logs.iter().zip(results) {
+    for ((log, _), (dir, one, written)) in logs.iter().zip(results) {
+        outcome.incomplete.extend(one.is_incomplete.then_some(dir));
         replayed.logs += usize::from(one.bytes > 0 && written.is_ok());
         replayed.bytes += one.bytes;
         replayed.restored_bytes += one.restored_bytes;
@@ -125,6 +132,7 @@ struct OneLog {
     restored_bytes: u64,
     damage: Option<String>,
     is_poisoned: bool,
+    is_incomplete: bool,
 }
 
 impl OneLog {
@@ -141,6 +149,14 @@ impl OneLog {
         for places in places.chunk_by(|one, next| one.segment == next.segment) {
             let path = layout::segment_path(dir, places[0].segment, SegmentFileKind::Log);
             self.write_segment(disk, source, &path, places)?;
+        }
+        let Some(last) = places.last() else {
+            return Ok(());
+        };
+        let bytes = source.read(last.at, last.length)?;
+        if let Some((header, _)) = Batches::new(&bytes).map_while(Result::ok).last() {
+            let is_whole = reaches(disk, dir, header.next_offset())?;
+            self.is_incomplete = !is_whole && !is_on(Mutant::HoleBeforeEntryIgnored);
         }
         Ok(())
     }
@@ -260,6 +276,17 @@ impl Engine {
                 "the journal is damaged, so logs may lack their last second; the replicas of this broker catch up before they \
                  count as complete"
             );
+        }
+        for dir in &outcome.incomplete {
+            if is_on(Mutant::CutBeforeMarker) {
+                self.end_journal()?;
+            }
+            let why = "it ends before records that the journal has";
+            if let Err(error) = Marks::default().add_incomplete(self.disk(), dir, why) {
+                // A removal needs no space.
+                tracing::error!(%error, "cannot mark the log, so no replica of this broker counts as complete");
+                self.disown_last_life()?;
+            }
         }
         if outcome.refused.is_empty() {
             self.end_journal()?;

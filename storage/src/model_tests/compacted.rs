@@ -215,7 +215,7 @@ impl Keyed {
         self.pass = None;
         let high_watermark = self.log().durable_end();
         let input = CompactionInput {
-            now: self.now(),
+            now: ExpiryTime::exact(self.now()),
             stable_end: self.log().last_stable(high_watermark),
             high_watermark,
             memory_bytes,

@@ -271,7 +271,9 @@ fn tombstones_behind_an_unreadable_batch_stay() {
 fn a_log_without_new_records_is_not_due_again() {
     fn is_due(keyed: &Keyed) -> bool {
         let log = keyed.log();
-        log.dirt(keyed.now(), log.durable_end()).unwrap().is_due
+        log.dirt(ExpiryTime::exact(keyed.now()), log.durable_end())
+            .unwrap()
+            .is_due
     }
     let mut keyed = Keyed::new();
     keyed.append_sealed(&[vec![1, 2], vec![3, 4]]);
@@ -371,7 +373,7 @@ fn nothing_is_compacted_before_the_directory_says_so() {
         options.compaction = Some(eager(0));
         harness.log().set_options(options);
         let input = crate::CompactionInput {
-            now: ms(0),
+            now: ExpiryTime::exact(ms(0)),
             stable_end: harness.log().durable_end(),
             high_watermark: harness.log().durable_end(),
             memory_bytes: 0,

@@ -44,6 +44,47 @@ fn a_record_without_a_timestamp_counts_from_its_append() {
 }
 
 #[test]
+fn a_segment_that_has_lost_its_time_is_not_deleted_early() {
+    for is_sealed in [false, true] {
+        let mut world = World::new(deleting());
+        world.append(&[(1, true, LONG_AGO)]);
+        world.append(&[(2, true, NONE)]);
+        if is_sealed {
+            world.log().roll().unwrap();
+            world.harness.engine().run_pending();
+        }
+        world.log().flush().unwrap();
+        let path = crate::layout::segment_path(&dir(), Offset::ZERO, SegmentFileKind::Time);
+        assert!(world.harness.disk.content(&path).is_ok());
+        world.harness.disk.lose_file(&path);
+        world.restart(None);
+        world.wait(RETENTION_MS);
+        assert_eq!(world.readable(), [0, 1]);
+        assert!(world.harness.disk.content(&path).is_ok());
+        world.wait(2 * TICK);
+        assert!(world.readable().is_empty());
+    }
+}
+
+#[test]
+fn an_owner_that_plans_retention_learns_which_ages_are_not_checked() {
+    let mut world = World::new(deleting());
+    world.append(&[(1, true, LONG_AGO)]);
+    world.append(&[(2, true, NONE)]);
+    world.log().flush().unwrap();
+    let path = crate::layout::segment_path(&dir(), Offset::ZERO, SegmentFileKind::Time);
+    world.harness.engine().close().unwrap();
+    world.harness.disk.lose_file(&path);
+    world.restart(None);
+    let (log, from) = (world.log(), Offset::ZERO);
+    let age = || log.segments_from(from)[0].max_timestamp_ms;
+    assert!(age() > Some(LONG_AGO) || log.ages_checked_until(from) == from);
+    log.check_ages_in(from..log.end(), ms(world.now)).unwrap();
+    assert_eq!(log.ages_checked_until(from), Offset::MAX);
+    assert_eq!(age(), Some(world.now));
+}
+
+#[test]
 fn a_start_does_not_extend_the_retention() {
     let mut world = World::new(deleting());
     for key in 0..2 {
@@ -158,7 +199,9 @@ fn the_tombstones_of_a_quiet_log_expire_in_one_pass() {
     assert_eq!(world.readable(), [0, 1]);
     world.wait(2 * TICK);
     assert_eq!(world.readable(), [1]);
-    let dirt = world.log().dirt(ms(FAR_AHEAD), Offset::MAX);
+    let dirt = world
+        .log()
+        .dirt(ExpiryTime::exact(ms(FAR_AHEAD)), Offset::MAX);
     assert!(!dirt.unwrap().is_due);
 }
 
@@ -272,7 +315,10 @@ fn an_open_transaction_outlives_the_expiry_of_the_whole_log() {
         keyed.flush().unwrap();
         keyed.log().set_options(deleting());
         let (later, end) = (ms(1000), keyed.log().end());
-        let outcome = keyed.log().apply_retention(later, end).unwrap();
+        let outcome = keyed
+            .log()
+            .apply_retention(ExpiryTime::exact(later), end)
+            .unwrap();
         assert_eq!(outcome.log_start, end);
         keyed.truth.start = end.get();
         keyed.reopen(Some(&mut Dice::new(1)), "expired");

@@ -152,7 +152,9 @@ fn retention_deletes_what_it_can_when_no_file_can_be_created() {
     harness.disk.set_capacity(Some(used));
     harness.disk.refuse_files("");
     let last = harness.log().end();
-    let outcome = harness.log().apply_retention(now, harness.log().end());
+    let outcome = harness
+        .log()
+        .apply_retention(ExpiryTime::exact(now), harness.log().end());
     assert_eq!(outcome.unwrap().log_start, last);
     assert!(harness.disk.used_bytes() < used);
     harness.model.start = last.get();

@@ -235,6 +235,8 @@ fn recover_damaged(machine: &mut Machine, lost_from: u64, context: &str) -> Opti
         harness.model.durable = harness.model.durable.min(lost_from);
     }
     machine.recover(context);
+    // Damage to the journal concerns all logs, not only those in which it has left a hole.
+    machine.engine().reports_incomplete_logs();
     machine.engine().session_evidence().last_broker_epoch
 }
 

@@ -226,14 +226,17 @@ impl World {
         let (log, now) = (Arc::clone(self.log()), self.clock());
         let engine = Arc::clone(self.harness.engine());
         let end = log.flush().unwrap();
-        log.apply_retention(now, end).unwrap();
+        log.apply_retention(ExpiryTime::exact(now), end).unwrap();
         finish(log.begin_reclaim(now).unwrap(), now);
         log.roll_for_compaction(now).unwrap();
         engine.run_pending();
         log.settle(log.clean_end());
-        if log.dirt(now, end).is_some_and(|dirt| dirt.is_due) {
+        if log
+            .dirt(ExpiryTime::exact(now), end)
+            .is_some_and(|dirt| dirt.is_due)
+        {
             let input = CompactionInput {
-                now,
+                now: ExpiryTime::exact(now),
                 stable_end: end,
                 high_watermark: end,
                 memory_bytes: 1 << 20,

@@ -212,6 +212,8 @@ impl Machine {
         self.recover(context);
         let stats = self.engine().stats();
         assert!(!stats.journal_was_damaged, "{context}: damage");
+        let incomplete = self.engine().incomplete_logs();
+        assert!(incomplete.is_empty(), "{context}: {incomplete:?}");
         stats.journal_restored_bytes
     }
 

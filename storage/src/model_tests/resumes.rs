@@ -205,8 +205,11 @@ fn sizes_from_an_offset_are_close_and_eviction_ends_with_a_segment() {
         retention_bytes: Some(0),
     };
     assert_eq!(
-        log.evictable(&all, ms(0), parts[0].end.next()),
+        log.evictable(&all, ExpiryTime::exact(ms(0)), parts[0].end.next()),
         Some(parts[0].end)
     );
-    assert_eq!(log.evictable(&Policy::default(), ms(0), log.end()), None);
+    assert_eq!(
+        log.evictable(&Policy::default(), ExpiryTime::exact(ms(0)), log.end()),
+        None
+    );
 }

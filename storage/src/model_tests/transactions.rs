@@ -215,7 +215,12 @@ impl Harness {
 
     fn forget_idle(&self, hours: i64) {
         let now = ms(hours * 3600 * 1000);
-        self.log().writer.lock().producers.state.forget_idle(now);
+        self.log()
+            .writer
+            .lock()
+            .producers
+            .state
+            .forget_idle(ExpiryTime::exact(now));
     }
 
     pub(super) fn aborted(&self) -> Vec<AbortedTransaction> {

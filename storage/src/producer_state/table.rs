@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use highwater_protocol::record_batch::BatchHeader;
 
@@ -347,7 +348,8 @@ impl Producers {
     /// A producer that is known only from the log counts as active now, because its timestamps say nothing about this
     /// broker's clock. If that clock seems to have jumped since the last call, all producers count as active now: a
     /// jump must not make a broker forget producers that are about to retry.
-    pub fn forget_idle(&mut self, now: Timestamp) {
+    pub fn forget_idle(&mut self, expiry: ExpiryTime) {
+        let now = expiry.stamp();
         let since = |then: Timestamp| now.millis().saturating_sub(then.millis());
         let looked = self.looked.replace(now);
         let steady = looked.is_some_and(|looked| (0..IDLE_MS_MAX / 2).contains(&since(looked)));
@@ -358,7 +360,7 @@ impl Producers {
             let heard = known.heard.filter(|_| steady).unwrap_or(now);
             known.heard = Some(heard);
             // An open transaction whose producer is forgotten would never end for readers.
-            known.producer.transaction.is_some() || since(heard) <= IDLE_MS_MAX
+            known.producer.transaction.is_some() || expiry.age_ms(heard) <= Some(IDLE_MS_MAX)
         });
         self.update_share();
         while self.displace(0, Some(now)) {}

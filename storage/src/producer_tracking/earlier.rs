@@ -113,7 +113,8 @@ impl Log {
     /// # Errors
     /// The offset is outside of the log; the log is offline; the disk fails or bytes are damaged.
     pub fn producers_at(&self, offset: Offset) -> Result<(ProducersAt, u64), ReadError> {
-        let Some(derived) = self.derive_producers(offset)? else {
+        let derived = self.derive_producers(offset);
+        let Some(derived) = derived.map_err(|error| self.on_failed_read(error))? else {
             return Ok((ProducersAt::none(offset), 0));
         };
         let Derived {

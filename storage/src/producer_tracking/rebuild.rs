@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use highwater_protocol::control_batch::{Control, Marker};
 use highwater_protocol::ids::Offset;
-use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, BatchHeader};
+use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, BatchHeader, verify_batch};
 
 use crate::checkpoint::RecoveryPoint;
 use crate::disk::{Disk, DiskFile};
@@ -201,6 +201,8 @@ impl Headers {
         let filled = self.file.read_at(&mut batch, position);
         let filled = filled.map_err(|error| damaged(DamageKind::Unreadable(error)))?;
         self.bytes += filled as u64;
+        // One bit tells an abort from a commit.
+        verify_batch(&batch[..filled]).map_err(|error| damaged(DamageKind::Batch(error)))?;
         match Control::parse(&batch[..filled]) {
             Ok(Control::Marker(marker)) => Ok(Some(marker)),
             Ok(Control::Other { .. }) => Ok(None),

@@ -1,9 +1,11 @@
 //! Recovery of a single segment file.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use highwater_protocol::ids::{Offset, Timestamp};
 
+use super::proofs::verified_epoch;
 use super::{Found, Known, Progress, Recovery, RecoveryReport};
 use crate::checkpoint::{Checkpoint, RecoveryPoint};
 use crate::disk::DiskFile;
@@ -60,6 +62,8 @@ impl Recovery<'_> {
         let state = SegmentState::sealed(&seal);
         let segment = Segment::new(Arc::from(self.dir), found.name, state);
         segment.load_time(self.disk(), false)?;
+        let needs_repair = &segment.needs_repair;
+        needs_repair.store(found.lacks_file, Ordering::Relaxed);
         progress.segments.push(segment);
         progress.expected = seal.end_offset;
         progress.epoch = Some(seal.last_epoch);
@@ -102,6 +106,21 @@ impl Recovery<'_> {
             self.resume_point(found, &known.checkpoint, point)
                 .map(|index| (index, epochs))
         });
+        // Of records before the log start, the file has no epochs.
+        let mut is_contradicted = false;
+        if point.offset > known.checkpoint.log_start
+            && let Some((index, epochs)) = &resumed
+            && let Some(epoch) = verified_epoch(&*file, index, point)
+        {
+            progress.verified_end = Some((found.name.base, point.position));
+            // Then either the file is older than the checkpoint, or that field of the batch has changed.
+            is_contradicted = Some(epoch) != epochs.epoch_before(point.offset);
+        }
+        if is_contradicted {
+            progress.suspicion =
+                Some("its batches have other epochs than the file `leader-epochs`");
+        }
+        let resumed = resumed.filter(|_| !is_contradicted);
         let (mut index, mut newest) = (IndexBuilder::default(), None);
         let mut start = ScanStart {
             epoch: progress.epoch,
@@ -112,9 +131,7 @@ impl Recovery<'_> {
             Some((resumed, epochs)) => {
                 start.position = point.position;
                 start.offset = point.offset;
-                let mut entries = epochs.entries().iter();
-                let before = entries.rfind(|(_, from)| *from < point.offset);
-                start.epoch = before.map(|(epoch, _)| *epoch).or(progress.epoch);
+                start.epoch = epochs.epoch_before(point.offset).or(progress.epoch);
                 newest = point.max_timestamp_ms;
                 index = resumed;
             }
@@ -146,16 +163,18 @@ impl Recovery<'_> {
             let expected = point.position.max(end.position + 1);
             return Err(end.damage(path, expected, point.offset).into());
         }
+        // A torn write leaves no whole batch with an earlier epoch. The epoch of the batch before it may be the wrong one.
+        if matches!(end.stopped_by, Some(DamageKind::EpochWentBack { .. })) {
+            let why = "the leader epochs of its batches go back";
+            progress.marks.add_suspect(self.disk(), self.dir, why)?;
+        }
         progress.cut |= next_base.is_some_and(|next| end.offset != next);
         if next_base.is_none() || progress.cut {
             self.cut(&*file, found, &end, &mut progress.report)?;
         }
         if end.position == 0 {
             // The segment was begun and never written. The next append begins it again.
-            drop(file);
-            self.remove_segment(found.name)?;
-            // Otherwise the name may reappear and hide records that are appended to the previous segment.
-            self.disk().sync_names(self.dir)?;
+            progress.unwritten.push(found.name);
             return Ok(());
         }
         let first = header_at(&*file, 0).map_err(IoError::on("read", &path))?;
@@ -166,6 +185,10 @@ impl Recovery<'_> {
         } else {
             0
         };
+        let is_checkpointed = point.segment == base && point.position > 0;
+        if is_checkpointed && start.position == 0 && found.name.generation == 0 {
+            self.restore_index(found, &index);
+        }
         let state = SegmentState {
             end_offset: end.offset,
             log_bytes: end.position,
@@ -176,12 +199,28 @@ impl Recovery<'_> {
             index: SegmentIndex::Memory(index),
         };
         let segment = Segment::new(Arc::from(self.dir), found.name, state);
+        segment.unverified.remove(&(start.position..end.position));
         segment.load_time(self.disk(), has_untimed || ends_empty)?;
         progress.segments.push(segment);
         progress.expected = end.offset;
         progress.epoch = last_epoch;
         progress.index_written = IndexWritten::of(found.name.base, &kept_entries);
         Ok(())
+    }
+
+    /// Writes an index that the checkpoint describes, and that had to be rebuilt. The checkpoint of an idle log is not written
+    /// again, so every start would read the whole segment.
+    fn restore_index(&self, found: &Found, index: &IndexBuilder) {
+        for (kind, bytes) in [(Index, &index.offsets), (TimeIndex, &index.times)] {
+            let path = self.path(found.name, kind);
+            // Not synced, like all entries of a growing index: they are verified when they are read.
+            let write = || self.disk().create(&path)?.write_all_at(bytes, 0);
+            if !bytes.is_empty()
+                && let Err(error) = write()
+            {
+                tracing::debug!(path = %path.display(), %error, "cannot write a rebuilt index");
+            }
+        }
     }
 
     /// Truncates a file after its last valid batch, and reports what followed. A few zeros stay.

@@ -7,7 +7,11 @@
 //! The file is written when the segment first needs one, before a start could skip the batch that shows the need. After
 //! that each retention check brings it up to date. A start that finds it out of date counts from the first check: a time
 //! that is not known is never taken for an early one.
+//!
+//! A start cannot tell a segment that needs no file from one that has lost it. So the batch headers of such a segment are read
+//! once, before it is deleted for its age or copied: see [`Log::check_floor`].
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -16,12 +20,13 @@ use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::record_batch::{BatchHeader, TimestampType};
 use parking_lot::Mutex;
 
-use super::{BatchPlace, NO_TIMESTAMP, Segment};
+use super::{BatchPlace, NO_TIMESTAMP, Segment, Walk};
 use crate::disk::Disk;
-use crate::error::{IoError, StorageError};
+use crate::error::{IoError, ReadError, StorageError};
 use crate::layout::SegmentFileKind;
 use crate::log::{Log, SyncState};
 use crate::mutant::{Mutant, is_on};
+use crate::read_damage::is_damage;
 use crate::small_file::{self, Fields, Kind, SmallFileError};
 
 const KIND: Kind = *b"HWtm";
@@ -58,7 +63,8 @@ impl SavedTime {
 
 /// Whether the header of a batch does not tell the time of all its records: the first or all of them have no timestamp, or
 /// the producer has not filled in the newest one.
-pub(crate) fn is_untimed(header: &BatchHeader) -> bool {
+#[must_use]
+pub fn is_untimed(header: &BatchHeader) -> bool {
     let (first, newest) = (header.base_timestamp, header.max_timestamp);
     let is_from_producer = header.timestamp_type == TimestampType::Create && !header.is_control;
     let is_incomplete = first.millis() < 0 || (newest < first && header.has_every_offset());
@@ -73,6 +79,8 @@ pub(super) struct Times {
     /// The last batch has no records. Those that a leader has removed from other batches count as no newer than the next
     /// record.
     ends_empty: AtomicBool,
+    /// The start found no file, and nobody has looked whether the batches need one.
+    is_unchecked: AtomicBool,
     /// Changed under the lock of syncs.
     saved: Mutex<Option<SavedTime>>,
 }
@@ -83,6 +91,7 @@ impl Default for Times {
             last_append: AtomicI64::new(UNKNOWN),
             floor: AtomicI64::new(NO_TIMESTAMP),
             ends_empty: AtomicBool::new(false),
+            is_unchecked: AtomicBool::new(false),
             saved: Mutex::new(None),
         }
     }
@@ -117,6 +126,11 @@ impl Segment {
             _ => UNKNOWN,
         };
         self.times.floor.store(floor, Ordering::Relaxed);
+        // The check would hide the file that this mutant fails to write.
+        let is_unchecked = saved.is_none() && !is_on(Mutant::FloorNotSynced);
+        self.times
+            .is_unchecked
+            .store(is_unchecked, Ordering::Relaxed);
         *self.times.saved.lock() = saved;
         Ok(())
     }
@@ -141,6 +155,13 @@ impl Segment {
             // After a start this is a producer's timestamp.
             self.first_append.fetch_min(now, order);
         }
+    }
+
+    /// Whether [`Self::time_ms`] may be too early until [`Log::check_floor`] has run. A floor from an append since the start is
+    /// later than any that was lost.
+    fn may_lack_floor(&self) -> bool {
+        self.times.is_unchecked.load(Ordering::Acquire)
+            && self.times.floor.load(Ordering::Relaxed) == NO_TIMESTAMP
     }
 
     /// No record was appended after this time.
@@ -204,6 +225,66 @@ impl Log {
             segment.date(now);
         }
         list
+    }
+
+    /// Gives a [dated](Self::dated_segments) segment its floor back if it has lost its file. The new floor is the latest time
+    /// at which a record can have been appended. Reads the headers at most once, and only of a segment from before the start.
+    pub(crate) fn check_floor(&self, segment: &Arc<Segment>) -> Result<(), StorageError> {
+        let (times, order) = (&segment.times, Ordering::Relaxed);
+        if !segment.may_lack_floor() {
+            return Ok(());
+        }
+        let needs_floor = match self.has_untimed_batch(segment) {
+            Ok(found) => found,
+            Err(_) if segment.is_gone() => false,
+            Err(ReadError::Io(error)) if !is_damage(&error) => return Err(error.into()),
+            // Damage hides the batches behind it, and must not stop retention for good.
+            Err(_) => true,
+        };
+        if needs_floor {
+            let path = segment.path(SegmentFileKind::Log);
+            tracing::warn!(path = %path.display(), "the age of a segment is not known; its retention counts anew");
+            times.floor.fetch_max(segment.last_append_ms(), order);
+        }
+        times.is_unchecked.store(false, Ordering::Release);
+        Ok(())
+    }
+
+    /// The offset up to which [`Self::segments_from`] gives reliable ages from now on. A later segment may have lost the file
+    /// with its time, and look too old until [`Self::check_ages_in`] has covered it. Opens no file.
+    #[must_use]
+    pub fn ages_checked_until(&self, from: Offset) -> Offset {
+        let list = self.segment_list();
+        let mut later = list.iter().filter(|segment| segment.end() > from);
+        let unchecked = later.find(|segment| segment.may_lack_floor());
+        unchecked.map_or(Offset::MAX, |segment| segment.base)
+    }
+
+    /// Makes the ages of the segments with these offsets reliable. May wait for the disk.
+    ///
+    /// # Errors
+    /// A segment cannot be read at the moment.
+    pub fn check_ages_in(
+        &self,
+        offsets: Range<Offset>,
+        now: Timestamp,
+    ) -> Result<(), StorageError> {
+        self.dated_segments(now)
+            .iter()
+            .filter(|segment| segment.end() > offsets.start && segment.base < offsets.end)
+            .try_for_each(|segment| self.check_floor(segment))
+    }
+
+    fn has_untimed_batch(&self, segment: &Arc<Segment>) -> Result<bool, ReadError> {
+        let map = self.map_of(segment)?;
+        let end = segment.log_bytes().min(map.published() as u64);
+        let mut batches = Walk::new(segment, &map, 0, end);
+        while let Some(place) = batches.next()? {
+            if is_untimed(&place.header) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Writes the files that unsealed segments lack, before a checkpoint or a seal lets a start skip their batches.

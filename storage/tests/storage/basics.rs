@@ -4,6 +4,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_storage::{
     Background, Engine, EngineOptions, Log, LogOptions, OpenError, ReadError, ReadSlice,
 };
@@ -242,13 +243,18 @@ fn retention_deletes_old_segments_and_nothing_past_the_high_watermark() {
         ..small_segments()
     });
     fill(&log, 300);
-    let kept = log.apply_retention(ms(10_000), at(0)).unwrap();
+    let kept = log
+        .apply_retention(ExpiryTime::exact(ms(10_000)), at(0))
+        .unwrap();
     assert_eq!((kept.segments, kept.log_start), (0, at(0)));
-    let outcome = log.apply_retention(ms(10_000), at(450)).unwrap();
+    let outcome = log
+        .apply_retention(ExpiryTime::exact(ms(10_000)), at(450))
+        .unwrap();
     assert!(outcome.segments > 1, "{outcome:?}");
     assert!(outcome.log_start <= at(450), "{outcome:?}");
     assert_eq!(log.log_start(), outcome.log_start);
-    log.apply_retention(ms(10_000), log.end()).unwrap();
+    log.apply_retention(ExpiryTime::exact(ms(10_000)), log.end())
+        .unwrap();
     let why = "the aged active segment was finished and deleted";
     assert_eq!(log.log_start(), log.end(), "{why}");
     log.append(&batch(1, 1, 1, 1), epoch(1), ms(10_001))

@@ -13,7 +13,7 @@ use highwater_tests::waiting::{eventually, until};
 
 use super::{
     TOPIC, append, init_transactions, init_with_timeout, latest, produce_in_transaction,
-    with_coordinator, with_topic,
+    when_decided, with_coordinator, with_topic,
 };
 
 /// The id and epoch of a producer.
@@ -31,8 +31,10 @@ fn add_topic(client: &mut KafkaConnection, topic: &str, producer: Producer, vers
         producer_epoch: producer.1,
         topics: vec![AddPartitionsToTxnTopic { name, partitions }],
     };
-    let added = client.ask(&request, version);
-    added.results_by_topic[0].results_by_partition[0].partition_error_code
+    when_decided(|| {
+        let added = client.ask(&request, version);
+        added.results_by_topic[0].results_by_partition[0].partition_error_code
+    })
 }
 
 fn add_offsets(client: &mut KafkaConnection, producer: Producer, version: i16) -> i16 {
@@ -89,7 +91,7 @@ pub(super) fn end(
         producer_epoch: producer.1,
         committed,
     };
-    client.ask(&request, version).error_code
+    when_decided(|| client.ask(&request, version).error_code)
 }
 
 /// Kafka Streams recovers from these codes, and shuts down at others.
@@ -119,6 +121,62 @@ async fn a_producer_whose_transaction_has_timed_out_is_fenced() {
         let mut client = KafkaConnection::open(broker.kafka_address());
         let code = write_record(&mut client, producer, version);
         assert_eq!(code, INVALID_PRODUCER_EPOCH, "{version}");
+    }
+    broker.shutdown().await.unwrap();
+}
+
+/// Kafka Streams shuts down at the abortable error that Highwater's own clients get.
+#[tokio::test]
+async fn a_timeout_ends_the_epoch_of_a_producer_of_the_second_protocol() {
+    let (broker, mut client, _) = with_topic().await;
+    let producer = init_with_timeout(&mut client, "copy", 1);
+    let is_over = || commit_offset(&mut client, producer, 5) == INVALID_PRODUCER_EPOCH;
+    until("the transaction has timed out", is_over);
+    let code = write_record(&mut client, producer, 12);
+    assert_eq!(code, INVALID_PRODUCER_EPOCH);
+    for version in [4, 5] {
+        let code = commit_transaction(&mut client, producer, version);
+        assert_eq!(code, PRODUCER_FENCED, "{version}");
+    }
+    assert_eq!(end(&mut client, producer, false, 5), NONE);
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_record_for_a_partition_that_was_not_added_is_refused() {
+    let (broker, mut client, _) = with_topic().await;
+    let producer = init_transactions(&mut client, "copy");
+    for (version, expected) in [(10, INVALID_TXN_STATE), (11, TRANSACTION_ABORTABLE)] {
+        let mut client = KafkaConnection::open(broker.kafka_address());
+        assert_eq!(write_record(&mut client, producer, version), expected);
+    }
+    broker.shutdown().await.unwrap();
+}
+
+/// Flink commits with a producer that has only the stored identity, and may use either protocol.
+#[tokio::test]
+async fn a_transaction_is_committed_by_every_version_of_the_request() {
+    let (broker, mut client, _) = with_topic().await;
+    let mut stable = latest(-1);
+    stable.isolation_level = 1;
+    let mut written = 0;
+    for produce_version in [11, 12] {
+        for version in ApiKey::EndTxn.versions() {
+            let producer = init_transactions(&mut client, "copy");
+            if produce_version == 11 {
+                assert_eq!(add_partition(&mut client, producer, 3), NONE);
+            }
+            assert_eq!(write_record(&mut client, producer, produce_version), NONE);
+            for _ in 0..2 {
+                let mut restored = KafkaConnection::open(broker.kafka_address());
+                let code = commit_transaction(&mut restored, producer, version);
+                assert_eq!(code, NONE, "{produce_version} {version}");
+            }
+            // The record and its marker.
+            written += 2;
+            let is_stable = || client.ask(&stable, 7).topics[0].partitions[0].offset >= written;
+            until("the transaction has ended", is_stable);
+        }
     }
     broker.shutdown().await.unwrap();
 }

@@ -31,6 +31,11 @@ pub(crate) fn observe(earlier: &Surface) -> Surface {
     let is_step = |line: &&str| !line.is_empty() && !line.starts_with('#');
     for step in steps.lines().filter(is_step) {
         let (line, input) = step.split_once(" < ").unwrap_or((step, ""));
+        if line.starts_with("cluster health") {
+            // If a sync of an earlier step has stalled, the disk counts as down until the broker's next round of probes.
+            let address = broker.address();
+            work.ok(&format!("cluster health --wait healthy -b {address}"));
+        }
         let words = line.replace("SOURCE", &from.to_string());
         let facts = perform(&work, &broker, &words, &input.replace("\\n", "\n"));
         surface.insert(format!("output {}", line.trim_start_matches('!')), facts);

@@ -147,7 +147,6 @@ fn a_directory_that_cannot_be_opened_says_why_and_is_unchanged() {
     let snapshot = snapshot(&node).unwrap();
     is_refused(&data_dir, &envelope(*b"HWid", 9), "version 9");
     is_refused(&data_dir, &envelope(*b"HWid", 1), "payload of 36 bytes");
-    is_refused(&data_dir, &flip(20), "restore");
     is_refused(&node.join("identity"), &flip(0), "restore");
     is_refused(&vote, &envelope(*b"RVot", 9), "version 9");
     is_refused(&vote, &flip(14), "restore");

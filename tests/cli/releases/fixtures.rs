@@ -20,6 +20,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_rig::{BrokerProcess, Cleanup, Cluster};
 use highwater_tests::cluster_process::free_addresses;
 use serde_json::{Value, json};
@@ -206,39 +207,47 @@ pub(crate) fn digest(lines: &str) -> String {
     format!("{} records, {hash:016x}", records.len())
 }
 
-/// The names of the fixtures of a release.
-pub(crate) fn names(release: &Path) -> Vec<String> {
+/// The names of the fixtures in a directory.
+pub(crate) fn names(dir: &Path) -> Vec<String> {
     let archive = |path: &PathBuf| {
         let name = path.file_name()?.to_str()?.strip_suffix(".tar.gz")?;
         Some(name.to_owned())
     };
-    let names: Vec<String> = entries(release).iter().filter_map(archive).collect();
-    for needed in ["clean", "killed", "cluster"] {
-        let is_there = names.iter().any(|name| name == needed);
-        assert!(is_there, "{} lacks {needed}", release.display());
+    entries(dir).iter().filter_map(archive).collect()
+}
+
+/// The directories with the formats of each `metadata.version`, as the build that introduced it wrote them. The first
+/// three versions have only the fixtures of releases.
+fn formats() -> Vec<PathBuf> {
+    let versions = 4..=MetadataVersions::KNOWN.highest.get();
+    let dir = |version| releases_dir().join(format!("metadata-{version}"));
+    versions.map(dir).collect()
+}
+
+#[test]
+fn every_release_and_every_metadata_version_has_fixtures() {
+    for release in releases() {
+        let names = names(&release);
+        for needed in ["clean", "killed", "cluster"] {
+            let is_there = names.iter().any(|name| name == needed);
+            assert!(is_there, "{} lacks {needed}", release.display());
+        }
     }
-    names
+    for dir in formats() {
+        let is_recorded = dir.is_dir() && !names(&dir).is_empty();
+        let remedy = "record a fixture as docs/internals/RELEASING.md says";
+        assert!(is_recorded, "{} has nothing: {remedy}", dir.display());
+    }
 }
 
 #[test]
 fn every_fixture_opens_whole_and_takes_new_records() {
-    // Formats that no release has yet.
-    let unreleased = [
-        ("metadata-4", "kafka"),
-        ("metadata-4", "journal"),
-        ("metadata-5", "tiered"),
-        ("metadata-6", "queues"),
-        ("metadata-7", "schemas"),
-    ];
-    let mut waiting =
-        Vec::from(unreleased.map(|(format, name)| (releases_dir().join(format), name.to_owned())));
-    for release in releases() {
-        for name in names(&release) {
-            waiting.push((release.clone(), name));
-        }
+    let mut waiting: Vec<(PathBuf, String)> = Vec::new();
+    for dir in entries(&releases_dir()).iter().filter(|dir| dir.is_dir()) {
+        waiting.extend(names(dir).into_iter().map(|name| (dir.clone(), name)));
     }
     // The clusters take longest, so they come first.
-    waiting.sort_by_key(|(_, name)| name == "cluster");
+    waiting.sort_by_key(|(_, name)| matches!(name.as_str(), "cluster" | "outage"));
     let waiting = Mutex::new(waiting);
     let next = || waiting.lock().unwrap().pop();
     std::thread::scope(|scope| {

@@ -1,4 +1,4 @@
-//! Records this build as a release: its fixtures and its surface (docs/TESTING.md, "Making a release").
+//! Records this build as a release: its fixtures and its surface (docs/internals/RELEASING.md).
 //!
 //! The expected results are what the build returns before its data is packed. Nothing in a fixture may expire.
 
@@ -585,6 +585,28 @@ fn record_schemas(release: &Path) {
     story.pack(release, "schemas", &content, &expected);
 }
 
+/// The formats of `metadata.version` 8.
+fn record_outage(release: &Path) {
+    let mut story = Story::start(3);
+    story.fill();
+    // An unpacked copy counts as a loss of power everywhere, after which a `replicated` topic waits for an operator.
+    story.run("topic delete packed -y");
+    // A start without a proof leaves an unproven replica of this topic in the metadata log.
+    story.create("strict", "-c min.insync.replicas=3");
+    story.produce("strict", "-p 0", &records(30, 30));
+    story.cluster.kill(2).unwrap();
+    let third = story.work.path().join(&story.nodes[2]);
+    std::fs::write(third.join("dir-died"), "").unwrap();
+    story.cluster.restart(2).unwrap();
+    story.work.await_health(&story.cluster);
+    let about = "Three brokers, killed one right after the other. One had an unproven replica.";
+    let expected = story.expected(about, false);
+    for at in 0..3 {
+        story.cluster.kill(at).unwrap();
+    }
+    story.pack(release, "outage", &story.nodes, &expected);
+}
+
 fn record_history(release: &Path) {
     let story = Story::start(1);
     story.run("verify run -d 6s --rate 100 --history history.jsonl");
@@ -593,23 +615,41 @@ fn record_history(release: &Path) {
     story.pack(release, "history", &["history.jsonl".to_owned()], &expected);
 }
 
+type Recorder = fn(&Path);
+
+/// Each fixture with what records it. That of `clean` also records `backup`.
+const RECORDERS: [(&str, Recorder); 10] = [
+    ("schemas", record_schemas),
+    ("queues", record_queues),
+    ("tiered", record_tiered),
+    ("clean", record_clean),
+    ("killed", record_killed),
+    ("cluster", record_cluster),
+    ("outage", record_outage),
+    ("kafka", record_kafka),
+    ("journal", record_journal),
+    ("history", record_history),
+];
+
+/// With `RECORD_ONLY` it records the fixture of that name, and no surface.
 #[test]
-#[ignore = "writes the directory that RECORD_AS names in tests/releases; see docs/TESTING.md"]
+#[ignore = "writes the directory that RECORD_AS names in tests/releases; see docs/internals/RELEASING.md"]
 fn record_this_build() {
     let release = releases_dir().join(std::env::var_os("RECORD_AS").expect("RECORD_AS"));
+    let single = std::env::var("RECORD_ONLY").ok();
+    let mut recorders = RECORDERS.to_vec();
+    recorders.retain(|(name, _)| single.as_deref().is_none_or(|single| single == *name));
+    assert!(!recorders.is_empty(), "RECORD_ONLY names no fixture");
     let created = std::fs::create_dir(&release);
     created.unwrap_or_else(|error| panic!("{}: {error}", release.display()));
-    record_schemas(&release);
-    record_queues(&release);
-    record_tiered(&release);
-    record_clean(&release);
-    record_killed(&release);
-    record_cluster(&release);
-    record_kafka(&release);
-    record_journal(&release);
-    record_history(&release);
+    for (_, record) in recorders {
+        record(&release);
+    }
     for name in names(&release) {
         Fixture::unpack(&release, &name).check();
+    }
+    if single.is_some() {
+        return;
     }
     let mut surface = surface::observe();
     for facts in surface.values_mut() {

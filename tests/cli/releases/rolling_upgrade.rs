@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 use std::process::Child;
-use std::time::Duration;
 
+use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_rig::{BrokerProcess, Launch};
 use highwater_storage::disk::FsDisk;
 use highwater_storage::journal;
@@ -96,7 +96,6 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
         let program = if is_new { binary() } else { previous.as_path() };
         let dir = old.path().join(format!("node-{at}"));
         Launch::new(program, &addresses[at], &dir)
-            .of_release(!is_new)
             .settings([seeds.as_str()])
             .settings(["kafka.listeners=off", "storage.min.free.bytes=0"])
             .log_to(&dir.with_extension("log"))
@@ -133,7 +132,9 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
         await_health();
         await_progress();
     }
-    new.ok(&format!("cluster upgrade -y {reach}"));
+    let raised = new.json(&format!("cluster upgrade -y {reach}"));
+    let highest = MetadataVersions::KNOWN.highest.get();
+    assert_eq!(raised["now"], highest, "{raised}");
     await_progress();
     for checker in checkers {
         checker.assert_valid();
@@ -184,7 +185,7 @@ fn the_previous_release_reads_the_snapshot_of_this_build() {
 
 #[test]
 #[ignore = "needs the previous release in PREVIOUS_BINARY; .ci/rolling-upgrade runs it"]
-fn the_previous_release_meets_a_journal_only_after_the_upgrade_and_refuses_it() {
+fn the_previous_release_takes_a_killed_broker_back_until_the_upgrade() {
     let (old, new) = (Workdir::with_program(&previous()), Workdir::new());
     let address = free_addresses(1).remove(0);
     let launch = old.launch("node", &address);
@@ -193,35 +194,42 @@ fn the_previous_release_meets_a_journal_only_after_the_upgrade_and_refuses_it() 
         .settings(["kafka.listeners=off", "storage.min.free.bytes=0"])
         .settings(["storage.journal.bytes=64KiB"])
         .log_to(&old.path().join("upgraded.log"));
-    let produce = || {
-        let line = format!("produce orders -b {address}");
-        new.run(&line, "record\n").ok();
+    let produce = |line: &str| {
+        new.run(&format!("produce orders -b {address}"), line).ok();
     };
+    let consume = format!("consume orders -e -b {address}");
     let broker = start(&launch);
     old.ok(&format!("topic create orders -p 1 -b {address}"));
     broker.stop().unwrap();
 
     let broker = start(&upgraded);
-    produce();
-    // Once a second, the broker decides whether to begin a journal.
-    std::thread::sleep(Duration::from_millis(1500));
+    produce("first\n");
+    until("a journal begins", || journal::exists(&FsDisk, dir));
+    produce("second\n");
     broker.kill().unwrap();
     let broker = start(&launch);
-    let read = old.ok(&format!("consume orders -e -b {address}"));
-    assert_eq!(read, "record\n");
+    assert_eq!(old.ok(&consume), "first\nsecond\n");
     broker.stop().unwrap();
 
     let broker = start(&upgraded);
-    new.ok(&format!("cluster upgrade -y -b {address}"));
-    produce();
-    until("a journal begins", || journal::exists(&FsDisk, dir));
-    broker.kill().unwrap();
-    let content = || -> Vec<_> {
+    let raised = new.json(&format!("cluster upgrade -y -b {address}"));
+    produce("third\n");
+    broker.stop().unwrap();
+    let segments = || -> Vec<_> {
+        let is_segment = |path: &PathBuf| path.extension().is_some_and(|end| end == "log");
         let read = |path: PathBuf| (std::fs::read(&path).unwrap(), path);
-        files(dir).into_iter().map(read).collect()
+        files(dir)
+            .into_iter()
+            .filter(is_segment)
+            .map(read)
+            .collect()
     };
-    let before = content();
+    let before = segments();
     let log = refused(&launch);
-    assert!(log.contains("version 3"), "{log}");
-    assert!(content() == before, "changed: {log}");
+    let remedy = format!("a build that knows {}", raised["now"]);
+    assert!(log.contains(&remedy), "{log}");
+    assert!(segments() == before, "changed: {log}");
+    let broker = start(&upgraded);
+    assert_eq!(new.ok(&consume), "first\nsecond\nthird\n");
+    broker.stop().unwrap();
 }

@@ -1,7 +1,7 @@
 //! Nothing that a release offered is gone: commands, flags, settings, routes, metrics, JSON fields and wire layouts.
 //!
-//! `surface.json` of a release has the facts about each of its parts. What this build need not offer any more is in
-//! `exceptions.txt` beside it, and in the changelog.
+//! `surface.json` of a release has the facts about each of its parts. Only the first release has an
+//! `exceptions.txt` beside it, with what this build need not offer any more. That list is closed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -72,6 +72,44 @@ fn losses(release: &Surface, now: &Surface) -> Vec<String> {
     lost
 }
 
+/// The beginnings of the losses that are excused for a release.
+fn exceptions(release: &Path) -> Vec<String> {
+    let listed = std::fs::read_to_string(release.join("exceptions.txt")).unwrap_or_default();
+    let is_exception = |line: &&str| !line.is_empty() && !line.starts_with('#');
+    let lines = listed.lines().filter(is_exception);
+    lines.map(str::to_owned).collect()
+}
+
+#[test]
+fn the_list_of_exceptions_is_closed() {
+    const REMEDY: &str = "no exception is added: keep what the release offered";
+    let of_the_first_release = [
+        "api Discover: v1 response",
+        "api JoinCluster: v1 request",
+        "api RegisterBroker: v1 request",
+        "api RegisterBroker: v1 response",
+        "api RaftProbe: v1 response",
+        "api DescribeCluster: v1 response",
+        "record BrokerChanged: v1",
+        "record BrokerRegistered: v1",
+        "record NodeJoined: v1",
+        "setting listen: alias listeners",
+        "setting advertised.listen: alias advertised.listeners",
+    ];
+    for release in releases() {
+        let is_first = release.ends_with("07874dc");
+        let closed: &[&str] = if is_first { &of_the_first_release } else { &[] };
+        let name = release.display();
+        assert_eq!(exceptions(&release), closed, "{name}: {REMEDY}");
+    }
+    let page = highwater_tests::workspace_root().join("docs/operating/UPGRADING.md");
+    let page = std::fs::read_to_string(page).unwrap();
+    let is_part = |line: &&str| line.starts_with("## ");
+    let parts: Vec<&str> = page.lines().filter(is_part).collect();
+    let closed = ["## From 52977083 to 0.2.0", "## From 07874dc"];
+    assert_eq!(parts, closed, "UPGRADING.md: {REMEDY}");
+}
+
 #[test]
 fn nothing_that_a_release_offered_is_gone() {
     let now = observe();
@@ -79,12 +117,9 @@ fn nothing_that_a_release_offered_is_gone() {
     for release in releases() {
         let name = release.file_name().unwrap().display();
         let mut lost = losses(&of_release(&release), &now);
-        let exceptions =
-            std::fs::read_to_string(release.join("exceptions.txt")).unwrap_or_default();
-        let is_exception = |line: &&str| !line.is_empty() && !line.starts_with('#');
-        for exception in exceptions.lines().filter(is_exception) {
+        for exception in exceptions(&release) {
             let before = lost.len();
-            lost.retain(|loss| !loss.starts_with(exception));
+            lost.retain(|loss| !loss.starts_with(exception.as_str()));
             if lost.len() == before {
                 problems.push(format!("{name}: the exception is not needed: {exception}"));
             }

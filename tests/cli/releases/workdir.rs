@@ -77,7 +77,6 @@ impl Workdir {
     /// A broker on the data directory `name`, with its log beside it.
     pub(crate) fn launch(&self, name: &str, listen: &str) -> Launch {
         Launch::new(&self.program, listen, &self.path().join(name))
-            .of_release(self.program != binary().canonicalize().unwrap())
             .settings(["kafka.listeners=off", "storage.min.free.bytes=0"])
             .log_to(&self.path().join(format!("{name}.log")))
     }

@@ -1,4 +1,4 @@
-//! Prometheus scrapes a closed cluster of three, with the configuration of `docs/MONITORING.md`.
+//! Prometheus scrapes a closed cluster of three, with the configuration of `docs/operating/MONITORING.md`.
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Write as _};
@@ -35,7 +35,7 @@ struct Prometheus {
 impl Prometheus {
     /// `dir` has the files that the documented configuration names.
     fn start(dir: &Path, cluster: &Cluster) -> Self {
-        let document = include_str!("../../../docs/MONITORING.md");
+        let document = include_str!("../../../docs/operating/MONITORING.md");
         let (_, config) = document.split_once("```yaml\n").unwrap();
         let mut config = config.split_once("```").unwrap().0.replace("15s", "1s");
         for (broker, id) in cluster.processes().zip(1..) {

@@ -12,6 +12,8 @@ use serde_json::{Value, json};
 /// lack `highwater_`, and series without `instance` belong to the broker `a`.
 #[rustfmt::skip]
 const CASES: &[(&str, &str, &str)] = &[
+    ("link-down", "link_condition{from='1',to='2'} 3x | link_condition{from='1',to='2'} 2x", "link_condition{from='1',to='2'} 1x | link_condition{from='1',to='2'} 3 0x"),
+    ("disk-down", "disk_condition{broker='1'} 3x | disk_condition{broker='1'} 0x; disk_condition{instance='b',broker='1'} 2x", "disk_condition{broker='1'} 1x | disk_condition{broker='1'} 3 0x"),
     ("no-controller", "controller_active 0x; controller_active{instance='b'} 0x", "controller_active 0x; controller_active{instance='b'} 1x"),
     ("broker-down", "brokers_fenced 1x", "brokers_fenced 1 0x"),
     ("broker-unreachable", "up 1 0x; build_info 1 stale", "up 1x; build_info 1x; up{instance='not-a-broker'} 0x"),
@@ -19,10 +21,13 @@ const CASES: &[(&str, &str, &str)] = &[
     ("healing-paused", "safe_mode 1x", "safe_mode 1 1 0x"),
     ("mixed-versions", "build_info{version='1'} 1x; build_info{instance='b',version='2'} 1x", "build_info{version='1'} 1x; build_info{instance='b',version='1'} 1x"),
     ("partition-offline", "partitions_leaderless 2x", "partitions_leaderless 0x"),
+    ("partition-waiting", "partitions_waiting{awaited='2'} 3x", "partitions_waiting{awaited='2'} 3 stale"),
     ("below-min-isr", "partitions_below_min_isr 2x", "partitions_below_min_isr 0x"),
     ("under-replicated", "partitions_under_replicated 2x", "partitions_under_replicated 9 9 9 0x"),
+    ("falling-behind", "replicas_falling_behind 2x", "replicas_falling_behind 2 2 0x"),
     ("isr-unstable", "isr_shrinks_total 0+1x", "isr_shrinks_total 0 500x"),
     ("unclean-election", "unclean_elections_total 0 0 1x", "unclean_elections_total 1x"),
+    ("uncompared-election", "uncompared_elections_total 0 0 1x", "uncompared_elections_total 1x"),
     ("leader-skew", "partitions_led 30x; partitions_led{instance='b'} 5x", "partitions_led 6x; partitions_led{instance='b'} 1x | partitions_led 130x; partitions_led{instance='b'} 100x"),
     ("tier-store-failing", "tier_store_failing 1x | tier_problems{problem='store'} 2x | tier_problems{problem='unverified'} 1x", "tier_store_failing 1 1 0x; tier_problems{problem='store'} 0x; tier_problems{problem='gap'} 1x"),
     ("tier-owned-elsewhere", "tier_owned_elsewhere 1x", "tier_owned_elsewhere 0x"),

@@ -1,8 +1,8 @@
-//! The commands of the page.
+//! The commands of the pages.
 
-use highwater_tests::read;
+use highwater_tests::{PROCEDURE_PAGES, read};
 
-/// Programs of the page that these tests do not run, with the reason.
+/// Programs of the pages that these tests do not run, with the reason.
 pub(super) const NOT_RUN: [(&str, &str); 1] = [(
     "kafka-reassign-partitions.sh",
     "it needs Java and a release of Kafka; the throttle is set through the client instead",
@@ -15,11 +15,12 @@ pub(super) enum Mode {
     Closed,
 }
 
-/// Each heading, with the text up to the next one.
+/// Each heading of all pages, with the text up to the next one.
 pub(super) fn sections() -> Vec<(String, String)> {
-    let page = read("docs/OPERATIONS.md");
-    // The title of the page has one `#`, like a comment in a code block.
-    let sections = page.split("\n##").map(|section| {
+    let pages = PROCEDURE_PAGES.map(read);
+    // The title of a page has one `#`, like a comment in a code block.
+    let sections = pages.iter().flat_map(|page| page.split("\n##"));
+    let sections = sections.map(|section| {
         let (heading, text) = section.split_once('\n').unwrap();
         (heading.trim_matches(['#', ' ']).to_owned(), text.to_owned())
     });
@@ -64,7 +65,7 @@ pub(super) struct Script {
 impl Script {
     pub(super) fn of(heading: &str, mode: Mode) -> Self {
         let found = sections().into_iter().find(|(name, _)| name == heading);
-        let (_, text) = found.unwrap_or_else(|| panic!("the page has no section {heading:?}"));
+        let (_, text) = found.unwrap_or_else(|| panic!("no page has a section {heading:?}"));
         let mut commands = commands(&text);
         commands.retain(|(_, only)| only.is_none_or(|only| only == mode));
         let left = commands.into_iter().map(|(command, _)| command).collect();

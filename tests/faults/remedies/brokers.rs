@@ -6,7 +6,7 @@ use highwater_broker::{EmbeddedBroker, free_loopback_addresses};
 use highwater_client::{Election, NewTopic, NodeId, PartitionDescription};
 use highwater_diagnosis::text::with_options;
 use highwater_diagnosis::{Report, State, Survey};
-use highwater_tests::embedded::add_broker;
+use highwater_tests::embedded::{add_broker, read_texts};
 use highwater_tests::waiting::{DEADLINE, eventually};
 use serde_json::json;
 
@@ -52,6 +52,54 @@ async fn a_broker_fails_and_is_started_again() {
     operator.sees_cured("partition-offline").await;
     operator.sees_cured("below-min-isr").await;
     operator.sees_cured("under-replicated").await;
+}
+
+/// Two brokers fail together, and only one comes back, without a proof that its disk is whole.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partition_waits_for_a_broker_until_that_starts_or_an_operator_ends_the_wait() {
+    let (mut cluster, patient) = Patient::cluster(2, |_, _| {}).await;
+    let operator = &patient.operator;
+    patient.create_with("orders", 1, 2).await;
+    patient.write("orders", 10).await;
+    for is_given_up in [false, true] {
+        patient.is_well().await;
+        // The only voter goes first, so that nobody takes the other broker out of the ISR.
+        cluster.kill(0).await.unwrap();
+        cluster.kill(1).await.unwrap();
+        std::fs::write(cluster.broker(0).data_dir().join("dir-died"), "").unwrap();
+        cluster.restart(0).await.unwrap();
+        let evidence = "Broker 2 is awaited by 1 partition for another ";
+        let waiting = operator.finds("partition-waiting", evidence).await;
+        if is_given_up {
+            let command = "highwater partition elect --unclean --offline --accept-data-loss";
+            operator.follows(&waiting, command, &[]).await;
+        } else {
+            waiting.advises("Start the broker");
+            cluster.restart(1).await.unwrap();
+        }
+        operator.sees_cured("partition-waiting").await;
+        operator.sees_cured("partition-offline").await;
+        assert_eq!(read_texts(&patient.client, "orders").await.len(), 10);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wait_runs_out_and_the_operator_learns_of_the_election() {
+    let (mut cluster, patient) = Patient::cluster(2, |_, _| {}).await;
+    patient.create_with("orders", 1, 2).await;
+    patient.write("orders", 10).await;
+    patient.is_well().await;
+    cluster.kill(0).await.unwrap();
+    cluster.kill(1).await.unwrap();
+    cluster.restart(0).await.unwrap();
+    let operator = &patient.operator;
+    let evidence = "Broker 1 has elected 1 such leader";
+    operator.finds("uncompared-election", evidence).await;
+    cluster.restart(1).await.unwrap();
+    operator
+        .sees_end("uncompared-election", &all_of(&cluster))
+        .await;
+    assert_eq!(read_texts(&patient.client, "orders").await.len(), 10);
 }
 
 #[tokio::test(flavor = "multi_thread")]

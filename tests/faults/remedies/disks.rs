@@ -1,16 +1,18 @@
-//! Disks that are slow or fail to read. `strace` delays or fails the system calls of a broker's process.
+//! Disks that are slow, hang or fail to read. `strace` delays or fails the system calls of a broker's process.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Child, Command};
 
 use highwater_client::{NewTopic, Producer, ProducerRecord};
+use highwater_diagnosis::State;
 use highwater_rig::{BrokerProcess, Cleanup, Launch};
 use highwater_tests::broker_process::binary;
+use highwater_tests::cluster_process::ClusterProcess;
 use highwater_tests::rot::{dir_of_topic, files};
 use highwater_tests::waiting::until;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::Patient;
+use super::{Operator, Patient};
 
 const STRACE: [&str; 5] = ["strace", "-f", "-qq", "-o", "/dev/null"];
 
@@ -31,6 +33,16 @@ fn tracer_of(broker: &BrokerProcess) -> Option<Pid> {
     let mut lines = status.lines();
     let pid = lines.find_map(|line| line.strip_prefix("TracerPid:"))?;
     Pid::from_raw(pid.trim().parse().unwrap())
+}
+
+fn delay_syncs(broker: &BrokerProcess, delay: &str) -> Child {
+    let mut strace = Command::new(STRACE[0]);
+    strace.args(&STRACE[1..]).arg("--trace=msync,fdatasync");
+    strace.arg(format!("--inject=msync,fdatasync:delay_exit={delay}"));
+    strace.arg("-p").arg(broker.pid().to_string());
+    let strace = strace.spawn().unwrap();
+    until("strace is attached", || tracer_of(broker).is_some());
+    strace
 }
 
 /// Ends `strace`. The broker continues.
@@ -56,12 +68,7 @@ async fn a_disk_takes_a_second_for_a_sync() {
     let producer = patient.client.producer().build();
     write_one_by_one(&producer, 100).await;
 
-    let mut strace = Command::new(STRACE[0]);
-    strace.args(&STRACE[1..]).arg("--trace=msync,fdatasync");
-    strace.arg("--inject=msync,fdatasync:delay_exit=1100ms");
-    strace.arg("-p").arg(broker.pid().to_string());
-    let mut strace = strace.spawn().unwrap();
-    until("strace is attached", || tracer_of(&broker).is_some());
+    let mut strace = delay_syncs(&broker, "1100ms");
     let finding = tokio::select! {
         found = operator.finds("slow-sync", "for a sync at the 99th percentile") => found,
         () = write_one_by_one(&producer, u64::MAX) => unreachable!(),
@@ -112,4 +119,48 @@ async fn a_disk_cannot_read_the_log_of_a_coordinator() {
     operator.sees_cured("coordinator-loading").await;
     let groups = operator.run("highwater group list").await;
     assert!(groups.contains("billing"), "{groups}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_disk_of_the_only_broker_hangs() {
+    let dir = tempfile::tempdir().unwrap();
+    // The disk is then held for 20 seconds, which `doctor` does not miss.
+    let launch = launch(dir.path()).settings(["cluster.session.timeout=24s"]);
+    let (broker, patient) = start(&launch).await;
+    let operator = &patient.operator;
+    patient.becomes(State::Healthy).await;
+    let mut strace = delay_syncs(&broker, "120s");
+    let evidence = "has a disk that does not complete a sync";
+    let finding = operator.finds("disk-down", evidence).await;
+    operator.sees_unhealthy("disk-down").await;
+
+    finding.advises("Check the disk");
+    repair_disk(&broker);
+    strace.wait().unwrap();
+    let evidence = "has a disk that works again and is avoided for a moment";
+    let held = operator.finds("just-recovered", evidence).await;
+    operator.sees_cured("disk-down").await;
+    operator.run("highwater cluster health").await;
+    held.advises("Wait");
+    operator.sees_cured("just-recovered").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_disk_of_one_of_three_brokers_hangs() {
+    let cluster = ClusterProcess::start(3, &["groups.partitions=1"]);
+    let patient = Patient::at(cluster.address(0)).await;
+    patient.create_with("orders", 3, 3).await;
+    patient.becomes(State::Healthy).await;
+    let mut strace = delay_syncs(cluster.broker(2), "120s");
+    let evidence = "Broker 3 has a disk that does not complete a sync";
+    for index in 0..3 {
+        let operator = Operator::at(cluster.address(index));
+        operator.finds("disk-down", evidence).await;
+        operator.sees_unhealthy("disk-down").await;
+    }
+
+    repair_disk(cluster.broker(2));
+    strace.wait().unwrap();
+    patient.operator.sees_cured("disk-down").await;
+    patient.becomes(State::Healthy).await;
 }

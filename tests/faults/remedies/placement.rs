@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use highwater_client::{Election, NodeId, PartitionId, ReplicaMove};
 use highwater_config::{BrokerConfig, Switch};
-use highwater_diagnosis::Survey;
+use highwater_diagnosis::{Report, Survey};
 use highwater_tests::embedded::add_broker;
 
 use super::{Patient, attentive, has, partition};
@@ -38,7 +38,13 @@ async fn replicas_and_leaders_are_badly_placed() {
     let (admin, operator) = (patient.client.admin(), &patient.operator);
     patient.create_with("-pair", 2, 2).await;
     patient.create_with("orders", 12, 3).await;
-    assert!(!has(&patient.is_well().await, "leader-skew"));
+    let is_well = |survey: &Survey| {
+        // With two racks, one has most voters.
+        let expected = ["slow-sync", "voters-share-rack"].map(str::to_owned);
+        let report = Report::without(survey, &expected);
+        !report.needs_attention() && report.unchecked.is_empty()
+    };
+    assert!(!has(&patient.until("well", is_well).await, "leader-skew"));
 
     let all: Vec<_> = (0..12).map(|number| partition("orders", number)).collect();
     let second = Election::Node(NodeId::new(2));
@@ -84,12 +90,20 @@ async fn brokers_never_come_back() {
     let added = add_broker(&mut cluster, heal_soon).await.unwrap();
     operator.sees_cured("healing-paused").await;
     operator.sees_cured("under-replicated").await;
-    operator.finds("broker-down", "Broker 3").await.fix().await;
+    operator
+        .finds("broker-down", "Broker 3 serves no")
+        .await
+        .fix()
+        .await;
     operator.sees_cured("broker-down").await;
 
     // This time no other broker can take the replica.
     cluster.stop(added).await.unwrap();
-    operator.finds("broker-down", "Broker 4").await.fix().await;
+    operator
+        .finds("broker-down", "Broker 4 serves no")
+        .await
+        .fix()
+        .await;
     operator.sees_cured("broker-down").await;
     let finding = operator.finds("under-replicated", "orders/0").await;
     finding.fix().await;

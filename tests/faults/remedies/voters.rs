@@ -1,11 +1,13 @@
-//! A quorum with fewer voters than it could have.
+//! A quorum with fewer voters than it could have, or with most of them in one rack.
 
 use std::time::Duration;
 
+use highwater_client::ProducerRecord;
 use highwater_diagnosis::{State, Survey};
+use highwater_tests::embedded::add_broker;
 use highwater_tests::waiting::DEADLINE;
 
-use super::Patient;
+use super::{Patient, attentive};
 
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -49,4 +51,38 @@ async fn a_vote_that_is_taken_away_is_missed_and_returns() {
     cluster.stop(index).await.unwrap();
     cluster.restart(index).await.unwrap();
     patient.until("three voters", |now| voters(now) == 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_vote_moves_to_a_third_rack_and_the_cluster_outlives_the_first() {
+    let (mut cluster, patient) = Patient::cluster(3, |index, config| {
+        config.rack = Some(["a", "a", "b"][index].to_owned());
+    })
+    .await;
+    let operator = &patient.operator;
+    let evidence = "Rack a has 2 of the 3 voters: broker 1 and broker 2.";
+    let finding = operator.finds("voters-share-rack", evidence).await;
+    finding.advises("at least three racks");
+    let added = add_broker(&mut cluster, |config| {
+        attentive(config);
+        config.rack = Some("c".to_owned());
+    });
+    added.await.unwrap();
+    operator.sees_cured("voters-share-rack").await;
+    patient.until("three voters", |now| voters(now) == 3).await;
+
+    let survivor = Patient::at(&cluster.addresses()[2]).await;
+    survivor.create_with("orders", 1, 3).await;
+    survivor.write("orders", 1).await;
+    survivor.is_well().await;
+    cluster.kill(0).await.unwrap();
+    cluster.kill(1).await.unwrap();
+    let has_controller = |survey: &Survey| {
+        let controller = survey.cluster.iter().find_map(|one| one.controller_id);
+        controller.is_some_and(|node| node.get() > 2)
+    };
+    survivor.until("a new controller", has_controller).await;
+    let producer = survivor.client.producer().build();
+    let record = ProducerRecord::new("orders", "without rack a");
+    producer.send(record).await.unwrap();
 }

@@ -122,7 +122,12 @@ pub fn run_command_within(command: &mut Command, input: &[u8], deadline: Duratio
     });
     let stdout = read_all(child.stdout.take().unwrap());
     let stderr = read_all(child.stderr.take().unwrap());
-    let status = wait_within(&mut child, deadline);
+    let Some(status) = exit_or_kill(&mut child, deadline) else {
+        // A child of the process may keep the pipe open.
+        std::thread::sleep(Duration::from_millis(100));
+        let said = stderr.is_finished().then(|| stderr.join().unwrap());
+        panic!("the process hangs: {}", said.unwrap_or_default());
+    };
     writing.join().unwrap();
     Run {
         status: status.code().unwrap_or(-1),
@@ -161,20 +166,20 @@ pub fn first_lines(child: &mut Child, count: usize) -> Vec<String> {
 /// Waits until a process exits, or the time limit has passed.
 #[track_caller]
 pub fn wait(child: &mut Child) -> ExitStatus {
-    wait_within(child, DEADLINE)
+    exit_or_kill(child, DEADLINE).expect("the process hangs")
 }
 
-#[track_caller]
-fn wait_within(child: &mut Child, deadline: Duration) -> ExitStatus {
+/// The status of a process that exits in time; `None` if it had to be killed.
+fn exit_or_kill(child: &mut Child, deadline: Duration) -> Option<ExitStatus> {
     let started = Instant::now();
     loop {
         if let Some(status) = child.try_wait().unwrap() {
-            return status;
+            return Some(status);
         }
         if started.elapsed() > deadline {
             child.kill().unwrap();
             child.wait().unwrap();
-            panic!("the process hangs");
+            return None;
         }
         std::thread::sleep(Duration::from_millis(5));
     }

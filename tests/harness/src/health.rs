@@ -2,11 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use highwater_client::{Client, PartitionDescription, TopicDescription};
+use highwater_client::{Client, Election, PartitionDescription, PartitionName, TopicDescription};
 use highwater_rig::{NotReached, Observer};
 pub use highwater_rig::{node_of as node, number_of as index};
 
 use crate::embedded::new_topic;
+use crate::waiting::retry_async;
 
 /// Pause between two checks.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -115,16 +116,24 @@ impl Health {
         index(led.leader.expect("it is led"))
     }
 
-    /// Waits until the broker leads a partition, and returns the first one.
+    /// The first partition that the broker leads. If it leads none, it is elected for partition 0: a stall can take its
+    /// leaderships, and with the quick settings nothing gives them back.
     pub async fn led_by(&self, topic: &str, broker: usize) -> u32 {
-        let first = |topic: &TopicDescription| {
-            let mut partitions = topic.partitions.iter();
-            let led = partitions.find(|partition| partition.leader.map(index) == Some(broker));
-            led.map(|partition| partition.partition.get())
-        };
-        let leads = |topic: &TopicDescription| first(topic).is_some();
-        let described = self.until(topic, "it leads a partition", leads).await;
-        first(&described).expect("it leads one")
+        retry_async("the broker leads a partition", || async {
+            let is_led = |topic: &TopicDescription| {
+                let mut partitions = topic.partitions.iter();
+                partitions.all(|partition| partition.leader.is_some())
+            };
+            let described = self.until(topic, "all partitions are led", is_led).await;
+            let mut partitions = described.partitions.iter();
+            if let Some(led) = partitions.find(|one| one.leader == Some(node(broker))) {
+                return Ok(led.partition.get());
+            }
+            let first = [PartitionName::new(topic, described.partitions[0].partition)];
+            let (admin, election) = (self.client.admin(), Election::Node(node(broker)));
+            Err(admin.elect_leaders(election, Some(&first)).await)
+        })
+        .await
     }
 
     /// Waits until other brokers lead all partitions of a topic.

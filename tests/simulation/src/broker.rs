@@ -4,16 +4,18 @@
 use std::sync::Arc;
 
 use highwater_coordination::active_controller::ActiveController;
+use highwater_coordination::cluster_time::HeardClocks;
 use highwater_coordination::groups::GroupSettings;
 use highwater_coordination::lease::{LeaseChange, after_heartbeat};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::IncarnationId;
 use highwater_protocol::messages::{
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, Listener, RegisterBrokerRequest,
-    RegisterBrokerResponse, SessionEnd,
+    BrokerHeartbeatRequest, ExtendedBrokerHeartbeatRequest, ExtendedBrokerHeartbeatResponse,
+    Listener, RegisterBrokerRequest, RegisterBrokerResponse, SessionEnd,
 };
 use highwater_protocol::metadata_version::MetadataVersions;
-use highwater_replica::reconcile::{OpenedPartition, damaged};
+use highwater_replica::doubts;
+use highwater_replica::reconcile::OpenedPartition;
 use highwater_storage::{Engine, OpenError, OpenedLog, PartitionMeta};
 
 use crate::cluster::{Cluster, directory, partitions};
@@ -39,6 +41,7 @@ impl Cluster {
         if self.nodes[node].is_up() {
             return;
         }
+        self.damage_disk(node);
         let forgotten = self.dice.below(FORGOTTEN_ENTRIES) as usize;
         let machine = &mut self.nodes[node];
         machine.life += 1;
@@ -72,7 +75,8 @@ impl Cluster {
         replicas.know(&opened);
         let policy =
             ActiveController::new(node_id(node), incarnation(node, life), self.plan.policy);
-        let metadata = (index, image);
+        let clocks = HeardClocks::new(self.plan.session_ms, self.plan.policy.healing.after_ms);
+        let (metadata, policy) = ((index, image), (policy, clocks));
         let mut process = Process::new(life, Arc::clone(&engine), replicas, metadata, policy);
         if self.plan.queue.is_some_and(|queue| queue.is_cramped) {
             process.groups = Coordinators::new(GroupSettings {
@@ -88,6 +92,11 @@ impl Cluster {
             self.oracle.on_opened(node, key, one.log.as_deref().ok());
         }
         self.oracle.on_all_opened(node);
+        if !engine.incomplete_logs().is_empty() && !self.oracle.has_damaged_disk(node) {
+            let what = format!("broker {node} takes a log for incomplete");
+            self.oracle.broken("S1", what);
+        }
+        let damaged = doubts::to_report(&engine, &process.image, node_id(node), &opened);
         let evidence = engine.session_evidence();
         let incarnations = &mut self.nodes[node].incarnations;
         incarnations.push((engine.incarnation(), incarnation(node, life)));
@@ -107,7 +116,7 @@ impl Cluster {
             session_end: evidence.end,
             last_broker_epoch: evidence.last_broker_epoch,
             abandoned_starts,
-            damaged: damaged(&opened),
+            damaged,
         };
         self.note(format_args!(
             "{node} found {:?} {:?}",
@@ -117,6 +126,7 @@ impl Cluster {
         process.opened = Some(opened);
         process.registering = Some((0, request));
         self.nodes[node].process = Some(process);
+        self.begin_probes(node);
         self.report_death(node);
         // The report is sent while the logs are recovered, which may take long.
         let is_slow = self.is_faulty && self.dice.one_in(3);
@@ -213,7 +223,7 @@ impl Cluster {
         let slowest = if self.is_faulty {
             self.plan.faults.metadata_ms
         } else {
-            10
+            self.plan.pace().metadata_ms
         };
         let again = 1 + self.dice.below(slowest);
         self.plan_timer(node, again, Timer::Metadata);
@@ -228,9 +238,10 @@ impl Cluster {
             let deposing = (known..newest).find(|index| self.is_deposed_after(node, *index));
             newest = deposing.unwrap_or(newest);
         }
-        if newest > known {
+        if newest > known && self.has_stored_metadata(leader, node) {
             let steps = newest - known;
-            let step = if self.dice.one_in(3) {
+            // Where time is measured, the slow pace of this timer must not add up.
+            let step = if self.dice.one_in(3) && self.plan.liveness.is_none() {
                 1 + self.dice.below(steps as u64) as usize
             } else {
                 steps
@@ -298,12 +309,15 @@ impl Cluster {
     // ---- heartbeats ----
 
     pub(crate) fn beat(&mut self, node: usize) {
-        self.plan_timer(node, self.plan.session_ms / 6, Timer::Heartbeat);
+        self.plan_timer(node, self.plan.heartbeat_ms(), Timer::Heartbeat);
         self.send_heartbeat(node);
     }
 
-    /// Sends a heartbeat, unless one is under way.
+    /// Sends a heartbeat, unless one is under way or the broker has fallen silent.
     pub(crate) fn send_heartbeat(&mut self, node: usize) {
+        if !self.stance(node).sends_heartbeats {
+            return;
+        }
         let controller = self.believed_controller(node);
         let now_ms = self.local_ms(node);
         let now = self.moment(node);
@@ -330,6 +344,8 @@ impl Cluster {
             disk_free_bytes: 1,
             disk_total_bytes: 1,
         };
+        let mut request = ExtendedBrokerHeartbeatRequest::from(request);
+        request.clock = Some(self.machine_time(node));
         let within = self.plan.session_ms / 3;
         let call = self.ask(node, controller, Message::Heartbeat(request), within);
         self.nodes[node].running_mut().heartbeat = Some((call, now));
@@ -339,7 +355,7 @@ impl Cluster {
         &mut self,
         node: usize,
         call: u64,
-        answer: Result<BrokerHeartbeatResponse, ErrorCode>,
+        answer: Result<ExtendedBrokerHeartbeatResponse, ErrorCode>,
     ) {
         let ends_ms = self.local_ms(node) + self.plan.session_ms / 3;
         let process = self.nodes[node].running_mut();
@@ -351,9 +367,11 @@ impl Cluster {
                 process.may_stop = answer.may_shut_down;
                 process.renewal = Some(Renewal {
                     sent,
-                    answer,
+                    answer: answer.base.clone(),
                     ends_ms,
                 });
+                self.take_time(node, sent, &answer);
+                self.note_presence(node, &answer.base);
                 self.renew_lease(node);
                 self.stop_if_allowed(node);
             }
@@ -369,6 +387,7 @@ impl Cluster {
     fn renew_lease(&mut self, node: usize) {
         let now_ms = self.local_ms(node);
         let (session_ms, timeout_ms) = (self.plan.session_ms, self.plan.failover_ms(node));
+        let may_serve = !self.awaits_second_clock(node);
         let process = self.nodes[node].running_mut();
         let gave_up_at = process.newest.0 as u64;
         let Some(Renewal { sent, answer, .. }) =
@@ -379,6 +398,10 @@ impl Cluster {
         let change = after_heartbeat(*sent, answer, session_ms, gave_up_at);
         match (change, timeout_ms) {
             (LeaseChange::None, _) => return,
+            (LeaseChange::ValidUntil(_), _) if !may_serve => {
+                process.renewal = None;
+                return;
+            }
             (LeaseChange::ValidUntil(_), Some(timeout_ms)) => {
                 process.lease.vouched(*sent, timeout_ms);
             }
@@ -457,11 +480,13 @@ impl Cluster {
 
     /// Periodically syncs pending data and stores the high watermarks.
     pub(crate) fn keep_house(&mut self, node: usize) {
-        let again = 20 + self.dice.below(150);
+        let again = 20 + self.dice.below(self.plan.pace().housekeeping_ms);
         self.plan_timer(node, again, Timer::Housekeeping);
         let process = self.nodes[node].running_mut();
         checkpoint_high_watermarks(process);
         self.keep_journal_and_sync(node);
+        self.apply_retention(node);
+        self.remember_disk(node);
         self.use_disk(node);
     }
 }

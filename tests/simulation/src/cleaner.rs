@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::Timestamp;
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
@@ -41,9 +42,9 @@ impl Cluster {
         let pause = 1 + self.dice.below(self.plan.cleaning.pause_ms);
         let bytes = 1 + self.dice.below(self.plan.cleaning.step_bytes);
         let memory = MEMORY_BYTES[usize::from(!self.dice.one_in(4))];
-        let now = self.wall(node);
+        let now = self.expiry(node);
         let process = self.nodes[node].running_mut();
-        let cleaned = go_on(process, bytes, now).or_else(|| begin(process, now, memory));
+        let cleaned = go_on(process, bytes, now.stamp()).or_else(|| begin(process, now, memory));
         let Some(cleaned) = cleaned else {
             return self.plan_timer(node, pause + IDLE_MS, Timer::Clean);
         };
@@ -97,7 +98,7 @@ fn go_on(process: &mut Process, bytes: u64, now: Timestamp) -> Option<Cleaned> {
 }
 
 /// Begins to compact the next log that needs it.
-fn begin(process: &mut Process, now: Timestamp, memory: usize) -> Option<Cleaned> {
+fn begin(process: &mut Process, now: ExpiryTime, memory: usize) -> Option<Cleaned> {
     process.engine.allow_compaction().ok()?;
     let mut all = process.replicas.partitions.online();
     all.retain(|partition| partition.clean_end().is_some() && !partition.is_retired());
@@ -106,7 +107,7 @@ fn begin(process: &mut Process, now: Timestamp, memory: usize) -> Option<Cleaned
     all.rotate_left(next);
     for partition in all {
         // If the disk fails, the log is offline, and the pass does not begin.
-        let _ = partition.log().roll_for_compaction(now);
+        let _ = partition.log().roll_for_compaction(now.stamp());
         if let Ok(Some(pass)) = partition.begin_compaction(now, memory) {
             process.cleaner.last = Some(partition.key());
             process.cleaner.pass = Some((Arc::clone(&partition), pass));

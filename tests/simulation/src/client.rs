@@ -31,7 +31,7 @@ use crate::workers::{QueueOperator, QueueWorker};
 
 /// Maximum number of batches that a producer has in flight in one partition.
 const IN_FLIGHT: usize = 4;
-/// Maximum number of batches from the oldest unacknowledged one on, as `docs/PROTOCOL.md` demands. A replica that has
+/// Maximum number of batches from the oldest unacknowledged one on, as `docs/reference/PROTOCOL.md` demands. A replica that has
 /// copied a compacted log recognizes no older batch.
 const WINDOW: u64 = 5;
 /// Number of keys in a compacted topic that all producers write again and again.
@@ -190,6 +190,10 @@ impl Cluster {
 
     /// The broker that a client believes to be the leader, according to the latest metadata of some broker.
     fn leader_for_client(&mut self, key: Key) -> Option<usize> {
+        // The promised time counts at the brokers, so a client adds as little as it can.
+        if self.plan.liveness.is_some() {
+            return Self::leader_in(self.quorum.image(), key);
+        }
         let some = self.dice.below(self.nodes.len() as u64) as usize;
         let process = self.nodes[some].process.as_ref();
         let image = process.map_or(self.quorum.image(), |process| &process.image);
@@ -218,13 +222,21 @@ impl Cluster {
 
     pub(crate) fn client_acts(&mut self, number: usize) {
         self.renew_partitions(number);
+        let is_steady = self.plan.liveness.is_some();
         let pause = match self.clients[number] {
+            Client::Producer { .. } if is_steady => self.plan.produce_pause_ms,
             Client::Producer { .. } => 1 + self.dice.below(self.plan.produce_pause_ms),
             _ => 10 + self.dice.below(60),
         };
         self.schedule.at(self.now + pause, Event::Client(number));
         match &self.clients[number] {
             Client::Producer { lanes, .. } if lanes.is_empty() => {}
+            Client::Producer { lanes, .. } if is_steady => {
+                let count = lanes.len();
+                for lane in 0..count {
+                    self.produce(number, lane);
+                }
+            }
             Client::Producer { lanes, .. } => {
                 let lane = self.dice.below(lanes.len() as u64) as usize;
                 self.produce(number, lane);
@@ -272,7 +284,7 @@ impl Cluster {
                 (node, self.nodes[node].life)
             }
         };
-        let has_keys = self.has_keys(key);
+        let (has_keys, timestamp) = (self.has_keys(key), self.true_time());
         let Client::Producer { id, lanes, acks } = &mut self.clients[number] else {
             return;
         };
@@ -288,7 +300,13 @@ impl Cluster {
                 true => Keys::Mixed,
                 false => Keys::Nothing,
             };
-            let batch = new_batch(writer, lane_of.next_sequence, records, bytes, (keys, 0));
+            let batch = new_batch(
+                writer,
+                lane_of.next_sequence,
+                records,
+                bytes,
+                (keys, timestamp),
+            );
             lane_of.unacked.push_back(Unacked {
                 number: lane_of.next_number,
                 sequence: lane_of.next_sequence,
@@ -433,15 +451,14 @@ pub(crate) fn client_partitions(image: &ClusterImage) -> Vec<Key> {
     of_clients.map(|(key, ..)| key).collect()
 }
 
-/// A batch of a producer. If the records have keys, some are tombstones. The timestamp has the number of its transaction.
+/// A batch of a producer. If the records have keys, some are tombstones.
 pub(crate) fn new_batch(
     (id, epoch): Writer,
     sequence: u32,
     records: u64,
     bytes: u64,
-    (keys, transaction): (Keys, u32),
+    (keys, timestamp): (Keys, Timestamp),
 ) -> Bytes {
-    let timestamp = Timestamp::from_millis(1 + i64::from(transaction));
     let mut builder = BatchBuilder::new(Compression::None, None);
     builder.set_producer(Some(ProducerStamp {
         id,

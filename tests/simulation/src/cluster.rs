@@ -21,6 +21,7 @@ use highwater_replica::key::Key;
 use highwater_storage::Durability;
 use highwater_storage::sim_disk::{Dice, SimDisk};
 
+use crate::ailments::Ailments;
 use crate::client::Client;
 use crate::clock::Clock;
 use crate::invariants::Oracle;
@@ -28,16 +29,16 @@ use crate::lone_faults::LoneFaults;
 use crate::message::{CLIENTS, Envelope, Message, STORE, Sender};
 use crate::network::Network;
 use crate::node::{Node, Operation, Turn, node_id, number_of};
-use crate::plan::{Faults, Plan};
+use crate::plan::{Faults, Pace, Plan};
+use crate::probes::WrongVerdicts;
 use crate::quorum::Quorum;
 use crate::schedule::{Event, Schedule, Timer};
 use crate::store::Store;
 use crate::trace::Trace;
+use crate::wrong_disk::WrongDisk;
 
-/// Time limit for the cluster to form, and to converge after all faults, in ms.
-pub(crate) const SETTLE_MS: u64 = 20_000;
-/// Time between two checks for convergence, in ms.
-const LOOK_MS: u64 = 50;
+/// Time limit for a cluster with short sessions to form, and to converge after all faults, in ms.
+pub(crate) const SETTLE_MS: u64 = Pace::QUICK.settle_ms;
 
 /// See the module.
 #[derive(Debug)]
@@ -49,6 +50,8 @@ pub(crate) struct Cluster {
     pub(crate) trace: Trace,
     pub(crate) nodes: Vec<Node>,
     pub(crate) network: Network,
+    pub(crate) ailments: Ailments,
+    pub(crate) wrong_verdicts: WrongVerdicts,
     pub(crate) quorum: Quorum,
     pub(crate) store: Store,
     pub(crate) clients: Vec<Client>,
@@ -59,6 +62,7 @@ pub(crate) struct Cluster {
     pub(crate) is_faulty: bool,
     pub(crate) is_healing: bool,
     pub(crate) lone: LoneFaults,
+    pub(crate) wrong_disk: WrongDisk,
     next_call: u64,
     topics_created: u32,
     /// The next producer id for coordinators. The other producers have lower ones.
@@ -78,6 +82,7 @@ impl Cluster {
             journal_bytes: plan.journal_bytes,
             stats: BTreeMap::new(),
             clock: Clock::drawn(&mut dice, plan.faults.drift),
+            skew_ms: 0,
             life: 0,
             incarnations: Vec::new(),
             process: None,
@@ -94,6 +99,8 @@ impl Cluster {
             trace: Trace::new(is_printed),
             nodes,
             network: Network::default(),
+            ailments: Ailments::new(seed),
+            wrong_verdicts: WrongVerdicts::default(),
             quorum: Quorum::new(),
             store: Store::default(),
             clients: Vec::new(),
@@ -102,6 +109,7 @@ impl Cluster {
             is_faulty: false,
             is_healing: false,
             lone: LoneFaults::default(),
+            wrong_disk: WrongDisk::default(),
             next_call: 0,
             topics_created: 0,
             next_producer_id: 100,
@@ -137,6 +145,10 @@ impl Cluster {
             return;
         }
         self.is_faulty = false;
+        let liveness = self.plan.liveness;
+        if liveness.is_some_and(|plan| !self.run_trial(plan)) {
+            return;
+        }
         self.is_healing = true;
         self.heal();
         let has_tiers = self.plan.tiering.is_some();
@@ -147,6 +159,7 @@ impl Cluster {
             }
         }
         if self.settle("everything comes together", Self::has_converged)
+            && (liveness.is_none() || self.settle("all verdicts are withdrawn", Self::is_whole))
             && (self.plan.queue.is_none() || self.drain_queue())
         {
             self.check_converged();
@@ -157,9 +170,10 @@ impl Cluster {
     }
 
     pub(crate) fn settle(&mut self, what: &'static str, done: fn(&mut Self) -> bool) -> bool {
-        let deadline = self.now + SETTLE_MS;
+        let pace = self.plan.pace();
+        let deadline = self.now + pace.settle_ms;
         while self.now < deadline {
-            self.run_until(self.now + LOOK_MS);
+            self.run_until(self.now + pace.look_ms);
             if self.oracle.is_broken() {
                 return false;
             }
@@ -323,9 +337,12 @@ impl Cluster {
                 }
                 _ => faults,
             };
+            let Some(late_ms) = self.ailments.delay_ms(&envelope) else {
+                continue;
+            };
             for delay in self.network.delays(&envelope, &faults, &mut self.dice) {
                 let event = Event::Deliver(Box::new(envelope.clone()));
-                self.schedule.at(self.now + delay, event);
+                self.schedule.at(self.now + late_ms + delay, event);
             }
         }
     }
@@ -364,8 +381,12 @@ impl Cluster {
             Message::Heard(answer) => self.on_heard(node, call, answer),
             Message::Ping(ping) => self.on_ping(node, sender, ping),
             Message::Vouched(testimony, sent) => self.on_vouched(node, testimony, sent),
+            Message::Probe(probe) => self.on_probe(node, sender, *probe),
+            Message::Probed(answer) => self.on_probed(node, from, *answer),
             Message::Question(question) => self.on_question(node, sender, question),
             Message::GivenUp(testimony) => self.on_given_up(node, call, testimony),
+            Message::AskForLogs(question) => self.on_asked_for_logs(node, sender, question),
+            Message::Logs(answer) => self.on_logs(node, *answer),
             Message::Altered(answer) => self.on_altered(node, call, answer.as_ref().ok()),
             Message::Produce(key, acks, batch) => self.on_produce(node, sender, key, acks, &batch),
             Message::Read(key, offset, isolation) => {
@@ -421,6 +442,8 @@ impl Cluster {
             Timer::Heartbeat => self.beat(node),
             Timer::Ping => self.ping(node),
             Timer::Suspects => self.look_for_suspects(node),
+            Timer::Probes => self.probe(node),
+            Timer::DiskProbe(since) => self.on_disk_probe(node, since),
             Timer::IsrTick => self.tick_isr(node),
             Timer::Disk => self.disk_done(node),
             Timer::Housekeeping => self.keep_house(node),

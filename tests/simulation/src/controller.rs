@@ -4,14 +4,15 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use highwater_coordination::active_controller::{ActiveController, Situation, Tick};
+use highwater_coordination::active_controller::{self, ActiveController, Situation, Tick};
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_coordination::controller::{
     self as decide, ControllerError, CreateTopic, Decision, DurabilityChange, Elect, Registered,
 };
+use highwater_coordination::health::Fitness;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
-    BrokerHeartbeatRequest, ConfigEntry, DrainNodeRequest, RegisterBrokerResponse,
+    ConfigEntry, DrainNodeRequest, ExtendedBrokerHeartbeatRequest, RegisterBrokerResponse,
     ReplicaLogsRequest, TopicPartition,
 };
 use highwater_protocol::metadata_record::MetadataRecord;
@@ -22,51 +23,78 @@ use highwater_storage::Durability;
 use crate::cluster::{Cluster, topic_name};
 use crate::message::{Message, Sender};
 use crate::node::{ControllerTerm, Operation, Reply, Turn, number_of};
-use crate::quorum::Leadership;
+use crate::plan::Pace;
+use crate::quorum::{Leadership, Proposal};
 use crate::schedule::{Event, Timer};
 
-/// Time between two checks of the leader by the voters, in ms.
-const QUORUM_MS: u64 = 20;
-/// A leader that a majority cannot reach is replaced after this time, in ms.
-const ELECTION_MS: u64 = 60;
-/// The longest time from the death of a leader to the election of the next one, in ms.
-pub(crate) const SUCCESSION_MS: u64 = ELECTION_MS + 2 * QUORUM_MS;
+/// The longest time from the death of a leader to the election of the next one, with short sessions, in ms.
+pub(crate) const SUCCESSION_MS: u64 = Pace::QUICK.election_ms + 2 * Pace::QUICK.quorum_ms;
 
 impl Cluster {
     // ---- leadership ----
+
+    /// The number of voters, which are the first brokers.
+    pub(crate) fn voters(&self) -> usize {
+        self.nodes.len() - usize::from(self.nodes.len().is_multiple_of(2))
+    }
 
     /// Whether a broker can lead the metadata log now.
     fn can_lead(&self, node: usize) -> bool {
         if !self.is_running(node) {
             return false;
         }
-        let voters = self.nodes.len() - usize::from(self.nodes.len().is_multiple_of(2));
+        let voters = self.voters();
         let hears = |other: &usize| {
             *other == node
-                || (self.is_running(*other) && self.network.is_open_both_ways(node, *other))
+                || (self.is_running(*other)
+                    && self.network.is_open_both_ways(node, *other)
+                    && self.ailments.can_call(node, *other)
+                    && !self.ailments.is_hung(*other))
         };
         node < voters && (0..voters).filter(hears).count() > voters / 2
     }
 
+    /// The voters that would win an election: the fittest of those that can lead, because the others stand later.
+    fn candidates(&self) -> Vec<usize> {
+        let rank = |node: usize| match self.fitness(node) {
+            Fitness::Fit => 0,
+            Fitness::Doubtful => 1,
+            Fitness::Unfit => 2,
+        };
+        let is_able = |node: &usize| self.can_lead(*node) && !self.ailments.is_hung(*node);
+        let mut able: Vec<usize> = (0..self.nodes.len()).filter(is_able).collect();
+        let best = able.iter().map(|node| rank(*node)).min();
+        able.retain(|node| Some(rank(*node)) == best);
+        able
+    }
+
+    /// Whether a leader has stopped deciding, so that a fitter voter replaces it.
+    fn stands_aside(&self, node: usize) -> bool {
+        let is_unfit = |node: usize| self.fitness(node) == Fitness::Unfit;
+        is_unfit(node) && self.candidates().into_iter().any(|other| !is_unfit(other))
+    }
+
     pub(crate) fn watch_quorum(&mut self) {
-        self.schedule.at(self.now + QUORUM_MS, Event::Quorum);
+        let pace = self.plan.pace();
+        self.schedule.at(self.now + pace.quorum_ms, Event::Quorum);
         if self.now < self.quorum.frozen_until {
             return;
         }
         if let Some(leader) = self.quorum.leader {
-            if self.is_life(leader.node, leader.life) && self.can_lead(leader.node) {
+            if self.is_life(leader.node, leader.life)
+                && self.can_lead(leader.node)
+                && !self.stands_aside(leader.node)
+            {
                 self.quorum.unable_since = None;
                 return;
             }
             let since = *self.quorum.unable_since.get_or_insert(self.now);
-            if self.now - since < ELECTION_MS {
+            if self.now - since < pace.election_ms {
                 return;
             }
             self.depose();
         }
-        let able: Vec<_> = (0..self.nodes.len())
-            .filter(|node| self.can_lead(*node))
-            .collect();
+        let able = self.candidates();
         if able.is_empty() {
             return;
         }
@@ -108,6 +136,7 @@ impl Cluster {
             turns: VecDeque::new(),
             busy: None,
             ended_at: None,
+            answers: BTreeMap::new(),
             is_ticking: false,
             idle_since_ms: None,
         });
@@ -143,7 +172,9 @@ impl Cluster {
         if self.controller(node).is_some() {
             return node;
         }
-        let is_informed = self.is_healing || self.plan.has_lone_faults();
+        let is_informed = self.is_healing
+            || self.plan.has_lone_faults()
+            || (self.plan.liveness.is_some() && !self.is_faulty);
         match self.quorum.leader {
             Some(leader) if is_informed || !self.dice.one_in(10) => leader.node,
             _ => self.quorum.last_leader,
@@ -156,18 +187,27 @@ impl Cluster {
         &mut self,
         node: usize,
         from: Sender,
-        request: BrokerHeartbeatRequest,
+        request: ExtendedBrokerHeartbeatRequest,
     ) {
         let is_leader = self.quorum.leader.is_some_and(|leader| leader.node == node);
+        let is_deciding = is_leader && !self.stands_aside(node);
         let term = self.controller(node);
         // The answer renews a lease, so only the current leader may send it.
-        if !is_leader || term.is_none_or(|term| term.ended_at.is_some()) {
+        if !is_deciding || term.is_none_or(|term| term.ended_at.is_some()) {
+            // Where time is measured, the sender must not wait longer for this than in the product.
+            if self.plan.liveness.is_some() {
+                self.answer(node, from, Message::Heard(Err(ErrorCode::NotController)));
+            }
             return;
         }
         let heard = self.ask_policy(node, |policy, now| policy.on_heartbeat(now, &request));
+        let arrived = self.moment(node);
         match heard.transpose() {
-            Some(answer) => self.answer(node, from, Message::Heard(answer)),
-            None => self.enqueue(node, Turn::Heartbeat(from, request)),
+            Some(answer) => {
+                let answer = answer.map(|answer| self.tell_time(node, (&request, arrived), answer));
+                self.answer(node, from, Message::Heard(answer));
+            }
+            None => self.enqueue(node, Turn::Heartbeat(from, request, arrived)),
         }
     }
 
@@ -202,7 +242,7 @@ impl Cluster {
                         // This leader has no followers any more, so the proposal is never committed.
                         0
                     } else {
-                        let number = self.quorum.propose(leadership, records);
+                        let number = self.quorum.propose(leadership, self.now, records);
                         let slowest = match turn {
                             Turn::Silence(..) => self.plan.faults.fencing_ms,
                             _ => 0,
@@ -242,17 +282,17 @@ impl Cluster {
                 let decision = self.ask_policy(node, |policy, now| {
                     policy.decide_registration(now, request, &is_synced)
                 })?;
-                split(decision, |registered| {
-                    let (broker_epoch, start) = match registered {
-                        Registered::As(epoch) => (Some(epoch), request.start),
-                        Registered::Outdated { by } => (None, by),
-                    };
-                    Reply::Registered(RegisterBrokerResponse {
-                        broker_epoch,
-                        metadata_index: 0,
-                        start,
-                    })
-                })
+                let (broker_epoch, start) = match decision.reply {
+                    Registered::As(epoch) => (Some(epoch), request.start),
+                    Registered::Outdated { by } => (None, by),
+                    Registered::Deferred => return Ok((decision.records, Reply::Nothing)),
+                };
+                let response = RegisterBrokerResponse {
+                    broker_epoch,
+                    metadata_index: 0,
+                    start,
+                };
+                (decision.records, Reply::Registered(response))
             }
             Turn::Death(_, request) => {
                 let decision =
@@ -262,7 +302,7 @@ impl Cluster {
                 }
                 split(decision, Reply::DeathNoted)
             }
-            Turn::Heartbeat(_, request) => {
+            Turn::Heartbeat(_, request, _) => {
                 let judged =
                     self.ask_policy(node, |policy, now| policy.decide_heartbeat(now, request));
                 split(judged?, Reply::Heard)
@@ -279,12 +319,22 @@ impl Cluster {
                     Reply::TierCommitted(response.decisions[0].error == ErrorCode::None)
                 })
             }
-            Turn::Silence(suspicion, agreed) => {
+            Turn::Silence(answers) => {
+                let decision =
+                    self.ask_policy(node, |policy, now| policy.decide_silence(now, answers))?;
+                for (suspicion, _) in answers {
+                    if decision.reply.contains(&suspicion.subject.0) {
+                        self.on_early_fencing(suspicion.subject);
+                    }
+                }
+                (decision.records, Reply::Nothing)
+            }
+            Turn::Compare(answers, open) => {
                 let decision = self.ask_policy(node, |policy, now| {
-                    policy.decide_silence(now, suspicion, agreed)
+                    policy.decide_comparisons(now, answers, open)
                 })?;
-                if decision.reply {
-                    self.on_early_fencing(suspicion.subject);
+                for election in &decision.reply {
+                    self.on_compared(image, election);
                 }
                 (decision.records, Reply::Nothing)
             }
@@ -312,6 +362,10 @@ impl Cluster {
                 if topic.is_compacted {
                     configs.append(&mut self.plan.compaction_settings());
                 }
+                configs.extend(self.plan.wrong.retention_ms.map(|ms| ConfigEntry {
+                    key: "retention.ms".to_owned(),
+                    value: format!("{ms}ms"),
+                }));
                 if let Some(tiering) = &self.plan.tiering {
                     configs.append(&mut tiering.settings());
                 }
@@ -344,6 +398,13 @@ impl Cluster {
                 decide::elect_nodes(image, &chosen).records
             }
             Operation::Drain { node, drain } => {
+                // With fewer than three brokers left, internal topics shrink out of the promise about wrong disks.
+                let stay = image
+                    .brokers()
+                    .filter(|(id, one)| id != node && !one.draining);
+                if *drain && self.plan.wrong.has_wrong_disk && stay.count() < 3 {
+                    return Vec::new();
+                }
                 let request = DrainNodeRequest {
                     node_id: *node,
                     drain: *drain,
@@ -374,7 +435,7 @@ impl Cluster {
                 topics: by_topic::partitions([key]),
             };
             let partitions = &node.running().replicas.partitions;
-            answers.insert(broker, partitions.replica_logs(&request, broker_epoch));
+            answers.insert(broker, partitions.replica_logs(&request, broker_epoch).base);
         }
         let winners = decide::choose_winners(image, &asked, &answers);
         let decision = decide::elect_leaders(image, Elect::Unclean(&winners), Some(&asked));
@@ -385,15 +446,27 @@ impl Cluster {
         records
     }
 
+    /// Whether the leader and a majority have had the time to store an entry.
+    fn is_stored(&self, proposal: &Proposal) -> bool {
+        let (leader, voters) = (proposal.by.node, self.voters());
+        let has_it = |node: usize| self.now >= proposal.at + self.ailments.storing_ms(leader, node);
+        has_it(leader) && (0..voters).filter(|node| has_it(*node)).count() > voters / 2
+    }
+
     /// A majority has stored the entry, if its leader can still reach one.
     pub(crate) fn on_committed(&mut self, number: u64) {
         let Some(proposal) = self.quorum.proposal.take_if(|one| one.number == number) else {
             return;
         };
         let node = proposal.by.node;
-        if !self.is_life(node, proposal.by.life) || !self.can_lead(node) {
+        if !self.is_life(node, proposal.by.life)
+            || !self.can_lead(node)
+            || self.stands_aside(node)
+            || !self.is_stored(&proposal)
+        {
             self.quorum.proposal = Some(proposal);
-            self.schedule.at(self.now + 10, Event::Committed { number });
+            let again = self.now + self.plan.pace().quorum_ms / 2;
+            self.schedule.at(again, Event::Committed { number });
             return;
         }
         self.commit(&proposal.records);
@@ -415,10 +488,12 @@ impl Cluster {
                 response.metadata_index = index as u64;
                 self.answer(node, from, Message::Registered(Ok(response)));
             }
-            (Turn::Heartbeat(from, request), Reply::Heard(judged)) => {
+            (deferred @ Turn::Register(..), _) => self.refuse(node, &deferred, ErrorCode::Busy),
+            (Turn::Heartbeat(from, request, arrived), Reply::Heard(judged)) => {
                 let answer = self.ask_policy(node, |policy, now| {
                     Ok(policy.answer_heartbeat(now, &request, judged, index as u64))
                 });
+                let answer = answer.map(|answer| self.tell_time(node, (&request, arrived), answer));
                 self.answer(node, from, Message::Heard(answer));
             }
             (Turn::Alter(from, _), Reply::Altered(response)) => {
@@ -437,6 +512,9 @@ impl Cluster {
             (Turn::Upkeep(_), Reply::Ticked(ticked)) => {
                 for event in &ticked.events {
                     self.note(format_args!("upkeep by {node}: {event:?}"));
+                    let is_replaced =
+                        matches!(event, active_controller::Event::LeaderReplaced { .. });
+                    self.oracle.replaced += usize::from(is_replaced);
                 }
                 if let Some(term) = self.controller(node) {
                     match ticked.next {
@@ -456,7 +534,7 @@ impl Cluster {
         let (from, body) = match turn {
             Turn::Register(from, _) => (from, Message::Registered(Err(code))),
             Turn::Death(from, _) => (from, Message::DeathNoted(Err(code))),
-            Turn::Heartbeat(from, _) => (from, Message::Heard(Err(code))),
+            Turn::Heartbeat(from, ..) => (from, Message::Heard(Err(code))),
             Turn::CommitTier(from, _) => (from, Message::TierCommitted(None)),
             Turn::Alter(from, _) => (from, Message::Altered(Err(code))),
             Turn::Upkeep(tick) => {
@@ -464,7 +542,7 @@ impl Cluster {
                 self.oracle.broken("upkeep", what);
                 return;
             }
-            Turn::Silence(..) | Turn::Operator(_) => return,
+            Turn::Silence(..) | Turn::Compare(..) | Turn::Operator(_) => return,
         };
         self.answer(node, *from, body);
     }
@@ -481,7 +559,7 @@ impl Cluster {
         if term.ended_at.is_some() {
             // The old controller learns of the new term as soon as it reaches another broker.
             let idle_ms = now_ms.saturating_sub(term.idle_since_ms.unwrap_or(0));
-            if is_in_touch || idle_ms > 2 * ELECTION_MS {
+            if is_in_touch || idle_ms > 2 * Pace::QUICK.election_ms {
                 self.nodes[node].running_mut().controller = None;
                 return;
             }
@@ -491,6 +569,7 @@ impl Cluster {
             term.turns.push_back(Turn::Upkeep(tick));
         }
         self.take_turns(node);
+        self.compare_logs(node);
         self.plan_timer(node, self.plan.session_ms / 12, Timer::Upkeep);
     }
 }

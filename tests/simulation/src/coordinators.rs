@@ -177,7 +177,7 @@ impl Cluster {
         node: usize,
         act: impl FnOnce(&mut Coordinators<M>, &Partitions, At<'_>) -> T,
     ) -> T {
-        let (now, wall) = (self.moment(node), self.wall(node));
+        let (now, expiry) = (self.moment(node), self.expiry(node));
         let fresh_id = M::NEEDS_IDS.then(|| ProducerId::new(self.next_producer_id));
         self.next_producer_id += fresh_id.map_or(0, |_| IDS);
         let process = self.nodes[node].running_mut();
@@ -185,7 +185,8 @@ impl Cluster {
         let partitions = Arc::clone(&process.replicas.partitions);
         let at = At {
             now,
-            wall,
+            wall: expiry.stamp(),
+            expiry,
             cluster: &image,
             cluster_index: process.index as u64,
             epoch: LeaderEpoch::ZERO,

@@ -40,6 +40,7 @@ impl Cluster {
             (Fault::StoreOutage, faults.store_outage_every),
             (Fault::Tiering, faults.tiering_every),
             (Fault::Strand, faults.strand_every),
+            (Fault::Clock, faults.clock_every),
         ] {
             self.plan_fault(fault, every);
         }
@@ -83,7 +84,8 @@ impl Cluster {
             Fault::Minimum => {
                 let topic = self.dice.below(self.plan.topics.len() as u64) as usize;
                 let replicas = u64::from(self.plan.topics[topic].replicas);
-                let isr_min = 1 + self.dice.below(replicas) as u16;
+                let lowest = if self.plan.wrong.has_wrong_disk { 2 } else { 1 };
+                let isr_min = (1 + self.dice.below(replicas) as u16).max(lowest);
                 let topic = topic_name(topic);
                 self.operate(Operation::Minimum { topic, isr_min });
             }
@@ -96,7 +98,9 @@ impl Cluster {
             Fault::Stop => self.ask_to_stop(node),
             Fault::SyncFailure => {
                 let after = self.dice.below(4);
-                if self.nodes[node].is_up() {
+                // A failing sync is a wrong disk too, and there is only one.
+                let is_second = self.plan.wrong.has_wrong_disk && node != self.plan.wrong.node;
+                if self.nodes[node].is_up() && !is_second {
                     self.note(format_args!("a sync of {node} fails soon"));
                     self.nodes[node].disk.fail_sync_after(after);
                 }
@@ -115,6 +119,7 @@ impl Cluster {
                 self.note(format_args!("the store is down for {length}"));
                 self.store.down_until = self.now + length;
             }
+            Fault::Clock => self.strike_clock(),
             Fault::Tiering => self.strike_tiering(),
         }
     }

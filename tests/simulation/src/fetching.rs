@@ -18,11 +18,6 @@ use crate::message::{Message, Name, Sender};
 use crate::node::{TakenIn, node_id};
 use crate::schedule::Timer;
 
-/// A fetch without an answer is given up after this time, in ms.
-const FETCH_MS: u64 = 120;
-/// A leader without new records waits up to this long for them, in ms.
-const LONG_POLL_MS: u32 = 30;
-
 /// A follower's traffic with one leader.
 #[derive(Debug)]
 pub(crate) struct Link {
@@ -108,7 +103,7 @@ impl Cluster {
             broker_epoch,
             now: self.moment(node),
             random: self.dice.below(u64::MAX),
-            wait_ms_max: LONG_POLL_MS,
+            wait_ms_max: self.plan.pace().long_poll_ms,
             bytes_max: has_room.then(|| 200 + self.dice.below(4000) as u32),
             catchup_bytes: u64::MAX,
             catchup_wait_ms: 0,
@@ -142,7 +137,8 @@ impl Cluster {
         self.oracle.on_progress(node, &request);
         self.oracle
             .on_fetch(node, leader, &request, &followed, has_reported);
-        let call = self.ask(node, leader, Message::Fetch(request), FETCH_MS);
+        let within = self.plan.pace().fetch_ms;
+        let call = self.ask(node, leader, Message::Fetch(request), within);
         self.link(node, leader).fetching = Some((call, sent));
     }
 
@@ -160,7 +156,8 @@ impl Cluster {
             return;
         };
         self.oracle.on_progress(node, &request);
-        let call = self.ask(node, leader, Message::Fetch(request.clone()), FETCH_MS);
+        let within = self.plan.pace().fetch_ms;
+        let call = self.ask(node, leader, Message::Fetch(request.clone()), within);
         self.link(node, leader).reporting = Some(Reporting {
             call,
             keys,
@@ -267,7 +264,7 @@ impl Cluster {
             all_applied.push(applied);
         }
         // A broker does this only while its disk is quick.
-        if random.is_multiple_of(2) {
+        if random.is_multiple_of(2) && self.ailments.sync_ms(node) == 0 {
             gathering.commit();
             self.touch_all(node);
         }
@@ -319,7 +316,7 @@ impl Cluster {
 
     fn finish_or_wait(&mut self, node: usize, mut poll: Poll) {
         let number = self.next_call();
-        let wait = 1 + self.dice.below(8);
+        let wait = 1 + self.dice.below(self.plan.pace().poll_ms);
         let process = self.nodes[node].running_mut();
         if !poll.fetch.is_enough() && self.now < poll.until {
             process.polls.insert(number, poll);

@@ -1,5 +1,5 @@
 //! The invariants. They are checked after every step by an oracle, which sees the whole cluster and so knows more than
-//! any broker. Their names are those of `docs/reference/INVARIANTS.md`.
+//! any broker. Their names are those of `docs/internals/INVARIANTS.md`.
 //!
 //! - `records` committed, read and acknowledged records are preserved: R1, R7, R8, R14
 //! - `logs` logs agree with each other and with their own epochs: R3, R4, R9, R13
@@ -15,7 +15,9 @@
 //! - `transactions` X1 to X9
 //! - `tiers` tiered storage: Y1 to Y6
 //! - `queues` U1 to U7
+//! - `wrong_disk` the exceptions for the one disk that is damaged: R31
 //! - `liveness` recovery after all faults: R17, R18, R19
+//! - `promise` progress while faults last: R34 to R37
 
 mod compaction;
 mod counters;
@@ -24,6 +26,7 @@ mod liveness;
 mod logs;
 mod members;
 mod producers;
+mod promise;
 mod queues;
 mod records;
 mod sessions;
@@ -31,6 +34,7 @@ mod standing;
 mod tiers;
 mod transactions;
 mod watermark;
+mod wrong_disk;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,13 +49,14 @@ use highwater_storage::{Durability, Log};
 
 use crate::plan::Plan;
 
+pub(crate) use promise::Promise;
 pub use queues::QueueUse;
 pub use tiers::TierUse;
 
 /// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Its name in `docs/reference/INVARIANTS.md`.
+    /// Its name in `docs/internals/INVARIANTS.md`.
     pub rule: &'static str,
     /// What was observed.
     pub what: String,
@@ -149,6 +154,12 @@ pub(crate) struct Oracle {
     power_losses: BTreeMap<usize, Vec<u64>>,
     /// Brokers whose power failed in the middle of a step, so the effect of that step is unknown.
     unsure: BTreeSet<usize>,
+    /// The broker whose disk has been damaged.
+    damaged_disk: Option<usize>,
+    /// Its logs that have not been in sync since a damage.
+    doubtful: BTreeSet<(usize, Key)>,
+    /// More has failed than the promise covers, so nothing is checked any more.
+    pub(crate) is_excused: bool,
     /// The last registered incarnation of each broker.
     registered: BTreeMap<usize, u64>,
     /// The fetch sessions, by follower and leader.
@@ -165,8 +176,16 @@ pub(crate) struct Oracle {
     pub(crate) grouped: usize,
     /// Number of records that compaction has removed from replicas.
     pub(crate) compacted: u64,
+    /// Number of times that retention deleted records.
+    pub(crate) expired: usize,
     /// Number of decisions to fence a broker early.
     pub(crate) fenced_early: usize,
+    /// Number of times that the controller replaced a leader which lacked a team.
+    pub(crate) replaced: usize,
+    /// When a leader last acknowledged a write with `acks=all` in each partition.
+    pub(crate) acknowledged_at: BTreeMap<Key, u64>,
+    /// For how long R34 has been demanded, in ms.
+    pub(crate) promised_ms: u64,
     /// What is known about transactions in all partitions.
     decisions: transactions::Decisions,
     /// Every object that a broker has sent to the store.
@@ -186,13 +205,14 @@ impl Oracle {
 
     /// Records the first violation.
     pub(crate) fn broken(&mut self, rule: &'static str, what: String) {
-        if self.unchecked != Some(rule) {
+        if self.unchecked != Some(rule) && !self.is_excused {
             self.violation.get_or_insert(Violation { rule, what });
         }
     }
 
+    /// Whether the run is over, because of a violation or an excuse.
     pub(crate) fn is_broken(&self) -> bool {
-        self.violation.is_some()
+        self.violation.is_some() || self.is_excused
     }
 
     pub(crate) fn violation(&self) -> Option<&Violation> {

@@ -18,10 +18,11 @@ pub struct JournalUse {
 }
 
 impl Cluster {
-    /// No fault of the simulation damages a journal or affects a start.
+    /// Only the wrong disk damages a journal, and no fault affects a start.
     pub(crate) fn replay_journal(&mut self, node: usize, engine: &Engine) {
         let replayed = engine.replay_journal();
-        if replayed.is_err() || engine.stats().journal_was_damaged {
+        let is_damaged = engine.stats().journal_was_damaged && !self.oracle.has_damaged_disk(node);
+        if replayed.is_err() || is_damaged {
             let what = format!("broker {node} cannot replay all of its journal: {replayed:?}");
             self.oracle.broken("S1", what);
         }

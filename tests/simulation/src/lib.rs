@@ -8,11 +8,12 @@
 //!
 //! - [`plan`] the cluster and the faults that belong to a seed
 //! - `cluster` the main loop; `schedule` its events; `network` and `message` the traffic; `clock`, `node` the machines
-//! - `quorum` the metadata log; `controller` the decisions
+//! - `quorum` the metadata log; `controller` the decisions; `comparisons` its questions about logs
 //! - `broker` the life cycle of brokers; `deaths` their reports after a restart; `replicas` their replicas; `fetching` replication between leaders and
 //!   followers; `replication` ISR proposals of leaders to the controller; `client` producers and readers, `serving` their
 //!   requests at the leader
 //! - `witnesses` pings, vouches and early fencings
+//! - `probes` the verdicts about links and disks; `ailments` faults that last; `trials` the part of a run that has them
 //! - `transactor` producers with transactions; `verification` the leaders' questions to coordinators; `markers` the ends of
 //!   transactions in partitions
 //! - `cleaner` the compaction of logs; `journal` the journals of brokers
@@ -21,14 +22,17 @@
 //!   the groups, whose clients notice more
 //! - `queues` a queue on brokers; `workers` its clients
 //! - `faults` the faults; `lone_faults` one at a time, with limits on its effect; `watch` and `invariants` the checks
+//! - `wrong_disk` the damages to the disk of one broker; `wall_clocks` its wrong clock, the cluster's time, and retention
 //! - [`trace`] the log of a run
 #![forbid(unsafe_code)]
 
+mod ailments;
 mod broker;
 mod cleaner;
 mod client;
 mod clock;
 mod cluster;
+mod comparisons;
 mod controller;
 mod coordinators;
 mod counters;
@@ -44,6 +48,7 @@ mod message;
 mod network;
 mod node;
 pub mod plan;
+mod probes;
 mod queues;
 mod quorum;
 mod replicas;
@@ -54,10 +59,13 @@ mod store;
 mod tiering;
 pub mod trace;
 mod transactor;
+mod trials;
 mod verification;
+mod wall_clocks;
 mod watch;
 mod witnesses;
 mod workers;
+mod wrong_disk;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -99,6 +107,18 @@ pub struct Outcome {
     pub compacted: u64,
     /// Number of brokers that were fenced because their witnesses gave them up.
     pub fenced_early: usize,
+    /// Number of times that the controller replaced a leader which lacked a team.
+    pub replaced: usize,
+    /// For how long writes were demanded while faults lasted, in ms.
+    pub promised_ms: u64,
+    /// Number of times that retention deleted records.
+    pub expired: usize,
+    /// Number of damages to the wrong disk.
+    pub damages: usize,
+    /// Number of elections that passed over a log which such a damage had left incomplete.
+    pub overruled: usize,
+    /// The run ended early, because the wrong broker had to lead without a comparison, or had the only clock.
+    pub is_excused: bool,
     /// What the journals have done.
     pub journal: JournalUse,
     /// What tiered storage has done.
@@ -161,6 +181,12 @@ pub fn run_plan(seed: u64, plan: Plan, is_printed: bool) -> Outcome {
         transacted_by_older: cluster.oracle.transacted().1,
         compacted: cluster.oracle.compacted,
         fenced_early: cluster.oracle.fenced_early,
+        replaced: cluster.oracle.replaced,
+        promised_ms: cluster.oracle.promised_ms,
+        expired: cluster.oracle.expired,
+        damages: cluster.wrong_disk.damages,
+        overruled: cluster.wrong_disk.overruled,
+        is_excused: cluster.oracle.is_excused,
         journal: cluster.journal_use(),
         tier: cluster.oracle.tier_use,
         queue: cluster.oracle.queue.used,

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser;
-use highwater_simulation::plan::{Focus, Plan};
+use highwater_simulation::plan::{Focus, Plan, Trial};
 use highwater_simulation::{Outcome, run_plan};
 
 /// Simulates a whole cluster in virtual time, with faults, and looks for violated invariants.
@@ -28,6 +28,9 @@ struct Arguments {
     /// Adds more of this to each plan.
     #[arg(long)]
     focus: Option<Focus>,
+    /// Runs with default timings, and with these faults that last.
+    #[arg(long, conflicts_with = "focus")]
+    trial: Option<Trial>,
     /// Deliberately breaks this rule.
     #[cfg(feature = "mutants")]
     #[arg(long)]
@@ -47,9 +50,10 @@ fn main() -> ExitCode {
         Some(seed) => seed..seed + 1,
         None => arguments.from..arguments.from.saturating_add(arguments.seeds),
     };
-    let plan_of = |seed| match arguments.focus {
-        Some(focus) => Plan::with(seed, focus),
-        None => Plan::of(seed),
+    let plan_of = |seed| match (arguments.trial, arguments.focus) {
+        (Some(trial), _) => Plan::of_trial(seed, trial),
+        (None, Some(focus)) => Plan::with(seed, focus),
+        (None, None) => Plan::of(seed),
     };
     if arguments.seed.is_some() {
         println!("{:?}", plan_of(seeds.start));

@@ -1,4 +1,4 @@
-//! Members of consumer groups, which follow the rules for clients in `docs/PROTOCOL.md`. They exchange partitions, commit
+//! Members of consumer groups, which follow the rules for clients in `docs/reference/PROTOCOL.md`. They exchange partitions, commit
 //! offsets and read them again. Some leave, vanish, or stand still for longer than their session.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,14 +1,15 @@
 //! Messages on the network.
 
 use bytes::Bytes;
+use highwater_coordination::active_controller::LogQuestion;
 use highwater_coordination::groups::{GroupReply, GroupRequest};
 use highwater_coordination::moment::Moment;
 use highwater_coordination::transactions::{self, ProducerRequest};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{
-    Acks, AlterPartitionRequest, AlterPartitionResponse, BrokerHeartbeatRequest,
-    BrokerHeartbeatResponse, CommitInTransaction, CommitTierRequest, FencedMarkersRequest,
+    Acks, AlterPartitionRequest, AlterPartitionResponse, CommitInTransaction, CommitTierRequest,
+    ExtendedBrokerHeartbeatRequest, ExtendedBrokerHeartbeatResponse, FencedMarkersRequest,
     FetchRequest, FetchResponse, Isolation, LeaseResponse, LostRange, RegisterBrokerRequest,
     RegisterBrokerResponse, ReportDeathRequest, ReportDeathResponse, WriteMarkersResponse,
 };
@@ -17,6 +18,8 @@ use highwater_replica::counters::{CounterReply, CounterRequest};
 use highwater_replica::key::Key;
 use highwater_replica::queues::Worker;
 
+use crate::comparisons::Answered;
+use crate::probes::ProbeCall;
 use crate::queues::Work;
 use crate::store;
 use crate::witnesses::{Ping, Question, Testimony};
@@ -62,13 +65,17 @@ pub(crate) enum Message {
     Registered(Result<RegisterBrokerResponse, ErrorCode>),
     Death(ReportDeathRequest),
     DeathNoted(Result<ReportDeathResponse, ErrorCode>),
-    Heartbeat(BrokerHeartbeatRequest),
-    Heard(Result<BrokerHeartbeatResponse, ErrorCode>),
+    Heartbeat(ExtendedBrokerHeartbeatRequest),
+    Heard(Result<ExtendedBrokerHeartbeatResponse, ErrorCode>),
     Ping(Ping),
     /// The answer to a ping, and when that was sent.
     Vouched(Testimony, Moment),
+    Probe(Box<ProbeCall>),
+    Probed(Box<ProbeCall>),
     Question(Question),
     GivenUp(Testimony),
+    AskForLogs(LogQuestion),
+    Logs(Box<Answered>),
     Alter(AlterPartitionRequest),
     Altered(Result<AlterPartitionResponse, ErrorCode>),
     Produce(Key, Acks, Bytes),
@@ -118,9 +125,12 @@ impl Message {
         }
     }
 
-    /// Whether this is a ping or its answer.
+    /// Whether this is a ping, a probe, or the answer to one.
     pub(crate) const fn is_of_pings(&self) -> bool {
-        matches!(self, Self::Ping(_) | Self::Vouched(..))
+        matches!(
+            self,
+            Self::Ping(_) | Self::Vouched(..) | Self::Probe(_) | Self::Probed(_)
+        )
     }
 
     /// The name in the trace.
@@ -138,9 +148,13 @@ impl Message {
             Self::Heard(_) => "heard",
             Self::Ping(_) => "ping",
             Self::Vouched(..) => "vouched",
+            Self::Probe(_) => "probe",
+            Self::Probed(_) => "probed",
             Self::Question(_) => "question about a silent broker",
             Self::GivenUp(testimony) if testimony.agrees => "given up",
             Self::GivenUp(_) => "not given up",
+            Self::AskForLogs(_) => "question about logs",
+            Self::Logs(_) => "logs",
             Self::Alter(_) => "alter",
             Self::Altered(_) => "altered",
             Self::Produce(..) => "produce",

@@ -6,21 +6,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_coordination::active_controller::{
-    ActiveController, Judged, Suspicion, Tick, Ticked,
+    ActiveController, Inquired, Judged, LogQuestion, Tick, Ticked,
 };
 use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordination::cluster_time::{ClusterClock, HeardClocks};
 use highwater_coordination::groups::{GroupSettings, Groups};
 use highwater_coordination::lease::LeaseState;
 use highwater_coordination::moment::Moment;
 use highwater_coordination::partition_leader::AckWhen;
 use highwater_coordination::transactions::{Settings as TransactionSettings, Transactions};
-use highwater_coordination::witness::{Incarnation, Witness};
+use highwater_coordination::witness::Witness;
 use highwater_protocol::ids::{
     BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, TopicId,
 };
 use highwater_protocol::messages::{
-    Acks, AlterPartitionRequest, AlterPartitionResponse, BrokerHeartbeatRequest,
-    BrokerHeartbeatResponse, CommitTierRequest, ConfigChange, CoordinatorKind, IsrProposal,
+    Acks, AlterPartitionRequest, AlterPartitionResponse, BrokerHeartbeatResponse,
+    CommitTierRequest, ConfigChange, CoordinatorKind, ExtendedBrokerHeartbeatRequest, IsrProposal,
     RegisterBrokerRequest, RegisterBrokerResponse, ReportDeathRequest, ReportDeathResponse,
 };
 use highwater_replica::counters::Counters;
@@ -34,10 +35,12 @@ use highwater_storage::{Background, Engine, EngineOptions, EngineStats};
 
 use crate::cleaner::Cleaner;
 use crate::clock::Clock;
+use crate::comparisons::Answered;
 use crate::coordinators::Coordinators;
 use crate::fetching::{Link, Poll};
 use crate::markers::{Errand, Marking};
 use crate::message::Sender;
+use crate::probes::Health;
 use crate::queues::Queueing;
 use crate::quorum::Leadership;
 use crate::replicas::Replicas;
@@ -57,6 +60,8 @@ pub(crate) struct Node {
     /// The counters of each life at its last housekeeping.
     pub(crate) stats: BTreeMap<u64, EngineStats>,
     pub(crate) clock: Clock,
+    /// By how much the wall clock has been set ahead, in ms.
+    pub(crate) skew_ms: i64,
     /// Number of processes so far; the current one is the latest incarnation.
     pub(crate) life: u64,
     /// Two ids per incarnation: the one that the engine drew, and a reproducible one for the metadata.
@@ -122,11 +127,14 @@ pub(crate) struct Renewal {
 pub(crate) enum Turn {
     Register(Sender, RegisterBrokerRequest),
     Death(Sender, ReportDeathRequest),
-    Heartbeat(Sender, BrokerHeartbeatRequest),
+    /// With the time of its arrival.
+    Heartbeat(Sender, ExtendedBrokerHeartbeatRequest, Moment),
     Alter(Sender, AlterPartitionRequest),
     CommitTier(Sender, CommitTierRequest),
     /// A suspect, and the witnesses that have given it up.
-    Silence(Suspicion, Vec<Incarnation>),
+    Silence(Vec<Inquired>),
+    /// The answers to questions about logs, and the questions that are still open.
+    Compare(Vec<Answered>, Vec<LogQuestion>),
     Upkeep(Tick),
     Operator(Operation),
 }
@@ -168,6 +176,8 @@ pub(crate) struct ControllerTerm {
     pub(crate) busy: Option<(u64, Turn, Reply)>,
     /// This controller was replaced without knowing it: the index of the image from which it still answers.
     pub(crate) ended_at: Option<usize>,
+    /// The last answer of each broker about its logs.
+    pub(crate) answers: BTreeMap<NodeId, Answered>,
     /// A round of upkeep is running.
     pub(crate) is_ticking: bool,
     /// When the last round ended.
@@ -200,7 +210,14 @@ pub(crate) struct Process {
     /// The data that followers appended since the last check of the oracle.
     pub(crate) taken_in: BTreeMap<Key, TakenIn>,
     pub(crate) lease: LeaseState,
+    /// What the broker knows of the cluster's time, and the number of clocks in the last complete answer.
+    pub(crate) time: ClusterClock,
+    pub(crate) known_clocks: u32,
+    /// The clocks that this broker has heard as the controller.
+    pub(crate) heard_clocks: HeardClocks,
     pub(crate) witness: Witness,
+    /// `None` in a plan without probes.
+    pub(crate) health: Option<Health>,
     /// The controller's questions to witnesses, by call.
     pub(crate) inquiries: BTreeMap<u64, Inquiry>,
     pub(crate) renewal: Option<Renewal>,
@@ -217,7 +234,8 @@ pub(crate) struct Process {
     /// Proposals will be sent soon.
     pub(crate) is_proposing: bool,
     pub(crate) altering: Option<Altering>,
-    pub(crate) is_disk_busy: bool,
+    /// Since when operations have been waiting for the disk.
+    pub(crate) disk_busy_since: Option<u64>,
     pub(crate) controller: Option<ControllerTerm>,
     /// The controller's policy, which outlives its terms.
     pub(crate) policy: ActiveController,
@@ -297,7 +315,7 @@ impl Process {
         engine: Arc<Engine>,
         replicas: Replicas,
         (index, image): (usize, Arc<ClusterImage>),
-        policy: ActiveController,
+        (policy, heard_clocks): (ActiveController, HeardClocks),
     ) -> Self {
         replicas.published.store(Arc::clone(&image));
         Self {
@@ -316,7 +334,11 @@ impl Process {
             waiting: BTreeMap::new(),
             taken_in: BTreeMap::new(),
             lease: LeaseState::default(),
+            time: ClusterClock::default(),
+            known_clocks: 0,
+            heard_clocks,
             witness: Witness::default(),
+            health: None,
             inquiries: BTreeMap::new(),
             renewal: None,
             wish: Wish::Serve,
@@ -327,7 +349,7 @@ impl Process {
             polls: BTreeMap::new(),
             is_proposing: false,
             altering: None,
-            is_disk_busy: false,
+            disk_busy_since: None,
             controller: None,
             policy,
             power_ends_at: None,

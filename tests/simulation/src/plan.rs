@@ -7,11 +7,16 @@ use highwater_protocol::messages::{ConfigEntry, CoordinatorKind};
 use highwater_storage::Durability;
 use highwater_storage::sim_disk::Dice;
 
+mod liveness;
 mod queues;
 mod tiers;
+mod wrong;
 
+pub(crate) use liveness::{DEFAULT_SESSION_MS, Pace};
+pub use liveness::{HealthPlan, LivenessPlan, Trial};
 pub use queues::QueuePlan;
 pub use tiers::TierPlan;
+pub use wrong::WrongBroker;
 
 /// The plan of one run.
 #[derive(Debug, Clone)]
@@ -63,6 +68,12 @@ pub struct Plan {
     pub tiering: Option<TierPlan>,
     /// A queue. Only [`Focus::Queues`] has one.
     pub queue: Option<QueuePlan>,
+    /// The broker that is wrong.
+    pub wrong: WrongBroker,
+    /// The probes of links and disks; `None`: there are none.
+    pub health: Option<HealthPlan>,
+    /// Faults that last. Only [`Focus::Liveness`] has them.
+    pub liveness: Option<LivenessPlan>,
     /// An invariant that is not checked, to see what follows from its violation.
     pub unchecked: Option<&'static str>,
 }
@@ -216,6 +227,8 @@ pub struct Faults {
     pub store_outage_every: u64,
     /// An operator changes `tiered`, or drops the tier of a topic.
     pub tiering_every: u64,
+    /// The wall clock of the wrong broker is set.
+    pub clock_every: u64,
     /// Maximum extra time that the commit of an early fencing takes, in ms.
     pub fencing_ms: u64,
     /// Maximum time for which a process or machine stays down or suspended, in ms.
@@ -253,12 +266,23 @@ pub enum Focus {
     Tiers,
     /// A queue with workers, while its leaders change often.
     Queues,
+    /// A broker with a wrong disk and a wrong clock, while all machines often lose power.
+    WrongBroker,
+    /// Default timings, and faults outside a healthy core that last or keep returning.
+    Liveness,
 }
 
 impl Plan {
     /// Derives the plan from a seed.
     #[must_use]
     pub fn of(seed: u64) -> Self {
+        let mut plan = Self::without_wrong_broker(seed);
+        plan.add_wrong_broker(seed);
+        plan.add_health(seed);
+        plan
+    }
+
+    fn without_wrong_broker(seed: u64) -> Self {
         let mut dice = Dice::new(seed.wrapping_mul(0x5851_F42D_4C95_7F2D).wrapping_add(11));
         let nodes = 3 + [0, 0, 1, 2][dice.below(4) as usize];
         let session_ms = [250, 400, 600][dice.below(3) as usize];
@@ -307,6 +331,9 @@ impl Plan {
             },
             tiering: None,
             queue: None,
+            wrong: WrongBroker::default(),
+            health: None,
+            liveness: None,
             unchecked: None,
         };
         plan.add_operators(seed);
@@ -354,13 +381,16 @@ impl Plan {
     }
 
     /// The plan of a seed, with more of what a certain kind of broken rule needs to be noticed. It has a failover timeout
-    /// only if it is about witnesses.
+    /// only if it is about witnesses, and a wrong broker or probes only if it is about them.
     #[must_use]
     pub fn with(seed: u64, focus: Focus) -> Self {
-        let mut plan = Self::of(seed);
+        let mut plan = Self::without_wrong_broker(seed);
         let mut dice = Dice::new(seed.wrapping_mul(0x9FB2_1C65_1E98_DF25).wrapping_add(13));
         plan.failover = None;
-        if !matches!(focus, Focus::Exiles | Focus::NoWitnesses) {
+        if !matches!(
+            focus,
+            Focus::Exiles | Focus::NoWitnesses | Focus::WrongBroker
+        ) {
             plan.coordinated = match focus {
                 Focus::Counters => Coordinated::Counters,
                 Focus::Groups => Coordinated::Groups,
@@ -426,6 +456,13 @@ impl Plan {
             Focus::Tiers => plan.add_tiers(&mut dice),
             Focus::Queues => plan.add_queue(&mut dice),
             Focus::NoWitnesses => {}
+            Focus::Liveness => return Self::of_trial(seed, Trial::drawn(&mut dice)),
+            Focus::WrongBroker => {
+                plan.add_wrong_broker(seed);
+                plan.add_wrong_disk(&mut dice);
+                plan.faults.outage_every = 500;
+                plan.faults.down_ms = plan.session_ms;
+            }
             Focus::Silences => plan.add_silences(&mut dice),
             Focus::LoneFaults => {
                 plan.calm_with_witnesses(450);

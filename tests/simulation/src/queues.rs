@@ -6,6 +6,7 @@ use std::sync::Arc;
 use highwater_coordination::groups::{GroupReply, GroupRequest, Groups};
 use highwater_coordination::queues::{QueueReply, QueueRequest, Time};
 use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, PartitionId, Timestamp, TopicName};
 use highwater_protocol::messages::{
     Acks, LeaseRequest, QueueWriteResult, SettlePartition, StoreQueueResponse, Verdict,
@@ -98,9 +99,10 @@ impl Cluster {
 
     /// Stored waits pass from one wall clock to another, so these differ less than the other clocks.
     fn queue_time(&self, node: usize) -> Time {
+        let wall = Timestamp::from_millis(self.now as i64 + 70 * node as i64);
         Time {
             now: self.moment(node),
-            wall: Timestamp::from_millis(self.now as i64 + 70 * node as i64),
+            expiry: ExpiryTime::exact(wall),
         }
     }
 

@@ -4,7 +4,8 @@
 //! - a proposal takes time; it may be lost with its leader, or committed after its leader is gone, without the proposer
 //!   being told;
 //! - an old leader may not know yet that it was replaced, and continues to answer from its image;
-//! - brokers learn of entries late, and at different times.
+//! - brokers learn of entries late, and at different times;
+//! - a leader stays while it can call a majority, even if nobody can call it or its disk hangs, unless it finds itself unfit.
 
 use std::sync::Arc;
 
@@ -24,6 +25,8 @@ pub(crate) struct Leadership {
 pub(crate) struct Proposal {
     pub(crate) number: u64,
     pub(crate) by: Leadership,
+    /// When it was proposed, in ms.
+    pub(crate) at: u64,
     pub(crate) records: Vec<MetadataRecord>,
 }
 
@@ -73,11 +76,12 @@ impl Quorum {
     }
 
     /// Proposes an entry. The returned number identifies it in [`crate::schedule::Event::Committed`].
-    pub(crate) fn propose(&mut self, by: Leadership, records: Vec<MetadataRecord>) -> u64 {
+    pub(crate) fn propose(&mut self, by: Leadership, at: u64, records: Vec<MetadataRecord>) -> u64 {
         self.next_number += 1;
         self.proposal = Some(Proposal {
             number: self.next_number,
             by,
+            at,
             records,
         });
         self.next_number

@@ -2,7 +2,6 @@
 //! the disk.
 
 use highwater_coordination::partition_leader::AlterOutcome;
-use highwater_protocol::ids::Timestamp;
 use highwater_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 use highwater_replica::by_topic;
 
@@ -10,9 +9,6 @@ use crate::cluster::Cluster;
 use crate::message::{Message, Name};
 use crate::node::{Altering, node_id};
 use crate::schedule::Timer;
-
-/// Proposals without an answer are sent again after this time, in ms.
-const ALTER_MS: u64 = 80;
 
 impl Cluster {
     pub(crate) fn tick_isr(&mut self, node: usize) {
@@ -74,7 +70,8 @@ impl Cluster {
             broker_epoch,
             topics: by_topic::proposals(proposals),
         };
-        let call = self.ask(node, controller, Message::Alter(request), ALTER_MS);
+        let within = self.plan.pace().alter_ms;
+        let call = self.ask(node, controller, Message::Alter(request), within);
         self.nodes[node].running_mut().altering = Some(Altering { call, sent });
     }
 
@@ -130,33 +127,37 @@ impl Cluster {
 
     // ---- the disk ----
 
-    /// Completes pending disk operations after a while.
-    pub(crate) fn use_disk(&mut self, node: usize) {
-        let slowest = match self.is_faulty {
+    /// The longest sync of a disk without an ailment, in ms.
+    pub(crate) const fn slowest_sync_ms(&self) -> u64 {
+        match self.is_faulty {
             true => self.plan.faults.sync_ms,
             false => 3,
-        };
+        }
+    }
+
+    /// Completes pending disk operations after a while.
+    pub(crate) fn use_disk(&mut self, node: usize) {
+        let slowest = self.slowest_sync_ms();
         let wait = 1 + self.dice.below(slowest);
         let process = self.nodes[node].running_mut();
-        if !process.is_disk_busy {
-            process.is_disk_busy = true;
+        if process.disk_busy_since.is_none() {
+            process.disk_busy_since = Some(self.now);
             self.plan_timer(node, wait, Timer::Disk);
         }
     }
 
     pub(crate) fn disk_done(&mut self, node: usize) {
         let process = self.nodes[node].running_mut();
-        process.is_disk_busy = false;
+        let since = process.disk_busy_since.unwrap_or(self.now);
+        if let Some(wait) = self.ailments.sync_wait_ms(node, since, self.now) {
+            return self.plan_timer(node, wait, Timer::Disk);
+        }
+        process.disk_busy_since = None;
         process.engine.run_pending();
         let leaders: Vec<usize> = process.links.keys().copied().collect();
         self.touch_all(node);
         for leader in leaders {
             self.report(node, leader);
         }
-    }
-
-    /// The timestamp for new records.
-    pub(crate) fn wall(&self, node: usize) -> Timestamp {
-        Timestamp::from_millis(self.local_ms(node) as i64)
     }
 }

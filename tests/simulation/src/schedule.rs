@@ -34,11 +34,13 @@ pub(crate) enum Event {
 }
 
 impl Event {
-    /// Whether this is the routine of witnesses, which is frequent, and changes neither a replica nor a coordinator.
+    /// Whether this is the routine of witnesses or probes, which is frequent, and changes neither a replica nor a coordinator.
     pub(crate) fn is_of_witnesses(&self) -> bool {
         match self {
             Self::Deliver(envelope) => envelope.body.is_of_pings(),
-            Self::Timer { timer, .. } => matches!(timer, Timer::Ping | Timer::Suspects),
+            Self::Timer { timer, .. } => {
+                matches!(timer, Timer::Ping | Timer::Suspects | Timer::DiskProbe(_))
+            }
             _ => false,
         }
     }
@@ -52,6 +54,10 @@ pub(crate) enum Timer {
     Ping,
     /// The controller looks for silent brokers.
     Suspects,
+    /// A round of probes.
+    Probes,
+    /// The sync of the probe file that began at this time may have ended.
+    DiskProbe(u64),
     IsrTick,
     /// The disk has completed the requested operations.
     Disk,
@@ -119,6 +125,7 @@ pub(crate) enum Fault {
     Lone,
     StoreOutage,
     Tiering,
+    Clock,
 }
 
 /// See the module.

@@ -104,6 +104,7 @@ impl Cluster {
             if answer.is_ok() && waiting.acks == Acks::All {
                 let high_watermark = waiting.partition.high_watermark();
                 self.oracle.on_ack(key, &waiting, high_watermark);
+                self.oracle.acknowledged_at.insert(key, self.now);
             }
             // Brokers produce dead letters.
             let life = self.nodes.get(waiting.client).map_or(0, |node| node.life);

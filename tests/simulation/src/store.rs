@@ -13,6 +13,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use highwater_coordination::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::messages::TierCommit;
 use highwater_replica::refusal::Refusal;
@@ -246,8 +247,12 @@ impl Host for SimHost {
         true
     }
 
-    fn now(&self) -> Timestamp {
+    fn stamp(&self) -> Timestamp {
         Timestamp::from_millis(self.moment().millis() as i64)
+    }
+
+    fn expiry(&self) -> ExpiryTime {
+        ExpiryTime::exact(self.stamp())
     }
 
     fn moment(&self) -> Moment {

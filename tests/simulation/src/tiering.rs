@@ -207,7 +207,7 @@ impl Cluster {
         if self.dice.one_in(3) {
             // In a tiered log, this only finishes an old segment.
             for partition in online.iter().filter(|one| one.uses_tier()) {
-                let _ = partition.apply_retention(self.wall(node));
+                let _ = partition.apply_retention(self.expiry(node));
                 self.touched.push((node, partition.key()));
             }
         }

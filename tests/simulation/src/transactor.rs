@@ -13,7 +13,7 @@ use bytes::Bytes;
 use highwater_coordination::groups::{GroupReply, GroupRequest, Groups};
 use highwater_coordination::transactions::{Identity, ProducerRequest, Reply, Transactions};
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::Offset;
+use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::messages::{
     CommitInTransaction, OffsetCommitRequest, OffsetFetchGroup, PartitionsOfTopic,
 };
@@ -267,8 +267,11 @@ impl Cluster {
                 true => Keys::Shared,
                 false => Keys::Nothing,
             };
-            let keys_and_transaction = (keys_of_records, deed.1);
-            let batch = new_batch(deed.0, sequences[at], records, bytes, keys_and_transaction);
+            // The milliseconds of the timestamp have the number of the transaction.
+            let second_ms = self.true_time().millis() / 1000 * 1000;
+            let timestamp = Timestamp::from_millis(second_ms + 1 + i64::from(deed.1));
+            let keys_and_time = (keys_of_records, timestamp);
+            let batch = new_batch(deed.0, sequences[at], records, bytes, keys_and_time);
             let mut batch = batch.to_vec();
             set_transactional(&mut batch);
             let write = Step::Write(keys[at], sequences[at], batch.into());

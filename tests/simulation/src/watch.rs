@@ -1,5 +1,6 @@
 //! Checks the cluster from outside after each step.
 
+use highwater_coordination::cluster_image::BrokerImage;
 use highwater_replica::key::Key;
 
 use crate::cluster::{Cluster, partition_in, partitions};
@@ -44,6 +45,33 @@ impl Cluster {
         let Some(replica) = process.replicas.partitions.online_one(key) else {
             return;
         };
+        // A damaged log stays online until a broker with another copy is active. The oracle cannot follow such a log, so its
+        // own read does not wait for that.
+        let awaits_copy = partition_in(&process.image, key).is_some_and(|partition| {
+            let complete = partition.isr.iter().chain(&partition.elr);
+            let others: Vec<_> = complete.filter(|id| **id != node_id(node)).collect();
+            let is_active = |id| process.image.broker(id).is_some_and(BrokerImage::is_active);
+            !others.is_empty() && !others.iter().any(|id| is_active(**id))
+        });
+        let has_other_copy = replica.log().has_other_copy();
+        replica
+            .log()
+            .set_has_other_copy(has_other_copy || awaits_copy);
+        let damage = self.oracle.find_damage(node, key, replica.log());
+        replica.log().set_has_other_copy(has_other_copy);
+        if let Some(damage) = damage
+            && replica.offline_reason().is_none()
+        {
+            // The read may have been the last operation of a disk that loses its power.
+            if self.nodes[node].has_power() {
+                let what = format!(
+                    "broker {node} keeps {:?} online with {damage}",
+                    replica.log()
+                );
+                self.oracle.broken("R31", what);
+            }
+            return;
+        }
         if replica.offline_reason().is_some() {
             // The log is offline and no longer read. The next start may find records that were appended before its disk
             // failed.
@@ -79,6 +107,11 @@ impl Cluster {
             let is_this_life = process.broker_epoch.is_some()
                 && process.broker_epoch == Oracle::registration(&image, *member);
             if is_this_life && !process.is_offline(key) {
+                if partition.isr.contains(member) {
+                    self.oracle.on_in_sync(number_of(*member), key);
+                } else if self.oracle.is_doubtful(number_of(*member), key) {
+                    continue;
+                }
                 self.oracle.check_complete(key, *member);
                 // After an unclean election, the log is made to agree with the tier when its replica takes over.
                 if self.plan.tiering.is_some()

@@ -7,6 +7,7 @@ use highwater_coordination::moment::Moment;
 use highwater_coordination::witness::{
     Incarnation, LOOKS_PER_TIMEOUT, ROUNDS_PER_TIMEOUT, to_ping,
 };
+use highwater_protocol::ids::BrokerEpoch;
 
 use crate::cluster::Cluster;
 use crate::message::{Message, Sender};
@@ -37,12 +38,23 @@ pub(crate) struct Testimony {
     pub(crate) agrees: bool,
 }
 
+impl Testimony {
+    /// The answer of a broker that has fallen silent. With its epoch, it would be a sign of life.
+    fn of_silent(node: usize) -> Self {
+        Self {
+            by: (node_id(node), BrokerEpoch::ZERO),
+            agrees: false,
+        }
+    }
+}
+
 /// A question whose answers the controller waits for.
 #[derive(Debug)]
 pub(crate) struct Inquiry {
     suspicion: Suspicion,
     agreed: Vec<Incarnation>,
     ends: Moment,
+    is_over: bool,
 }
 
 impl Cluster {
@@ -71,6 +83,7 @@ impl Cluster {
         }
         self.plan_timer(node, timeout_ms / ROUNDS_PER_TIMEOUT, Timer::Ping);
         let (from, sent) = (self.witness_name(node), self.moment(node));
+        let sends_pings = self.stance(node).sends_pings;
         let process = self.nodes[node].running_mut();
         process.witness.on_round();
         let needs_heartbeat = process.lease.needs_heartbeat(timeout_ms, sent);
@@ -80,7 +93,7 @@ impl Cluster {
             timeout_ms,
             sent,
         };
-        for other in others {
+        for other in others.into_iter().filter(|_| sends_pings) {
             let call = self.next_call();
             self.ask_again(node, number_of(other), call, Message::Ping(ping));
         }
@@ -90,6 +103,10 @@ impl Cluster {
     }
 
     pub(crate) fn on_ping(&mut self, node: usize, sender: Sender, ping: Ping) {
+        if !self.stance(node).sends_pings {
+            let answer = Message::Vouched(Testimony::of_silent(node), ping.sent);
+            return self.answer(node, sender, answer);
+        }
         let (by, now) = (self.witness_name(node), self.moment(node));
         let session_ms = self.plan.session_ms;
         let process = self.nodes[node].running_mut();
@@ -109,13 +126,18 @@ impl Cluster {
         };
         let process = self.nodes[node].running_mut();
         process.witness.on_answer(testimony.by);
-        if testimony.agrees {
-            process.lease.vouched(sent, timeout_ms);
+        if testimony.agrees
+            && let Some(since) = process.witness.on_vouch(testimony.by.0, sent)
+        {
+            process.lease.vouched(since, timeout_ms);
         }
     }
 
     pub(crate) fn on_question(&mut self, node: usize, sender: Sender, question: Question) {
-        let testimony = self.testify(node, question);
+        let testimony = match self.stance(node).sends_pings {
+            true => self.testify(node, question),
+            false => Testimony::of_silent(node),
+        };
         self.answer(node, sender, Message::GivenUp(testimony));
     }
 
@@ -155,12 +177,12 @@ impl Cluster {
         for call in overdue {
             self.end_inquiry(node, call);
         }
+        if !self.nodes[node].running().inquiries.is_empty() {
+            return;
+        }
         let suspects = self.ask_policy(node, |policy, now| Ok(policy.suspects(now, timeout_ms)));
         for suspicion in suspects.unwrap_or_default() {
-            let mut open = self.nodes[node].running().inquiries.values();
-            if !open.any(|one| one.suspicion.subject == suspicion.subject) {
-                self.inquire(node, suspicion);
-            }
+            self.inquire(node, suspicion);
         }
     }
 
@@ -189,6 +211,7 @@ impl Cluster {
             ends: self.moment(node).plus_millis(lease_ms(question.timeout_ms)),
             suspicion,
             agreed,
+            is_over: false,
         };
         let inquiries = &mut self.nodes[node].running_mut().inquiries;
         inquiries.insert(call, inquiry);
@@ -207,10 +230,18 @@ impl Cluster {
         }
     }
 
-    /// Lets the policy decide, also after a no or a timeout: its decision must not depend on the caller's checks.
+    /// Lets the policy decide when all questions of a look are over, also after a no or a timeout: its decision must not
+    /// depend on the caller's checks.
     fn end_inquiry(&mut self, node: usize, call: u64) {
-        if let Some(inquiry) = self.nodes[node].running_mut().inquiries.remove(&call) {
-            self.enqueue(node, Turn::Silence(inquiry.suspicion, inquiry.agreed));
+        let inquiries = &mut self.nodes[node].running_mut().inquiries;
+        let Some(inquiry) = inquiries.get_mut(&call) else {
+            return;
+        };
+        inquiry.is_over = true;
+        if inquiries.values().all(|one| one.is_over) {
+            let ended = std::mem::take(inquiries).into_values();
+            let answers = ended.map(|one| (one.suspicion, one.agreed)).collect();
+            self.enqueue(node, Turn::Silence(answers));
         }
     }
 

@@ -5,6 +5,10 @@
 #![cfg(feature = "mutants")]
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
+#[path = "mutants/comparisons.rs"]
+mod comparisons;
+#[path = "mutants/half_alive.rs"]
+mod half_alive;
 #[path = "mutants/silences.rs"]
 mod silences;
 
@@ -128,7 +132,7 @@ fn every_broken_rule_is_noticed_within_200_seeds() {
     a_marker_at_a_former_leader_is_lost_only_without_both_rules();
     let mut unnoticed = Vec::new();
     for mutant in Mutant::ALL {
-        if scenario_notices(mutant) {
+        if scenario_notices(mutant) || half_alive::trial_notices(mutant) {
             println!("{mutant:?}: its scenario");
             continue;
         }
@@ -140,6 +144,9 @@ fn every_broken_rule_is_noticed_within_200_seeds() {
             | Mutant::VouchedAfterGivingUp
             | Mutant::OneWitnessSuffices => Some(Focus::Silences),
             Mutant::TierCommitUnfenced => Some(Focus::Tiers),
+            Mutant::CandidateLeadsUnseen | Mutant::StampsByOwnClock | Mutant::ExpiresByOwnClock => {
+                Some(Focus::WrongBroker)
+            }
             Mutant::OwnPauseCounts => Some(Focus::LoneFaults),
             _ => None,
         };
@@ -268,11 +275,14 @@ fn scenario_notices(mutant: Mutant) -> bool {
         Mutant::NoRoomIsBalanced => moves_wait_for_a_disk_with_room,
         Mutant::RemovedWhileItServes => a_node_that_shuts_down_keeps_its_replicas,
         Mutant::NeededVoterRemoved => a_voter_that_shuts_down_stays_while_it_is_needed,
+        Mutant::ElectedByLength => comparisons::a_log_that_contains_no_other_is_not_confirmed,
+        Mutant::FailedLeaveOneByOne => comparisons::brokers_that_die_together_all_stay_eligible,
         Mutant::HeartbeatAfterQuestionIgnored => silences::a_heartbeat_comes_before_the_turn,
         Mutant::VouchWithoutSession => silences::a_witness_restarts_after_the_fencing,
         Mutant::FormerWitnessForgotten => silences::the_last_witness_that_vouches_is_killed,
         Mutant::EarlyFencedForgotten => silences::a_broker_that_was_fenced_early_still_vouches,
         Mutant::WitnessEpochIgnored => silences::a_witness_restarts_before_the_turn,
+        Mutant::OneVouchSuffices => silences::two_of_five_brokers_vouch_for_each_other,
         Mutant::UnheardGivenUp => silences::a_broker_without_a_failover_timeout_is_cut_off,
         Mutant::EarlyFencingEndsSession => silences::a_copy_waits_during_an_early_fencing,
         _ => return false,

@@ -18,6 +18,8 @@ const SEEDS_PER_FOCUSED: u64 = 25;
 const SEEDS_PER_TIERED: u64 = 30;
 /// One in this many is run with a queue.
 const SEEDS_PER_QUEUED: u64 = 30;
+/// One in this many is run with faults that last.
+const SEEDS_PER_LASTING: u64 = 8;
 
 fn seeds() -> Range<u64> {
     let named = std::env::var("SIMULATION_SEEDS").ok();
@@ -97,6 +99,17 @@ fn no_seed_of_a_whole_cluster_breaks_a_rule() {
     assert!(sum(|one| one.journal.fences) > 0);
     assert!(sum(|one| one.journal.restored_bytes) > 0);
     assert!(fenced_early > 0);
+    let replaced = sum(|one| one.replaced);
+    println!("{replaced} leaders replaced for lack of a team");
+    assert!(replaced > 0);
+    let (damages, overruled) = (sum(|one| one.damages), sum(|one| one.overruled));
+    let excused = sum(|one| one.is_excused.into());
+    println!(
+        "{damages} damages to a wrong disk, {overruled} incomplete logs passed over, {excused} runs beyond the promise"
+    );
+    assert!(sum(|one| one.expired) > 0);
+    assert!(damages > count / 4 && overruled > 0);
+    assert!(excused <= count / 25);
 }
 
 fn assert_early_fencings(plan_of: fn(u64) -> Plan, flags: &str) {
@@ -119,6 +132,25 @@ fn no_broker_that_is_fenced_early_has_a_lease() {
 fn a_lone_fault_moves_only_a_dead_leader_and_does_so_quickly() {
     let plan_of = |seed| Plan::with(seed, Focus::LoneFaults);
     assert_early_fencings(plan_of, " --focus lone-faults");
+}
+
+#[test]
+fn a_healthy_core_takes_writes_whatever_the_other_brokers_do() {
+    let seeds = seeds();
+    let count = ((seeds.end - seeds.start) / SEEDS_PER_LASTING).max(10);
+    let plan_of = |seed| Plan::with(seed, Focus::Liveness);
+    let outcomes = run_all(
+        seeds.start..seeds.start + count,
+        plan_of,
+        " --focus liveness",
+    );
+    let promised_ms: u64 = outcomes.iter().map(|one| one.promised_ms).sum();
+    println!("{count} seeds with faults that last: writes were demanded for {promised_ms} ms");
+    // Nothing is demanded while the core is not in sync.
+    assert!(promised_ms > 15_000 * count);
+    let first = outcomes.iter().min_by_key(|one| one.seed).unwrap();
+    let again = run_plan(first.seed, plan_of(first.seed), false);
+    assert_eq!(first.trace_hash, again.trace_hash);
 }
 
 #[test]

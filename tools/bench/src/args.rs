@@ -70,8 +70,8 @@ pub(crate) enum BenchCommand {
     E2e(WorkloadArgs),
     /// Measure this machine without a broker: loopback, memory, disk, echo, sink and source
     Limits(WorkloadArgs),
-    /// Kill, stop and suspend leaders in a cluster of three brokers: the time for which a producer
-    /// (idempotent, acks=all) gets no acknowledgement
+    /// Kill, stop, suspend and deafen leaders, hang their disks and lose their zones: the time for
+    /// which a producer (idempotent, acks=all) gets no acknowledgement
     Failover(FailoverArgs),
     /// Fill a topic while one of three brokers is down: the speed at which that broker catches up;
     /// compared with `sink`

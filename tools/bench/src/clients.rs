@@ -4,6 +4,9 @@ use anyhow::Result;
 use highwater_client::{Admin, Client, Offset, OffsetSpec};
 use tokio::runtime::{Builder, Runtime};
 
+/// The name by which the clients introduce themselves to brokers.
+pub(crate) const CLIENT_NAME: &str = "highwater-bench";
+
 /// A runtime that works on the calling thread.
 pub(crate) fn local_runtime() -> Result<Runtime> {
     Ok(Builder::new_current_thread().enable_all().build()?)
@@ -18,7 +21,7 @@ pub(crate) fn background_runtime() -> Result<Runtime> {
 /// Connects a client of its own.
 pub(crate) async fn connect(seeds: &[String]) -> Result<Client> {
     let client = Client::builder().seeds(seeds.iter().cloned());
-    Ok(client.client_name("highwater-bench").connect().await?)
+    Ok(client.client_name(CLIENT_NAME).connect().await?)
 }
 
 /// Records that were written to all partitions, counted by their offsets. Retention may have deleted some of them since.

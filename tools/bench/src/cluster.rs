@@ -1,20 +1,25 @@
-//! A cluster of three broker processes whose brokers the benchmark kills and stops.
+//! A cluster of broker processes whose brokers the benchmark kills and stops.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use highwater_client::{Admin, Client, NewTopic, NodeId, Producer, TopicDescription};
-use highwater_rig::{BrokerProcess, Cleanup, Observer, number_of};
+use highwater_client::{
+    Admin, Client, NewTopic, NodeId, Producer, QuorumDescription, TopicDescription,
+};
+use highwater_rig::{BrokerProcess, Cleanup, Observer, node_of, number_of};
 use tokio::runtime::Runtime;
 
 use crate::clients::{background_runtime, connect, records_in};
+use crate::gates::Gates;
 use crate::own_brokers;
 use crate::scratch::Scratch;
 
 /// Equal to the number of replicas, so that every broker has all partitions.
 const BROKERS: u16 = 3;
+/// Each zone has one replica of every partition, and two brokers.
+const ZONES: u16 = BROKERS;
 /// Longest wait for any state of the cluster.
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -43,10 +48,27 @@ impl ClusterArgs {
     }
 }
 
-/// Three brokers and a client for observation.
+/// How the brokers are arranged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Layout {
+    /// Three brokers.
+    Plain,
+    /// Three brokers, each behind a proxy that can make it deaf.
+    Gated,
+    /// Six brokers in three zones; see [`zone_of`].
+    Zones,
+}
+
+/// The zone of a broker in [`Layout::Zones`]. With three brokers, each is a zone of its own.
+pub(crate) fn zone_of(node: NodeId) -> usize {
+    number_of(node) % usize::from(ZONES)
+}
+
+/// Brokers, and a client for observation.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     brokers: highwater_rig::Cluster,
+    gates: Option<Gates>,
     /// The runtime of its clients.
     pub(crate) runtime: Runtime,
     client: Client,
@@ -56,10 +78,35 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the brokers and waits until all of them vote in the metadata quorum.
+    /// Starts three brokers and waits until all of them vote in the metadata quorum.
     pub(crate) fn start(args: &ClusterArgs, cleanup: &Cleanup) -> Result<Cluster> {
+        Self::start_as(Layout::Plain, args, cleanup)
+    }
+
+    /// Starts the brokers and waits until three of them vote in the metadata quorum.
+    pub(crate) fn start_as(
+        layout: Layout,
+        args: &ClusterArgs,
+        cleanup: &Cleanup,
+    ) -> Result<Cluster> {
         let scratch = Scratch::create(args.data_dir.as_deref(), cleanup)?;
-        let brokers = own_brokers::start(BROKERS, &args.settings, &scratch, cleanup)?;
+        let settings = &args.settings;
+        let (brokers, gates) = match layout {
+            Layout::Plain => (
+                own_brokers::start(BROKERS, settings, &scratch, cleanup)?,
+                None,
+            ),
+            Layout::Gated => {
+                let (brokers, gates) =
+                    own_brokers::start_behind_gates(BROKERS, settings, &scratch, cleanup)?;
+                (brokers, Some(gates))
+            }
+            Layout::Zones => {
+                let brokers =
+                    own_brokers::start_in_racks(2 * ZONES, zone_of, settings, &scratch, cleanup)?;
+                (brokers, None)
+            }
+        };
         let runtime = background_runtime()?;
         let client = runtime.block_on(connect(brokers.seeds()))?;
         let observer = Observer::new(client.admin(), PATIENCE);
@@ -68,6 +115,7 @@ impl Cluster {
             admin: client.admin(),
             observer,
             brokers,
+            gates,
             runtime,
             client,
             scratch,
@@ -93,10 +141,10 @@ impl Cluster {
 
     /// All node ids.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        (1..=u32::from(BROKERS)).map(NodeId::new)
+        (0..self.brokers.count()).map(node_of)
     }
 
-    /// Creates a topic with a replica of each partition on every broker. Returns the seconds until it
+    /// Creates a topic with three replicas of each partition. Returns the seconds until it
     /// was created, and until all replicas were in sync.
     pub(crate) fn create(&self, topic: &str, partitions: u32) -> Result<(f64, f64)> {
         let new = NewTopic::new(topic).replicas(BROKERS);
@@ -147,6 +195,21 @@ impl Cluster {
         Ok(self.runtime.block_on(reached)?)
     }
 
+    /// Waits until the quorum would survive the loss of any zone.
+    pub(crate) fn until_voters_are_spread(&self) -> Result<()> {
+        let is_spread = |quorum: &QuorumDescription| {
+            let voters = quorum.members.iter().filter(|member| member.voter);
+            let zones: Vec<usize> = voters.map(|member| zone_of(member.node_id)).collect();
+            let voters_in = |zone: usize| zones.iter().filter(|other| **other == zone).count();
+            zones.iter().all(|zone| 2 * voters_in(*zone) < zones.len())
+        };
+        let spread = self
+            .observer
+            .quorum("no zone has half of the voters", is_spread);
+        self.runtime.block_on(spread)?;
+        Ok(())
+    }
+
     /// The active controller.
     pub(crate) fn controller(&self) -> Result<NodeId> {
         Ok(self.runtime.block_on(self.observer.controller())?)
@@ -175,6 +238,13 @@ impl Cluster {
     pub(crate) fn pause(&self, node: NodeId) -> Result<()> {
         let process = self.brokers.process(number_of(node));
         Ok(process.context("the broker is down")?.pause()?)
+    }
+
+    /// Keeps the calls of the other brokers from a broker, or lets them through again.
+    pub(crate) fn set_deaf(&self, node: NodeId, is_deaf: bool) -> Result<()> {
+        let gates = self.gates.as_ref().context("the brokers have no gates")?;
+        gates.set_deaf(node, is_deaf);
+        Ok(())
     }
 
     /// Stops a broker and waits for its end.

@@ -13,6 +13,7 @@ use clap::Args;
 use highwater_config::BrokerConfig;
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, PartitionId, Timestamp, TopicId, TopicName};
 use highwater_rig::Cleanup;
 use highwater_storage::{
@@ -137,7 +138,7 @@ fn run(scratch: &Scratch, size: u64, record_bytes: u64) -> Result<Run> {
     let limit = copy_synced(scratch, log.dir())?;
 
     let input = CompactionInput {
-        now: NOW,
+        now: ExpiryTime::exact(NOW),
         stable_end: log.end(),
         high_watermark: log.end(),
         memory_bytes: usize::try_from(BrokerConfig::default().compaction.memory_bytes)?,

@@ -20,10 +20,15 @@ pub(crate) fn failover_text(report: &FailoverReport) -> String {
         .figure("max", 0, |fault| fault.commits_unavailable_ms_max)
         .number("ERRORS", |fault| fault.errors.to_string());
     let acknowledged = count(report.acknowledged, "record");
-    format!(
+    let mut text = format!(
         "{rows}\n{}{acknowledged} acknowledged, none lost.\n",
         with_settings(&report.settings)
-    )
+    );
+    text.extend(report.skipped.iter().map(|skipped| {
+        let (name, reason) = (fault_name(skipped.fault), &skipped.reason);
+        format!("Skipped the rows \"{name}\": {reason}.\n")
+    }));
+    text
 }
 
 /// How fast a broker caught up.
@@ -103,6 +108,9 @@ fn fault_name(fault: Fault) -> &'static str {
         Fault::Restart => "killed, started at once",
         Fault::Stop => "stopped",
         Fault::Vanish => "suspended",
+        Fault::HungDisk => "on a hung disk",
+        Fault::Deaf => "deaf",
+        Fault::LostZone => "in a lost zone",
     }
 }
 

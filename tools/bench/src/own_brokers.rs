@@ -3,9 +3,11 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use highwater_rig::{BrokerProcess, Cleanup, Cluster, ClusterPlan, Launch};
+use highwater_client::NodeId;
+use highwater_rig::{BrokerProcess, Cleanup, Cluster, ClusterPlan, Launch, node_of};
 use highwater_transport::free_loopback_addresses;
 
+use crate::gates::Gates;
 use crate::scratch::Scratch;
 
 /// The process of a single broker.
@@ -42,6 +44,47 @@ pub(crate) fn start_kafka(
         .map(|(launch, listener)| launch.settings([format!("kafka.listeners={listener}")]));
     let cluster = Cluster::start(launches.collect(), cleanup)?;
     Ok((cluster, listeners))
+}
+
+/// Like [`start`], with each broker in the rack that `rack_of` gives.
+pub(crate) fn start_in_racks(
+    count: u16,
+    rack_of: fn(NodeId) -> usize,
+    settings: &[String],
+    scratch: &Scratch,
+    cleanup: &Cleanup,
+) -> Result<Cluster> {
+    let launches = launches(None, count, settings, scratch)?.into_iter();
+    let launches = launches.enumerate().map(|(number, launch)| {
+        launch.settings([format!("rack=zone-{}", rack_of(node_of(number)))])
+    });
+    Ok(Cluster::start(launches.collect(), cleanup)?)
+}
+
+/// Like [`start`], with each broker advertising the address of a gate in front of it. It does not use TLS.
+pub(crate) fn start_behind_gates(
+    count: u16,
+    settings: &[String],
+    scratch: &Scratch,
+    cleanup: &Cleanup,
+) -> Result<(Cluster, Gates)> {
+    let addresses = free_addresses(2 * count)?;
+    let (advertised, listen) = addresses.split_at(count.into());
+    let gates = Gates::open(advertised, listen)?;
+    let program = std::env::current_exe().context("finding this executable")?;
+    let dir = scratch.new_directory()?;
+    let plan = ClusterPlan {
+        program: &program,
+        dir: &dir,
+        seeds: advertised,
+        settings,
+    };
+    let launches = advertised.iter().zip(listen).zip(1..);
+    let launches = launches.map(|((advertised, listen), id)| {
+        let launch = plan.launch(id, listen);
+        launch.settings([format!("advertised.listen={advertised}")])
+    });
+    Ok((Cluster::start(launches.collect(), cleanup)?, gates))
 }
 
 fn free_addresses(count: u16) -> Result<Vec<String>> {

@@ -130,7 +130,7 @@ pub(crate) enum Verb {
     Monitoring(MonitoringArgs),
     /// Ask a broker whether it is ready, for health checks
     Health(HealthArgs),
-    /// Start a new metadata quorum after the old one was lost permanently, offline
+    /// Let a stopped broker rejoin the metadata quorum, or replace a quorum that is lost
     Quorum(QuorumArgs),
     /// Use a cluster while brokers fail, and check every response
     Verify(VerifyArgs),
@@ -210,13 +210,13 @@ mod tests {
 
     #[test]
     fn every_verb_is_in_the_document() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/CLI.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/CLI.md");
         let document = std::fs::read_to_string(path).unwrap();
         let table = document.lines().filter(|line| line.starts_with('|'));
         let table: String = table.collect();
         for verb in Cli::command().get_subcommands() {
             let name = format!("`highwater {}", verb.get_name());
-            assert!(table.contains(&name), "docs/CLI.md has no {name}");
+            assert!(table.contains(&name), "docs/reference/CLI.md has no {name}");
         }
     }
 
@@ -296,6 +296,7 @@ mod tests {
             "partition elect orders/0 --to 2",
             "partition elect --unclean orders/3 --accept-data-loss",
             "partition elect --unclean --offline --accept-data-loss",
+            "quorum rejoin --data-dir d --seed a:1 --seed b:1 --set node.id=2",
             "quorum recover --data-dir d",
             "quorum recover --data-dir d --accept-metadata-loss -o json",
             "balance plan",
@@ -335,8 +336,17 @@ mod tests {
     #[test]
     fn every_command_of_the_operations_document_is_understood() {
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
-        let document = root.join("../../docs/OPERATIONS.md");
-        let text = std::fs::read_to_string(document).unwrap();
+        let pages = [
+            "../../docs/operating/OPERATIONS.md",
+            "../../docs/operating/FORMING.md",
+            "../../docs/operating/CHANGING.md",
+            "../../docs/operating/TOPICS.md",
+            "../../docs/operating/FAILURES.md",
+            "../../docs/operating/REPAIRS.md",
+        ];
+        let text = pages
+            .map(|page| std::fs::read_to_string(root.join(page)).unwrap())
+            .concat();
         let mut known = 0;
         for line in text.split("```").skip(1).step_by(2).flat_map(str::lines) {
             let line = line.split(" #").next().unwrap_or(line);

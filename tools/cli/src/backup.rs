@@ -1,5 +1,5 @@
-//! `highwater backup`: copies topics to files, and restores them at the same offsets. `docs/STORAGE.md` has the format,
-//! `docs/BACKUP.md` the guarantees.
+//! `highwater backup`: copies topics to files, and restores them at the same offsets. `docs/internals/STORAGE.md` has the format,
+//! `docs/operating/BACKUP.md` the guarantees.
 //!
 //! [`create`] chooses the [`ends`] of partitions, and reads them through [`capture`] into a [`sink`]. [`restore`] opens an
 //! [`archive`], checks it with [`scan`], and sends each partition with [`refill`]. [`manifest`] is the table of contents, and

@@ -134,7 +134,10 @@ async fn play(scenario: &Scenario, args: &RunArgs) -> Result<Verdict, Failure> {
         output::note(format_args!("{}: bootstrap {bootstrap}", scenario.name));
         output::note(format_args!("  failure: {}", scenario.happens));
         output::note(format_args!("  expected behaviour: {}", scenario.expected));
-        output::note(format_args!("  rule: docs/PROTOCOL.md, {}", scenario.rule));
+        output::note(format_args!(
+            "  rule: docs/reference/PROTOCOL.md, {}",
+            scenario.rule
+        ));
         if args.command.is_empty() {
             let instructions = scenario.task.instructions();
             output::note(format_args!("  your program: {instructions}"));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Arg, Args, Command};
 use highwater_diagnosis::text::with_options;
-use highwater_diagnosis::{Finding, Report, Scope, Survey, Surveyor, checks};
+use highwater_diagnosis::{Finding, Gap, Report, Scope, Survey, Surveyor, checks};
 use serde_json::json;
 
 use crate::connect::Session;
@@ -15,6 +15,9 @@ use crate::output::{self, Column, Rows, count, printable, short_duration};
 
 /// Time limit for each request, unless --timeout is shorter. A broker that needs longer is a finding.
 const DEADLINE: Duration = Duration::from_secs(5);
+
+/// Time limit of the client that asks why no broker has answered.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Width of wrapped lines.
 const WIDTH: usize = 100;
@@ -60,7 +63,10 @@ pub(crate) async fn run(args: &DoctorArgs) -> Outcome {
         return Ok(Exit::Ok);
     }
     let session = Session::open(&args.connect, &args.output).await?;
-    let survey = survey(&session, Scope::EVERYTHING, args.connect.timeout).await;
+    let mut survey = survey(&session, Scope::EVERYTHING, args.connect.timeout).await;
+    if matches!(survey.topics, Err(Gap::TimedOut(_))) && survey.loads.is_empty() {
+        survey = refused_survey(args).await.unwrap_or(survey);
+    }
     let mut report = Report::without(&survey, &args.skip);
     add_address(&mut report.findings, &args.connect);
     session.reply(&report, &to_text(&report))?;
@@ -71,6 +77,16 @@ pub(crate) async fn run(args: &DoctorArgs) -> Outcome {
     } else {
         Exit::Insufficient
     })
+}
+
+/// A survey whose gaps say why the brokers refuse, if they do. A broker that is starting names what it waits for, but the
+/// client repeats its request, and reports the refusal only at its own time limit. That is usually later than [`DEADLINE`].
+async fn refused_survey(args: &DoctorArgs) -> Option<Survey> {
+    let mut connect = args.connect.clone();
+    connect.timeout = connect.timeout.min(REFUSAL_TIMEOUT);
+    let session = Session::open(&connect, &args.output).await.ok()?;
+    let survey = survey(&session, Scope::EVERYTHING, args.connect.timeout).await;
+    matches!(survey.topics, Err(Gap::Failed(_))).then_some(survey)
 }
 
 /// Makes the commands of findings go to the same cluster, as the same user.

@@ -1,4 +1,4 @@
-//! `highwater mirror`: copies topics from another cluster with their offsets, and follows them. `docs/MIRROR.md` has the
+//! `highwater mirror`: copies topics from another cluster with their offsets, and follows them. `docs/operating/MIRROR.md` has the
 //! guarantees.
 //!
 //! A copy is a topic with `mirror.id`. Its leader appends only at the log end, so a crash, a lost response and a second process

@@ -12,7 +12,7 @@ use crate::output;
 
 /// Arguments of `highwater monitoring`.
 #[derive(Debug, Args)]
-#[command(after_help = "docs/MONITORING.md has the configuration of Prometheus.")]
+#[command(after_help = "docs/operating/MONITORING.md has the configuration of Prometheus.")]
 pub(crate) struct MonitoringArgs {
     #[command(subcommand)]
     verb: MonitoringVerb,

@@ -35,7 +35,7 @@ Examples:
     List,
     /// Show a broker and its partitions
     Describe(describe::DescribeArgs),
-    /// Move all replicas to other brokers, and place no new ones
+    /// Move all replicas and the vote to other brokers, so that a broker may stop
     Drain(drain::DrainArgs),
     /// Allow new replicas on a broker again
     Undrain(drain::UndrainArgs),
@@ -69,13 +69,18 @@ pub(crate) async fn run(args: &NodeArgs) -> Outcome {
 /// The broker with this id.
 async fn find(admin: &Admin, node: NodeId) -> Result<(ClusterDescription, usize), Failure> {
     let cluster = admin.describe_cluster().await?;
+    let place = place_of(&cluster, node)?;
+    Ok((cluster, place))
+}
+
+/// The place of a node in the list of brokers.
+fn place_of(cluster: &ClusterDescription, node: NodeId) -> Result<usize, Failure> {
     let place = cluster.brokers.iter().position(|b| b.node_id == node);
-    let place = place.ok_or_else(|| {
+    place.ok_or_else(|| {
         let message = format!("the cluster has no node {node}");
         Failure::new(Exit::NotFound, "UnknownNode", message)
             .hint("`highwater node list` lists all nodes")
-    })?;
-    Ok((cluster, place))
+    })
 }
 
 /// The state of a broker in one word.

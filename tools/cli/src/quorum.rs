@@ -1,4 +1,7 @@
-//! `highwater quorum`: recovery of the metadata quorum from the data directory of a stopped broker.
+//! `highwater quorum`: recovery of the metadata quorum from the data directory of a stopped broker, and that broker's
+//! return to it.
+
+mod rejoin;
 
 use std::path::PathBuf;
 
@@ -23,13 +26,15 @@ pub(crate) struct QuorumArgs {
 enum QuorumVerb {
     /// Start a new metadata quorum after a majority of the voters was lost permanently
     Recover(RecoverArgs),
+    /// Let a broker whose metadata files are damaged rejoin a healthy quorum, with its replicas
+    Rejoin(rejoin::RejoinArgs),
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Without --accept-metadata-loss the command only reports. Compare the last entries of all remaining nodes, and
 recover the node with the highest term and, if terms are equal, the highest index. The broker must be stopped.
- docs/OPERATIONS.md, \"Quorum lost permanently\", has every step.
+docs/operating/REPAIRS.md, \"Quorum lost permanently\", has every step.
 
 Examples:
   highwater quorum recover --data-dir highwater-data
@@ -51,7 +56,13 @@ struct RecoverArgs {
 
 /// Runs the command.
 pub(crate) async fn run(quorum: &QuorumArgs) -> Outcome {
-    let QuorumVerb::Recover(args) = &quorum.verb;
+    match &quorum.verb {
+        QuorumVerb::Recover(args) => recover(quorum, args).await,
+        QuorumVerb::Rejoin(args) => rejoin::run(args, &quorum.output).await,
+    }
+}
+
+async fn recover(quorum: &QuorumArgs, args: &RecoverArgs) -> Outcome {
     let lost = LostQuorum::read(&args.data_dir).map_err(|error| failure(&error))?;
     let (term, index) = lost.last_entry();
     let (topics, partitions) = lost.topics_and_partitions();

@@ -23,7 +23,7 @@ use crate::output;
 /// Arguments of `highwater security`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "docs/SECURITY.md explains what is protected, and how to rotate everything."
+    after_help = "docs/operating/SECURITY.md explains what is protected, and how to rotate everything."
 )]
 pub(crate) struct SecurityArgs {
     #[command(subcommand)]

@@ -92,7 +92,7 @@ pub struct Scenario {
     pub happens: &'static str,
     /// The expected behaviour of the client.
     pub expected: &'static str,
-    /// The rule for clients: a section of `docs/PROTOCOL.md`, if necessary with a paragraph.
+    /// The rule for clients: a section of `docs/reference/PROTOCOL.md`, if necessary with a paragraph.
     pub rule: &'static str,
     pub(super) script: fn() -> Box<dyn Script>,
 }
@@ -444,7 +444,7 @@ mod tests {
 
     #[test]
     fn every_scenario_names_its_rule() {
-        let protocol = include_str!("../../../docs/PROTOCOL.md");
+        let protocol = include_str!("../../../docs/reference/PROTOCOL.md");
         for Scenario { name, rule, .. } in SCENARIOS {
             let (section, paragraph) = rule.split_once(": ").unwrap_or((rule, ""));
             let mut sections = protocol.split("\n### ");

@@ -1,4 +1,4 @@
-//! The web console of a Highwater cluster: a client of the cluster that serves HTML. See `docs/CONSOLE.md`.
+//! The web console of a Highwater cluster: a client of the cluster that serves HTML. See `docs/operating/CONSOLE.md`.
 //!
 //! ```text
 //! server     connections, TLS, and their limits

@@ -5,7 +5,9 @@
 //! finding, `fixes` makes it. A healthy cluster must have no finding above a note.
 
 mod brokers;
+mod catch_up;
 mod groups;
+mod half_alive;
 mod machines;
 mod partitions;
 mod queues;
@@ -18,8 +20,10 @@ use crate::check::Check;
 /// All checks. Causes come before their consequences.
 pub fn checks() -> impl Iterator<Item = &'static Check> {
     let lists = [
+        half_alive::CHECKS,
         brokers::CHECKS,
         partitions::CHECKS,
+        catch_up::CHECKS,
         tier::CHECKS,
         storage::CHECKS,
         machines::CHECKS,

@@ -99,9 +99,11 @@ impl Case<'_> {
         })
     }
 
+    /// A broker that runs is fenced because of a link or a disk, and the fault may not even be its own.
     fn remove_brokers(&self) -> Vec<String> {
         let mut brokers = self.survey.brokers().unwrap_or_default();
         brokers.retain(|broker| self.subjects.contains(&Subject::Broker(broker.node_id)));
+        brokers.retain(|broker| !self.survey.shows_life(broker.node_id));
         let remove = |broker: &BrokerDescription| {
             let force = if broker.replicas > 0 { " --force" } else { "" };
             format!("highwater node remove {}{force}", broker.node_id)
@@ -115,7 +117,10 @@ impl Case<'_> {
         let is_up = |node: &NodeId| brokers.iter().any(|b| b.node_id == *node && !b.fenced);
         let electable = self.partitions().filter(|(_, partition)| {
             let replicas = &partition.replicas;
-            partition.leader.is_none() && replicas.len() > 1 && replicas.iter().any(is_up)
+            partition.leader.is_none()
+                && !partition.is_leader_unknown()
+                && replicas.len() > 1
+                && replicas.iter().any(is_up)
         });
         let names: Vec<_> = electable.map(|(name, _)| name.to_string()).collect();
         Vec::from_iter(command(

@@ -38,10 +38,11 @@ pub use checks::checks;
 pub use condition::{Condition, IsrMins, is_offline};
 pub use finding::{Finding, Subject, findings, unchecked};
 pub use fixes::Fix;
+pub use highwater_protocol::messages::PartCondition;
 pub use lag::{Lag, Pace};
 pub use reading::Reading;
 pub use report::{Report, State, Unchecked, Verdict, verdict};
 pub use survey::{
-    Counts, Gap, Group, GroupScope, Groups, LoadScope, Part, Probe, Queues, Scope, Survey,
+    Counts, Faults, Gap, Group, GroupScope, Groups, LoadScope, Part, Probe, Queues, Scope, Survey,
     Surveyor, TierPartition, Tiers, Transactions,
 };

@@ -4,6 +4,7 @@
 //! the rest intact. The number of requests follows the number of brokers, not that of topics or groups. Each queue adds one.
 
 mod addresses;
+mod faults;
 mod groups;
 mod queues;
 pub(crate) mod tiers;
@@ -17,13 +18,15 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use highwater_client::moment::now;
 use highwater_client::{
-    Admin, AdminError, BalanceStatus, BrokerDescription, BrokerEpoch, ClusterDescription,
-    ErrorCode, LoadQuery, NodeId, PartitionDescription, QuorumDescription, Timestamp,
-    TopicDescription,
+    Admin, AdminError, BalanceStatus, BrokerDescription, BrokerEpoch, BrokerLoad,
+    ClusterDescription, ErrorCode, LoadQuery, NodeId, PartitionDescription, QuorumDescription,
+    Timestamp, TopicDescription,
 };
+use highwater_protocol::internal_topics::is_internal;
 use serde::Serialize;
 
 pub use self::addresses::Probe;
+pub use self::faults::Faults;
 pub use self::groups::{Group, Groups};
 pub use self::queues::Queues;
 pub use self::tiers::{TierPartition, Tiers};
@@ -175,6 +178,8 @@ pub struct Survey {
     pub moves: Part<BalanceStatus>,
     /// The load of every broker that has ever started; empty if it was not requested.
     pub loads: BTreeMap<NodeId, Part<Reading>>,
+    /// The metrics of the brokers that serve no clients but have responded. They are requested with the loads.
+    pub inactive: Vec<BrokerLoad>,
     /// Consumer groups.
     pub groups: Part<Groups>,
     /// Queues.
@@ -253,9 +258,20 @@ impl Survey {
     /// If some replicas of a broker have nowhere to go, says so in a sentence without its end.
     #[must_use]
     pub fn lack_of_successors(&self, node: NodeId) -> Option<String> {
+        self.lack_of_successors_in(node, |_| true)
+    }
+
+    /// Like [`Self::lack_of_successors`], for a drain, in which internal topics shrink by themselves.
+    #[must_use]
+    pub fn obstacle_to_drain(&self, node: NodeId) -> Option<String> {
+        self.lack_of_successors_in(node, |topic| !is_internal(topic))
+    }
+
+    fn lack_of_successors_in(&self, node: NodeId, counts: fn(&str) -> bool) -> Option<String> {
         let mut others = self.brokers().ok()?;
         others.retain(|broker| !broker.fenced && !broker.draining);
-        let all = self.topics.iter().flatten().flat_map(|t| &t.partitions);
+        let topics = self.topics.iter().flatten().filter(|t| counts(&t.name));
+        let all = topics.flat_map(|t| &t.partitions);
         let own = all.filter(|partition| partition.replicas.contains(&node));
         let stays = |partition: &&PartitionDescription| {
             let has = |node| partition.replicas.contains(&node);
@@ -315,11 +331,26 @@ impl Survey {
         Err(gap.cloned().unwrap_or(Gap::NotAsked))
     }
 
-    /// The time since a moment of a broker's clock, which may differ from the client's.
+    /// The reading of the broker whose clock is the lower median of all.
+    pub(crate) fn median_clock(&self) -> Option<&Reading> {
+        let mut readings: Vec<_> = self.readings().map(|(_, reading)| reading).collect();
+        readings.sort_by_key(|reading| reading.clock_offset_ms);
+        readings.get(readings.len().checked_sub(1)? / 2).copied()
+    }
+
+    /// The time since a moment that a broker has stamped, by the cluster's time: the client's clock may differ from it, and
+    /// so may that broker's.
     pub(crate) fn age(&self, node: NodeId, moment: Timestamp) -> Duration {
         let reading = self.loads.get(&node).and_then(|load| load.as_ref().ok());
-        let now = reading.map_or(self.at, |reading| reading.load.current.end);
-        let millis = now.millis().saturating_sub(moment.millis());
+        let now = reading
+            .zip(self.median_clock())
+            .map_or(self.at.millis(), |(reading, median)| {
+                let ahead_ms = reading
+                    .clock_offset_ms
+                    .saturating_sub(median.clock_offset_ms);
+                reading.load.current.end.millis().saturating_sub(ahead_ms)
+            });
+        let millis = now.saturating_sub(moment.millis());
         Duration::from_millis(millis.try_into().unwrap_or(0))
     }
 
@@ -342,6 +373,7 @@ impl Survey {
             quorum: Err(gap.into()),
             moves: Err(gap.into()),
             loads: BTreeMap::new(),
+            inactive: Vec::new(),
             groups: Err(gap.into()),
             queues: Err(gap.into()),
             transactions: Err(gap.into()),
@@ -408,10 +440,21 @@ impl Surveyor {
             let probes = probes.await;
             (loads, probes)
         };
+        let cluster_and_inactive = async {
+            let cluster = within(deadline + WAIT_FOR_CONTROLLER, admin.describe_cluster()).await;
+            let inactive = match &cluster {
+                // Most of them are dead, and one whose machine is gone costs the whole time limit.
+                Ok(cluster) if scope.load != LoadScope::None => {
+                    faults::ask_inactive(admin, cluster, &nodes, deadline / 2).await
+                }
+                _ => Vec::new(),
+            };
+            (cluster, inactive)
+        };
         let transactions = transactions::list(admin, &nodes, deadline);
         let tiers = Tiers::ask(admin, &nodes, None, deadline);
-        let (cluster, quorum, moves, of_topics, (loads, addresses), transactions, tiers) = tokio::join!(
-            within(deadline + WAIT_FOR_CONTROLLER, admin.describe_cluster()),
+        let (of_cluster, quorum, moves, of_topics, (loads, addresses), transactions, tiers) = tokio::join!(
+            cluster_and_inactive,
             if_asked(scope.controller, within(deadline, admin.describe_quorum())),
             if_asked(scope.controller, within(deadline, admin.balance_status())),
             topics_and_groups,
@@ -419,6 +462,7 @@ impl Surveyor {
             if_asked(scope.transactions, transactions),
             if_asked(scope.load != LoadScope::None, tiers),
         );
+        let (cluster, inactive) = of_cluster;
         let (topics, isr_mins, mut groups, queues) = of_topics;
         if let (Ok(groups), Ok(mut paces)) = (&mut groups, self.paces.lock()) {
             paces.update(&mut groups.groups, Instant::now());
@@ -432,6 +476,7 @@ impl Surveyor {
             quorum,
             moves,
             loads,
+            inactive,
             groups,
             queues,
             transactions,

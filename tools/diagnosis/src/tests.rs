@@ -4,6 +4,7 @@
 mod altered;
 mod document;
 mod gaps;
+mod half_alive;
 mod planted_groups;
 mod surveys;
 

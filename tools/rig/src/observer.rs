@@ -79,6 +79,19 @@ impl Observer {
         self.until(&what, ask, enough).await.map(|_| ())
     }
 
+    /// Waits until `is_so` holds for the quorum.
+    ///
+    /// # Errors
+    /// See [`Self::whole`].
+    pub async fn quorum(
+        &self,
+        what: &str,
+        is_so: impl Fn(&QuorumDescription) -> bool,
+    ) -> Result<QuorumDescription, NotReached> {
+        let ask = || self.admin.describe_quorum();
+        self.until(what, ask, is_so).await
+    }
+
     /// Waits until there is an active controller.
     ///
     /// # Errors

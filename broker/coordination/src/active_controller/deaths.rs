@@ -1,14 +1,15 @@
 //! Incarnations that are known to be dead, because the next process holds the lock of their data directory.
 //!
 //! A session exists to outlast the lease of a broker that may still answer clients. A dead process answers nobody, so it
-//! is fenced at once. The report says nothing about what the process has lost: the registration decides that.
+//! is fenced at once, unless others may have failed with it (`joint_fencing`). The report says nothing about what the
+//! process has lost: the registration decides that.
 
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::{ReportDeathRequest, ReportDeathResponse};
 
 use super::{ActiveController, Situation};
 use crate::cluster_image::BrokerImage;
-use crate::controller::{ControllerError, Decision, fence_broker};
+use crate::controller::{ControllerError, Decision};
 use crate::mutant::{self, Mutant};
 
 impl ActiveController {
@@ -34,17 +35,31 @@ impl ActiveController {
                 is_registered: false,
             }));
         };
-        let fenced = fence_broker(now.image, node, epoch)?;
-        self.memory.registry.fencing(node);
-        self.dead.insert(node, epoch);
-        Ok(fenced.map(|()| ReportDeathResponse {
-            is_registered: true,
-        }))
+        let reported_ms = self.death_reported_ms(node, epoch).unwrap_or(now.now_ms);
+        self.dead.insert(node, (epoch, reported_ms));
+        self.memory.registry.ended(node);
+        let mut failed = self.failed_brokers(now);
+        failed.insert(node);
+        let records = match self.defers_fencing(now, &failed) {
+            true => Vec::new(),
+            false => self.fence_together(now, &failed),
+        };
+        let is_registered = true;
+        Ok(Decision::new(
+            records,
+            ReportDeathResponse { is_registered },
+        ))
     }
 
     /// Whether an incarnation is known to be dead. Its last heartbeats may still arrive, and must neither renew its
     /// session nor unfence it: if it was fenced before it died, it has applied that fencing.
     pub(super) fn is_dead(&self, node: NodeId, epoch: BrokerEpoch) -> bool {
-        self.dead.get(&node) == Some(&epoch) && !mutant::is_on(Mutant::DeadUnfenced)
+        self.death_reported_ms(node, epoch).is_some() && !mutant::is_on(Mutant::DeadUnfenced)
+    }
+
+    /// When the death of an incarnation was first reported here. Every start that fails before it registers repeats the report.
+    pub(super) fn death_reported_ms(&self, node: NodeId, epoch: BrokerEpoch) -> Option<u64> {
+        let (dead, reported_ms) = self.dead.get(&node)?;
+        (*dead == epoch).then_some(*reported_ms)
     }
 }

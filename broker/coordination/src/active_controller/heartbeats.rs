@@ -181,18 +181,32 @@ impl ActiveController {
                 now.now_ms,
                 self.settings.session_ms,
             );
-        register_broker(
-            now.image,
-            request,
-            now.next_epoch(),
-            has_live_session,
-            is_synced,
-        )
+        let epoch = now.next_epoch();
+        let decision = register_broker(now.image, request, epoch, has_live_session, is_synced)?;
+        let node = request.node_id;
+        let is_fenced = now.image.broker(node).is_none_or(|broker| broker.fenced);
+        if decision.records.is_empty() || is_fenced {
+            return Ok(decision);
+        }
+        // The registration would take the last incarnation out of the ISRs, without others that have failed with it.
+        let mut failed = self.failed_brokers(now);
+        failed.insert(node);
+        if self.defers_fencing(now, &failed) {
+            self.memory.registry.ended(node);
+            self.memory.replaced.insert(node);
+            return Ok(Decision::nothing(Registered::Deferred));
+        }
+        if failed.len() > 1 {
+            let records = self.fence_together(now, &failed);
+            return Ok(Decision::new(records, Registered::Deferred));
+        }
+        Ok(decision)
     }
 
     /// A broker is registered: its session begins.
     pub fn registered(&mut self, node: NodeId, now_ms: u64) {
         self.memory.registry.registered(node, now_ms);
+        self.memory.replaced.remove(&node);
         self.memory.claims.remove(&node);
     }
 

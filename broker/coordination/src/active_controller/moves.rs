@@ -187,7 +187,8 @@ impl ActiveController {
             let since = memory.active_since.get(&node);
             since.is_some_and(|since| now.now_ms.saturating_sub(*since) >= settled_ms)
         };
-        let leaders = preferred_leaders(now.image, is_settled, LEADERS_MAX);
+        let mut leaders = preferred_leaders(now.image, is_settled, LEADERS_MAX);
+        self.keep_sound_teams(now.image, &mut leaders);
         hand_leaderships(now.image, &leaders, events).1
     }
 

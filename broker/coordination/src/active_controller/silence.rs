@@ -1,28 +1,31 @@
-//! Early fencing: a silent broker is fenced before its session ends if all its witnesses have given it up.
+//! Early fencing: a silent broker is fenced before its session ends if its witnesses have given it up.
 //!
 //! ```text
 //! suspects -> ask each witness (crate::witness) -> turn: decide_silence
 //! ```
 //!
-//! Three things can renew the broker's lease, and the turn rules out each: a heartbeat, a vouch of a witness, and a vouch of
-//! a broker that is no witness any more. No step depends on how long a message, the turn or the commit takes.
+//! Two things can renew the broker's lease, and the turn rules out both: a heartbeat, and enough vouches. Those could come from
+//! witnesses that have not given it up, and from brokers that are no witnesses any more. No step depends on how long a
+//! message, the turn or the commit takes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_protocol::ids::NodeId;
 
+use super::joint_fencing::loses_candidates;
 use super::{ActiveController, Situation};
 use crate::cluster_image::{BrokerImage, ClusterImage};
-use crate::controller::{ControllerError, Decision, fence_broker, registered_broker};
+use crate::controller::{ControllerError, Decision, fence_brokers, registered_broker};
+use crate::health::Condition;
 use crate::mutant::{self, Mutant};
-use crate::witness::{Incarnation, WITNESSES_MIN, witnesses_of};
+use crate::witness::{Incarnation, WITNESSES_MIN, counts_vouches, vouches_needed, witnesses_of};
 
 /// A silent broker, and the question about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Suspicion {
     /// The broker.
     pub subject: Incarnation,
-    /// The brokers to ask, the controller's own first if it is one of them.
+    /// The brokers to ask, the controller's own first if it is one of them. The fencing needs a yes from each.
     pub witnesses: Vec<Incarnation>,
     /// The controller's position in the metadata log.
     pub index: u64,
@@ -30,6 +33,39 @@ pub struct Suspicion {
     pub timeout_ms: u64,
     /// A time before the first witness is asked.
     asked_ms: u64,
+}
+
+/// A suspicion, and the witnesses that have said yes, each with the epoch that its answer names.
+pub type Inquired = (Suspicion, Vec<Incarnation>);
+
+/// The brokers that could vouch for a suspect at one moment.
+#[derive(Debug)]
+struct Panel {
+    /// All other active brokers, the controller's own first.
+    witnesses: Vec<Incarnation>,
+    /// The nodes that have left the active brokers lately.
+    former: BTreeSet<NodeId>,
+    /// How many of the witnesses may go on vouching too, without the suspect getting a lease from that.
+    spare: usize,
+}
+
+impl Panel {
+    /// The brokers that may still vouch after these answers; `None` if they could hold a lease. An answer binds only the
+    /// process that gave it: the next one knows nothing of the ban.
+    fn missing(self, agreed: &[Incarnation]) -> Option<BTreeSet<NodeId>> {
+        let has_agreed = |(node, epoch): &Incarnation| {
+            agreed.iter().any(|answer| {
+                answer.0 == *node
+                    && (answer.1 == *epoch || mutant::is_on(Mutant::WitnessEpochIgnored))
+            })
+        };
+        let others = self.witnesses.iter().filter(|one| !has_agreed(one));
+        let mut missing: BTreeSet<NodeId> = others.map(|(node, _)| *node).collect();
+        if mutant::is_on(Mutant::OneWitnessSuffices) && missing.len() < self.witnesses.len() {
+            missing.clear();
+        }
+        (missing.len() <= self.spare).then(|| &missing | &self.former)
+    }
 }
 
 /// The nodes that have left the set of active brokers within the last session. They are not asked, but one that was fenced
@@ -68,13 +104,14 @@ impl Departures {
         self.active = active;
     }
 
-    /// Whether a node other than `subject` is not active, and has left within the last `period_ms`. One that no turn has
+    /// The nodes other than `subject` that are not active, and have left within the last `period_ms`. One that no turn has
     /// noted yet has just left.
-    fn has_recent(&self, now: &Situation<'_>, subject: NodeId, period_ms: u64) -> bool {
+    fn recent(&self, now: &Situation<'_>, subject: NodeId, period_ms: u64) -> BTreeSet<NodeId> {
         let is_recent = |left_ms: u64| now.now_ms.saturating_sub(left_ms) < period_ms;
         let noted = self.left_ms.iter().filter(|(_, ms)| is_recent(**ms));
-        let mut nodes = self.active.iter().chain(noted.map(|(node, _)| node));
-        nodes.any(|node| *node != subject && !is_active(now.image, *node))
+        let nodes = self.active.iter().chain(noted.map(|(node, _)| node));
+        let others = nodes.copied().filter(|node| *node != subject);
+        others.filter(|node| !is_active(now.image, *node)).collect()
     }
 }
 
@@ -93,7 +130,7 @@ impl ActiveController {
         let suspicion = |node: NodeId| {
             Some(Suspicion {
                 subject: (node, now.image.broker(node)?.epoch()?),
-                witnesses: self.witnesses(now, node, timeout_ms)?,
+                witnesses: self.to_ask(now, self.panel(now, node, timeout_ms)?, timeout_ms),
                 index: now.index,
                 timeout_ms,
                 asked_ms: now.now_ms,
@@ -107,48 +144,83 @@ impl ActiveController {
             .collect()
     }
 
-    /// Fences a suspect if it is still silent and all its present witnesses are among `agreed`: those that have given it up,
-    /// each with the epoch that its answer names. In a turn. The reply says whether the broker is fenced.
+    /// Fences the suspects that are still silent and that enough of their present witnesses have given up, all in one
+    /// decision. In a turn. The reply names them.
     ///
     /// # Errors
     /// [`ControllerError::NotActive`].
     pub fn decide_silence(
         &mut self,
         now: &Situation<'_>,
-        suspicion: &Suspicion,
-        agreed: &[Incarnation],
-    ) -> Result<Decision<bool>, ControllerError> {
+        answers: &[Inquired],
+    ) -> Result<Decision<BTreeSet<NodeId>>, ControllerError> {
         self.take_turn(now)?;
-        let (node, epoch) = suspicion.subject;
-        let witnesses = self.witnesses(now, node, suspicion.timeout_ms);
-        let is_given_up = witnesses.is_some_and(|witnesses| have_agreed(&witnesses, agreed));
-        if !is_given_up || !self.is_still_silent(now, suspicion) {
-            return Ok(Decision::nothing(false));
+        let (mut given_up, mut unheard) = (BTreeSet::new(), BTreeSet::new());
+        for (suspicion, agreed) in answers {
+            let (node, _) = suspicion.subject;
+            let panel = self.panel(now, node, suspicion.timeout_ms);
+            if let Some(missing) = panel.and_then(|panel| panel.missing(agreed))
+                && self.is_still_silent(now, suspicion)
+            {
+                given_up.insert(node);
+                unheard.extend(missing);
+            }
         }
-        let fenced = fence_broker(now.image, node, epoch)?;
-        if mutant::is_on(Mutant::EarlyFencingEndsSession) {
-            self.memory.registry.ended(node);
+        // The brokers that have not answered may have failed too, and must then leave the ISRs together with these.
+        if loses_candidates(now.image, &given_up, &(&unheard - &given_up)) {
+            return Ok(Decision::nothing(BTreeSet::new()));
         }
-        self.memory.registry.fencing_early(node);
-        Ok(fenced.map(|()| true))
+        for node in &given_up {
+            if mutant::is_on(Mutant::EarlyFencingEndsSession) {
+                self.memory.registry.ended(*node);
+            }
+            self.memory.registry.fencing_early(*node);
+        }
+        Ok(Decision::new(fence_brokers(now.image, &given_up), given_up))
     }
 
-    /// The witnesses of a broker; `None` if they are too few, or another broker may have vouched for it lately.
-    fn witnesses(
-        &self,
-        now: &Situation<'_>,
-        subject: NodeId,
-        timeout_ms: u64,
-    ) -> Option<Vec<Incarnation>> {
+    /// The witnesses of a broker; `None` if they are too few, or if brokers that have left lately could give it a lease.
+    fn panel(&self, now: &Situation<'_>, subject: NodeId, timeout_ms: u64) -> Option<Panel> {
         let period_ms = match mutant::is_on(Mutant::EarlyFencedForgotten) {
             true => timeout_ms,
             false => self.settings.session_ms,
         };
-        let has_former = self.memory.departures.has_recent(now, subject, period_ms)
-            && !mutant::is_on(Mutant::FormerWitnessForgotten);
+        let mut former = self.memory.departures.recent(now, subject, period_ms);
+        if mutant::is_on(Mutant::FormerWitnessForgotten) {
+            former.clear();
+        }
         let mut witnesses: Vec<Incarnation> = witnesses_of(now.image, subject).collect();
         witnesses.sort_by_key(|(node, _)| *node != self.me);
-        (witnesses.len() >= WITNESSES_MIN && !has_former).then_some(witnesses)
+        // The subject's metadata may be old, so it may count fewer brokers. But it has never pinged one that it does not know,
+        // which therefore neither says yes nor vouches. That does not hold for a removed node, so those are not counted.
+        let is_known = |node: &&NodeId| now.image.broker(**node).is_some();
+        let brokers = 1 + witnesses.len() + former.iter().filter(is_known).count();
+        let vouches = if counts_vouches(now.image.broker(subject)?) {
+            vouches_needed(brokers)
+        } else {
+            1
+        };
+        let spare = vouches.checked_sub(former.len() + 1)?;
+        (witnesses.len() >= WITNESSES_MIN).then_some(Panel {
+            witnesses,
+            former,
+            spare,
+        })
+    }
+
+    /// The witnesses to ask. Those that would probably not answer are left out, if the fencing can do without them.
+    fn to_ask(&self, now: &Situation<'_>, panel: Panel, timeout_ms: u64) -> Vec<Incarnation> {
+        let is_absent = |node: &NodeId| {
+            let silent_ms = self.memory.registry.silent_ms(*node, now.now_ms);
+            let is_quiet = silent_ms.is_none_or(|ms| ms > timeout_ms / 2);
+            *node != self.me && (is_quiet || self.health.link(self.me, *node) >= Condition::Slow)
+        };
+        let nodes = panel.witnesses.iter().map(|(node, _)| *node);
+        let absent: BTreeSet<NodeId> = nodes.filter(is_absent).collect();
+        let asks_all = absent.len() > panel.spare;
+        let mut asked = panel.witnesses;
+        asked.retain(|(node, _)| asks_all || !absent.contains(node));
+        asked
     }
 
     /// Whether the same incarnation is unfenced, and has sent no heartbeat since a timeout before the question. Silence up
@@ -160,17 +232,4 @@ impl ActiveController {
         registered_broker(now.image, node, epoch).is_ok_and(|broker| !broker.fenced)
             && (silent.contains(&node) || mutant::is_on(Mutant::HeartbeatAfterQuestionIgnored))
     }
-}
-
-/// An answer binds only the process that gave it: the next one knows nothing of the ban.
-fn have_agreed(witnesses: &[Incarnation], agreed: &[Incarnation]) -> bool {
-    let has_agreed = |(node, epoch): &Incarnation| {
-        agreed.iter().any(|answer| {
-            answer.0 == *node && (answer.1 == *epoch || mutant::is_on(Mutant::WitnessEpochIgnored))
-        })
-    };
-    if mutant::is_on(Mutant::OneWitnessSuffices) {
-        return witnesses.iter().any(has_agreed);
-    }
-    witnesses.iter().all(has_agreed)
 }

@@ -10,9 +10,11 @@ use super::*;
 use crate::controller::Decision;
 use crate::controller::test_cluster::{TestCluster, directory, is_synced, node, nodes, removal};
 
+mod comparisons;
 mod copies;
 mod deaths;
 mod silence;
+mod teams;
 mod voters;
 
 const SESSION: u64 = 1000;
@@ -262,7 +264,7 @@ fn a_new_term_does_not_take_an_old_fencing_for_the_last_one() {
 }
 
 #[test]
-fn silent_brokers_are_fenced_one_by_one_before_safe_mode_stops_all_moves() {
+fn silent_brokers_are_fenced_together_before_safe_mode_stops_all_moves() {
     let mut settings = settings();
     settings.healing.after_ms = Some(0);
     settings.leader_balance_ms = Some(1);
@@ -279,10 +281,10 @@ fn silent_brokers_are_fenced_one_by_one_before_safe_mode_stops_all_moves() {
         bed.beat(&bed.heartbeat(id));
     }
     let events = bed.tick();
-    let fenced = |id| vec![Event::Fenced { node: node(id) }];
-    assert_eq!(events[..3], [fenced(4), fenced(5), fenced(6)]);
+    let fenced = |id| Event::Fenced { node: node(id) };
+    assert_eq!(events[0], [fenced(4), fenced(5), fenced(6)]);
     assert!(
-        matches!(&events[3][..], [Event::SafeMode { reason: Some(_) }]),
+        matches!(&events[1][..], [Event::SafeMode { reason: Some(_) }]),
         "{events:?}"
     );
     let moved = events.iter().flatten().any(|event| {

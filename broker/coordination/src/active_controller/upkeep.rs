@@ -7,9 +7,8 @@ use highwater_protocol::ids::{NodeId, PartitionId, TopicId, TopicName};
 use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::{ActiveController, Situation};
-use crate::cluster_image::BrokerImage;
 use crate::controller::{
-    ControllerError, Decision, fence_broker, follow_moves, grow_internal_topics, settle_topics,
+    ControllerError, Decision, follow_moves, resize_internal_topics, settle_topics,
 };
 use crate::reassignment::{ReplicaTarget, forget_ended};
 use crate::safe_mode::SafeMode;
@@ -20,6 +19,8 @@ pub struct Tick {
     began_ms: u64,
     /// When the last round ended; `None`: this node has just become the controller.
     idle_since_ms: Option<u64>,
+    /// The round ends after [`Step::Sessions`] if a fencing is still deferred then.
+    is_brief: bool,
     step: Step,
 }
 
@@ -28,15 +29,17 @@ pub struct Tick {
 enum Step {
     /// Finds out whether this process was suspended, or not the controller for a while.
     Resume,
-    /// Fences brokers whose session ended, one in each decision.
+    /// Fences brokers that have failed, all in one decision.
     Sessions,
+    /// Replaces leaders whose links or disks do not let them work.
+    Teams,
     /// Settles topics that became `synced` once all their replicas have synced their logs.
     Topics,
     /// Removes nodes that joined and never registered.
     Newcomers,
     /// Records which brokers are active or absent.
     Observe,
-    /// Gives internal topics more replicas if there are more brokers, and others the replicas that moves gave them.
+    /// Fits internal topics to the number of brokers, and gives others the replicas that moves gave them.
     Grow,
     /// Rebuilds lost replicas, and empties brokers that are drained.
     Heal,
@@ -50,7 +53,8 @@ impl Step {
     const fn next(self) -> Option<Self> {
         Some(match self {
             Self::Resume => Self::Sessions,
-            Self::Sessions => Self::Topics,
+            Self::Sessions => Self::Teams,
+            Self::Teams => Self::Topics,
             Self::Topics => Self::Newcomers,
             Self::Newcomers => Self::Observe,
             Self::Observe => Self::Grow,
@@ -70,7 +74,17 @@ impl Tick {
         Self {
             began_ms: now_ms,
             idle_since_ms,
+            is_brief: false,
             step: Step::Resume,
+        }
+    }
+
+    /// The same round, but it only looks at the sessions for as long as a fencing stays deferred.
+    #[must_use]
+    pub const fn brief(self) -> Self {
+        Self {
+            is_brief: true,
+            ..self
         }
     }
 }
@@ -92,17 +106,24 @@ pub enum Event {
         /// The time in ms.
         gap_ms: u64,
     },
-    /// A broker was fenced because it sent no heartbeat for a whole session.
+    /// A broker was fenced because it sent no heartbeat for a whole session, or its process has ended.
     Fenced {
         /// The broker.
         node: NodeId,
+    },
+    /// A broker has lost leaderships, because other replicas have better links or disks.
+    LeaderReplaced {
+        /// The broker.
+        node: NodeId,
+        /// Number of partitions.
+        partitions: usize,
     },
     /// Topics that became `synced` have all their records on disk.
     TopicsSettled {
         /// Number of topics.
         topics: usize,
     },
-    /// A topic gets more replicas, or needs more of them to be in sync.
+    /// A topic gets another number of replicas, or needs another number of them to be in sync.
     TopicGrows {
         /// The topic.
         topic: TopicName,
@@ -157,8 +178,7 @@ pub enum Event {
 }
 
 impl ActiveController {
-    /// Takes the next step of the upkeep. In a turn. Every round ends, because each step is taken once; only `Sessions`
-    /// is repeated while it fences a broker.
+    /// Takes the next step of the upkeep. In a turn. Every round ends, because each step is taken once.
     ///
     /// # Errors
     /// [`ControllerError::NotActive`]; others are faults of the policy.
@@ -172,8 +192,8 @@ impl ActiveController {
         let mut step = Some(tick.step);
         while let Some(current) = step {
             let records = self.take_step(now, tick, current, &mut events)?;
-            let is_repeated = current == Step::Sessions && !records.is_empty();
-            step = if is_repeated { step } else { current.next() };
+            let is_last = tick.is_brief && current == Step::Sessions && self.is_deferring_fencing();
+            step = current.next().filter(|_| !is_last);
             if !records.is_empty() || !events.is_empty() {
                 let next = step.map(|step| Tick { step, ..tick });
                 return Ok(Decision::new(records, Ticked { events, next }));
@@ -194,7 +214,8 @@ impl ActiveController {
                 self.resume(now, tick, events);
                 Vec::new()
             }
-            Step::Sessions => self.end_session(now, tick, events)?,
+            Step::Sessions => self.end_sessions(now, tick, events),
+            Step::Teams => self.follow_teams(now, events),
             Step::Topics => self.settle_topics(now, events),
             Step::Newcomers => self.remove_old_newcomers(now, events)?,
             Step::Observe => {
@@ -222,33 +243,30 @@ impl ActiveController {
         let gap_ms = tick.began_ms.saturating_sub(idle_since_ms);
         if gap_ms > self.settings.session_ms / 2 {
             self.memory.registry.stood_still(tick.began_ms);
+            // A deferred fencing has to outlast the extended sessions.
+            self.memory.deferred_since_ms = None;
             // Brokers that seem absent may be back already, and need time to send a heartbeat.
             self.memory.safe_mode = SafeMode::at_activation(now.now_ms, self.settings.session_ms);
             events.push(Event::Suspended { gap_ms });
         }
     }
 
-    /// Fences one broker that was silent for a whole session when the round began, and still is. A session
-    /// that ends during a round counts in the next one: this process may have been suspended in between.
-    fn end_session(
+    /// Fences the brokers that were silent for a whole session when the round began, and still are, and those whose fencing
+    /// was deferred. A session that ends during a round counts in the next one: this process may have been suspended in
+    /// between.
+    fn end_sessions(
         &mut self,
         now: &Situation<'_>,
         tick: Tick,
         events: &mut Vec<Event>,
-    ) -> Result<Vec<MetadataRecord>, ControllerError> {
-        let registry = &mut self.memory.registry;
-        let expired = registry.expired(now.image, tick.began_ms, self.settings.session_ms);
-        let silent = expired.into_iter().find_map(|node| {
-            let epoch = now.image.broker(node).and_then(BrokerImage::epoch)?;
-            Some((node, epoch))
-        });
-        let Some((node, epoch)) = silent else {
-            return Ok(Vec::new());
-        };
-        let fenced = fence_broker(now.image, node, epoch)?;
-        registry.fencing(node);
-        events.push(Event::Fenced { node });
-        Ok(fenced.records)
+    ) -> Vec<MetadataRecord> {
+        self.memory.round_began_ms = tick.began_ms;
+        let failed = self.failed_brokers(now);
+        if self.defers_fencing(now, &failed) {
+            return Vec::new();
+        }
+        events.extend(failed.iter().map(|node| Event::Fenced { node: *node }));
+        self.fence_together(now, &failed)
     }
 
     fn settle_topics(
@@ -274,7 +292,7 @@ impl ActiveController {
         }
         let mut records = Vec::new();
         let moved = follow_moves(now.image, self.settings.isr_min_default);
-        for grown in [grow_internal_topics(now.image), moved] {
+        for grown in [resize_internal_topics(now.image), moved] {
             let topics = grown.reply.into_iter();
             events.extend(topics.map(|topic| Event::TopicGrows { topic }));
             records.extend(grown.records);

@@ -4,6 +4,8 @@
 //! is eligible again as soon as it has been away. That is safe even if its data directory was restored meanwhile: it is
 //! active only after it has applied its new registration, and so has every entry that it acknowledged as a voter.
 //!
+//! Nobody is passed over when votes end because a voter leaves the cluster: they return as soon as they are needed.
+//!
 //! Every node records these changes, not only the controller, so a change of controller neither ends nor extends the wait.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,8 +15,9 @@ use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use super::{ActiveController, Situation};
 use crate::cluster_image::{BrokerImage, ClusterImage};
 use crate::controller::ControllerError;
+use crate::drain::is_drained;
 use crate::mutant::{self, Mutant};
-use crate::quorum_members::{Members, MembersPlan, plan_members};
+use crate::quorum_members::{Members, MembersPlan, Outlook, plan_members};
 
 /// A former voter that keeps running is passed over for this many sessions: a minute by default.
 const PASSED_OVER_SESSIONS: u64 = 10;
@@ -23,6 +26,8 @@ const PASSED_OVER_SESSIONS: u64 = 10;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Votes {
     voters: BTreeSet<NodeId>,
+    /// Those of them that were drained at that time.
+    drained: BTreeSet<NodeId>,
     /// Per former voter: the incarnation that lost the vote, and until when it is passed over.
     passed_over: BTreeMap<NodeId, (BrokerEpoch, u64)>,
 }
@@ -37,8 +42,16 @@ impl ActiveController {
     pub fn observe_voters(&mut self, now: &Situation<'_>, voters: &BTreeSet<NodeId>) {
         let wait_ms = PASSED_OVER_SESSIONS * self.settings.session_ms;
         let votes = &mut self.votes;
-        for &node in votes.voters.difference(voters) {
-            if let Some(epoch) = active_epoch(now.image, node) {
+        let former: Vec<NodeId> = votes.voters.difference(voters).copied().collect();
+        // An operator can remove a drained node, or end its drain, before this process has seen that its vote has ended.
+        let has_left = |node: &NodeId| {
+            votes.drained.contains(node)
+                || is_drained(now.image, *node)
+                || now.image.was_removed(*node)
+        };
+        let is_for_departure = former.iter().any(has_left);
+        for node in former {
+            if !is_for_departure && let Some(epoch) = active_epoch(now.image, node) {
                 let until_ms = now.now_ms + wait_ms;
                 votes.passed_over.insert(node, (epoch, until_ms));
             }
@@ -47,6 +60,8 @@ impl ActiveController {
             now.now_ms < *until_ms && active_epoch(now.image, *node) == Some(*epoch)
         });
         votes.voters.clone_from(voters);
+        votes.drained.clone_from(voters);
+        votes.drained.retain(|node| is_drained(now.image, *node));
     }
 
     /// Plans the members of the metadata quorum. `keeps_up`: see [`plan_members`].
@@ -57,9 +72,7 @@ impl ActiveController {
         members: &Members,
         keeps_up: impl Fn(NodeId) -> bool,
     ) -> MembersPlan {
-        let passed_over = self.votes.passed_over.keys().copied().collect();
-        let (wanted, is_lost) = (self.settings.voters, |node| self.is_lost(now, node));
-        plan_members(now.image, members, wanted, &passed_over, is_lost, keeps_up)
+        plan_members(now.image, members, &self.outlook(now), keeps_up)
     }
 
     /// Whether the quorum has fewer voters than the active brokers could give it, whatever delays their votes.
@@ -68,8 +81,9 @@ impl ActiveController {
         let image = now.image;
         let nodes = image.brokers().map(|(node, _)| node);
         members.learners.extend(nodes);
-        let (wanted, is_lost) = (self.settings.voters, |node| self.is_lost(now, node));
-        let plan = plan_members(image, &members, wanted, &BTreeSet::new(), is_lost, |_| true);
+        let mut outlook = self.outlook(now);
+        outlook.passed_over.clear();
+        let plan = plan_members(image, &members, &outlook, |_| true);
         let voters = members.voters.iter();
         let present = voters.filter(|node| !image.was_removed(**node)).count();
         plan.voters.is_some_and(|voters| voters.len() > present)
@@ -101,6 +115,22 @@ impl ActiveController {
             return Err(ControllerError::NodeRuns { node_id });
         }
         Ok(())
+    }
+
+    fn outlook(&self, now: &Situation<'_>) -> Outlook {
+        let nodes = || now.image.brokers().map(|(node, _)| node);
+        let is_calm = self.safe_mode_reason().is_none();
+        let is_settled = |node: &NodeId| {
+            let since = self.memory.active_since.get(node);
+            since.is_some_and(|since| now.now_ms.saturating_sub(*since) >= self.settings.session_ms)
+        };
+        Outlook {
+            controller: self.me,
+            voters_wanted: self.settings.voters,
+            passed_over: self.votes.passed_over.keys().copied().collect(),
+            lost: nodes().filter(|node| self.is_lost(now, *node)).collect(),
+            settled: nodes().filter(|node| is_calm && is_settled(node)).collect(),
+        }
     }
 
     /// Whether a node has been absent for so long that another one gets its vote.

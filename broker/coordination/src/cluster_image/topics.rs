@@ -124,6 +124,7 @@ impl Topics {
             return Ok(());
         }
         totals.count_replicas(slot, SUBTRACT);
+        let (unproven, last_known_elr) = last_known_elr.iter().partition(|node| elr.contains(node));
         *slot = PartitionImage {
             partition_epoch: *partition_epoch,
             leader: *leader,
@@ -132,7 +133,8 @@ impl Topics {
             replicas: replicas.clone(),
             isr: isr.clone(),
             elr: elr.clone(),
-            last_known_elr: last_known_elr.clone(),
+            unproven,
+            last_known_elr,
             adding: adding.clone(),
             removing: removing.clone(),
             tier: slot.tier.take(),

@@ -1,6 +1,6 @@
 //! The lifecycle of a broker: registration, heartbeats, fencing, controlled shutdown.
 //!
-//! Each decision is about one broker and sees the effect of all decisions before it.
+//! Each decision sees the effect of all decisions before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,6 +53,8 @@ pub enum Registered {
         /// Number of the registered start. A running process takes a later number and registers again.
         by: StartNumber,
     },
+    /// Not yet: the last incarnation has to be fenced together with other brokers first. The broker repeats its request.
+    Deferred,
 }
 
 /// Decides about a broker that starts. It gets the broker epoch `new_epoch`; a retry gets the epoch that it
@@ -67,8 +69,8 @@ pub enum Registered {
 /// ISR and leadership. Whether it stays eligible (in the ELR) depends on how the last incarnation ended:
 /// - after an end that it [proves](proves_end_of_last_life), it stays eligible everywhere;
 /// - otherwise only in topics for which `synced` returns true (what they acknowledged is on disk) and which
-///   have settled since they became `synced`; in other topics, records that were acknowledged from memory may
-///   be lost;
+///   have settled since they became `synced`, and there as an unproven replica; in other topics, records that were
+///   acknowledged from memory may be lost;
 /// - nowhere if the data directory has no record of an earlier incarnation (`last_broker_epoch` is `None`), or
 ///   only of one before the last that was active: the directory was restored from a backup or lost files, and
 ///   lacks even synced records;
@@ -78,7 +80,8 @@ pub enum Registered {
 /// eligible even after an unproven end. There is no better replica to wait for, and a broker that is alone
 /// must be able to come back by itself. The partition begins a new leader epoch, so that records at offsets
 /// which are assigned again can be told from the lost ones. The same holds for the only replica of a
-/// partition once it is no longer damaged.
+/// partition once it is no longer damaged. An only copy that the registration reports because it is incomplete
+/// comes back with the [`heartbeat`] that unfences its broker.
 ///
 /// `has_live_session`: another incarnation of the node has sent a heartbeat within the session timeout.
 /// `new_epoch` must be larger than every earlier broker epoch.
@@ -166,8 +169,10 @@ pub fn register_broker(
                 || mutant::is_on(Mutant::LostStaysEligible);
             if is_damaged || !is_kept {
                 change.lost(node_id).build()
-            } else {
+            } else if is_proven {
                 change.build()
+            } else {
+                change.unproven(node_id).build()
             }
         } else if partition.replicas == [node_id] && !is_damaged {
             change.readmitted(node_id).build()
@@ -184,6 +189,13 @@ fn is_only_copy(partition: &PartitionImage, node: NodeId) -> bool {
     let complete = [&partition.isr, &partition.elr, &partition.last_known_elr];
     origin_of(partition).all(|id| id == node)
         && complete.into_iter().flatten().all(|id| *id == node)
+}
+
+/// Whether `node` is neither in sync nor eligible, although no other replica can be better.
+fn is_lost_only_copy(partition: &PartitionImage, node: NodeId) -> bool {
+    let counts = partition.isr.contains(&node) || partition.elr.contains(&node);
+    let was_last = partition.last_known_elr.contains(&node) && is_only_copy(partition, node);
+    !counts && (partition.replicas == [node] || was_last)
 }
 
 /// The outcome of a heartbeat.
@@ -251,8 +263,8 @@ pub fn heartbeat(
     })
 }
 
-/// Unfences a broker that is ready. It may lead from now on, and does so at once where it is complete and the
-/// partition has no leader.
+/// Unfences a broker that is ready. It may lead from now on, and does so at once where the partition has no
+/// leader and no other eligible replica.
 ///
 /// # Errors
 /// [`ControllerError::UnknownNode`], [`ControllerError::StaleBrokerEpoch`].
@@ -276,6 +288,33 @@ pub fn fence_broker(
     epoch: BrokerEpoch,
 ) -> Result<Decision<()>, ControllerError> {
     marked(image, node_id, epoch, |marks| marks.fenced = true)
+}
+
+/// Fences several brokers as [`fence_broker`] does, with a single change of each partition. So all of them stay eligible
+/// where too few in-sync replicas remain.
+#[must_use]
+pub fn fence_brokers(image: &ClusterImage, nodes: &BTreeSet<NodeId>) -> Vec<MetadataRecord> {
+    let mut standings = Standings::of(image);
+    let mut records = Vec::new();
+    for (node, broker) in image.brokers() {
+        if nodes.contains(&node) && !broker.fenced {
+            standings = standings.without(node);
+            records.push(broker.changed(node, |broker| broker.fenced = true));
+        }
+    }
+    if records.is_empty() {
+        return records;
+    }
+    records.extend(changes_of(image, |topic, _, partition| {
+        if !partition.isr.iter().any(|node| nodes.contains(node)) {
+            return None;
+        }
+        let remaining = partition.isr.iter().filter(|node| !nodes.contains(node));
+        PartitionChange::new(partition, topic.isr_min, &standings)
+            .isr(remaining.copied())
+            .build()
+    }));
+    records
 }
 
 /// Begins the shutdown of a broker: it hands over the partitions that others can lead. Its [`heartbeat`]s do the same, and
@@ -443,6 +482,11 @@ impl<'a> Step<'a> {
                 None
             };
             return after.filter(|after| after.leader.is_some());
+        }
+        // A registration names incomplete logs and unusable ones alike. A broker that is ready lists the unusable ones as
+        // offline, so this one can lead.
+        if self.broker.fenced && is_lost_only_copy(partition, node) {
+            return change.readmitted(node).build();
         }
         let is_leaderless = partition.leader.is_none();
         is_leaderless.then(|| change.build()).flatten()

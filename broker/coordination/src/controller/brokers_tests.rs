@@ -279,12 +279,40 @@ fn the_only_copy_comes_back_after_any_end_unless_it_is_damaged() {
         assert!(partition.leader_epoch > before);
     }
     cluster.register(1, Clean, &[("fast", 0)]);
-    cluster.unfence(1);
+    let mut beat = cluster.beat(1);
+    beat.offline = cluster.partitions(&[("fast", 0)]);
+    assert!(!cluster.apply(heartbeat(&cluster.image, &beat, 0)).fenced);
     assert_eq!(cluster.partition("fast").leader, None, "damaged");
 
     // The directory is back.
     cluster.start(1, Unclean);
     assert_eq!(cluster.partition("fast").leader, Some(node(1)));
+}
+
+#[test]
+fn an_only_copy_that_is_reported_incomplete_leads_again_in_a_new_epoch() {
+    for is_moving in [false, true] {
+        let mut cluster = TestCluster::of(3).with_topic("synced", &[1], 1);
+        if is_moving {
+            cluster.move_to("synced", &[2, 3]);
+        }
+        let before = cluster.partition("synced").leader_epoch;
+        cluster.register(1, Unclean, &[("synced", 0)]);
+        assert_eq!(cluster.partition("synced").last_known_elr, nodes(&[1]));
+        cluster.apply(heartbeat(&cluster.image, &cluster.beat(1), 0));
+        let back = cluster.partition("synced");
+        assert_eq!((back.leader, &back.isr), (Some(node(1)), &nodes(&[1])));
+        assert!(back.leader_epoch > before && !back.recovering);
+    }
+}
+
+#[test]
+fn an_incomplete_replica_that_has_a_peer_does_not_lead_by_itself() {
+    let mut cluster = TestCluster::of(2).with_topic("synced", &[1, 2], 1);
+    cluster.fence(2);
+    cluster.register(1, Unclean, &[("synced", 0)]);
+    cluster.unfence(1);
+    assert_eq!(cluster.partition("synced").leader, None);
 }
 
 #[test]
@@ -371,7 +399,7 @@ fn fencing_moves_leaderships_and_the_same_life_comes_back() {
         "1 is not complete"
     );
     cluster.unfence(3);
-    assert_eq!(cluster.partition("synced").leader, Some(node(3)));
+    assert_eq!(cluster.asked_for_logs(), nodes(&[3]));
     assert_eq!(cluster.epoch(1), epoch);
     let again = fence_broker(&cluster.image, node(2), cluster.epoch(2)).unwrap();
     assert!(again.records.is_empty());
@@ -427,12 +455,41 @@ fn a_broker_that_is_alone_may_stop_and_leads_to_the_end() {
     // The next incarnation begins without the flag.
     cluster.start(1, Clean);
     assert!(cluster.image.broker(node(1)).unwrap().is_active());
-    assert_eq!(cluster.partition("synced").leader, Some(node(1)));
+    assert_eq!(cluster.asked_for_logs(), nodes(&[1]));
+}
+
+#[test]
+fn the_last_in_sync_replica_stops_when_an_eligible_one_has_joined_it() {
+    let mut cluster = TestCluster::of(2).with_topic("synced", &[1, 2], 2);
+    cluster.alter("synced", &[1]);
+    cluster.apply(shut_down_broker(&cluster.image, node(1), cluster.epoch(1)));
+    let outcome = cluster.apply(heartbeat(&cluster.image, &cluster.beat(1), 0));
+    assert_eq!((outcome.leads, outcome.may_shut_down), (1, false));
+    assert_eq!(cluster.partition("synced").isr, nodes(&[1]));
+    cluster.alter("synced", &[1, 2]);
+    let outcome = cluster.apply(heartbeat(&cluster.image, &cluster.beat(1), 0));
+    assert_eq!(outcome.leads, 0);
+    assert_eq!(cluster.partition("synced").leader, Some(node(2)));
+}
+
+#[test]
+fn before_comparisons_the_first_eligible_replica_leads_and_none_is_unproven() {
+    let mut cluster = TestCluster::of(2)
+        .before_comparisons()
+        .with_topic("synced", &[1, 2], 2);
+    cluster.fence(1);
+    cluster.fence(2);
+    cluster.register(2, Unclean, &[]);
+    assert_eq!(cluster.partition("synced").unproven, []);
+    cluster.unfence(2);
+    assert_eq!(cluster.partition("synced").leader, Some(node(2)));
 }
 
 #[test]
 fn an_eligible_replica_takes_over_from_the_last_in_sync_one_that_stops() {
-    let mut cluster = TestCluster::of(2).with_topic("synced", &[1, 2], 2);
+    let mut cluster = TestCluster::of(2)
+        .before_comparisons()
+        .with_topic("synced", &[1, 2], 2);
     cluster.alter("synced", &[1]);
     assert_eq!(cluster.partition("synced").elr, nodes(&[2]));
     cluster.apply(shut_down_broker(&cluster.image, node(1), cluster.epoch(1)));

@@ -12,7 +12,7 @@ use super::test_cluster::{
     TestCluster, draining, is_synced, join, named, node, plain_topic, removal, replay, wanted,
 };
 use super::*;
-use crate::reassignment::partitions_of;
+use crate::reassignment::{origin_of, partitions_of};
 
 const TOPICS: [&str; 4] = ["fast-a", "fast-b", "synced-a", "synced-b"];
 
@@ -371,6 +371,16 @@ impl History {
                 self.tainted.insert(key);
             }
             only_copy(partition, complete);
+            // An only copy that was lost comes back when its broker is unfenced.
+            if let Some(leader) = partition.leader
+                && old.isr.is_empty()
+                && old.elr.is_empty()
+                && before.broker(leader).is_some_and(|broker| broker.fenced)
+                && origin_of(old).all(|id| id == leader)
+                && old.last_known_elr.iter().all(|id| *id == leader)
+            {
+                *complete = BTreeSet::from([leader]);
+            }
         }
     }
 

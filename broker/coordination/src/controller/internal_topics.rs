@@ -3,6 +3,9 @@
 //! The first broker of a cluster creates them with one replica. When more brokers join, the topics grow, in two decisions:
 //! first the number of replicas, so that healing adds the missing ones, and `min.insync.replicas` only when all partitions
 //! have three replicas in sync. Otherwise nothing could be committed until the new replicas are complete.
+//!
+//! They shrink when a drain leaves fewer brokers than they have replicas. Then the minimum falls at once, to that
+//! of a cluster that has never been larger. The loss of a broker lowers nothing.
 
 use highwater_protocol::ids::{MetadataVersion, TopicId, TopicName};
 use highwater_protocol::internal_topics::{InternalTopic, is_internal};
@@ -13,9 +16,11 @@ use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::schema_record::SCHEMA_ID_MAX;
 
 use crate::cluster_image::{ClusterImage, TopicImage};
+use crate::drain::{holds_up_drain, is_turn_of_internal_topics, staying};
 use crate::placement::candidates;
 
 use super::metadata_version::check_in_force;
+use super::replication_factor::confine_to;
 use super::topics::{CreateTopic, create, with_minimum};
 use super::{ControllerError, Decision};
 
@@ -135,42 +140,54 @@ pub fn allocate_schema_ids(
     Ok(decision)
 }
 
-/// Gives internal topics more replicas if there are more brokers, and a higher `min.insync.replicas` once all of the
-/// replicas are in sync. After nodes were removed, their replication factor is at most the number of nodes.
-/// The reply names the topics that change.
+/// Fits the internal topics to the brokers: takes replicas away that only drained nodes could hold, and otherwise lets the
+/// topics grow. The reply names the topics that change.
 #[must_use]
-pub fn grow_internal_topics(image: &ClusterImage) -> Decision<Vec<TopicName>> {
+pub fn resize_internal_topics(image: &ClusterImage) -> Decision<Vec<TopicName>> {
     let mut decision = Decision::nothing(Vec::new());
-    // While a node is drained, its replicas need the places that the other brokers have.
-    if image.brokers().any(|(_, broker)| broker.draining) {
-        return decision;
-    }
-    let wanted = replicas_wanted(image);
-    let nodes = u16::try_from(image.brokers().len()).unwrap_or(u16::MAX);
+    let may_shrink = is_turn_of_internal_topics(image);
     let topics = InternalTopic::ALL.iter();
     for topic in topics.filter_map(|kind| internal_topic(image, *kind)) {
-        let replicas = topic.replicas.min(nodes.max(topic.isr_min)).max(wanted);
-        let isr_min = if may_raise_minimum(topic) {
-            ISR_MIN
-        } else {
-            topic.isr_min
-        };
-        if (replicas, isr_min) == (topic.replicas, topic.isr_min) {
-            continue;
+        let mut records = Vec::new();
+        if may_shrink {
+            // A refusal passes, or is the reason that healing gives for its wait.
+            records = confine_to(image, topic, &staying(image)).unwrap_or_default();
         }
-        decision.records.push(MetadataRecord::TopicReplicasChanged {
-            id: topic.id,
-            replicas,
-            isr_min,
-        });
-        if isr_min != topic.isr_min {
-            decision
-                .records
-                .extend(with_minimum(image, topic, isr_min, false));
+        // While a node is drained, its replicas need the places that the other brokers have.
+        if records.is_empty() && !holds_up_drain(image, topic) {
+            records = growth(image, topic);
         }
-        decision.reply.push(topic.name.clone());
+        if !records.is_empty() {
+            decision.records.extend(records);
+            decision.reply.push(topic.name.clone());
+        }
     }
     decision
+}
+
+/// Gives a topic more replicas if there are more brokers, and a higher `min.insync.replicas` once all of the replicas are in
+/// sync. After nodes were removed, its replication factor is at most the number of nodes.
+fn growth(image: &ClusterImage, topic: &TopicImage) -> Vec<MetadataRecord> {
+    let nodes = u16::try_from(image.brokers().len()).unwrap_or(u16::MAX);
+    let possible = topic.replicas.min(nodes.max(topic.isr_min));
+    let replicas = possible.max(replicas_wanted(image));
+    let isr_min = if may_raise_minimum(topic) {
+        ISR_MIN
+    } else {
+        topic.isr_min
+    };
+    if (replicas, isr_min) == (topic.replicas, topic.isr_min) {
+        return Vec::new();
+    }
+    let mut records = vec![MetadataRecord::TopicReplicasChanged {
+        id: topic.id,
+        replicas,
+        isr_min,
+    }];
+    if isr_min != topic.isr_min {
+        records.extend(with_minimum(image, topic, isr_min, false));
+    }
+    records
 }
 
 /// Refuses requests that would create, delete or enlarge an internal topic.
@@ -203,7 +220,7 @@ fn replicas_wanted(image: &ClusterImage) -> u16 {
 }
 
 /// Whether an operator has set the topic's `min.insync.replicas` to a number. Settings are stored as they were written.
-pub(super) fn has_own_minimum(topic: &TopicImage) -> bool {
+pub(crate) fn has_own_minimum(topic: &TopicImage) -> bool {
     let own = topic.configs.get(ISR_MIN_KEY);
     own.is_some_and(|value| !value.trim().eq_ignore_ascii_case("auto"))
 }
@@ -217,6 +234,10 @@ fn may_raise_minimum(topic: &TopicImage) -> bool {
             .iter()
             .all(|partition| partition.isr.len() >= usize::from(REPLICAS))
 }
+
+#[cfg(test)]
+#[path = "internal_topics_shrinking_tests.rs"]
+mod shrinking_tests;
 
 #[cfg(test)]
 mod tests {
@@ -246,7 +267,7 @@ mod tests {
 
     /// Grows the topics, and returns how many changed.
     fn grow(cluster: &mut TestCluster) -> usize {
-        let decision = grow_internal_topics(&cluster.image);
+        let decision = resize_internal_topics(&cluster.image);
         cluster.apply(Ok(decision)).len()
     }
 

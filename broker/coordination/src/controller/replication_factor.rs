@@ -146,6 +146,40 @@ pub fn follow_moves(
     decision
 }
 
+/// Takes from an internal topic the replicas for which the brokers in `staying` have no place, and lowers its replication
+/// factor to their number. Nothing is taken from a partition before all of them are in sync. The factor is not lowered before
+/// that holds for all partitions, because the minimum falls with it.
+///
+/// # Errors
+/// [`ControllerError`] if the topic's own minimum is too high, or a move under way cannot be replaced now.
+pub(super) fn confine_to(
+    image: &ClusterImage,
+    topic: &TopicImage,
+    staying: &[NodeId],
+) -> Result<Vec<MetadataRecord>, ControllerError> {
+    let is_ready = |now: &PartitionImage| {
+        let holds = |node: &NodeId| now.isr.contains(node) && !now.removing.contains(node);
+        staying.iter().all(holds)
+    };
+    let count = u16::try_from(staying.len()).unwrap_or(u16::MAX);
+    let mut change = TopicChange::of(topic, None);
+    if count < topic.replicas {
+        if count == 0 || !topic.partitions.iter().all(is_ready) {
+            return Ok(Vec::new());
+        }
+        change.isr_min = change.minimum_for(count)?;
+        change.replicas = count;
+    }
+    for (index, now) in topic.numbered().filter(|(_, now)| is_ready(now)) {
+        let mut target = now.target();
+        target.retain(|node| staying.contains(node));
+        let (factor, isr_min) = (Factor::MayChange, change.isr_min);
+        let after = with_target(image, topic, index, now, &target, factor, isr_min)?;
+        change.set(index, after);
+    }
+    Ok(change.into_records(image))
+}
+
 /// Checks that healing will find brokers for the missing replicas.
 fn check_growth(
     image: &ClusterImage,

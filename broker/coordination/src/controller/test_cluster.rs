@@ -14,7 +14,7 @@ use highwater_protocol::messages::{
     TopicPartition,
 };
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::MetadataVersions;
+use highwater_protocol::metadata_version::{MetadataVersions, SCHEMAS, UNPROVEN_REPLICAS};
 
 use crate::cluster_image::{ClusterImage, PartitionImage};
 use crate::partition_change::check_image;
@@ -177,6 +177,23 @@ impl TestCluster {
         replay(&log)
     }
 
+    /// The same cluster with a `metadata.version` that has no comparisons of logs.
+    pub(crate) fn before_comparisons(mut self) -> Self {
+        for record in &mut self.log {
+            if let MetadataRecord::MetadataVersionRaised { version } = record {
+                *version = SCHEMAS;
+            }
+        }
+        self.image = replay(&self.log);
+        self
+    }
+
+    /// The brokers whose logs the controller would compare.
+    pub(crate) fn asked_for_logs(&self) -> Vec<NodeId> {
+        let questions = crate::active_controller::log_questions(&self.image);
+        questions.iter().map(|question| question.node).collect()
+    }
+
     /// Applies a decision, and checks the rules that hold after every decision.
     pub(crate) fn apply<R>(&mut self, decision: Result<Decision<R>, ControllerError>) -> R {
         let decision = decision.unwrap();
@@ -191,14 +208,17 @@ impl TestCluster {
     }
 
     /// Epochs never go back and grow with every change, an epoch has one leader, a registration is newer than
-    /// all earlier ones and fenced, and a partition has a leader if any replica can lead.
+    /// all earlier ones and fenced, and a partition has a leader if any replica can lead without a comparison of logs,
+    /// unless its ISR makes way for such a comparison.
     fn check_step(&mut self, before: &ClusterImage) {
         for (topic, index, partition) in partitions_of(&self.image) {
             if let Some(leader) = partition.leader {
                 let key = (topic.id, index, partition.leader_epoch);
                 assert_eq!(*self.leaders.entry(key).or_insert(leader), leader);
             } else {
-                let candidates = if partition.isr.is_empty() {
+                let needs_comparison =
+                    partition.elr.len() > 1 && self.image.metadata_version() >= UNPROVEN_REPLICAS;
+                let candidates = if partition.isr.is_empty() && !needs_comparison {
                     &partition.elr
                 } else {
                     &partition.isr
@@ -207,7 +227,14 @@ impl TestCluster {
                 let known = candidates
                     .iter()
                     .filter(|id| self.image.broker(**id).is_some());
-                assert!(!known.clone().any(can_lead), "{partition:?} could be led");
+                let old = before.partition_of(topic.id, index);
+                let makes_way = !partition.isr.is_empty()
+                    && needs_comparison
+                    && old.is_some_and(|old| old.isr == partition.isr);
+                assert!(
+                    makes_way || !known.clone().any(can_lead),
+                    "{partition:?} could be led"
+                );
             }
             let Some(old) = before.partition_of(topic.id, index) else {
                 continue;

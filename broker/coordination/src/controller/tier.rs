@@ -211,6 +211,7 @@ fn give_up_logs(now: &mut PartitionImage, pointer: &mut TierPointer) -> Result<(
     now.recovering = true;
     now.isr = now.leader.into_iter().collect();
     now.elr.clear();
+    now.unproven.clear();
     now.last_known_elr.clear();
     pointer.last_epoch = Some(now.leader_epoch);
     Ok(())

@@ -202,5 +202,5 @@ fn a_partition_that_waits_for_an_eligible_replica_still_finds_it_after_another_m
     cluster.fence(2);
     cluster.apply(cluster.config_change("a", 1, &[]));
     cluster.unfence(1);
-    assert_eq!(cluster.partition("a").leader, Some(node(1)));
+    assert_eq!(cluster.asked_for_logs(), [node(1)]);
 }

@@ -12,8 +12,8 @@ use super::offsets::group_not_found;
 use super::stored::StoredGroup;
 use super::turn::{GroupId, Turn, refusal};
 use super::{Group, GroupReply};
-use crate::clock_watch::Expiry;
 use crate::cluster_image::ClusterImage;
+use crate::cluster_time::Grace;
 use crate::moment::Moment;
 use crate::shard::{ShardRefusal, Ticket};
 
@@ -30,7 +30,7 @@ pub(super) struct Rounds {
     is_running: bool,
     /// When the next round begins.
     next: Moment,
-    expiry: Expiry,
+    grace: Grace,
 }
 
 impl Rounds {
@@ -45,7 +45,7 @@ impl Rounds {
         groups: &BTreeMap<GroupId, Group>,
         turn: &mut Turn<'_>,
     ) -> Vec<GroupId> {
-        let may_expire = self.expiry.is_allowed(turn.at);
+        let may_expire = self.grace.is_over(turn.at.now);
         if !self.is_running {
             if turn.at.now < self.next {
                 return Vec::new();
@@ -79,8 +79,8 @@ impl Rounds {
 }
 
 /// Whether nobody has used the group for the retention time. All its offsets expire together: a partition without new
-/// records has an old commit, and is still in use. Without offsets there is nothing to keep. `may_expire`: the time can be
-/// relied on.
+/// records has an old commit, and is still in use. Without offsets there is nothing to keep. `may_expire`: the
+/// coordinator's time of grace is over.
 fn is_unused(stored: &StoredGroup, may_expire: bool, turn: &Turn<'_>) -> bool {
     if !stored.pending.is_empty() {
         return false;
@@ -92,7 +92,7 @@ fn is_unused(stored: &StoredGroup, may_expire: bool, turn: &Turn<'_>) -> bool {
         return false;
     }
     let retention = i64::try_from(turn.settings.offsets_retention_ms).unwrap_or(i64::MAX);
-    turn.at.wall.millis().saturating_sub(last_use.millis()) > retention
+    turn.at.expiry.age_ms(last_use) > Some(retention)
 }
 
 /// Deletes the offsets of topics that were deleted. A topic that this broker merely does not know keeps them.

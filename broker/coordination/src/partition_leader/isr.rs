@@ -263,7 +263,7 @@ impl PartitionLeader {
             self.set_step(Step::ToSend);
         }
         (self.is_held, self.has_confirmed) = (false, false);
-        self.shrink();
+        self.shrink(true);
         self.advance();
         self.propose();
         self.check();
@@ -316,19 +316,20 @@ impl PartitionLeader {
         !follower.is_caught_up(self.written_means, self.log_end, self.now, self.lag_ms_max)
     }
 
-    /// Proposes to remove the followers that have lagged for too long.
-    fn shrink(&mut self) {
+    /// Proposes to remove the followers that have lagged for too long, or whose link or disk holds the others up.
+    pub(super) fn shrink(&mut self, counts_lag: bool) {
         if self.pending.is_some() || !self.isr.contains(&self.node) || self.holds_departure() {
             return;
         }
-        let lags = |node: &NodeId| {
+        let leaves = |node: &NodeId| {
             let follower = self.followers.get(node);
-            follower.is_some_and(|follower| self.lags(follower)) && !self.may_still_lead(*node)
+            let lags = counts_lag && follower.is_some_and(|follower| self.lags(follower));
+            (lags || self.is_burden(*node)) && !self.may_still_lead(*node)
         };
-        if !self.isr.iter().any(lags) {
+        if !self.isr.iter().any(leaves) {
             return;
         }
-        let kept = self.isr.iter().copied().filter(|node| !lags(node));
+        let kept = self.isr.iter().copied().filter(|node| !leaves(node));
         let kept = kept.collect();
         self.start(kept, BTreeSet::new());
     }
@@ -345,7 +346,7 @@ impl PartitionLeader {
         self.has_confirmed |= confirms;
         let mut isr = confirms.then(|| self.isr.clone());
         for (node, follower) in &self.followers {
-            if !self.isr.contains(node) && self.may_join(follower) {
+            if !self.isr.contains(node) && self.may_join(follower) && self.is_welcome(*node) {
                 isr.get_or_insert_with(|| self.isr.clone()).insert(*node);
             }
         }

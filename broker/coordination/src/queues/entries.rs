@@ -42,6 +42,8 @@ pub(super) struct Entry {
     pub(super) is_suspect: bool,
     /// The wait is a back-off, or its key is held after a load.
     pub(super) is_backing_off: bool,
+    /// The wait ends at a time from a header or a page. Any other wait was given as a duration.
+    pub(super) is_dated: bool,
     /// The last lease was given before the load.
     pub(super) is_adopted: bool,
     /// The last lease was that of a suspect, whose worker gets no other record meanwhile.
@@ -61,6 +63,7 @@ impl Entry {
             state: State::Ready,
             is_suspect: false,
             is_backing_off: false,
+            is_dated: false,
             is_adopted: false,
             is_alone: false,
         }

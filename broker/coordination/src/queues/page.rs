@@ -15,11 +15,12 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use highwater_protocol::ids::Offset;
+use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::messages::QueuePage;
 
 use super::Time;
 use super::entries::{Entry, State};
+use crate::moment::Moment;
 
 pub(super) const OFFSETS: u64 = 1024;
 
@@ -35,11 +36,49 @@ const DEAD: u8 = 0x20;
 const SUSPECT: u8 = 0x40;
 const BACKING_OFF: u8 = 0x80;
 
+/// Turns the ends of waits into times that can be stored. Each field is a wall clock minus the monotonic clock, in ms.
+///
+/// While two clocks disagree, either may be the right one, and no wait may become shorter by being stored.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Calendar {
+    /// For waits until a time, which were read against the time that releases. Going back by the same one returns that time,
+    /// however often it is stored and loaded. This does not follow the time that releases when that alone falls back.
+    dates: i64,
+    /// For waits that were given as a duration. Their ends are new, so they get the time to stamp.
+    durations: i64,
+}
+
+impl Calendar {
+    pub(super) fn of(time: Time) -> Self {
+        let lead = |wall: Timestamp| wall.millis().saturating_sub_unsigned(time.now.millis());
+        Self {
+            dates: lead(time.expiry.due()),
+            durations: lead(time.expiry.stamp()),
+        }
+    }
+
+    /// Takes the present readings of the clocks.
+    pub(super) fn follow(&mut self, time: Time) {
+        let present = Self::of(time);
+        self.dates = self.dates.max(present.dates).min(present.durations);
+        self.durations = present.durations;
+    }
+
+    /// The end of an entry's wait, in ms since 1970.
+    fn end_of(self, entry: &Entry) -> i64 {
+        let lead = match entry.is_dated && !entry.is_backing_off {
+            true => self.dates,
+            false => self.durations,
+        };
+        lead.saturating_add_unsigned(entry.due)
+    }
+}
+
 /// What is stored of a record. Leases are not.
 #[derive(PartialEq)]
 struct Stored<'a> {
     attempts: u16,
-    due: Option<u64>,
+    due: Option<i64>,
     key: Option<NonZeroU32>,
     dead: Option<&'a str>,
     marks: u8,
@@ -49,15 +88,16 @@ pub(super) fn encode(
     number: u64,
     entries: &[Entry],
     reasons: &BTreeMap<Offset, Arc<str>>,
-    time: Time,
+    now: Moment,
+    calendar: Calendar,
 ) -> QueuePage {
     let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
     let stored = |entry: &Entry| {
         let waits =
-            matches!(entry.state, State::Waiting | State::Blocked) && entry.due > time.now.millis();
+            matches!(entry.state, State::Waiting | State::Blocked) && entry.due > now.millis();
         Stored {
             attempts: entry.attempts - u16::from(entry.state == State::Leased),
-            due: waits.then_some(entry.due),
+            due: waits.then(|| calendar.end_of(entry)),
             key: entry.key,
             dead: (entry.state == State::Dead)
                 .then(|| reasons.get(&entry.offset).map_or("", |reason| reason)),
@@ -89,11 +129,7 @@ pub(super) fn encode(
         }
         if let Some(due) = run.due {
             out[flags] |= NOT_BEFORE;
-            out.put_i64(
-                time.wall
-                    .millis()
-                    .saturating_add_unsigned(due - time.now.millis()),
-            );
+            out.put_i64(due);
         }
         if let Some(key) = run.key {
             out[flags] |= KEY;
@@ -137,6 +173,7 @@ pub(super) fn decode(
             attempts: number(ATTEMPTS)?,
             is_suspect: has(SUSPECT),
             is_backing_off: has(BACKING_OFF),
+            is_dated: has(NOT_BEFORE),
             ..Entry::new(Offset::ZERO)
         };
         if has(NOT_BEFORE) {

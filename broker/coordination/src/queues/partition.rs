@@ -11,9 +11,10 @@ use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
+use highwater_protocol::expiry_time::ExpiryTime;
+use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::messages::LeasedRange;
-use highwater_protocol::queue_settings::QueueSettings;
+use highwater_protocol::queue_settings::{QueueDelay, QueueSettings};
 
 use super::entries::{Entries, Entry, Holder, State};
 use super::mutant::{Mutant, is_on};
@@ -39,15 +40,15 @@ const TIMER_STEP_MS: u64 = 10;
 pub struct Time {
     /// For leases and waits.
     pub now: Moment,
-    /// For what is stored, and for timestamps of records.
-    pub wall: Timestamp,
+    /// For what is stored, and for the end of what waits until a time of the wall clock.
+    pub expiry: ExpiryTime,
 }
 
 impl Time {
-    /// When the wall clock reaches this time in ms; now, if it has.
+    /// When the cluster's time reaches this time in ms; now, if it has.
     #[must_use]
     pub fn moment_of(self, wall: i64) -> Moment {
-        let ahead = wall.saturating_sub(self.wall.millis());
+        let ahead = wall.saturating_sub(self.expiry.due().millis());
         self.now.plus_millis(ahead.try_into().unwrap_or(0))
     }
 }
@@ -92,6 +93,7 @@ pub struct QueuePartition {
     expired_total: u64,
     /// Pages that have changed since the last write began.
     dirty: BTreeSet<u64>,
+    calendar: page::Calendar,
     writes: store::Writes,
 }
 
@@ -150,6 +152,7 @@ impl QueuePartition {
             room -= 1;
             let mut entry = Entry {
                 key: seen.key,
+                is_dated: self.settings.delay == QueueDelay::Header,
                 ..Entry::new(seen.offset)
             };
             entry.wait_until(seen.not_before.millis(), now.millis());

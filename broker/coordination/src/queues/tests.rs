@@ -5,6 +5,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName};
 use highwater_protocol::messages::*;
@@ -17,6 +18,7 @@ use crate::cluster_image::ClusterImage;
 use crate::moment::Moment;
 use crate::shard::At;
 
+mod clocks;
 mod coordinator;
 mod leases;
 mod model;
@@ -57,7 +59,7 @@ impl Coordinator {
             .unwrap();
         let time = Time {
             now: Moment::from_millis(1000),
-            wall: Timestamp::from_millis(1 << 40),
+            expiry: ExpiryTime::exact(Timestamp::from_millis(1 << 40)),
         };
         let mut this = Self {
             queues: Queues::new(1 << 30),
@@ -72,12 +74,13 @@ impl Coordinator {
     }
 
     fn with<T>(&mut self, decide: impl FnOnce(&mut Queues, &At<'_>) -> T) -> T {
-        let (Time { now, wall }, epoch) = (self.time, LeaderEpoch::new(self.epoch));
+        let (Time { now, expiry }, epoch) = (self.time, LeaderEpoch::new(self.epoch));
         decide(
             &mut self.queues,
             &At {
                 now,
-                wall,
+                wall: expiry.stamp(),
+                expiry,
                 cluster: &self.cluster,
                 cluster_index: 0,
                 epoch,
@@ -110,9 +113,10 @@ impl Coordinator {
     }
 
     fn pass(&mut self, millis: u64) {
+        let wall = Timestamp::from_millis(self.time.expiry.stamp().millis() + millis as i64);
         self.time = Time {
             now: self.time.now.plus_millis(millis),
-            wall: Timestamp::from_millis(self.time.wall.millis() + millis as i64),
+            expiry: ExpiryTime::exact(wall),
         };
         let records = self.with(Queues::tick);
         self.append(records);

@@ -7,10 +7,10 @@
 //! |---|---|
 //! | this one, or an earlier one | counts |
 //! | a later one | is refused, and the broker closes its connection |
-//! | unknown, and the request would end a transaction | is refused once: only a producer that reads the response asks again |
+//! | unknown, and the request would end a transaction of version 1 | is refused once: only a producer that reads the response asks again |
 
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::transaction_record::{Transaction, TransactionState};
+use highwater_protocol::transaction_record::{Transaction, TransactionState, TransactionVersion};
 
 use super::mutant::{Mutant, is_on};
 use super::request::{Identity, ProducerRequest};
@@ -55,7 +55,9 @@ impl LastConnection {
             );
         }
         self.0 = Some((asked, connection));
-        let would_end = is_end && transaction.state == TransactionState::Ongoing;
+        let would_end = is_end
+            && transaction.state == TransactionState::Ongoing
+            && transaction.version == TransactionVersion::One;
         if would_end && last.is_none() && !is_on(Mutant::UnknownConnectionCounts) {
             return refusal(
                 ErrorCode::CoordinatorLoading,

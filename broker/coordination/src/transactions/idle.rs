@@ -3,15 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::transaction_record::{Transaction, TransactionState};
 
-/// If a coordinator has as many transactional ids as it can have, a new one displaces an id whose last transaction ended at
-/// least this long ago. So clients that invent ids cannot lock out others until their ids expire. In milliseconds.
+/// If a coordinator has as many transactional ids as it can have, a new one displaces an id that nobody has used for at least
+/// this time. So clients that invent ids cannot lock out others until their ids expire. In milliseconds.
 pub(super) const IDLE_MS_MIN: i64 = 10 * 60 * 1000;
-/// An id that was initialized and has had no transaction since is displaced after this time already: it costs a client one
-/// request. In milliseconds.
-pub(super) const INITIALIZED_MS_MIN: i64 = 10 * 1000;
 
 type ByChange = BTreeSet<(Timestamp, Arc<str>)>;
 
@@ -61,21 +59,26 @@ impl Idle {
     }
 
     /// The ids that nobody has used for this time, in milliseconds.
-    pub(super) fn expired(&self, now: Timestamp, for_ms: i64) -> impl Iterator<Item = &Arc<str>> {
-        unchanged(&self.all, now, for_ms)
+    pub(super) fn expired(&self, now: ExpiryTime, for_ms: i64) -> impl Iterator<Item = &Arc<str>> {
+        let expired = self
+            .all
+            .iter()
+            .take_while(move |(since, _)| now.age_ms(*since) >= Some(for_ms));
+        expired.map(|(_, id)| id)
     }
 
-    /// The id that gives way to a new one. Of the initialized ones it is the newest: a client that invents ids displaces its
-    /// own, and not those of producers that wait for their first record.
-    pub(super) fn dispensable(&self, now: Timestamp) -> Option<&Arc<str>> {
-        let limit = now.millis().saturating_sub(INITIALIZED_MS_MIN);
-        let after = (
-            Timestamp::from_millis(limit.saturating_add(1)),
-            Arc::from(""),
-        );
-        let initialized = self.initialized.range(..after).next_back();
-        initialized
-            .map(|(_, id)| id)
-            .or_else(|| unchanged(&self.all, now, IDLE_MS_MIN).next())
+    /// The id that gives way to a new one: the one that was unused for longest. A producer that has just started may wait for
+    /// its first record, and one that has just committed may be restored and commit again.
+    ///
+    /// If most ids have had no transaction since they were initialized, a client invents them. Then only those give way, and
+    /// the producers that work keep theirs.
+    pub(super) fn dispensable(&self, now: ExpiryTime) -> Option<&Arc<str>> {
+        let are_invented = self.initialized.len() > self.all.len() / 2;
+        let ids = match are_invented {
+            true => &self.initialized,
+            false => &self.all,
+        };
+        // A full coordinator must make room also while nothing expires.
+        unchanged(ids, now.due(), IDLE_MS_MIN).next()
     }
 }

@@ -35,4 +35,8 @@ highwater_protocol::mutants! {
     TimeoutDoesNotFence,
     /// A version 1 request with a foreign producer id gets `ProducerFenced` instead of `TransactionNotFound`.
     ForeignIdIsFenced,
+    /// An end of version 1 leaves a transaction of version 2 its epoch: partitions refuse its markers.
+    ResumedEndKeepsEpoch,
+    /// An end of version 1 that is repeated for a transaction of version 2 is refused, although the transaction has that result.
+    ResumedEndNotRepeated,
 }

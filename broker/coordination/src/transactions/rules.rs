@@ -48,7 +48,7 @@ pub(super) fn identity(transaction: &Transaction) -> Identity {
 }
 
 /// The identity before the last change that did not fence it. Its producer may repeat the request that led to the change.
-fn last_identity(transaction: &Transaction) -> Option<Identity> {
+pub(super) fn last_identity(transaction: &Transaction) -> Option<Identity> {
     transaction.last_producer_epoch.map(|epoch| Identity {
         producer_id: transaction
             .previous_producer_id
@@ -222,6 +222,12 @@ fn initialize(
         TransactionState::Empty if present.is_some() && present == last => {
             return Ok(Some(Reply::Identity(current)));
         }
+        // Its commit has raised the epoch without telling it. The result stays, because a restore repeats the commit.
+        TransactionState::CompleteCommit if present.is_some() && present == last => {
+            transaction.timeout_ms = timeout_ms;
+            transaction.changed = at.wall;
+            return Ok(Some(Reply::Identity(current)));
+        }
         TransactionState::Empty
         | TransactionState::CompleteCommit
         | TransactionState::CompleteAbort => {}
@@ -271,12 +277,6 @@ fn add(
         return Ok(None);
     }
     let is_open = transaction.state == TransactionState::Ongoing;
-    if is_open && transaction.version != version {
-        return refusal(
-            ErrorCode::InvalidTransactionState,
-            "the transaction began with another version of the protocol",
-        );
-    }
     if partitions.is_empty() {
         return refusal(ErrorCode::InvalidRequest, "the request has no partitions");
     }
@@ -320,6 +320,7 @@ fn add(
             format!("the coordinator does not know partition {partition} of topic {topic_id} yet");
         return refusal(ErrorCode::UnknownTopicId, message);
     }
+    // An open transaction keeps the version that it began with, whichever one adds a partition.
     if !is_open {
         replace_identity(transaction, asked, None);
         transaction.version = version;
@@ -357,7 +358,7 @@ fn verify(transaction: &Transaction, asked: Identity, partitions: &[TopicPartiti
 
 /// Ends a transaction of version 2. The producer gets another epoch with every end, so that requests of the ended
 /// transaction cannot concern the next one, however late they arrive.
-fn end(
+pub(super) fn end(
     transaction: &mut Transaction,
     asked: Identity,
     result: TransactionResult,
@@ -376,13 +377,10 @@ fn end(
         return Ok(None);
     }
     if transaction.state == TransactionState::Ongoing {
-        if transaction.version != TransactionVersion::Two {
-            return refusal(
-                ErrorCode::InvalidTransactionState,
-                "the transaction began with version 1 of the protocol",
-            );
-        }
         prepare(transaction, result, at)?;
+        // It may have begun with version 1, but its markers get the epoch of the next transaction. They carry this version,
+        // and only with version 2 does a leader leave a transaction of the marker's own epoch alone.
+        transaction.version = TransactionVersion::Two;
         return Ok(Some(Reply::Identity(next_identity(transaction))));
     }
     if result == TransactionResult::Commit {

@@ -12,7 +12,7 @@ use highwater_protocol::transaction_record::{
     Transaction, TransactionResult, TransactionState, TransactionVersion,
 };
 
-use super::idle::{IDLE_MS_MIN, INITIALIZED_MS_MIN};
+use super::idle::IDLE_MS_MIN;
 use super::{IDS_MAX, Identity, ProducerRequest, Reply, Request, Transactions};
 use crate::shard::{Machine, Ticket};
 use coordinator::{Coordinator, about};
@@ -20,8 +20,10 @@ use requests::{add, end, initialize, topic, verify};
 
 mod connections;
 mod coordinator;
+mod kafka_table;
 mod partitions;
 pub(super) mod requests;
+mod resumed;
 
 const ABORT: TransactionResult = TransactionResult::Abort;
 const COMMIT: TransactionResult = TransactionResult::Commit;
@@ -292,7 +294,6 @@ fn a_transaction_of_version_one_keeps_its_epoch() {
             code(coordinator.request(verify(1))),
             InvalidTransactionState
         );
-        assert_eq!(coordinator.commit(producer), Err(InvalidTransactionState));
         assert_eq!(coordinator.end(producer, ONE, COMMIT), Ok(producer));
         assert_eq!(coordinator.end(producer, ONE, COMMIT), Ok(producer));
         assert_eq!(
@@ -472,28 +473,49 @@ fn a_full_coordinator_gives_up_invented_ids_first() {
     };
 
     fill(&mut coordinator, TransactionState::Empty);
-    coordinator.now_ms += INITIALIZED_MS_MIN as u64;
-    assert_eq!(code(initialize(&mut coordinator, "new")), ErrorCode::Busy);
-    coordinator.now_ms += 2;
-    let started = initialize(&mut coordinator, "new");
-    assert!(matches!(started, Some(Reply::Identity(_))), "{started:?}");
-    let newest = format!("invented-{}", IDS_MAX - 1);
-    assert!(coordinator.machine.state(&newest).is_none());
-    assert!(coordinator.machine.state("invented-1").is_some());
-    assert!(coordinator.machine.state("t").is_some(), "it was used");
-    assert_eq!(coordinator.machine.map.len(), IDS_MAX);
-
-    // Ids with transactions give way later.
-    fill(&mut coordinator, TransactionState::CompleteCommit);
-    coordinator.store("new", None);
-    assert_eq!(coordinator.machine.map.len(), IDS_MAX);
-    coordinator.now_ms += (IDLE_MS_MIN - INITIALIZED_MS_MIN) as u64 - 3;
+    coordinator.now_ms += IDLE_MS_MIN as u64;
     assert_eq!(code(initialize(&mut coordinator, "new")), ErrorCode::Busy);
     coordinator.now_ms += 1;
     let started = initialize(&mut coordinator, "new");
     assert!(matches!(started, Some(Reply::Identity(_))), "{started:?}");
-    assert!(coordinator.machine.state("t").is_none());
-    assert_eq!(code(initialize(&mut coordinator, "newer")), ErrorCode::Busy);
+    assert!(coordinator.machine.state("invented-1").is_none());
+    assert!(coordinator.machine.state("t").is_some(), "it was used");
+    assert_eq!(coordinator.machine.map.len(), IDS_MAX);
+
+    // Ids with transactions give way in the order of their last use.
+    fill(&mut coordinator, TransactionState::CompleteCommit);
+    coordinator.store("new", None);
+    assert_eq!(coordinator.machine.map.len(), IDS_MAX);
+    for (id, displaced) in [("new", "t"), ("newer", "invented-1")] {
+        let started = initialize(&mut coordinator, id);
+        assert!(matches!(started, Some(Reply::Identity(_))), "{started:?}");
+        assert!(coordinator.machine.state(displaced).is_none());
+    }
+    let refused = initialize(&mut coordinator, "newest");
+    assert_eq!(code(refused), ErrorCode::Busy);
+}
+
+/// Flink takes a new id for every checkpoint, and may have no record for it until the next one.
+#[test]
+fn a_producer_that_waits_for_its_first_record_keeps_its_id_at_a_full_coordinator() {
+    let (mut coordinator, producer) = Coordinator::with_transaction();
+    coordinator.commit(producer).unwrap();
+    coordinator.write_markers();
+    let used = coordinator.stored().clone();
+    for number in 1..IDS_MAX {
+        coordinator.store(&format!("used-{number}"), Some(used.clone()));
+    }
+    coordinator.now_ms += 1;
+    let waiting = coordinator.initialize(None);
+
+    coordinator.now_ms += 11_000;
+    let ticket = coordinator.send("other", start(1));
+    assert_eq!(code(coordinator.reply_to(ticket)), ErrorCode::Busy);
+    coordinator.now_ms += DAY;
+    let ticket = coordinator.send("other", start(1));
+    let started = coordinator.reply_to(ticket);
+    assert!(matches!(started, Some(Reply::Identity(_))), "{started:?}");
+    assert_eq!(coordinator.add(waiting, TWO, 0), Ok(()));
 }
 
 #[test]
@@ -517,13 +539,16 @@ fn long_transactional_ids_need_no_more_memory_than_short_ones() {
     assert_eq!(code(refused), ErrorCode::Busy);
 
     // A long id displaces another long one, but not a short one.
-    coordinator.now_ms += INITIALIZED_MS_MIN as u64;
+    coordinator.now_ms += IDLE_MS_MIN as u64;
     initialize(&mut coordinator, &long(room));
     assert!(coordinator.machine.state(&long(room)).is_some());
     assert_eq!(coordinator.machine.map.len(), room);
-    coordinator.now_ms += 1;
     initialize(&mut coordinator, "short");
-    coordinator.now_ms += INITIALIZED_MS_MIN as u64;
+    coordinator.now_ms += 1;
+    for number in 1..=room {
+        initialize(&mut coordinator, &long(number));
+    }
+    coordinator.now_ms += IDLE_MS_MIN as u64;
     let refused = initialize(&mut coordinator, &long(room + 1));
     assert_eq!(code(refused), ErrorCode::Busy);
 }

@@ -4,7 +4,13 @@
 //! |---|---|
 //! | Ongoing | e = epoch → Prepare, with the *same* epoch |
 //! | Prepare, Complete | e = epoch and the same result: the same response |
+//! | Ongoing, begun with version 2 | e = epoch: epoch + 1 → Prepare, as in version 2 |
+//! | Prepare, Complete, of version 2 | also e = epoch − 1 and the same result: success |
 //! | otherwise | refused |
+//!
+//! Flink writes a transaction with version 2, and commits it with another producer that has not learnt of that version. An
+//! identity of version 2 belongs to one transaction, so the request cannot mean another one. Without an open transaction
+//! the epoch never rises: the producer could not learn of it.
 //!
 //! The producer cannot learn of another epoch, so after a timeout it is fenced. Otherwise, all other requests have the
 //! rules of version 2.
@@ -21,10 +27,21 @@ use highwater_protocol::transaction_record::{
 
 use super::mutant::{Mutant, is_on};
 use super::request::{Identity, ProducerRequest, Reply};
-use super::rules::{Circumstances, Outcome, decided, identity, is_foreign, next_identity, refusal};
+use super::rules::{
+    self, Circumstances, Outcome, decided, identity, is_foreign, last_identity, next_identity,
+    refusal,
+};
 use crate::shard::ShardRefusal;
 
 const FENCED: &str = "the transaction was aborted after its timeout, or another producer was started with this transactional id";
+
+/// Whether a transaction of version 2 had this identity, and has this result.
+fn is_repeated_end(transaction: &Transaction, asked: Identity, result: TransactionResult) -> bool {
+    transaction.version == TransactionVersion::Two
+        && last_identity(transaction) == Some(asked)
+        && transaction.state.result() == Some(result)
+        && !is_on(Mutant::ResumedEndNotRepeated)
+}
 
 /// Checks the sender of a request of version 1. Other requests pass.
 ///
@@ -36,6 +53,9 @@ pub(super) fn check_sender(
     request: &ProducerRequest,
 ) -> Result<(), ShardRefusal> {
     let asked = match request {
+        ProducerRequest::End {
+            identity, result, ..
+        } if is_repeated_end(transaction, *identity, *result) => return Ok(()),
         ProducerRequest::Add {
             identity,
             version: TransactionVersion::One,
@@ -62,22 +82,23 @@ pub(super) fn check_sender(
     Ok(())
 }
 
-/// Ends a transaction of version 1.
+/// Answers an `End` of version 1, whichever version the transaction began with.
 pub(super) fn end(
     transaction: &mut Transaction,
     asked: Identity,
     result: TransactionResult,
-    at: &Circumstances<'_>,
+    at: &mut Circumstances<'_>,
 ) -> Outcome {
+    if is_repeated_end(transaction, asked, result) {
+        return Ok(Some(Reply::Identity(next_identity(transaction))));
+    }
     if asked != identity(transaction) {
         return refusal(ErrorCode::ProducerFenced, FENCED);
     }
     let is_open = transaction.state == TransactionState::Ongoing;
-    if transaction.version != TransactionVersion::One {
-        return refusal(
-            ErrorCode::InvalidTransactionState,
-            "the producer has no open transaction of version 1",
-        );
+    let is_resumed = is_open && transaction.version == TransactionVersion::Two;
+    if is_resumed && !is_on(Mutant::ResumedEndKeepsEpoch) {
+        return rules::end(transaction, asked, result, at);
     }
     if is_open {
         decided(transaction, result, at);

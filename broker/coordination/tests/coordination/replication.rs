@@ -6,3 +6,4 @@ mod handover;
 mod in_sync;
 mod leader;
 mod model_log;
+mod team;

@@ -17,7 +17,9 @@ use highwater_protocol::frame::{
 };
 use highwater_protocol::ids::{ClusterId, NodeId, QuorumGeneration, TopicId, TopicName};
 use highwater_protocol::limits::FRAME_BYTES_MAX_DEFAULT;
-use highwater_protocol::messages::{RaftAppendRequest, RaftBallot, RaftLogId, RaftVoteRequest};
+use highwater_protocol::messages::{
+    ExtendedRaftProbeRequest, RaftAppendRequest, RaftBallot, RaftLogId, RaftVoteRequest,
+};
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_replica::refusal::Refusal;
@@ -31,8 +33,8 @@ use super::slow_links::{Shape, relay};
 use super::test_broker::TestBroker;
 use crate::types::Metrics;
 use crate::{
-    Applied, Connections, ProposeError, Quorum, QuorumOptions, SNAPSHOT_ENTRIES, raft_log_options,
-    raft_partition,
+    Applied, Connections, ProposeError, Quorum, QuorumOptions, SNAPSHOT_ENTRIES, open_log,
+    raft_log_options, raft_partition,
 };
 
 /// Time limit of every wait in these tests.
@@ -187,7 +189,13 @@ impl Cluster {
 
     /// A cluster with the voters 1 to `voters`.
     pub(super) async fn of(voters: u32) -> Self {
+        Self::with_timeout(voters, ELECTION_TIMEOUT).await
+    }
+
+    /// A cluster with the voters 1 to `voters`, and this election timeout.
+    pub(super) async fn with_timeout(voters: u32, election_timeout: Duration) -> Self {
         let mut cluster = Self::new();
+        cluster.election_timeout = election_timeout;
         cluster.form().await;
         cluster.leader().await;
         for id in 2..=voters {
@@ -219,7 +227,11 @@ impl Cluster {
         self.prepare_dir(id);
         let id = node(id);
         let dir = &self.dirs[&id];
-        let engine = open_engine(&dir.path().join("logs"), EngineOptions::default());
+        let engine = Engine::open(&dir.path().join("logs"), EngineOptions::default()).unwrap();
+        let (opened, trust) = open_log(&engine, &dir.path().join("raft"), QuorumGeneration::ZERO);
+        if let Some(opened) = opened {
+            opened.result.unwrap();
+        }
         let connections = Arc::new(Ends {
             me: id,
             cluster: self.id,
@@ -234,6 +246,9 @@ impl Cluster {
             dir: dir.path().join("raft"),
             connections,
             election_timeout: self.election_timeout,
+            trust,
+            cut_wait: None,
+            expects_voters: false,
             snapshot_entries: self.snapshot_entries,
             metadata_versions: MetadataVersions::KNOWN,
         })
@@ -310,6 +325,12 @@ impl Cluster {
             self.dirs.keys().map(move |other| (id, *other))
         };
         *self.links.cut.lock() = ids.iter().flat_map(all).collect();
+    }
+
+    /// Interrupts only the connections that the first node of each pair opens to the second.
+    pub(super) fn cut_only(&self, cuts: &[(u32, u32)]) {
+        let cuts = cuts.iter().map(|(from, to)| (node(*from), node(*to)));
+        *self.links.cut.lock() = cuts.collect();
     }
 
     /// From now on the node stores entries, but responds only to messages without entries.
@@ -401,7 +422,7 @@ impl Cluster {
     }
 
     /// The state of every node, for the message of a failed test.
-    fn states(&self) -> Vec<String> {
+    pub(super) fn states(&self) -> Vec<String> {
         let nodes = self.nodes.values().map(|node| &node.quorum);
         let state = |metrics: &Metrics| format!("{metrics} {:?}", metrics.running_state);
         nodes.map(|quorum| quorum.metrics(state)).collect()
@@ -449,11 +470,12 @@ async fn serve(
         }
         response
     };
+    let probe = |request: ExtendedRaftProbeRequest| async move { quorum.on_probe(&request) };
     match ApiKey::from_code(header.api).expect("an API") {
         ApiKey::RaftAppend => answer(header, input, append).await,
         ApiKey::RaftVote => answer(header, input, |r| quorum.on_vote(r)).await,
         ApiKey::RaftSnapshot => answer(header, input, |r| quorum.on_snapshot(r)).await,
-        ApiKey::RaftProbe => answer(header, input, |r| async move { quorum.on_probe(&r) }).await,
+        ApiKey::RaftProbe => answer(header, input, probe).await,
         ApiKey::RaftResign => answer(header, input, |r| async move { quorum.on_resign(&r) }).await,
         // The transport asks a silent node for a sign of life, and takes any response for one.
         ApiKey::DescribeCluster => {

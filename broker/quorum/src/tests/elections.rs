@@ -10,7 +10,8 @@ use tokio::time::{Instant, timeout};
 use super::cluster::{
     Cluster, ELECTION_TIMEOUT, PATIENCE, candidacy, followers, has_topic, node, topic, until,
 };
-use crate::ProposeError;
+use super::members::copy_dir;
+use crate::{ProposeError, floor_path, write_floor};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_node_leads_decides_and_remembers() {
@@ -296,4 +297,123 @@ async fn messages_in_the_name_of_another_voter_do_not_depose_the_leader() {
     }
     assert_eq!(cluster.leader().await, (leader, term));
     cluster.propose(2).await;
+}
+
+/// Commits topic 2 on the leader and one follower, stops both, and starts the follower with a log that ends before that
+/// entry. Returns the stopped leader, that follower, and the voter that never had the entry.
+async fn shortened_log(cluster: &mut Cluster) -> [u32; 3] {
+    cluster.replicate(1..=3, 1).await;
+    let (leader, _) = cluster.leader().await;
+    let [wrong, lagging] = followers(leader);
+    let logs = cluster.dir(wrong).join("logs");
+    let earlier = tempfile::tempdir().unwrap();
+    cluster.stop(wrong).await;
+    copy_dir(&logs, earlier.path());
+    cluster.start(wrong).await;
+    cluster.cut_off(lagging);
+    cluster.replicate([leader, wrong], 2).await;
+    cluster.stop(leader).await;
+    cluster.stop(wrong).await;
+    std::fs::remove_dir_all(&logs).unwrap();
+    copy_dir(earlier.path(), &logs);
+    cluster.heal();
+    cluster.start(wrong).await;
+    [leader, wrong, lagging]
+}
+
+/// Waits until one of these voters says that the election waits, and returns its words.
+pub(super) async fn awaited_by(cluster: &Cluster, voters: [u32; 2]) -> String {
+    let mut awaited = None;
+    until("the election waits", || {
+        let quorums = voters.map(|id| cluster.quorum(id));
+        let leads = quorums.map(|quorum| quorum.watch_leadership().borrow().is_some());
+        assert_eq!(leads, [false; 2], "a log without the entry was elected");
+        awaited = quorums.iter().find_map(|quorum| quorum.awaited_voter());
+        awaited.is_some()
+    })
+    .await;
+    awaited.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_with_a_shortened_log_does_not_help_to_undo_an_entry() {
+    let mut cluster = Cluster::of(3).await;
+    let [leader, wrong, lagging] = shortened_log(&mut cluster).await;
+    let awaited = awaited_by(&cluster, [wrong, lagging]).await;
+    let is_named = awaited.contains(&format!("waits for node {leader}, without a limit"));
+    assert!(is_named, "{awaited}");
+    // The doubt outlasts its evidence and an orderly stop.
+    cluster.stop(wrong).await;
+    std::fs::remove_file(cluster.dir(wrong).join("raft/committed")).unwrap();
+    cluster.start(wrong).await;
+    tokio::time::sleep(ELECTION_TIMEOUT * 5).await;
+    awaited_by(&cluster, [wrong, lagging]).await;
+    cluster.start(leader).await;
+    cluster.all_have(1..=3, 2).await;
+    let marker = cluster.dir(wrong).join("raft/unproven-cut");
+    until("the voter is proven again", || !marker.exists()).await;
+    cluster.stop(leader).await;
+    cluster.replicate([wrong, lagging], 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_ends_the_wait_by_deleting_its_file() {
+    let mut cluster = Cluster::of(3).await;
+    let [_, wrong, lagging] = shortened_log(&mut cluster).await;
+    let awaited = awaited_by(&cluster, [wrong, lagging]).await;
+    let is_named = awaited.ends_with(&format!("unproven* in the data directory of node {wrong}"));
+    assert!(is_named, "{awaited}");
+    std::fs::remove_file(cluster.dir(wrong).join("raft/unproven-cut")).unwrap();
+    cluster.replicate([wrong, lagging], 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_of_three_voters_come_back_by_themselves_after_a_short_wait() {
+    let mut cluster = Cluster::of(3).await;
+    cluster.replicate(1..=3, 1).await;
+    for id in 1..=3 {
+        cluster.stop(id).await;
+    }
+    let began = Instant::now();
+    cluster.start(1).await;
+    cluster.start(2).await;
+    cluster.replicate([1, 2], 2).await;
+    assert!(began.elapsed() >= ELECTION_TIMEOUT * 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_rejoins_supports_no_log_below_its_floor() {
+    let mut cluster = Cluster::of(3).await;
+    cluster.replicate(1..=3, 1).await;
+    // The founder's first entry names it as the only voter.
+    cluster.stop(1).await;
+    let (leader, _) = cluster.propose(2).await;
+    let probe = RaftProbeRequest {
+        target: node(leader),
+        from: node(1),
+    };
+    let floor = cluster.quorum(leader).on_probe(&probe).unwrap().base.last;
+    let floor = floor.unwrap();
+    let raft = cluster.dir(1).join("raft");
+    std::fs::remove_dir_all(cluster.dir(1).join("logs")).unwrap();
+    std::fs::remove_dir_all(&raft).unwrap();
+    std::fs::create_dir(&raft).unwrap();
+    write_floor(&raft, &floor).unwrap();
+    cluster.stop(2).await;
+    cluster.stop(3).await;
+    cluster.start(1).await;
+    let mut short = candidacy(1, 5 - leader, floor.term + 1, (leader, floor.term));
+    short.last.as_mut().unwrap().index = floor.index - 1;
+    let answer = cluster.quorum(1).on_vote(short).await.unwrap();
+    assert!(!answer.granted);
+    until("it has the vote of its floor", || {
+        cluster.quorum(1).term() == floor.term
+    })
+    .await;
+    cluster.start(2).await;
+    cluster.start(3).await;
+    cluster.all_have([1], 2).await;
+    until("it has reached its floor", || !floor_path(&raft).exists()).await;
+    cluster.restart(1).await;
+    cluster.replicate(1..=3, 3).await;
 }

@@ -117,7 +117,7 @@ async fn an_interrupted_change_of_voters_is_completed() {
     cluster.replicate([1, 2], 1).await;
 }
 
-fn copy_dir(from: &Path, to: &Path) {
+pub(super) fn copy_dir(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();

@@ -147,3 +147,21 @@ async fn a_damaged_snapshot_is_not_sent_to_others() {
     let applied = cluster.quorum(2).applied();
     assert!((0..50).all(|number| has_topic(&applied, number)));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_file_of_the_purged_entries_is_written_again_from_the_snapshot() {
+    let mut cluster = Cluster::purged(50).await;
+    let dir = cluster.dir(1).join("raft");
+    for (number, content) in [(50, None), (51, Some([0; 36]))] {
+        cluster.stop(1).await;
+        match content {
+            Some(zeros) => std::fs::write(dir.join("purged"), zeros).unwrap(),
+            None => std::fs::remove_file(dir.join("purged")).unwrap(),
+        }
+        crate::check_files(&dir, "").unwrap();
+        cluster.start(1).await;
+        cluster.replicate([1], number).await;
+        let applied = cluster.quorum(1).applied();
+        assert!((0..=number).all(|number| has_topic(&applied, number)));
+    }
+}

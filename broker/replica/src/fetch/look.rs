@@ -14,7 +14,8 @@ use highwater_protocol::messages::{
     AbortedBatches, FetchPartition, FetchPartitionResult, FetchReplica, FetchRequest,
     FetchTopicResult, Isolation,
 };
-use highwater_storage::{FileRange, ReadError, ReadSlice};
+use highwater_protocol::record_batch::BatchError;
+use highwater_storage::{DamageKind, FileRange, ReadError, ReadSlice};
 
 use super::Fetches;
 use super::tier::Offer;
@@ -50,13 +51,15 @@ pub(super) struct Found {
     pub(super) is_final: bool,
 }
 
-/// Records that may not be in memory.
+/// Records that may not be in memory, or are not verified yet.
 #[derive(Debug)]
 pub(super) struct Cold {
     partition: Arc<Partition>,
     slice: ReadSlice,
     /// Their place in [`Found::topics`].
     place: (usize, usize),
+    /// See [`Bounds::checks_batches`].
+    checks_batches: bool,
 }
 
 /// The limits of a read.
@@ -66,6 +69,9 @@ pub(super) struct Bounds {
     pub(super) end: Offset,
     /// The reader leaves out the records of aborted transactions.
     pub(super) is_committed: bool,
+    /// The reader is a consumer of Highwater's own protocol, which verifies each checksum and can skip a batch that fails. So it
+    /// gets such a batch from a log that has no other copy, and would otherwise never get past it.
+    checks_batches: bool,
     /// How often the read may begin again behind batches without records.
     skips: u32,
     /// How many more bytes fit into the answer.
@@ -165,6 +171,7 @@ impl Found {
                 high_watermark
             },
             is_committed,
+            checks_batches: fetches.is_for_own_consumer(),
             skips: if fetches.skips_empty_batches {
                 SKIPS_MAX
             } else {
@@ -250,6 +257,7 @@ impl Found {
                 partition: Arc::clone(partition),
                 slice,
                 place,
+                checks_batches: bounds.checks_batches,
             });
         }
         Ok(None)
@@ -271,6 +279,13 @@ impl Found {
             }
             match cold.partition.log().bring_in(&cold.slice) {
                 Ok(()) => result.records = cold.slice.records,
+                // With another copy, the log would be offline.
+                Err(ReadError::Damaged(damage))
+                    if cold.checks_batches
+                        && matches!(damage.kind, DamageKind::Batch(BatchError::Crc { .. })) =>
+                {
+                    result.records = cold.slice.records;
+                }
                 Err(error) => {
                     let refusal = read_refusal(&cold.partition, &error);
                     result.error = refusal.code;
@@ -404,6 +419,7 @@ impl Found {
                         offset: asked.offset,
                         end: found.log_end,
                         is_committed: false,
+                        checks_batches: false,
                         skips: 0,
                         left,
                         bytes_max: asked.bytes_max,

@@ -15,7 +15,7 @@ use highwater_storage::Durability;
 
 use crate::fetcher::{Fetcher, Next, Sent, Situation};
 use crate::following::{Following, Source, Standing};
-use crate::test_replica::{Replica, broker_epoch, end_transaction, key, transactional};
+use crate::test_replica::{Replica, batch, broker_epoch, end_transaction, key, transactional};
 
 const NOW: Moment = Moment::from_millis(1);
 
@@ -157,6 +157,84 @@ fn a_replica_is_not_throttled_while_it_is_caught_up() {
         pair.exchange(request, sent);
         assert_eq!(pair.is_throttled(), is_behind);
     }
+}
+
+/// Fetches for a replica that lacks 200 batches, while the leader gets `growth` more every 100 ms. The rate allows 10 batches a
+/// second. Returns the time until the replica has caught up, in ms.
+fn time_to_catch_up(growth: usize) -> u64 {
+    let [leader, follower] = Replica::pair(&[1], 1);
+    let mut pair = Pair::of(leader, follower, Standing::Behind);
+    let value = "x".repeat(8 << 10);
+    let batch_bytes = batch(1, &value).len() as i64;
+    let mut bucket = 0;
+    for step in 0..400 {
+        let now = Moment::from_millis(100 * step);
+        for _ in 0..if step == 0 { 200 } else { growth } {
+            pair.leader.append(1, &value, Acks::Leader).unwrap();
+        }
+        bucket = (bucket + batch_bytes).min(5 * batch_bytes);
+        loop {
+            let situation = Situation {
+                now,
+                catchup_bytes: u64::try_from(bucket).unwrap_or(0),
+                catchup_wait_ms: 100,
+                ..pair.situation()
+            };
+            let Next::Fetch(request, sent) = pair.fetcher.next(&situation) else {
+                break;
+            };
+            let response = pair.answer(request).unwrap();
+            let received = pair.fetcher.on_answer(sent, response).unwrap();
+            let stamp = Timestamp::from_millis(2);
+            let applied: Vec<_> = received.iter().map(|one| one.apply(stamp)).collect();
+            pair.fetcher.on_applied(&applied, now, 0);
+            bucket -= pair.fetcher.take_backlog_bytes() as i64;
+            assert_eq!(pair.fetcher.falling_behind(), 0);
+            if pair.follower.log().end() == pair.leader.log().end() {
+                return now.millis();
+            }
+        }
+    }
+    panic!("the replica never catches up with {growth} batches in 100 ms");
+}
+
+#[test]
+fn a_backlog_shrinks_at_the_rate_however_fast_producers_write() {
+    for growth in [0, 1, 8] {
+        let millis = time_to_catch_up(growth);
+        assert!((18_000..22_000).contains(&millis), "{growth}: {millis}");
+    }
+}
+
+#[test]
+fn a_throttled_move_gets_no_credit_but_sees_its_gap_grow() {
+    let [leader, follower] = Replica::pair(&[1], 1);
+    let mut pair = Pair::of(leader, follower, Standing::Added);
+    for _ in 0..2 {
+        pair.leader.append(1, "x", Acks::Leader).unwrap();
+    }
+    let (mut request, sent) = pair.plan();
+    request.bytes_max = 1;
+    pair.exchange(request, sent);
+    for second in 1..20 {
+        pair.leader.append(1, "x", Acks::Leader).unwrap();
+        let used_up = Situation {
+            now: Moment::from_millis(1000 * second),
+            move_bytes: 0,
+            move_wait_ms: 70,
+            ..pair.situation()
+        };
+        let Next::Fetch(look, sent) = pair.fetcher.next(&used_up) else {
+            panic!("the replica does not ask for the high watermark");
+        };
+        let response = pair.answer(look).unwrap();
+        let received = pair.fetcher.on_answer(sent, response).unwrap();
+        let applied = [received[0].apply(Timestamp::from_millis(2))];
+        pair.fetcher.on_applied(&applied, used_up.now, 0);
+        assert!(matches!(pair.fetcher.next(&used_up), Next::Pause(70)));
+    }
+    assert_eq!(pair.follower.log().end(), Offset::new(1));
+    assert_eq!(pair.fetcher.falling_behind(), 1);
 }
 
 #[test]

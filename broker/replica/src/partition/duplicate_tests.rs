@@ -1,6 +1,7 @@
 //! A duplicate is acknowledged no sooner than the first append of the same batch is safe.
 
 use bytes::Bytes;
+use highwater_protocol::ids::Timestamp;
 use highwater_protocol::messages::Acks;
 
 use super::*;

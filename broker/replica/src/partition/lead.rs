@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use highwater_coordination::health::FollowerConditions;
 use highwater_coordination::moment::Moment;
 use highwater_coordination::partition_leader::{
     AckState, AckWhen, AlterOutcome, FetchAnswer, FetchRefusal, FollowerFetch, FollowerProgress,
@@ -496,6 +497,19 @@ impl Partition {
                     );
                 }
             }
+            if self.after_leader_event(state) {
+                self.grown();
+            }
+        }
+    }
+
+    /// Tells a leader how well the links and disks of its followers work.
+    pub fn on_conditions(&self, conditions: &FollowerConditions, now: Moment) {
+        let mut state = self.state.lock();
+        if let Role::Leader(leader) = &mut state.role
+            && leader.has_followers()
+        {
+            leader.on_conditions(conditions, now);
             if self.after_leader_event(state) {
                 self.grown();
             }

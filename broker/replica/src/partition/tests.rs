@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use highwater_coordination::moment::Moment;
 use highwater_coordination::partition_leader::AckWhen;
 use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::messages::{Acks, FetchPartitionResult};
 use highwater_storage::{Durability, LogOptions};
@@ -345,7 +346,11 @@ fn without_a_leader_retention_deletes_nothing() {
     let much_later = Timestamp::from_millis(1_000_000);
     // The first round closes the segment, the second one deletes it.
     let deleted = || {
-        let rounds = [(); 2].map(|()| a.partition.apply_retention(much_later).unwrap());
+        let rounds = [(); 2].map(|()| {
+            a.partition
+                .apply_retention(ExpiryTime::exact(much_later))
+                .unwrap()
+        });
         rounds.iter().map(|round| round.segments).sum::<usize>()
     };
     a.partition.become_idle(LeaderEpoch::new(2));

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use arc_swap::ArcSwapOption;
 use highwater_config::Tiered;
 use highwater_coordination::partition_leader::continues_tier;
-use highwater_protocol::ids::{Offset, Timestamp};
+use highwater_protocol::expiry_time::ExpiryTime;
+use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::TierPointer;
 use highwater_storage::StorageError;
 use highwater_storage::retention::Policy;
@@ -157,7 +158,7 @@ impl Partition {
     }
 
     /// Finishes an old last segment, so that a trickle of records does not keep it from being evicted.
-    pub(super) fn age(&self, now: Timestamp) -> Result<(), StorageError> {
+    pub(super) fn age(&self, now: ExpiryTime) -> Result<(), StorageError> {
         let limits = [
             self.local_retention(false).retention_ms,
             self.log.options().retention_ms,
@@ -196,7 +197,7 @@ impl Partition {
     }
 
     /// Where the local log would start after [`Self::evict`] if the whole tier were verified; `None` if there is nothing to do.
-    pub fn evictable(&self, now: Timestamp, is_disk_low: bool) -> Option<Offset> {
+    pub fn evictable(&self, now: ExpiryTime, is_disk_low: bool) -> Option<Offset> {
         let bound = self.eviction_bound(self.tier_end())?;
         let to = self
             .log
@@ -209,7 +210,7 @@ impl Partition {
     ///
     /// # Errors
     /// [`StorageError`]
-    pub fn evict(&self, now: Timestamp, is_disk_low: bool) -> Result<u64, StorageError> {
+    pub fn evict(&self, now: ExpiryTime, is_disk_low: bool) -> Result<u64, StorageError> {
         let _removal = self.tier.removal.write();
         let mut freed = self.trim_to_tier()?;
         let Some(bound) = self.eviction_bound(self.tier_verified_end()) else {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use highwater_config::{BrokerConfig, Tiered, TopicConfig};
 use highwater_coordination::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, Offset, ProducerId, Timestamp};
 use highwater_protocol::messages::{
     AbortedBatches, Acks, FetchPartition, FetchPartitionResult, FetchReplica, FetchRequest,
@@ -22,7 +23,8 @@ use crate::test_replica::{
 use crate::topic_settings::TopicSettings;
 
 const NOW: Timestamp = Timestamp::from_millis(10);
-const NEXT_YEAR: Timestamp = Timestamp::from_millis(365 * 86_400_000);
+const TODAY: ExpiryTime = ExpiryTime::exact(NOW);
+const NEXT_YEAR: ExpiryTime = ExpiryTime::exact(Timestamp::from_millis(365 * 86_400_000));
 
 /// A pointer whose last record is of this epoch.
 pub(crate) fn pointer(start: u64, end: u64, epoch: u32) -> TierPointer {
@@ -94,7 +96,7 @@ fn is_duplicate(leader: &Replica) -> bool {
 
 fn evict(replica: &Replica) {
     replica.partition.on_tier_verified(Offset::MAX);
-    replica.partition.evict(NOW, true).unwrap();
+    replica.partition.evict(TODAY, true).unwrap();
 }
 
 fn local(replica: &Replica) -> [u64; 2] {
@@ -179,9 +181,9 @@ fn only_what_is_stored_verified_and_old_is_evicted() {
     fill(&a, 4);
     let segment_bytes = a.log().size_bytes() / 4;
     point(&[&a], 0, 4, 1);
-    assert_eq!(held.evictable(NOW, false), None);
+    assert_eq!(held.evictable(TODAY, false), None);
     assert_eq!(held.evictable(NEXT_YEAR, false), Some(Offset::new(4)));
-    assert_eq!(held.evict(NOW, true).unwrap(), 0);
+    assert_eq!(held.evict(TODAY, true).unwrap(), 0);
     held.on_tier_verified(Offset::new(2));
     assert_eq!(held.evict(NEXT_YEAR, false).unwrap(), segment_bytes);
     assert_eq!(
@@ -217,11 +219,11 @@ fn a_growing_last_segment_is_finished_when_it_is_old_or_the_disk_is_low() {
         a.append(2, "pending", Acks::Leader).unwrap();
         point(&[&a], 0, 2, 1);
         if is_disk_low {
-            assert!(a.partition.evictable(NOW, true).is_some());
+            assert!(a.partition.evictable(TODAY, true).is_some());
             evict(&a);
         } else {
             a.partition
-                .apply_retention(Timestamp::from_millis(2 * 86_400_000))
+                .apply_retention(ExpiryTime::exact(Timestamp::from_millis(2 * 86_400_000)))
                 .unwrap();
         }
         a.append(2, "pending", Acks::Leader).unwrap();

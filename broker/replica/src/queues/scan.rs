@@ -36,7 +36,7 @@ const BATCH_WORK: usize = 512;
 /// Thinning a smaller batch costs more than sending it.
 const THINNED_BYTES_MIN: usize = 4096;
 
-/// With a fixed delay, a batch that is further ahead of the broker's clock counts as appended now, in ms. Waiting for its
+/// With a fixed delay, a batch that is further ahead of the cluster's time counts as appended now, in ms. Waiting for its
 /// timestamp would hold up all later ones.
 const AHEAD_MS_MAX: i64 = 5000;
 
@@ -297,7 +297,7 @@ impl Scan<'_, '_> {
         {
             let newest = header.max_timestamp.millis();
             let due = time.moment_of(newest.saturating_add_unsigned(delay));
-            if newest > time.wall.millis() + AHEAD_MS_MAX {
+            if newest > time.expiry.due().millis().saturating_add(AHEAD_MS_MAX) {
                 not_before = time.now.plus_millis(delay);
             } else if due > time.now {
                 state.young_until = due;

@@ -6,6 +6,7 @@ use highwater_config::TopicConfig;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::partition_leader::ReplicaView;
 use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::Acks;
 use highwater_protocol::shard_record::encode_key;
@@ -25,6 +26,7 @@ fn at(now_ms: u64) -> At<'static> {
     At {
         now: Moment::from_millis(now_ms),
         wall: Timestamp::from_millis(1),
+        expiry: ExpiryTime::exact(Timestamp::from_millis(1)),
         cluster: &EMPTY,
         cluster_index: 0,
         epoch: LeaderEpoch::ZERO,

@@ -36,7 +36,7 @@ macro_rules! for_types {
         }
     };
 }
-highwater_protocol::for_each_api!(for_types);
+highwater_protocol::for_each_extended_api!(for_types);
 
 pub(super) fn vector<R: Request>() -> R {
     let words = R::API

@@ -39,7 +39,7 @@ pub(super) fn bearer(
     let applied = shared.quorum.applied();
     let identities = applied.image.security().identities();
     let stored = identities.token_by_digest(&digest);
-    let has_expired = |end| shared.clock.now() >= end && !is_on(Mutant::TokensNeverExpire);
+    let has_expired = |end| shared.clock.of_machine() >= end && !is_on(Mutant::TokensNeverExpire);
     let caller = |name, is_local_administrator: bool| {
         Ok(Arc::new(Caller {
             principal: Principal::User(name),

@@ -134,7 +134,7 @@ async fn every_route_needs_a_valid_token_and_exactly_its_rule() {
     let broker = &world.broker;
     let everything = |user| ResourceKind::ALL.map(|kind| allow(user, (All, kind)));
     add_bearer(&world, "nobody", None).await;
-    add_bearer(&world, "expired", Some(world.shared().clock.now())).await;
+    add_bearer(&world, "expired", Some(world.shared().clock.of_machine())).await;
     add_bearer(&world, "revoked", None).await;
     let name = "revoked".to_owned();
     world.insist(&RevokeTokenRequest { name }).await;

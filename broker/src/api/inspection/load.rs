@@ -21,10 +21,10 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let step_ms = i64::from(LOAD_STEP_MS);
     let last_end = |now: i64| (now + EARLY_MS).div_euclid(step_ms) * step_ms;
     loop {
-        let now = shared.clock.now().millis();
+        let now = shared.clock.of_machine().millis();
         let wait_ms = last_end(now) + step_ms - now;
         tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs())).await;
-        let end = Timestamp::from_millis(last_end(shared.clock.now().millis()));
+        let end = Timestamp::from_millis(last_end(shared.clock.of_machine().millis()));
         step(&shared, end);
     }
 }

@@ -15,8 +15,9 @@ use highwater_storage::{EngineStats, SYNC_LATENCY_BOUNDS_US};
 
 use crate::shared::Shared;
 use crate::telemetry::metrics::{
-    ClusterScrape, CompactionScrape, CoordinatorScrape, DurationBuckets, GroupScrape,
-    PartitionScrape, Scrape, StorageScrape, TierScrape, TransactionScrape, UnstableScrape,
+    ClusterScrape, CompactionScrape, CoordinatorScrape, DurationBuckets, GroupScrape, HealthScrape,
+    PartitionScrape, PeerScrape, Scrape, StorageScrape, TierScrape, TransactionScrape,
+    UnstableScrape,
 };
 
 /// Only the part of the state that has counters.
@@ -60,7 +61,8 @@ pub(crate) fn scrape(shared: &Shared) -> Scrape {
         disk_total_bytes: shared.disk.total_bytes(),
         disk_min_free_bytes: shared.config.storage.min_free_bytes,
         audit_is_failing: shared.audit.is_failing(),
-        clock_seconds: shared.clock.now().millis() as f64 / 1000.0,
+        clock_seconds: shared.clock.of_machine().millis() as f64 / 1000.0,
+        expiry_is_suspended: shared.clock.expiry().is_suspended(),
         storage: Some(storage(&shared.engine.stats())),
         cluster: Some(cluster(shared, &online)),
         coordinators: vec![
@@ -92,7 +94,7 @@ fn groups(shared: &Shared) -> GroupScrape {
 
 fn transactions(shared: &Shared) -> TransactionScrape {
     let mut scrape = TransactionScrape::default();
-    let now = shared.clock.now().millis();
+    let now = shared.clock.stamp().millis();
     for shard in shared.coordinators.transactions().all() {
         let Some(gauges) = shard.look(Transactions::gauges) else {
             continue;
@@ -108,7 +110,7 @@ fn transactions(shared: &Shared) -> TransactionScrape {
 
 fn unstable(shared: &Shared, partition: &Partition) -> Option<UnstableScrape> {
     let began = partition.log().oldest_transaction()?;
-    let age_ms = shared.clock.now().millis().saturating_sub(began.millis());
+    let age_ms = shared.clock.stamp().millis().saturating_sub(began.millis());
     let last_stable = partition.last_stable();
     Some(UnstableScrape {
         records: partition.high_watermark().records_since(last_stable),
@@ -117,7 +119,11 @@ fn unstable(shared: &Shared, partition: &Partition) -> Option<UnstableScrape> {
 }
 
 fn compaction(shared: &Shared, online: &[Arc<Partition>]) -> Vec<CompactionScrape> {
-    let now = shared.clock.now();
+    // Measuring a log dates those of its segments whose time is not known.
+    if !shared.clock.is_checked() {
+        return Vec::new();
+    }
+    let now = shared.clock.expiry();
     let mut topics: BTreeMap<_, CompactionScrape> = BTreeMap::new();
     for partition in online {
         let Some(dirt) = partition.dirt(now) else {
@@ -135,7 +141,7 @@ fn compaction(shared: &Shared, online: &[Arc<Partition>]) -> Vec<CompactionScrap
         topic.dirty_bytes += dirt.dirty_bytes;
         topic.unsettled_records += log.clean_end().records_since(log.settled_end());
         let since_pass = log.last_compacted().map(|at| {
-            let millis = now.millis().saturating_sub(at.millis());
+            let millis = now.stamp().millis().saturating_sub(at.millis());
             u64::try_from(millis).unwrap_or(0) / 1000
         });
         topic.seconds_since_pass = topic.seconds_since_pass.max(since_pass);
@@ -194,7 +200,28 @@ fn cluster(shared: &Shared, online: &[Arc<Partition>]) -> ClusterScrape {
         led: PartitionHealth::of_leader(&image, me),
         leaderless: PartitionHealth::of_cluster(&image).leaderless,
         follower_lags: lags.into_iter().collect(),
+        health: health(shared),
     }
+}
+
+/// Takes the monitor's view, not that of the last round: a broker that has just started again is cleared by its first probe.
+fn health(shared: &Shared) -> HealthScrape {
+    // The published image falls behind while the disk hangs.
+    let image = Arc::clone(&shared.quorum.applied().image);
+    let (view, peers) = {
+        let monitor = shared.health.monitor();
+        let others = image
+            .brokers()
+            .filter(|(node, broker)| *node != shared.node_id && broker.registration.is_some());
+        let peers = others.map(|(node, broker)| PeerScrape {
+            node,
+            is_out: broker.fenced || broker.shutting_down,
+            is_heard: monitor.hears(node),
+        });
+        let peers: Vec<PeerScrape> = peers.collect();
+        (monitor.view(), peers)
+    };
+    HealthScrape::new(shared.node_id, &view, peers)
 }
 
 fn storage(stats: &EngineStats) -> StorageScrape {

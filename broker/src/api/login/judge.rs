@@ -134,7 +134,7 @@ impl Attempt {
             return Err(no_keys);
         };
         // A signature cannot be guessed, so a valid token is accepted however many others from the address have failed.
-        let claims = match provider.verify(token, self.shared.clock.now()).await {
+        let claims = match provider.verify(token, self.shared.clock.of_machine()).await {
             Some(Ok(claims)) => claims,
             None => return Err(no_keys),
             Some(Err(error)) => return Err(self.unreadable(error)),

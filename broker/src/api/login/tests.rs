@@ -274,7 +274,7 @@ pub(crate) fn key_set(key: u8) -> String {
 
 /// A token that is valid for ten minutes.
 pub(crate) fn token(broker: &EmbeddedBroker, key: u8, user: &str) -> String {
-    let now = broker.running().shared().clock.now();
+    let now = broker.running().shared().clock.of_machine();
     token_until(now.millis() / 1000 + 600, key, user)
 }
 
@@ -337,7 +337,7 @@ async fn a_token_without_an_audience_needs_a_listed_client() {
         oidc.keys_file = Some(keys.path().to_owned());
     });
     let broker = broker.await.unwrap();
-    let end = broker.running().shared().clock.now().millis() / 1000 + 600;
+    let end = broker.running().shared().clock.of_machine().millis() / 1000 + 600;
     for (client, is_accepted) in [("wiki", true), ("other", false), ("", false)] {
         let claims = json!({"iss": "idp", "client_id": client, "sub": "alice", "exp": end});
         let token = signed_token(1, claims);
@@ -479,7 +479,7 @@ async fn the_client_renews_its_token_on_the_open_connection() {
             1 => return Err(std::io::Error::other("the provider is down")),
             _ => 3600,
         };
-        let token = token_until(clock.now().millis() / 1000 + seconds, 1, "alice");
+        let token = token_until(clock.of_machine().millis() / 1000 + seconds, 1, "alice");
         Ok(token.as_str().into())
     };
     let mut dialer = closed.dialer(None, None);

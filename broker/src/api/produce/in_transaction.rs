@@ -197,7 +197,7 @@ impl Unwritten {
 
     /// Appends what the partitions accept. What they do not accept without the coordinator stays, with a guard.
     fn append(&mut self, shared: &Shared, outcomes: &mut Outcomes) {
-        let now = shared.clock.now();
+        let now = shared.clock.stamp();
         for (place, mut write) in std::mem::take(&mut self.writes) {
             if let Err(refusal) = check_lease(shared).and_then(|()| check_disk(shared)) {
                 outcomes.refuse(shared, place, refusal);

@@ -32,9 +32,10 @@ const TICK: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) fn time(shared: &Shared) -> Time {
+    let expiry = shared.clock.expiry();
     Time {
         now: lease::now(),
-        wall: shared.clock.now(),
+        expiry,
     }
 }
 
@@ -162,7 +163,9 @@ async fn append(
     let partition = PartitionId::new(served.dead_letter_partition(topic.partitions.len() as u32));
     let reading = {
         let (shared, served) = (Arc::clone(shared), Arc::clone(served));
-        read(move || served.dead_letters(&shared.fetches(), bytes_max as usize, shared.clock.now()))
+        read(move || {
+            served.dead_letters(&shared.fetches(), bytes_max as usize, shared.clock.stamp())
+        })
     };
     let letters = reading.await??;
     if !letters.records.is_empty() {

@@ -159,7 +159,11 @@ fn hello(node_id: NodeId, cluster_id: ClusterId) -> HelloResponse {
     let apis = ApiKey::ALL.iter().map(|api| ApiRange {
         api: api.code(),
         version_min: 1,
-        version_max: 1,
+        // A voter that answers probes in version 1 counts as proven.
+        version_max: match api {
+            ApiKey::RaftProbe => api.versions().1.0,
+            _ => 1,
+        },
     });
     HelloResponse {
         cluster_id,

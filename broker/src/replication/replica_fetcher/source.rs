@@ -47,6 +47,7 @@ pub(super) async fn run(shared: Arc<Shared>, source: Arc<Source>) {
         image: Arc::default(),
         rates: MoveRates::default(),
         moves: Throttle::new(None),
+        falling_behind: 0,
     };
     loop {
         let mut seen = source.changes();
@@ -76,6 +77,8 @@ struct Task<'a> {
     rates: MoveRates,
     /// This broker's share of what the leader may send for moves.
     moves: Throttle,
+    /// This task's part of the metric `replicas_falling_behind`.
+    falling_behind: usize,
 }
 
 impl Task<'_> {
@@ -95,6 +98,11 @@ impl Task<'_> {
         let next = self.fetcher.next(&now);
         if self.fetcher.lacks_catchup() {
             deps.counters.catchup_waits();
+        }
+        let falling_behind = self.fetcher.falling_behind();
+        let before = std::mem::replace(&mut self.falling_behind, falling_behind);
+        if before != falling_behind {
+            deps.counters.falling_behind(before, falling_behind);
         }
         let (request, sent) = match next {
             Next::Fetch(request, sent) => (request, sent),
@@ -125,12 +133,16 @@ impl Task<'_> {
             return Some(Duration::from_millis(self.fetcher.on_failure(random())));
         };
         let applied = self.take_in(received).await;
-        let has_changed = self.fetcher.on_applied(&applied, lease::now(), random());
+        let is_due = self.fetcher.on_applied(&applied, lease::now(), random());
+        let backlog_bytes = self.fetcher.take_backlog_bytes();
+        if backlog_bytes > 0 {
+            shared.throttle.used(backlog_bytes as usize);
+        }
         if now.bytes_max.is_none() {
             return Some(DISK_FULL);
         }
         let rest = EMPTY_ROUND_MIN.checked_sub(began.elapsed());
-        rest.filter(|_| !has_changed)
+        rest.filter(|_| !is_due)
     }
 
     /// The bytes that the throttles of moves allow now, and the time until they allow more, in ms.
@@ -149,7 +161,7 @@ impl Task<'_> {
 
     /// Applies the answers. Those that have to wait for the disk are applied on a thread that may block.
     async fn take_in(&self, received: Vec<Received>) -> Vec<Applied> {
-        let now = self.shared.deps.clock.now();
+        let now = self.shared.deps.clock.stamp();
         let (mut applied, slow) = self.apply_quick(received, now);
         if !slow.is_empty() {
             let work = tokio::task::spawn_blocking(move || {
@@ -177,9 +189,6 @@ impl Task<'_> {
             if bytes > 0 {
                 self.shared.deps.counters.received(bytes);
                 self.shared.deps.disk.written(bytes);
-                if matches!(one.standing(), Standing::Behind | Standing::Added) {
-                    self.shared.throttle.used(bytes);
-                }
                 if one.standing() == Standing::Added {
                     self.shared.moves.used(bytes);
                     self.moves.used(bytes);

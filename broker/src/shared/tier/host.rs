@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_coordination::moment::Moment;
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::messages::TierCommit;
 use highwater_replica::refusal::Refusal;
@@ -108,8 +109,12 @@ impl Host for BrokerHost {
         self.store.url.is_some() && self.owner.is_owner()
     }
 
-    fn now(&self) -> Timestamp {
-        self.clock.now()
+    fn stamp(&self) -> Timestamp {
+        self.clock.stamp()
+    }
+
+    fn expiry(&self) -> ExpiryTime {
+        self.clock.expiry()
     }
 
     fn moment(&self) -> Moment {

@@ -16,7 +16,7 @@ const ROOM_MIN: usize = LAGS_MAX / 1000;
 /// The queues that the metrics have room for, and the number of the others.
 pub(super) async fn look(shared: &Shared, client: &ClusterClient) -> (Vec<QueueBacklog>, u64) {
     let (chosen, left_out) = choose(shared);
-    let views = measure(client, &chosen, shared.clock.now()).await;
+    let views = measure(client, &chosen, shared.clock.stamp()).await;
     let backlogs = views.into_iter().map(|view| backlog(shared, view));
     (backlogs.collect(), left_out)
 }
@@ -31,9 +31,11 @@ fn choose(shared: &Shared) -> (Vec<(String, DescribeQueueResponse)>, u64) {
     listed.sort_by_key(|(_, one)| one.members == 0);
     let (mut chosen, mut room, all) = (Vec::new(), LAGS_MAX, listed.len());
     for (shard, one) in listed {
+        let expiry = shared.clock.expiry();
         let at = At {
             now: lease::now(),
-            wall: shared.clock.now(),
+            wall: expiry.stamp(),
+            expiry,
             cluster: &image,
             cluster_index: 0,
             epoch: shard.epoch(),

@@ -96,7 +96,7 @@ async fn write(
     let (queues, has_all_queues) = queues(shared, client).await;
     let (config, now, image) = (
         &shared.config,
-        shared.clock.now(),
+        shared.clock.stamp(),
         shared.controller.image(),
     );
     let keys = topic_settings()
@@ -313,7 +313,7 @@ mod tests {
                 cluster,
                 generation: QuorumGeneration::ZERO,
             };
-            let empty = Catalog::of(&ClusterImage::default(), shared.clock.now());
+            let empty = Catalog::of(&ClusterImage::default(), shared.clock.stamp());
             let mut writer = Writer::new(host, claim);
             writer.write(host, &listed, empty).await.unwrap();
             listed = catalog::list(host).await.unwrap();

@@ -7,14 +7,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
-use highwater_coordination::clock_watch::ClockWatch;
 use highwater_replica::key::Key;
 use highwater_tier::{Conditions, Keeper};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::cluster::lease;
 use crate::resources::spawn;
 use crate::shared::Shared;
 use crate::shared::tier::with_slot;
@@ -122,17 +120,11 @@ async fn visit_while_due(shared: Arc<Shared>, keeper: Arc<Keeper>, slots: [Arc<S
     }
 }
 
-/// Retention and eviction, with the precautions of `housekeeping.rs`: not without a lease, nor just after the clock was set.
-/// Never returns.
+/// Retention and eviction, as in `housekeeping.rs` not without a lease. Never returns.
 pub(super) async fn tidy(shared: Arc<Shared>) {
     let check_interval = shared.config.storage.retention_check_interval;
-    let mut clock = ClockWatch::new(lease::now(), shared.clock.now());
     let mut running = Running::new();
     loop {
-        while clock.jump(lease::now(), shared.clock.now()).is_some() {
-            // Housekeeping reports the jump within one interval, and promises another to correct it.
-            sleep(2 * check_interval).await;
-        }
         running.retain(|_, task| !task.is_finished());
         let pause = pass(&shared, TIDY_INTERVAL.min(check_interval), |key, keeper| {
             if running.contains_key(&key) || !shared.lease.is_valid() {

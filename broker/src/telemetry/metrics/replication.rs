@@ -2,6 +2,7 @@
 
 use highwater_coordination::partition_health::LeaderEvents;
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 /// Counters of replication; only atomics.
@@ -10,8 +11,10 @@ pub(crate) struct ReplicationCounters {
     bytes_in: Counter,
     bytes_out: Counter,
     catchup_waits: Counter,
+    falling_behind: Gauge,
     leaders_elected: Counter,
     unclean_elections: Counter,
+    uncompared_elections: Counter,
     isr_shrinks: Counter,
     isr_expands: Counter,
     isr_proposals_failed: Counter,
@@ -22,6 +25,9 @@ impl ReplicationCounters {
     /// Registers the metrics with `registry`.
     pub(super) fn new(registry: &mut Registry) -> Self {
         let this = Self::default();
+        let help =
+            "Replicas of this broker that are not in sync, and whose gap to the leader grows";
+        registry.register("replicas_falling_behind", help, this.falling_behind.clone());
         let mut add =
             |name, help, counter: &Counter| registry.register(name, help, counter.clone());
         let help = "Bytes of record batches fetched from leaders";
@@ -34,6 +40,8 @@ impl ReplicationCounters {
         add("leaders_elected", help, &this.leaders_elected);
         let help = "Leaderships that this broker got by an unclean election";
         add("unclean_elections", help, &this.unclean_elections);
+        let help = "Leaders that this broker elected as the controller when the wait for the other eligible replicas had run out";
+        add("uncompared_elections", help, &this.uncompared_elections);
         let help = "Replicas that fell out of sync in a partition that this broker leads";
         add("isr_shrinks", help, &this.isr_shrinks);
         let help = "Replicas that joined the ISR of a partition that this broker leads";
@@ -63,6 +71,16 @@ impl ReplicationCounters {
     /// Counts a fetch that omitted replicas that are not in sync, to save bandwidth for others.
     pub(crate) fn catchup_waits(&self) {
         self.catchup_waits.inc();
+    }
+
+    /// Counts leaders that were elected although no other log confirmed theirs.
+    pub(crate) fn elected_uncompared(&self, partitions: usize) {
+        self.uncompared_elections.inc_by(partitions as u64);
+    }
+
+    /// The number of replicas that fall further behind one leader has changed.
+    pub(crate) fn falling_behind(&self, before: usize, now: usize) {
+        self.falling_behind.inc_by(now as i64 - before as i64);
     }
 
     /// Counts the changes of leaderships and ISRs in new metadata.

@@ -4,6 +4,7 @@ mod cluster;
 mod compaction;
 mod coordinators;
 mod groups;
+mod health;
 mod queues;
 mod tier;
 mod transactions;
@@ -45,6 +46,8 @@ pub(crate) struct Scrape {
     pub(crate) disk_min_free_bytes: u64,
     /// The wall clock, in seconds since the Unix epoch.
     pub(crate) clock_seconds: f64,
+    /// Whether nothing is deleted because of its age, since the clocks are in doubt.
+    pub(crate) expiry_is_suspended: bool,
     /// Whether the audit log cannot be written.
     pub(crate) audit_is_failing: bool,
     /// The storage engine, once it is open.
@@ -65,10 +68,11 @@ pub(crate) struct Scrape {
     pub(crate) schemas: [u64; 3],
 }
 
-pub(crate) use self::cluster::{ClusterScrape, ControllerScrape};
+pub(crate) use self::cluster::{AwaitedScrape, ClusterScrape, ControllerScrape};
 pub(crate) use self::compaction::CompactionScrape;
 pub(crate) use self::coordinators::CoordinatorScrape;
 pub(crate) use self::groups::GroupScrape;
+pub(crate) use self::health::{HealthScrape, PeerScrape};
 pub(crate) use self::tier::{TierCounts, TierScrape};
 pub(crate) use self::transactions::TransactionScrape;
 
@@ -169,6 +173,9 @@ impl Collector for Scrape {
         encoder.gauge("audit_failing", help, u64::from(self.audit_is_failing))?;
         let help = "The broker's wall clock, in seconds since the Unix epoch";
         encoder.gauge("clock_seconds", help, self.clock_seconds)?;
+        let help = "Whether this broker deletes nothing because of its age, since the cluster's clocks are in doubt";
+        let is_suspended = u64::from(self.expiry_is_suspended);
+        encoder.gauge("expiry_suspended", help, is_suspended)?;
         self.encode_partitions(encoder)?;
         if let Some(storage) = &self.storage {
             storage.encode(encoder)?;

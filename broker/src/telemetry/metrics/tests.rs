@@ -1,5 +1,6 @@
 use super::*;
 use highwater_coordination::groups::{RebalanceReason, Rebalances};
+use highwater_coordination::health::{Condition, HealthView};
 use highwater_coordination::partition_health::{LeaderEvents, PartitionHealth};
 use highwater_protocol::ids::{NodeId, PartitionId, TopicName};
 use highwater_protocol::messages::{GroupEngine, GroupState};
@@ -141,6 +142,7 @@ fn the_state_of_the_moment_is_rendered() {
         disk_total_bytes: 9000,
         disk_min_free_bytes: 900,
         clock_seconds: 1.5,
+        expiry_is_suspended: true,
         audit_is_failing: false,
         in_flight_bytes: 10,
         in_flight_bytes_max: 20,
@@ -166,6 +168,11 @@ fn the_state_of_the_moment_is_rendered() {
                 moves_under_way: 5,
                 moves_waiting: 6,
                 brokers_fenced: 1,
+                awaited: vec![AwaitedScrape {
+                    node: NodeId::new(2),
+                    partitions: 7,
+                    left: Some(Duration::from_millis(1500)),
+                }],
             }),
             metadata_applied: 100,
             metadata_published: 99,
@@ -186,6 +193,7 @@ fn the_state_of_the_moment_is_rendered() {
             },
             leaderless: 7,
             follower_lags: vec![(NodeId::new(2), 0), (NodeId::new(3), 40)],
+            health: health_with_a_slow_link(),
         }),
         coordinators: vec![CoordinatorScrape {
             kind: "group",
@@ -257,10 +265,18 @@ fn the_state_of_the_moment_is_rendered() {
         ("partitions_below_min_isr", "1"),
         ("partitions_leaderless", "7"),
         ("follower_lag_records{follower=\"3\"}", "40"),
+        ("disk_condition{broker=\"1\"}", "0"),
+        ("disk_condition{broker=\"2\"}", "3"),
+        ("link_condition{from=\"1\",to=\"2\"}", "0"),
+        ("link_condition{from=\"2\",to=\"1\"}", "2"),
+        ("peer_heard{broker=\"2\"}", "1"),
+        ("expiry_suspended", "1"),
         ("safe_mode", "1"),
         ("moves_under_way", "5"),
         ("moves_waiting", "6"),
         ("brokers_fenced", "1"),
+        ("partitions_waiting{awaited=\"2\"}", "7"),
+        ("partitions_waiting_left_seconds{awaited=\"2\"}", "1.5"),
         ("coordinators{kind=\"group\",state=\"loaded\"}", "13"),
         ("coordinators{kind=\"group\",state=\"unavailable\"}", "2"),
         ("coordinators{kind=\"group\",state=\"loading\"}", "1"),
@@ -307,6 +323,20 @@ fn nothing_is_global() {
     one.bytes_in(1);
     let text = two.render(Scrape::default());
     assert_eq!(line(&text, "highwater_received_bytes_total"), Some("0"));
+}
+
+/// What broker 1 reports about broker 2, whose disk hangs too.
+fn health_with_a_slow_link() -> HealthScrape {
+    let (me, node) = (NodeId::new(1), NodeId::new(2));
+    let mut view = HealthView::default();
+    view.set_disk(node, Condition::Down);
+    view.set_calls(node, me, Condition::Slow);
+    let peer = PeerScrape {
+        node,
+        is_out: false,
+        is_heard: true,
+    };
+    HealthScrape::new(me, &view, vec![peer])
 }
 
 /// Each family is described once, directly followed by its samples, as parsers require.

@@ -59,7 +59,7 @@ impl<'a, H: Host> Attempt<'a, H> {
             },
             pieces: AtomicU32::new(HEAD + 1),
             had_orphans,
-            uploaded: host.now(),
+            uploaded: host.stamp(),
         })
     }
 
@@ -120,7 +120,7 @@ impl<'a, H: Host> Attempt<'a, H> {
 
     pub(super) async fn build(&self, mut slices: Slices, number: u32) -> Result<Built, TierError> {
         let log = Arc::clone(self.keeper.partition.log());
-        let (block_bytes, now) = (self.keeper.limits.block_bytes, self.host.now());
+        let (block_bytes, now) = (self.keeper.limits.block_bytes, self.host.stamp());
         let (first, aborted) = (slices.first, std::mem::take(&mut slices.aborted));
         let mut indexed = self
             .host

@@ -46,7 +46,7 @@ impl Keeper {
     /// Notes the high watermark, a few times in an interval and when a round begins.
     pub(super) fn observe(&self, host: &impl Host, is_round: bool) {
         let mark = Mark {
-            time: host.now(),
+            time: host.stamp(),
             moment: host.moment(),
             is_exact: self.partition.leads_in().is_some()
                 && self.partition.high_watermark_is_known(),

@@ -171,7 +171,7 @@ impl Keeper {
         let Some(old) = state.manifest(view) else {
             return false;
         };
-        let Some(plan) = self.plan(state, view, &old, host.now()) else {
+        let Some(plan) = self.plan(state, view, &old, host.stamp()) else {
             state.waits_since = None;
             return false;
         };
@@ -227,7 +227,7 @@ impl Keeper {
         conditions: Conditions,
     ) -> Result<(), TierError> {
         self.observe(host, true);
-        let (view, now, began) = (self.view(), host.now(), host.moment());
+        let (view, now, began) = (self.view(), host.stamp(), host.moment());
         let (old, plan, has_failed) = {
             let state = self.state.lock();
             let old = state.manifest(&view).ok_or_else(TierError::overtaken)?;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use highwater_protocol::compacted_batch::filler;
 use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::record_batch::{append_batch_crc, verify_batch};
-use highwater_storage::{Log, ReadSlice};
+use highwater_storage::{Log, ReadSlice, is_untimed};
 
 use crate::error::TierError;
 use crate::index::{AbortedRange, Block};
@@ -27,7 +27,7 @@ pub(super) struct Indexed {
     pub(super) parts: Vec<Bytes>,
     pub(super) blocks: Vec<Block>,
     pub(super) last_crc: u32,
-    /// The newest timestamp, or the present if a record has none.
+    /// The newest timestamp, or the present if a batch does not tell the time of all its records.
     pub(super) ages_from: Option<Timestamp>,
 }
 
@@ -143,9 +143,10 @@ impl Indexed {
                 last_epoch: header.leader_epoch.unwrap_or_default(),
                 crc: append_batch_crc(open.map_or(0, |open| open.crc), &header, rest),
             });
-            let is_untimed =
-                newest.is_some_and(|newest| newest.min(header.base_timestamp).millis() < 0);
-            self.ages_from = self.ages_from.max(newest).max(is_untimed.then_some(now));
+            self.ages_from = self
+                .ages_from
+                .max(newest)
+                .max(is_untimed(&header).then_some(now));
             self.last_crc = header.crc;
             rest = &rest[header.batch_bytes as usize..];
         }
@@ -153,5 +154,36 @@ impl Indexed {
             self.parts.push(records);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::batch_builder::BatchBuilder;
+    use highwater_protocol::compression::Compression;
+    use highwater_protocol::record_batch::set_max_timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_batch_that_does_not_tell_its_newest_time_ages_from_its_upload() {
+        let now = Timestamp::from_millis(9000);
+        for (first, newest, ages_from) in [
+            (500, 500, 500),
+            (500, 0, 9000),
+            (500, -1, 9000),
+            (-1, 500, 9000),
+        ] {
+            let mut builder = BatchBuilder::new(Compression::None, None);
+            builder.push(Timestamp::from_millis(first), None, None, &[]);
+            let mut batch = builder.build().to_vec();
+            set_max_timestamp(&mut batch, Timestamp::from_millis(newest));
+            let mut indexed = Indexed::default();
+            indexed
+                .push(batch.into(), Offset::ZERO, 1 << 20, now)
+                .unwrap();
+            let expected = Some(Timestamp::from_millis(ages_from));
+            assert_eq!(indexed.ages_from, expected, "{first} to {newest}");
+        }
     }
 }

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use highwater_protocol::ids::{Offset, Timestamp};
+use highwater_protocol::expiry_time::ExpiryTime;
+use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::messages::{TierChange, TierPointer};
 use highwater_storage::retention::{self, Policy, SegmentInfo};
 
@@ -17,10 +18,7 @@ impl Keeper {
     /// Applies retention and evicts. May run beside a visit.
     pub async fn tidy(&self, host: &impl Host, manifests: &Manifests, conditions: Conditions) {
         self.evict(host, conditions).await;
-        let view = self.view();
-        if let Some(epoch) = view.leads_in
-            && let Some(trimmed) = self.retained(host, manifests, &view)
-        {
+        if let Some((epoch, trimmed)) = self.plan_trim(host, manifests).await {
             // Urgent: a commit that waits could delete records after the retention was raised.
             match self
                 .commit(host, epoch, TierChange::Trim, trimmed, true)
@@ -30,6 +28,32 @@ impl Keeper {
                 Err(error) => {
                     tracing::debug!(topic = %self.partition.topic(), %error, "retention is tried again");
                 }
+            }
+        }
+    }
+
+    /// The leader's epoch and the pointer after retention. A segment that has lost the file with its time looks too old, so
+    /// a plan counts only if the ages of the segments that it deletes were checked before it was made.
+    async fn plan_trim(
+        &self,
+        host: &impl Host,
+        manifests: &Manifests,
+    ) -> Option<(LeaderEpoch, TierPointer)> {
+        // Each round checks at least one more segment, and only a start adds unchecked ones.
+        loop {
+            let view = self.view();
+            let epoch = view.leads_in?;
+            let (log, from) = (Arc::clone(self.partition.log()), view.pointer.start);
+            let checked_until = log.ages_checked_until(from);
+            let trimmed = self.retained(host, manifests, &view)?;
+            if trimmed.start <= checked_until {
+                return Some((epoch, trimmed));
+            }
+            let (offsets, now) = (from..trimmed.start, host.stamp());
+            if let Err(error) = host.blocking(move || log.check_ages_in(offsets, now)).await {
+                let (topic, partition) = (self.partition.topic(), self.partition.partition());
+                tracing::warn!(%topic, %partition, %error, "cannot check the age of local records; retention is tried again");
+                return None;
             }
         }
     }
@@ -62,7 +86,12 @@ impl Keeper {
         drop(state);
         let manifest = manifests.of(self.partition.key(), pointer);
         let parts = self.both_tiers(view, manifest.as_deref());
-        let start = retention::plan(&parts, &policy, host.now(), self.partition.high_watermark())?;
+        let start = retention::plan(
+            &parts,
+            &policy,
+            host.expiry(),
+            self.partition.high_watermark(),
+        )?;
         let unknown = if start < pointer.end {
             pointer.bytes
         } else {
@@ -117,7 +146,7 @@ impl Keeper {
     pub(super) fn wants_verification(
         &self,
         view: &View,
-        now: Timestamp,
+        now: ExpiryTime,
         conditions: Conditions,
     ) -> bool {
         let verified = self.partition.tier_verified_end();
@@ -163,7 +192,7 @@ impl Keeper {
     }
 
     async fn evict(&self, host: &impl Host, conditions: Conditions) {
-        let (view, now, is_disk_low) = (self.view(), host.now(), conditions.is_disk_low);
+        let (view, now, is_disk_low) = (self.view(), host.expiry(), conditions.is_disk_low);
         let evicts = self.partition.tier_verified_end() > view.local_start
             && self.partition.evictable(now, is_disk_low).is_some()
             && host.is_owner()

@@ -18,11 +18,15 @@ fn compacted(it: Fixture, batches: usize) -> Fixture {
 
 /// Compacts until the tombstones are gone.
 fn compact(it: &Fixture) {
-    let (log, now) = (it.replica.log(), it.host.now());
+    let (log, now) = (it.replica.log(), it.host.stamp());
     log.roll().unwrap();
     it.replica.engine.run_pending();
     for _ in 0..2 {
-        if let Some(mut pass) = it.partition().begin_compaction(now, 1 << 20).unwrap() {
+        if let Some(mut pass) = it
+            .partition()
+            .begin_compaction(it.host.expiry(), 1 << 20)
+            .unwrap()
+        {
             while let CompactionStep::Working { .. } = pass.step(1 << 20, now).unwrap() {}
         }
         log.settle(log.clean_end());

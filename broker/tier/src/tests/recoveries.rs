@@ -18,7 +18,7 @@ use crate::recover::{Found, Positions, Refill, find};
 
 /// The present state, with a group that is five records behind.
 fn catalog(it: &Fixture) -> Catalog {
-    let (end, now) = (it.partition().high_watermark(), it.host.now());
+    let (end, now) = (it.partition().high_watermark(), it.host.stamp());
     let policy = if it.pointer().is_copy {
         "compact"
     } else {

@@ -1,11 +1,14 @@
 //! Rounds, their pace, retention and eviction.
 
+use highwater_protocol::batch_builder::BatchBuilder;
+use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::messages::Acks;
 use highwater_protocol::transaction_record::TransactionResult;
 use highwater_replica::test_replica::{
     begin_transaction, end_transaction, guard_for, transactional,
 };
+use highwater_storage::layout::{SegmentFileKind, segment_path};
 
 use super::*;
 use crate::{Limits, load_index};
@@ -15,7 +18,7 @@ fn the_store_alone_has_the_log_and_its_pointer() {
     let it = Fixture::new();
     for batches in [1, 1, 1, 12, 3, 200, 1, 47] {
         it.append(batches);
-        let before = it.host.now();
+        let before = it.host.stamp();
         it.upload();
         it.assert_stores_log();
         let (pointer, manifest, lost) = run(newest_manifest(&*it.host, key())).unwrap().unwrap();
@@ -35,7 +38,7 @@ fn a_round_is_due_by_size_by_age_and_for_a_move() {
     assert_eq!(it.end(), 11);
     assert_eq!(it.host.world().puts, 1);
     it.append(3);
-    let since = it.host.now();
+    let since = it.host.stamp();
     it.wait(4 * MINUTE);
     let status = it.keeper.status();
     assert_eq!((it.end(), status.pending_since), (11, Some(since)));
@@ -174,6 +177,33 @@ fn retention_counts_both_tiers_once_and_needs_no_store() {
     it.host.world().is_down = false;
     it.assert_swept();
     assert_eq!((it.names().len(), it.problem()), (1, TierProblem::None));
+}
+
+#[test]
+fn retention_does_not_trim_a_segment_early_that_has_lost_its_time() {
+    let it = Fixture::new();
+    let long_ago = it.host.stamp();
+    it.append(1);
+    it.host.pass(2 * HOUR);
+    let mut untimed = BatchBuilder::new(Compression::None, None);
+    untimed.push(Timestamp::from_millis(-1), None, None, &[]);
+    it.partition()
+        .append_as_leader(&untimed.build(), Acks::All, it.host.stamp())
+        .unwrap();
+    it.replica.log().roll().unwrap();
+    it.replica.engine.run_pending();
+    let it = it.reopened(|dir| {
+        std::fs::remove_file(segment_path(dir, Offset::ZERO, SegmentFileKind::Time)).unwrap();
+    });
+    let segment = it.replica.log().segments_from(Offset::ZERO)[0];
+    assert_eq!(segment.max_timestamp_ms, Some(long_ago.millis()));
+    // An upload would give the records an age of their own.
+    it.host.world().is_down = true;
+    it.configure(|config| config.retention_ms = Some(HOUR));
+    it.wait(30 * MINUTE);
+    assert_eq!(it.pointer().start.get(), 0);
+    it.wait(HOUR);
+    assert_eq!(it.pointer().start.get(), 2);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::moment::Moment;
 use highwater_coordination::shard::{At, Decision, Machine, ShardRecord, Ticket};
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, ProducerId, Timestamp, TopicId, TopicName};
 use highwater_protocol::metadata_record::MetadataRecord;
 
@@ -56,9 +57,12 @@ impl<M: Machine<Settings: Default>> Shard<M> {
     }
 
     fn on_machine<T>(&mut self, now_ms: u64, run: impl FnOnce(&mut M, &At<'_>) -> T) -> T {
+        let now = Moment::from_millis(now_ms);
+        let wall = Timestamp::from_millis(1_700_000_000_000 + now_ms as i64);
         let at = At {
-            now: Moment::from_millis(now_ms),
-            wall: Timestamp::from_millis(1_700_000_000_000 + now_ms as i64),
+            now,
+            wall,
+            expiry: ExpiryTime::exact(wall),
             cluster: &self.cluster,
             cluster_index: self.cluster_index,
             epoch: LeaderEpoch::new(self.epoch),

@@ -10,7 +10,7 @@
 {{- end }}
 {{- range $key, $_ := $settings }}
 {{- if not (has $key ($.Files.Lines "files/settings.txt")) }}
-{{- fail (printf "settings: Highwater %s has no setting %s; docs/CONFIG.md lists them" $.Chart.AppVersion $key) }}
+{{- fail (printf "settings: Highwater %s has no setting %s; docs/reference/CONFIG.md lists them" $.Chart.AppVersion $key) }}
 {{- else if has (include "highwater.variable" $key) $taken }}
 {{- fail (printf "settings: %s cannot be set, because the chart decides it" $key) }}
 {{- end }}

@@ -5,13 +5,13 @@ use highwater_protocol::codec::{ApiVersion, Decoder, Encoder, Wire};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{
     BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, MetadataVersion, NodeId, Offset,
-    PartitionId, ProducerEpoch, ProducerId, StartNumber,
+    PartitionId, ProducerEpoch, ProducerId, StartNumber, Timestamp,
 };
 use highwater_protocol::messages::*;
 use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::KNOWN;
-use super::messages::{check, cluster_id, message, nodes, text, topic_id, topic_result};
+use super::messages::{check, check_in, cluster_id, message, nodes, text, topic_id, topic_result};
 
 const V1: ApiVersion = ApiVersion(1);
 
@@ -190,6 +190,18 @@ fn broker_heartbeat() {
         metadata_index: 77,
     };
     check(64, &request, &response);
+
+    let mut request = ExtendedBrokerHeartbeatRequest::from(request);
+    let mut response = ExtendedBrokerHeartbeatResponse::from(response);
+    check(64, &request, &response);
+    request.clock = Some(Timestamp::from_millis(1_700_000_000_002));
+    response.medians = Some(ClockMedians {
+        lower: Timestamp::from_millis(1_700_000_000_003),
+        upper: Timestamp::from_millis(1_700_000_000_040),
+        clocks: 2,
+        is_complete: true,
+    });
+    check_in(ApiVersion(2), 64, &request, &response);
 }
 
 #[test]
@@ -291,7 +303,26 @@ fn witness() {
         broker_epoch: BrokerEpoch::new(220),
         agrees: true,
     };
+    let mut request = ExtendedWitnessRequest::from(request);
+    let mut response = ExtendedWitnessResponse::from(response);
     check(198, &request, &response);
+    let part = |condition, latency_ms| PartHealth {
+        condition,
+        latency_ms,
+        is_slower: condition == PartCondition::Slow,
+    };
+    request.probe = Some(Probe {
+        incarnation: IncarnationId::from_bytes([7; 16]),
+        round: 12,
+        disk: part(PartCondition::Sound, 2),
+        links: vec![LinkHealth {
+            to: node(3),
+            health: part(PartCondition::Slow, 400),
+        }],
+        padding: vec![0; 4].into(),
+    });
+    response.probe = None;
+    check_in(ApiVersion(2), 198, &request, &response);
 }
 
 fn log_id(term: u64, leader: u32, index: u64) -> RaftLogId {
@@ -418,6 +449,11 @@ fn raft_probe() {
         last: Some(log_id(5, 3, 77)),
     };
     check(70, &request, &response);
+    let request = ExtendedRaftProbeRequest::from(request);
+    let mut response = ExtendedRaftProbeResponse::from(response);
+    response.unproven_ms = Some(30_000);
+    response.required = Some(log_id(5, 3, 80));
+    check_in(ApiVersion(2), 70, &request, &response);
 }
 
 #[test]
@@ -441,6 +477,27 @@ fn replica_logs() {
         ],
     };
     check(71, &request, &response);
+
+    let topics = partitions(&[0]);
+    let request = ExtendedReplicaLogsRequest::from(ReplicaLogsRequest { topics });
+    let mut response = ExtendedReplicaLogsResponse::from(ReplicaLogsResponse {
+        logs: vec![log(0, ErrorCode::None, Some(6), 5000, 4990)],
+        ..response
+    });
+    let span = |epoch, end| EpochSpan {
+        epoch: LeaderEpoch::new(epoch),
+        end: Offset::new(end),
+    };
+    response.histories = vec![LogHistory {
+        start: Offset::new(100),
+        epochs: vec![span(2, 3000), span(4, 5000)],
+    }];
+    super::messages::check_in(
+        highwater_protocol::codec::ApiVersion(2),
+        72,
+        &request,
+        &response,
+    );
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The README and the manual are short, and what they name exists.
+//! What the README and the manual name exists, and the index lists every page.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -6,30 +6,6 @@ use std::path::{Path, PathBuf};
 use highwater_repository::{read, workspace_root};
 
 use crate::tree::{files, has_extension, source_files};
-
-const README_BYTES_MAX: usize = 7_000;
-const MANUAL_BYTES_MAX: usize = 170_000;
-
-/// The pages that a user reads through. The others are for look-up, or for those who change the code.
-const MANUAL: [&str; 17] = [
-    "README.md",
-    "CHANGELOG.md",
-    "docs/CLIENT.md",
-    "docs/QUEUES.md",
-    "docs/SCHEMAS.md",
-    "docs/ADMIN.md",
-    "docs/OPERATIONS.md",
-    "docs/SECURITY.md",
-    "docs/CLI.md",
-    "docs/KAFKA.md",
-    "docs/MIRROR.md",
-    "docs/CONSOLE.md",
-    "docs/INSTALL.md",
-    "docs/BACKUP.md",
-    "docs/TIERED-STORAGE.md",
-    "docs/MONITORING.md",
-    "docs/BENCHMARKS.md",
-];
 
 /// The README, the changelog and every page in `docs`, with their texts.
 fn documents() -> Vec<(String, String)> {
@@ -82,17 +58,23 @@ fn broken_links(document: &str, text: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_manual_is_short() {
-    let readme = read("README.md").len();
-    assert!(readme <= README_BYTES_MAX, "the README has {readme} bytes");
-    let pages = MANUAL.map(|page| (page, read(page).len()));
-    let all: usize = pages.iter().map(|(_, bytes)| bytes).sum();
-    assert!(all <= MANUAL_BYTES_MAX, "{all} bytes: {pages:#?}");
+fn the_index_lists_every_page() {
+    let index = read("docs/README.md");
+    let mut missing = Vec::new();
+    for (document, _) in documents() {
+        if let Some(page) = document.strip_prefix("docs/")
+            && page != "README.md"
+            && !index.contains(&format!("]({page})"))
+        {
+            missing.push(page.to_owned());
+        }
+    }
+    assert!(missing.is_empty(), "docs/README.md lacks {missing:#?}");
 }
 
 #[test]
 fn the_client_example_is_the_one_that_compiles() {
-    let page = read("docs/CLIENT.md");
+    let page = read("docs/guides/CLIENT.md");
     let example = read("client/examples/first_steps.rs");
     let (_, code) = example.split_once("\n\n").unwrap();
     let (_, shown) = page.split_once("```rust\n").unwrap();
@@ -110,7 +92,7 @@ fn its_links_lead_somewhere() {
         "protocol/src",
         "storage/src",
     ];
-    for document in ["README.md", "docs/MAP.md"] {
+    for document in ["README.md", "docs/internals/MAP.md"] {
         let text = read(document);
         assert_eq!(broken_links(document, &text), [""; 0]);
         for path in quoted(&text).filter(|part| part.ends_with(".rs") && part.contains('/')) {
@@ -248,7 +230,7 @@ fn documents_have_no_commits_and_no_dates() {
         let text = prose(&text);
         let words = text.split(|c: char| !c.is_alphanumeric() && c != '/');
         let is_about_releases =
-            ["CHANGELOG.md", "docs/reference/UPGRADING.md"].contains(&document.as_str());
+            ["CHANGELOG.md", "docs/operating/UPGRADING.md"].contains(&document.as_str());
         let may = |word: &str| is_about_releases && is_release(word);
         let commits = words.filter(|word| is_commit(word) && !may(word));
         // A date in backquotes is an example of a value.

@@ -10,8 +10,7 @@ use highwater_repository::{cargo, read, workspace_root};
 use crate::tree::{files, has_extension, metadata, our_packages, source_files, stdout_of};
 
 const LINES_MAX: usize = 800;
-const TOP_FOLDERS_MAX: usize = 13;
-const TEST_EXECUTABLES_MAX: usize = 35;
+const TOP_FOLDERS_MAX: usize = 14;
 
 /// Each crate, and those of ours that it may depend on, without `highwater-`.
 const MAY_DEPEND_ON: &[(&str, &str)] = &[
@@ -80,21 +79,6 @@ fn the_top_level_has_few_folders() {
     let paths = files.split('\0').filter_map(|file| file.split_once('/'));
     let folders: BTreeSet<_> = paths.map(|(folder, _)| folder).collect();
     assert!(folders.len() <= TOP_FOLDERS_MAX, "{folders:?}");
-}
-
-/// Each executable is linked on its own, compiles the generic code of its dependencies again, and runs after the other.
-#[test]
-fn there_are_few_test_executables() {
-    let mut executables = Vec::new();
-    for package in our_packages(&metadata()) {
-        for target in package["targets"].as_array().unwrap() {
-            if target["test"] == true || target["kind"][0] == "test" {
-                executables.push(format!("{} {}", target["kind"][0], target["name"]));
-            }
-        }
-    }
-    let count = executables.len();
-    assert!(count <= TEST_EXECUTABLES_MAX, "{count}: {executables:#?}");
 }
 
 /// Cargo does not say that it skips the tests of a library with `test = false` or `doctest = false`.

@@ -119,6 +119,7 @@ impl Cluster {
         let mut text = self
             .tier_backlog()
             .map_or(String::new(), |backlog| backlog + "; ");
+        text.push_str(&self.describe_health());
         let image = self.quorum.image();
         for (node, broker) in image.brokers() {
             let machine = &self.nodes[number_of(node)];

@@ -19,14 +19,16 @@ use super::{Fact, Oracle, Shadow};
 use crate::message::Name;
 
 impl Oracle {
-    /// Recovery refuses a log as damaged. No fault of the simulation damages durable data.
+    /// Recovery refuses a log as damaged. Only the wrong disk damages durable data.
     pub(crate) fn on_damaged(&mut self, node: usize, damage: &Damage) {
-        self.broken("S1", format!("broker {node} finds damage: {damage}"));
+        if !self.has_damaged_disk(node) {
+            self.broken("S1", format!("broker {node} finds damage: {damage}"));
+        }
     }
 
     /// A log was opened after a crash or a shutdown, could not be opened (`None`), or was created.
     pub(crate) fn on_opened(&mut self, node: usize, key: Key, log: Option<&Log>) {
-        let Some(log) = log else {
+        let Some(log) = log.filter(|log| self.find_damage(node, key, log).is_none()) else {
             self.on_removed(node, key);
             return;
         };
@@ -35,7 +37,11 @@ impl Oracle {
             Err(error) => return self.broken("S1", error),
         };
         let facts = found.facts;
-        let is_unsure = self.unsure.contains(&node);
+        if self.is_doubtful(node, key) {
+            // The log may be any earlier one.
+            self.on_removed(node, key);
+        }
+        let is_unsure = self.unsure.contains(&node) || self.is_doubtful(node, key);
         let shadow = self.shadows.entry((node, key)).or_default();
         let end = log.end().get();
         let start = log.log_start().get();

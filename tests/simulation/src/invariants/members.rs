@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use highwater_coordination::cluster_image::{BrokerImage, ClusterImage, PartitionImage};
 use highwater_coordination::partition_change::check_image;
 use highwater_coordination::partition_leader::PartitionLeader;
+use highwater_coordination::reassignment::origin_of;
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use highwater_protocol::messages::{FetchRequest, IsrProposal};
 use highwater_replica::key::Key;
@@ -86,8 +87,11 @@ impl Oracle {
             let was_eligible = was.elr.contains(node)
                 && now.leader == Some(*node)
                 && now.leader_epoch > was.leader_epoch;
-            // The replica is the only copy.
-            let is_only = was.replicas == [*node];
+            // The replica is the only copy, except for those that a move is still filling.
+            let was_last =
+                was.isr.is_empty() && was.elr.is_empty() && was.last_known_elr == [*node];
+            let is_only =
+                was.replicas == [*node] || (was_last && origin_of(was).all(|id| id == *node));
             if was_eligible || is_only {
                 continue;
             }
@@ -136,28 +140,29 @@ impl Oracle {
 
     /// Checks that a member is complete, if its registered incarnation is running.
     pub(crate) fn check_complete(&mut self, key: Key, node: NodeId) {
+        if let Some(lack) = self.lack_of(key, number_of(node)) {
+            self.broken("R2", format!("{node} counts as complete with {lack}"));
+        }
+    }
+
+    /// What a replica has, if it lacks committed records.
+    pub(super) fn lack_of(&self, key: Key, node: usize) -> Option<String> {
         let durability = self.durability_of(key);
-        let Some(truth) = self.truths.get(&key) else {
-            return;
-        };
+        let truth = self.truths.get(&key)?;
         let high_watermark = truth.high_watermark;
         let committed = truth.committed.values().next_back();
         if truth.is_unclean || high_watermark == 0 {
-            return;
+            return None;
         }
-        let shadow = self.shadows.get(&(number_of(node), key));
+        let shadow = self.shadows.get(&(node, key));
         let (written, start) =
             shadow.map_or((0, 0), |shadow| (shadow.written(durability), shadow.start));
         let has_last = shadow.is_some_and(|shadow| {
             start >= high_watermark
                 || committed.is_none_or(|fact| shadow.ending_at(fact.next) == Some(fact))
         });
-        if written < high_watermark || !has_last {
-            let what = format!(
-                "{node} counts as complete with {written} of {high_watermark} (durability {durability:?})"
-            );
-            self.broken("R2", what);
-        }
+        (written < high_watermark || !has_last)
+            .then(|| format!("{written} of {high_watermark} (durability {durability:?})"))
     }
 
     /// Checks that the high watermark of the newest leader waits for all complete replicas.

@@ -1,4 +1,4 @@
-//! Transactions (`docs/TRANSACTIONS.md`), as the committed batches of all partitions and the responses to producers show
+//! Transactions (`docs/internals/TRANSACTIONS.md`), as the committed batches of all partitions and the responses to producers show
 //! them. A transaction is named by the identity of its producer; with the first protocol, which keeps the identity, also by a
 //! number.
 //!
@@ -42,7 +42,7 @@ impl Part {
     pub(super) fn of(header: &BatchHeader, batch: &[u8]) -> Self {
         if !header.is_control {
             return match header.is_transactional {
-                true => Self::Records(header.max_timestamp.millis() as u32 - 1),
+                true => Self::Records((header.max_timestamp.millis() % 1000) as u32 - 1),
                 false => Self::None,
             };
         }

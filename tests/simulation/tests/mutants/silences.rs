@@ -1,17 +1,17 @@
 //! Scenarios of early fencings that need several rare events at once. Each returns whether it goes well.
 //!
-//! There are five brokers. Broker 1 is the controller, and broker 2 falls silent.
+//! There are four brokers, unless a scenario says otherwise. Broker 1 is the controller, and broker 2 falls silent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_coordination::active_controller::{
-    ActiveController, PolicySettings, Situation, Suspicion, Tick,
+    ActiveController, Inquired, PolicySettings, Situation, Tick,
 };
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::controller::{ControllerError, Decision};
 use highwater_coordination::lease::{LeaseChange, LeaseState, after_heartbeat, is_watched};
 use highwater_coordination::moment::Moment;
-use highwater_coordination::witness::{Incarnation, Witness, to_ping};
+use highwater_coordination::witness::{Witness, to_ping};
 use highwater_protocol::ids::{BrokerEpoch, DirectoryId, IncarnationId, NodeId};
 use highwater_protocol::messages::{
     BrokerHeartbeatRequest, RegisterBrokerRequest, ReportDeathRequest,
@@ -25,7 +25,6 @@ use super::{applied, joined, registered, registration};
 const SESSION_MS: u64 = 6000;
 const TIMEOUT_MS: u64 = 1200;
 const ROUND_MS: u64 = 200;
-const BROKERS: [u8; 5] = [1, 2, 3, 4, 5];
 
 /// A broker's process.
 #[derive(Default)]
@@ -48,9 +47,6 @@ struct Scene {
     cut: BTreeSet<(u8, u8)>,
 }
 
-/// A question, and the witnesses that said yes.
-type Asked = (Suspicion, Vec<Incarnation>);
-
 fn id(number: u8) -> NodeId {
     NodeId::new(number.into())
 }
@@ -58,6 +54,10 @@ fn id(number: u8) -> NodeId {
 impl Scene {
     /// All brokers serve. `timeout_ms` is the failover timeout of broker 2.
     fn new(timeout_ms: Option<u64>) -> Self {
+        Self::of(4, timeout_ms)
+    }
+
+    fn of(brokers: u8, timeout_ms: Option<u64>) -> Self {
         let settings = PolicySettings {
             session_ms: SESSION_MS,
             ..Plan::of(0).policy
@@ -71,13 +71,17 @@ impl Scene {
             cut: BTreeSet::new(),
         };
         scene.commit(&[MetadataRecord::MetadataVersionRaised { version: WITNESSES }]);
-        for number in BROKERS {
+        for number in 1..=brokers {
             scene.commit(&[joined(id(number), number)]);
             scene.start(number);
         }
         scene.broker(2).timeout_ms = timeout_ms;
         scene.pass(TIMEOUT_MS);
         scene
+    }
+
+    fn numbers(&self) -> Vec<u8> {
+        self.brokers.keys().copied().collect()
     }
 
     fn broker(&mut self, number: u8) -> &mut Broker {
@@ -170,7 +174,7 @@ impl Scene {
         broker.witness.on_round();
         let from = (id(number), broker.epoch);
         let others = to_ping(&broker.image, from, broker.timeout_ms);
-        for other in BROKERS {
+        for other in self.numbers() {
             if !others.contains(&id(other)) || self.cut.contains(&(number, other)) {
                 continue;
             }
@@ -178,9 +182,10 @@ impl Scene {
             let (epoch, may_vouch) = (asked.epoch, asked.lease.may_vouch(false, now));
             let witness = &mut asked.witness;
             let agrees = witness.on_ping(from, TIMEOUT_MS, SESSION_MS, may_vouch, now);
-            self.broker(number).witness.on_answer((id(other), epoch));
-            if agrees {
-                self.broker(number).lease.vouched(now, TIMEOUT_MS);
+            let broker = self.broker(number);
+            broker.witness.on_answer((id(other), epoch));
+            if agrees && let Some(since) = broker.witness.on_vouch(id(other), now) {
+                broker.lease.vouched(since, TIMEOUT_MS);
             }
         }
     }
@@ -189,7 +194,7 @@ impl Scene {
     fn pass(&mut self, ms: u64) {
         for _ in 0..ms / ROUND_MS {
             self.now_ms += ROUND_MS;
-            for number in BROKERS {
+            for number in self.numbers() {
                 if !self.cut.contains(&(number, 1)) {
                     self.beat(number);
                 }
@@ -204,7 +209,7 @@ impl Scene {
 
     /// Cuts a broker off from all but the `spared` ones, until its witnesses would give it up.
     fn isolate(&mut self, number: u8, spared: &[u8]) {
-        for other in BROKERS.into_iter().filter(|other| *other != number) {
+        for other in self.numbers().into_iter().filter(|other| *other != number) {
             for link in [(number, other), (other, number)] {
                 if spared.contains(&other) {
                     self.cut.remove(&link);
@@ -217,7 +222,7 @@ impl Scene {
     }
 
     /// Asks the witnesses about a broker, if the controller suspects it.
-    fn inquire(&mut self, number: u8) -> Option<Asked> {
+    fn inquire(&mut self, number: u8) -> Option<Inquired> {
         let suspects = self.ask(|policy, now| policy.suspects(now, TIMEOUT_MS));
         let mut suspects = suspects.into_iter();
         let suspicion = suspects.find(|one| one.subject.0 == id(number))?;
@@ -230,8 +235,10 @@ impl Scene {
         Some((suspicion, agreed))
     }
 
-    fn decide(&mut self, (suspicion, agreed): &Asked) -> bool {
-        self.turn(|policy, now| policy.decide_silence(now, suspicion, agreed))
+    fn decide(&mut self, asked: &Inquired) -> bool {
+        let answers = std::slice::from_ref(asked);
+        let fenced = self.turn(|policy, now| policy.decide_silence(now, answers));
+        !fenced.is_empty()
     }
 
     /// Whether a broker is fenced early now.
@@ -302,6 +309,15 @@ pub(super) fn a_broker_that_was_fenced_early_still_vouches() -> bool {
     assert!(scene.try_to_fence(3));
     scene.isolate(2, &[3]);
     scene.try_to_fence(2);
+    scene.is_safe()
+}
+
+/// Among five brokers, 2 and 3 reach only each other. The other three suffice to fence broker 2.
+pub(super) fn two_of_five_brokers_vouch_for_each_other() -> bool {
+    let mut scene = Scene::of(5, Some(TIMEOUT_MS));
+    scene.isolate(3, &[2]);
+    scene.isolate(2, &[3]);
+    assert!(scene.try_to_fence(2));
     scene.is_safe()
 }
 

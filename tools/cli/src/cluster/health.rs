@@ -20,8 +20,8 @@ const PERIOD: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The exit status is 0 if the cluster is healthy, 2 if something is missing, and with --wait 3 if it was
-still missing when --timeout was over. `highwater doctor` checks much more.
+The exit status is 0 if the cluster is healthy, 2 if something is missing or a link or a disk is slow or
+down, and with --wait 3 if that was still so when --timeout was over. `highwater doctor` checks much more.
 
 Examples:
   highwater cluster health
@@ -35,7 +35,7 @@ pub(super) struct HealthArgs {
 /// What can be waited for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Wanted {
-    // Every broker is there and every replica in sync.
+    // Every broker is there, every replica is in sync, and no link or disk is slow or down.
     Healthy,
     // Every partition has a leader and enough replicas for acks=all.
     Writable,

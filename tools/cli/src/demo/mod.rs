@@ -26,7 +26,7 @@ pub(crate) use crate::demo::args::DemoArgs;
 use crate::demo::text::FileSet;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::Interrupt;
-use crate::output::print;
+use crate::output::{note_lines, print};
 
 /// The topic of the demo.
 const TOPIC: &str = "text";
@@ -34,6 +34,10 @@ const TOPIC: &str = "text";
 const DURATION_MIN: Duration = Duration::from_secs(2);
 /// More brokers on one machine show no other behaviour.
 const NODES_MAX: u16 = 9;
+/// The README runs the demo from a debug build, so these are the first figures that a new user sees.
+const UNOPTIMIZED: &str = "\
+This is an unoptimized build, so its rates and times are not those of the product.
+To see those, use `cargo run --release`.";
 
 /// Runs the demo.
 pub(crate) async fn run(args: DemoArgs) -> Result<ExitCode> {
@@ -42,6 +46,9 @@ pub(crate) async fn run(args: DemoArgs) -> Result<ExitCode> {
     let of_signals = cleanup.clone();
     let mut interrupt = Interrupt::listen_and(move || of_signals.run())?;
     let files = FileSet::find(args.files.as_deref())?;
+    if cfg!(debug_assertions) {
+        note_lines(UNOPTIMIZED);
+    }
     let verdict = tokio::select! {
         verdict = story::tell(&args, files.as_ref(), &cleanup) => verdict?,
         () = interrupt.wait() => {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use highwater_client::NodeId;
 use highwater_verify::Outcome;
 
+use crate::demo::UNOPTIMIZED;
 use crate::demo::board::names;
 use crate::demo::consumers::KilledConsumer;
 use crate::demo::story::PARTITIONS;
@@ -133,6 +134,9 @@ impl Verdict {
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f)?;
+        if cfg!(debug_assertions) {
+            writeln!(f, "{UNOPTIMIZED}\n")?;
+        }
         match self.kill.elected {
             Some(elected) => self.write_failover(f, elected)?,
             None => self.write_recovery(f)?,

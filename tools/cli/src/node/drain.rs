@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use highwater_client::{BrokerDescription, ClusterDescription};
 use highwater_protocol::ids::NodeId;
 use serde_json::json;
 use tokio::time::sleep;
@@ -17,10 +18,17 @@ const PERIOD: Duration = Duration::from_millis(500);
 /// For this long, a node without its mark may only be the view of a broker whose metadata lags.
 const METADATA_LAG_MAX: Duration = Duration::from_secs(3);
 
+/// How long a node without replicas is given to hand over a vote that the quorum can do without. Its successor may be down,
+/// and a controller of an earlier release never takes the vote.
+const HANDOVER_MAX: Duration = Duration::from_secs(15);
+
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Leaderships move at once, replicas as fast as they can be copied. --wait waits for as long as that
-takes; Ctrl-C ends the waiting, not the moves.
+Leaderships move at once, replicas as fast as they can be copied, and the vote last. --wait waits until
+the broker may stop, for as long as that takes; Ctrl-C ends the waiting, not the moves.
+
+If fewer brokers stay than a topic has replicas, lower their number with `highwater topic set-replicas`.
+Internal topics and the quorum shrink by themselves.
 
 Examples:
   highwater node drain 3 --wait && ssh broker3 systemctl stop highwater")]
@@ -28,7 +36,7 @@ pub(super) struct DrainArgs {
     /// Node id of the broker
     #[arg(value_name = "NODE")]
     node: NodeId,
-    /// Wait until the broker has no replicas
+    /// Wait until the broker may stop
     #[arg(long)]
     wait: bool,
 }
@@ -45,47 +53,160 @@ pub(super) struct UndrainArgs {
     node: NodeId,
 }
 
+/// What a node still has to give up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Left {
+    Replicas(u32),
+    /// Without a controller that stays, nothing shows that the others can go on.
+    Unconfirmed,
+    /// Without its vote, the brokers that stay and are up would be no majority.
+    NeededVote,
+    SpareVote,
+    Nothing,
+}
+
+impl Left {
+    fn of(cluster: &ClusterDescription, broker: &BrokerDescription) -> Self {
+        let voters = cluster.brokers.iter().filter(|one| one.voter);
+        let others = voters.clone().filter(|one| super::state(one) == "online");
+        if broker.replicas > 0 {
+            Self::Replicas(broker.replicas)
+        } else if cluster.controller_id.is_none() {
+            Self::Unconfirmed
+        } else if broker.voter && others.count() * 2 > voters.count() {
+            Self::SpareVote
+        } else if broker.voter {
+            Self::NeededVote
+        } else if cluster.controller_id == Some(broker.node_id) {
+            Self::Unconfirmed
+        } else {
+            Self::Nothing
+        }
+    }
+
+    /// Whether the node may stop. A spare vote is no obstacle, and a controller of an earlier release never takes it.
+    fn is_done(self) -> bool {
+        matches!(self, Self::SpareVote | Self::Nothing)
+    }
+}
+
+/// Says so if the finished drain of `node` leaves a single voter.
+fn note_single_voter(cluster: &ClusterDescription, node: NodeId, session: &Session) {
+    let mut voters = cluster.brokers.iter().filter(|one| one.voter);
+    if !session.json
+        && let (Some(only), None) = (voters.next(), voters.next())
+    {
+        let remedy = if cluster.brokers.len() >= 3 {
+            format!(
+                "; `highwater node undrain {node}` restores three voters, unless cluster.voters is 1"
+            )
+        } else {
+            String::new()
+        };
+        output::note(format_args!(
+            "node {} is now the only voter, so the cluster stops while it is down{remedy}",
+            only.node_id
+        ));
+    }
+}
+
 /// Begins, and waits if asked to.
 pub(super) async fn run(args: &DrainArgs, session: &Session) -> Outcome {
     let node = args.node;
-    let mut left = session.admin().drain_node(node, true).await?;
-    let mut marked = Instant::now();
-    let mut paused: Option<String> = None;
-    while args.wait && left > 0 {
-        sleep(PERIOD).await;
+    let replicas = session.admin().drain_node(node, true).await?;
+    let left = if args.wait {
+        wait(node, Left::Replicas(replicas), session).await?
+    } else if replicas > 0 {
+        Left::Replicas(replicas)
+    } else {
         let (cluster, place) = super::find(&session.admin(), node).await?;
-        let now = cluster.brokers[place].replicas;
-        if cluster.brokers[place].draining {
-            marked = Instant::now();
-        } else if now > 0 && marked.elapsed() > METADATA_LAG_MAX {
-            let message = format!("the drain of node {node} was cancelled");
-            return Err(Failure::error(message));
+        let left = Left::of(&cluster, &cluster.brokers[place]);
+        if left.is_done() {
+            note_single_voter(&cluster, node, session);
         }
-        if now > 0 && !session.json {
-            if now != left {
-                let replicas = output::count(now.into(), "replica");
-                output::note(format_args!("{replicas} left"));
-            } else if let Ok(status) = session.admin().balance_status().await {
-                // The wait has no time limit, so it says why nothing moves.
-                if let Some(reason) = &status.paused
-                    && paused.as_ref() != Some(reason)
-                {
-                    output::note(format_args!("waiting: {reason}"));
-                }
-                paused = status.paused;
-            }
-        }
-        left = now;
-    }
-    let done = left == 0;
+        left
+    };
+    let done = left.is_done();
+    let replicas = match left {
+        Left::Replicas(replicas) => replicas,
+        _ => 0,
+    };
     let result =
-        json!({ "node_id": node.get(), "draining": true, "replicas_left": left, "done": done });
-    let replicas = output::count(left.into(), "replica");
-    let text = match done {
-        true => format!("node {node} has no replicas\n"),
-        false => format!("node {node} is being drained: {replicas} left\n"),
+        json!({ "node_id": node.get(), "draining": true, "replicas_left": replicas, "done": done });
+    let text = if done {
+        format!("node {node} has no replicas, and may stop\n")
+    } else if replicas > 0 {
+        let replicas = output::count(replicas.into(), "replica");
+        format!("node {node} is being drained: {replicas} left\n")
+    } else {
+        format!("node {node} is being drained: its vote is left\n")
     };
     session.reply(&result, &text)
+}
+
+/// Waits until the node may stop. The wait has no time limit, so it says why nothing moves.
+async fn wait(node: NodeId, mut before: Left, session: &Session) -> Result<Left, Failure> {
+    let admin = session.admin();
+    let began = Instant::now();
+    let (mut answered, mut marked, mut changed) = (began, began, began);
+    let mut said: Option<String> = None;
+    loop {
+        sleep(PERIOD).await;
+        let cluster = match admin.describe_cluster().await {
+            Ok(cluster) => cluster,
+            // The node may have been the controller.
+            Err(error) if error.is_retriable() && answered.elapsed() < session.timeout => continue,
+            Err(error) => return Err(error.into()),
+        };
+        answered = Instant::now();
+        let broker = &cluster.brokers[super::place_of(&cluster, node)?];
+        if !broker.draining {
+            if marked.elapsed() > METADATA_LAG_MAX {
+                let message = format!("the drain of node {node} was cancelled");
+                return Err(Failure::error(message));
+            }
+            continue;
+        }
+        marked = answered;
+        let left = Left::of(&cluster, broker);
+        let has_changed = std::mem::replace(&mut before, left) != left;
+        if has_changed {
+            changed = answered;
+        }
+        let reason = match left {
+            Left::Nothing => {
+                note_single_voter(&cluster, node, session);
+                return Ok(left);
+            }
+            Left::SpareVote if changed.elapsed() >= HANDOVER_MAX => {
+                if !session.json {
+                    output::note("the node still votes, but the other voters are a majority");
+                }
+                return Ok(left);
+            }
+            _ if session.json => None,
+            Left::Replicas(replicas) if has_changed => {
+                let replicas = output::count(replicas.into(), "replica");
+                output::note(format_args!("{replicas} left"));
+                continue;
+            }
+            Left::Replicas(_) => admin.balance_status().await.ok().and_then(|now| now.paused),
+            _ if has_changed => None,
+            Left::Unconfirmed => Some("a controller has to be elected".to_owned()),
+            Left::SpareVote => Some("another broker has to take its vote".to_owned()),
+            Left::NeededVote => Some(
+                "the quorum needs its vote until a broker that stays takes it; \
+                 see `highwater node list` and `highwater cluster voters`"
+                    .to_owned(),
+            ),
+        };
+        if let Some(reason) = &reason
+            && said.as_ref() != Some(reason)
+        {
+            output::note(format_args!("waiting: {reason}"));
+        }
+        said = reason;
+    }
 }
 
 /// Ends it.
@@ -95,4 +216,52 @@ pub(super) async fn end(args: &UndrainArgs, session: &Session) -> Outcome {
     let result = json!({ "node_id": node.get(), "draining": false, "replicas_left": left });
     let text = format!("node {node} can get replicas again\n");
     session.reply(&result, &text)
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_client::ClusterId;
+    use highwater_protocol::ids::MetadataVersion;
+    use highwater_protocol::messages::DescribeClusterResponse;
+
+    use super::super::sample_message;
+    use super::*;
+
+    /// What is left on node 3 of three, which has no replicas, while the nodes in `down` are fenced.
+    fn left(voters: &[u32], controller: Option<u32>, down: &[u32]) -> Left {
+        let brokers = (1..=3).map(|id| {
+            let mut broker = sample_message(id);
+            (broker.voter, broker.fenced) = (voters.contains(&id), down.contains(&id));
+            (broker.draining, broker.replicas) = (id == 3, 0);
+            broker
+        });
+        let response = DescribeClusterResponse {
+            cluster_id: ClusterId::random(),
+            metadata_version: MetadataVersion::FIRST,
+            controller_id: controller.map(NodeId::new),
+            brokers: brokers.collect(),
+            topics: 0,
+            partitions: 0,
+        };
+        let cluster: ClusterDescription = response.into();
+        Left::of(&cluster, &cluster.brokers[2])
+    }
+
+    #[test]
+    fn a_node_without_replicas_may_stop_only_if_the_quorum_works_without_it() {
+        assert_eq!(left(&[1], Some(1), &[]), Left::Nothing);
+        assert_eq!(left(&[1], None, &[]), Left::Unconfirmed);
+        assert_eq!(left(&[1], Some(3), &[]), Left::Unconfirmed);
+        assert_eq!(left(&[1, 2, 3], Some(3), &[]), Left::SpareVote);
+        assert_eq!(left(&[1, 2, 3], Some(1), &[2]), Left::NeededVote);
+        assert_eq!(left(&[1, 3], Some(1), &[]), Left::NeededVote);
+        assert_eq!(left(&[3], Some(3), &[]), Left::NeededVote);
+    }
+
+    #[test]
+    fn a_drain_is_done_if_only_a_spare_vote_is_left() {
+        assert!(left(&[1, 2, 3], Some(1), &[]).is_done());
+        assert!(!left(&[1, 2, 3], Some(1), &[2]).is_done());
+        assert!(!left(&[1, 2, 3], None, &[]).is_done());
+    }
 }

@@ -43,7 +43,7 @@ pub(crate) fn secure(config: &BrokerConfig) -> Result<Secured, Failure> {
     if !config.seeds.is_empty() {
         return Err(
             Failure::usage("--secure is for a broker without cluster.seeds")
-                .hint("`highwater security init` makes the certificates of a cluster; to keep those of this broker, see docs/OPERATIONS.md, \"Grow from one broker to three\""),
+                .hint("`highwater security init` makes the certificates of a cluster; to keep those of this broker, see docs/operating/CHANGING.md, \"Grow from one broker to three\""),
         );
     }
     let mut hosts = config.hosts();

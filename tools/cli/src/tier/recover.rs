@@ -38,7 +38,7 @@ pub(super) struct RecoverArgs {
     /// Show what would come back, without changing anything. Safe on the store of a live cluster
     #[arg(long)]
     dry_run: bool,
-    /// Take the store at once, even from a live cluster
+    /// Take the store even from a cluster that seems to be alive
     #[arg(long)]
     force: bool,
     /// Go on despite damaged manifests that `tier repair` cannot rebuild, and lose their records permanently

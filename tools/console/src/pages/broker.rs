@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use highwater_client::{BrokerDescription, BrokerLoad, ClusterDescription, LoadPeriod, NodeId};
-use highwater_diagnosis::{Reading, Survey};
+use highwater_diagnosis::{Faults, PartCondition, Reading, Survey};
 use maud::{Markup, html};
 
 use super::{brokers, load, topic};
@@ -47,6 +47,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
             @if let Some(disk) = brokers::disk(broker) { (look::figure("Disk", disk)) }
             @if let Some(known) = known { (look::figure("Up for", look::span(Duration::from_millis(known.load.uptime_ms)))) }
         }
+        div { (troubles(node, &survey.faults())) }
         div {
             @if let Some(Err(gap)) = reading { (look::missing("the load", gap)) }
             @if let Some(known) = known { (charts(known)) }
@@ -58,6 +59,24 @@ pub(super) async fn page(visit: Visit) -> Answer {
         (partitions(&visit, &survey, node))
     };
     Ok(Page::new(Section::Brokers, title).render(&visit, body))
+}
+
+/// The disk and the links of a broker that are not sound.
+fn troubles(node: NodeId, faults: &Faults) -> Markup {
+    let mut parts = vec![("Its disk".to_owned(), faults.disk(node))];
+    for (from, to, condition) in faults.links_of(node) {
+        parts.push((format!("Calls of broker {from} to broker {to}"), condition));
+    }
+    parts.retain(|(_, condition)| *condition != PartCondition::Sound);
+    let rows = html! {
+        @for (part, condition) in &parts {
+            @let (tone, words) = brokers::part_state(*condition);
+            tr data-key=(part) { td { (part) } td { (look::state(tone, words)) } }
+        }
+    };
+    html! {
+        @if !parts.is_empty() { section { h2 { "Links and disk" } (look::table(&["Part", "State"], rows)) } }
+    }
 }
 
 fn charts(reading: &Reading) -> Markup {
@@ -156,5 +175,24 @@ fn partitions(visit: &Visit, survey: &Survey, node: NodeId) -> Markup {
     };
     html! {
         @if !shown.is_empty() { section { h2 { "Partitions" } (look::table(&["Partition", "Role", "Replicas", "State"], rows)) (pager) } }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broker_shows_its_own_disk_and_links_with_their_direction() {
+        let [one, two, three] = [1, 2, 3].map(NodeId::new);
+        let mut faults = Faults::default();
+        faults.links.insert((two, one), PartCondition::Down);
+        faults.disks.insert(one, PartCondition::Held);
+        let text = troubles(one, &faults).into_string();
+        for words in ["Calls of broker 2 to broker 1", "down", "works again"] {
+            assert!(text.contains(words), "{text}");
+        }
+        assert!(!troubles(two, &faults).into_string().contains("Its disk"));
+        assert_eq!(troubles(three, &faults).into_string(), "");
     }
 }

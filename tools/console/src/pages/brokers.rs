@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use highwater_client::BrokerDescription;
-use highwater_diagnosis::{Reading, Survey};
+use highwater_client::{BrokerDescription, NodeId};
+use highwater_diagnosis::{Faults, PartCondition, Reading, Survey};
 use maud::{Markup, html};
 
 use super::load;
@@ -29,6 +29,7 @@ pub(super) fn table(survey: &Survey) -> Markup {
         Ok(cluster) => cluster,
         Err(gap) => return look::missing("the brokers", gap),
     };
+    let faults = survey.faults();
     let has_racks = cluster.brokers.iter().any(|broker| broker.rack.is_some());
     let rows = html! {
         @for broker in &cluster.brokers {
@@ -39,7 +40,7 @@ pub(super) fn table(survey: &Survey) -> Markup {
                     a href=(address::broker(broker.node_id)) { "Broker " (broker.node_id) }
                     @if cluster.controller_id == Some(broker.node_id) { " " span.tag { "controller" } }
                 }
-                td { (state(broker, survey)) }
+                td { (state(broker, survey)) (troubles(broker.node_id, &faults)) }
                 td.muted { (endpoint(&broker.host, broker.port)) }
                 @if has_racks { td { (broker.rack.as_deref().unwrap_or(look::NONE)) } }
                 td.n { (look::number(broker.leaders.into())) }
@@ -76,9 +77,10 @@ pub(super) fn disk(broker: &BrokerDescription) -> Option<Markup> {
 pub(super) fn state(broker: &BrokerDescription, survey: &Survey) -> Markup {
     let load = survey.loads.get(&broker.node_id);
     let has_responded = load.map(Result::is_ok);
+    let runs = broker.fenced && survey.shows_life(broker.node_id);
     let is_cut_off = load.is_some_and(|load| load.as_ref().is_ok_and(Reading::is_cut_off));
     match broker.silent_ms.map(Duration::from_millis) {
-        _ if broker.fenced && has_responded == Some(true) => look::state(Tone::Warning, "fenced"),
+        _ if runs => look::state(Tone::Warning, "fenced"),
         Some(silent) if broker.fenced => {
             look::state(Tone::Bad, format!("down for {}", look::span(silent)))
         }
@@ -86,9 +88,41 @@ pub(super) fn state(broker: &BrokerDescription, survey: &Survey) -> Markup {
         _ if broker.shutting_down => look::state(Tone::Warning, "stopping"),
         _ if has_responded == Some(false) => look::state(Tone::Bad, "no response"),
         _ if is_cut_off => look::state(Tone::Bad, "no lease"),
-        _ if broker.draining && broker.replicas == 0 => look::state(Tone::Quiet, "drained"),
+        _ if broker.draining && broker.replicas == 0 && !broker.voter => {
+            look::state(Tone::Quiet, "drained")
+        }
         _ if broker.draining => look::state(Tone::Warning, "draining"),
         _ => look::state(Tone::Good, "serving"),
+    }
+}
+
+/// The disk of a broker and the worst of its links, if they are slow or down.
+fn troubles(node: NodeId, faults: &Faults) -> Markup {
+    let link = faults
+        .links_of(node)
+        .map(|(_, _, condition)| condition)
+        .max();
+    let parts = [
+        ("disk", faults.disk(node)),
+        ("link", link.unwrap_or(PartCondition::Sound)),
+    ];
+    html! {
+        @for (part, condition) in parts {
+            @if condition >= PartCondition::Slow {
+                @let (tone, word) = part_state(condition);
+                " " (look::state(tone, format!("{part} {word}")))
+            }
+        }
+    }
+}
+
+/// The condition of a link or a disk, as a colour and in words.
+pub(super) fn part_state(condition: PartCondition) -> (Tone, &'static str) {
+    match condition {
+        PartCondition::Sound => (Tone::Good, "works"),
+        PartCondition::Held => (Tone::Quiet, "works again and is avoided for a moment"),
+        PartCondition::Slow => (Tone::Warning, "slow"),
+        PartCondition::Down => (Tone::Bad, "down"),
     }
 }
 

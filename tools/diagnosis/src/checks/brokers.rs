@@ -16,7 +16,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "No leader is elected and no topic is created, and brokers stop serving clients when their leases expire.",
         remedy: "Start the missing brokers, or repair the network between them: a majority of the voters must reach each other.",
         command: Some("highwater node list"),
-        see: Some("OPERATIONS.md#quorum-lost"),
+        see: Some("operating/REPAIRS.md#quorum-lost"),
         alert: alert("sum by (job) (highwater_controller_active) != 1", 1),
         judge: Judge::Survey(|survey| {
             let evidence = "The broker that responded reaches no controller.";
@@ -31,9 +31,9 @@ pub(super) const CHECKS: &[Check] = &[
         effect: State::Degraded,
         title: "A broker is down",
         meaning: "The controller has fenced a broker, which has stopped, is starting, or sends no heartbeats.",
-        remedy: "Start the broker, or look at its log and its network. Remove it if it will not come back.",
+        remedy: "Start the broker, or look at its log. If it runs, repair the link or the disk that `link-down` or `disk-down` names. Remove it only if it does not run and will not come back.",
         command: Some("highwater node list"),
-        see: Some("OPERATIONS.md#what-repairs-itself"),
+        see: Some("operating/FAILURES.md#what-repairs-itself"),
         alert: alert("highwater_brokers_fenced > 0", 2),
         judge: Judge::Survey(down),
         ..WARNING
@@ -58,7 +58,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "A broker has no lease",
         meaning: "A running broker is fenced, or reaches no controller or no other broker, so it serves no clients.",
         remedy: "Repair the network between this broker and the others, or start the missing brokers. Its `/readyz` gives the reason.",
-        see: Some("OPERATIONS.md#quorum-lost"),
+        see: Some("operating/REPAIRS.md#quorum-lost"),
         alert: alert(
             "highwater_lease_remaining_seconds == 0 or highwater_broker_fenced == 1 or highwater_quorum_leader_known == 0",
             2,
@@ -74,7 +74,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "An advertised address cannot be reached",
         meaning: "Clients on this machine can connect to a bootstrap address, but not to the address that a broker then tells them.",
         remedy: "Set `advertised.listen`, or `kafka.advertised.listeners` for Kafka's clients, to an address that clients can reach, and restart the broker; or open the port.",
-        see: Some("OPERATIONS.md#ports"),
+        see: Some("operating/FORMING.md#ports"),
         judge: Judge::Survey(addresses),
         ..WARNING
     },
@@ -97,7 +97,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "The cluster has several brokers, but it stops when the only voter fails.",
         remedy: "Run at least three brokers, all with `cluster.voters` of 3 or more; a change of that setting needs a restart. New brokers get their votes within seconds.",
         command: Some("highwater cluster quorum"),
-        see: Some("OPERATIONS.md#what-survives-what"),
+        see: Some("operating/OPERATIONS.md#what-survives-what"),
         judge: Judge::Survey(|survey| {
             let brokers = survey.brokers()?;
             let voters: Vec<_> = brokers.iter().filter(|broker| broker.voter).collect();
@@ -112,12 +112,22 @@ pub(super) const CHECKS: &[Check] = &[
         ..NOTE
     },
     Check {
+        code: "voters-share-rack",
+        title: "The quorum depends on one rack",
+        meaning: "The cluster has several racks, but without one of them the other voters are no majority. If that rack fails, the brokers of all racks stop serving clients.",
+        remedy: "Run brokers in at least three racks, and for five voters two brokers each in two of them. The controller then moves the votes by itself, while all voters are up.",
+        command: Some("highwater node list"),
+        see: Some("operating/FORMING.md#racks"),
+        judge: Judge::Survey(voters_share_rack),
+        ..WARNING
+    },
+    Check {
         code: "healing-paused",
         title: "No replicas are moved",
         meaning: "The controller heals and moves nothing: it is in safe mode, many brokers are gone at once, or the disks are full.",
         remedy: "Bring back missing brokers, or add brokers or disk space. Safe mode ends when no broker has come or gone for one session; if it lasts, look for a broker that keeps restarting.",
         command: Some("highwater balance status"),
-        see: Some("OPERATIONS.md#safe-mode"),
+        see: Some("operating/FAILURES.md#safe-mode"),
         alert: alert("highwater_safe_mode == 1", 15),
         judge: Judge::Survey(|survey| {
             let moves = survey.moves.as_ref()?;
@@ -134,7 +144,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "An upgrade has not reached all brokers.",
         remedy: "Finish the rolling restart.",
         command: Some("highwater node list"),
-        see: Some("OPERATIONS.md#versions-and-upgrades"),
+        see: Some("operating/CHANGING.md#versions-and-upgrades"),
         alert: alert(
             "count by (job) (count by (job, version) (highwater_build_info)) > 1",
             360,
@@ -143,6 +153,24 @@ pub(super) const CHECKS: &[Check] = &[
         ..NOTE
     },
 ];
+
+/// A quorum of one or two voters may depend on a rack, too, but no rack is to blame if it has only one of them.
+fn voters_share_rack(survey: &Survey) -> Part<Option<Seen>> {
+    let brokers = survey.brokers()?;
+    let racks: BTreeSet<&str> = brokers.iter().filter_map(|b| b.rack.as_deref()).collect();
+    let voters: Vec<_> = brokers.iter().filter(|broker| broker.voter).collect();
+    let all = voters.len();
+    if racks.len() < 2 {
+        return Ok(None);
+    }
+    Ok(racks.iter().find_map(|rack| {
+        let inside = voters.iter().filter(|b| b.rack.as_deref() == Some(*rack));
+        let inside: Vec<_> = inside.map(|b| Subject::Broker(b.node_id)).collect();
+        let (votes, names) = (inside.len(), listed(inside.iter()));
+        let evidence = format!("Rack {rack} has {votes} of the {all} voters: {names}.");
+        (votes > 1 && votes * 2 >= all).then(|| Seen::new(Subject::Cluster, evidence))
+    }))
+}
 
 /// Builds between two releases have the same version, but may know different formats.
 fn mixed_versions(survey: &Survey) -> Part<Option<Seen>> {
@@ -167,7 +195,14 @@ fn down(survey: &Survey) -> Part<Option<Seen>> {
     Ok(Seen::fold(fenced.map(|broker| {
         let node = broker.node_id;
         let rack = broker.rack.as_ref().map(|rack| format!("(rack {rack}) "));
-        let mut predicate = format!("{}serves no clients", rack.unwrap_or_default());
+        let state = if survey.has_responded(node) {
+            "is fenced, but it runs and responds. Unless it is starting or stopping, a link or its disk is at fault"
+        } else if survey.shows_life(node) {
+            "is fenced, but other brokers have heard from it in the last seconds. Unless it has just stopped, it runs, and a link or its disk is at fault"
+        } else {
+            "serves no clients"
+        };
+        let mut predicate = format!("{}{state}", rack.unwrap_or_default());
         let mut absent = survey.moves.iter().flat_map(|moves| &moves.absent);
         let absent = absent.find(|absent| absent.node_id == node && absent.replicas > 0);
         if let Some(lack) = survey.lack_of_successors(node) {
@@ -195,7 +230,10 @@ fn unreachable(survey: &Survey) -> Part<Option<Seen>> {
     let is_fenced = |node| fenced.iter().any(|b| b.node_id == node && b.fenced);
     let cases = survey.loads.iter().filter_map(|(node, load)| match load {
         Err(gap @ (Gap::TimedOut(_) | Gap::Unreachable(_))) if !is_fenced(*node) => {
-            let predicate = format!("counts as active, but does not respond: {gap}");
+            let mut predicate = format!("counts as active, but does not respond: {gap}");
+            if survey.shows_life(*node) {
+                predicate += ". Other brokers have heard from it in the last seconds";
+            }
             let seen = Seen::broker(*node, &predicate);
             Some(seen.command(format!("highwater node describe {node}")))
         }

@@ -25,7 +25,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "A coordinator is unavailable",
         meaning: "A coordinator cannot read its log, so its groups or transactional ids cannot work.",
         remedy: "The broker's log has the reason (`a coordinator is unavailable`). Start the newer build, or let another replica lead the partition that it names: `highwater partition elect TOPIC/N --to NODE`.",
-        see: Some("OPERATIONS.md#consumer-groups"),
+        see: Some("operating/TOPICS.md#consumer-groups"),
         alert: alert("highwater_coordinators{state=\"unavailable\"} > 0", 1),
         judge: Judge::Broker(|reading| {
             let number = reading.present("coordinators{state=\"unavailable\"}")?;
@@ -39,7 +39,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "A coordinator is reading its log",
         meaning: "Its groups or transactional producers wait until it has finished.",
         remedy: "A large `__offsets` or `__transactions` takes long. If this lasts for minutes, the broker's log says whether the disk is at fault.",
-        see: Some("OPERATIONS.md#consumer-groups"),
+        see: Some("operating/TOPICS.md#consumer-groups"),
         alert: alert("highwater_coordinators{state=\"loading\"} > 0", 5),
         judge: Judge::Passing(|reading| {
             let number = reading.present("coordinators{state=\"loading\"}")?;
@@ -54,7 +54,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "A group has no members and has not committed for 5 minutes while records wait. New records in partitions of its topics that have no committed offset count, too.",
         remedy: "Start the consumer again. If the group is no longer used, delete it with `highwater group delete NAME`. If it reads only some partitions on purpose, exclude it from the alert.",
         command: Some("highwater group list --state empty"),
-        see: Some("OPERATIONS.md#consumer-groups"),
+        see: Some("operating/TOPICS.md#consumer-groups"),
         // Not by the age of the next record, which a short retention keeps low.
         alert: alert(
             "max by (job, group, topic) (highwater_group_lag_records > 0 and on (job, instance, group) highwater_group_idle_seconds > 300)",
@@ -69,7 +69,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "A group is in use, but has not moved in a partition for 5 minutes while records wait.",
         remedy: "Look at the member that owns the partition: it hangs, fails on one record, or does not commit. An open transaction also holds back readers of committed records.",
         command: Some("highwater group list"),
-        see: Some("OPERATIONS.md#consumer-groups"),
+        see: Some("operating/TOPICS.md#consumer-groups"),
         // The age of the next record grows as fast as time passes, so it is still the same record. The wait must have been
         // too long while the group was in use: the alert outlasts the last member, but a pause does not raise it.
         alert: alert(
@@ -85,7 +85,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "The next record of a group that is in use is older than 15 minutes.",
         remedy: "Unless the group is catching up, add members, up to one for each partition, or make them faster.",
         command: Some("highwater group list"),
-        see: Some("OPERATIONS.md#consumer-groups"),
+        see: Some("operating/TOPICS.md#consumer-groups"),
         alert: alert(
             "max by (job, group, topic) (highwater_group_lag_seconds > 900 unless highwater_group_lag_seconds - on (job, instance, group) group_left () highwater_group_idle_seconds <= 900)",
             15,
@@ -107,7 +107,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "Retention or a trim has moved the start of a partition past the group's committed offset.",
         remedy: "Raise `retention.ms` or `retention.bytes` if the group needs every record. The finding ends when the group commits again or is reset. Delete the group if it is no longer used.",
         command: Some("highwater group list"),
-        see: Some("OPERATIONS.md#consumer-groups"),
+        see: Some("operating/TOPICS.md#consumer-groups"),
         judge: Judge::Survey(|survey| {
             groups(survey, |group| {
                 let missed = group.positions.iter().flatten().filter_map(|position| {
@@ -130,7 +130,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "Members are removed because they are silent, and each removal stops a part of their group.",
         remedy: "Look at the logs of the members: they are killed, block their runtime, or lose the network.",
         command: Some("highwater group list"),
-        see: Some("OPERATIONS.md#consumer-groups"),
+        see: Some("operating/TOPICS.md#consumer-groups"),
         alert: alert(
             "increase(highwater_group_rebalances_total{reason=\"session_expired\"}[10m]) >= 5",
             10,
@@ -147,7 +147,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "A transaction has been open for more than 5 minutes. Readers of committed records get nothing new from its partitions.",
         remedy: "Look at its producer. `highwater txn abort ID` ends the transaction before its timeout does.",
         command: Some("highwater txn list --older 5m"),
-        see: Some("TRANSACTIONS.md"),
+        see: Some("internals/TRANSACTIONS.md"),
         alert: alert("highwater_transaction_oldest_seconds > 300", 1),
         judge: Judge::Survey(|survey| {
             let all = survey.transactions.as_ref()?;
@@ -170,7 +170,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "A partition has had an open transaction for more than 20 minutes, so probably no coordinator knows it. Readers of committed records wait, and compaction stops there.",
         remedy: "List the transactions that no coordinator knows, and end each with `highwater txn abort --partition TOPIC/N --producer ID`.",
         command: Some("highwater txn hanging"),
-        see: Some("TRANSACTIONS.md"),
+        see: Some("internals/TRANSACTIONS.md"),
         alert: alert(
             "max by (job, topic, partition) (highwater_partition_oldest_transaction_seconds) > 1200",
             1,

@@ -21,11 +21,11 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         code: "clock-skew",
         title: "Clocks differ",
-        meaning: "A broker's clock is more than 2 seconds from the observer's. No record is lost, but timestamps, retention, lag in time and the validity of certificates and tokens follow the clock.",
+        meaning: "A broker's clock is more than 2 seconds from those of the other brokers, or from the observer's. Of three or more clocks, one wrong one is outvoted. Of two, one that is behind stops expiry, and one that is ahead can stamp the future. A single broker follows its clock, as does a cluster in which most clocks are wrong: records can then be deleted early, from 10 minutes after a jump. Certificates and tokens are checked by each broker's own clock.",
         remedy: "Run NTP or chrony on every machine.",
         alert: alert(
             "abs(highwater_clock_seconds - timestamp(highwater_clock_seconds)) > 2",
-            10,
+            2,
         ),
         judge: Judge::Survey(clock_skew),
         ..WARNING
@@ -35,7 +35,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "A broker is short of file descriptors",
         meaning: "The limit is below 8,192, or more than 80% of it is used. The broker accepts fewer connections, and may fail to create segments.",
         remedy: "Raise the hard limit (`ulimit -Hn`, or `LimitNOFILE` with systemd) to 65536 or more, and restart the broker.",
-        see: Some("OPERATIONS.md#limits-for-clients"),
+        see: Some("operating/OPERATIONS.md#limits-for-clients"),
         alert: alert(
             "(process_max_fds < 8192 or process_open_fds > 0.8 * process_max_fds) and on (job, instance) highwater_build_info",
             10,
@@ -53,7 +53,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "Connections are refused",
         meaning: "There are more connections than `network.connections.max`, or too many from one address.",
         remedy: "Find the client that opens them, or raise `network.connections.max` or `network.connections.per.ip.max`. `GET /v1/limits` shows the limits in force.",
-        see: Some("OPERATIONS.md#limits-for-clients"),
+        see: Some("operating/OPERATIONS.md#limits-for-clients"),
         alert: alert("increase(highwater_connections_refused_total[10m]) > 0", 0),
         judge: Judge::Recent(|r| grown(r, "connections_refused", 1, ("has refused", "connection"))),
         ..WARNING
@@ -63,7 +63,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "Requests wait for memory",
         meaning: "Clients send more than the broker can process.",
         remedy: "If this lasts, add brokers, reduce the load, or raise `network.in.flight.bytes.max`.",
-        see: Some("OPERATIONS.md#limits-for-clients"),
+        see: Some("operating/OPERATIONS.md#limits-for-clients"),
         alert: alert("highwater_admission_waiting > 0", 10),
         judge: Judge::Passing(|reading| {
             let waiting = reading.present("admission_waiting")?;
@@ -100,12 +100,47 @@ fn skew(reading: &Reading) -> Option<(Duration, bool)> {
     (offset > SKEW_MAX + reading.round_trip / 2).then_some((offset, reading.clock_offset_ms > 0))
 }
 
+const fn direction(is_ahead: bool) -> &'static str {
+    if is_ahead { "ahead of" } else { "behind" }
+}
+
+/// The brokers whose clocks differ from those of a majority, whatever this machine's clock says.
+fn outvoted(survey: &Survey) -> Option<Seen> {
+    let median = survey.median_clock()?;
+    let cases = survey.readings().filter_map(|(node, reading)| {
+        let (own, common) = (reading.clock_offset_ms, median.clock_offset_ms);
+        let offset = Duration::from_millis(own.abs_diff(common));
+        let predicate = format!(
+            "has a clock that is {} {} those of most brokers, which outvote it",
+            short_duration(offset),
+            direction(own > common)
+        );
+        let is_off = offset > SKEW_MAX + (reading.round_trip + median.round_trip) / 2;
+        is_off.then(|| Seen::broker(node, &predicate))
+    });
+    let cases: Vec<_> = cases.collect();
+    let is_minority = 2 * cases.len() < survey.readings().count();
+    Seen::fold(cases).filter(|_| is_minority)
+}
+
+/// What a wrong clock does that no majority outvotes.
+const fn consequence(clocks: usize, is_ahead: bool) -> &'static str {
+    match (clocks, is_ahead) {
+        (1, _) => "; no other broker was found that could outvote it",
+        (2, true) => "; of two clocks, one that is ahead can stamp the future",
+        (2, false) => "; of two clocks, one that is behind stops expiry",
+        _ => "",
+    }
+}
+
 fn clock_skew(survey: &Survey) -> Part<Option<Seen>> {
     survey.require_loads()?;
+    if let Some(seen) = outvoted(survey) {
+        return Ok(Some(seen));
+    }
     let readings = survey.readings();
     let skews = readings.filter_map(|(node, reading)| Some((node, skew(reading)?)));
     let skews: Vec<_> = skews.collect();
-    let direction = |is_ahead| if is_ahead { "ahead of" } else { "behind" };
     if let [(_, (offset, is_ahead)), _, ..] = skews[..]
         && skews.len() == survey.readings().count()
         && skews
@@ -119,7 +154,9 @@ fn clock_skew(survey: &Survey) -> Part<Option<Seen>> {
     }
     let cases = skews.into_iter().map(|(node, (offset, is_ahead))| {
         let (offset, direction) = (short_duration(offset), direction(is_ahead));
-        let predicate = format!("has a clock that is {offset} {direction} this machine's");
+        let consequence = consequence(survey.readings().count(), is_ahead);
+        let predicate =
+            format!("has a clock that is {offset} {direction} this machine's{consequence}");
         Seen::broker(node, &predicate)
     });
     despite(Seen::fold(cases), survey.loads_gap())

@@ -1,6 +1,7 @@
 //! Leaders and replicas of partitions, and their placement.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use highwater_client::{NodeId, PartitionDescription, PartitionName};
 use highwater_protocol::internal_topics::is_internal;
@@ -8,9 +9,10 @@ use highwater_protocol::internal_topics::is_internal;
 use crate::check::{CRITICAL, Check, Judge, NOTE, Seen, WARNING, alert, despite, grown};
 use crate::condition::Condition;
 use crate::finding::Subject;
+use crate::reading::Reading;
 use crate::report::State;
 use crate::survey::{Part, Survey};
-use crate::text::count;
+use crate::text::{count, short_duration};
 
 /// Smaller differences between the numbers of partitions that brokers lead do not matter.
 const LEADERS_APART_MIN: usize = 10;
@@ -22,13 +24,26 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "These partitions can be neither read nor written.",
         remedy: "Bring back a broker that was in sync. An unclean election is the last resort, because it can lose records.",
         command: Some("highwater partition list --only offline"),
-        see: Some("OPERATIONS.md#the-last-resort-unclean-election"),
+        see: Some("operating/REPAIRS.md#the-last-resort-unclean-election"),
         alert: alert("max by (job) (highwater_partitions_leaderless) > 0", 1),
         judge: Judge::Survey(|survey| {
             partitions(survey, "no leader", |topic, partition| {
+                // A broker without a controller knows no leaders, and no election would help.
                 survey.condition(topic, partition) == Condition::Offline
+                    && !partition.is_leader_unknown()
             })
         }),
+        ..CRITICAL
+    },
+    Check {
+        code: "partition-waiting",
+        title: "Partitions wait for a broker",
+        meaning: "All replicas that were in sync have failed, and only some are back. One disk may have lost records, so the partitions get a leader when two logs agree, or when the wait is over.",
+        remedy: "Start the broker. To end the wait without it, use `highwater partition elect --unclean --offline --accept-data-loss`, which loses the records that only the missing brokers have.",
+        command: Some("highwater partition list --only offline"),
+        see: Some("operating/OPERATIONS.md#waits-after-an-outage"),
+        alert: alert("highwater_partitions_waiting > 0", 1),
+        judge: Judge::Survey(awaited_brokers),
         ..CRITICAL
     },
     Check {
@@ -52,9 +67,9 @@ pub(super) const CHECKS: &[Check] = &[
         effect: State::Degraded,
         title: "Replicas are missing or out of sync",
         meaning: "These partitions work, but survive fewer failures than they should.",
-        remedy: "Bring back the missing broker. If it is running, its replicas are catching up, at most at `replication.catchup.rate`. If it was removed, add another one, or lower the number with `highwater topic set-replicas TOPIC --to N`.",
+        remedy: "Bring back the missing broker. If it is running, its replicas are catching up, and gain at most `replication.catchup.rate` on their leaders. A link or a disk that fails, or has just recovered, keeps them out too; `highwater doctor` names it. If the broker was removed, add another one, or lower the number with `highwater topic set-replicas TOPIC --to N`.",
         command: Some("highwater partition list --only under-replicated"),
-        see: Some("OPERATIONS.md#what-repairs-itself"),
+        see: Some("operating/FAILURES.md#what-repairs-itself"),
         alert: alert("highwater_partitions_under_replicated > 0", 10),
         judge: Judge::Survey(|survey| {
             let mut all = survey.topics.iter().flatten().flat_map(|t| &t.partitions);
@@ -92,10 +107,27 @@ pub(super) const CHECKS: &[Check] = &[
         title: "There was an unclean election",
         meaning: "An operator has elected a leader that was not in sync, so committed records may be lost.",
         remedy: "Tell the owners of the topic's consumers. The broker's log names the partitions.",
-        see: Some("OPERATIONS.md#the-last-resort-unclean-election"),
+        see: Some("operating/REPAIRS.md#the-last-resort-unclean-election"),
         alert: alert("increase(highwater_unclean_elections_total[10m]) > 0", 0),
         judge: Judge::Recent(|r| {
             grown(r, "unclean_elections", 1, ("has seen", "unclean election"))
+        }),
+        ..WARNING
+    },
+    Check {
+        code: "uncompared-election",
+        title: "Leaders were elected after a wait had run out",
+        meaning: "The other eligible replicas stayed away, so nothing has confirmed the logs of these leaders. Committed records are lost only if such a leader's disk is wrong.",
+        remedy: "If the leader's disk was damaged or restored, copy the data directories of the missing brokers before you start them. The controller's log names the partitions.",
+        see: Some("operating/OPERATIONS.md#waits-after-an-outage"),
+        alert: alert("increase(highwater_uncompared_elections_total[10m]) > 0", 0),
+        judge: Judge::Recent(|reading| {
+            grown(
+                reading,
+                "uncompared_elections",
+                1,
+                ("has elected", "such leader"),
+            )
         }),
         ..WARNING
     },
@@ -105,7 +137,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "The cluster has several brokers, but these topics are unavailable while one of them restarts, and lost with its disk.",
         remedy: "Add replicas with `highwater topic set-replicas TOPIC --to N`, and check `default.replication.factor`.",
         command: Some("highwater partition list"),
-        see: Some("OPERATIONS.md#what-survives-what"),
+        see: Some("operating/OPERATIONS.md#what-survives-what"),
         judge: Judge::Survey(|survey| {
             let has_others = survey.brokers()?.len() > 1;
             // The controller adds replicas to internal topics by itself.
@@ -124,7 +156,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "Moves have changed only some partitions. Healing keeps the number of each, but new partitions get the lowest.",
         remedy: "Give all the same number with `highwater topic set-replicas TOPIC --to N`.",
         command: Some("highwater partition list"),
-        see: Some("OPERATIONS.md#changing-the-replication-factor"),
+        see: Some("operating/CHANGING.md#changing-the-replication-factor"),
         judge: Judge::Survey(|survey| {
             let topics = survey.topics.as_ref()?.iter().filter(|topic| {
                 let factor = usize::from(topic.replication_factor());
@@ -144,7 +176,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "The cluster has several racks, but all replicas of these partitions fail with one of them.",
         remedy: "Move a replica to a broker in another rack with `highwater partition move TOPIC/N=NODE,NODE`.",
         command: Some("highwater node list"),
-        see: Some("OPERATIONS.md#what-survives-what"),
+        see: Some("operating/OPERATIONS.md#what-survives-what"),
         judge: Judge::Survey(single_rack),
         ..WARNING
     },
@@ -194,6 +226,32 @@ fn partitions(
     let affected = affected.into_iter().map(Subject::Partition);
     let seen = Seen::have(affected.collect(), "partition", object);
     despite(seen, survey.controller_gap())
+}
+
+/// Only the controller knows for which brokers partitions wait.
+fn awaited_brokers(survey: &Survey) -> Part<Option<Seen>> {
+    let brokers = survey.brokers()?;
+    survey.require_loads()?;
+    let case = |node: NodeId, reading: &Reading| {
+        let label = format!("{{awaited=\"{node}\"}}");
+        let partitions = reading.present(&format!("partitions_waiting{label}"))?;
+        let left = reading.gauge(&format!("partitions_waiting_left_seconds{label}"));
+        let until = match left.and_then(|seconds| Duration::try_from_secs_f64(seconds.ceil()).ok())
+        {
+            Some(left) => format!("for another {}", short_duration(left)),
+            None => "without a limit, because `heal.after` is `never`".to_owned(),
+        };
+        let partitions = count(partitions, "partition");
+        Some(Seen::broker(
+            node,
+            &format!("is awaited by {partitions} {until}"),
+        ))
+    };
+    let cases = brokers.iter().filter_map(|broker| {
+        let mut readings = survey.readings();
+        readings.find_map(|(_, reading)| case(broker.node_id, reading))
+    });
+    despite(Seen::fold(cases), survey.controller_gap())
 }
 
 fn single_rack(survey: &Survey) -> Part<Option<Seen>> {

@@ -16,7 +16,7 @@ const ABANDONED: Duration = Duration::from_secs(5 * 60);
 
 const QUEUE: Check = Check {
     command: Some("highwater queue list"),
-    see: Some("QUEUES.md#limits"),
+    see: Some("guides/QUEUES.md#limits"),
     ..WARNING
 };
 
@@ -26,7 +26,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "A queue cannot write its dead letters",
         meaning: "Its dead records stay unfinished, and count against its limit.",
         remedy: "If the dead-letter topic is missing, create it with `highwater topic create TOPIC`. Otherwise repair it, or name another one in the queue's setting `dead.letters`.",
-        see: Some("QUEUES.md#dead-letters"),
+        see: Some("guides/QUEUES.md#dead-letters"),
         alert: alert(
             "max by (job, queue) (highwater_queue_dead_letters_failing) > 0",
             2,
@@ -67,7 +67,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "A queue has records and no workers",
         meaning: "A queue that is not paused has ready records but no workers, and its oldest record is more than 5 minutes old.",
         remedy: "Start a worker. If the records are meant to wait, run `highwater queue pause NAME`. Delete a queue that is no longer used.",
-        see: Some("QUEUES.md#failures"),
+        see: Some("guides/QUEUES.md#failures"),
         alert: alert(
             "max by (job, queue) (highwater_queue_records{state=\"ready\"} > 0 and on (job, instance, queue) highwater_queue_workers + highwater_queue_paused == 0)",
             10,

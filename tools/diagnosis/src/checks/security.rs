@@ -14,7 +14,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "The cluster is open",
         meaning: "`security.mode` is not on, so everybody who reaches a broker can read, write and delete everything.",
         remedy: "Close the cluster, unless its network is trusted: make certificates with `highwater security init --node ID=HOST`, and restart the brokers with them, first with `security.mode = permissive` and then with `on`. A single broker only needs `--secure`.",
-        see: Some("SECURITY.md#closing-a-running-cluster"),
+        see: Some("operating/SECURITY.md#closing-a-running-cluster"),
         alert: alert(
             "min by (job) (highwater_security_mode{mode=\"on\"}) == 0",
             60,
@@ -31,7 +31,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "A certificate expires soon",
         meaning: "A certificate, or the last authority of a trust file, ends within 30 days. After that no connection can be opened.",
         remedy: "Run `highwater security renew --dir DIR` on the directory of `security init`, which with `--secure` is `security` in the data directory; an authority needs `--authorities`. Copy the new files to the brokers, and run `highwater security reload`.",
-        see: Some("SECURITY.md#rotation"),
+        see: Some("operating/SECURITY.md#rotation"),
         alert: alert("highwater_tls_certificate_expiry_seconds < 30 * 86400", 10),
         judge: Judge::Broker(|reading| {
             let (all, now) = (&reading.load.certificates, reading.load.current.end);
@@ -53,7 +53,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "New certificate files are unusable",
         meaning: "The earlier certificates stay in force, but the next start of the broker fails.",
         remedy: "Correct the file that the broker's log names (`new certificates are refused`), and run `highwater security reload`.",
-        see: Some("SECURITY.md#rotation"),
+        see: Some("operating/SECURITY.md#rotation"),
         alert: alert("increase(highwater_tls_reload_failures_total[1h]) > 0", 0),
         judge: Judge::Recent(|r| grown(r, "tls_reload_failures", 1, ("has had", "failed reload"))),
         ..WARNING
@@ -63,7 +63,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "Logins fail",
         meaning: "A client has wrong credentials, or somebody guesses passwords.",
         remedy: "Correct the client's credentials, or block its address. The broker's log has the address, the user and the reason (`login failed`).",
-        see: Some("SECURITY.md#identity"),
+        see: Some("operating/SECURITY.md#identity"),
         alert: alert(
             "increase(highwater_logins_failed_total[10m]) + increase(highwater_logins_deferred_total[10m]) >= 10",
             0,
@@ -80,7 +80,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "The keys of the identity provider cannot be read",
         meaning: "The last good keys stay in force, so logins fail once the provider uses new ones.",
         remedy: "Make the keys readable at `oidc.keys.url` or `oidc.keys.file`, or correct that setting. The broker's log has the reason (`the last good keys stay in force`).",
-        see: Some("SECURITY.md#identity"),
+        see: Some("operating/SECURITY.md#identity"),
         alert: alert("increase(highwater_oidc_key_failures_total[1h]) > 0", 0),
         judge: Judge::Recent(|r| grown(r, "oidc_key_failures", 1, ("has had", "failed attempt"))),
         ..WARNING
@@ -90,7 +90,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "The audit log misses events",
         meaning: "The file cannot be written, or events arrive faster than the broker can write them. With `audit.required`, changes are refused meanwhile.",
         remedy: "Make `audit.file` writable, or free space on its disk. If events are dropped, check whether `audit.all` is needed.",
-        see: Some("SECURITY.md#audit"),
+        see: Some("operating/SECURITY.md#audit"),
         alert: alert(
             "highwater_audit_failing == 1 or increase(highwater_audit_dropped_total[10m]) > 0",
             0,

@@ -22,7 +22,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "Less than `storage.min.free.bytes` is free, so the broker refuses writes.",
         remedy: "Free space: reduce `retention.ms` or `retention.bytes`, run `highwater topic trim TOPIC --before @TIME`, delete topics, or enlarge the disk.",
         command: Some("highwater node list"),
-        see: Some("OPERATIONS.md#disk-full"),
+        see: Some("operating/FAILURES.md#disk-full"),
         alert: alert("highwater_disk_low == 1", 1),
         judge: Judge::Broker(|reading| {
             let free = bytes(reading.load.current.disk_free_bytes);
@@ -38,7 +38,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "At the rate of the last hour, the broker will refuse writes within 24 hours.",
         remedy: "Reduce `retention.ms` or `retention.bytes`, enlarge the disk, or add brokers. The finding can outlast its cause by up to an hour.",
         command: Some("highwater node list"),
-        see: Some("OPERATIONS.md#disk-full"),
+        see: Some("operating/FAILURES.md#disk-full"),
         alert: alert(
             "predict_linear(highwater_disk_free_bytes[1h], 86400) < highwater_disk_min_free_bytes",
             30,
@@ -60,7 +60,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "The storage of replicas has failed or is damaged.",
         remedy: "The broker rebuilds them from other replicas. Its log says which and why (`partition is offline`). If there is no other replica, delete the topic; or stop the broker, remove the file `damaged` in the log's directory, start it, and delete the damaged segment with `highwater topic trim TOPIC -p N --before OFFSET`.",
         command: Some("highwater partition list --only under-replicated"),
-        see: Some("STORAGE.md#scrubbing"),
+        see: Some("internals/STORAGE.md#scrubbing"),
         alert: alert("highwater_partitions_offline > 0", 5),
         judge: Judge::Broker(|reading| {
             let offline = reading.load.replicas_offline;
@@ -73,7 +73,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "A disk has lost or refused data",
         meaning: "The scrubber has found a damaged segment, or a sync has failed.",
         remedy: "The replica is rebuilt from the others. If this happens again on the same broker, replace the disk.",
-        see: Some("OPERATIONS.md#replace-a-node-or-its-disk"),
+        see: Some("operating/CHANGING.md#replace-a-node-or-its-disk"),
         alert: alert(
             "increase(highwater_scrub_damaged_segments_total[10m]) > 0 or increase(highwater_sync_failures_total[10m]) > 0",
             0,
@@ -90,7 +90,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "A disk syncs slowly",
         meaning: "One sync in a hundred takes more than a second, and every `synced` record waits for a sync.",
         remedy: "Check the disk and the other programs that use it. Drain the broker if the disk is failing.",
-        see: Some("OPERATIONS.md#take-a-node-away"),
+        see: Some("operating/CHANGING.md#take-a-node-away"),
         alert: alert(
             "histogram_quantile(0.99, rate(highwater_sync_duration_seconds_bucket[5m])) > 1",
             10,
@@ -111,7 +111,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "Compaction fails",
         meaning: "A log cannot be compacted, so it grows, and its other replicas must keep their tombstones.",
         remedy: "Remove the cause that the broker's log names (`a log cannot be compacted`); it tries again after 10 minutes. A damaged replica is rebuilt from the others; without them, see `replica-offline`.",
-        see: Some("OPERATIONS.md#compacted-topics"),
+        see: Some("operating/TOPICS.md#compacted-topics"),
         alert: alert("increase(highwater_compaction_failed_total[10m]) > 0", 0),
         judge: Judge::Recent(|r| {
             grown(r, "compaction_failed", 1, ("has had", "failed compaction"))
@@ -123,7 +123,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "Compaction lacks memory",
         meaning: "`compaction.memory` does not hold the new keys of a partition, so every pass reads the whole partition for a part of them.",
         remedy: "If this lasts, raise `compaction.memory` and restart the broker, or use more partitions. The finding ends with the first pass that needs less.",
-        see: Some("OPERATIONS.md#compacted-topics"),
+        see: Some("operating/TOPICS.md#compacted-topics"),
         alert: alert("highwater_compaction_map_used_ratio >= 1", 360),
         judge: Judge::Passing(|reading| {
             let is_full = reading.gauge("compaction_map_used_ratio")? >= 1.0;
@@ -136,7 +136,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "Compaction is slower than the producers",
         meaning: "The bytes that wait for compaction have grown for hours, and are most of the topic.",
         remedy: "If the broker's log says `compaction waits for disk space`, free some. Otherwise raise `compaction.rate`.",
-        see: Some("OPERATIONS.md#compacted-topics"),
+        see: Some("operating/TOPICS.md#compacted-topics"),
         alert: alert(
             "delta(highwater_compaction_dirty_bytes[1h]) > 0 and highwater_compaction_dirty_bytes > 0.75 * sum without (partition) (highwater_partition_size_bytes)",
             180,
@@ -149,7 +149,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "A replica has not compacted its log for hours, so the others must keep all tombstones.",
         remedy: "Find the broker that is missing, or whose compaction fails.",
         command: Some("highwater doctor"),
-        see: Some("OPERATIONS.md#compacted-topics"),
+        see: Some("operating/TOPICS.md#compacted-topics"),
         alert: alert(
             "highwater_compaction_unsettled_records > 0 and delta(highwater_compaction_unsettled_records[3h]) > 0",
             180,

@@ -15,7 +15,7 @@ const OVERDUE_SECONDS: f64 = 600.0;
 
 const TIER: Check = Check {
     command: Some("highwater tier status"),
-    see: Some("TIERED-STORAGE.md#failures"),
+    see: Some("operating/TIERED-STORAGE.md#failures"),
     ..WARNING
 };
 
@@ -37,7 +37,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "Another cluster owns the store",
         meaning: "This cluster no longer uploads, evicts or deletes anything there, and the owner may delete records that it needs.",
         remedy: "If two clusters were given the same store, set another `tier.store` here and restart the brokers. If a recovery has taken the store by mistake, or a copy of the data directories uses it, stop that cluster, and run `highwater tier recover --take-back` here.",
-        see: Some("TIERED-STORAGE.md#recovery"),
+        see: Some("operating/TIERED-STORAGE.md#recovery"),
         alert: alert("highwater_tier_owned_elsewhere == 1", 1),
         judge: Judge::Survey(|survey| {
             of_brokers(survey, |_, node, broker| {
@@ -58,7 +58,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "A recovery from the store is not complete",
         meaning: "Its topics refuse producers and consumers, and the cluster writes no catalog.",
         remedy: "Unless it is still running, continue it with `highwater tier recover`. To give it up, run `highwater topic delete TOPIC` for each locked topic, which keeps its objects for another cluster, and set another `tier.store` here.",
-        see: Some("TIERED-STORAGE.md#recovery"),
+        see: Some("operating/TIERED-STORAGE.md#recovery"),
         judge: Judge::Survey(|survey| despite(of_brokers(survey, recovering)?, survey.loads_gap())),
         ..TIER
     },
@@ -76,7 +76,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "Objects in the store are missing or damaged",
         meaning: "Readers wait at their records, unless the leader still has them.",
         remedy: "Put the objects back, or run `highwater tier repair TOPIC`, which uploads what the leader still has. `highwater tier repair TOPIC --give-up` lets readers skip the rest. Make sure that no lifecycle rule of the bucket deletes objects.",
-        see: Some("TIERED-STORAGE.md#check-and-repair"),
+        see: Some("operating/TIERED-STORAGE.md#check-and-repair"),
         alert: alert("highwater_tier_problems{problem=\"damaged\"} > 0", 1),
         judge: Judge::Survey(|survey| of_leaders(survey, TierProblem::Damaged)),
         ..TIER
@@ -96,7 +96,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "The store lacks some offsets",
         meaning: "Their records were given up, or deleted before their upload. Readers skip them.",
         remedy: "The finding ends when retention passes the gap, or with `highwater topic trim TOPIC -p N --before OFFSET`, which also deletes all earlier records.",
-        see: Some("TIERED-STORAGE.md#check-and-repair"),
+        see: Some("operating/TIERED-STORAGE.md#check-and-repair"),
         judge: Judge::Survey(|survey| of_leaders(survey, TierProblem::Gap)),
         ..TIER
     },

@@ -12,6 +12,9 @@ use crate::checks::checks;
 const SUBJECT: &str = "{{ with $labels.group }}, group {{ . }}{{ end }}\
     {{ with $labels.queue }}, queue {{ . }}{{ end }}\
     {{ with $labels.topic }}, topic {{ . }}{{ end }}\
+    {{ with $labels.from }}, from broker {{ . }}{{ end }}\
+    {{ with $labels.to }} to broker {{ . }}{{ end }}\
+    {{ with $labels.broker }}, broker {{ . }}{{ end }}\
     {{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})";
 
 /// The name of a check's alert: `HighwaterBrokerDown` for `broker-down`.

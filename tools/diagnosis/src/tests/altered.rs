@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use highwater_broker::EmbeddedBroker;
-use highwater_client::{BrokerLoad, NodeId};
+use highwater_client::{BrokerLoad, NodeId, Timestamp};
 
 use super::{Patient, find};
 use crate::{Severity, Survey};
@@ -35,6 +35,7 @@ async fn metrics_of_the_broker_become_findings() {
     for (code, name, label, harmless) in [
         ("isr-unstable", "isr_shrinks", "", 9),
         ("unclean-election", "unclean_elections", "", 0),
+        ("uncompared-election", "uncompared_elections", "", 0),
         ("disk-errors", "sync_failures", "", 0),
         ("compaction-failing", "compaction_failed", "", 0),
         ("compaction-memory", "compaction_map_used_ratio", "", 0),
@@ -126,4 +127,54 @@ async fn the_controller_reports_trouble_and_a_slow_response_is_no_skew() {
         (reading.clock_offset_ms, reading.round_trip) = (3000, Duration::from_secs(4));
     });
     assert_eq!(skew, "");
+}
+
+/// Gives the survey brokers whose clocks are so many hours ahead of the client's.
+fn set_clocks(survey: &mut Survey, hours: &[i64]) {
+    let first = survey.readings().next().unwrap().1.clone();
+    survey.loads.clear();
+    for (node, hours) in (1..).zip(hours) {
+        let mut reading = first.clone();
+        reading.clock_offset_ms = hours * 3_600_000;
+        reading.load.current.end =
+            Timestamp::from_millis(survey.at.millis() + reading.clock_offset_ms);
+        survey.loads.insert(NodeId::new(node), Ok(reading));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_broker_with_the_wrong_clock_is_named_with_what_follows_from_it() {
+    let healthy = healthy().await;
+    let with = |hours: &[i64]| after(&healthy, "clock-skew", |survey| set_clocks(survey, hours));
+    assert_eq!(with(&[0, 0, 0]), "");
+    let outvoted =
+        "Broker 2 has a clock that is 5h0m ahead of those of most brokers, which outvote it.";
+    assert_eq!(with(&[0, 5, 0]), outvoted);
+    assert_eq!(with(&[-5, 0, -5]), outvoted, "the client's is wrong too");
+    for (hours, begin, end) in [
+        (
+            &[0, 0, -5][..],
+            "Broker 3",
+            "behind those of most brokers, which outvote it.",
+        ),
+        (&[0, 5][..], "Broker 2", "can stamp the future."),
+        (&[-5, 0][..], "Broker 1", "stops expiry."),
+        (&[5][..], "Broker 1", "that could outvote it."),
+    ] {
+        let evidence = with(hours);
+        assert!(
+            evidence.starts_with(begin) && evidence.ends_with(end),
+            "{evidence}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_clock_does_not_change_the_age_of_what_its_broker_has_stamped() {
+    let mut survey = healthy().await;
+    let stamped = Timestamp::from_millis(survey.at.millis() - 7000);
+    for hours in [5, -5] {
+        set_clocks(&mut survey, &[0, hours, 0]);
+        assert_eq!(survey.age(NodeId::new(2), stamped), Duration::from_secs(7));
+    }
 }

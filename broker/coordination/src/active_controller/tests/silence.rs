@@ -1,5 +1,7 @@
 //! Early fencings.
 
+use highwater_protocol::ids::MetadataVersion;
+
 use super::*;
 use crate::controller::shut_down_broker;
 use crate::witness::Incarnation;
@@ -39,9 +41,10 @@ impl Bed {
 
     /// Whether the suspect is fenced with these answers.
     fn fences_with(&mut self, suspicion: &Suspicion, agreed: &[Incarnation]) -> bool {
-        let decision = self.ask(|policy, now| policy.decide_silence(now, suspicion, agreed));
+        let answers = [(suspicion.clone(), agreed.to_vec())];
+        let decision = self.ask(|policy, now| policy.decide_silence(now, &answers));
         let before = self.index();
-        let fences = self.cluster.apply(decision);
+        let fences = !self.cluster.apply(decision).is_empty();
         assert_eq!(fences, self.index() > before);
         fences
     }
@@ -106,11 +109,11 @@ fn a_heartbeat_after_the_question_prevents_the_fencing() {
 fn a_broker_that_is_being_fenced_early_gets_no_lease_before_it_has_applied_that() {
     let mut bed = Bed::with_silent_leader(3);
     let (suspicion, late) = (bed.suspicion(), bed.heartbeat(2));
-    let agreed = &suspicion.witnesses;
-    let decision = bed.ask(|policy, now| policy.decide_silence(now, &suspicion, agreed));
+    let answers = [(suspicion.clone(), suspicion.witnesses)];
+    let decision = bed.ask(|policy, now| policy.decide_silence(now, &answers));
     assert_eq!(bed.suspect_ids(), nodes(&[]));
     assert_eq!(bed.hear(&late), Ok(None));
-    assert!(bed.cluster.apply(decision));
+    assert_eq!(bed.cluster.apply(decision), [node(2)].into());
     assert!(bed.beat(&late).fenced);
     assert!(!bed.beat(&bed.heartbeat(2)).fenced);
 }
@@ -142,13 +145,13 @@ fn a_broker_that_has_become_active_since_the_question_must_agree_too() {
 
 #[test]
 fn a_broker_that_has_left_prevents_early_fencings_for_a_session() {
-    let mut bed = Bed::with_silent_leader(5);
+    let mut bed = Bed::with_silent_leader(4);
     let suspicion = bed.suspicion();
-    bed.alive.remove(&5);
-    bed.cluster.fence(5);
+    bed.alive.remove(&4);
+    bed.cluster.fence(4);
     assert_eq!(bed.suspect_ids(), nodes(&[]), "before the next turn");
     assert!(!bed.fences(&suspicion));
-    bed.cluster.remove(5, false);
+    bed.cluster.remove(4, false);
     bed.alive.insert(2);
     bed.pass(SESSION - TIMEOUT - TICK);
     bed.alive.remove(&2);
@@ -156,6 +159,64 @@ fn a_broker_that_has_left_prevents_early_fencings_for_a_session() {
     assert_eq!(bed.suspect_ids(), nodes(&[]), "although it is removed");
     bed.pass(TICK);
     let suspicion = bed.suspicion();
+    assert!(bed.fences(&suspicion));
+}
+
+#[test]
+fn a_removed_broker_may_vouch_but_does_not_count_for_the_size_of_the_cluster() {
+    let mut bed = Bed::with_silent_leader(5);
+    bed.alive.remove(&5);
+    bed.cluster.fence(5);
+    assert_eq!(bed.suspect_ids(), nodes(&[2]));
+    bed.cluster.remove(5, false);
+    assert_eq!(bed.suspect_ids(), nodes(&[]));
+}
+
+#[test]
+fn a_majority_of_the_brokers_replaces_those_that_fall_silent_together() {
+    for (brokers, gone) in [(5, &[2, 5][..]), (7, &[2, 6, 7])] {
+        let mut bed = Bed::new(brokers, settings());
+        bed.pass(TICK);
+        bed.alive.retain(|id| !gone.contains(id));
+        bed.pass(TIMEOUT);
+        let alive: Vec<u32> = bed.alive.iter().copied().collect();
+        let suspects = bed.suspects();
+        assert_eq!(suspects.len(), gone.len());
+        for suspicion in suspects {
+            assert_eq!(suspicion.witnesses, bed.incarnations(&alive));
+            assert!(!bed.fences_with(&suspicion, &suspicion.witnesses[1..]));
+            assert!(bed.fences(&suspicion));
+        }
+    }
+}
+
+#[test]
+fn brokers_that_fall_silent_together_do_not_leave_an_isr_one_by_one() {
+    let mut bed = Bed::new(5, settings());
+    bed.cluster.topic("t", &[2, 5, 1], 2);
+    bed.pass(TICK);
+    bed.alive.retain(|id| ![2, 5].contains(id));
+    bed.pass(TIMEOUT);
+    let suspects = bed.suspects().into_iter();
+    let answers: Vec<Inquired> = suspects.map(|one| (one.clone(), one.witnesses)).collect();
+    assert!(!bed.fences(&answers[0].0));
+    let decision = bed.ask(|policy, now| policy.decide_silence(now, &answers));
+    assert_eq!(bed.cluster.apply(decision), [node(2), node(5)].into());
+    assert_eq!(bed.cluster.partition("t").elr, nodes(&[2, 5]));
+}
+
+#[test]
+fn every_witness_must_give_up_a_broker_whose_build_needs_only_one_vouch() {
+    let mut bed = Bed::new(5, settings());
+    bed.cluster = TestCluster::of(5).before_comparisons();
+    let mut request = bed.cluster.register_request(2, SessionEnd::Clean, &[]);
+    request.metadata_versions.highest = MetadataVersion::new(7);
+    bed.cluster.register_with(&request);
+    bed.pass(2 * SESSION);
+    bed.alive.remove(&2);
+    bed.pass(TIMEOUT);
+    let suspicion = bed.suspicion();
+    assert!(!bed.fences_with(&suspicion, &bed.incarnations(&[1, 3, 4])));
     assert!(bed.fences(&suspicion));
 }
 

@@ -39,6 +39,15 @@ impl Bed {
         bed
     }
 
+    fn restart_in(&mut self, id: u32, rack: &str) {
+        let mut request = self.cluster.register_request(id, SessionEnd::Clean, &[]);
+        request.rack = Some(rack.to_owned());
+        self.cluster.register_with(&request);
+        self.policy.registered(node(id), self.now_ms);
+        self.tick();
+        self.cluster.unfence(id);
+    }
+
     fn begin_shutdown(&mut self, id: u32) -> BrokerHeartbeatRequest {
         let mut last = self.heartbeat(id);
         last.wants_shutdown = true;
@@ -110,12 +119,73 @@ fn a_former_voter_replaces_a_removed_one() {
 #[test]
 fn a_node_that_is_being_drained_gets_a_vote_only_to_make_the_number_odd() {
     let mut bed = Bed::new(4, settings());
+    bed.cluster.topic("t", &[3], 1);
     bed.cluster.drain(3, true);
     assert_eq!(bed.next_voters(&[1]), Some(set(&[1, 2, 4])));
     bed.cluster.fence(4);
     assert_eq!(bed.next_voters(&[1]), None);
     assert!(bed.lacks_voters(&[1, 2]));
     assert_eq!(bed.next_voters(&[1, 2]), Some(set(&[1, 2, 3])));
+}
+
+#[test]
+fn a_vote_outlasts_the_replicas_of_a_drained_node_and_returns_when_the_drain_ends() {
+    let mut bed = Bed::voting(3);
+    bed.cluster.topic("t", &[3], 1);
+    bed.cluster.drain(3, true);
+    assert_eq!(bed.next_voters(&[1, 2, 3]), None);
+    bed.cluster.move_to("t", &[1]);
+    bed.cluster.alter("t", &[1, 3]);
+    bed.cluster.confirm("t");
+    assert_eq!(bed.next_voters(&[1, 2, 3]), Some(set(&[1])));
+    assert_eq!(bed.next_voters(&[1]), None);
+    assert!(!bed.lacks_voters(&[1]));
+    bed.cluster.drain(3, false);
+    assert_eq!(bed.next_voters(&[1]), Some(set(&[1, 2, 3])));
+}
+
+#[test]
+fn a_second_drain_does_not_wait_if_the_first_node_was_removed_between_two_rounds() {
+    let mut bed = Bed::voting(3);
+    bed.cluster.drain(3, true);
+    assert_eq!(bed.next_voters(&[1, 2, 3]), Some(set(&[1])));
+    bed.cluster.fence(3);
+    bed.cluster.remove(3, false);
+    assert_eq!(bed.next_voters(&[1]), None);
+    bed.cluster.drain(1, true);
+    assert_eq!(bed.next_voters(&[1]), Some(set(&[2])));
+}
+
+#[test]
+fn votes_return_at_once_if_a_drain_is_ended_between_two_rounds() {
+    let mut bed = Bed::voting(3);
+    bed.cluster.drain(3, true);
+    assert_eq!(bed.next_voters(&[1, 2, 3]), Some(set(&[1])));
+    bed.cluster.drain(3, false);
+    assert_eq!(bed.next_voters(&[1]), Some(set(&[1, 2, 3])));
+    // The drain is forgotten, so a vote that an operator takes away stays away.
+    assert_eq!(bed.next_voters(&[1, 2, 3]), None);
+    assert_eq!(bed.next_voters(&[1, 2]), None);
+}
+
+#[test]
+fn a_vote_moves_a_session_after_a_broker_has_changed_its_rack() {
+    let mut bed = Bed::voting(4);
+    for (id, rack) in [(2, "a"), (3, "b"), (4, "a")] {
+        bed.restart_in(id, rack);
+    }
+    bed.pass(3 * SESSION);
+    assert_eq!(bed.next_voters(&[1, 2, 3]), None);
+    bed.restart_in(3, "a");
+    bed.restart_in(4, "b");
+    bed.pass(SESSION / 2);
+    assert_eq!(bed.next_voters(&[1, 2, 3]), None);
+    bed.pass(SESSION);
+    assert_eq!(bed.next_voters(&[1, 2, 3]), Some(set(&[1, 2, 4])));
+    assert!(!bed.lacks_voters(&[1, 2, 3]));
+    assert_eq!(bed.next_voters(&[1, 2, 4]), None);
+    bed.pass(11 * SESSION);
+    assert_eq!(bed.next_voters(&[1, 2, 4]), None);
 }
 
 #[test]

@@ -16,6 +16,7 @@ use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::random::Random;
 
 use crate::cluster_image::ClusterImage;
+use crate::cluster_time::ClusterClock;
 use crate::groups::*;
 use crate::shard::DECISION_BYTES_MAX;
 
@@ -36,6 +37,7 @@ pub(super) struct Host {
     pub(super) now: u64,
     /// How far the wall clock was set forward, in ms.
     pub(super) wall_skew: u64,
+    clock: ClusterClock,
     next_ticket: u64,
     /// Appends fail.
     pub(super) refuses: bool,
@@ -76,6 +78,7 @@ impl Host {
             cluster_index: 0,
             now: 1_000_000,
             wall_skew: 0,
+            clock: ClusterClock::default(),
             next_ticket: 0,
             refuses: false,
             lags: false,
@@ -121,9 +124,12 @@ impl Host {
     }
 
     fn on_machine<T>(&mut self, run: impl FnOnce(&mut Groups, &At<'_>) -> T) -> T {
+        let now = Moment::from_millis(self.now);
+        let wall = Timestamp::from_millis(1_700_000_000_000 + (self.now + self.wall_skew) as i64);
         let at = At {
-            now: Moment::from_millis(self.now),
-            wall: Timestamp::from_millis(1_700_000_000_000 + (self.now + self.wall_skew) as i64),
+            now,
+            wall,
+            expiry: self.clock.alone_at(now, wall),
             cluster: &self.cluster,
             cluster_index: self.cluster_index,
             epoch: LeaderEpoch::new(1),

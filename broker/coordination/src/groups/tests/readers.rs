@@ -1,4 +1,4 @@
-//! Members as `docs/PROTOCOL.md` wants them, on a network that loses and delays messages.
+//! Members as `docs/reference/PROTOCOL.md` wants them, on a network that loses and delays messages.
 
 use std::collections::BTreeSet;
 

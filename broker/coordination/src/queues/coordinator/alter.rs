@@ -148,7 +148,7 @@ impl Queues {
         }
         let time = Time {
             now: turn.at.now,
-            wall: turn.at.wall,
+            expiry: turn.at.expiry,
         };
         let is_sorted = position.pages.is_sorted_by(|a, b| a.number < b.number);
         let bytes: usize = position.pages.iter().map(|page| page.runs.len()).sum();

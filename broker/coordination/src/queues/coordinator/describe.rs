@@ -50,7 +50,7 @@ impl Queues {
         let queue = &self.queues[&request.queue];
         let time = Time {
             now: at.now,
-            wall: at.wall,
+            expiry: at.expiry,
         };
         let wanted: BTreeSet<_> = request.pages_of.iter().collect();
         let (mut partitions, mut bytes) = (Vec::new(), 0);

@@ -64,7 +64,12 @@ impl Queues {
                     QueueStart::Latest => request.latest,
                     QueueStart::Ago(age) => request.by_time.unwrap_or_else(|| {
                         start_time = Some(Timestamp::from_millis(
-                            turn.at.wall.millis().saturating_sub_unsigned(age).max(0),
+                            turn.at
+                                .expiry
+                                .due()
+                                .millis()
+                                .saturating_sub_unsigned(age)
+                                .max(0),
                         ));
                         Offset::ZERO
                     }),

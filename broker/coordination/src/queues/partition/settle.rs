@@ -259,6 +259,7 @@ impl QueuePartition {
             entry.wait_until(now.millis() + pause, now.millis());
             entry.is_suspect = matches!(failure, Failure::Silent(_));
             entry.is_backing_off = after_ms.is_none();
+            entry.is_dated = false;
         });
         self.touch(offset);
     }

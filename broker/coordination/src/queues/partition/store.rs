@@ -81,6 +81,7 @@ impl QueuePartition {
             dead_total: progress.dead_total,
             expired_total: progress.expired_total,
             dirty: BTreeSet::new(),
+            calendar: page::Calendar::of(time),
             writes: Writes {
                 begun: 0,
                 confirmed: 0,
@@ -161,12 +162,19 @@ impl QueuePartition {
         {
             self.dirty.append(&mut pages);
         }
+        self.calendar.follow(time);
         let encode = |&number: &u64| {
             let first = number * page::OFFSETS;
             let indexes = self
                 .entries
                 .between(Offset::new(first), Offset::new(first + page::OFFSETS - 1));
-            page::encode(number, &self.entries[indexes], &self.reasons, time)
+            page::encode(
+                number,
+                &self.entries[indexes],
+                &self.reasons,
+                time.now,
+                self.calendar,
+            )
         };
         let pages: Vec<_> = self.dirty.iter().map(encode).collect();
         let writes = &mut self.writes;

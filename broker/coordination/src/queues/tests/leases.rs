@@ -28,7 +28,7 @@ fn a_clock_that_was_set_back_does_not_prolong_a_back_off() {
     coordinator.lease(&mut leader, 0, 1);
     leader.release(holder(0), None, coordinator.time.now);
     coordinator.store(&mut leader).unwrap();
-    coordinator.time.wall = Timestamp::from_millis(0);
+    coordinator.time.expiry = ExpiryTime::exact(Timestamp::from_millis(0));
     let mut leader = coordinator.load();
     coordinator.pass(2000);
     assert_eq!(coordinator.lease(&mut leader, 0, 1), [(0, 2)]);

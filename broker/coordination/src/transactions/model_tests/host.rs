@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, ProducerId, Timestamp};
 use highwater_protocol::transaction_record::TransactionRecord;
 
@@ -57,9 +58,12 @@ impl Host {
     }
 
     fn with_at<T>(&mut self, act: impl FnOnce(&mut Transactions, &At<'_>) -> T) -> T {
+        let now = Moment::from_millis(self.now_ms);
+        let wall = Timestamp::from_millis(self.now_ms as i64 + 1_000_000);
         let at = At {
-            now: Moment::from_millis(self.now_ms),
-            wall: Timestamp::from_millis(self.now_ms as i64 + 1_000_000),
+            now,
+            wall,
+            expiry: ExpiryTime::exact(wall),
             cluster: &self.cluster,
             cluster_index: self.cluster_index,
             epoch: LeaderEpoch::new(self.epoch),

@@ -4,7 +4,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionState};
 
 use super::coordinator::Coordinator;
-use super::{ABORT, COMMIT, ONE, code, requests};
+use super::{ABORT, COMMIT, ONE, after, code, requests};
 use crate::transactions::{Identity, OUTDATED_CONNECTION, ProducerRequest, Reply, Request};
 
 fn send(coordinator: &mut Coordinator, connection: u64, request: ProducerRequest) -> Option<Reply> {
@@ -60,6 +60,16 @@ fn a_new_coordinator_asks_for_the_end_again() {
     assert_eq!(code(first), ErrorCode::CoordinatorLoading);
     let again = send(&mut coordinator, 1, end(producer, ABORT));
     assert_eq!(again, Some(Reply::Identity(producer)));
+}
+
+/// Its identity belongs to no other transaction, so the request cannot be late.
+#[test]
+fn the_end_of_a_transaction_of_version_two_counts_on_an_unknown_connection() {
+    let (mut coordinator, producer) = Coordinator::with_transaction();
+    coordinator.fail_over();
+    let ended = Some(Reply::Identity(after(producer, 1)));
+    assert_eq!(send(&mut coordinator, 2, end(producer, COMMIT)), ended);
+    assert_eq!(send(&mut coordinator, 1, end(producer, COMMIT)), ended);
 }
 
 #[test]

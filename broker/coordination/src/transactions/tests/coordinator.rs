@@ -9,6 +9,7 @@ use highwater_protocol::transaction_record::{
 use super::requests::{add, end, initialize, topic_created};
 use super::{ABORT, COMMIT, DAY, TWO, code};
 use crate::cluster_image::ClusterImage;
+use crate::cluster_time::ClusterClock;
 use crate::moment::Moment;
 use crate::shard::{At, Decision, Machine, Ticket};
 use crate::transactions::{
@@ -30,6 +31,7 @@ pub(super) struct Coordinator {
     pub(super) now_ms: u64,
     /// How far the wall clock was set forward.
     pub(super) wall_skew_ms: u64,
+    clock: ClusterClock,
     pub(super) epoch: u32,
     pub(super) tickets: u64,
     pub(super) fresh_ids: std::ops::Range<u64>,
@@ -49,6 +51,7 @@ impl Coordinator {
             cluster_index: 1,
             now_ms: DAY,
             wall_skew_ms: 0,
+            clock: ClusterClock::default(),
             epoch: 5,
             tickets: 0,
             fresh_ids: 100..1_000,
@@ -80,9 +83,12 @@ impl Coordinator {
     }
 
     pub(super) fn with_at<T>(&mut self, act: impl FnOnce(&mut Transactions, &At<'_>) -> T) -> T {
+        let now = Moment::from_millis(self.now_ms);
+        let wall = Timestamp::from_millis((self.now_ms + self.wall_skew_ms) as i64);
         let at = At {
-            now: Moment::from_millis(self.now_ms),
-            wall: Timestamp::from_millis((self.now_ms + self.wall_skew_ms) as i64),
+            now,
+            wall,
+            expiry: self.clock.alone_at(now, wall),
             cluster: &self.cluster,
             cluster_index: self.cluster_index,
             epoch: LeaderEpoch::new(self.epoch),

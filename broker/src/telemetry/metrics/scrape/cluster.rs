@@ -8,6 +8,7 @@ use highwater_protocol::ids::NodeId;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 
+use super::HealthScrape;
 use crate::telemetry::metrics::families::Families;
 
 /// The cluster as this broker sees it.
@@ -44,10 +45,12 @@ pub(crate) struct ClusterScrape {
     /// For each follower of partitions that this broker leads: its lag in records in the partition
     /// where the lag is largest.
     pub(crate) follower_lags: Vec<(NodeId, u64)>,
+    /// The links and disks of the cluster.
+    pub(crate) health: HealthScrape,
 }
 
 /// Information of the active controller.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct ControllerScrape {
     /// Whether the controller is in safe mode.
     pub(crate) safe_mode: bool,
@@ -57,6 +60,19 @@ pub(crate) struct ControllerScrape {
     pub(crate) moves_waiting: u64,
     /// Registered brokers that are fenced.
     pub(crate) brokers_fenced: u64,
+    /// Every broker, with the partitions without a leader that wait for its log. A series exists before its first fault.
+    pub(crate) awaited: Vec<AwaitedScrape>,
+}
+
+/// The partitions that wait for one broker.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct AwaitedScrape {
+    /// The broker.
+    pub(crate) node: NodeId,
+    /// The number of partitions.
+    pub(crate) partitions: u64,
+    /// Time until the last of them gets a leader without the broker; `None` if they wait without a limit, or if there are none.
+    pub(crate) left: Option<Duration>,
 }
 
 impl ClusterScrape {
@@ -102,7 +118,9 @@ impl ClusterScrape {
             encoder.gauge("heartbeat_age_seconds", help, age.as_secs_f64())?;
         }
         self.encode_lags(encoder)?;
+        self.health.encode(encoder)?;
         self.controller
+            .as_ref()
             .map_or(Ok(()), |controller| controller.encode(encoder))
     }
 
@@ -118,7 +136,7 @@ impl ClusterScrape {
 }
 
 impl ControllerScrape {
-    fn encode(self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let help = "Whether the controller is in safe mode, in which it moves no replicas; only on the controller";
         encoder.gauge("safe_mode", help, u64::from(self.safe_mode))?;
         let help = "Partitions with a replica move in progress; only on the controller";
@@ -126,6 +144,22 @@ impl ControllerScrape {
         let help = "Replica moves that wait for their turn; only on the controller";
         encoder.gauge("moves_waiting", help, self.moves_waiting)?;
         let help = "Fenced brokers; only on the controller";
-        encoder.gauge("brokers_fenced", help, self.brokers_fenced)
+        encoder.gauge("brokers_fenced", help, self.brokers_fenced)?;
+        let help =
+            "Partitions without a leader that wait for the log of a broker; only on the controller";
+        let mut family = encoder.gauges("partitions_waiting", help)?;
+        for awaited in &self.awaited {
+            let label = [("awaited", awaited.node.get())];
+            ConstGauge::new(awaited.partitions).encode(family.encode_family(&label)?)?;
+        }
+        let help = "Time until partitions stop waiting for the log of a broker, unless they wait without a limit; only on the controller";
+        let mut family = encoder.gauges("partitions_waiting_left_seconds", help)?;
+        for awaited in &self.awaited {
+            if let Some(left) = awaited.left {
+                let label = [("awaited", awaited.node.get())];
+                ConstGauge::new(left.as_secs_f64()).encode(family.encode_family(&label)?)?;
+            }
+        }
+        Ok(())
     }
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use highwater_client::{Admin, AdminError, ErrorCode, Timestamp};
 use highwater_coordination::moment::Moment;
+use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::messages::{
     RECOVERY_READ_BYTES_MAX, RecoverTierRequest, RecoverTierResponse, RecoveryStep, TierCommit,
 };
@@ -110,8 +111,13 @@ impl Host for Remote {
         false
     }
 
-    fn now(&self) -> Timestamp {
+    fn stamp(&self) -> Timestamp {
         crate::moment::now()
+    }
+
+    fn expiry(&self) -> ExpiryTime {
+        // A recovery deletes nothing because of its age.
+        ExpiryTime::suspended(self.stamp())
     }
 
     fn moment(&self) -> Moment {

@@ -13,6 +13,16 @@ pub(in crate::monitoring) fn cluster() -> Vec<Row> {
             .query("sum(highwater_partitions_below_min_isr{@})"),
         alarm("Under-replicated", "short").query("sum(highwater_partitions_under_replicated{@})"),
     ];
+    let faults = vec![
+        graph("The worst links: 1 works again, 2 slow, 3 down", "short").series(
+            "{{from}} to {{to}}",
+            "topk(12, max by (from, to) (highwater_link_condition{@}))",
+        ),
+        graph("Disks: 1 works again, 2 slow, 3 down", "short").series(
+            "broker {{broker}}",
+            "max by (broker) (highwater_disk_condition{@})",
+        ),
+    ];
     let traffic = vec![
         graph("Written", "binBps")
             .per_broker("rate(highwater_produced_bytes_total{@}[])"),
@@ -102,6 +112,7 @@ pub(in crate::monitoring) fn cluster() -> Vec<Row> {
     ];
     vec![
         ("State", state),
+        ("Links and disks", faults),
         ("Traffic", traffic),
         ("Kafka's clients", kafka),
         ("Replication", replication),

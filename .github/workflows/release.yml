@@ -1,0 +1,31 @@
+# Builds and tests the files of a release for a tag vVERSION. It publishes nothing (docs/internals/RELEASING.md).
+name: release
+
+on:
+  push:
+    tags: ['v[0-9]*']
+
+permissions:
+  contents: read
+
+jobs:
+  promises:
+    uses: ./.github/workflows/job.yml
+    with:
+      command: |
+        grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml || { echo "Cargo.toml is not $GITHUB_REF_NAME" >&2; exit 1; }
+        .ci/run semver rolling-upgrade cargo-install
+
+  files:
+    needs: promises
+    uses: ./.github/workflows/job.yml
+    with:
+      # The folder gets the name that is uploaded only after its tests have passed.
+      command: |
+        cargo fetch --locked
+        .ci/install images
+        packaging/release target/untested
+        RELEASE=target/untested .ci/packages
+        mv target/untested target/tested
+      artifact: highwater-${{ github.ref_name }}
+      keep: target/tested

@@ -1,0 +1,267 @@
+//! A leader needs a team: `min.insync.replicas` replicas that work with it, and with the controller.
+//!
+//! If a leader's team is slow or down and another complete replica has a better one, that replica is elected. **If no team is
+//! better, nothing changes**, which covers slow disks everywhere and a partition with one replica.
+//!
+//! The former leader may not know that it was replaced. So it stays in the ISR, where it keeps its successor from committing,
+//! until it has applied the election or has no lease any more.
+//!
+//! A successor in the ELR must first have its log compared, which takes an empty ISR. For the same reason that needs two
+//! steps: the partition loses its leader, and once the ISR has applied that, the ISR is emptied.
+
+use std::collections::BTreeMap;
+
+use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, TopicId};
+use highwater_protocol::metadata_record::MetadataRecord;
+
+use super::{ActiveController, Event, Situation};
+use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
+use crate::health::{
+    Condition, Fitness, HealthView, Outlook, measures_health, patience_ms, worst_of_best,
+};
+use crate::mutant::{self, Mutant};
+use crate::partition_change::{Election, PartitionChange, Standings};
+use crate::reassignment::{LeaderTarget, partitions_of};
+
+/// A leader is replaced when it has lacked its team for this share of the patience. The verdicts about one fault come from
+/// several brokers within a round or two, and the first of them may point at the wrong end of a link.
+const SETTLE_PER_PATIENCE: u64 = 3;
+
+/// The comparison of logs may elect the former leader again. It then keeps its place for this many times the patience.
+const VACANCY_PAUSE: u64 = 5;
+
+type Key = (TopicId, PartitionId);
+
+/// What the controller remembers about teams.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Teams {
+    /// The brokers that lead a partition for which another replica has a better team, each with the time since when.
+    lacking_since_ms: BTreeMap<NodeId, u64>,
+    /// For partitions from whose ISR a replica is to be removed: a position in the metadata log at which they had this epoch.
+    epochs: BTreeMap<Key, (LeaderEpoch, u64)>,
+    /// When partitions last lost their leaders to make way for the ELR.
+    vacated_ms: Option<u64>,
+    /// No partition is between those two steps. A new controller has to look.
+    has_no_vacancy: bool,
+}
+
+/// The condition of a replica's best team among the complete replicas, and among all. Less is better.
+pub(super) type Strength = (Condition, Condition);
+
+impl ActiveController {
+    /// Takes the health of the cluster as this broker sees it. A controller that should make way itself moves nobody.
+    pub fn on_health(&mut self, outlook: &Outlook) {
+        self.health = match outlook.fitness {
+            Fitness::Fit | Fitness::Doubtful => outlook.view.clone(),
+            Fitness::Unfit => HealthView::default(),
+        };
+    }
+
+    /// Keeps those of the chosen leaders that would have a sound team. The others would soon be replaced again.
+    pub(super) fn keep_sound_teams(&self, image: &ClusterImage, chosen: &mut Vec<LeaderTarget>) {
+        let standings = Standings::of(image);
+        if self.health.worst_among(|node| standings.is_active(node)) == Condition::Sound {
+            return;
+        }
+        chosen.retain(|target| {
+            let topic = image.topic_by_id(target.topic_id);
+            let partition = image.partition_of(target.topic_id, target.partition);
+            topic.zip(partition).is_some_and(|(topic, partition)| {
+                self.strength(&standings, topic, partition, target.to).0 == Condition::Sound
+            })
+        });
+    }
+
+    /// How good the team of a replica would be if it led.
+    pub(super) fn strength(
+        &self,
+        standings: &Standings,
+        topic: &TopicImage,
+        partition: &PartitionImage,
+        node: NodeId,
+    ) -> Strength {
+        let view = &self.health;
+        let team = |members: &mut dyn Iterator<Item = &NodeId>| {
+            let members = members.filter(|member| standings.is_up(**member));
+            let members =
+                members.map(|member| view.partner(node, *member).max(view.link(self.me, *member)));
+            worst_of_best(members, topic.isr_min.into()).max(view.partner(self.me, node))
+        };
+        (
+            team(&mut partition.isr.iter().chain(&partition.elr)),
+            team(&mut partition.replicas.iter()),
+        )
+    }
+
+    /// Replaces the leaders that lack a team, and takes replicas out of ISRs in which they are a burden.
+    pub(super) fn follow_teams(
+        &mut self,
+        now: &Situation<'_>,
+        events: &mut Vec<Event>,
+    ) -> Vec<MetadataRecord> {
+        let standings = Standings::of(now.image);
+        let before = std::mem::take(&mut self.memory.teams);
+        let mut teams = Teams {
+            vacated_ms: before.vacated_ms,
+            has_no_vacancy: true,
+            ..Teams::default()
+        };
+        let has_fault =
+            self.health.worst_among(|node| standings.is_active(node)) >= Condition::Slow;
+        if !has_fault && before.has_no_vacancy {
+            self.memory.teams = teams;
+            return Vec::new();
+        }
+        let patience_ms = patience_ms(self.settings.session_ms);
+        let has_lasted = |since_ms: u64, ms: u64| now.now_ms.saturating_sub(since_ms) >= ms;
+        let may_vacate = standings.compares_logs()
+            && before
+                .vacated_ms
+                .is_none_or(|ms| has_lasted(ms, patience_ms * VACANCY_PAUSE));
+        let mut records = Vec::new();
+        let mut replaced: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for (topic, index, partition) in partitions_of(now.image) {
+            let key = (topic.id, index);
+            let change = PartitionChange::new(partition, topic.isr_min, &standings);
+            let election = has_fault
+                .then(|| self.better_leader(&standings, topic, partition, may_vacate))
+                .flatten();
+            let after = if let Some((leader, election)) = partition.leader.zip(election) {
+                let since_ms = before.lacking_since_ms.get(&leader).copied();
+                let since_ms = since_ms.unwrap_or(now.now_ms);
+                teams.lacking_since_ms.insert(leader, since_ms);
+                if !has_lasted(
+                    since_ms,
+                    self.settle_ms(&standings, topic, partition, election),
+                ) {
+                    continue;
+                }
+                if election == Election::Nobody {
+                    (teams.vacated_ms, teams.has_no_vacancy) = (Some(now.now_ms), false);
+                }
+                // A move that is about to end chooses its own leader.
+                let after = change.election(election).build();
+                let after = after.filter(|after| after.leader != Some(leader));
+                if after.is_some() {
+                    *replaced.entry(leader).or_default() += 1;
+                }
+                after
+            } else {
+                let mut leaving = self.to_leave(now.image, &standings, topic, partition);
+                if leaving.is_empty() {
+                    continue;
+                }
+                teams.has_no_vacancy &= partition.leader.is_some();
+                let known = before.epochs.get(&key).copied();
+                let known = known.filter(|(epoch, _)| *epoch == partition.leader_epoch);
+                let (epoch, position) = known.unwrap_or((partition.leader_epoch, now.index));
+                teams.epochs.insert(key, (epoch, position));
+                let wanted = leaving.len();
+                leaving.retain(|node| {
+                    self.memory.registry.has_applied(*node, position)
+                        || mutant::is_on(Mutant::ReplacedLeaderDroppedAtOnce)
+                });
+                // Without a leader, a replica that stayed in the ISR would be elected.
+                if leaving.is_empty() || (partition.leader.is_none() && leaving.len() < wanted) {
+                    continue;
+                }
+                let staying = partition.isr.iter().filter(|node| !leaving.contains(node));
+                change.isr(staying.copied()).build()
+            };
+            records.extend(after.map(|after| after.record(topic.id, index)));
+        }
+        self.memory.teams = teams;
+        let replaced = replaced.into_iter();
+        events
+            .extend(replaced.map(|(node, partitions)| Event::LeaderReplaced { node, partitions }));
+        records
+    }
+
+    /// For how long a leader must have lacked its team before this election.
+    fn settle_ms(
+        &self,
+        standings: &Standings,
+        topic: &TopicImage,
+        partition: &PartitionImage,
+        election: Election,
+    ) -> u64 {
+        let patience_ms = patience_ms(self.settings.session_ms);
+        let is_plainly_ill = partition.leader.is_some_and(|leader| {
+            let others = partition.replicas.iter().filter(|node| **node != self.me);
+            let is_cut = |node: &&NodeId| {
+                standings.is_active(**node) && self.health.link(leader, **node) == Condition::Down
+            };
+            self.health.disk(leader) == Condition::Down
+                || others.chain([&self.me]).filter(is_cut).count() >= 2
+        });
+        match election {
+            // Further verdicts cannot put the blame on another broker.
+            _ if is_plainly_ill => 0,
+            // The links of a controller that loses packets fail in turn, and it must not move the leaders back and forth.
+            Election::Node(node)
+                if self.strength(standings, topic, partition, node).1 != Condition::Sound =>
+            {
+                patience_ms
+            }
+            _ => patience_ms / SETTLE_PER_PATIENCE,
+        }
+    }
+
+    /// The election that leads to a better team, if the leader needs one.
+    fn better_leader(
+        &self,
+        standings: &Standings,
+        topic: &TopicImage,
+        partition: &PartitionImage,
+        may_vacate: bool,
+    ) -> Option<Election> {
+        let leader = partition.leader?;
+        let strength = |node: NodeId| self.strength(standings, topic, partition, node);
+        let present = strength(leader);
+        if present.0 < Condition::Slow || mutant::is_on(Mutant::LeaderWithoutTeamStays) {
+            return None;
+        }
+        let is_active = |node: &&NodeId| standings.is_active(**node);
+        // A successor that the former leader can fetch from need not wait for it.
+        let rank = |node: &&NodeId| {
+            (
+                strength(**node),
+                partition.removing.contains(node),
+                self.health.link(leader, **node),
+            )
+        };
+        let best = *partition.isr.iter().filter(is_active).min_by_key(rank)?;
+        if strength(best) < present {
+            return Some(Election::Node(best));
+        }
+        let mut eligible = partition.elr.iter().filter(is_active);
+        (may_vacate && eligible.any(|node| strength(*node).0 < present.0))
+            .then_some(Election::Nobody)
+    }
+
+    /// The in-sync replicas that should leave. A leader drops them itself, unless they may have led before it.
+    fn to_leave(
+        &self,
+        image: &ClusterImage,
+        standings: &Standings,
+        topic: &TopicImage,
+        partition: &PartitionImage,
+    ) -> Vec<NodeId> {
+        let (view, isr) = (&self.health, &partition.isr);
+        let Some(leader) = partition.leader else {
+            let is_vacated = isr.iter().any(|node| standings.is_active(*node));
+            return if is_vacated { isr.clone() } else { Vec::new() };
+        };
+        // A leader that knows nothing of the verdicts would take them back at once.
+        if view.partner(self.me, leader) >= Condition::Slow
+            || !image.broker(leader).is_some_and(measures_health)
+            || mutant::is_on(Mutant::TroubledFollowerStays)
+        {
+            return Vec::new();
+        }
+        let conditions = isr.iter().map(|node| view.partner(leader, *node));
+        let tolerated = worst_of_best(conditions, topic.isr_min.into()).max(Condition::Held);
+        let is_burden = |node: &&NodeId| view.partner(leader, **node) > tolerated;
+        isr.iter().filter(is_burden).copied().collect()
+    }
+}

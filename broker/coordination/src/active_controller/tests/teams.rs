@@ -1,0 +1,138 @@
+//! Leaders whose links or disks do not let them work.
+
+use super::*;
+use crate::cluster_image::PartitionImage;
+use crate::health::{Condition, Outlook};
+use crate::log_comparison::tests::outline;
+
+/// Long enough for a verdict to settle, and for a step after it.
+const A_WHILE: u64 = 10 * TICK;
+
+impl Bed {
+    /// Sets the verdicts. A pair of equal brokers stands for the disk of that broker.
+    fn sees(&mut self, troubles: &[(u32, u32, Condition)]) {
+        let mut outlook = Outlook::default();
+        for (from, to, condition) in troubles {
+            match from == to {
+                true => outlook.view.set_disk(node(*from), *condition),
+                false => outlook.view.set_calls(node(*from), node(*to), *condition),
+            }
+        }
+        self.policy.on_health(&outlook);
+    }
+
+    fn leader(&self) -> Option<u32> {
+        self.orders().leader.map(NodeId::get)
+    }
+}
+
+const CUT_FROM_FOLLOWERS: [(u32, u32, Condition); 2] =
+    [(2, 3, Condition::Down), (4, 2, Condition::Down)];
+
+#[test]
+fn a_leader_is_replaced_exactly_if_another_replica_has_a_better_team() {
+    use Condition::{Down, Held, Slow};
+    type Troubles<'a> = &'a [(u32, u32, Condition)];
+    let cases: [(Troubles<'_>, u32); 11] = [
+        (&CUT_FROM_FOLLOWERS, 3),
+        (&[(2, 2, Down)], 3),
+        (&[(2, 2, Slow)], 3),
+        (&[(1, 2, Down)], 3),
+        (&[(2, 1, Down), (2, 3, Down)], 4),
+        (&[(2, 2, Down), (3, 3, Held)], 3),
+        (&[(2, 3, Down)], 2),
+        (&[(2, 2, Held)], 2),
+        (&[(2, 2, Slow), (3, 3, Slow), (4, 4, Slow)], 2),
+        (&[(2, 2, Down), (3, 4, Down)], 2),
+        (&[(1, 1, Down)], 2),
+    ];
+    for (troubles, leader) in cases {
+        let mut bed = Bed::with_partition(None);
+        bed.sees(troubles);
+        bed.pass(5 * A_WHILE);
+        assert_eq!(bed.leader(), Some(leader), "{troubles:?}");
+    }
+}
+
+#[test]
+fn a_verdict_that_passes_at_once_moves_no_leader() {
+    let mut bed = Bed::with_partition(None);
+    let before: PartitionImage = bed.orders().clone();
+    for _ in 0..5 {
+        bed.sees(&[(2, 1, Condition::Down)]);
+        bed.pass(5 * TICK);
+        bed.sees(&[]);
+        bed.pass(TICK);
+    }
+    assert_eq!(*bed.orders(), before);
+}
+
+#[test]
+fn a_successor_that_is_held_itself_waits_for_the_whole_patience() {
+    let mut bed = Bed::with_partition(None);
+    bed.sees(&[
+        (2, 1, Condition::Down),
+        (3, 1, Condition::Held),
+        (4, 1, Condition::Held),
+    ]);
+    bed.pass(20 * TICK);
+    assert_eq!(bed.leader(), Some(2));
+    bed.pass(TICK);
+    assert_eq!(bed.leader(), Some(3));
+}
+
+#[test]
+fn a_replaced_leader_stays_in_sync_until_it_has_applied_the_election() {
+    let mut bed = Bed::with_partition(None);
+    let behind = bed.heartbeat(2);
+    bed.alive.remove(&2);
+    bed.sees(&CUT_FROM_FOLLOWERS);
+    for _ in 0..30 {
+        bed.beat(&behind);
+        bed.pass(TICK);
+    }
+    assert_eq!(
+        (bed.leader(), &bed.orders().isr),
+        (Some(3), &nodes(&[2, 3, 4]))
+    );
+    bed.alive.insert(2);
+    bed.pass(TICK);
+    assert_eq!(bed.orders().isr, nodes(&[3, 4]));
+}
+
+#[test]
+fn a_leader_makes_way_for_eligible_replicas_whose_logs_are_then_compared() {
+    for has_new_controller in [false, true] {
+        let mut bed = Bed::with_partition(None);
+        bed.cluster.alter("synced-orders", &[2]);
+        bed.sees(&CUT_FROM_FOLLOWERS);
+        while bed.leader().is_some() {
+            bed.pass(TICK);
+            assert!(bed.now_ms < 20_000);
+        }
+        assert_eq!(bed.orders().isr, nodes(&[2]));
+        bed.term = bed.term.map(|term| term + u64::from(has_new_controller));
+        bed.pass(3 * TICK);
+        assert_eq!(bed.orders().elr, nodes(&[2, 3, 4]));
+        let (longer, shorter) = (outline(5, &[(0, 12)]), outline(0, &[(0, 10)]));
+        let elected = bed.compare(&[(2, &longer), (3, &shorter), (4, &shorter)]);
+        assert_eq!(elected, Some((3, Grounds::Confirmed)));
+    }
+}
+
+#[test]
+fn a_leadership_returns_only_to_a_broker_that_is_trusted_again() {
+    let mut bed = Bed::with_partition(None);
+    bed.policy.settings.leader_balance_ms = Some(TICK);
+    bed.sees(&[(2, 1, Condition::Down)]);
+    bed.pass(A_WHILE);
+    bed.sees(&[(2, 1, Condition::Held)]);
+    bed.pass(5 * A_WHILE);
+    assert_eq!(
+        (bed.leader(), &bed.orders().isr),
+        (Some(3), &nodes(&[2, 3, 4]))
+    );
+    bed.sees(&[]);
+    bed.pass(A_WHILE);
+    assert_eq!(bed.leader(), Some(2));
+}

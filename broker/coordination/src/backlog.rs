@@ -1,0 +1,276 @@
+//! What a replica that is not in sync still lacks, and which of its fetched bytes count against `replication.catchup.rate`.
+//!
+//! The rate says how fast a backlog shrinks, so what keeps pace with producers is free. Otherwise a replica would never catch
+//! up with producers that write faster than the rate. The advance of the leader's high watermark between two answers is a
+//! *credit*, in offsets, because a follower does not know the size of records that it has not fetched.
+
+use highwater_protocol::ids::{LeaderEpoch, Offset};
+
+use crate::moment::Moment;
+
+/// Growth that is older than this is backlog, so no credit is saved up for a burst.
+const CREDIT_LAPSE_MS: u64 = 5000;
+
+/// The gap is compared between periods of at least this length.
+const PERIOD_MS: u64 = 5000;
+
+/// A leader's answer that a replica has applied.
+#[derive(Debug, Clone, Copy)]
+pub struct Answered {
+    /// The leader epoch of the request.
+    pub epoch: LeaderEpoch,
+    /// The leader's high watermark.
+    pub high_watermark: Offset,
+    /// The end of the replica's log before the answer.
+    pub from: Offset,
+    /// The end of its log now.
+    pub to: Offset,
+    /// The record bytes in the answer.
+    pub bytes: u64,
+}
+
+/// The backlog of one replica.
+#[derive(Debug, Clone, Default)]
+pub struct Backlog {
+    /// The last answer, and its time.
+    last: Option<(Answered, Moment)>,
+    credit: Credit,
+    /// Of the last answer with records.
+    bytes_per_offset: u64,
+    trend: Trend,
+}
+
+impl Backlog {
+    /// Takes note of an answer, and returns how many of its bytes count against the rate.
+    ///
+    /// `is_on_credit` says that the rate was used up at the time of the request. A batch comes whole and may exceed the credit.
+    /// Later growth then pays for the excess, or else the smallest credit would buy batch after batch.
+    pub fn on_answer(&mut self, answer: Answered, is_on_credit: bool, now: Moment) -> u64 {
+        match self.last.replace((answer, now)) {
+            Some((last, at))
+                if last.epoch == answer.epoch && now.millis_since(at) <= CREDIT_LAPSE_MS =>
+            {
+                let growth = answer.high_watermark.records_since(last.high_watermark);
+                self.credit.earn(growth, now);
+            }
+            _ => self.credit = Credit::default(),
+        }
+        let offsets = answer.to.records_since(answer.from);
+        let excess = self.credit.spend(offsets);
+        let gap = answer.high_watermark.records_since(answer.to);
+        self.credit.limit(gap);
+        self.trend.note(gap, now);
+        if offsets == 0 {
+            return answer.bytes;
+        }
+        self.bytes_per_offset = answer.bytes.div_ceil(offsets);
+        if is_on_credit {
+            self.credit.owed = self.credit.owed.saturating_add(excess);
+            return 0;
+        }
+        let counted = u128::from(answer.bytes) * u128::from(excess) / u128::from(offsets);
+        u64::try_from(counted).unwrap_or(answer.bytes)
+    }
+
+    /// About how many bytes the replica may fetch beyond what the rate allows; 0 only if it has no credit.
+    #[must_use]
+    pub fn credit_bytes(&self, now: Moment) -> u64 {
+        if self.age_ms(now) > CREDIT_LAPSE_MS {
+            return 0;
+        }
+        let bytes_per_offset = self.bytes_per_offset.max(1);
+        self.credit.offsets().saturating_mul(bytes_per_offset)
+    }
+
+    /// The time since the last answer, in ms; `u64::MAX` without one.
+    #[must_use]
+    pub fn age_ms(&self, now: Moment) -> u64 {
+        self.last.map_or(u64::MAX, |(_, at)| now.millis_since(at))
+    }
+
+    /// Whether the gap to the leader's high watermark has grown over the last 15 seconds or so.
+    #[must_use]
+    pub const fn is_growing(&self) -> bool {
+        self.trend.is_growing
+    }
+}
+
+/// Offsets that are free. `fresh` becomes `old`, and `old` lapses, after half of [`CREDIT_LAPSE_MS`] each.
+#[derive(Debug, Clone, Copy, Default)]
+struct Credit {
+    fresh: u64,
+    old: u64,
+    fresh_since: Moment,
+    /// Offsets that were fetched on a credit that did not cover them.
+    owed: u64,
+}
+
+impl Credit {
+    const fn offsets(&self) -> u64 {
+        self.fresh.saturating_add(self.old)
+    }
+
+    fn earn(&mut self, offsets: u64, now: Moment) {
+        if now.millis_since(self.fresh_since) >= CREDIT_LAPSE_MS / 2 {
+            self.old = std::mem::take(&mut self.fresh);
+            self.fresh_since = now;
+        }
+        let paid = offsets.min(self.owed);
+        self.owed -= paid;
+        self.fresh = self.fresh.saturating_add(offsets - paid);
+    }
+
+    /// Returns the offsets that the credit does not cover.
+    fn spend(&mut self, mut offsets: u64) -> u64 {
+        for part in [&mut self.old, &mut self.fresh] {
+            let spent = offsets.min(*part);
+            *part -= spent;
+            offsets -= spent;
+        }
+        offsets
+    }
+
+    /// A follower also gets records beyond the high watermark, whose advance over them must not earn a credit.
+    fn limit(&mut self, gap: u64) {
+        self.spend(self.offsets().saturating_sub(gap));
+    }
+}
+
+/// A gap rises with each write and falls with each answer. So it counts as growing only if it was larger throughout a period
+/// than at any time in the last period but one.
+#[derive(Debug, Clone, Copy, Default)]
+struct Trend {
+    current: Option<Period>,
+    /// The largest gaps of the two periods before, the older one first.
+    highest: [Option<u64>; 2],
+    is_growing: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Period {
+    began: Moment,
+    lowest: u64,
+    highest: u64,
+}
+
+impl Trend {
+    fn note(&mut self, gap: u64, now: Moment) {
+        let is_over = |period: &mut Period| now.millis_since(period.began) >= PERIOD_MS;
+        if let Some(ended) = self.current.take_if(is_over) {
+            self.is_growing = self.highest[0].is_some_and(|before| ended.lowest > before);
+            self.highest = [self.highest[1], Some(ended.highest)];
+        }
+        let period = self.current.get_or_insert(Period {
+            began: now,
+            lowest: gap,
+            highest: gap,
+        });
+        period.lowest = period.lowest.min(gap);
+        period.highest = period.highest.max(gap);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A replica whose records have 10 bytes each.
+    #[derive(Default)]
+    struct Follower {
+        backlog: Backlog,
+        epoch: u32,
+        end: u64,
+        is_on_credit: bool,
+    }
+
+    impl Follower {
+        /// Returns the bytes that count against the rate.
+        fn gets(&mut self, millis: u64, high_watermark: u64, records: u64) -> u64 {
+            let answer = Answered {
+                epoch: LeaderEpoch::new(self.epoch),
+                high_watermark: Offset::new(high_watermark),
+                from: Offset::new(self.end),
+                to: Offset::new(self.end + records),
+                bytes: 10 * records,
+            };
+            self.end += records;
+            let now = Moment::from_millis(millis);
+            self.backlog.on_answer(answer, self.is_on_credit, now)
+        }
+
+        fn credit_bytes(&self, millis: u64) -> u64 {
+            self.backlog.credit_bytes(Moment::from_millis(millis))
+        }
+    }
+
+    #[test]
+    fn only_bytes_beyond_the_growth_of_the_partition_count() {
+        let mut follower = Follower::default();
+        assert_eq!(follower.gets(0, 1000, 10), 100);
+        assert_eq!(follower.gets(100, 1007, 10), 30);
+        assert_eq!(follower.gets(200, 1037, 10), 0);
+        assert_eq!(follower.credit_bytes(200), 200);
+        assert_eq!(follower.gets(300, 1037, 25), 50);
+    }
+
+    #[test]
+    fn a_new_leader_epoch_and_a_long_silence_earn_nothing() {
+        let mut follower = Follower::default();
+        follower.gets(0, 1000, 10);
+        follower.epoch += 1;
+        assert_eq!(follower.gets(100, 2000, 10), 100);
+        assert_eq!(follower.gets(101 + CREDIT_LAPSE_MS, 3000, 10), 100);
+    }
+
+    #[test]
+    fn a_credit_that_is_not_used_lapses() {
+        let mut follower = Follower::default();
+        follower.gets(0, 1000, 10);
+        follower.gets(1, 2000, 0);
+        assert_eq!(follower.credit_bytes(1), 10_000);
+        assert_eq!(follower.credit_bytes(2 + CREDIT_LAPSE_MS), 0);
+        for millis in (500..=CREDIT_LAPSE_MS).step_by(500) {
+            follower.gets(millis, 2000, 0);
+        }
+        assert_eq!(follower.credit_bytes(CREDIT_LAPSE_MS), 0);
+    }
+
+    #[test]
+    fn growth_pays_for_a_batch_that_exceeded_the_credit() {
+        let mut follower = Follower::default();
+        follower.gets(0, 1000, 0);
+        follower.gets(1, 1001, 0);
+        follower.is_on_credit = true;
+        assert_eq!(follower.gets(2, 1001, 100), 0);
+        follower.gets(3, 1100, 0);
+        assert_eq!(follower.credit_bytes(3), 0);
+        follower.gets(4, 1101, 0);
+        assert_eq!(follower.credit_bytes(4), 10);
+    }
+
+    #[test]
+    fn records_that_the_replica_has_already_earn_nothing() {
+        let mut follower = Follower::default();
+        follower.gets(0, 0, 100);
+        follower.gets(1, 100, 0);
+        assert_eq!(follower.credit_bytes(1), 0);
+    }
+
+    #[test]
+    fn a_gap_grows_only_while_the_replica_gets_less_than_producers_write() {
+        let mut follower = Follower::default();
+        let mut seconds = 0..;
+        // Producers write 100 records a second, and the replica gets its records every fourth second.
+        let mut run = |records: u64| {
+            let steps = seconds.by_ref().take(30).map(|second: u64| {
+                let records = if second.is_multiple_of(4) { records } else { 0 };
+                follower.gets(1000 * second, 100_000 + 100 * second, records);
+                follower.backlog.is_growing()
+            });
+            steps.collect::<Vec<_>>()
+        };
+        assert!(!run(400).contains(&true));
+        assert!(!run(100)[20..].contains(&false));
+        assert!(!run(800)[20..].contains(&true));
+    }
+}

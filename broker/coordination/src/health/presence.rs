@@ -1,0 +1,119 @@
+//! Whether a broker still presents itself as a working member of the cluster.
+//!
+//! A broker is *behind* while it has not applied a position of the metadata log that the answer to a heartbeat has named. It
+//! gets no lease then, but its heartbeats and pings would keep it from being fenced. So it falls silent, and the controller
+//! fences it like a broker that has died. That needs no further rule of safety, because silence is possible at any time.
+
+use highwater_protocol::messages::BrokerHeartbeatResponse;
+
+use super::{Fitness, Outlook, patience_ms};
+use crate::lease::LeaseState;
+use crate::moment::Moment;
+use crate::mutant::{self, Mutant};
+
+/// A broker that knows why it is behind falls silent after this share of the patience.
+const ILL_PER_PATIENCE: u64 = 4;
+
+/// A broker without a majority stops its pings after this share of the patience without an answer to a heartbeat.
+const UNFIT_PER_PATIENCE: u64 = 2;
+
+/// The state of a broker on which its [`Stance`] depends.
+#[derive(Debug, Clone, Copy)]
+pub struct Facts<'a> {
+    /// The position in the metadata log up to which it has given up leaderships.
+    pub applied: u64,
+    /// The position of the metadata that clients are told, which may be behind `applied`.
+    pub published: u64,
+    /// Its lease.
+    pub lease: &'a LeaseState,
+    /// The health of the cluster.
+    pub outlook: &'a Outlook,
+}
+
+/// How a broker presents itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Stance {
+    /// Whether it sends heartbeats.
+    pub sends_heartbeats: bool,
+    /// Whether it pings its witnesses, and answers their pings as a living broker.
+    pub sends_pings: bool,
+    /// Whether its metadata is recent enough to tell clients the leaders and the coordinators.
+    pub guides_clients: bool,
+}
+
+/// See the module.
+#[derive(Debug, Clone)]
+pub struct Presence {
+    patience_ms: u64,
+    /// The first position that an answer has named and that is not applied, with the time of that answer.
+    awaited: Option<(u64, Moment)>,
+    /// The time of the last answer, and whether it said that the broker is fenced.
+    answered: Option<(Moment, bool)>,
+    /// The broker is silent until it has applied `awaited`.
+    is_silent: bool,
+    /// The broker has been behind, and guides no client until it has published this position.
+    missed: u64,
+}
+
+impl Presence {
+    /// The presence of a broker with this session timeout, before its first heartbeat.
+    #[must_use]
+    pub fn new(session_ms: u64) -> Self {
+        Self {
+            patience_ms: patience_ms(session_ms),
+            awaited: None,
+            answered: None,
+            is_silent: false,
+            missed: 0,
+        }
+    }
+
+    /// A heartbeat was answered. `applied` is that of [`Facts`].
+    pub fn on_answer(&mut self, answer: &BrokerHeartbeatResponse, applied: u64, now: Moment) {
+        self.on_applied(applied);
+        self.answered = Some((now, answer.fenced));
+        if applied < answer.metadata_index {
+            self.awaited.get_or_insert((answer.metadata_index, now));
+        }
+    }
+
+    /// Decides how the broker presents itself now.
+    pub fn stance(&mut self, facts: Facts<'_>, now: Moment) -> Stance {
+        self.on_applied(facts.applied);
+        let behind_ms = self.awaited.map_or(0, |(_, since)| now.millis_since(since));
+        let unanswered_ms = self.answered.map_or(0, |(at, _)| now.millis_since(at));
+        let is_fenced = self.answered.is_none_or(|(_, is_fenced)| is_fenced);
+        let is_behind = behind_ms >= self.patience_ms;
+        // A healthy broker that is behind may only be busy, as all others are. It waits until it serves nobody anyway.
+        let is_useless = match facts.outlook.is_ill {
+            true => behind_ms >= self.patience_ms / ILL_PER_PATIENCE,
+            false => is_behind && now >= facts.lease.session_end(),
+        };
+        self.is_silent |= is_useless && !is_fenced && !mutant::is_on(Mutant::BehindBrokerStays);
+        if let Some((index, _)) = self.awaited.filter(|_| self.is_silent || is_behind) {
+            self.missed = index;
+        }
+        // Its heartbeats go on, and hold its lease again as soon as they reach a controller.
+        let is_cut_off = facts.outlook.fitness == Fitness::Unfit
+            && unanswered_ms >= self.patience_ms / UNFIT_PER_PATIENCE;
+        // The controller will fence it anyway. The wait lets the verdicts of the others show whether that is deaf.
+        let is_shut_out = facts.outlook.is_shut_out && unanswered_ms >= self.patience_ms * 3 / 2;
+        let is_lost = unanswered_ms >= self.patience_ms && now >= facts.lease.valid_until();
+        Stance {
+            sends_heartbeats: !self.is_silent,
+            sends_pings: !self.is_silent && !is_cut_off && !is_shut_out,
+            guides_clients: (facts.published >= self.missed && !is_lost)
+                || mutant::is_on(Mutant::LostBrokerGuidesClients),
+        }
+    }
+
+    fn on_applied(&mut self, applied: u64) {
+        if self
+            .awaited
+            .take_if(|(index, _)| applied >= *index)
+            .is_some()
+        {
+            self.is_silent = false;
+        }
+    }
+}

@@ -1,0 +1,498 @@
+//! Monitors that probe each other in virtual time, and what a broker makes of their verdicts.
+
+use highwater_protocol::messages::{BrokerHeartbeatResponse, Probe};
+
+use super::Condition::{Down, Held, Slow, Sound};
+use super::*;
+use crate::cluster_image::ClusterImage;
+use crate::controller::test_cluster::{TestCluster, incarnation, node};
+use crate::lease::{LeaseChange, LeaseState};
+use crate::moment::Moment;
+
+const SESSION: u64 = 6000;
+const NEVER: u64 = 1_000_000_000;
+
+enum Arrival {
+    Call { from: u32, probe: Probe, due: u64 },
+    Answer { from: u32, probe: Probe, due: u64 },
+    Synced { took_ms: u64 },
+}
+
+/// Brokers whose rounds begin 170 ms apart.
+struct World {
+    image: ClusterImage,
+    monitors: BTreeMap<u32, Monitor>,
+    due: BTreeMap<u32, u64>,
+    now: u64,
+    arrivals: Vec<(u64, u32, Arrival)>,
+    /// The round trip of a call from one broker to another with this many bytes.
+    link_ms: fn(u32, u32, usize) -> u64,
+    disk_ms: fn(u32) -> u64,
+    paused: BTreeSet<u32>,
+    /// The worst verdict that any broker has had.
+    worst: Condition,
+}
+
+impl World {
+    fn with(brokers: u32, link_ms: fn(u32, u32, usize) -> u64) -> Self {
+        let monitor = |id| (id, Monitor::new(node(id), incarnation(id), SESSION));
+        let mut world = Self {
+            image: TestCluster::of(brokers).image,
+            monitors: (1..=brokers).map(monitor).collect(),
+            due: (1..=brokers).map(|id| (id, 170 * u64::from(id))).collect(),
+            now: 0,
+            arrivals: Vec::new(),
+            link_ms,
+            disk_ms: |_| 2,
+            paused: BTreeSet::new(),
+            worst: Sound,
+        };
+        world.pass(10_000);
+        assert_eq!(world.worst, Sound);
+        world
+    }
+
+    fn of(brokers: u32) -> Self {
+        Self::with(brokers, |_, _, _| 2)
+    }
+
+    fn pass(&mut self, ms: u64) {
+        for _ in 0..ms {
+            self.now += 1;
+            let is_due =
+                |(at, to, _): &(u64, u32, Arrival)| *at <= self.now && !self.paused.contains(to);
+            let (arrived, later): (Vec<_>, Vec<_>) = std::mem::take(&mut self.arrivals)
+                .into_iter()
+                .partition(is_due);
+            self.arrivals = later;
+            for (_, to, arrival) in arrived {
+                self.deliver(to, arrival);
+            }
+            for id in 1..=self.monitors.len() as u32 {
+                if self.due[&id] <= self.now && !self.paused.contains(&id) {
+                    self.round(id);
+                }
+            }
+        }
+    }
+
+    fn round(&mut self, id: u32) {
+        let (now, due) = (self.now, self.due[&id]);
+        let monitor = self.monitors.get_mut(&id).unwrap();
+        let round = monitor.on_round(&self.image, at(due), at(now));
+        self.due.insert(id, now + monitor.pause_ms());
+        self.worst = self.worst.max(monitor.view().worst_among(|_| true));
+        if round.syncs {
+            let took_ms = (self.disk_ms)(id);
+            self.arrivals
+                .push((now + took_ms, id, Arrival::Synced { took_ms }));
+        }
+        for (to, probe) in round.probes {
+            let trip_ms = (self.link_ms)(id, to.get(), probe.padding.len());
+            if trip_ms < NEVER {
+                let call = Arrival::Call {
+                    from: id,
+                    probe,
+                    due,
+                };
+                self.arrivals.push((now + trip_ms, to.get(), call));
+            }
+        }
+    }
+
+    fn deliver(&mut self, to: u32, arrival: Arrival) {
+        let monitor = self.monitors.get_mut(&to).unwrap();
+        match arrival {
+            Arrival::Call { from, probe, due } => {
+                let probe = monitor.on_probe(node(from), probe);
+                let answer = Arrival::Answer {
+                    from: to,
+                    probe,
+                    due,
+                };
+                self.arrivals.push((self.now, from, answer));
+            }
+            Arrival::Answer { from, probe, due } => {
+                monitor.on_answer(node(from), probe, at(due), at(self.now));
+            }
+            Arrival::Synced { took_ms } => monitor.on_synced(took_ms),
+        }
+    }
+
+    fn view(&self, id: u32) -> HealthView {
+        self.monitors[&id].view()
+    }
+
+    fn calls(&self, id: u32) -> Vec<(u32, u32, Condition)> {
+        let view = self.view(id);
+        let calls = view.troubled_calls();
+        calls
+            .map(|(from, to, condition)| (from.get(), to.get(), condition))
+            .collect()
+    }
+
+    /// For how many seconds a link is held after a cut from broker 1 to broker 2.
+    fn hold_after_cut(&mut self) -> u64 {
+        self.link_ms = |from, to, _| if (from, to) == (1, 2) { NEVER } else { 2 };
+        self.pass(2600);
+        assert_eq!(self.calls(1), [(1, 2, Down)]);
+        self.link_ms = |_, _, _| 2;
+        let mut held_ms = 0;
+        while !self.calls(1).is_empty() {
+            self.pass(100);
+            held_ms += 100 * u64::from(self.calls(1) == [(1, 2, Held)]);
+        }
+        held_ms / 1000
+    }
+}
+
+const fn at(ms: u64) -> Moment {
+    Moment::from_millis(ms)
+}
+
+#[test]
+fn every_broker_learns_of_a_cut_and_its_direction() {
+    let mut world = World::of(3);
+    world.link_ms = |from, to, _| if (from, to) == (1, 2) { NEVER } else { 2 };
+    world.pass(1900);
+    assert_eq!(world.worst, Sound);
+    world.pass(1200);
+    for id in 1..=3 {
+        assert_eq!(world.calls(id), [(1, 2, Down)]);
+    }
+}
+
+#[test]
+fn a_link_that_loses_only_jumbo_frames_stays_down() {
+    let mut world = World::of(3);
+    world.link_ms = |from, to, bytes| {
+        if from + to == 3 && bytes > 9000 {
+            NEVER
+        } else {
+            2
+        }
+    };
+    world.pass(7000);
+    for _ in 0..30 {
+        assert_eq!(world.calls(3), [(1, 2, Down), (2, 1, Down)]);
+        world.pass(500);
+    }
+}
+
+#[test]
+fn a_link_stays_down_if_it_loses_jumbo_frames_when_a_cut_ends() {
+    let mut world = World::of(3);
+    world.link_ms = |from, to, _| if (from, to) == (1, 2) { NEVER } else { 2 };
+    world.pass(6000);
+    world.link_ms = |from, to, bytes| {
+        if (from, to) == (1, 2) && bytes > 9000 {
+            NEVER
+        } else {
+            2
+        }
+    };
+    for _ in 0..30 {
+        assert_eq!(world.calls(3), [(1, 2, Down)]);
+        world.pass(500);
+    }
+}
+
+#[test]
+fn a_hung_disk_stays_down_when_the_other_brokers_fall_silent() {
+    let mut world = World::of(3);
+    world.disk_ms = |id| if id == 1 { NEVER } else { 2 };
+    world.pass(2600);
+    world.link_ms = |from, to, _| if from == 1 || to == 1 { NEVER } else { 2 };
+    for _ in 0..30 {
+        assert_eq!(world.view(1).disk(node(1)), Down);
+        world.pass(500);
+    }
+}
+
+#[test]
+fn each_relapse_doubles_the_hold_until_the_link_has_worked_for_long() {
+    let mut world = World::of(3);
+    let holds = [(); 5].map(|()| world.hold_after_cut());
+    assert_eq!(holds, [5, 10, 20, 40, 40]);
+    world.pass(200_000);
+    assert_eq!(world.hold_after_cut(), 5);
+}
+
+#[test]
+fn a_broker_that_is_restarted_is_not_held() {
+    let mut world = World::of(3);
+    world.paused.insert(3);
+    world.pass(4000);
+    assert_eq!(world.calls(1), [(1, 3, Down), (2, 3, Down)]);
+    world.arrivals.clear();
+    world
+        .monitors
+        .insert(3, Monitor::new(node(3), incarnation(33), SESSION));
+    world.paused.clear();
+    // Broker 2 has not passed on yet that it has met the new process, too.
+    world.pass(10);
+    for _ in 0..30 {
+        assert_eq!(world.calls(1), []);
+        world.pass(100);
+    }
+}
+
+#[test]
+fn a_broker_with_slow_links_is_found_but_not_one_that_is_distant_or_only_busy() {
+    let with_third = |from, to, _| if from == 3 || to == 3 { 300 } else { 2 };
+    let mut world = World::of(3);
+    world.link_ms = with_third;
+    world.pass(6000);
+    let slow = [(1, 3, Slow), (2, 3, Slow), (3, 1, Slow), (3, 2, Slow)];
+    assert_eq!(world.calls(1), slow);
+
+    let mut distant = World::with(3, with_third);
+    distant.pass(20_000);
+    assert_eq!(distant.worst, Sound);
+
+    for busy in [
+        |_, to, _| if to == 3 { 300 } else { 2 },
+        |_, to, _| if to == 1 { 2 } else { 300 },
+    ] {
+        let mut world = World::of(3);
+        world.link_ms = busy;
+        world.pass(20_000);
+        assert_eq!(world.worst, Sound);
+    }
+}
+
+#[test]
+fn a_link_that_is_slower_than_any_distance_explains_is_found_from_the_start() {
+    let mut world = World::of(3);
+    let monitor = Monitor::new(node(3), incarnation(33), SESSION);
+    world.monitors.insert(3, monitor);
+    world.link_ms = |from, to, _| if from == 3 || to == 3 { 1100 } else { 2 };
+    world.pass(8000);
+    assert_eq!(world.view(1).link(node(1), node(3)), Slow);
+}
+
+#[test]
+fn a_disk_that_hangs_or_crawls_is_found() {
+    let mut world = World::of(3);
+    world.disk_ms = |id| if id == 2 { 300 } else { 2 };
+    world.pass(6000);
+    assert_eq!(world.view(1).disk(node(2)), Slow);
+    world.disk_ms = |_| 2;
+    world.pass(9000);
+    assert_eq!(world.view(1), HealthView::default());
+
+    for brokers in 1..=3 {
+        let mut world = World::of(brokers);
+        world.disk_ms = |id| if id == 1 { NEVER } else { 2 };
+        world.pass(3100);
+        assert_eq!(world.view(brokers).disk(node(1)), Down);
+    }
+}
+
+#[test]
+fn a_disk_that_crawls_from_the_start_is_found_too() {
+    let crawls: fn(u32) -> u64 = |id| if id == 2 { 300 } else { 2 };
+    let is_bearable: fn(u32) -> u64 = |id| if id == 2 { 200 } else { 2 };
+    for (disk_ms, verdict) in [(crawls, Slow), (is_bearable, Sound)] {
+        let mut world = World::of(3);
+        let monitor = Monitor::new(node(2), incarnation(22), SESSION);
+        world.monitors.insert(2, monitor);
+        world.disk_ms = disk_ms;
+        world.pass(6000);
+        assert_eq!(world.view(1).disk(node(2)), verdict);
+    }
+}
+
+#[test]
+fn a_hung_disk_and_a_cut_of_the_same_broker_do_not_hide_each_other() {
+    for lead_ms in [0, 10_000] {
+        let mut world = World::of(3);
+        world.link_ms = |from, to, _| if (from, to) == (1, 2) { NEVER } else { 2 };
+        world.pass(lead_ms);
+        world.disk_ms = |id| if id == 1 { NEVER } else { 2 };
+        world.pass(4100);
+        assert_eq!(world.view(3).disk(node(1)), Down);
+        assert_eq!(world.calls(3), [(1, 2, Down)]);
+    }
+}
+
+#[test]
+fn a_cut_in_one_direction_does_not_hide_a_disk_that_crawls() {
+    let mut world = World::of(3);
+    world.link_ms = |from, to, _| if (from, to) == (1, 2) { NEVER } else { 2 };
+    world.disk_ms = |id| if id == 1 { 1000 } else { 2 };
+    world.pass(6000);
+    assert_eq!(world.view(3).disk(node(1)), Slow);
+}
+
+#[test]
+fn what_becomes_equally_slow_everywhere_and_quick_again_is_never_accused() {
+    let disks: [fn(u32) -> u64; 4] = [|_| 150, |_| 900, |_| 3000, |_| 8000];
+    for (disk_ms, brokers) in disks.into_iter().flat_map(|ms| [(ms, 2), (ms, 3), (ms, 5)]) {
+        let mut world = World::of(brokers);
+        world.disk_ms = disk_ms;
+        world.pass(20_000);
+        world.disk_ms = |_| 2;
+        world.pass(15_000);
+        assert_eq!(world.worst, Sound, "{} ms, {brokers} brokers", disk_ms(1));
+    }
+    let mut world = World::of(3);
+    world.link_ms = |_, _, _| 700;
+    world.pass(20_000);
+    world.link_ms = |_, _, _| 2;
+    world.pass(10_000);
+    assert_eq!(world.worst, Sound);
+}
+
+#[test]
+fn a_short_pause_is_no_fault_and_a_broker_that_stood_still_accuses_nobody() {
+    let mut world = World::of(3);
+    for _ in 0..5 {
+        world.paused.insert(2);
+        world.pass(500);
+        world.paused.clear();
+        world.pass(1700);
+    }
+    world.paused = [1, 2, 3].into();
+    world.pass(30_000);
+    world.paused.clear();
+    world.pass(10_000);
+    assert_eq!(world.worst, Sound);
+}
+
+#[test]
+fn brokers_that_fail_a_moment_apart_are_found_in_the_same_round() {
+    for offset_ms in (0..500).step_by(50) {
+        let mut world = World::of(3);
+        world.pass(offset_ms);
+        world.paused.insert(2);
+        world.pass(300);
+        world.paused.insert(3);
+        while world.calls(1).is_empty() {
+            world.pass(10);
+        }
+        assert_eq!(world.calls(1), [(1, 2, Down), (1, 3, Down)]);
+    }
+}
+
+/// The outlook of a broker among three voters, of which the first is the controller.
+fn outlook(me: u32, cuts: &[(u32, u32)]) -> Outlook {
+    let mut view = HealthView::default();
+    for (from, to) in cuts {
+        view.set_calls(node(*from), node(*to), Down);
+    }
+    Outlook::of(view, node(me), Some(node(1)), &[1, 2, 3].map(node).into())
+}
+
+#[test]
+fn a_controller_is_unfit_exactly_if_only_the_other_two_can_call_each_other() {
+    let all = [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)];
+    for set in 0..64_u32 {
+        let is_cut = |link: usize| set >> (2 * link) & 3 != 0;
+        let cuts = (0..6).filter(|at| set >> at & 1 == 1).map(|at| all[at]);
+        let fitness = outlook(1, &cuts.collect::<Vec<_>>()).fitness;
+        let should_yield = is_cut(0) && is_cut(1) && !is_cut(2);
+        assert_eq!(fitness == Fitness::Unfit, should_yield, "{set:06b}");
+    }
+}
+
+#[test]
+fn a_leader_that_may_be_at_fault_itself_drops_no_follower() {
+    let followers = outlook(2, &[(3, 2)]).followers;
+    assert_eq!(followers.troubled, [(node(3), Down)].into());
+    assert!(followers.may_drop);
+    assert!(!outlook(2, &[(1, 2)]).followers.may_drop);
+}
+
+/// A broker that lags behind the metadata log. A heartbeat response at 0 s has named index 8, and its lease ends at 5 s.
+struct Behind {
+    presence: Presence,
+    lease: LeaseState,
+    published_max: u64,
+}
+
+impl Behind {
+    fn new(fenced: bool) -> Self {
+        let (mut presence, mut lease) = (Presence::new(SESSION), LeaseState::default());
+        lease.change(LeaseChange::ValidUntil(at(5000)));
+        let answer = BrokerHeartbeatResponse {
+            fenced,
+            may_shut_down: false,
+            session_timeout_ms: 6000,
+            metadata_index: 8,
+        };
+        presence.on_answer(&answer, 7, at(0));
+        Self {
+            presence,
+            lease,
+            published_max: u64::MAX,
+        }
+    }
+
+    /// Whether it sends heartbeats, sends pings, and guides clients.
+    fn does(&mut self, outlook: &Outlook, applied: u64, now: u64) -> [bool; 3] {
+        let facts = Facts {
+            applied,
+            published: applied.min(self.published_max),
+            lease: &self.lease,
+            outlook,
+        };
+        let stance = self.presence.stance(facts, at(now));
+        [
+            stance.sends_heartbeats,
+            stance.sends_pings,
+            stance.guides_clients,
+        ]
+    }
+}
+
+#[test]
+fn a_broker_that_is_behind_falls_silent_until_it_has_caught_up() {
+    let (healthy, ill) = (outlook(2, &[]), outlook(2, &[(1, 2)]));
+    let mut broker = Behind::new(false);
+    assert_eq!(broker.does(&healthy, 7, 1999), [true; 3]);
+    assert_eq!(broker.does(&healthy, 7, 2000), [true, true, false]);
+    assert_eq!(broker.does(&healthy, 7, 5000), [false; 3]);
+
+    let mut broker = Behind::new(false);
+    assert_eq!(broker.does(&ill, 7, 499), [true; 3]);
+    assert_eq!(broker.does(&ill, 7, 500), [false; 3]);
+    assert_eq!(broker.does(&healthy, 7, 600), [false; 3]);
+    broker.published_max = 7;
+    assert_eq!(broker.does(&ill, 8, 650), [true, true, false]);
+    broker.published_max = 8;
+    assert_eq!(broker.does(&ill, 8, 700), [true; 3]);
+
+    let mut starting = Behind::new(true);
+    assert_eq!(starting.does(&ill, 7, 9000), [true, true, false]);
+}
+
+#[test]
+fn a_broker_without_answers_goes_on_with_its_heartbeats() {
+    let (healthy, deaf) = (outlook(1, &[]), outlook(1, &[(2, 1), (3, 1)]));
+    let mut broker = Behind::new(false);
+    assert_eq!(broker.does(&healthy, 8, 4999), [true; 3]);
+    assert_eq!(broker.does(&healthy, 8, 5000), [true, true, false]);
+    assert_eq!(broker.does(&deaf, 8, 999), [true; 3]);
+    assert_eq!(broker.does(&deaf, 8, 1000), [true, false, true]);
+}
+
+#[test]
+fn a_broker_that_cannot_call_the_controller_stops_its_pings_unless_that_is_deaf() {
+    let (shut_out, deaf) = (outlook(2, &[(2, 1)]), outlook(2, &[(2, 1), (3, 1)]));
+    let mut broker = Behind::new(false);
+    assert_eq!(broker.does(&shut_out, 8, 2999), [true; 3]);
+    assert_eq!(broker.does(&shut_out, 8, 3000), [true, false, true]);
+    assert_eq!(broker.does(&deaf, 8, 3000), [true; 3]);
+}
+
+#[test]
+fn a_broker_that_hears_no_controller_is_shut_out_only_by_a_voter_that_works() {
+    let is_shut_out = |cuts: &[(u32, u32)]| {
+        let (view, voters) = (outlook(2, cuts).view, [1, 2, 3].map(node).into());
+        Outlook::of(view, node(2), None, &voters).is_shut_out
+    };
+    assert!(is_shut_out(&[(2, 1), (1, 2)]));
+    assert!(!is_shut_out(&[(2, 1), (3, 1)]), "broker 1 is dead");
+    assert!(!is_shut_out(&[]), "an election takes long");
+}

@@ -1,0 +1,149 @@
+//! Which of several eligible replicas has every committed record, if one of their disks may be wrong.
+//!
+//! A damaged last write looks like a torn one, and a dropped write leaves no trace, so no broker can prove by itself that
+//! its log is complete. But of two eligible replicas at least one is, and so is a log that *contains* the other.
+//!
+//! The longest log need not be complete: a disk that has undone a truncation brings back records that were never
+//! committed, and lacks the committed ones that replaced them.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset};
+use highwater_protocol::messages::EpochSpan;
+
+use crate::mutant::{self, Mutant};
+
+/// The extent of a replica's log.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LogOutline {
+    /// The first offset.
+    pub start: Offset,
+    /// The offset after the last record.
+    pub end: Offset,
+    /// The latest leader epochs that have records, the oldest first.
+    pub epochs: Vec<EpochSpan>,
+}
+
+impl LogOutline {
+    /// The leader epoch of the last record.
+    #[must_use]
+    pub fn last_epoch(&self) -> Option<LeaderEpoch> {
+        self.epochs.last().map(|span| span.epoch)
+    }
+
+    /// Whether this log has every record of `other`, except those that it has deleted. Two logs that have a record with the
+    /// same offset and leader epoch agree on all records before it.
+    #[must_use]
+    pub fn contains(&self, other: &Self) -> bool {
+        let Some(last_epoch) = other.last_epoch() else {
+            return self.end >= other.end;
+        };
+        let mut spans = self.epochs.iter();
+        other.end <= self.start
+            || spans.any(|span| span.epoch == last_epoch && span.end >= other.end)
+    }
+
+    fn length(&self) -> (Option<LeaderEpoch>, Offset) {
+        (self.last_epoch(), self.end)
+    }
+}
+
+/// A replica whose log contains that of another one. Of several it is the one with the highest start, because a wrong disk may
+/// have forgotten a deletion of records; then the longest, and then the first.
+#[must_use]
+pub fn confirmed(logs: &[(NodeId, &LogOutline)]) -> Option<NodeId> {
+    let contains_another = |(node, log): &&(NodeId, &LogOutline)| {
+        let mut others = logs.iter().filter(|(other, _)| other != node);
+        others.any(|(_, other)| log.contains(other) || mutant::is_on(Mutant::ElectedByLength))
+    };
+    let confirmed = logs.iter().filter(contains_another);
+    let best = confirmed.min_by_key(|(_, log)| Reverse((log.start, log.length())));
+    best.map(|(node, _)| *node)
+}
+
+/// As [`confirmed`], but among as few of the replicas with the lowest ranks as it takes. Any two logs are enough for that.
+#[must_use]
+pub fn confirmed_by_rank<R: Ord>(
+    logs: &[(NodeId, &LogOutline)],
+    rank: impl Fn(NodeId) -> R,
+) -> Option<NodeId> {
+    let ranks: BTreeSet<R> = logs.iter().map(|(node, _)| rank(*node)).collect();
+    ranks.iter().find_map(|worst| {
+        let best = logs.iter().filter(|(node, _)| rank(*node) <= *worst);
+        confirmed(&best.copied().collect::<Vec<_>>())
+    })
+}
+
+/// The replica with the latest last epoch and then the highest end, and of equal ones the first.
+#[must_use]
+pub fn longest(logs: &[(NodeId, &LogOutline)]) -> Option<NodeId> {
+    let longest = logs.iter().min_by_key(|(_, log)| Reverse(log.length()));
+    longest.map(|(node, _)| *node)
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::controller::test_cluster::node;
+
+    /// A log from `start` on, with the end of each of its epochs.
+    pub(crate) fn outline(start: u64, epochs: &[(u32, u64)]) -> LogOutline {
+        let span = |(epoch, end): &(u32, u64)| EpochSpan {
+            epoch: LeaderEpoch::new(*epoch),
+            end: Offset::new(*end),
+        };
+        LogOutline {
+            start: Offset::new(start),
+            end: Offset::new(epochs.last().map_or(start, |(_, end)| *end)),
+            epochs: epochs.iter().map(span).collect(),
+        }
+    }
+
+    #[test]
+    fn a_log_contains_its_prefixes_and_what_it_has_deleted() {
+        let log = outline(10, &[(1, 20), (3, 30)]);
+        let cases = [
+            (outline(10, &[(1, 20), (3, 30)]), true),
+            (outline(0, &[(1, 20), (3, 29)]), true),
+            (outline(0, &[(1, 20)]), true),
+            (outline(0, &[(0, 10)]), true),
+            (outline(0, &[]), true),
+            (outline(30, &[]), true),
+            (outline(31, &[]), false),
+            (outline(0, &[(0, 11)]), false),
+            (outline(0, &[(1, 21)]), false),
+            (outline(0, &[(1, 20), (2, 21)]), false),
+            (outline(0, &[(1, 20), (3, 31)]), false),
+            (outline(0, &[(1, 20), (3, 29), (4, 30)]), false),
+        ];
+        for (other, is_contained) in cases {
+            assert_eq!(log.contains(&other), is_contained, "{other:?}");
+        }
+    }
+
+    #[test]
+    fn of_equal_logs_the_first_is_confirmed_and_a_lone_log_is_not() {
+        let log = outline(0, &[(1, 20)]);
+        let logs = [(node(3), &log), (node(1), &log)];
+        assert_eq!(confirmed(&logs), Some(node(3)));
+        assert_eq!(confirmed(&logs[..1]), None);
+    }
+
+    #[test]
+    fn a_log_that_has_forgotten_a_deletion_is_passed_over() {
+        let (forgetful, right) = (outline(0, &[(1, 20)]), outline(5, &[(1, 20)]));
+        let logs = [(node(1), &forgetful), (node(2), &right)];
+        assert_eq!(confirmed(&logs), Some(node(2)));
+    }
+
+    #[test]
+    fn a_log_with_an_undone_truncation_is_the_longest_but_not_confirmed() {
+        let undone = outline(0, &[(1, 10), (2, 15)]);
+        let (right, torn) = (outline(0, &[(1, 14)]), outline(0, &[(1, 13)]));
+        let logs = [(node(1), &undone), (node(2), &torn), (node(3), &right)];
+        assert_eq!(longest(&logs), Some(node(1)));
+        assert_eq!(confirmed(&logs), Some(node(3)));
+        assert_eq!(confirmed(&logs[..2]), None);
+    }
+}

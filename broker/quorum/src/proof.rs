@@ -1,0 +1,321 @@
+//! What this node asks of an election until it has caught up with a leader.
+//!
+//! Its disk may have lost entries that it acknowledged, and a majority with this node may then lack a committed entry. So
+//! it asks that one more voter is compared (`canvass`), for a time that grows with the doubt. It also supports no log that
+//! is shorter than one it has seen, or than its `floor`.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::floor::floor_path;
+use super::trust::Trust;
+use super::types::LogId;
+
+/// After a proven start the wait lasts for this many election timeouts: even then the log may be an older one.
+const PROVEN_TIMEOUTS: u32 = 2;
+
+/// The same after an unproven start: by default as long as a broker session, for which partitions wait too.
+const UNPROVEN_TIMEOUTS: u32 = 6;
+
+/// The shortest wait after a cut.
+const CUT_WAIT_MIN: Duration = Duration::from_secs(30);
+
+/// The election timeouts that a voter with a longer log gets to win. It may be unable to, so this must end.
+const YIELD_TIMEOUTS: u32 = 4;
+
+/// Pause between two log lines that say what the election waits for.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Proof {
+    dir: PathBuf,
+    trust: Trust,
+    started: Instant,
+    election_timeout: Duration,
+    /// The wait after a cut.
+    cut_wait: Duration,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The length of the wait, from the start; `None` once the node has caught up.
+    wait: Option<Duration>,
+    /// The file whose removal ends the wait.
+    marker: Option<PathBuf>,
+    floor: Option<LogId>,
+    /// The longest log of another voter, and when it was first seen.
+    longest: Option<(LogId, Instant)>,
+    /// What the last round of probes waited for.
+    awaited: Option<(String, Instant)>,
+    reported: Option<Instant>,
+    is_tidy: bool,
+    /// The answers of other voters have made the wait as long as after a cut.
+    is_prolonged: bool,
+}
+
+impl Proof {
+    /// Records the doubt in `dir`. `cut_wait` is the wait after a cut; `None` for ever.
+    pub(super) fn new(
+        dir: &Path,
+        trust: Trust,
+        floor: Option<LogId>,
+        election_timeout: Duration,
+        cut_wait: Option<Duration>,
+    ) -> Self {
+        trust.record(dir);
+        let cut_wait = cut_wait.unwrap_or(Duration::MAX).max(CUT_WAIT_MIN);
+        let wait = match trust {
+            Trust::Proven => election_timeout * PROVEN_TIMEOUTS,
+            Trust::Unproven => election_timeout * UNPROVEN_TIMEOUTS,
+            Trust::Cut => cut_wait,
+        };
+        Self {
+            dir: dir.to_owned(),
+            trust,
+            started: Instant::now(),
+            election_timeout,
+            cut_wait,
+            state: Mutex::new(State {
+                wait: Some(wait),
+                marker: trust.marker(dir).filter(|path| path.exists()),
+                floor,
+                ..State::default()
+            }),
+        }
+    }
+
+    /// The rest of the wait, which may be zero; `None` if this node has caught up since its start.
+    pub(super) fn wait_left(&self) -> Option<Duration> {
+        let wait = self.state.lock().wait;
+        wait.map(|wait| wait.saturating_sub(self.started.elapsed()))
+    }
+
+    /// The entry that a candidate needs for this node's support, even if this node lacks it.
+    pub(super) fn required(&self) -> Option<LogId> {
+        let state = self.state.lock();
+        let yields = self.election_timeout * YIELD_TIMEOUTS;
+        let longest = state.longest.filter(|(_, at)| at.elapsed() < yields);
+        state.floor.max(longest.map(|(last, _)| last))
+    }
+
+    /// Whether a node whose log ends at `last` and names no other voter may lead. The log of a founder begins like that, so
+    /// a cut can hide the other voters of a cluster that `expects_voters`.
+    pub(super) fn may_lead_alone(&self, last: Option<LogId>, expects_voters: bool) -> bool {
+        let waits = self.trust == Trust::Cut
+            && expects_voters
+            && self.started.elapsed() < CUT_WAIT_MIN
+            && self.wait_left().is_some_and(|left| !left.is_zero());
+        !waits && self.state.lock().floor <= last
+    }
+
+    /// Another voter has a longer log, which ends at `last`.
+    pub(super) fn saw_longer(&self, last: LogId) {
+        let mut state = self.state.lock();
+        if state.longest.is_none_or(|(longest, _)| longest < last) {
+            state.longest = Some((last, Instant::now()));
+        }
+    }
+
+    /// Another voter has lost entries, so the two may both lack committed ones. This node then waits as if its own log was cut,
+    /// unless it has caught up since its start. An operator who has ended that wait is not overruled.
+    pub(super) async fn saw_loss(&self, voter: u64) {
+        if self.prolong() {
+            warn!(
+                node = voter,
+                "a voter lacks metadata that it had when this broker stopped; its disk has returned to an earlier state"
+            );
+            self.record_long_wait().await;
+        }
+    }
+
+    /// Only this `voter`, which does not answer, can show whether this node has lost its last entries. After an unproven start
+    /// this node then waits as in [`Self::saw_loss`]. After a cut it does so already.
+    pub(super) async fn misses_witness(&self, voter: u64) {
+        let is_ended_by_operator = self.state.lock().wait == Some(Duration::ZERO);
+        if self.trust == Trust::Unproven && !is_ended_by_operator && self.prolong() {
+            warn!(
+                node = voter,
+                "this broker cannot prove that its metadata log is complete, and the voters that answer were fenced or \
+                 stopped; waiting for a voter that was active, because it may have the only copy of the latest metadata"
+            );
+            self.record_long_wait().await;
+        }
+    }
+
+    /// Makes the wait as long as after a cut, at most once and only before this node has caught up. Returns whether it did.
+    fn prolong(&self) -> bool {
+        let mut state = self.state.lock();
+        if state.wait.is_none() || std::mem::replace(&mut state.is_prolonged, true) {
+            return false;
+        }
+        state.wait = Some(self.cut_wait);
+        true
+    }
+
+    /// Creates the file that keeps the long wait across starts, and whose removal ends it.
+    async fn record_long_wait(&self) {
+        let dir = self.dir.clone();
+        // The file may be removed while it is synced, and that must end the wait too.
+        let recorded = tokio::task::spawn_blocking(move || Trust::Cut.record(&dir));
+        let marker = recorded.await.ok().flatten();
+        self.state.lock().marker = marker;
+    }
+
+    /// This node leads, or has all that its leader has committed. Its log agrees with the leader's up to `matched`.
+    pub(super) fn caught_up(&self, matched: Option<LogId>) {
+        let mut state = self.state.lock();
+        if state.floor <= matched {
+            *state = State {
+                is_tidy: state.is_tidy,
+                ..State::default()
+            };
+        }
+    }
+
+    /// Stores what the election waits for, and logs it from time to time.
+    pub(super) fn note_awaited(&self, awaited: String) {
+        let mut state = self.state.lock();
+        let is_due = |at: Instant| at.elapsed() >= REPORT_INTERVAL;
+        if state.reported.is_none_or(is_due) {
+            state.reported = Some(Instant::now());
+            warn!("{awaited}");
+        }
+        state.awaited = Some((awaited, Instant::now()));
+    }
+
+    /// What the election waits for, if it does.
+    pub(super) fn awaited(&self) -> Option<String> {
+        let awaited = self.state.lock().awaited.clone();
+        let (awaited, at) = awaited?;
+        (at.elapsed() < self.election_timeout * 2).then_some(awaited)
+    }
+
+    /// Ends the wait if an operator has removed its file, and removes the files of a node that has caught up.
+    pub(super) async fn review_files(&self) {
+        let (marker, is_obsolete) = {
+            let mut state = self.state.lock();
+            let is_obsolete = state.wait.is_none() && !state.is_tidy;
+            state.is_tidy |= is_obsolete;
+            (state.marker.clone(), is_obsolete)
+        };
+        if is_obsolete {
+            let dir = self.dir.clone();
+            let removed = tokio::task::spawn_blocking(move || remove_files(&dir)).await;
+            if let Ok(Err(error)) = removed {
+                warn!(%error, "the next start may take the metadata log for unproven");
+            }
+        } else if let Some(marker) = marker
+            && matches!(marker.try_exists(), Ok(false))
+        {
+            warn!(path = %marker.display(), "the file was removed; this node no longer waits for other voters");
+            let mut state = self.state.lock();
+            state.marker = None;
+            state.wait = state.wait.map(|_| Duration::ZERO);
+        }
+    }
+}
+
+fn remove_files(dir: &Path) -> std::io::Result<()> {
+    Trust::Unproven.withdraw(dir)?;
+    Trust::Cut.withdraw(dir)?;
+    match std::fs::remove_file(floor_path(dir)) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
+        _ => File::open(dir)?.sync_all(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::CommittedLeaderId;
+
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(1);
+
+    fn entry(index: u64) -> LogId {
+        LogId::new(CommittedLeaderId::new(3, 1), index)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_grows_with_the_doubt() {
+        let dir = tempfile::tempdir().unwrap();
+        let hour = Duration::from_secs(3600);
+        let waits = [Trust::Proven, Trust::Unproven, Trust::Cut]
+            .map(|trust| Proof::new(dir.path(), trust, None, TIMEOUT, Some(hour)).wait_left());
+        assert_eq!(waits, [TIMEOUT * 2, TIMEOUT * 6, hour].map(Some));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_longer_log_is_required_for_a_while_and_the_floor_until_it_is_reached() {
+        let dir = tempfile::tempdir().unwrap();
+        let proof = Proof::new(dir.path(), Trust::Proven, Some(entry(5)), TIMEOUT, None);
+        proof.saw_longer(entry(9));
+        assert_eq!(proof.required(), Some(entry(9)));
+        tokio::time::advance(TIMEOUT * YIELD_TIMEOUTS).await;
+        proof.saw_longer(entry(9));
+        proof.caught_up(Some(entry(4)));
+        assert_eq!(proof.required(), Some(entry(5)));
+        assert!(!proof.may_lead_alone(Some(entry(0)), false));
+        proof.caught_up(Some(entry(5)));
+        assert_eq!((proof.required(), proof.wait_left()), (None, None));
+    }
+
+    #[tokio::test]
+    async fn the_loss_of_another_voter_makes_the_wait_long_until_an_operator_ends_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let proof = Proof::new(dir.path(), Trust::Proven, None, TIMEOUT, None);
+        proof.saw_loss(1).await;
+        assert!(proof.wait_left() > Some(CUT_WAIT_MIN));
+        std::fs::remove_file(dir.path().join("unproven-cut")).unwrap();
+        proof.review_files().await;
+        proof.saw_loss(1).await;
+        assert_eq!(proof.wait_left(), Some(Duration::ZERO));
+    }
+
+    #[tokio::test]
+    async fn a_missing_witness_makes_only_an_unproven_start_wait_long() {
+        for (trust, is_long) in [(Trust::Proven, false), (Trust::Unproven, true)] {
+            let dir = tempfile::tempdir().unwrap();
+            let proof = Proof::new(dir.path(), trust, None, TIMEOUT, None);
+            proof.misses_witness(3).await;
+            assert_eq!(proof.wait_left() > Some(CUT_WAIT_MIN), is_long);
+            assert_eq!(dir.path().join("unproven-cut").exists(), is_long);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_missing_witness_does_not_renew_a_wait_that_has_ended() {
+        for trust in [Trust::Unproven, Trust::Cut] {
+            let dir = tempfile::tempdir().unwrap();
+            let proof = Proof::new(dir.path(), trust, None, TIMEOUT, None);
+            trust.withdraw(dir.path()).unwrap();
+            proof.review_files().await;
+            proof.misses_witness(3).await;
+            assert_eq!(proof.wait_left(), Some(Duration::ZERO));
+            proof.caught_up(Some(entry(1)));
+            proof.misses_witness(3).await;
+            assert_eq!(proof.wait_left(), None);
+            assert!(!dir.path().join("unproven-cut").exists());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sole_voter_waits_only_if_a_cut_may_hide_other_voters() {
+        let dir = tempfile::tempdir().unwrap();
+        let proof = |trust| Proof::new(dir.path(), trust, None, TIMEOUT, None);
+        let last = Some(entry(1));
+        assert!(proof(Trust::Unproven).may_lead_alone(last, true));
+        let cut = proof(Trust::Cut);
+        assert!(cut.may_lead_alone(last, false));
+        assert!(!cut.may_lead_alone(last, true));
+        tokio::time::advance(CUT_WAIT_MIN).await;
+        assert!(cut.may_lead_alone(last, true));
+    }
+}

@@ -1,0 +1,119 @@
+//! Replicas whose disk is wrong.
+
+use super::*;
+
+/// A broker whose log has lost its checkpoint and its first segment, and which is about to start again.
+fn with_lost_start(replicas: &[NodeId]) -> Broker {
+    let (mut broker, disk) = Broker::simulated();
+    broker.change(&[topic(), partition(1, ME, replicas, &[ME])]);
+    broker.engine.begin_life(BrokerEpoch::new(10)).unwrap();
+    broker.append();
+    broker.held().unwrap().log().roll().unwrap();
+    broker.append();
+    let dir = broker.dir_of_log();
+    disk.lose_file(&dir.join("checkpoint"));
+    disk.lose_file(&dir.join("00000000000000000000.log"));
+    disk.restart();
+    broker
+}
+
+/// What the registration says of the damaged partitions and of the last incarnation.
+fn report(engine: &Engine, image: &ClusterImage) -> (usize, Option<BrokerEpoch>) {
+    let opened = engine.logs().into_iter().map(|log| OpenedPartition {
+        meta: log.meta().clone(),
+        log: Ok(log),
+    });
+    let opened: Vec<_> = opened.collect();
+    let damaged = crate::doubts::to_report(engine, image, ME, &opened);
+    (damaged.len(), engine.session_evidence().last_broker_epoch)
+}
+
+#[test]
+fn a_replica_whose_start_is_not_proven_is_reported_and_rebuilt() {
+    let mut broker = with_lost_start(&[ME, OTHER]);
+    broker.record(&[partition(2, OTHER, &[ME, OTHER], &[OTHER])]);
+    let image = broker.image.clone();
+    let mut broker = broker.restart_after(true, |engine| {
+        assert_eq!(report(engine, &image), (1, Some(BrokerEpoch::new(10))));
+    });
+    assert!(broker.held().unwrap().is_offline());
+    broker.reconcile.note_unused(&broker.image);
+    broker.change(&[partition(3, OTHER, &[ME, OTHER], &[OTHER])]);
+    assert_eq!(broker.reconcile.rebuild_all(&broker.image, &now), 1);
+    let rebuilt = broker.held().unwrap();
+    assert_eq!(rebuilt.log().log_start(), Offset::ZERO);
+    assert!(broker.is_followed());
+}
+
+#[test]
+fn an_only_copy_whose_start_is_not_proven_leads_again() {
+    // Under an older controller it is not reported, and the broker vouches for no log instead.
+    for (version, expected) in [
+        (metadata_version::COMPACTION, (0, None)),
+        (
+            metadata_version::UNPROVEN_REPLICAS,
+            (1, Some(BrokerEpoch::new(10))),
+        ),
+    ] {
+        let mut broker = with_lost_start(&[ME]);
+        broker.record(&[
+            MetadataRecord::MetadataVersionRaised { version },
+            partition(2, ME, &[ME], &[ME]),
+        ]);
+        let image = broker.image.clone();
+        let broker = broker.restart_after(true, |engine| {
+            assert_eq!(report(engine, &image), expected);
+        });
+        let held = broker.held().unwrap();
+        assert_eq!(held.leads_in(), Some(LeaderEpoch::new(2)));
+        assert_eq!(held.log().log_start(), Offset::new(1));
+        assert!(!held.log().is_suspect());
+    }
+}
+
+/// A leader whose first record has changed in a sealed segment while it was down.
+fn leading_with_changed_record(isr: &[NodeId]) -> Broker {
+    let (mut broker, disk) = Broker::simulated();
+    broker.change(&[topic(), partition(1, ME, &[ME, OTHER], isr)]);
+    broker.append();
+    let path = broker.dir_of_log().join("00000000000000000000.log");
+    broker.held().unwrap().log().roll().unwrap();
+    broker.append();
+    broker.engine.close().unwrap();
+    disk.corrupt(&path, batch(1, "x").len() - 2, 1).unwrap();
+    broker.record(&[partition(2, ME, &[ME, OTHER], isr)]);
+    broker.restart(true)
+}
+
+#[test]
+fn a_leader_that_reads_damage_makes_way_only_for_a_complete_replica() {
+    for isr in [&[ME][..], &[ME, OTHER]] {
+        let broker = leading_with_changed_record(isr);
+        let held = broker.held().unwrap();
+        let slice = held.log().read(Offset::ZERO, Offset::new(1), 1).unwrap();
+        let error = held.log().bring_in(&slice).unwrap_err();
+        let refusal = crate::storage_error::read_refusal(&held, &error);
+        assert_eq!(refusal.code, ErrorCode::PartitionOffline);
+        let offline = broker.reconcile.deps.partitions.offline();
+        assert_eq!(offline.len(), isr.len() - 1);
+    }
+}
+
+#[test]
+fn a_leader_that_reads_damage_stays_until_the_broker_of_the_other_copy_is_back() {
+    let mut broker = leading_with_changed_record(&[ME, OTHER]);
+    for fenced in [true, false] {
+        broker.change(&[MetadataRecord::BrokerChanged {
+            node_id: OTHER,
+            broker_epoch: BrokerEpoch::new(20),
+            fenced,
+            shutting_down: false,
+            draining: false,
+            last_active: None,
+        }]);
+        let held = broker.held().unwrap();
+        let slice = held.log().read(Offset::ZERO, Offset::new(1), 1).unwrap();
+        held.log().bring_in(&slice).unwrap_err();
+        assert_eq!(held.is_offline(), !fenced);
+    }
+}

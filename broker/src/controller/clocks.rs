@@ -1,0 +1,27 @@
+//! The clocks in heartbeats: the controller hears them, and answers with the cluster's time.
+
+use std::sync::Arc;
+
+use highwater_protocol::messages::{
+    ExtendedBrokerHeartbeatRequest, ExtendedBrokerHeartbeatResponse,
+};
+
+use super::Controller;
+use crate::cluster::lease;
+use crate::controller::client::{ControllerRequest, Outcome};
+
+impl ControllerRequest for ExtendedBrokerHeartbeatRequest {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
+        let (term, arrived) = (controller.term()?, lease::now());
+        let (node, clock) = (self.base.node_id, self.clock);
+        // First, because the clock of a heartbeat that is refused must not count.
+        let answer = self.base.carry_out(controller).await?;
+        let image = controller.image();
+        let mut heard = controller.heard_clocks.lock();
+        heard.hear(term, node, clock, arrived);
+        let own = controller.clock.of_machine();
+        let mut answer = ExtendedBrokerHeartbeatResponse::from(answer);
+        answer.medians = Some(heard.medians(&image, controller.me, own, lease::now()));
+        Ok(answer)
+    }
+}

@@ -1,0 +1,123 @@
+//! The rounds in which this broker probes its disk and all other brokers, and passes the verdicts on to those who act on them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_coordination::health::{Condition, HealthView, Outlook, ROUNDS_PER_PATIENCE};
+use highwater_coordination::moment::Moment;
+use highwater_protocol::ids::{BrokerEpoch, NodeId};
+use highwater_protocol::messages::{ExtendedWitnessRequest, Probe, WitnessRequest};
+use tracing::{info, warn};
+
+use crate::cluster::lease::now;
+use crate::cluster::peers::Peers;
+use crate::controller::millis;
+use crate::resources::disk_probe::DiskProbe;
+use crate::resources::spawn;
+use crate::shared::Shared;
+
+/// Starts the thread that probes the disk.
+pub(crate) fn start_disk_probe(shared: &Shared) -> std::io::Result<DiskProbe> {
+    let health = Arc::clone(&shared.health);
+    DiskProbe::start(shared.config.data_dir.clone(), move |took| {
+        health.monitor().on_synced(millis(took));
+    })
+}
+
+/// Runs the rounds until cancelled.
+pub(crate) async fn run(shared: Arc<Shared>, disk: DiskProbe) {
+    // Connections of their own: a large probe that gets stuck must not hold up heartbeats, nor a snapshot the probes.
+    let peers = shared.bulk_peers()(&tokio::runtime::Handle::current());
+    let pause_ms = shared.health.monitor().pause_ms();
+    let patience = Duration::from_millis(pause_ms * ROUNDS_PER_PATIENCE);
+    let mut due = now();
+    loop {
+        let image = Arc::clone(&shared.quorum.applied().image);
+        let (round, view) = {
+            let mut monitor = shared.health.monitor();
+            (monitor.on_round(&image, due, now()), monitor.view())
+        };
+        if round.syncs {
+            disk.sync();
+        }
+        for (node, probe) in round.probes {
+            let (shared, peers) = (Arc::clone(&shared), Arc::clone(&peers));
+            spawn::here(async move { call(&shared, &peers, node, probe, due, patience).await });
+        }
+        act(&shared, view);
+        // No interval, which would catch up: a stall of this broker must count as one round.
+        due = now().plus_millis(pause_ms);
+        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+    }
+}
+
+async fn call(
+    shared: &Shared,
+    peers: &Peers,
+    node: NodeId,
+    probe: Probe,
+    due: Moment,
+    within: Duration,
+) {
+    // A build without probes reads this as a question about a broker that was never registered, and says no.
+    let mut request = ExtendedWitnessRequest::from(WitnessRequest {
+        from: shared.node_id,
+        subject: node,
+        subject_epoch: BrokerEpoch::ZERO,
+        timeout_ms: 0,
+        session_ms: 0,
+        metadata_index: 0,
+    });
+    request.probe = Some(probe);
+    let answer = peers.call(node, &request, within).await;
+    let mut monitor = shared.health.monitor();
+    match answer.ok().and_then(|answer| answer.probe) {
+        Some(answer) => monitor.on_answer(node, answer, due, now()),
+        None => monitor.on_failure(node),
+    }
+}
+
+fn act(shared: &Shared, view: HealthView) {
+    let (me, (voters, _)) = (shared.node_id, shared.quorum.members());
+    let outlook = Arc::new(Outlook::of(view, me, shared.quorum.leader(), &voters));
+    let before = shared.health.publish(Arc::clone(&outlook));
+    shared.quorum.set_fitness(outlook.fitness);
+    shared.controller.on_health(&outlook);
+    if before.view != outlook.view {
+        log_changes(me, &before.view, &outlook.view);
+        shared.controller.upkeep_soon();
+    }
+}
+
+/// Logs the verdicts of this broker that have changed.
+fn log_changes(me: NodeId, before: &HealthView, after: &HealthView) {
+    // A part that was down is slow until its answers have been quick for some rounds.
+    let is_news =
+        |before, after| before != after && (before, after) != (Condition::Down, Condition::Slow);
+    if is_news(before.disk(me), after.disk(me)) {
+        match after.disk(me) {
+            Condition::Sound => info!("the disk of this broker is trusted again"),
+            Condition::Held => info!("the disk of this broker works again"),
+            Condition::Slow => {
+                warn!("the disk of this broker is far slower than those of the others");
+            }
+            Condition::Down => warn!("the disk of this broker does not complete a sync"),
+        }
+    }
+    let nodes: BTreeSet<NodeId> = before
+        .troubled_nodes()
+        .chain(after.troubled_nodes())
+        .collect();
+    for node in nodes {
+        match after.calls(me, node) {
+            condition if !is_news(before.calls(me, node), condition) => {}
+            Condition::Sound => info!(%node, "the link to another broker is trusted again"),
+            Condition::Held => info!(%node, "the link to another broker works again"),
+            Condition::Slow => {
+                warn!(%node, "the link to another broker is far slower than other links");
+            }
+            Condition::Down => warn!(%node, "another broker does not answer the calls of this one"),
+        }
+    }
+}

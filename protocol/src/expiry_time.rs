@@ -1,0 +1,98 @@
+//! The time by which something is deleted or released because of its age.
+//!
+//! It is defined here because this is the only crate that all its users share.
+
+use crate::ids::Timestamp;
+
+/// The present, for code that deletes or releases by age. Such code demands this type, so it cannot be given the clock of one
+/// machine by mistake. A broker gets it from the cluster's time.
+///
+/// While the clocks are in doubt the time is *suspended*: nothing has an age, but work that needs none goes on, such as
+/// retention by size.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ExpiryTime {
+    stamp: Timestamp,
+    due: Timestamp,
+    /// `None` while the time is suspended.
+    ages_until: Option<Timestamp>,
+}
+
+impl ExpiryTime {
+    /// From the time to stamp, the time that releases, and the time that deletes, if there is one. The last two count as no
+    /// later than the first, so that nothing is old as soon as it is stamped.
+    #[must_use]
+    pub fn new(stamp: Timestamp, due: Timestamp, ages_until: Option<Timestamp>) -> Self {
+        Self {
+            stamp,
+            due: due.min(stamp),
+            ages_until: ages_until.map(|time| time.min(stamp)),
+        }
+    }
+
+    /// The time of a clock that is beyond doubt, as in a test or a benchmark.
+    #[must_use]
+    pub const fn exact(now: Timestamp) -> Self {
+        Self {
+            stamp: now,
+            due: now,
+            ages_until: Some(now),
+        }
+    }
+
+    /// A time by which nothing is deleted.
+    #[must_use]
+    pub const fn suspended(now: Timestamp) -> Self {
+        Self {
+            stamp: now,
+            due: now,
+            ages_until: None,
+        }
+    }
+
+    /// The time to write down, for whatever begins to age now.
+    #[must_use]
+    pub const fn stamp(self) -> Timestamp {
+        self.stamp
+    }
+
+    /// What waits for this time or an earlier one may go on. It is never suspended, so nothing is deleted by it.
+    #[must_use]
+    pub const fn due(self) -> Timestamp {
+        self.due
+    }
+
+    /// Whether nothing has an age.
+    #[must_use]
+    pub const fn is_suspended(self) -> bool {
+        self.ages_until.is_none()
+    }
+
+    /// How many ms have surely passed since a time; negative if it is still to come. `None` while the time is suspended,
+    /// which compares as less than every age.
+    #[must_use]
+    pub fn age_ms(self, since: Timestamp) -> Option<i64> {
+        let now = self.ages_until?;
+        Some(now.millis().saturating_sub(since.millis()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ms(millis: i64) -> Timestamp {
+        Timestamp::from_millis(millis)
+    }
+
+    #[test]
+    fn nothing_has_an_age_while_the_time_is_suspended() {
+        assert_eq!(ExpiryTime::exact(ms(70)).age_ms(ms(20)), Some(50));
+        assert!(ExpiryTime::suspended(ms(70)).age_ms(ms(20)) < Some(i64::MIN));
+    }
+
+    #[test]
+    fn a_fresh_stamp_is_never_old() {
+        let time = ExpiryTime::new(ms(10), ms(500), Some(ms(500)));
+        assert_eq!((time.due(), time.age_ms(time.stamp())), (ms(10), Some(0)));
+    }
+}

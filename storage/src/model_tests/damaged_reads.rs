@@ -1,0 +1,228 @@
+//! Damage that a start does not read: no reader gets it, and files that follow from the batches are written again.
+
+use super::*;
+use crate::layout::{self, segment_path};
+use crate::{LogHealth, ReadError};
+
+/// A sealed segment of eight records and a last one of two, after an orderly close. Their timestamps count from 1. Also
+/// returns the bytes of a batch.
+fn closed() -> (Harness, usize) {
+    let mut harness = Harness::new();
+    for number in 0..10 {
+        if number == 8 {
+            harness.seal();
+        }
+        harness.append(1, 1, 300).unwrap();
+    }
+    harness.engine().close().unwrap();
+    harness.kill();
+    let bytes = harness.model.batches[0].bytes.len();
+    (harness, bytes)
+}
+
+/// Reads like a consumer until the first error. Returns the bytes that it got.
+fn consume(log: &Log, bytes_max: usize) -> (Vec<u8>, Option<ReadError>) {
+    let (mut from, mut bytes) = (log.log_start(), Vec::new());
+    while from < log.end() {
+        let slice = log.read(from, log.end(), bytes_max);
+        match slice.and_then(|slice| log.bring_in(&slice).map(|()| slice)) {
+            Ok(slice) => {
+                bytes.extend_from_slice(&slice.records);
+                from = slice.next;
+            }
+            Err(error) => return (bytes, Some(error)),
+        }
+    }
+    (bytes, None)
+}
+
+fn is_offline(log: &Log) -> bool {
+    matches!(log.health(), LogHealth::Offline(_))
+}
+
+#[test]
+fn no_changed_bit_is_served_and_each_takes_the_log_offline() {
+    let (whole, bytes) = closed();
+    let path = first_segment(&dir());
+    let content = whole.disk.content(&path).unwrap();
+    // Each byte of the header and a record, in the first, a middle and the last batch of the segment.
+    let places = [0, 3, 7].map(|batch| (0..62).chain([200]).map(move |at| batch * bytes + at));
+    for at in places.into_iter().flatten() {
+        for (flip, bytes_max) in [(0x01, 1), (0x80, 1 << 20)] {
+            let mut harness = Harness::stopped(whole.disk.copy());
+            harness.disk.corrupt(&path, at, flip).unwrap();
+            harness.open().unwrap();
+            harness.log().set_has_other_copy(true);
+            let (served, error) = consume(harness.log(), bytes_max);
+            let context = format!("{flip} at {at}: {error:?}");
+            assert!(content.starts_with(&served), "{context}");
+            assert!(matches!(error, Some(ReadError::Offline(_))), "{context}");
+            harness.kill();
+            let refused = harness.open();
+            assert!(matches!(refused, Err(OpenError::KnownDamage { .. })));
+        }
+    }
+}
+
+#[test]
+fn an_only_copy_refuses_its_damaged_batch_and_serves_the_others() {
+    let (mut harness, bytes) = closed();
+    let path = first_segment(&dir());
+    harness.disk.corrupt(&path, 3 * bytes + 200, 1).unwrap();
+    harness.open().unwrap();
+    let log = harness.log();
+    assert!(consume(log, 1 << 20).1.is_some());
+    let (served, error) = consume(log, 1 << 20);
+    assert_eq!(served.len(), 3 * bytes, "a retry ends before the damage");
+    assert!(matches!(error, Some(ReadError::Damaged(_))), "{error:?}");
+    let behind = log.read(Offset::new(4), log.end(), 1 << 20).unwrap();
+    log.bring_in(&behind).unwrap();
+    assert_eq!(behind.next.get(), 8);
+    assert!(!is_offline(log));
+
+    log.set_has_other_copy(true);
+    consume(log, 1 << 20);
+    assert!(is_offline(log));
+}
+
+#[test]
+fn bytes_are_verified_once_and_new_ones_never() {
+    let (mut harness, _) = closed();
+    harness.open().unwrap();
+    harness.append_flushed(1, 1, 100);
+    let log = harness.log();
+    let read = |from| log.read(Offset::new(from), log.end(), 1).unwrap();
+    assert!(read(10).resident);
+    for from in [2, 9] {
+        let slice = read(from);
+        assert!(!slice.resident && !log.is_resident(&slice));
+        log.bring_in(&slice).unwrap();
+        assert!(read(from).resident && log.is_resident(&slice));
+    }
+    assert!(!read(3).resident);
+}
+
+#[test]
+fn a_changed_header_misleads_no_look_up() {
+    type LookUp = fn(&Log) -> Result<(), ReadError>;
+    let by_time: LookUp = |log| log.offset_at_time(ms(4), log.end()).map(drop);
+    let by_offset: LookUp = |log| log.first_batch_from(Offset::new(3), log.end()).map(drop);
+    let skipping: LookUp = |log| log.read(Offset::new(3), log.end(), 1).map(drop);
+    // The lowest bytes of the newest timestamp and of the number of records.
+    for (at, look_up) in [(42, by_time), (60, by_offset), (60, skipping)] {
+        let (mut harness, bytes) = closed();
+        let path = first_segment(&dir());
+        harness.disk.corrupt(&path, 3 * bytes + at, 1).unwrap();
+        harness.open().unwrap();
+        harness.log().set_has_other_copy(true);
+        assert!(look_up(harness.log()).is_err(), "byte {at}");
+        assert!(is_offline(harness.log()), "byte {at}");
+    }
+}
+
+#[test]
+fn a_lost_file_is_damage_and_a_lack_of_descriptors_is_not() {
+    let (mut harness, _) = closed();
+    harness.open().unwrap();
+    let log = harness.log();
+    log.set_has_other_copy(true);
+    harness.disk.set_out_of_descriptors(true);
+    assert!(consume(log, 1).1.is_some_and(|error| error.is_transient()));
+    assert!(!is_offline(log));
+    harness.disk.set_out_of_descriptors(false);
+    harness.disk.lose_file(&first_segment(&dir()));
+    assert!(consume(log, 1).1.is_some() && is_offline(log));
+}
+
+#[test]
+fn a_read_that_times_out_or_is_interrupted_is_no_damage() {
+    let (mut harness, _) = closed();
+    harness.open().unwrap();
+    let log = harness.log();
+    log.set_has_other_copy(true);
+    let segment = Arc::clone(&log.segment_list()[0]);
+    for code in [libc::ETIMEDOUT, libc::EINTR, libc::EAGAIN, libc::ENOMEM] {
+        let error = || std::io::Error::from_raw_os_error(code);
+        log.on_failed_read(segment.read_failed(error()).into());
+        let kind = DamageKind::Unreadable(error());
+        log.on_failed_read(segment.damage(0, Offset::ZERO, kind).into());
+        assert!(!is_offline(log), "{}", error());
+    }
+    let error = std::io::Error::from_raw_os_error(libc::EIO);
+    log.on_failed_read(segment.read_failed(error).into());
+    assert!(is_offline(log));
+}
+
+#[test]
+fn a_slice_that_a_truncation_overtakes_is_not_damaged() {
+    let (mut harness, _) = closed();
+    harness.open().unwrap();
+    let log = Arc::clone(harness.log());
+    log.set_has_other_copy(true);
+    let slice = log.read(Offset::ZERO, log.end(), 1 << 20).unwrap();
+    harness.truncate(4).unwrap();
+    harness.assign_next_epoch().unwrap();
+    harness.append_flushed(6, 1, 100);
+    log.bring_in(&slice).unwrap();
+    assert!(!is_offline(&log));
+}
+
+#[test]
+fn damaged_or_missing_indexes_and_seals_are_written_again() {
+    use SegmentFileKind::{Index, Seal};
+    let (whole, _) = closed();
+    for kind in [Index, Seal] {
+        for is_lost in [false, true] {
+            let mut harness = Harness::stopped(whole.disk.copy());
+            let path = segment_path(&dir(), Offset::ZERO, kind);
+            let before = harness.disk.content(&path).unwrap();
+            assert!(before.len() > 5, "{kind:?}");
+            if is_lost {
+                harness.disk.lose_file(&path);
+            } else {
+                harness.disk.corrupt(&path, 5, 1).unwrap();
+            }
+            harness.open().unwrap();
+            // Only a read or the scrubber finds damage within an index.
+            if kind == Index && !is_lost {
+                assert!(consume(harness.log(), 1).1.is_none());
+            }
+            harness.engine().run_pending();
+            harness.crash(&mut Dice::new(1));
+            let after = harness.disk.content(&path).unwrap();
+            if kind == Seal {
+                // The time of the first append is not in the batches.
+                let checksum = |bytes: &[u8]| crate::Seal::decode(bytes).unwrap().log_checksum;
+                assert_eq!(checksum(&after), checksum(&before));
+            } else {
+                assert_eq!(after, before, "lost: {is_lost}");
+            }
+        }
+    }
+}
+
+#[test]
+fn the_scrubber_has_an_index_repaired_that_nobody_reads() {
+    let (mut harness, _) = closed();
+    let path = segment_path(&dir(), Offset::ZERO, SegmentFileKind::Index);
+    let before = harness.disk.content(&path).unwrap();
+    harness.disk.corrupt(&path, 5, 1).unwrap();
+    harness.open().unwrap();
+    assert!(harness.log().begin_scrub(Offset::ZERO).unwrap().is_some());
+    harness.engine().run_pending();
+    assert_eq!(harness.disk.content(&path).unwrap(), before);
+}
+
+#[test]
+fn a_start_writes_the_index_of_the_last_segment_again() {
+    let mut harness = Harness::with_flushed(8, 1, 300);
+    let path = segment_path(&dir(), Offset::ZERO, SegmentFileKind::Index);
+    let before = harness.disk.content(&path).unwrap();
+    let checkpoint = dir().join(layout::CHECKPOINT);
+    let point = harness.disk.content(&checkpoint).unwrap();
+    harness.disk.lose_file(&path);
+    assert!(harness.kill_and_recover("without an index").index_rebuilt);
+    assert_eq!(harness.disk.content(&path).unwrap(), before);
+    assert_eq!(harness.disk.content(&checkpoint).unwrap(), point);
+    assert!(!harness.kill_and_recover("with an index").index_rebuilt);
+}

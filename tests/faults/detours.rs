@@ -1,0 +1,137 @@
+//! A broker that clients reach, but no other broker, sends them on to the others.
+//!
+//! The test with a cut link needs root for the network namespaces, and fails without it.
+
+use std::net::SocketAddr;
+
+use highwater_client::{Client, ErrorCode, PartitionDescription, ProducerRecord};
+use highwater_kafka::api::Request;
+use highwater_kafka::messages as k;
+use highwater_protocol::ids::PartitionId;
+use highwater_protocol::messages::{CoordinatorKind, FindCoordinatorRequest, MetadataRequest};
+use highwater_tests::cluster_process::{ClusterProcess, QUICK, quick_but};
+use highwater_tests::embedded::{client_at, new_topic};
+use highwater_tests::health::{Health, node};
+use highwater_tests::kafka_connection::KafkaConnection;
+use highwater_tests::namespaces::Link;
+use highwater_tests::raw::RawClient;
+use highwater_tests::waiting::{DEADLINE, retry, retry_async, until};
+
+const TOPIC: &str = "t";
+
+/// Each broker has its own namespace, so they can share a port. No client follows the advertised address.
+const KAFKA: [&str; 2] = [
+    "kafka.listeners=kafka://0.0.0.0:9093",
+    "kafka.advertised.listeners=kafka://localhost:9093",
+];
+const KAFKA_PORT: u16 = 9093;
+
+/// Whether the broker responds, instead of closing the connection.
+fn responds<R: Request + Default>(address: SocketAddr, version: i16) -> bool {
+    let mut connection = KafkaConnection::open(address);
+    connection.send(&R::default(), version);
+    connection.frame().is_some()
+}
+
+/// The outcomes of the requests with which Kafka's clients find their way.
+fn kafka_responses(address: SocketAddr) -> [bool; 5] {
+    [
+        responds::<k::api_versions::ApiVersionsRequest>(address, 2),
+        responds::<k::metadata::MetadataRequest>(address, 12),
+        responds::<k::find_coordinator::FindCoordinatorRequest>(address, 4),
+        responds::<k::describe_cluster::DescribeClusterRequest>(address, 0),
+        responds::<k::describe_topic_partitions::DescribeTopicPartitionsRequest>(address, 0),
+    ]
+}
+
+fn knows_no_leaders(broker: &mut RawClient) -> bool {
+    let topics = Some(vec![TOPIC.to_owned()]);
+    let answer = broker.call(&MetadataRequest { topics }).unwrap();
+    let is_unknown = |one: &PartitionDescription| one.is_leader_unknown() && one.leader.is_none();
+    answer.topics[0].partitions.iter().all(is_unknown)
+}
+
+/// For each of many groups, the index of the broker that coordinates it, or the error.
+fn coordinators(broker: &mut RawClient) -> Vec<Result<usize, ErrorCode>> {
+    let request = FindCoordinatorRequest {
+        kind: CoordinatorKind::Group,
+        ids: (0..100).map(|number| format!("g{number}")).collect(),
+    };
+    let found = retry("the coordinators exist", || broker.call(&request));
+    let indexes = found.coordinators.into_iter().map(|one| {
+        let index = (0..3).find(|at| one.broker.as_ref().is_some_and(|b| b.node_id == node(*at)));
+        index.ok_or(one.error)
+    });
+    indexes.collect()
+}
+
+async fn write(client: &Client, partition: u32) {
+    let record = ProducerRecord::new(TOPIC, "value").partition(PartitionId::new(partition));
+    let producer = client.producer().delivery_timeout(DEADLINE).build();
+    producer.send(record).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_get_past_a_leader_that_is_cut_off() {
+    let cluster = ClusterProcess::start_in_namespaces(3, &quick_but(&KAFKA));
+    let health = Health::of(cluster.seeds(), DEADLINE).await;
+    health.create(TOPIC, 3, &[]).await;
+    let mut first = RawClient::hello(cluster.address(0));
+    // A stall can move a coordinator for good, so each attempt chooses anew.
+    let (victim, mut raw) = retry("a broker knows that it coordinates a group", || {
+        let named = coordinators(&mut first).into_iter().find_map(Result::ok);
+        let victim = named.ok_or("no group has a coordinator")?;
+        let mut raw = RawClient::hello(cluster.address(victim));
+        let knows = coordinators(&mut raw).contains(&Ok(victim));
+        knows.then_some((victim, raw)).ok_or("it names others")
+    });
+    let partition = health.led_by(TOPIC, victim).await;
+    let kafka = SocketAddr::new(cluster.address(victim).ip(), KAFKA_PORT);
+    until("Kafka's clients are served", || {
+        kafka_responses(kafka) == [true; 5]
+    });
+    let only_seed = [cluster.seeds()[victim].clone()];
+    let early = client_at(&only_seed).await;
+    write(&early, partition).await;
+
+    cluster.network().set_brokers_link(victim, Link::Cut);
+    // This record reaches the old leader, which can never commit it.
+    write(&early, partition).await;
+    until("it names no leaders", || knows_no_leaders(&mut raw));
+    assert!(!coordinators(&mut raw).contains(&Ok(victim)));
+    assert_eq!(kafka_responses(kafka), [false; 5]);
+
+    // Clients that start now know no other address.
+    write(&client_at(&only_seed).await, partition).await;
+    let late = Health::of(&only_seed, DEADLINE).await;
+    late.others_lead(TOPIC, victim).await;
+    let admin = client_at(&only_seed).await.admin();
+    let create = || admin.create_topic(new_topic("new", 1, 2, &[]).if_not_exists());
+    retry_async("another broker creates a topic", create).await;
+
+    cluster.network().set_brokers_link(victim, Link::Up);
+    until("it names leaders again", || !knows_no_leaders(&mut raw));
+    until("Kafka's clients are served again", || {
+        kafka_responses(kafka) == [true; 5]
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_quorum_a_topic_is_described_with_its_last_replicas() {
+    let mut cluster = ClusterProcess::start(3, QUICK);
+    let health = Health::of(&cluster.seeds()[..1], DEADLINE).await;
+    health.create(TOPIC, 3, &[]).await;
+    cluster.kill(1);
+    cluster.kill(2);
+    let what = "no leader is known";
+    let topic = health.until(TOPIC, what, |topic| {
+        let mut partitions = topic.partitions.iter();
+        partitions.all(PartitionDescription::is_leader_unknown)
+    });
+    for partition in topic.await.partitions {
+        assert_eq!(partition.replicas.len(), 3, "{partition:?}");
+        assert!(!partition.isr.is_empty(), "{partition:?}");
+    }
+    cluster.restart_all();
+    health.whole(TOPIC).await;
+}

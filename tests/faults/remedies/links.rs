@@ -1,0 +1,59 @@
+//! Brokers that run, but cannot reach each other. These tests need root for the network namespaces.
+
+use highwater_diagnosis::{State, Survey};
+use highwater_tests::cluster_process::ClusterProcess;
+use highwater_tests::namespaces::Link;
+
+use super::{Operator, Patient, has};
+
+async fn start() -> (ClusterProcess, Patient) {
+    let cluster = ClusterProcess::start_in_namespaces(3, &["groups.partitions=1"]);
+    let patient = Patient::at(cluster.address(0)).await;
+    patient.create_with("orders", 3, 3).await;
+    patient.becomes(State::Healthy).await;
+    (cluster, patient)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_packets_of_one_broker_to_another_are_lost() {
+    let (cluster, patient) = start().await;
+    cluster.network().set_path(1, 2, Link::Cut);
+    let evidence = "Broker 2 gets no answer to its calls to broker 3";
+    for index in 0..3 {
+        let operator = Operator::at(cluster.address(index));
+        let finding = operator.finds("link-down", evidence).await;
+        finding.advises("Repair the network between these brokers");
+        operator.sees_unhealthy("link-down").await;
+    }
+
+    cluster.network().set_path(1, 2, Link::Up);
+    patient.operator.sees_cured("link-down").await;
+    patient.becomes(State::Healthy).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_is_cut_off_is_not_offered_for_removal_until_it_is_dead() {
+    let (mut cluster, patient) = start().await;
+    let operator = &patient.operator;
+    cluster.network().set_brokers_link(2, Link::Cut);
+    let evidence = "Broker 3 is fenced, but it runs";
+    let down = operator.finds("broker-down", evidence).await;
+    assert!(down.fixes().is_empty(), "{down:?}");
+    let evidence = "Broker 3 gets no answer to its calls to broker 1 and broker 2";
+    for index in 0..3 {
+        let operator = Operator::at(cluster.address(index));
+        operator.finds("link-down", evidence).await;
+    }
+
+    cluster.kill(2);
+    let evidence = "Broker 3 serves no clients";
+    let down = operator.finds("broker-down", evidence).await;
+    assert!(down.fixes()[0].contains("node remove 3"), "{down:?}");
+    let is_only_down = |s: &Survey| has(s, "broker-down") && !has(s, "link-down");
+    patient.until("only down", is_only_down).await;
+
+    cluster.network().set_brokers_link(2, Link::Up);
+    cluster.restart(2);
+    operator.sees_cured("broker-down").await;
+    operator.sees_cured("link-down").await;
+}

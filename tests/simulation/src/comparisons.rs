@@ -1,0 +1,67 @@
+//! Comparisons of logs before an election from an empty ISR, as in `broker/src/controller/comparisons.rs`. An answer may
+//! arrive in any later round, so the controller has to recognize those that no longer hold.
+
+use highwater_coordination::active_controller::{LogQuestion, log_questions};
+use highwater_protocol::messages::{ExtendedReplicaLogsResponse, ReplicaLogsRequest};
+
+use crate::cluster::Cluster;
+use crate::message::{Message, Sender};
+use crate::node::{Turn, number_of};
+
+/// A question about logs, with its answer.
+pub(crate) type Answered = (LogQuestion, ExtendedReplicaLogsResponse);
+
+impl Cluster {
+    /// Has the controller decide on the answers so far, and ask again.
+    pub(crate) fn compare_logs(&mut self, node: usize) {
+        let Some(term) = &mut self.nodes[node].running_mut().controller else {
+            return;
+        };
+        let index = term.ended_at.unwrap_or(self.quorum.index());
+        let questions = log_questions(self.quorum.image_at(index));
+        if questions.is_empty() {
+            // One more decision ends the last waits.
+            if !std::mem::take(&mut term.answers).is_empty() {
+                self.enqueue(node, Turn::Compare(Vec::new(), Vec::new()));
+            }
+            return;
+        }
+        let is_queued = term
+            .turns
+            .iter()
+            .any(|turn| matches!(turn, Turn::Compare(..)));
+        if !is_queued && !term.answers.is_empty() {
+            let answers = term.answers.values().cloned().collect();
+            // In every other session, the questions without an answer count as timed out.
+            let is_early = (self.now / self.plan.session_ms) % 2 == 1;
+            let mut open = questions.clone();
+            open.retain(|question| is_early && !term.answers.contains_key(&question.node));
+            self.enqueue(node, Turn::Compare(answers, open));
+        }
+        for question in questions {
+            let (asked, call) = (number_of(question.node), self.next_call());
+            self.ask_again(node, asked, call, Message::AskForLogs(question));
+        }
+    }
+
+    pub(crate) fn on_asked_for_logs(&mut self, node: usize, from: Sender, question: LogQuestion) {
+        let process = self.nodes[node].running();
+        let Some(broker_epoch) = process.broker_epoch else {
+            return;
+        };
+        let request = ReplicaLogsRequest {
+            topics: question.topics(),
+        };
+        let logs = process
+            .replicas
+            .partitions
+            .replica_logs(&request, broker_epoch);
+        self.answer(node, from, Message::Logs(Box::new((question, logs))));
+    }
+
+    pub(crate) fn on_logs(&mut self, node: usize, answer: Answered) {
+        if let Some(term) = &mut self.nodes[node].running_mut().controller {
+            term.answers.insert(answer.0.node, answer);
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! The verdicts of several brokers are put into the survey of a real one, to test which of them count.
+
+use highwater_broker::EmbeddedBroker;
+use highwater_client::{BrokerLoad, NodeId};
+
+use super::{Patient, find};
+use crate::{Gap, Report, State, Survey};
+
+/// The broker that reports a series, its name, its labels and its value.
+type Series = (u32, &'static str, &'static str, u8);
+
+const TWO_TO_THREE: &str = r#"from="2",to="3""#;
+const THIRD: &str = r#"broker="3""#;
+
+async fn healthy() -> Survey {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    Patient::at(broker.address()).await.is_well().await
+}
+
+/// Three brokers, of which the first ones have responded.
+fn three(healthy: &Survey, responding: u32, series: &[Series]) -> Survey {
+    let mut survey = healthy.clone();
+    let brokers = &mut survey.cluster.as_mut().unwrap().brokers;
+    *brokers = vec![brokers[0].clone(); 3];
+    survey.loads.clear();
+    for (broker, number) in brokers.iter_mut().zip(1..) {
+        let node = NodeId::new(number);
+        let mut reading = healthy.readings().next().unwrap().1.clone();
+        (broker.node_id, reading.load.node_id) = (node, node);
+        reading.load.uptime_ms = 60_000;
+        for (_, name, labels, value) in series.iter().filter(|one| one.0 == number) {
+            let mut metric = reading.load.metrics[0].clone();
+            (metric.name, metric.labels) = ((*name).to_owned(), (*labels).to_owned());
+            metric.value = value.to_string();
+            reading.load.metrics.push(metric);
+        }
+        broker.fenced = number > responding;
+        let load = match broker.fenced {
+            true => Err(Gap::Failed("the broker serves no clients".to_owned())),
+            false => Ok(reading),
+        };
+        survey.loads.insert(node, load);
+    }
+    survey
+}
+
+fn third_load(survey: &mut Survey) -> &mut BrokerLoad {
+    let reading = survey.loads.get_mut(&NodeId::new(3)).unwrap();
+    &mut reading.as_mut().unwrap().load
+}
+
+fn evidence(survey: &Survey, code: &str) -> String {
+    find(survey, code).map_or_else(String::new, |finding| finding.evidence)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_slow_or_down_degrades_the_cluster_and_what_is_held_does_not() {
+    let healthy = healthy().await;
+    let link = |value| (2, "link_condition", TWO_TO_THREE, value);
+    let disk = |value| (3, "disk_condition", THIRD, value);
+    for (series, code, words) in [
+        (
+            link(3),
+            "link-down",
+            "2 gets no answer to its calls to broker 3.",
+        ),
+        (link(2), "link-down", "2 has a slow link to broker 3."),
+        (
+            link(1),
+            "just-recovered",
+            "link to broker 3 that works again",
+        ),
+        (disk(3), "disk-down", "3 has a disk that does not complete"),
+        (disk(2), "disk-down", "3 has a disk that is far slower"),
+        (disk(1), "just-recovered", "3 has a disk that works again"),
+    ] {
+        let survey = three(&healthy, 3, &[series]);
+        assert!(evidence(&survey, code).contains(words), "{series:?}");
+        let is_healthy = Report::of(&survey).verdict.state == State::Healthy;
+        assert_eq!(is_healthy, code == "just-recovered", "{series:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn verdicts_that_are_outdated_or_about_a_dead_broker_do_not_count() {
+    let healthy = healthy().await;
+    let relayed = [(1, "disk_condition", THIRD, 3)];
+    assert_eq!(evidence(&three(&healthy, 3, &relayed), "disk-down"), "");
+    assert_ne!(evidence(&three(&healthy, 2, &relayed), "disk-down"), "");
+
+    let down = (2, "link_condition", TWO_TO_THREE, 3);
+    assert_eq!(evidence(&three(&healthy, 2, &[down]), "link-down"), "");
+    let heard = three(&healthy, 2, &[down, (1, "peer_heard", THIRD, 1)]);
+    assert_ne!(evidence(&heard, "link-down"), "");
+    let mut restarted = three(&healthy, 3, &[down]);
+    third_load(&mut restarted).uptime_ms = 300;
+    assert_eq!(evidence(&restarted, "link-down"), "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cut_in_both_directions_is_named_although_one_end_takes_the_other_for_dead() {
+    let healthy = healthy().await;
+    let down = (2, "link_condition", TWO_TO_THREE, 3);
+    for (is_heard, links) in [(1, 1), (0, 2)] {
+        let survey = three(
+            &healthy,
+            3,
+            &[down, (3, "peer_heard", "broker=\"2\"", is_heard)],
+        );
+        assert_eq!(survey.faults().links.len(), links);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_broker_without_a_sign_of_life_is_offered_for_removal() {
+    let healthy = healthy().await;
+    let fixes = |survey: &Survey| find(survey, "broker-down").unwrap().fixes.len();
+    let mut survey = three(&healthy, 2, &[(1, "peer_heard", THIRD, 0)]);
+    assert_eq!(fixes(&survey), 1);
+    let response = third_load(&mut three(&healthy, 3, &[])).clone();
+    survey.inactive.push(response);
+    assert_eq!(fixes(&survey), 0);
+    assert!(evidence(&survey, "broker-down").contains("but it runs"));
+    let heard = three(&healthy, 2, &[(1, "peer_heard", THIRD, 1)]);
+    assert_eq!(fixes(&heard), 0);
+}
