@@ -51,7 +51,12 @@ pub struct Presence {
     answered: Option<(Moment, bool)>,
     /// The broker is silent until it has applied `awaited`.
     is_silent: bool,
-    /// The broker has been behind, and guides no client until it has published this position.
+    /// The broker has been behind. `awaited` is old by the time it is applied, so only a later answer can tell that the
+    /// metadata is recent again.
+    was_behind: bool,
+    /// At the last decision, the broker had neither a lease nor a recent answer.
+    was_lost: bool,
+    /// The broker guides no client until it has published this position: that of the first answer after it was behind or lost.
     missed: u64,
 }
 
@@ -64,6 +69,8 @@ impl Presence {
             awaited: None,
             answered: None,
             is_silent: false,
+            was_behind: false,
+            was_lost: false,
             missed: 0,
         }
     }
@@ -72,6 +79,10 @@ impl Presence {
     pub fn on_answer(&mut self, answer: &BrokerHeartbeatResponse, applied: u64, now: Moment) {
         self.on_applied(applied);
         self.answered = Some((now, answer.fenced));
+        if self.awaited.is_none() && (self.was_behind || self.was_lost) {
+            (self.was_behind, self.was_lost) = (false, false);
+            self.missed = answer.metadata_index;
+        }
         if applied < answer.metadata_index {
             self.awaited.get_or_insert((answer.metadata_index, now));
         }
@@ -90,20 +101,19 @@ impl Presence {
             false => is_behind && now >= facts.lease.session_end(),
         };
         self.is_silent |= is_useless && !is_fenced && !mutant::is_on(Mutant::BehindBrokerStays);
-        if let Some((index, _)) = self.awaited.filter(|_| self.is_silent || is_behind) {
-            self.missed = index;
-        }
+        self.was_behind |= self.is_silent || is_behind;
         // Its heartbeats go on, and hold its lease again as soon as they reach a controller.
         let is_cut_off = facts.outlook.fitness == Fitness::Unfit
             && unanswered_ms >= self.patience_ms / UNFIT_PER_PATIENCE;
         // The controller will fence it anyway. The wait lets the verdicts of the others show whether that is deaf.
         let is_shut_out = facts.outlook.is_shut_out && unanswered_ms >= self.patience_ms * 3 / 2;
         let is_lost = unanswered_ms >= self.patience_ms && now >= facts.lease.valid_until();
+        self.was_lost = is_lost;
+        let is_recent = !self.was_behind && !is_lost && facts.published >= self.missed;
         Stance {
             sends_heartbeats: !self.is_silent,
             sends_pings: !self.is_silent && !is_cut_off && !is_shut_out,
-            guides_clients: (facts.published >= self.missed && !is_lost)
-                || mutant::is_on(Mutant::LostBrokerGuidesClients),
+            guides_clients: is_recent || mutant::is_on(Mutant::LostBrokerGuidesClients),
         }
     }
 

@@ -413,20 +413,25 @@ struct Behind {
 
 impl Behind {
     fn new(fenced: bool) -> Self {
-        let (mut presence, mut lease) = (Presence::new(SESSION), LeaseState::default());
-        lease.change(LeaseChange::ValidUntil(at(5000)));
+        let mut broker = Self {
+            presence: Presence::new(SESSION),
+            lease: LeaseState::default(),
+            published_max: u64::MAX,
+        };
+        broker.lease.change(LeaseChange::ValidUntil(at(5000)));
+        broker.is_told(8, fenced, 7, 0);
+        broker
+    }
+
+    /// A heartbeat response names `metadata_index`.
+    fn is_told(&mut self, metadata_index: u64, fenced: bool, applied: u64, now: u64) {
         let answer = BrokerHeartbeatResponse {
             fenced,
             may_shut_down: false,
             session_timeout_ms: 6000,
-            metadata_index: 8,
+            metadata_index,
         };
-        presence.on_answer(&answer, 7, at(0));
-        Self {
-            presence,
-            lease,
-            published_max: u64::MAX,
-        }
+        self.presence.on_answer(&answer, applied, at(now));
     }
 
     /// Whether it sends heartbeats, sends pings, and guides clients.
@@ -460,11 +465,38 @@ fn a_broker_that_is_behind_falls_silent_until_it_has_caught_up() {
     assert_eq!(broker.does(&healthy, 7, 600), [false; 3]);
     broker.published_max = 7;
     assert_eq!(broker.does(&ill, 8, 650), [true, true, false]);
+    broker.is_told(8, false, 8, 660);
+    assert_eq!(broker.does(&ill, 8, 670), [true, true, false]);
     broker.published_max = 8;
     assert_eq!(broker.does(&ill, 8, 700), [true; 3]);
 
     let mut starting = Behind::new(true);
     assert_eq!(starting.does(&ill, 7, 9000), [true, true, false]);
+}
+
+#[test]
+fn a_broker_that_applies_each_position_late_never_guides_clients() {
+    let ill = outlook(2, &[(1, 2)]);
+    let mut broker = Behind::new(false);
+    for (applied, round) in (8..12).zip(1..) {
+        let now = round * 3000;
+        assert!(!broker.does(&ill, applied - 1, now - 1)[2]);
+        assert!(!broker.does(&ill, applied, now)[2], "before the answer");
+        broker.is_told(applied + 1, true, applied, now + 10);
+        assert!(!broker.does(&ill, applied, now + 20)[2], "after it");
+    }
+    assert!(broker.does(&ill, 12, 12_100)[2], "this one is recent");
+}
+
+#[test]
+fn a_broker_that_was_cut_off_guides_clients_only_with_what_it_has_missed() {
+    let healthy = outlook(2, &[]);
+    let mut broker = Behind::new(false);
+    assert!(broker.does(&healthy, 8, 100)[2]);
+    assert!(!broker.does(&healthy, 8, 9000)[2]);
+    broker.is_told(20, true, 8, 9010);
+    assert!(!broker.does(&healthy, 19, 9020)[2]);
+    assert!(broker.does(&healthy, 20, 9030)[2]);
 }
 
 #[test]
