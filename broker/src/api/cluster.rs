@@ -65,6 +65,8 @@ pub(crate) async fn describe(
             described
         }
     };
+    // The metadata lacks the id on a broker that has just joined, and on one that is still forming the cluster.
+    response.cluster_id = shared.cluster_id;
     for broker in &mut response.brokers {
         broker.host = reachable_host(&shared, local, broker.node_id, &broker.host);
     }
