@@ -4,7 +4,8 @@
 //! is eligible again as soon as it has been away. That is safe even if its data directory was restored meanwhile: it is
 //! active only after it has applied its new registration, and so has every entry that it acknowledged as a voter.
 //!
-//! Nobody is passed over when votes end because a voter leaves the cluster: they return as soon as they are needed.
+//! Nobody is passed over when votes end because a voter leaves the cluster, or when a vote moves for the sake of racks. Nobody
+//! waits to stop those nodes, so their votes return as soon as they are needed.
 //!
 //! Every node records these changes, not only the controller, so a change of controller neither ends nor extends the wait.
 
@@ -16,6 +17,7 @@ use super::{ActiveController, Situation};
 use crate::cluster_image::{BrokerImage, ClusterImage};
 use crate::controller::ControllerError;
 use crate::drain::is_drained;
+use crate::failure_domains::FailureDomains;
 use crate::mutant::{self, Mutant};
 use crate::quorum_members::{Members, MembersPlan, Outlook, plan_members};
 
@@ -28,12 +30,33 @@ pub(super) struct Votes {
     voters: BTreeSet<NodeId>,
     /// Those of them that were drained at that time.
     drained: BTreeSet<NodeId>,
+    /// The last voters whose number was odd. While a vote moves, `voters` has both its giver and its taker.
+    last_odd: BTreeSet<NodeId>,
     /// Per former voter: the incarnation that lost the vote, and until when it is passed over.
     passed_over: BTreeMap<NodeId, (BrokerEpoch, u64)>,
 }
 
 fn active_epoch(image: &ClusterImage, node: NodeId) -> Option<BrokerEpoch> {
     image.broker(node).filter(|one| one.is_active())?.epoch()
+}
+
+/// The giver, if the only change is that one vote has moved to a failure domain that had at least two fewer. The metadata log
+/// does not say who has moved it, so such a move counts as the controller's own even if an operator has made it.
+fn giver_for_racks(
+    image: &ClusterImage,
+    before: &BTreeSet<NodeId>,
+    after: &BTreeSet<NodeId>,
+) -> Option<NodeId> {
+    let givers: Vec<NodeId> = before.difference(after).copied().collect();
+    let takers: Vec<NodeId> = after.difference(before).copied().collect();
+    let (&[giver], &[taker]) = (givers.as_slice(), takers.as_slice()) else {
+        return None;
+    };
+    let domains = FailureDomains::of(image);
+    let voters: Vec<NodeId> = before.iter().copied().collect();
+    let giving = domains.inside(domains.domain(giver)?, &voters);
+    let taking = domains.inside(domains.domain(taker)?, &voters);
+    (giving >= taking + 2).then_some(giver)
 }
 
 impl ActiveController {
@@ -50,8 +73,10 @@ impl ActiveController {
                 || now.image.was_removed(*node)
         };
         let is_for_departure = former.iter().any(has_left);
+        let giver = giver_for_racks(now.image, &votes.last_odd, voters);
         for node in former {
-            if !is_for_departure && let Some(epoch) = active_epoch(now.image, node) {
+            let is_taken_away = !is_for_departure && giver != Some(node);
+            if is_taken_away && let Some(epoch) = active_epoch(now.image, node) {
                 let until_ms = now.now_ms + wait_ms;
                 votes.passed_over.insert(node, (epoch, until_ms));
             }
@@ -60,6 +85,9 @@ impl ActiveController {
             now.now_ms < *until_ms && active_epoch(now.image, *node) == Some(*epoch)
         });
         votes.voters.clone_from(voters);
+        if !voters.len().is_multiple_of(2) {
+            votes.last_odd.clone_from(voters);
+        }
         votes.drained.clone_from(voters);
         votes.drained.retain(|node| is_drained(now.image, *node));
     }

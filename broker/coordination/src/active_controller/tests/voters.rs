@@ -48,6 +48,17 @@ impl Bed {
         self.cluster.unfence(id);
     }
 
+    /// Brokers 1 to 3 are the voters. Rack a has 2 and 3, and the vote of 3 is about to move to broker 4 in rack b.
+    fn with_crowded_rack() -> Self {
+        let mut bed = Self::voting(4);
+        for (id, rack) in [(2, "a"), (3, "a"), (4, "b")] {
+            bed.restart_in(id, rack);
+        }
+        bed.pass(3 * SESSION);
+        assert_eq!(bed.next_voters(&[1, 2, 3]), Some(set(&[1, 2, 4])));
+        bed
+    }
+
     fn begin_shutdown(&mut self, id: u32) -> BrokerHeartbeatRequest {
         let mut last = self.heartbeat(id);
         last.wants_shutdown = true;
@@ -186,6 +197,39 @@ fn a_vote_moves_a_session_after_a_broker_has_changed_its_rack() {
     assert_eq!(bed.next_voters(&[1, 2, 4]), None);
     bed.pass(11 * SESSION);
     assert_eq!(bed.next_voters(&[1, 2, 4]), None);
+}
+
+#[test]
+fn a_vote_that_has_moved_for_racks_returns_at_once_for_a_drain() {
+    for sees_both_sets in [false, true] {
+        let mut bed = Bed::with_crowded_rack();
+        if sees_both_sets {
+            bed.ask(|policy, now| policy.observe_voters(now, &set(&[1, 2, 3, 4])));
+        }
+        assert_eq!(bed.next_voters(&[1, 2, 4]), None);
+        bed.cluster.drain(4, true);
+        assert_eq!(bed.next_voters(&[1, 2, 4]), Some(set(&[1, 2, 3])));
+    }
+}
+
+#[test]
+fn a_vote_that_has_moved_for_racks_returns_when_they_change_again() {
+    let mut bed = Bed::with_crowded_rack();
+    assert_eq!(bed.next_voters(&[1, 2, 4]), None);
+    bed.restart_in(2, "b");
+    bed.pass(3 * SESSION);
+    assert_eq!(bed.next_voters(&[1, 2, 4]), Some(set(&[1, 2, 3])));
+}
+
+#[test]
+fn a_vote_that_an_operator_moves_to_a_crowded_rack_stays_there_for_ten_sessions() {
+    let mut bed = Bed::with_crowded_rack();
+    assert_eq!(bed.next_voters(&[1, 2, 4]), None);
+    assert_eq!(bed.next_voters(&[1, 2, 3]), None);
+    bed.pass(10 * SESSION - TICK);
+    assert_eq!(bed.next_voters(&[1, 2, 3]), None);
+    bed.pass(TICK);
+    assert_eq!(bed.next_voters(&[1, 2, 3]), Some(set(&[1, 2, 4])));
 }
 
 #[test]
