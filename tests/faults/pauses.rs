@@ -7,7 +7,7 @@ use highwater_client::{Client, ErrorCode, OffsetSpec, ProducerRecord, Start, Top
 use highwater_protocol::ids::{NodeId, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{Acks, FetchRequest, ListOffsetsRequest, ProduceRequest};
 use highwater_tests::cluster_process::{ClusterProcess, QUICK};
-use highwater_tests::health::{Health, node};
+use highwater_tests::health::{Health, is_led_by_others, node};
 use highwater_tests::raw::{RawClient, Refused, batch_of};
 use highwater_tests::requests::{fetch_request, offsets_request, produce_request};
 use highwater_tests::scene::{Plan, Scene, TOPIC, rounds};
@@ -203,7 +203,9 @@ async fn a_client_leaves_a_leader_that_stands_still_for_its_successor() {
     };
     let replaced = async {
         let elsewhere = Health::of(&cluster.seeds_without(paused), DEADLINE).await;
-        elsewhere.others_lead(TOPIC, paused).await;
+        // A successor may be elected a whole session before the fencing, and commits nothing while the old leader is in the ISR.
+        let is_so = |topic: &TopicDescription| is_led_by_others(topic, paused);
+        elsewhere.until(TOPIC, "the others lead", is_so).await;
         began.elapsed()
     };
     let (acked, read, replaced) = tokio::join!(acked, read, replaced);
