@@ -13,7 +13,7 @@ use highwater_tests::command_line::{Broker, launches, run, run_command, start_cl
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::output::{Outcome as _, Text as _};
-use crate::shell::{Cli as _, PATIENT_WITH_DISK, with_topic};
+use crate::shell::{Cli as _, PATIENT_WITH_DISK};
 
 /// The files of a bundle, without its folder.
 fn unpacked(path: &Path) -> BTreeMap<String, String> {
@@ -30,7 +30,9 @@ fn unpacked(path: &Path) -> BTreeMap<String, String> {
 
 #[test]
 fn without_a_terminal_top_prints_one_frame() {
-    let broker = with_topic("idle orders -p 1");
+    let dir = tempfile::tempdir().unwrap();
+    let broker = Broker::start_in(dir.path(), &["--set", PATIENT_WITH_DISK]);
+    broker.ok("topic create idle orders -p 1");
     broker.feed("produce orders", "a\nb\nc\n");
     broker.ok("consume orders -g billing -o start -n 1");
     let frame = broker.json("top -o json");

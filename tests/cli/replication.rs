@@ -78,7 +78,7 @@ impl Three {
 #[test]
 fn a_raise_outlasts_its_controller_and_a_lost_replica_is_missed() {
     let mut three = Three::start();
-    let health = three.json("cluster health -o json");
+    let health = three.json("cluster health --wait healthy --timeout 55s -o json");
     let controller = health["controller_id"].as_u64().unwrap() as usize - 1;
     let begun = three.json("topic set-replicas t --to 3 --no-wait -o json");
     assert_eq!(begun["partitions_left"], PARTITIONS, "{begun}");
