@@ -14,6 +14,7 @@ mod embedded;
 mod failover;
 mod idempotence;
 mod kafka_protocol;
+mod newcomer;
 mod operations;
 mod process_kill;
 mod queues;

@@ -2,6 +2,7 @@
 //! run at once: `cargo test --test faults`.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod bench;
 mod bit_rot;
 mod detours;
 mod disk_full;
@@ -19,6 +20,7 @@ mod pauses;
 mod procedures;
 mod quorum_recovery;
 mod remedies;
+mod seed_name;
 mod self_healing;
 mod slow_link;
 mod swarm;
