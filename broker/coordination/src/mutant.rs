@@ -95,6 +95,8 @@ highwater_protocol::mutants! {
     WitnessEpochIgnored,
     /// A witness gives up a broker that has never pinged it, and whose lease may need no vouch.
     UnheardGivenUp,
+    /// A broker is introduced to a witness that it does not know, although it then needs fewer vouches than assumed.
+    IntroducedToNewcomer,
     /// An early fencing ends the session, so a copy of the broker's directory takes the place of the running broker.
     EarlyFencingEndsSession,
     /// A witness counts the time in which it stood still itself as the silence of others.

@@ -4,6 +4,9 @@
 //! controller may fence a broker before its session ends once so many have given it up that the rest are too few. To give a
 //! broker up is a promise: the last vouch has run out, and no other follows while it could renew the lease.
 //!
+//! A witness can make that promise only about a broker that has pinged it, or that the controller has *introduced* to it
+//! ([`Witness::introduction`]). A witness that has started since the broker fell silent needs the introduction.
+//!
 //! The caller keeps a [`Witness`] under one lock, and reads the clock while it holds that lock.
 
 use std::collections::BTreeMap;
@@ -58,6 +61,10 @@ pub struct Witness {
 struct Peer {
     epoch: BrokerEpoch,
     is_fenced: bool,
+    /// The position in the metadata log of the first image here in which its node was registered, under any epoch.
+    listed_at: u64,
+    /// The highest position in the metadata log that its pings have named.
+    applied: u64,
     /// Rounds since its last ping or answer in which another broker answered.
     missed: u8,
     heard: Option<Heard>,
@@ -66,7 +73,7 @@ struct Peer {
     vouched: Option<Moment>,
 }
 
-/// The last ping of a broker, with that broker's settings.
+/// The last ping of a broker, or else its introduction, with that broker's settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Heard {
     at: Moment,
@@ -97,6 +104,8 @@ impl Witness {
             let peer = Peer {
                 epoch,
                 is_fenced: broker.fenced,
+                listed_at: before.get(&node).map_or(index, |peer| peer.listed_at),
+                applied: known.map_or(0, |peer| peer.applied),
                 missed: known.map_or(0, |peer| peer.missed),
                 heard: known.and_then(|peer| peer.heard),
                 vouched: known.and_then(|peer| peer.vouched),
@@ -163,9 +172,58 @@ impl Witness {
         may_vouch && !peer.is_fenced && !is_banned
     }
 
+    /// A ping has named the position `index` of the metadata log, whose image its sender had given to [`Self::on_image`].
+    pub fn on_position(&mut self, from: Incarnation, index: u64) {
+        if let Some(peer) = self.peer_mut(from) {
+            peer.applied = peer.applied.max(index);
+        }
+    }
+
+    /// The session of a silent broker, if the controller's question may introduce that broker to the witness `to`.
+    ///
+    /// The subject's pings here have proved that its lease needs vouches, and how long they last. They must also have proved
+    /// that it knows the node `to`. Otherwise it needs fewer vouches than the controller assumes, and `to` must count as
+    /// missing to make up for that.
+    #[must_use]
+    pub fn introduction(
+        &self,
+        subject: Incarnation,
+        to: NodeId,
+        timeout_ms: u64,
+        now: Moment,
+    ) -> Option<u64> {
+        let (peer, witness) = (self.peers.get(&subject.0)?, self.peers.get(&to)?);
+        let is_known =
+            peer.applied >= witness.listed_at || mutant::is_on(Mutant::IntroducedToNewcomer);
+        let heard = peer.heard?;
+        (is_known && self.is_silent(subject, timeout_ms, now)).then_some(heard.session_ms)
+    }
+
+    /// A question with this failover timeout has introduced a broker with this session. This process must be registered.
+    ///
+    /// If that broker was never heard here, this counts as its last ping. The last process of this node may have vouched for it
+    /// until the registration of this one, and that vouch must run out too.
+    pub fn on_introduction(
+        &mut self,
+        subject: Incarnation,
+        timeout_ms: u64,
+        session_ms: u64,
+        now: Moment,
+    ) {
+        if let Some(peer) = self.peer_mut(subject)
+            && peer.heard.is_none()
+        {
+            peer.heard = Some(Heard {
+                at: now,
+                timeout_ms,
+                session_ms: session_ms.min(SESSION_MAX_MS),
+            });
+        }
+    }
+
     /// Whether [`Self::give_up`] would agree now. Changes nothing.
     ///
-    /// Only a ping proves that a broker's lease needs vouches, and says how long they last.
+    /// Only a ping or an introduction proves that a broker's lease needs vouches, and says how long they last.
     #[must_use]
     pub fn is_silent(&self, subject: Incarnation, timeout_ms: u64, now: Moment) -> bool {
         let (node, epoch) = subject;

@@ -1,8 +1,8 @@
 use highwater_protocol::messages::SessionEnd;
 
 use super::*;
-use crate::controller::shut_down_broker;
-use crate::controller::test_cluster::{TestCluster, node, nodes};
+use crate::controller::test_cluster::{TestCluster, join, node, nodes};
+use crate::controller::{join_cluster, shut_down_broker};
 
 const TIMEOUT: u64 = 1200;
 const SESSION: u64 = 6000;
@@ -66,6 +66,16 @@ impl Bed {
     fn give_up(&mut self) -> bool {
         let subject = self.name(2);
         self.witness.give_up(subject, TIMEOUT, ASKED_AT, self.now)
+    }
+
+    fn introduce(&mut self) {
+        let (subject, witness) = (self.name(2), &mut self.witness);
+        witness.on_introduction(subject, TIMEOUT, SESSION, self.now);
+    }
+
+    fn introduction_to(&self, id: u32) -> Option<u64> {
+        let (subject, witness) = (self.name(2), &self.witness);
+        witness.introduction(subject, node(id), TIMEOUT, self.now)
     }
 
     /// Lets time pass, with a round at each full interval. Broker 3 answers.
@@ -155,6 +165,53 @@ fn a_broker_whose_lease_may_last_longer_is_not_given_up() {
     assert!(bed.ping_with(TIMEOUT / 2, SESSION, true));
     bed.pass(TIMEOUT);
     assert!(bed.give_up());
+}
+
+#[test]
+fn a_broker_that_was_never_heard_is_given_up_a_timeout_after_its_introduction() {
+    let mut bed = Bed::new();
+    bed.pass(SESSION);
+    for _ in 0..ROUNDS_PER_TIMEOUT {
+        bed.introduce();
+        assert!(!bed.give_up(), "the last process may have vouched for it");
+        bed.pass(ROUND);
+    }
+    assert_eq!(bed.introduction_to(3), None, "only pings allow one");
+    assert!(bed.give_up());
+    bed.pass(SESSION - 1);
+    assert!(!bed.ping());
+    bed.pass(1);
+    assert!(bed.ping());
+}
+
+#[test]
+fn an_introduction_does_not_replace_what_a_ping_has_said() {
+    let mut bed = Bed::new();
+    assert!(bed.ping_with(TIMEOUT + 1, SESSION, true));
+    bed.witness.on_position(bed.name(2), 1);
+    bed.introduce();
+    bed.pass(SESSION);
+    assert!(!bed.give_up());
+    assert_eq!(bed.introduction_to(3), None, "its timeout is longer");
+}
+
+#[test]
+fn a_silent_broker_is_introduced_only_to_nodes_that_it_knows() {
+    let mut bed = Bed::new();
+    assert!(bed.ping());
+    bed.witness.on_position(bed.name(2), 1);
+    assert_eq!(bed.introduction_to(3), None, "it is not silent");
+    bed.cluster.start(3, SessionEnd::Unclean);
+    bed.cluster
+        .apply(join_cluster(&bed.cluster.image, &join(4, Some(4))));
+    bed.cluster.register(4, SessionEnd::Unclean, &[]);
+    bed.show(2);
+    bed.pass(TIMEOUT);
+    assert_eq!(bed.introduction_to(3), Some(SESSION), "it has restarted");
+    assert_eq!(bed.introduction_to(4), None, "it has joined");
+    assert_eq!(bed.introduction_to(9), None);
+    bed.witness.on_position(bed.name(2), 2);
+    assert_eq!(bed.introduction_to(4), Some(SESSION));
 }
 
 #[test]

@@ -25,14 +25,17 @@ impl Handle for ExtendedWitnessRequest {
         let broker_epoch = shared.broker_epoch();
         let subject = (self.subject, self.subject_epoch);
         let timeout_ms = u64::from(self.timeout_ms);
+        let (session_ms, index) = (u64::from(self.session_ms), self.metadata_index);
         let witness = Arc::clone(&shared.witness);
         if self.from == self.subject {
             let is_stopping = shared.heartbeats.wished() == Wish::Stop;
             let may_vouch = shared.lease.may_vouch(is_stopping);
-            let agrees = witness.on_ping(subject, timeout_ms, self.session_ms.into(), may_vouch);
+            let agrees = witness.on_ping(subject, timeout_ms, session_ms, index, may_vouch);
             return call.now(answer(broker_epoch, agrees));
         }
-        let index = self.metadata_index;
+        if session_ms > 0 {
+            witness.on_introduction(subject, timeout_ms, session_ms);
+        }
         call.later(async move {
             let agrees = witness.give_up(subject, timeout_ms, index).await;
             Ok(answer(broker_epoch, agrees))

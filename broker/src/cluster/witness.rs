@@ -90,16 +90,35 @@ impl OwnWitness {
         }
     }
 
-    /// Notes a ping, and returns whether this broker vouches for its sender.
+    /// Notes a ping, which names the position `index` of the metadata log. Returns whether this broker vouches for its sender.
     pub(crate) fn on_ping(
         &self,
         from: Incarnation,
         timeout_ms: u64,
         session_ms: u64,
+        index: u64,
         may_vouch: bool,
     ) -> bool {
         let mut state = self.state.lock();
+        state.on_position(from, index);
         state.on_ping(from, timeout_ms, session_ms, may_vouch, now())
+    }
+
+    /// The session of a silent broker, if a question may introduce it to the witness `to`.
+    pub(crate) fn introduction(
+        &self,
+        subject: Incarnation,
+        to: NodeId,
+        timeout_ms: u64,
+    ) -> Option<u64> {
+        let state = self.state.lock();
+        state.introduction(subject, to, timeout_ms, now())
+    }
+
+    /// A question has introduced a broker. That has no effect before this process is registered, because it has no image here yet.
+    pub(crate) fn on_introduction(&self, subject: Incarnation, timeout_ms: u64, session_ms: u64) {
+        let mut state = self.state.lock();
+        state.on_introduction(subject, timeout_ms, session_ms, now());
     }
 
     /// Answers the question of the controller, which has this failover timeout and this position in the metadata log.

@@ -75,7 +75,7 @@ impl Controller {
         for (node, _) in &suspicion.witnesses {
             if *node != self.me {
                 // Not sent before it is awaited.
-                others.push(self.ask_witness(*node, &suspicion));
+                others.push(self.ask_witness(*node, &suspicion, own));
                 continue;
             }
             let asked = own.give_up(suspicion.subject, suspicion.timeout_ms, suspicion.index);
@@ -86,14 +86,20 @@ impl Controller {
     }
 
     /// Every error counts as no.
-    async fn ask_witness(&self, node: NodeId, suspicion: &Suspicion) -> Result<Incarnation, ()> {
+    async fn ask_witness(
+        &self,
+        node: NodeId,
+        suspicion: &Suspicion,
+        own: &OwnWitness,
+    ) -> Result<Incarnation, ()> {
+        let introduction = own.introduction(suspicion.subject, node, suspicion.timeout_ms);
         let (subject, subject_epoch) = suspicion.subject;
         let question = WitnessRequest {
             from: self.me,
             subject,
             subject_epoch,
             timeout_ms: u32::try_from(suspicion.timeout_ms).map_err(drop)?,
-            session_ms: 0,
+            session_ms: u32::try_from(introduction.unwrap_or(0)).map_err(drop)?,
             metadata_index: suspicion.index,
         };
         let within = Duration::from_millis(lease_ms(suspicion.timeout_ms));

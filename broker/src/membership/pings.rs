@@ -22,7 +22,7 @@ pub(crate) async fn send_pings(shared: Arc<Shared>) {
     };
     // A session is an hour at most.
     let on_wire = |ms: u64| u32::try_from(ms).unwrap_or(u32::MAX);
-    let request = WitnessRequest {
+    let mut request = WitnessRequest {
         from: shared.node_id,
         subject: shared.node_id,
         subject_epoch: shared.broker_epoch(),
@@ -45,6 +45,8 @@ pub(crate) async fn send_pings(shared: Arc<Shared>) {
         if shared.lease.needs_heartbeat() {
             shared.heartbeats.nudge();
         }
+        // The witness has had this image, so the number of vouches that the lease needs already follows from it.
+        request.metadata_index = shared.metadata.leaderships_given_up();
         // Pings overlap, so that a long round trip does not thin them out.
         if shared.stance().sends_pings {
             for node in nodes {

@@ -15,9 +15,9 @@ extended_struct! {
         pub subject_epoch: BrokerEpoch;
         /// The sender's failover timeout, in ms.
         pub timeout_ms: u32;
-        /// In a ping: the sender's session timeout, in ms. Otherwise 0.
+        /// In a ping, and in a question that introduces the subject: the subject's session timeout, in ms. Otherwise 0.
         pub session_ms: u32;
-        /// In a question: the index up to which the controller has applied the metadata log. Otherwise 0.
+        /// In a ping or a question: the index up to which the sender has applied the metadata log. 0 in a ping of 0.2.0.
         pub metadata_index: u64;
     }
 

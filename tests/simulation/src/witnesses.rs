@@ -19,6 +19,7 @@ use crate::schedule::Timer;
 pub(crate) struct Ping {
     from: Incarnation,
     timeout_ms: u64,
+    index: u64,
     /// The answer repeats it, so that the sender need not remember its calls.
     sent: Moment,
 }
@@ -29,6 +30,8 @@ pub(crate) struct Question {
     subject: Incarnation,
     timeout_ms: u64,
     index: u64,
+    /// The subject's session, if the question introduces it.
+    introduction: Option<u64>,
 }
 
 /// The answer to a ping or a question.
@@ -91,6 +94,7 @@ impl Cluster {
         let ping = Ping {
             from,
             timeout_ms,
+            index: process.newest.0 as u64,
             sent,
         };
         for other in others.into_iter().filter(|_| sends_pings) {
@@ -112,6 +116,7 @@ impl Cluster {
         let process = self.nodes[node].running_mut();
         let may_vouch = process.lease.may_vouch(process.wish == Wish::Stop, now);
         let witness = &mut process.witness;
+        witness.on_position(ping.from, ping.index);
         let agrees = witness.on_ping(ping.from, ping.timeout_ms, session_ms, may_vouch, now);
         let answer = Message::Vouched(Testimony { by, agrees }, ping.sent);
         self.answer(node, sender, answer);
@@ -144,6 +149,10 @@ impl Cluster {
     fn testify(&mut self, node: usize, question: Question) -> Testimony {
         let (by, now) = (self.witness_name(node), self.moment(node));
         let witness = &mut self.nodes[node].running_mut().witness;
+        // A real broker's witness has no image before the registration.
+        if let Some(session_ms) = question.introduction.filter(|_| by.1 != BrokerEpoch::ZERO) {
+            witness.on_introduction(question.subject, question.timeout_ms, session_ms, now);
+        }
         let agrees = witness.give_up(question.subject, question.timeout_ms, question.index, now);
         Testimony { by, agrees }
     }
@@ -192,12 +201,19 @@ impl Cluster {
             subject: suspicion.subject,
             timeout_ms: suspicion.timeout_ms,
             index: suspicion.index,
+            introduction: None,
         };
         let call = self.next_call();
         let mut agreed = Vec::new();
         for (witness, _) in &suspicion.witnesses {
             if *witness != node_id(node) {
-                let body = Message::Question(question);
+                let (own, now) = (&self.nodes[node].running().witness, self.moment(node));
+                let introduction =
+                    own.introduction(question.subject, *witness, question.timeout_ms, now);
+                let body = Message::Question(Question {
+                    introduction,
+                    ..question
+                });
                 self.ask_again(node, number_of(*witness), call, body);
                 continue;
             }

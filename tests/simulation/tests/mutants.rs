@@ -284,6 +284,7 @@ fn scenario_notices(mutant: Mutant) -> bool {
         Mutant::WitnessEpochIgnored => silences::a_witness_restarts_before_the_turn,
         Mutant::OneVouchSuffices => silences::two_of_five_brokers_vouch_for_each_other,
         Mutant::UnheardGivenUp => silences::a_broker_without_a_failover_timeout_is_cut_off,
+        Mutant::IntroducedToNewcomer => silences::a_fifth_broker_joins_while_two_are_cut_off,
         Mutant::EarlyFencingEndsSession => silences::a_copy_waits_during_an_early_fencing,
         _ => return false,
     };

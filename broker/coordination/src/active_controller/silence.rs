@@ -192,7 +192,8 @@ impl ActiveController {
         let mut witnesses: Vec<Incarnation> = witnesses_of(now.image, subject).collect();
         witnesses.sort_by_key(|(node, _)| *node != self.me);
         // The subject's metadata may be old, so it may count fewer brokers. But it has never pinged one that it does not know,
-        // which therefore neither says yes nor vouches. That does not hold for a removed node, so those are not counted.
+        // nor is it introduced to that one, which therefore neither says yes nor vouches. That does not hold for a removed node,
+        // so those are not counted.
         let is_known = |node: &&NodeId| now.image.broker(**node).is_some();
         let brokers = 1 + witnesses.len() + former.iter().filter(is_known).count();
         let vouches = if counts_vouches(now.image.broker(subject)?) {

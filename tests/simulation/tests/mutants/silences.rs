@@ -32,6 +32,7 @@ struct Broker {
     epoch: BrokerEpoch,
     timeout_ms: Option<u64>,
     image: ClusterImage,
+    index: u64,
     lease: LeaseState,
     witness: Witness,
 }
@@ -136,7 +137,7 @@ impl Scene {
         let needs_vouches = is_watched(&image, id(number), broker.timeout_ms);
         broker.lease.watch(needs_vouches);
         broker.witness.on_image(index, &image);
-        broker.image = image;
+        (broker.index, broker.image) = (index, image);
     }
 
     fn beat(&mut self, number: u8) {
@@ -172,7 +173,7 @@ impl Scene {
         let now = Moment::from_millis(self.now_ms);
         let broker = self.broker(number);
         broker.witness.on_round();
-        let from = (id(number), broker.epoch);
+        let (from, index) = ((id(number), broker.epoch), broker.index);
         let others = to_ping(&broker.image, from, broker.timeout_ms);
         for other in self.numbers() {
             if !others.contains(&id(other)) || self.cut.contains(&(number, other)) {
@@ -181,6 +182,7 @@ impl Scene {
             let asked = self.broker(other);
             let (epoch, may_vouch) = (asked.epoch, asked.lease.may_vouch(false, now));
             let witness = &mut asked.witness;
+            witness.on_position(from, index);
             let agrees = witness.on_ping(from, TIMEOUT_MS, SESSION_MS, may_vouch, now);
             let broker = self.broker(number);
             broker.witness.on_answer((id(other), epoch));
@@ -229,7 +231,12 @@ impl Scene {
         let now = Moment::from_millis(self.now_ms);
         let mut agreed = suspicion.witnesses.clone();
         agreed.retain(|(node, _)| {
+            let own = &self.broker(1).witness;
+            let introduction = own.introduction(suspicion.subject, *node, TIMEOUT_MS, now);
             let witness = &mut self.broker(node.get() as u8).witness;
+            if let Some(session_ms) = introduction {
+                witness.on_introduction(suspicion.subject, TIMEOUT_MS, session_ms, now);
+            }
             witness.give_up(suspicion.subject, TIMEOUT_MS, suspicion.index, now)
         });
         Some((suspicion, agreed))
@@ -245,6 +252,21 @@ impl Scene {
     fn try_to_fence(&mut self, number: u8) -> bool {
         let asked = self.inquire(number);
         asked.is_some_and(|asked| self.decide(&asked))
+    }
+
+    /// Brokers 2 and 3 are cut off from brokers 1, 4 and 5, and a process of broker 5 starts. Returns whether broker 2 is then
+    /// fenced early, before its lease from heartbeats ends.
+    fn fences_with_a_new_witness(&mut self) -> bool {
+        for lost in [2, 3] {
+            for other in [1, 4, 5] {
+                self.cut.extend([(lost, other), (other, lost)]);
+            }
+        }
+        self.start(5);
+        self.pass(TIMEOUT_MS + 2 * ROUND_MS);
+        assert!(!self.try_to_fence(2));
+        self.pass(TIMEOUT_MS);
+        self.try_to_fence(2)
     }
 
     /// R29 for broker 2.
@@ -318,6 +340,16 @@ pub(super) fn two_of_five_brokers_vouch_for_each_other() -> bool {
     scene.isolate(3, &[2]);
     scene.isolate(2, &[3]);
     assert!(scene.try_to_fence(2));
+    scene.is_safe()
+}
+
+/// Broker 2 knows of four brokers, so the vouch of broker 3 holds its lease. It would not if broker 5 had only restarted.
+pub(super) fn a_fifth_broker_joins_while_two_are_cut_off() -> bool {
+    let mut restarted = Scene::of(5, Some(TIMEOUT_MS));
+    assert!(restarted.fences_with_a_new_witness() && restarted.is_safe());
+    let mut scene = Scene::new(Some(TIMEOUT_MS));
+    scene.commit(&[joined(id(5), 5)]);
+    scene.fences_with_a_new_witness();
     scene.is_safe()
 }
 
