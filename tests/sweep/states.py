@@ -144,12 +144,15 @@ def second_life(cluster: Cluster, first: State, stop: Stop) -> State:
     machine.flush()
     start_all(cluster)
     workload = Workload(cluster, copy.deepcopy(first.ledger))
-    cluster.lead(DAMAGED, [*workload.ledger.records, OFFSETS, TRANSACTIONS])
+    led = [*workload.ledger.records, OFFSETS, TRANSACTIONS]
+    cluster.lead(DAMAGED, led)
     workload.fill_segment()
     workload.fill_indexes()
     await_indexes(cluster)
     await_background(cluster)
     cluster.copy_while_running(DAMAGED, older[Age.BEFORE_LAST_WRITES])
+    # A copy that takes longer than a second makes the others take over, and the last writes might then miss this broker.
+    cluster.lead(DAMAGED, led)
     workload.end()
     if stop is Stop.ORDERLY:
         stop_in_order(cluster)

@@ -2,10 +2,11 @@
 
 use std::process::Stdio;
 
+use highwater_client::TopicDescription;
 use highwater_rig::number_of;
 use highwater_tests::command_line::{first_lines, wait};
 use highwater_tests::embedded;
-use highwater_tests::waiting::eventually;
+use highwater_tests::waiting::{eventually, until_topic};
 use tokio::task::block_in_place;
 
 use super::{Runtime, requests, scenario, start_with, values};
@@ -34,9 +35,15 @@ async fn flinks_commit_works_twice_and_across_a_change_of_coordinator() {
     let versions: Vec<_> = requests(&cluster, "EndTxn").await.into_keys().collect();
     assert_eq!(versions, [4, 5], "both protocols have committed");
 
+    // The start of the drivers may have stalled a broker, and the coordinator needs a successor.
+    let is_whole = |log: &TopicDescription| {
+        let partition = &log.partitions[0];
+        partition.leader.is_some() && partition.isr.len() == partition.replicas.len()
+    };
     let client = embedded::client(&cluster).await;
-    let log = client.admin().describe_topic("__transactions").await;
-    let coordinator = log.unwrap().partitions[0].leader.unwrap();
+    let admin = client.admin();
+    let log = until_topic(&admin, "__transactions", "it is in sync", is_whole).await;
+    let coordinator = log.partitions[0].leader.unwrap();
     cluster.kill(number_of(coordinator)).await.unwrap();
     for job in &mut jobs {
         drop(job.stdin.take());
