@@ -11,7 +11,7 @@ import batches
 import wire
 from batches import Record
 from brokers import kafka_port
-from wire import Partition, Refused
+from wire import Fetched, Partition, Refused
 
 # The pause between two requests of a thread, and so the precision of all times.
 PAUSE_SECONDS = 0.25
@@ -31,6 +31,7 @@ class Named:
     """The leaders in one broker's Metadata."""
 
     asked: float
+    answered: float
     broker: int
     leaders: dict[Partition, int]
 
@@ -65,7 +66,7 @@ class Traffic:
                 self.latest[node] = {one: brokers[port] for one, port in wire.leaders(kafka_port(node)).items()}
             except Refused:
                 self.latest[node] = {}
-            self.named.append(Named(asked, node, self.latest[node]))
+            self.named.append(Named(asked, time.monotonic(), node, self.latest[node]))
 
     def write(self, node: int, partition: Partition) -> None:
         numbers = count()
@@ -85,14 +86,19 @@ class Traffic:
         """Returns the offsets at which a reader does not find the record that was acknowledged with them."""
         client = wire.Client([kafka_port(node) for node in self.nodes], patience)
         found: dict[int, Record] = {}
-        offset = 0
-        while True:
-            answers, reasons = client.at_leaders({partition: offset}, wire.fetch)
+        offset, last = 0, max(one.offset for one in self.acknowledged[partition])
+
+        def fetch(port: int, offsets: dict[Partition, int]) -> dict[Partition, tuple[int, Fetched]]:
+            # The high watermark of a new leader may be behind for a moment, so an empty answer does not mark the end.
+            code, answer = wire.fetch(port, offsets)[partition]
+            return {partition: (code or (0 if answer.data else wire.UNSTABLE), answer)}
+
+        while offset <= last:
+            answers, reasons = client.at_leaders({partition: offset}, fetch)
             if reasons:
-                raise Refused(f"{partition} cannot be read: {reasons[partition]}")
+                raise Refused(f"{partition} has acknowledged offset {last}, but cannot be read from {offset}: {reasons[partition]}")
             read = batches.decode(answers[partition].data)
-            if not read:
-                return [one.offset for one in self.acknowledged[partition] if found.get(one.offset) != one.record]
             for batch in read:
                 found |= batch.records
             offset = read[-1].last_offset + 1
+        return [one.offset for one in self.acknowledged[partition] if found.get(one.offset) != one.record]

@@ -86,10 +86,12 @@ class Trial:
         def attempt() -> dict[Partition, Any]:
             self.brokers.await_health()
             states = self.states()
-            if {one["leader"] for one in states.values()} != set(self.brokers.nodes):
+            # The controller would give any other leadership back, perhaps during the fault.
+            are_preferred = all(one["leader"] == one["replicas"][0] for one in states.values())
+            if not are_preferred or {one["leader"] for one in states.values()} != set(self.brokers.nodes):
                 self.brokers.once("partition", "elect")
                 self.await_writes()
-                raise Refused("not every broker leads a partition before the fault")
+                raise Refused("not every broker leads its own partition before the fault")
             return states
 
         return persist(attempt, self.brokers.patience)
@@ -147,7 +149,8 @@ class Trial:
         for named in self.traffic.named:
             leader = named.leaders.get(partition)
             if start <= named.asked <= end - PAUSE_SECONDS_MAX and leader is not None:
-                writers = {one.broker for one in self.traffic.acknowledged[partition] if abs(one.at - named.asked) <= PAUSE_SECONDS_MAX}
+                first, last = named.asked - PAUSE_SECONDS_MAX, named.answered + PAUSE_SECONDS_MAX
+                writers = {one.broker for one in self.traffic.acknowledged[partition] if first <= one.at <= last}
                 if writers and leader not in writers:
                     wrong.add((self.letters[named.broker], self.letters[leader]))
         for broker, letter in sorted(wrong):
