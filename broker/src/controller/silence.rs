@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
 use highwater_coordination::active_controller::{Inquired, Suspicion};
 use highwater_coordination::lease::lease_ms;
 use highwater_coordination::witness::{Incarnation, LOOKS_PER_TIMEOUT};
@@ -63,8 +63,8 @@ impl Controller {
         }
     }
 
-    /// The processes that have given the suspect up; `None` at the first one that does not. The own witness is asked first,
-    /// so that no other stops vouching for a broker whose pings still arrive here.
+    /// The processes that have given the suspect up; `None` if the own witness does not. That is asked first, so that no
+    /// other stops vouching for a broker whose pings still arrive here.
     async fn ask_witnesses(
         &self,
         suspicion: Suspicion,
@@ -81,7 +81,7 @@ impl Controller {
             let asked = own.give_up(suspicion.subject, suspicion.timeout_ms, suspicion.index);
             agreed.push(asked.await.then_some((self.me, epoch))?);
         }
-        agreed.extend(try_join_all(others).await.ok()?);
+        agreed.extend(join_all(others).await.into_iter().flatten());
         Some((suspicion, agreed))
     }
 
