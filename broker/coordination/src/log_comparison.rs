@@ -62,17 +62,24 @@ pub fn confirmed(logs: &[(NodeId, &LogOutline)]) -> Option<NodeId> {
     best.map(|(node, _)| *node)
 }
 
-/// As [`confirmed`], but among as few of the replicas with the lowest ranks as it takes. Any two logs are enough for that.
+/// As [`confirmed`], but among as few of the replicas with the lowest ranks as it takes. Any two logs are enough for that,
+/// unless the chosen one starts before all others: it may have forgotten a deletion of records.
 #[must_use]
 pub fn confirmed_by_rank<R: Ord>(
     logs: &[(NodeId, &LogOutline)],
     rank: impl Fn(NodeId) -> R,
 ) -> Option<NodeId> {
+    let has_every_deletion = |chosen: &NodeId| {
+        let own = logs.iter().find(|(node, _)| node == chosen);
+        let mut others = logs.iter().filter(|(node, _)| node != chosen);
+        own.is_some_and(|(_, own)| others.any(|(_, other)| other.start <= own.start))
+    };
     let ranks: BTreeSet<R> = logs.iter().map(|(node, _)| rank(*node)).collect();
-    ranks.iter().find_map(|worst| {
+    let chosen = ranks.iter().find_map(|worst| {
         let best = logs.iter().filter(|(node, _)| rank(*node) <= *worst);
-        confirmed(&best.copied().collect::<Vec<_>>())
-    })
+        confirmed(&best.copied().collect::<Vec<_>>()).filter(has_every_deletion)
+    });
+    chosen.or_else(|| confirmed(logs))
 }
 
 /// The replica with the latest last epoch and then the highest end, and of equal ones the first.
@@ -135,6 +142,16 @@ pub(crate) mod tests {
         let (forgetful, right) = (outline(0, &[(1, 20)]), outline(5, &[(1, 20)]));
         let logs = [(node(1), &forgetful), (node(2), &right)];
         assert_eq!(confirmed(&logs), Some(node(2)));
+    }
+
+    #[test]
+    fn a_better_rank_does_not_bring_deleted_records_back() {
+        let forgetful = outline(0, &[(1, 10)]);
+        let (torn, right) = (outline(5, &[(1, 9)]), outline(5, &[(1, 10)]));
+        let logs = [(node(1), &forgetful), (node(2), &torn), (node(3), &right)];
+        let is_worse = |id: NodeId| id == node(3);
+        assert_eq!(confirmed_by_rank(&logs, is_worse), Some(node(3)));
+        assert_eq!(confirmed_by_rank(&logs[..2], is_worse), Some(node(1)));
     }
 
     #[test]
