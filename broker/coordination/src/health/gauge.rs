@@ -135,8 +135,11 @@ impl Gauge {
 
     /// Whether the part is far slower than it has been. A distant broker, which has always been slow, is not.
     fn is_slower(&self) -> bool {
-        let usual_ms = self.usual_ms();
-        usual_ms > SLOW_MIN_MS.max(self.best_ms * SLOW_FACTOR)
+        self.is_stall(self.usual_ms())
+    }
+
+    fn is_stall(&self, latency_ms: u64) -> bool {
+        latency_ms > SLOW_MIN_MS.max(self.best_ms * SLOW_FACTOR)
     }
 
     /// Ends a round. `others_ms` is the latency of comparable parts, if they show that slowness would be this part's own.
@@ -158,8 +161,14 @@ impl Gauge {
         if !is_down && !is_slow {
             self.good_rounds += 1;
             let is_held = self.good_rounds <= self.hold_rounds;
-            self.trouble =
-                (is_held && !mutant::is_on(Mutant::NothingIsHeld)).then_some(Condition::Held);
+            // The hold counts from now, but the part is not said to work again while it has stalled lately. A link that loses
+            // packets has quick rounds, and the parts that a disk is compared with have slow ones.
+            let has_stalled = self.window_ms.iter().any(|ms| self.is_stall(*ms));
+            let condition = match self.trouble {
+                Some(Condition::Slow) if has_stalled => Condition::Slow,
+                _ => Condition::Held,
+            };
+            self.trouble = (is_held && !mutant::is_on(Mutant::NothingIsHeld)).then_some(condition);
             return;
         }
         if self.trouble.is_none() {

@@ -148,9 +148,10 @@ impl Monitor {
 
     /// Takes the call of another broker, and returns the answer.
     pub fn on_probe(&mut self, from: NodeId, probe: Probe) -> Probe {
-        let answer = self.probe(probe.padding.len());
+        let padding_bytes = probe.padding.len();
+        // First, so that a new process is not told the verdict about its predecessor.
         self.hear(from, probe);
-        answer
+        self.probe(padding_bytes)
     }
 
     /// A call was answered. `due` is that of its round.

@@ -238,6 +238,43 @@ fn a_broker_that_is_restarted_is_not_held() {
 }
 
 #[test]
+fn a_broker_that_is_restarted_is_not_told_the_verdict_about_its_predecessor() {
+    let mut world = World::of(3);
+    world.paused.insert(3);
+    world.pass(4000);
+    world.arrivals.clear();
+    let restarted = Monitor::new(node(3), incarnation(33), SESSION);
+    world.monitors.insert(3, restarted);
+    world.paused.clear();
+    for _ in 0..100 {
+        world.pass(10);
+        assert_eq!(world.calls(3), []);
+    }
+}
+
+#[test]
+fn a_slow_disk_stays_slow_while_another_one_stalls_for_a_moment() {
+    let mut world = World::of(3);
+    world.disk_ms = |id| if id == 1 { 400 } else { 2 };
+    world.pass(6000);
+    world.disk_ms = |id| if id == 3 { 2 } else { 400 };
+    for _ in 0..10 {
+        world.pass(100);
+        assert_eq!(world.view(1).disk(node(1)), Slow);
+    }
+    world.disk_ms = |id| if id == 1 { 400 } else { 2 };
+    for _ in 0..30 {
+        world.pass(100);
+        assert_eq!(world.view(1).disk(node(1)), Slow);
+    }
+    world.disk_ms = |_| 2;
+    world.pass(4500);
+    assert_eq!(world.view(1).disk(node(1)), Held);
+    world.pass(4000);
+    assert_eq!(world.view(1).disk(node(1)), Sound);
+}
+
+#[test]
 fn a_broker_with_slow_links_is_found_but_not_one_that_is_distant_or_only_busy() {
     let with_third = |from, to, _| if from == 3 || to == 3 { 300 } else { 2 };
     let mut world = World::of(3);
