@@ -327,6 +327,10 @@ fn lead_from(cluster: &Cluster, is_controller: bool) -> Result<(NodeId, Vec<Node
             continue;
         }
         let partition = [PartitionName::new(topic, PARTITION)];
+        // A replica that is out of sync, or held after the last fault, is refused.
+        cluster.until(topic, "the wanted broker is in sync", |topic| {
+            topic.partitions[0].isr.contains(&wanted)
+        })?;
         let admin = &cluster.admin;
         let election = admin.elect_leaders(Election::Node(wanted), Some(&partition));
         cluster.runtime.block_on(election)?;
