@@ -52,6 +52,10 @@ pub fn verdict(survey: &Survey, findings: &[Finding]) -> Verdict {
     let gap = cluster.filter(|gap| !matches!(gap, Gap::Refused(_)));
     let gap = survey.topics.as_ref().err().or(gap);
     let effects = findings.iter().map(|finding| finding.check.effect);
+    // Without the leaders, no check of replicas can find anything, and that must not pass for health.
+    let seems_healthy = effects.clone().all(|effect| effect == State::Healthy);
+    let leaders_gap = survey.leaders_gap().filter(|_| seems_healthy);
+    let gap = gap.or(leaders_gap.as_ref());
     let state = effects.chain(gap.map(|_| State::Unknown)).max();
     let state = state.unwrap_or(State::Healthy);
     let causes = findings.iter().filter(|f| f.check.effect == state);

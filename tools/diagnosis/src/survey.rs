@@ -307,6 +307,15 @@ impl Survey {
         gap.filter(|gap| !matches!(gap, Gap::Refused(_))).cloned()
     }
 
+    /// Whether the topics were described by a broker that is behind or cut off, so that the state of their replicas is not known.
+    pub(crate) fn leaders_gap(&self) -> Option<Gap> {
+        let mut partitions = self.topics.iter().flatten().flat_map(|t| &t.partitions);
+        let reason = "the broker that was asked does not know the leaders";
+        partitions
+            .any(PartitionDescription::is_leader_unknown)
+            .then(|| Gap::Failed(reason.to_owned()))
+    }
+
     /// Names the brokers that have not reported their load.
     pub(crate) fn loads_gap(&self) -> Option<Gap> {
         let loads = self.loads.iter();

@@ -225,7 +225,10 @@ fn partitions(
     affected.sort_by_key(|name| is_internal(&name.topic));
     let affected = affected.into_iter().map(Subject::Partition);
     let seen = Seen::have(affected.collect(), "partition", object);
-    despite(seen, survey.controller_gap())
+    despite(
+        seen,
+        survey.controller_gap().or_else(|| survey.leaders_gap()),
+    )
 }
 
 /// Only the controller knows for which brokers partitions wait.

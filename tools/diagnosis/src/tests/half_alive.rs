@@ -1,7 +1,7 @@
 //! The verdicts of several brokers are put into the survey of a real one, to test which of them count.
 
 use highwater_broker::EmbeddedBroker;
-use highwater_client::{BrokerLoad, NodeId};
+use highwater_client::{BrokerLoad, ErrorCode, NewTopic, NodeId};
 
 use super::{Patient, find};
 use crate::{Gap, Report, State, Survey};
@@ -123,4 +123,19 @@ async fn only_a_broker_without_a_sign_of_life_is_offered_for_removal() {
     assert!(evidence(&survey, "broker-down").contains("but it runs"));
     let heard = three(&healthy, 2, &[(1, "peer_heard", THIRD, 1)]);
     assert_eq!(fixes(&heard), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_whose_leaders_are_not_known_is_not_called_healthy() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let patient = Patient::at(broker.address()).await;
+    patient.create(NewTopic::new("t")).await;
+    let mut survey = patient.is_well().await;
+    let partition = &mut survey.topics.as_mut().unwrap()[0].partitions[0];
+    (partition.error, partition.leader) = (ErrorCode::NotLeader, None);
+
+    let report = Report::of(&survey);
+    assert_eq!(report.verdict.state, State::Unknown);
+    assert!(report.verdict.sentence.contains("not know the leaders"));
+    assert!(!report.passed.contains(&"under-replicated"));
 }
