@@ -1,5 +1,7 @@
 //! `docs/reference/PROTOCOL.md` and `docs/reference/MESSAGES.md` against the code: a client that is written from them must be right.
 
+#[path = "field_table_tests.rs"]
+mod field_table_tests;
 #[path = "schema_tests.rs"]
 mod schema_tests;
 #[path = "vector_tests.rs"]
@@ -39,29 +41,6 @@ fn table<'a>(document: &'a str, start: &str) -> Vec<Vec<&'a str>> {
         row.unwrap().split('|').map(str::trim).collect()
     };
     rows.skip(2).map(cells).collect()
-}
-
-/// Names and types of the fields in the table after a heading.
-fn documented_fields(document: &str, heading: &str) -> Vec<(String, String)> {
-    let field = |row: &Vec<&str>| (row[0].to_owned(), row[1].trim_matches('`').to_owned());
-    table(document, heading).iter().map(field).collect()
-}
-
-#[test]
-fn every_message_is_documented_as_it_is() {
-    let document = document();
-    for layout in Schema::of_messages().structs() {
-        let name = layout.name;
-        let documented = documented_fields(&document, &format!("**{name}**"));
-        let fields = layout.fields.iter().map(|field| {
-            let since = match field.since {
-                1 => String::new(),
-                since => format!(", since {since}"),
-            };
-            (field.name.to_owned(), field.ty.wire() + &since)
-        });
-        assert_eq!(documented, fields.collect::<Vec<_>>(), "{name}");
-    }
 }
 
 #[test]
@@ -117,15 +96,11 @@ fn the_error_table_is_the_enum() {
 #[test]
 fn the_values_of_enums_are_documented() {
     let document = document();
-    // Their list begins at the name of the field or of the enum, and ends with the paragraph.
+    // Their list begins at the name of the enum, and ends with the paragraph.
     let list_of = |name: &str| {
-        let name = match name {
-            "Isolation" => "`isolation`: ",
-            "ConfigSource" => "`source`: ",
-            other => &format!("`{other}`: "),
-        };
+        let name = format!("`{name}`: ");
         let mut paragraphs = document.split("\n\n");
-        let found = paragraphs.find_map(|paragraph| paragraph.strip_prefix(name));
+        let found = paragraphs.find_map(|paragraph| paragraph.strip_prefix(&name));
         found
             .unwrap_or_else(|| panic!("no paragraph begins with {name}"))
             .replace('\n', " ")
@@ -154,18 +129,11 @@ fn the_values_of_enums_are_documented() {
 }
 
 #[test]
-fn every_metadata_record_is_documented_as_it_is() {
+fn the_page_has_a_title_for_each_metadata_record_and_no_other() {
     let document = document();
-    for (kind, name, version, fields) in MetadataRecord::LAYOUTS {
-        let heading = format!("**{name}** (kind {kind}, version {version})");
-        let documented = documented_fields(&document, &heading);
-        let declared = fields.iter();
-        let declared = declared.map(|(field, ty)| ((*field).to_owned(), ty().wire()));
-        assert_eq!(documented, declared.collect::<Vec<_>>(), "{name}");
-    }
     let found = document.lines().filter(|line| line.contains("** (kind "));
     let kinds = MetadataRecord::LAYOUTS.len();
-    assert_eq!(found.count(), kinds, "a record too many");
+    assert_eq!(found.count(), kinds, "a record too many or too few");
 }
 
 #[test]
