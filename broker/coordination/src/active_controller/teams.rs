@@ -39,6 +39,8 @@ pub(super) struct Teams {
     lacking_since_ms: BTreeMap<NodeId, u64>,
     /// For partitions from whose ISR a replica is to be removed: a position in the metadata log at which they had this epoch.
     epochs: BTreeMap<Key, (LeaderEpoch, u64)>,
+    /// The leaders that this controller has replaced and that have not left the ISR since, each with the epoch of its successor.
+    former_leaders: BTreeMap<Key, (LeaderEpoch, NodeId)>,
     /// When partitions last lost their leaders to make way for the ELR.
     vacated_ms: Option<u64>,
     /// No partition is between those two steps. A new controller has to look.
@@ -142,12 +144,20 @@ impl ActiveController {
                 // A move that is about to end chooses its own leader.
                 let after = change.election(election).build();
                 let after = after.filter(|after| after.leader != Some(leader));
-                if after.is_some() {
+                if let Some(after) = &after {
                     *replaced.entry(leader).or_default() += 1;
+                    teams
+                        .former_leaders
+                        .insert(key, (after.leader_epoch, leader));
                 }
                 after
             } else {
-                let mut leaving = self.to_leave(now.image, &standings, topic, partition);
+                let former = before.former_leaders.get(&key).filter(|(epoch, node)| {
+                    *epoch == partition.leader_epoch && partition.isr.contains(node)
+                });
+                teams.former_leaders.extend(former.map(|one| (key, *one)));
+                let former = former.map(|(_, node)| *node);
+                let mut leaving = self.to_leave(now.image, &standings, topic, partition, former);
                 if leaving.is_empty() {
                     continue;
                 }
@@ -164,6 +174,9 @@ impl ActiveController {
                 // Without a leader, a replica that stayed in the ISR would be elected.
                 if leaving.is_empty() || (partition.leader.is_none() && leaving.len() < wanted) {
                     continue;
+                }
+                if former.is_some_and(|node| leaving.contains(&node)) {
+                    teams.former_leaders.remove(&key);
                 }
                 let staying = partition.isr.iter().filter(|node| !leaving.contains(node));
                 change.isr(staying.copied()).build()
@@ -240,12 +253,16 @@ impl ActiveController {
     }
 
     /// The in-sync replicas that should leave. A leader drops them itself, unless they may have led before it.
+    ///
+    /// `former` is the leader that was replaced. If its link with the controller is down, its verdicts do not arrive here, and
+    /// it may be unable to fetch from its successor. So it leaves once, and the successor takes it back if it does fetch.
     fn to_leave(
         &self,
         image: &ClusterImage,
         standings: &Standings,
         topic: &TopicImage,
         partition: &PartitionImage,
+        former: Option<NodeId>,
     ) -> Vec<NodeId> {
         let (view, isr) = (&self.health, &partition.isr);
         let Some(leader) = partition.leader else {
@@ -259,9 +276,15 @@ impl ActiveController {
         {
             return Vec::new();
         }
-        let conditions = isr.iter().map(|node| view.partner(leader, *node));
-        let tolerated = worst_of_best(conditions, topic.isr_min.into()).max(Condition::Held);
-        let is_burden = |node: &&NodeId| view.partner(leader, **node) > tolerated;
+        let condition = |node: &NodeId| {
+            if former == Some(*node) && view.link(self.me, *node) == Condition::Down {
+                Condition::Down
+            } else {
+                view.partner(leader, *node)
+            }
+        };
+        let tolerated = worst_of_best(isr.iter().map(condition), topic.isr_min.into());
+        let is_burden = |node: &&NodeId| condition(node) > tolerated.max(Condition::Held);
         isr.iter().filter(is_burden).copied().collect()
     }
 }

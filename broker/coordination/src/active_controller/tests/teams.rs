@@ -101,6 +101,20 @@ fn a_replaced_leader_stays_in_sync_until_it_has_applied_the_election() {
 }
 
 #[test]
+fn a_replaced_leader_whose_verdicts_do_not_arrive_leaves_the_isr_once() {
+    let mut bed = Bed::with_partition(None);
+    bed.sees(&[(1, 2, Condition::Down)]);
+    bed.pass(2 * A_WHILE);
+    assert_eq!(
+        (bed.leader(), &bed.orders().isr),
+        (Some(3), &nodes(&[3, 4]))
+    );
+    bed.cluster.alter("synced-orders", &[2, 3, 4]);
+    bed.pass(5 * A_WHILE);
+    assert_eq!(bed.orders().isr, nodes(&[2, 3, 4]));
+}
+
+#[test]
 fn a_leader_makes_way_for_eligible_replicas_whose_logs_are_then_compared() {
     for has_new_controller in [false, true] {
         let mut bed = Bed::with_partition(None);
@@ -127,6 +141,7 @@ fn a_leadership_returns_only_to_a_broker_that_is_trusted_again() {
     bed.sees(&[(2, 1, Condition::Down)]);
     bed.pass(A_WHILE);
     bed.sees(&[(2, 1, Condition::Held)]);
+    bed.cluster.alter("synced-orders", &[2, 3, 4]);
     bed.pass(5 * A_WHILE);
     assert_eq!(
         (bed.leader(), &bed.orders().isr),
