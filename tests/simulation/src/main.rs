@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Instant;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use highwater_simulation::plan::{Focus, Plan, Trial};
 use highwater_simulation::{Outcome, run_plan};
 
@@ -88,7 +88,7 @@ fn main() -> ExitCode {
         }
         if outcome.violation.is_some() {
             failures += 1;
-            report(&outcome, arguments.keep_going);
+            report(&outcome, &arguments);
             if !arguments.keep_going {
                 break;
             }
@@ -105,8 +105,8 @@ fn main() -> ExitCode {
     }
 }
 
-fn report(outcome: &Outcome, is_short: bool) {
-    if !is_short {
+fn report(outcome: &Outcome, arguments: &Arguments) {
+    if !arguments.keep_going {
         for line in &outcome.last {
             println!("{line}");
         }
@@ -114,7 +114,17 @@ fn report(outcome: &Outcome, is_short: bool) {
     if let Some(violation) = &outcome.violation {
         println!("{} broken: {}", violation.rule, violation.what);
     }
-    println!("{}", outcome.command());
+    let focus = option("focus", arguments.focus);
+    let trial = option("trial", arguments.trial);
+    println!("{}{focus}{trial}", outcome.command());
+}
+
+/// An option as it was given, with a space before it; empty if it was not.
+fn option(name: &str, value: Option<impl ValueEnum>) -> String {
+    let value = value.and_then(|value| value.to_possible_value());
+    value.map_or_else(String::new, |value| {
+        format!(" --{name} {}", value.get_name())
+    })
 }
 
 /// Enables the mutant with this name. Returns whether there is one.
