@@ -255,7 +255,7 @@ impl ActiveController {
     /// The in-sync replicas that should leave. A leader drops them itself, unless they may have led before it.
     ///
     /// `former` is the leader that was replaced. If its link with the controller is down, its verdicts do not arrive here, and
-    /// it may be unable to fetch from its successor. So it leaves once, and the successor takes it back if it does fetch.
+    /// it may be unable to fetch from its successor. So it leaves once, provided that the successor has a team without it.
     fn to_leave(
         &self,
         image: &ClusterImage,
@@ -276,15 +276,17 @@ impl ActiveController {
         {
             return Vec::new();
         }
-        let condition = |node: &NodeId| {
-            if former == Some(*node) && view.link(self.me, *node) == Condition::Down {
-                Condition::Down
-            } else {
-                view.partner(leader, *node)
-            }
+        let team_without = |left_out: Option<NodeId>| {
+            let members = isr.iter().filter(|node| Some(**node) != left_out);
+            let conditions = members.map(|node| view.partner(leader, *node));
+            worst_of_best(conditions, topic.isr_min.into())
         };
-        let tolerated = worst_of_best(isr.iter().map(condition), topic.isr_min.into());
-        let is_burden = |node: &&NodeId| condition(node) > tolerated.max(Condition::Held);
+        let tolerated = team_without(None).max(Condition::Held);
+        let unseen = former.filter(|node| {
+            view.link(self.me, *node) == Condition::Down && team_without(former) < Condition::Slow
+        });
+        let is_burden =
+            |node: &&NodeId| view.partner(leader, **node) > tolerated || unseen == Some(**node);
         isr.iter().filter(is_burden).copied().collect()
     }
 }

@@ -115,6 +115,22 @@ fn a_replaced_leader_whose_verdicts_do_not_arrive_leaves_the_isr_once() {
 }
 
 #[test]
+fn a_replaced_leader_that_may_work_is_kept_rather_than_a_follower_that_does_not() {
+    let mut bed = Bed::with_partition(None);
+    bed.sees(&[(1, 2, Condition::Down)]);
+    while bed.leader() == Some(2) {
+        bed.pass(TICK);
+        assert!(bed.now_ms < 20_000);
+    }
+    bed.sees(&[(1, 2, Condition::Down), (4, 3, Condition::Down)]);
+    bed.pass(3 * TICK);
+    assert_eq!(
+        (bed.leader(), &bed.orders().isr),
+        (Some(3), &nodes(&[2, 3]))
+    );
+}
+
+#[test]
 fn a_leader_makes_way_for_eligible_replicas_whose_logs_are_then_compared() {
     for has_new_controller in [false, true] {
         let mut bed = Bed::with_partition(None);
