@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use highwater_coordination::active_controller::{Inquired, Suspicion};
 use highwater_coordination::lease::lease_ms;
 use highwater_coordination::witness::{Incarnation, LOOKS_PER_TIMEOUT};
@@ -63,8 +63,8 @@ impl Controller {
         }
     }
 
-    /// The processes that have given the suspect up; `None` if the own witness does not. That is asked first, so that no
-    /// other stops vouching for a broker whose pings still arrive here.
+    /// The processes that have given the suspect up; `None` at the first one that says no. One that does not answer is only
+    /// missing. The own witness is asked first, so that no other stops vouching for a broker whose pings still arrive here.
     async fn ask_witnesses(
         &self,
         suspicion: Suspicion,
@@ -81,17 +81,17 @@ impl Controller {
             let asked = own.give_up(suspicion.subject, suspicion.timeout_ms, suspicion.index);
             agreed.push(asked.await.then_some((self.me, epoch))?);
         }
-        agreed.extend(join_all(others).await.into_iter().flatten());
+        agreed.extend(try_join_all(others).await.ok()?.into_iter().flatten());
         Some((suspicion, agreed))
     }
 
-    /// Every error counts as no.
+    /// `None` if the witness does not answer, and an error if it says no.
     async fn ask_witness(
         &self,
         node: NodeId,
         suspicion: &Suspicion,
         own: &OwnWitness,
-    ) -> Result<Incarnation, ()> {
+    ) -> Result<Option<Incarnation>, ()> {
         let introduction = own.introduction(suspicion.subject, node, suspicion.timeout_ms);
         let (subject, subject_epoch) = suspicion.subject;
         let question = WitnessRequest {
@@ -104,8 +104,9 @@ impl Controller {
         };
         let within = Duration::from_millis(lease_ms(suspicion.timeout_ms));
         match self.peers.call(node, &question, within).await {
-            Ok(answer) if answer.agrees => Ok((node, answer.broker_epoch)),
-            _ => Err(()),
+            Ok(answer) if answer.agrees => Ok(Some((node, answer.broker_epoch))),
+            Ok(_) => Err(()),
+            Err(_) => Ok(None),
         }
     }
 }

@@ -25,7 +25,8 @@ use crate::witness::{Incarnation, WITNESSES_MIN, counts_vouches, vouches_needed,
 pub struct Suspicion {
     /// The broker.
     pub subject: Incarnation,
-    /// The brokers to ask, the controller's own first if it is one of them. The fencing needs a yes from each.
+    /// The brokers to ask, the controller's own first if it is one of them. The fencing needs a yes from so many that the rest
+    /// could not hold the subject's lease.
     pub witnesses: Vec<Incarnation>,
     /// The controller's position in the metadata log.
     pub index: u64,
