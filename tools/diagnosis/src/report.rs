@@ -52,9 +52,9 @@ pub fn verdict(survey: &Survey, findings: &[Finding]) -> Verdict {
     let gap = cluster.filter(|gap| !matches!(gap, Gap::Refused(_)));
     let gap = survey.topics.as_ref().err().or(gap);
     let effects = findings.iter().map(|finding| finding.check.effect);
-    // Without the leaders, no check of replicas can find anything, and that must not pass for health.
-    let seems_healthy = effects.clone().all(|effect| effect == State::Healthy);
-    let leaders_gap = survey.leaders_gap().filter(|_| seems_healthy);
+    // Without the leaders, no check of replicas can find anything, and that must not pass for a cluster that works.
+    let seems_writable = effects.clone().all(|effect| effect <= State::Degraded);
+    let leaders_gap = survey.leaders_gap().filter(|_| seems_writable);
     let gap = gap.or(leaders_gap.as_ref());
     let state = effects.chain(gap.map(|_| State::Unknown)).max();
     let state = state.unwrap_or(State::Healthy);

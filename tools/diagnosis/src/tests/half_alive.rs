@@ -138,4 +138,8 @@ async fn a_cluster_whose_leaders_are_not_known_is_not_called_healthy() {
     assert_eq!(report.verdict.state, State::Unknown);
     assert!(report.verdict.sentence.contains("not know the leaders"));
     assert!(!report.passed.contains(&"under-replicated"));
+
+    let one_is_down = three(&survey, 2, &[]);
+    assert!(find(&one_is_down, "broker-down").is_some());
+    assert_eq!(Report::of(&one_is_down).verdict.state, State::Unknown);
 }
