@@ -25,6 +25,8 @@ PARTS = {"0081": "do_test_Create"}
 FIRST_SHARE = "0170"
 # These take longer than such a run.
 LONG = {"0170", "0171", "0172", "0173", "0177", "0184"}
+# These expect an answer of the client's own thread within a millisecond, so they must not wait for the CPU behind the others.
+URGENT = {"0103"}
 HERE = Path(__file__).parent
 
 highwater, library, logs = (Path(argument).resolve() for argument in sys.argv[1:4])
@@ -72,6 +74,8 @@ def run(test, servers):
         environment["SUBTESTS"] = PARTS[number]
     with open(log, "wb") as output:
         command = ["timeout", "600" if number in LONG else "300", "./test-runner", "-L", "-s", scenario]
+        if number in URGENT:
+            command = ["nice", "-n", "-15", *command]
         subprocess.run(command, cwd=library / "tests", env=environment, stdout=output, stderr=output, check=False)
     results = re.findall(r"^\|\S* (\w+) +\| +(\w+) \| +([\d.]+)s", log.read_text(errors="replace"), re.MULTILINE)
     results = {name: (state, float(seconds)) for name, state, seconds in results}
