@@ -39,8 +39,9 @@ pub(super) struct Teams {
     lacking_since_ms: BTreeMap<NodeId, u64>,
     /// For partitions from whose ISR a replica is to be removed: a position in the metadata log at which they had this epoch.
     epochs: BTreeMap<Key, (LeaderEpoch, u64)>,
-    /// The leaders that this controller has replaced and that have not left the ISR since, each with the epoch of its successor.
-    former_leaders: BTreeMap<Key, (LeaderEpoch, NodeId)>,
+    /// The leaders that this controller has replaced and that have not left the ISR since. A partition has several if a
+    /// successor was soon replaced too.
+    former_leaders: BTreeMap<Key, Vec<NodeId>>,
     /// When partitions last lost their leaders to make way for the ELR.
     vacated_ms: Option<u64>,
     /// No partition is between those two steps. A new controller has to look.
@@ -124,6 +125,11 @@ impl ActiveController {
         let mut replaced: BTreeMap<NodeId, usize> = BTreeMap::new();
         for (topic, index, partition) in partitions_of(now.image) {
             let key = (topic.id, index);
+            let mut former = before.former_leaders.get(&key).cloned().unwrap_or_default();
+            former.retain(|node| partition.isr.contains(node) && partition.leader != Some(*node));
+            if !former.is_empty() {
+                teams.former_leaders.insert(key, former.clone());
+            }
             let change = PartitionChange::new(partition, topic.isr_min, &standings);
             let election = has_fault
                 .then(|| self.better_leader(&standings, topic, partition, may_vacate))
@@ -144,20 +150,13 @@ impl ActiveController {
                 // A move that is about to end chooses its own leader.
                 let after = change.election(election).build();
                 let after = after.filter(|after| after.leader != Some(leader));
-                if let Some(after) = &after {
+                if after.is_some() {
                     *replaced.entry(leader).or_default() += 1;
-                    teams
-                        .former_leaders
-                        .insert(key, (after.leader_epoch, leader));
+                    teams.former_leaders.entry(key).or_default().push(leader);
                 }
                 after
             } else {
-                let former = before.former_leaders.get(&key).filter(|(epoch, node)| {
-                    *epoch == partition.leader_epoch && partition.isr.contains(node)
-                });
-                teams.former_leaders.extend(former.map(|one| (key, *one)));
-                let former = former.map(|(_, node)| *node);
-                let mut leaving = self.to_leave(now.image, &standings, topic, partition, former);
+                let mut leaving = self.to_leave(now.image, &standings, topic, partition, &former);
                 if leaving.is_empty() {
                     continue;
                 }
@@ -175,8 +174,8 @@ impl ActiveController {
                 if leaving.is_empty() || (partition.leader.is_none() && leaving.len() < wanted) {
                     continue;
                 }
-                if former.is_some_and(|node| leaving.contains(&node)) {
-                    teams.former_leaders.remove(&key);
+                if let Some(former) = teams.former_leaders.get_mut(&key) {
+                    former.retain(|node| !leaving.contains(node));
                 }
                 let staying = partition.isr.iter().filter(|node| !leaving.contains(node));
                 change.isr(staying.copied()).build()
@@ -254,15 +253,16 @@ impl ActiveController {
 
     /// The in-sync replicas that should leave. A leader drops them itself, unless they may have led before it.
     ///
-    /// `former` is the leader that was replaced. If its link with the controller is down, its verdicts do not arrive here, and
-    /// it may be unable to fetch from its successor. So it leaves once, provided that the successor has a team without it.
+    /// `former` has the leaders that were replaced. If the controller's link with one of them is down, its verdicts do not
+    /// arrive here, and it may be unable to fetch from its successor. So it leaves once, provided that the successor has a team
+    /// without it.
     fn to_leave(
         &self,
         image: &ClusterImage,
         standings: &Standings,
         topic: &TopicImage,
         partition: &PartitionImage,
-        former: Option<NodeId>,
+        former: &[NodeId],
     ) -> Vec<NodeId> {
         let (view, isr) = (&self.health, &partition.isr);
         let Some(leader) = partition.leader else {
@@ -276,17 +276,19 @@ impl ActiveController {
         {
             return Vec::new();
         }
-        let team_without = |left_out: Option<NodeId>| {
-            let members = isr.iter().filter(|node| Some(**node) != left_out);
+        let team_without = |left_out: &[NodeId]| {
+            let members = isr.iter().filter(|node| !left_out.contains(node));
             let conditions = members.map(|node| view.partner(leader, *node));
             worst_of_best(conditions, topic.isr_min.into())
         };
-        let tolerated = team_without(None).max(Condition::Held);
-        let unseen = former.filter(|node| {
-            view.link(self.me, *node) == Condition::Down && team_without(former) < Condition::Slow
-        });
+        let tolerated = team_without(&[]).max(Condition::Held);
+        let mut unseen = former.to_vec();
+        unseen.retain(|node| view.link(self.me, *node) == Condition::Down);
+        if team_without(&unseen) >= Condition::Slow {
+            unseen.clear();
+        }
         let is_burden =
-            |node: &&NodeId| view.partner(leader, **node) > tolerated || unseen == Some(**node);
+            |node: &&NodeId| view.partner(leader, **node) > tolerated || unseen.contains(node);
         isr.iter().filter(is_burden).copied().collect()
     }
 }

@@ -115,6 +115,28 @@ fn a_replaced_leader_whose_verdicts_do_not_arrive_leaves_the_isr_once() {
 }
 
 #[test]
+fn a_replaced_leader_is_remembered_while_its_successor_is_in_doubt() {
+    let mut bed = Bed::with_partition(None);
+    let behind = bed.heartbeat(2);
+    bed.alive.remove(&2);
+    bed.sees(&[(1, 2, Condition::Down)]);
+    for _ in 0..20 {
+        bed.beat(&behind);
+        bed.pass(TICK);
+    }
+    assert_eq!(bed.leader(), Some(3));
+    bed.sees(&[(1, 2, Condition::Held), (3, 3, Condition::Slow)]);
+    bed.pass(TICK);
+    bed.sees(&[(1, 2, Condition::Down)]);
+    bed.alive.insert(2);
+    bed.pass(A_WHILE);
+    assert_eq!(
+        (bed.leader(), &bed.orders().isr),
+        (Some(3), &nodes(&[3, 4]))
+    );
+}
+
+#[test]
 fn a_replaced_leader_that_may_work_is_kept_rather_than_a_follower_that_does_not() {
     let mut bed = Bed::with_partition(None);
     bed.sees(&[(1, 2, Condition::Down)]);
