@@ -49,6 +49,13 @@ pub(crate) fn counts_vouches(broker: &BrokerImage) -> bool {
 /// One registration of a node.
 pub type Incarnation = (NodeId, BrokerEpoch);
 
+/// Whether the answer of a witness ends the controller's inquiry without a fencing. A broker that has fallen silent answers
+/// without an epoch. It knows nothing about the suspect, so it is only missing, as a dead broker would be.
+#[must_use]
+pub fn is_objection(agrees: bool, epoch: BrokerEpoch) -> bool {
+    !agrees && epoch != BrokerEpoch::ZERO
+}
+
 /// One process's record of the brokers in its image: their last pings, their vouches for it, and their bans.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Witness {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::{join_all, try_join_all};
 use highwater_coordination::active_controller::{Inquired, Suspicion};
 use highwater_coordination::lease::lease_ms;
-use highwater_coordination::witness::{Incarnation, LOOKS_PER_TIMEOUT};
+use highwater_coordination::witness::{Incarnation, LOOKS_PER_TIMEOUT, is_objection};
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::WitnessRequest;
 use tracing::{debug, warn};
@@ -85,7 +85,7 @@ impl Controller {
         Some((suspicion, agreed))
     }
 
-    /// `None` if the witness does not answer, and an error if it says no.
+    /// `None` if the witness does not answer or has fallen silent, and an error if it says no.
     async fn ask_witness(
         &self,
         node: NodeId,
@@ -104,8 +104,8 @@ impl Controller {
         };
         let within = Duration::from_millis(lease_ms(suspicion.timeout_ms));
         match self.peers.call(node, &question, within).await {
-            Ok(answer) if answer.agrees => Ok(Some((node, answer.broker_epoch))),
-            Ok(_) => Err(()),
+            Ok(answer) if is_objection(answer.agrees, answer.broker_epoch) => Err(()),
+            Ok(answer) => Ok(answer.agrees.then_some((node, answer.broker_epoch))),
             Err(_) => Ok(None),
         }
     }

@@ -5,7 +5,7 @@ use highwater_coordination::active_controller::Suspicion;
 use highwater_coordination::lease::{is_watched, lease_ms};
 use highwater_coordination::moment::Moment;
 use highwater_coordination::witness::{
-    Incarnation, LOOKS_PER_TIMEOUT, ROUNDS_PER_TIMEOUT, to_ping,
+    Incarnation, LOOKS_PER_TIMEOUT, ROUNDS_PER_TIMEOUT, is_objection, to_ping,
 };
 use highwater_protocol::ids::BrokerEpoch;
 
@@ -56,6 +56,9 @@ impl Testimony {
 pub(crate) struct Inquiry {
     suspicion: Suspicion,
     agreed: Vec<Incarnation>,
+    /// The witnesses that have answered that they have fallen silent.
+    silent: Vec<Incarnation>,
+    has_objection: bool,
     ends: Moment,
     is_over: bool,
 }
@@ -227,6 +230,8 @@ impl Cluster {
             ends: self.moment(node).plus_millis(lease_ms(question.timeout_ms)),
             suspicion,
             agreed,
+            silent: Vec::new(),
+            has_objection: false,
             is_over: false,
         };
         let inquiries = &mut self.nodes[node].running_mut().inquiries;
@@ -237,18 +242,24 @@ impl Cluster {
         let Some(inquiry) = self.nodes[node].running_mut().inquiries.get_mut(&call) else {
             return;
         };
-        if testimony.agrees {
+        if is_objection(testimony.agrees, testimony.by.1) {
+            inquiry.has_objection = true;
+        } else if testimony.agrees {
             inquiry.agreed.push(testimony.by);
+        } else {
+            inquiry.silent.push(testimony.by);
         }
-        let has_answered = |asked: &Incarnation| inquiry.agreed.iter().any(|by| by.0 == asked.0);
-        if !testimony.agrees || inquiry.suspicion.witnesses.iter().all(has_answered) {
+        let answers = || inquiry.agreed.iter().chain(&inquiry.silent);
+        let has_answered = |asked: &Incarnation| answers().any(|by| by.0 == asked.0);
+        if inquiry.has_objection || inquiry.suspicion.witnesses.iter().all(has_answered) {
             self.end_inquiry(node, call);
         }
     }
 
-    /// Lets the policy decide when all questions of a look are over, also after a no or a timeout: its decision must not
-    /// depend on the caller's checks.
+    /// Lets the policy decide when all questions of a look are over. A broker drops an inquiry after an objection, and so do the
+    /// runs that check liveness. The others pass it on, because safety must not depend on the caller's checks.
     fn end_inquiry(&mut self, node: usize, call: u64) {
+        let heeds_objections = self.plan.liveness.is_some();
         let inquiries = &mut self.nodes[node].running_mut().inquiries;
         let Some(inquiry) = inquiries.get_mut(&call) else {
             return;
@@ -256,6 +267,7 @@ impl Cluster {
         inquiry.is_over = true;
         if inquiries.values().all(|one| one.is_over) {
             let ended = std::mem::take(inquiries).into_values();
+            let ended = ended.filter(|one| !(one.has_objection && heeds_objections));
             let answers = ended.map(|one| (one.suspicion, one.agreed)).collect();
             self.enqueue(node, Turn::Silence(answers));
         }
