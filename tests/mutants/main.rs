@@ -9,6 +9,7 @@
 //! ```
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
+mod health;
 mod queues;
 mod tables;
 mod tier;
@@ -20,6 +21,7 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 use highwater_broker::mutant::Mutant as BrokerMutant;
 use highwater_coordination::controller::tier::mutant::Mutant as PointerMutant;
 use highwater_coordination::groups::mutant::Mutant as GroupMutant;
+use highwater_coordination::health::mutant::Mutant as HealthMutant;
 use highwater_coordination::queues::mutant::Mutant as QueueMutant;
 use highwater_coordination::schemas::mutant::Mutant as SchemaMutant;
 use highwater_coordination::transactions::mutant::Mutant as TransactionMutant;
@@ -182,4 +184,13 @@ fn each_broken_rule_of_the_schema_registry_is_noticed() {
     hunt("highwater_coordination", &SchemaMutant::ALL, |_| {
         &["the_schema_registry_keeps_its_invariants"]
     });
+}
+
+#[test]
+fn each_broken_rule_about_brokers_that_are_half_alive_is_noticed() {
+    hunt(
+        "highwater_coordination",
+        &HealthMutant::ALL,
+        health::tests_of,
+    );
 }

@@ -6,6 +6,7 @@
 
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 
+use crate::health::mutant::{Mutant as HealthMutant, is_on};
 use crate::moment::Moment;
 
 /// Growth that is older than this is backlog, so no credit is saved up for a burst.
@@ -51,7 +52,9 @@ impl Backlog {
                 if last.epoch == answer.epoch && now.millis_since(at) <= CREDIT_LAPSE_MS =>
             {
                 let growth = answer.high_watermark.records_since(last.high_watermark);
-                self.credit.earn(growth, now);
+                if !is_on(HealthMutant::GrowthEarnsNoCredit) {
+                    self.credit.earn(growth, now);
+                }
             }
             _ => self.credit = Credit::default(),
         }

@@ -13,6 +13,7 @@
 
 mod gauge;
 mod monitor;
+pub mod mutant;
 mod presence;
 #[cfg(test)]
 mod tests;
@@ -29,7 +30,7 @@ pub use self::presence::{Facts, Presence, Stance};
 pub use self::view::HealthView;
 pub(crate) use self::view::worst_of_best;
 use crate::cluster_image::BrokerImage;
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, is_on};
 
 /// Rounds of probes within the [`patience_ms`].
 pub const ROUNDS_PER_PATIENCE: u64 = 4;
@@ -132,7 +133,7 @@ fn fitness(view: &HealthView, me: NodeId, voters: &BTreeSet<NodeId>) -> Fitness 
     let is_outdone = voters
         .iter()
         .any(|voter| with_majority(view, *voter, voters) < own);
-    if !is_outdone || mutant::is_on(Mutant::UnfitControllerStays) {
+    if !is_outdone || is_on(Mutant::UnfitControllerStays) {
         Fitness::Fit
     } else if own == Condition::Held {
         Fitness::Doubtful

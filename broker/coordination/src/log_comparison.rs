@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset};
 use highwater_protocol::messages::EpochSpan;
 
+use crate::health::mutant::{Mutant as HealthMutant, is_on};
 use crate::mutant::{self, Mutant};
 
 /// The extent of a replica's log.
@@ -73,6 +74,7 @@ pub fn confirmed_by_rank<R: Ord>(
         let own = logs.iter().find(|(node, _)| node == chosen);
         let mut others = logs.iter().filter(|(node, _)| node != chosen);
         own.is_some_and(|(_, own)| others.any(|(_, other)| other.start <= own.start))
+            || is_on(HealthMutant::TeamOutranksDeletion)
     };
     let ranks: BTreeSet<R> = logs.iter().map(|(node, _)| rank(*node)).collect();
     let chosen = ranks.iter().find_map(|worst| {

@@ -16,6 +16,7 @@ use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::{ActiveController, Event, Situation};
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
+use crate::health::mutant::{Mutant as HealthMutant, is_on};
 use crate::health::{
     Condition, Fitness, HealthView, Outlook, measures_health, patience_ms, worst_of_best,
 };
@@ -63,7 +64,9 @@ impl ActiveController {
     /// Keeps those of the chosen leaders that would have a sound team. The others would soon be replaced again.
     pub(super) fn keep_sound_teams(&self, image: &ClusterImage, chosen: &mut Vec<LeaderTarget>) {
         let standings = Standings::of(image);
-        if self.health.worst_among(|node| standings.is_active(node)) == Condition::Sound {
+        if self.health.worst_among(|node| standings.is_active(node)) == Condition::Sound
+            || is_on(HealthMutant::BalancerIgnoresTeams)
+        {
             return;
         }
         chosen.retain(|target| {
@@ -118,6 +121,7 @@ impl ActiveController {
         let patience_ms = patience_ms(self.settings.session_ms);
         let has_lasted = |since_ms: u64, ms: u64| now.now_ms.saturating_sub(since_ms) >= ms;
         let may_vacate = standings.compares_logs()
+            && !is_on(HealthMutant::NoWayForEligibleReplicas)
             && before
                 .vacated_ms
                 .is_none_or(|ms| has_lasted(ms, patience_ms * VACANCY_PAUSE));
@@ -208,7 +212,7 @@ impl ActiveController {
         });
         match election {
             // Further verdicts cannot put the blame on another broker.
-            _ if is_plainly_ill => 0,
+            _ if is_plainly_ill || is_on(HealthMutant::FirstVerdictMovesLeaders) => 0,
             // The links of a controller that loses packets fail in turn, and it must not move the leaders back and forth.
             Election::Node(node)
                 if self.strength(standings, topic, partition, node).1 != Condition::Sound =>
@@ -284,7 +288,8 @@ impl ActiveController {
         let tolerated = team_without(&[]).max(Condition::Held);
         let mut unseen = former.to_vec();
         unseen.retain(|node| view.link(self.me, *node) == Condition::Down);
-        if team_without(&unseen) >= Condition::Slow {
+        if team_without(&unseen) >= Condition::Slow || is_on(HealthMutant::FormerLeaderStaysUnseen)
+        {
             unseen.clear();
         }
         let is_burden =

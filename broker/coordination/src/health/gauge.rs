@@ -5,6 +5,7 @@
 use highwater_protocol::messages::PartHealth;
 
 use super::Condition;
+use crate::health::mutant::{Mutant as HealthMutant, is_on};
 use crate::moment::Moment;
 use crate::mutant::{self, Mutant};
 
@@ -145,7 +146,10 @@ impl Gauge {
     /// Ends a round. `others_ms` is the latency of comparable parts, if they show that slowness would be this part's own.
     pub(super) fn judge(&mut self, is_down: bool, others_ms: Option<u64>) {
         // The parts that this one is compared with may fall silent too, and that is no recovery.
-        let is_down = is_down || (self.trouble == Some(Condition::Down) && !self.has_answered);
+        let is_down = is_down
+            || (self.trouble == Some(Condition::Down)
+                && !self.has_answered
+                && !is_on(HealthMutant::SilenceIsRecovery));
         self.has_answered = false;
         let exceeds = |factor: u64| {
             self.is_slower()
@@ -165,14 +169,19 @@ impl Gauge {
             // packets has quick rounds, and the parts that a disk is compared with have slow ones.
             let has_stalled = self.window_ms.iter().any(|ms| self.is_stall(*ms));
             let condition = match self.trouble {
-                Some(Condition::Slow) if has_stalled => Condition::Slow,
+                Some(Condition::Slow)
+                    if has_stalled && !is_on(HealthMutant::StallingPartRecovers) =>
+                {
+                    Condition::Slow
+                }
                 _ => Condition::Held,
             };
             self.trouble = (is_held && !mutant::is_on(Mutant::NothingIsHeld)).then_some(condition);
             return;
         }
         if self.trouble.is_none() {
-            let is_relapse = self.good_rounds <= self.hold_rounds * (1 + PROBATION_HOLDS);
+            let is_relapse = self.good_rounds <= self.hold_rounds * (1 + PROBATION_HOLDS)
+                && !is_on(HealthMutant::RelapseIsForgiven);
             let doubled = if is_relapse { self.hold_rounds * 2 } else { 0 };
             self.hold_rounds = doubled.clamp(HOLD_ROUNDS_MIN, HOLD_ROUNDS_MAX);
         }

@@ -12,6 +12,7 @@ use highwater_protocol::messages::{LinkHealth, PartHealth, Probe};
 use super::gauge::Gauge;
 use super::{Condition, HealthView, ROUNDS_PER_PATIENCE, measures_health, patience_ms};
 use crate::cluster_image::ClusterImage;
+use crate::health::mutant::{Mutant as HealthMutant, is_on};
 use crate::moment::Moment;
 use crate::mutant::{self, Mutant};
 
@@ -307,7 +308,8 @@ impl Monitor {
             let link = &peer.link;
             let is_down = link.missed() >= missed_min && link.waited_ms() >= silence_min_ms;
             // A broker that is only busy is slow to answer, but gets quick answers to its own calls.
-            let is_mutual = peer.link_to(me, round).is_some_and(|back| back.is_slower);
+            let is_mutual = peer.link_to(me, round).is_some_and(|back| back.is_slower)
+                || is_on(HealthMutant::BusyBrokerIsAccused);
             peer.link.judge(is_down, is_mutual.then_some(quickest_ms));
         }
     }
@@ -338,5 +340,8 @@ fn compared(latency_ms: u64) -> u64 {
 }
 
 fn padding(bytes: usize) -> Bytes {
+    if is_on(HealthMutant::ProbesAreSmall) {
+        return Bytes::new();
+    }
     Bytes::from_static(&ZEROS[..bytes.min(PADDING_BYTES_MAX)])
 }

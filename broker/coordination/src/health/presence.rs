@@ -7,6 +7,7 @@
 use highwater_protocol::messages::BrokerHeartbeatResponse;
 
 use super::{Fitness, Outlook, patience_ms};
+use crate::health::mutant::{Mutant as HealthMutant, is_on};
 use crate::lease::LeaseState;
 use crate::moment::Moment;
 use crate::mutant::{self, Mutant};
@@ -104,12 +105,17 @@ impl Presence {
         self.was_behind |= self.is_silent || is_behind;
         // Its heartbeats go on, and hold its lease again as soon as they reach a controller.
         let is_cut_off = facts.outlook.fitness == Fitness::Unfit
-            && unanswered_ms >= self.patience_ms / UNFIT_PER_PATIENCE;
+            && unanswered_ms >= self.patience_ms / UNFIT_PER_PATIENCE
+            && !is_on(HealthMutant::CutOffBrokerPings);
         // The controller will fence it anyway. The wait lets the verdicts of the others show whether that is deaf.
-        let is_shut_out = facts.outlook.is_shut_out && unanswered_ms >= self.patience_ms * 3 / 2;
+        let is_shut_out = facts.outlook.is_shut_out
+            && unanswered_ms >= self.patience_ms * 3 / 2
+            && !is_on(HealthMutant::ShutOutBrokerPings);
         let is_lost = unanswered_ms >= self.patience_ms && now >= facts.lease.valid_until();
         self.was_lost = is_lost;
-        let is_recent = !self.was_behind && !is_lost && facts.published >= self.missed;
+        let is_recent = !self.was_behind
+            && !is_lost
+            && (facts.published >= self.missed || is_on(HealthMutant::OldPositionGuidesClients));
         Stance {
             sends_heartbeats: !self.is_silent,
             sends_pings: !self.is_silent && !is_cut_off && !is_shut_out,

@@ -1,0 +1,33 @@
+//! Rules about brokers that are half alive, which unit tests can break on purpose ([`highwater_protocol::mutants`]). The rules
+//! whose breach the simulation must notice are in [`crate::mutant`].
+
+highwater_protocol::mutants! {
+    /// A replaced leader whose verdicts do not reach the controller stays in the ISR.
+    FormerLeaderStaysUnseen,
+    /// A leader without a team stays if the replicas with a better one are only in the ELR.
+    NoWayForEligibleReplicas,
+    /// A leadership returns to its preferred broker although that one has no sound team.
+    BalancerIgnoresTeams,
+    /// A leader is replaced before the verdicts about a fault have settled.
+    FirstVerdictMovesLeaders,
+    /// A broker that reaches no majority goes on asking for vouches.
+    CutOffBrokerPings,
+    /// A broker that cannot call a working controller goes on asking for vouches.
+    ShutOutBrokerPings,
+    /// A broker that was behind or cut off guides clients before it has published what it missed.
+    OldPositionGuidesClients,
+    /// Probes have no padding, so they pass a link that loses large packets.
+    ProbesAreSmall,
+    /// A link counts as slow although the calls in its other direction are quick.
+    BusyBrokerIsAccused,
+    /// A part that is down recovers without an answer when the other parts fall silent too.
+    SilenceIsRecovery,
+    /// A slow part is said to work again although it has stalled lately.
+    StallingPartRecovers,
+    /// A part that fails again soon is held no longer than the first time.
+    RelapseIsForgiven,
+    /// A log is elected for its better team although it has forgotten a deletion of records.
+    TeamOutranksDeletion,
+    /// New records count against the rate at which a replica catches up.
+    GrowthEarnsNoCredit,
+}

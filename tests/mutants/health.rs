@@ -1,0 +1,34 @@
+//! For each mutant of the rules about brokers that are half alive, the tests that must detect it.
+
+use highwater_coordination::health::mutant::Mutant;
+
+pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
+    use Mutant::*;
+    match mutant {
+        FormerLeaderStaysUnseen => &[
+            "a_replaced_leader_whose_verdicts_do_not_arrive_leaves_the_isr_once",
+            "a_replaced_leader_is_remembered_while_its_successor_is_in_doubt",
+        ],
+        NoWayForEligibleReplicas => {
+            &["a_leader_makes_way_for_eligible_replicas_whose_logs_are_then_compared"]
+        }
+        BalancerIgnoresTeams => &["a_leadership_returns_only_to_a_broker_that_is_trusted_again"],
+        FirstVerdictMovesLeaders => &["a_verdict_that_passes_at_once_moves_no_leader"],
+        CutOffBrokerPings => &["a_broker_without_answers_goes_on_with_its_heartbeats"],
+        ShutOutBrokerPings => {
+            &["a_broker_that_cannot_call_the_controller_stops_its_pings_unless_that_is_deaf"]
+        }
+        OldPositionGuidesClients => {
+            &["a_broker_that_was_cut_off_guides_clients_only_with_what_it_has_missed"]
+        }
+        ProbesAreSmall => &["a_link_that_loses_only_jumbo_frames_stays_down"],
+        BusyBrokerIsAccused => {
+            &["a_broker_with_slow_links_is_found_but_not_one_that_is_distant_or_only_busy"]
+        }
+        SilenceIsRecovery => &["a_hung_disk_stays_down_when_the_other_brokers_fall_silent"],
+        StallingPartRecovers => &["a_slow_disk_stays_slow_while_another_one_stalls_for_a_moment"],
+        RelapseIsForgiven => &["each_relapse_doubles_the_hold_until_the_link_has_worked_for_long"],
+        TeamOutranksDeletion => &["a_better_rank_does_not_bring_deleted_records_back"],
+        GrowthEarnsNoCredit => &["only_bytes_beyond_the_growth_of_the_partition_count"],
+    }
+}
