@@ -30,12 +30,13 @@ class Fault(Enum):
     STARVED = "starved"
     SLOW_DISKS = "slow-disks"
     PAUSES = "pauses"
+    SATURATED = "saturated"
 
 
 OF_ONE_BROKER = (Fault.LOSS, Fault.LARGE_PACKETS, Fault.HUNG_DISK, Fault.CRAWLING_DISK, Fault.STARVED)
 OF_ONE_DISK = (Fault.HUNG_DISK, Fault.CRAWLING_DISK)
 # These must move no leader.
-CONTROLS = (Fault.SLOW_DISKS, Fault.PAUSES)
+CONTROLS = (Fault.SLOW_DISKS, Fault.PAUSES, Fault.SATURATED)
 
 
 @dataclass(frozen=True)

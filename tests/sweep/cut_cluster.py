@@ -28,6 +28,8 @@ DROPPED = {Fault.CUTS: "", Fault.LOSS: "numgen random mod 100 < 30", Fault.LARGE
 FLUSH_SECONDS = {Fault.HUNG_DISK: math.inf, Fault.CRAWLING_DISK: 0.3, Fault.SLOW_DISKS: 0.15}
 # For how many seconds a broker stands still, and for how many all run before the next one does.
 RHYTHMS = {Fault.STARVED: (0.3, 0.005), Fault.PAUSES: (0.5, 1.5)}
+# The processes that compete for each core of a saturated machine.
+BUSY_PER_CORE = 8
 
 
 class Brokers:
@@ -136,6 +138,11 @@ class Brokers:
                 for node in victims:
                     undo.callback(self.disks[node].delay, 0)
                     self.disks[node].delay(FLUSH_SECONDS[fault])
+            elif fault is Fault.SATURATED:
+                for _ in range(BUSY_PER_CORE * len(os.sched_getaffinity(0))):
+                    busy = subprocess.Popen([*MORTAL, "sh", "-c", "while :; do :; done"])
+                    undo.callback(busy.wait)
+                    undo.callback(busy.kill)
             else:
                 is_over = threading.Event()
                 thread = threading.Thread(target=self.interrupt, args=(victims, *RHYTHMS[fault], is_over))

@@ -23,7 +23,7 @@ from multiprocessing.process import BaseProcess
 from pathlib import Path
 
 import cut_cases
-from cut_cases import CONTROLS, Case
+from cut_cases import CONTROLS, Case, Fault
 from cut_cluster import Brokers
 from cut_trial import PROMISE_SECONDS, Outcome, Trial
 from sweep import ROUTINE, enter_worker
@@ -72,7 +72,10 @@ def run_all(setup: Setup, cases: list[Case], jobs: int) -> Iterator[Outcome]:
     running: dict[Connection, tuple[Case, BaseProcess]] = {}
     try:
         while waiting or running:
-            if waiting and len(running) < jobs:
+            # A case that saturates the machine would spoil the times of the others.
+            together = [*waiting[:1], *(case for case, _ in running.values())]
+            room = 1 if any(case.fault is Fault.SATURATED for case in together) else jobs
+            if waiting and len(running) < room:
                 case, (results, theirs) = waiting.pop(0), forks.Pipe(duplex=False)
                 running[results] = case, forks.Process(target=run_case, args=(setup, case, theirs))
                 running[results][1].start()

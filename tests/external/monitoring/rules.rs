@@ -70,6 +70,15 @@ const CASES: &[(&str, &str, &str)] = &[
     ("audit-incomplete", "audit_dropped_total 0 0 1x | audit_failing 1x", "audit_dropped_total 1x; audit_failing 0x"),
 ];
 
+/// The labels by which an alert must name the faulty part of its firing cases.
+fn naming_labels(code: &str) -> &'static str {
+    match code {
+        "link-down" => "from='1',to='2'",
+        "disk-down" => "broker='1'",
+        _ => "",
+    }
+}
+
 fn series(text: &str, minutes: u64) -> Value {
     let (selector, values) = text.split_once(' ').unwrap();
     let (name, labels) = selector.split_once('{').unwrap_or((selector, "}"));
@@ -96,12 +105,13 @@ fn test_file(rule_file: &str, code: &str, pending_minutes: u64) -> Value {
     let cases = cases.chain(quiet.split(" | ").map(|case| (case, false)));
     let tests = cases.map(|(case, fires)| {
         let expected: Vec<Value> = fires.then(|| json!({ "labels": "{}", "value": 1 })).into_iter().collect();
+        let labels = if fires { naming_labels(code) } else { "" };
         json!({
             "interval": "1m",
             "input_series": case.split("; ").map(|text| series(text, minutes)).collect::<Vec<_>>(),
             "promql_expr_test": [{
                 // Whether it has ever fired.
-                "expr": format!("count(last_over_time(ALERTS{{code='{code}',alertstate='firing'}}[1d]))"),
+                "expr": format!("count(last_over_time(ALERTS{{code='{code}',alertstate='firing',{labels}}}[1d]))"),
                 "eval_time": format!("{minutes}m"),
                 "exp_samples": expected,
             }],

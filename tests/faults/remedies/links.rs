@@ -1,8 +1,18 @@
 //! Brokers that run, but cannot reach each other. These tests need root for the network namespaces.
 
+use std::net::SocketAddr;
+use std::process::Stdio;
+
 use highwater_diagnosis::{State, Survey};
 use highwater_tests::cluster_process::ClusterProcess;
+use highwater_tests::command_line::command_at;
+use highwater_tests::http;
 use highwater_tests::namespaces::Link;
+use highwater_tests::waiting::{DEADLINE, retry};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::Command;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
 use super::{Operator, Patient, has};
 
@@ -12,6 +22,33 @@ async fn start() -> (ClusterProcess, Patient) {
     patient.create_with("orders", 3, 3).await;
     patient.becomes(State::Healthy).await;
     (cluster, patient)
+}
+
+/// Waits until the overview of a console has this text.
+async fn console_shows(broker: SocketAddr, text: &'static str) {
+    let mut console = Command::from(command_at(
+        &broker.to_string(),
+        "console --listen 127.0.0.1:0",
+    ));
+    let mut console = console
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(console.stdout.take().unwrap()).lines();
+    let ready = timeout(DEADLINE, lines.next_line())
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap();
+    let address = ready.split('/').nth(2).unwrap().to_owned();
+    let has_text = move || {
+        let page = http::request(&address, "GET /", &[("Host", &address)], "").unwrap();
+        page.body.contains(text).then_some(()).ok_or(page.body)
+    };
+    spawn_blocking(|| retry("the console names the link", has_text))
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -25,6 +62,7 @@ async fn the_packets_of_one_broker_to_another_are_lost() {
         finding.advises("Repair the network between these brokers");
         operator.sees_unhealthy("link-down").await;
     }
+    console_shows(cluster.address(0), evidence).await;
 
     cluster.network().set_path(1, 2, Link::Up);
     patient.operator.sees_cured("link-down").await;
