@@ -55,6 +55,13 @@ RUN groupadd --gid 7171 highwater \
 RUN install -d -o highwater -g highwater -m 0700 /etc/highwater /pki /pki/ca /pki/node-1 /pki/node-2 /pki/node-3 /pki/user-admin \
     && install -d /etc/xdg \
     && ln -s /var/lib/highwater/security/user-admin /etc/xdg/highwater
+# What Compose files and Testcontainers expect of the image apache/kafka (docs/start/COMPOSE.md).
+RUN install -d -o highwater -g highwater /var/lib/kafka /var/lib/kafka/data \
+    && install -d /etc/kafka/docker /opt/kafka/bin \
+    && printf '#!/bin/sh\nexec env "$@" highwater broker --container\n' >/etc/kafka/docker/run \
+    && for script in kafka-topics.sh kafka-broker-api-versions.sh kafka-cluster.sh; do \
+        printf '#!/bin/sh\nexec highwater kafka-script %s "$@"\n' "$script" >"/opt/kafka/bin/$script"; done \
+    && chmod 755 /etc/kafka/docker/run /opt/kafka/bin/*
 COPY --from=build /usr/local/bin/highwater /usr/local/bin/
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 LABEL org.opencontainers.image.title=highwater \
@@ -77,4 +84,5 @@ EXPOSE 7170 7171 7175 7180 7190 9092
 # broker is "starting", not "unhealthy".
 HEALTHCHECK --interval=5s --timeout=5s --start-period=2m --retries=3 CMD ["highwater", "health"]
 # No shell in between: SIGTERM reaches the broker, which hands over, flushes and ends.
-CMD ["highwater", "broker", "--secure"]
+# The broker runs as with --secure, unless the variables of apache/kafka declare listeners in plain text.
+CMD ["highwater", "broker", "--container"]

@@ -1,5 +1,6 @@
 //! Reads a configuration file into names and values, each with its line.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use highwater_protocol::properties;
@@ -13,7 +14,7 @@ use crate::syntax::syntax_problem;
 use crate::{input, server_properties};
 
 /// Largest configuration file; more is not a configuration.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Most settings in a file. Each unknown one costs a search for the nearest name.
 pub(crate) const ENTRIES_MAX: usize = 1000;
@@ -51,6 +52,21 @@ pub(crate) struct Contents {
     pub(crate) warnings: Vec<String>,
     /// A fault unless some layer sets `cluster.seeds`.
     pub(crate) without_seeds: Option<Fault>,
+    /// The variables of Kafka's image, which count as further lines of the file, by the numbers of those lines.
+    pub(crate) variables: BTreeMap<usize, String>,
+}
+
+impl Contents {
+    /// Where the setting of a line comes from.
+    pub(crate) fn origin(&self, path: &Path, line: usize) -> Origin {
+        match self.variables.get(&line).cloned() {
+            Some(variable) => Origin::Environment { variable },
+            None => Origin::File {
+                path: path.to_owned(),
+                line,
+            },
+        }
+    }
 }
 
 /// Reads a file, or says why that is impossible.

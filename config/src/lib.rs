@@ -30,6 +30,8 @@ pub mod input;
 pub mod kafka;
 mod load;
 mod login;
+#[doc(hidden)]
+pub mod mutant;
 mod origin;
 mod paths;
 mod reference;
@@ -66,6 +68,7 @@ pub use reference::{reference_document, reference_file};
 pub use security::{
     BROKER_PORT, CertificateName, ClientCertificates, SecurityConfig, SecurityMode, TlsConfig,
 };
+pub use server_properties::KafkaImage;
 pub use setting::{Choice, Kind, Setting, ValueError};
 pub use suggest::nearest_word;
 pub use syntax::syntax_problem;

@@ -6,11 +6,14 @@ use std::path::{Path, PathBuf};
 
 use highwater_protocol::variable::meant;
 
-use crate::broker::BrokerConfig;
+use crate::broker::{BrokerConfig, KafkaConfig};
 use crate::environment::{self, ENVIRONMENT_PREFIX, FILE_VARIABLE};
 use crate::error::{ConfigErrors, Fault};
 use crate::file::{self, Contents, Raw};
+use crate::mutant::{Mutant, is_on};
 use crate::origin::Origin;
+use crate::security::SecurityMode;
+use crate::server_properties::KafkaImage;
 use crate::setting::{Setting, Value, ValueError};
 use crate::table::{SETTINGS, find};
 use crate::{input, paths, relations, suggest};
@@ -117,6 +120,7 @@ pub fn load(options: &LoadOptions) -> Result<Loaded, ConfigErrors> {
 pub struct ConfigFile {
     path: PathBuf,
     contents: Contents,
+    kafka_image: Option<KafkaImage>,
 }
 
 impl ConfigFile {
@@ -147,7 +151,19 @@ impl ConfigFile {
             }
         });
         let path = path.to_owned();
-        Self { path, contents }
+        Self {
+            path,
+            contents,
+            kafka_image: None,
+        }
+    }
+
+    /// Adds the settings of a container that was written for Kafka's image. They override the file and our own variables,
+    /// among which are the defaults of our image. Unless some layer sets `security.mode` or a certificate, they open the broker.
+    #[must_use]
+    pub fn with_kafka_image(mut self, image: KafkaImage) -> Self {
+        self.kafka_image = Some(image);
+        self
     }
 
     /// As [`load`], with this file in place of that of the options.
@@ -155,18 +171,16 @@ impl ConfigFile {
     /// # Errors
     /// As [`load`].
     pub fn load(&self, options: &LoadOptions) -> Result<Loaded, ConfigErrors> {
-        let contents = self.contents.clone();
-        let mut builder = Builder {
-            faults: contents.faults,
-            warnings: contents.warnings,
-            ..Builder::default()
-        };
-        builder.entries(&self.path, contents.entries);
+        let mut builder = Builder::default();
+        builder.contents(&self.path, &self.contents);
         builder.environment(&options.environment);
+        if let Some(image) = &self.kafka_image {
+            builder.contents(&image.path, &image.contents);
+        }
         builder.sets(&options.sets);
         builder.flags(&options.flags);
-        if *builder.origins.of("cluster.seeds") == Origin::Default {
-            builder.faults.extend(contents.without_seeds);
+        if let Some(image) = &self.kafka_image {
+            builder.open_as_declared(image);
         }
         builder.finish()
     }
@@ -178,7 +192,12 @@ impl ConfigFile {
 /// As [`load`].
 pub fn load_text(name: &Path, text: &str) -> Result<Loaded, ConfigErrors> {
     let (path, contents) = (name.to_owned(), file::parse(name, text));
-    ConfigFile { path, contents }.load(&LoadOptions::default())
+    ConfigFile {
+        path,
+        contents,
+        kafka_image: None,
+    }
+    .load(&LoadOptions::default())
 }
 
 #[derive(Default)]
@@ -187,16 +206,18 @@ struct Builder {
     origins: Origins,
     faults: Vec<Fault>,
     warnings: Vec<String>,
+    /// Faults unless some layer sets `cluster.seeds`.
+    without_seeds: Vec<Fault>,
 }
 
 impl Builder {
-    fn entries(&mut self, path: &Path, entries: Vec<file::Entry>) {
+    fn contents(&mut self, path: &Path, contents: &Contents) {
+        self.faults.extend_from_slice(&contents.faults);
+        self.warnings.extend_from_slice(&contents.warnings);
+        self.without_seeds.extend(contents.without_seeds.clone());
         let mut seen = HashSet::new();
-        for entry in entries {
-            let origin = Origin::File {
-                path: path.to_owned(),
-                line: entry.line,
-            };
+        for entry in &contents.entries {
+            let origin = contents.origin(path, entry.line);
             let Some(setting) = self.find(&entry.key, &origin) else {
                 continue;
             };
@@ -205,8 +226,44 @@ impl Builder {
                 self.faults.push(Fault::Twice { origin, key });
                 continue;
             }
-            let value = beside(path, setting, entry.value);
+            let value = beside(path, setting, entry.value.clone());
             self.put(setting, &entry.key, value, origin);
+        }
+    }
+
+    /// Listeners in plain text are the operator's decision to run open, unless one of our own settings says otherwise.
+    fn open_as_declared(&mut self, image: &KafkaImage) {
+        let config = &mut self.config;
+        let has_certificate =
+            config.tls.node_certificate.is_some() || config.tls.certificate.is_some();
+        let is_decided = (config.security.mode.is_some() || has_certificate)
+            && !is_on(Mutant::KafkaOverridesMode);
+        let Some(line) = image.listeners_line.filter(|_| !is_decided) else {
+            return;
+        };
+        let origin = image.contents.origin(&image.path, line);
+        self.warnings.push(format!(
+            "{origin} declares listeners in plain text, so the broker runs open: it has no TLS and asks for no login"
+        ));
+        config.security.mode = Some(SecurityMode::Off);
+        self.origins.0.insert("security.mode", origin);
+
+        // In the host's network, our image's further ports must not open what Kafka's listeners keep to this machine.
+        let mut listeners = config.kafka.listeners.iter().flatten();
+        if listeners.all(|listener| relations::is_loopback(KafkaConfig::split(listener).1)) {
+            let own = config.seeds.is_empty().then_some(&mut config.listen);
+            for address in [
+                config.admin.listen.as_mut(),
+                config.console.listen.as_mut(),
+                own,
+            ]
+            .into_iter()
+            .flatten()
+            {
+                if let Some(port) = address.strip_prefix("0.0.0.0:") {
+                    *address = format!("127.0.0.1:{port}");
+                }
+            }
         }
     }
 
@@ -325,6 +382,9 @@ impl Builder {
     }
 
     fn finish(mut self) -> Result<Loaded, ConfigErrors> {
+        if *self.origins.of("cluster.seeds") == Origin::Default {
+            self.faults.append(&mut self.without_seeds);
+        }
         let mut relations = Vec::new();
         relations::broker(&self.config, &mut relations);
         // Where a value could not be read, its default stands in; what that contradicts says nothing.

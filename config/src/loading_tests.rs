@@ -1,6 +1,7 @@
 //! Loading configurations as a broker's start does, with everything that can be wrong with them.
 
 mod forms;
+mod kafka_image;
 mod layers;
 mod refusals;
 mod server_properties;

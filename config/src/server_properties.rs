@@ -3,7 +3,9 @@
 //! A setting is taken over if it means the same here, refused if the broker would be less secure or
 //! less durable without it, and otherwise ignored and listed.
 
+mod image;
 mod listeners;
+mod quorum;
 mod rules;
 
 use std::collections::BTreeMap;
@@ -15,6 +17,7 @@ use highwater_protocol::text::syntax::{TYPOGRAPHIC_QUOTES, is_name, significant_
 use highwater_protocol::variable::unquoted;
 use toml::de::DeTable;
 
+pub use self::image::KafkaImage;
 use self::rules::Rule;
 use crate::broker::BrokerConfig;
 use crate::error::Fault;
@@ -71,32 +74,9 @@ pub(crate) fn looks_so(text: &str) -> bool {
 
 /// Translates the text of a file.
 pub(crate) fn parse(path: &Path, text: &str) -> Contents {
-    let mut file = Translation {
-        path,
-        contents: Contents::default(),
-        ignored: Vec::new(),
-    };
-    let mut all = file.assignments(text);
-    if let Some(Property { key, line, .. }) = listeners::translate(&mut all) {
-        file.refuse(&key, line, listeners::SECURE_CONTROLLER);
-    }
-    let mut in_order: Vec<&Property> = all.values().collect();
-    in_order.sort_by_key(|one| one.line);
-    for one in in_order {
-        match rules::overriding(one, &all) {
-            Some(other) => file.overridden(one, other.line),
-            None => file.translate(one),
-        }
-    }
-    file.imply_limits();
-    if !file.ignored.is_empty() {
-        file.contents.warnings.push(format!(
-            "{}: these settings of Kafka have no effect here and are ignored: {}",
-            path.display(),
-            file.ignored.join(", ")
-        ));
-    }
-    file.contents
+    let mut file = Translation::new(path);
+    let all = file.assignments(text);
+    file.finish(all, &path.display().to_string())
 }
 
 struct Translation<'a> {
@@ -105,10 +85,46 @@ struct Translation<'a> {
     ignored: Vec<String>,
 }
 
-impl Translation<'_> {
+impl<'a> Translation<'a> {
+    fn new(path: &'a Path) -> Self {
+        Self {
+            path,
+            contents: Contents::default(),
+            ignored: Vec::new(),
+        }
+    }
+
+    /// Translates the assignments. `source` names their place in the warning about the ignored ones.
+    fn finish(mut self, mut all: Assignments, source: &str) -> Contents {
+        if let Some(Property { key, line, .. }) = listeners::translate(&mut all) {
+            self.refuse(&key, line, listeners::SECURE_CONTROLLER);
+        }
+        let mut in_order: Vec<&Property> = all.values().collect();
+        in_order.sort_by_key(|one| one.line);
+        for one in in_order {
+            match rules::overriding(one, &all) {
+                Some(other) => self.overridden(one, other.line),
+                None => self.translate(one),
+            }
+        }
+        self.imply_limits();
+        if !self.ignored.is_empty() {
+            self.contents.warnings.push(format!(
+                "{source}: these settings of Kafka have no effect here and are ignored: {}",
+                self.ignored.join(", ")
+            ));
+        }
+        self.contents
+    }
+
+    /// Lists a setting as ignored, under the name that its author wrote.
+    fn ignore(&mut self, one: &Property) {
+        let name = self.contents.variables.get(&one.line).unwrap_or(&one.key);
+        self.ignored.push(name.clone());
+    }
+
     fn origin(&self, line: usize) -> Origin {
-        let path = self.path.to_owned();
-        Origin::File { path, line }
+        self.contents.origin(self.path, line)
     }
 
     fn syntax(&mut self, line: usize, problem: String) {
@@ -132,7 +148,9 @@ impl Translation<'_> {
 
     fn overridden(&mut self, one: &Property, by_line: usize) {
         let (origin, key) = (self.origin(one.line), &one.key);
-        let warning = format!("{origin}: `{key}` is ignored, because line {by_line} overrides it");
+        let variable = self.contents.variables.get(&by_line).cloned();
+        let other = variable.unwrap_or_else(|| format!("line {by_line}"));
+        let warning = format!("{origin}: `{key}` is ignored, because {other} overrides it");
         self.contents.warnings.push(warning);
     }
 
@@ -177,11 +195,11 @@ impl Translation<'_> {
         let origin = self.origin(*line);
         match rules::rule(key, value) {
             Rule::Take(key, value) => self.take(key, value, *line),
-            Rule::Ignore => self.ignored.push(key.clone()),
+            Rule::Ignore => self.ignore(one),
             Rule::NeedsSeeds => {
                 let fault = self.refusal(key, *line, OF_A_CLUSTER);
                 self.contents.without_seeds.get_or_insert(fault);
-                self.ignored.push(key.clone());
+                self.ignore(one);
             }
             Rule::Refuse(reason) => self.refuse(key, *line, reason),
             Rule::Unknown(nearest) => self.contents.faults.push(Fault::Unknown {

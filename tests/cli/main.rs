@@ -20,6 +20,7 @@ mod health;
 mod import;
 mod inspection;
 mod journal;
+mod kafka_scripts;
 mod manual;
 mod mirror;
 mod naive_client;

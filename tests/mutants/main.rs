@@ -19,6 +19,7 @@ use std::process::Command;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
 use highwater_broker::mutant::Mutant as BrokerMutant;
+use highwater_config::mutant::Mutant as ConfigMutant;
 use highwater_coordination::controller::tier::mutant::Mutant as PointerMutant;
 use highwater_coordination::groups::mutant::Mutant as GroupMutant;
 use highwater_coordination::health::mutant::Mutant as HealthMutant;
@@ -193,4 +194,9 @@ fn each_broken_rule_about_brokers_that_are_half_alive_is_noticed() {
         &HealthMutant::ALL,
         health::tests_of,
     );
+}
+
+#[test]
+fn each_broken_rule_of_the_configuration_is_noticed() {
+    hunt("highwater_config", &ConfigMutant::ALL, tables::of_config);
 }

@@ -2,6 +2,7 @@
 //! switch is not compiled. A test goes by its name, or by its path if the crate has another of that name.
 
 use highwater_broker::mutant::Mutant as BrokerMutant;
+use highwater_config::mutant::Mutant as ConfigMutant;
 use highwater_coordination::groups::mutant::Mutant as GroupMutant;
 use highwater_coordination::transactions::mutant::Mutant as TransactionMutant;
 use highwater_quorum::mutant::Mutant as QuorumMutant;
@@ -370,5 +371,19 @@ pub(crate) fn of_quorum(mutant: QuorumMutant) -> &'static [&'static str] {
         FloorIgnored => &["a_node_that_rejoins_supports_no_log_below_its_floor"],
         UnfitLeaderGoesOn => &["any_two_of_three_voters_that_can_call_each_other_get_a_leader"],
         CutOffLeaderGoesOn => &["a_leader_without_a_majority_releases_the_voter_that_it_reaches"],
+    }
+}
+
+/// The tests that must detect a mutant of the configuration.
+pub(crate) fn of_config(mutant: ConfigMutant) -> &'static [&'static str] {
+    use ConfigMutant::*;
+    match mutant {
+        AnyContainerIsKafkas => &["the_variables_of_an_application_do_not_describe_a_broker"],
+        SecureListenerRunsOpen | ProtectionIsIgnored => {
+            &["variables_for_tls_sasl_and_authorizers_are_refused_by_name"]
+        }
+        KafkaOverridesMode => {
+            &["kafkas_variables_do_not_open_a_broker_that_its_own_settings_close"]
+        }
     }
 }

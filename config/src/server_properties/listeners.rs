@@ -4,8 +4,8 @@ use highwater_protocol::properties::Property;
 
 use super::Assignments;
 
-const LISTENERS: &str = "listeners";
-const ADVERTISED: &str = "advertised.listeners";
+pub(super) const LISTENERS: &str = "listeners";
+pub(super) const ADVERTISED: &str = "advertised.listeners";
 const PROTOCOLS: &str = "listener.security.protocol.map";
 const CONTROLLERS: &str = "controller.listener.names";
 const PLAINTEXT: &str = "PLAINTEXT";
@@ -19,16 +19,8 @@ pub(super) const SECURE_CONTROLLER: &str = "Kafka protects the traffic of its co
 /// name only a closed broker starts. Returns the setting that protects the controllers, if
 /// no listener demands a closed broker.
 pub(super) fn translate(all: &mut Assignments) -> Option<Property> {
-    let list = |key: &str| -> Vec<String> {
-        let items = all.get(key).map_or("", |one| one.value.as_str()).split(',');
-        let items = items.map(str::trim).filter(|item| !item.is_empty());
-        items.map(str::to_owned).collect()
-    };
-    let names = Names {
-        protocols: list(PROTOCOLS),
-        controllers: list(CONTROLLERS),
-    };
-    let (mut listeners, mut advertised) = (list(LISTENERS), list(ADVERTISED));
+    let names = Names::of(all);
+    let (mut listeners, mut advertised) = (list(all, LISTENERS), list(all, ADVERTISED));
     // Kafka's default listener, to which the advertised address belongs.
     if let Some(line) = all.get(ADVERTISED).map(|one| one.line)
         && !all.contains_key(LISTENERS)
@@ -54,15 +46,62 @@ pub(super) fn translate(all: &mut Assignments) -> Option<Property> {
     (needs_closing && !is_closed).then_some(cause)
 }
 
+/// The items of a setting that is a list.
+pub(super) fn list(all: &Assignments, key: &str) -> Vec<String> {
+    let items = all.get(key).map_or("", |one| one.value.as_str()).split(',');
+    let items = items.map(str::trim).filter(|item| !item.is_empty());
+    items.map(str::to_owned).collect()
+}
+
+/// The name and the address of each listener in `listeners` or `advertised.listeners`.
+pub(super) fn named(all: &Assignments, key: &str) -> Vec<(String, String)> {
+    let items = list(all, key);
+    let pairs = items.iter().filter_map(|item| item.split_once("://"));
+    pairs
+        .map(|(name, address)| (name.to_owned(), address.to_owned()))
+        .collect()
+}
+
+/// The setting that asks for TLS or SASL on a listener that is in use, if there is one.
+pub(super) fn protection(all: &Assignments) -> Option<&Property> {
+    let (names, unmapped) = (Names::of(all), Names::default());
+    let names_of = |key| {
+        named(all, key)
+            .into_iter()
+            .map(move |(name, _)| (key, name))
+    };
+    let controllers = names
+        .controllers
+        .iter()
+        .map(|name| (CONTROLLERS, name.clone()));
+    let mut in_use = names_of(LISTENERS)
+        .chain(names_of(ADVERTISED))
+        .chain(controllers);
+    let (key, name) = in_use.find(|(_, name)| names.is_secure(name))?;
+    all.get(if unmapped.is_secure(&name) {
+        key
+    } else {
+        PROTOCOLS
+    })
+}
+
 /// What the file says about the names of listeners. Kafka ignores their case.
-struct Names {
+#[derive(Default)]
+pub(super) struct Names {
     /// Each `NAME:PROTOCOL`.
     protocols: Vec<String>,
     controllers: Vec<String>,
 }
 
 impl Names {
-    fn is_controller(&self, name: &str) -> bool {
+    pub(super) fn of(all: &Assignments) -> Self {
+        Self {
+            protocols: list(all, PROTOCOLS),
+            controllers: list(all, CONTROLLERS),
+        }
+    }
+
+    pub(super) fn is_controller(&self, name: &str) -> bool {
         self.controllers
             .iter()
             .any(|one| one.eq_ignore_ascii_case(name))

@@ -20,7 +20,7 @@ const DELETION: &str =
 const CONTROLLER: &str =
     "there are no separate controllers: every node is a broker; use the file of a broker";
 const CLIENT: &str = "this is a setting of Kafka's clients; a broker needs server.properties";
-const OLD_ADDRESS: &str = "write the address as `listeners` or `advertised.listeners`";
+pub(super) const OLD_ADDRESS: &str = "write the address as `listeners` or `advertised.listeners`";
 
 /// Java's `Integer.MAX_VALUE`, which stands for "no limit".
 const INT_MAX: i64 = i32::MAX as i64;
@@ -153,6 +153,16 @@ fn shared<'a>(setting: &Setting, key: &'a str, value: &str) -> Rule<'a> {
     }
 }
 
+/// Whether the name is that of a setting which restricts or records access.
+pub(super) fn is_about_security(key: &str) -> bool {
+    let is_telling = |part: &str| {
+        SECURITY_WORDS
+            .iter()
+            .any(|word| part.eq_ignore_ascii_case(word))
+    };
+    key.split(['.', '_', '-']).any(is_telling)
+}
+
 /// A name that we do not have.
 fn foreign(key: &str, value: &str) -> Rule<'static> {
     let lower = key.to_ascii_lowercase();
@@ -165,7 +175,7 @@ fn foreign(key: &str, value: &str) -> Rule<'static> {
         Rule::Unknown(nearest)
     } else if value.is_empty() || key.starts_with("zookeeper.") {
         Rule::Ignore
-    } else if SECURITY_WORDS.into_iter().any(has) {
+    } else if is_about_security(key) {
         Rule::Refuse(PROTECTS)
     } else if key.ends_with(".policy.class.name") || key == "client.quota.callback.class" {
         Rule::Refuse(PLUGIN)

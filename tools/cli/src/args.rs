@@ -19,6 +19,7 @@ use crate::doctor::DoctorArgs;
 use crate::group::GroupArgs;
 use crate::health::HealthArgs;
 use crate::import::ImportArgs;
+use crate::kafka_script::KafkaScriptArgs;
 use crate::log::LogArgs;
 use crate::manual::ManualArgs;
 use crate::mirror::MirrorArgs;
@@ -130,6 +131,8 @@ pub(crate) enum Verb {
     Monitoring(MonitoringArgs),
     /// Ask a broker whether it is ready, for health checks
     Health(HealthArgs),
+    /// Stand in for the scripts of Kafka's image that Compose files call
+    KafkaScript(KafkaScriptArgs),
     /// Let a stopped broker rejoin the metadata quorum, or replace a quorum that is lost
     Quorum(QuorumArgs),
     /// Use a cluster while brokers fail, and check every response
@@ -188,7 +191,9 @@ impl Verb {
             Self::Bench(args) => args.output.json(),
             Self::Profile(args) => args.output.json(),
             Self::Broker(_) | Self::Console(_) | Self::Health(_) | Self::Demo(_) => false,
-            Self::Monitoring(_) | Self::Completion(_) | Self::Manual(_) => false,
+            Self::KafkaScript(_) | Self::Monitoring(_) | Self::Completion(_) | Self::Manual(_) => {
+                false
+            }
         }
     }
 }

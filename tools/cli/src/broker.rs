@@ -1,5 +1,6 @@
 //! `highwater broker`: runs a broker until a signal stops it.
 
+mod container;
 mod log_lines;
 
 use std::io::IsTerminal as _;
@@ -75,6 +76,9 @@ pub(crate) struct BrokerArgs {
     /// Close a single broker: make certificates in the data directory, and set security.mode to on
     #[arg(long)]
     secure: bool,
+    /// Start from the variables of the image apache/kafka if they describe a broker, and otherwise as with --secure
+    #[arg(long, conflicts_with = "secure")]
+    container: bool,
     /// Any setting; can be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
@@ -110,21 +114,28 @@ impl BrokerArgs {
 pub(crate) fn run(args: &BrokerArgs) -> Outcome {
     console::abort_on_panic_outside();
     let mut options = args.load_options()?;
-    let file = ConfigFile::read(&options);
-    let (mut secured, mut overridden) = (None, Vec::new());
-    if args.secure {
+    let mut file = ConfigFile::read(&options);
+    let (mut secured, mut warnings) = (None, Vec::new());
+    let mut is_kafkas = false;
+    if args.container {
+        match container::choose(&file, &options)? {
+            container::Start::AsKafka(extended) => (file, is_kafkas) = (*extended, true),
+            container::Start::Closed { warning } => warnings.extend(warning),
+        }
+    }
+    if args.secure || (args.container && !is_kafkas) {
         // The certificates depend on the directory and the addresses, which are only known after a first look.
         let mut first = options.clone();
         first.sets.push("security.mode=off".to_owned());
         let first = checked(&file, &first)?;
         let made = secured.insert(secure(&first.config)?);
-        overridden = made.overridden(&first.origins);
+        warnings.extend(made.overridden(&first.origins));
         options.sets.extend(made.settings());
     }
     let loaded = checked(&file, &options)?;
     check_stays_closed(&loaded.config)?;
     start_logging(&loaded)?;
-    for warning in loaded.warnings.iter().chain(&overridden) {
+    for warning in loaded.warnings.iter().chain(&warnings) {
         tracing::warn!("{warning}");
     }
     if let Err(error) = highwater_storage::map::request_time_slice(TIME_SLICE) {
@@ -134,7 +145,7 @@ pub(crate) fn run(args: &BrokerArgs) -> Outcome {
         .enable_all()
         .build()
         .map_err(|error| Failure::error(format!("cannot start the async runtime: {error}")))?;
-    runtime.block_on(serve(loaded, secured))
+    runtime.block_on(serve(loaded, secured, is_kafkas))
 }
 
 fn checked(file: &ConfigFile, options: &LoadOptions) -> Result<Loaded, Failure> {
@@ -150,7 +161,8 @@ fn checked(file: &ConfigFile, options: &LoadOptions) -> Result<Loaded, Failure> 
     })
 }
 
-async fn serve(loaded: Loaded, secured: Option<Secured>) -> Outcome {
+/// `is_kafkas` says that the container was written for Kafka's image.
+async fn serve(loaded: Loaded, secured: Option<Secured>, is_kafkas: bool) -> Outcome {
     let mut config = loaded.config;
     // Before the start, so that a signal during a long recovery does not kill the process.
     let mut signals = StopSignals::new()?;
@@ -202,6 +214,9 @@ async fn serve(loaded: Loaded, secured: Option<Secured>) -> Outcome {
         broker.schemas_url().as_deref().unwrap_or("off"),
         data_dir.display(),
     ))?;
+    if is_kafkas {
+        output::print(container::KAFKAS_READY_LINE)?;
+    }
     let status = format!("Broker {} serves on {}", broker.node_id(), broker.address());
     systemd.ready(&status);
     let name = loop {

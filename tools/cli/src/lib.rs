@@ -30,6 +30,7 @@ mod examples;
 mod group;
 mod health;
 mod import;
+mod kafka_script;
 mod log;
 mod manual;
 mod mirror;
@@ -147,6 +148,7 @@ fn run(verb: Verb) -> Outcome {
         Verb::Doctor(args) => block_on(Box::pin(doctor::run(&args))),
         Verb::Monitoring(args) => monitoring::run(&args),
         Verb::Health(args) => block_on(Box::pin(health::run(&args))),
+        Verb::KafkaScript(args) => kafka_script::run(&args),
         Verb::Quorum(args) => block_on(Box::pin(quorum::run(&args))),
         Verb::Verify(args) => block_on(Box::pin(verify::run(&args))),
         Verb::Conformance(args) => block_on(Box::pin(conformance::run(&args))),

@@ -26,9 +26,14 @@ pub(crate) struct Secured {
     node: NodeId,
 }
 
+/// Whether the data directory is that of a broker which has run with `--secure`.
+pub(crate) fn has_run_closed(config: &BrokerConfig) -> bool {
+    config.data_dir.join(DIR).exists()
+}
+
 /// Refuses to open a closed broker because the flag was forgotten. Users that anybody creates meanwhile would stay valid.
 pub(crate) fn check_stays_closed(config: &BrokerConfig) -> Result<(), Failure> {
-    if config.security.mode.is_some() || !config.data_dir.join(DIR).exists() {
+    if config.security.mode.is_some() || !has_run_closed(config) {
         return Ok(());
     }
     let dir = config.data_dir.display();

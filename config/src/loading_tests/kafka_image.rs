@@ -1,0 +1,239 @@
+//! Containers that were written for the image `apache/kafka`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{environment, messages};
+use crate::{ConfigErrors, ConfigFile, KafkaImage, LoadOptions, Loaded, SecurityMode};
+
+/// The second of three brokers, in a container of our image.
+const VARIABLES: [(&str, &str); 13] = [
+    ("HIGHWATER_LISTEN", "0.0.0.0:7171"),
+    ("HIGHWATER_ADMIN_LISTEN", "0.0.0.0:7180"),
+    ("HIGHWATER_KAFKA_LISTENERS", "0.0.0.0:9092"),
+    ("HIGHWATER_KAFKA_ADVERTISED_LISTENERS", "localhost:9092"),
+    ("CLUSTER_ID", "AAAAAAAAAAAAAAAAAAAAAQ"),
+    ("KAFKA_NODE_ID", "2"),
+    ("KAFKA_PROCESS_ROLES", "broker,controller"),
+    (VOTERS, "1@k1:9093,2@k2:9093,3@k3:9093"),
+    ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER"),
+    ("KAFKA_INTER_BROKER_LISTENER_NAME", "INSIDE"),
+    (LISTENERS, "HOST://:9092,INSIDE://:19092,CONTROLLER://:9093"),
+    (ADVERTISED, "HOST://localhost:39092,INSIDE://k2:19092"),
+    (
+        PROTOCOLS,
+        "CONTROLLER:PLAINTEXT,INSIDE:PLAINTEXT,HOST:PLAINTEXT,SSL:SSL",
+    ),
+];
+const VOTERS: &str = "KAFKA_CONTROLLER_QUORUM_VOTERS";
+const LISTENERS: &str = "KAFKA_LISTENERS";
+const ADVERTISED: &str = "KAFKA_ADVERTISED_LISTENERS";
+const PROTOCOLS: &str = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP";
+
+fn load_with_file(text: Option<&str>, changes: &[(&str, &str)]) -> Result<Loaded, ConfigErrors> {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("server.properties");
+    if let Some(text) = text {
+        std::fs::write(&path, text).unwrap();
+    }
+    let variables: BTreeMap<_, _> = VARIABLES.iter().chain(changes).copied().collect();
+    let options = LoadOptions {
+        environment: environment(&Vec::from_iter(variables)),
+        ..LoadOptions::default()
+    };
+    let image = KafkaImage::read(&options.environment, &path).unwrap();
+    ConfigFile::default().with_kafka_image(image).load(&options)
+}
+
+fn load(changes: &[(&str, &str)]) -> Loaded {
+    load_with_file(None, changes).unwrap()
+}
+
+fn faults(changes: &[(&str, &str)]) -> String {
+    messages(&load_with_file(None, changes).unwrap_err()).join("\n")
+}
+
+#[test]
+fn the_voters_become_the_seeds_and_the_listeners_open_the_broker() {
+    let Loaded {
+        config, warnings, ..
+    } = load(&[]);
+    assert_eq!(config.node_id.unwrap().get(), 2);
+    assert_eq!(config.seeds, ["k1:9093", "k2:9093", "k3:9093"]);
+    assert_eq!(config.listen, "0.0.0.0:9093");
+    assert_eq!(config.advertised_listen.unwrap(), "k2:9093");
+    assert_eq!(
+        config.kafka.listeners.unwrap(),
+        ["HOST://0.0.0.0:9092", "INSIDE://0.0.0.0:19092"]
+    );
+    assert_eq!(
+        config.kafka.advertised,
+        ["HOST://localhost:39092", "INSIDE://k2:19092"]
+    );
+    assert_eq!(config.security.mode, Some(SecurityMode::Off));
+    assert!(
+        warnings
+            .concat()
+            .contains("KAFKA_LISTENERS declares listeners in plain text")
+    );
+}
+
+#[test]
+fn a_broker_that_is_the_only_voter_has_no_seeds() {
+    for (voter, advertised) in [
+        ("2@k2:9093", Some("k2:9093")),
+        ("2@localhost:9093", None),
+        ("2@:9093", None),
+    ] {
+        let config = load(&[(VOTERS, voter)]).config;
+        assert!(config.seeds.is_empty(), "{voter}");
+        assert_eq!(config.advertised_listen.as_deref(), advertised);
+    }
+}
+
+#[test]
+fn a_broker_that_is_no_voter_is_reached_at_the_host_of_its_inter_broker_listener() {
+    let listeners = (LISTENERS, "HOST://:9092,INSIDE://:19092");
+    let config = load(&[
+        (VOTERS, "1@k1:9093"),
+        ("KAFKA_PROCESS_ROLES", "broker"),
+        listeners,
+    ])
+    .config;
+    assert_eq!(config.seeds, ["k1:9093"]);
+    assert_eq!(config.advertised_listen.unwrap(), "k2:7171");
+    assert!(
+        faults(&[(VOTERS, "1@k1:9093"), (ADVERTISED, "")]).contains("could not reach this one")
+    );
+}
+
+#[test]
+fn the_bootstrap_servers_of_a_dynamic_quorum_become_the_seeds() {
+    let load = |servers| {
+        load(&[
+            (VOTERS, ""),
+            ("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", servers),
+        ])
+        .config
+    };
+    let config = load("k1:9093,k2:9093");
+    assert_eq!(config.seeds, ["k1:9093", "k2:9093"]);
+    assert_eq!(config.advertised_listen.unwrap(), "k2:9093");
+    assert!(load("localhost:9093").seeds.is_empty());
+}
+
+#[test]
+fn missing_listeners_are_derived_from_the_advertised_ones() {
+    let config = load(&[(LISTENERS, ""), (VOTERS, "1@k1:9093")]).config;
+    assert_eq!(
+        config.kafka.listeners.unwrap(),
+        ["HOST://0.0.0.0:39092", "INSIDE://0.0.0.0:19092"]
+    );
+    assert!(load(&[(ADVERTISED, "")]).config.kafka.advertised.is_empty());
+    assert!(faults(&[(LISTENERS, ""), (ADVERTISED, "")]).contains("set KAFKA_LISTENERS"));
+}
+
+#[test]
+fn a_node_that_is_only_a_controller_is_refused() {
+    let faults = faults(&[("KAFKA_PROCESS_ROLES", "controller")]);
+    assert!(
+        faults.contains("KAFKA_PROCESS_ROLES") && faults.contains("no counterpart"),
+        "{faults}"
+    );
+}
+
+#[test]
+fn variables_for_tls_sasl_and_authorizers_are_refused_by_name() {
+    for (name, value) in [
+        ("KAFKA_SSL_KEYSTORE_FILENAME", "secret"),
+        ("KAFKA_SSL_CLIENT_AUTH", "required"),
+        ("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN"),
+        (
+            "KAFKA_LISTENER_NAME_HOST_SCRAM___SHA___256_SASL_JAAS_CONFIG",
+            "secret",
+        ),
+        ("KAFKA_AUTHORIZER_CLASS_NAME", "StandardAuthorizer"),
+        ("KAFKA_SUPER_USERS", "User:admin"),
+        ("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", "false"),
+        ("KAFKA_SECURITY_INTER_BROKER_PROTOCOL", "SSL"),
+        (
+            "KAFKA_OPTS",
+            "-Djava.security.auth.login.config=/etc/secret",
+        ),
+        (
+            LISTENERS,
+            "HOST://:9092,INSIDE://:19092,CONTROLLER://:9093,SSL://:9094",
+        ),
+        (
+            PROTOCOLS,
+            "CONTROLLER:PLAINTEXT,INSIDE:PLAINTEXT,HOST:SASL_PLAINTEXT",
+        ),
+        (PROTOCOLS, "CONTROLLER:SSL,INSIDE:PLAINTEXT,HOST:PLAINTEXT"),
+    ] {
+        let faults = faults(&[(name, value)]);
+        assert!(
+            faults.starts_with(&format!("environment variable {name}: ")),
+            "{faults}"
+        );
+        assert!(
+            faults.contains("TLS, SASL or an authorizer") && !faults.contains("secret"),
+            "{faults}"
+        );
+    }
+}
+
+#[test]
+fn variables_without_a_counterpart_are_named_in_a_warning() {
+    let variables = [
+        ("KAFKA_HEAP_OPTS", "-Xmx1G"),
+        ("KAFKA_OPTS", "-javaagent:jmx.jar"),
+        ("KAFKA_JMX_OPTS", "-Dcom.sun.management.jmxremote.ssl=false"),
+        ("KAFKA_JMX_PORT", "9101"),
+        ("KAFKA_LOG4J_ROOT_LOGLEVEL", "WARN"),
+        ("KAFKA_PORT", "tcp://10.0.0.1:9092"),
+        ("KAFKA_ADVERTISED_HOST_NAME", "k2"),
+        ("KAFKA_SECURITY_PROTOCOL", "PLAINTEXT"),
+        ("KAFKA_NUM_PARTITION", "3"),
+        ("KAFKA_TRANSACTION_STATE_LOG_MIN_ISR", "1"),
+        ("CLUSTER_ID", "any"),
+    ];
+    let warnings = load(&variables).warnings.concat();
+    for (name, _) in variables {
+        assert!(warnings.contains(name), "{name}: {warnings}");
+    }
+}
+
+#[test]
+fn variables_override_the_mounted_file() {
+    let text = "log.retention.hours=2\nbroker.rack=file\n";
+    let loaded = load_with_file(Some(text), &[("KAFKA_BROKER_RACK", "variable")]).unwrap();
+    assert_eq!(loaded.config.rack.unwrap(), "variable");
+    assert_eq!(
+        loaded.config.topic_defaults.retention_ms,
+        Some(Duration::from_secs(7200))
+    );
+    let errors = load_with_file(Some("\nssl.client.auth=required"), &[]).unwrap_err();
+    assert!(messages(&errors)[0].contains("server.properties:2: `ssl.client.auth`"));
+}
+
+#[test]
+fn the_variables_of_an_application_do_not_describe_a_broker() {
+    let dir = tempfile::tempdir().unwrap();
+    let variables = environment(&[("KAFKA_BOOTSTRAP_SERVERS", "k1:9092"), (LISTENERS, "")]);
+    assert!(KafkaImage::read(&variables, &dir.path().join("server.properties")).is_none());
+}
+
+#[test]
+fn kafkas_variables_do_not_open_a_broker_that_its_own_settings_close() {
+    assert!(faults(&[("HIGHWATER_SECURITY_MODE", "on")]).contains("the mode on needs"));
+    assert!(
+        faults(&[("HIGHWATER_TLS_CERTIFICATE_FILE", "a.pem")]).contains("there is a certificate")
+    );
+}
+
+#[test]
+fn listeners_on_loopback_keep_the_other_ports_on_loopback_too() {
+    let listeners = (LISTENERS, "HOST://localhost:9092,CONTROLLER://:9093");
+    let config = load(&[listeners, (ADVERTISED, ""), (VOTERS, "2@localhost:9093")]).config;
+    assert_eq!(config.beyond_loopback(), []);
+}

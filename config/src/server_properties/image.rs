@@ -1,0 +1,211 @@
+//! The configuration of a container that was written for the image `apache/kafka`.
+//!
+//! That image turns each variable `KAFKA_…` into a line at the end of a mounted `server.properties`. We do the same, and then
+//! apply the rules for such a file. The broker runs open as a result, so whatever asks for protection is refused.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::path::{Path, PathBuf};
+
+use highwater_protocol::properties::{self, Property};
+use highwater_protocol::variable::meant;
+
+use super::listeners::{self, ADVERTISED, LISTENERS};
+use super::rules::{self, Rule};
+use super::{Assignments, Translation, quorum};
+use crate::error::Fault;
+use crate::file::{Contents, FILE_BYTES_MAX};
+use crate::input;
+use crate::mutant::{Mutant, is_on};
+
+const PREFIX: &str = "KAFKA_";
+
+/// Only a broker's container has one of these. Applications have other variables that begin with [`PREFIX`].
+const OF_A_BROKER: [&str; 3] = [
+    "KAFKA_LISTENERS",
+    "KAFKA_ADVERTISED_LISTENERS",
+    "KAFKA_PROCESS_ROLES",
+];
+
+/// Kafka's image formats its disk with this id. Our clusters choose their own.
+const CLUSTER_ID: &str = "CLUSTER_ID";
+
+/// The option of the JVM that names the file of SASL's users.
+const JAAS_OPTION: &str = "java.security.auth.login.config";
+
+const PROTECTS: &str = "this asks for TLS, SASL or an authorizer, but Kafka's variables can only start a broker without \
+    them; close the cluster with Highwater's own settings instead (docs/operating/SECURITY.md)";
+const NO_LISTENERS: &str =
+    "the broker runs open only if a listener declares plain text; set KAFKA_LISTENERS";
+
+/// The settings of a container that was written for the image `apache/kafka`.
+///
+/// [`ConfigFile::with_kafka_image`](crate::ConfigFile::with_kafka_image) adds them to a configuration.
+#[derive(Debug, Clone)]
+pub struct KafkaImage {
+    pub(crate) path: PathBuf,
+    pub(crate) contents: Contents,
+    /// The line that declares the listeners, and with them that the broker is open.
+    pub(crate) listeners_line: Option<usize>,
+}
+
+impl KafkaImage {
+    /// Where Kafka's image looks for a mounted configuration file.
+    pub const MOUNTED_FILE: &str = "/mnt/shared/config/server.properties";
+
+    /// Reads the variables, and the file if it exists. Returns `None` if neither describes a Kafka broker.
+    #[must_use]
+    pub fn read(environment: &[(OsString, OsString)], file: &Path) -> Option<Self> {
+        let variables = variables(environment);
+        let is_set = |name: &&str| variables.get(name).is_some_and(|value| !value.is_empty());
+        // A file in a folder that we may not enter must not pass for a missing one.
+        let has_file = file.try_exists().unwrap_or(true);
+        if !has_file && !OF_A_BROKER.iter().any(is_set) && !is_on(Mutant::AnyContainerIsKafkas) {
+            return None;
+        }
+        let mut translation = Translation::new(file);
+        let mut all = if has_file {
+            translation.read_file()
+        } else {
+            Assignments::new()
+        };
+        translation.append_variables(&variables, &mut all);
+        if environment.iter().any(|(name, _)| name == CLUSTER_ID) {
+            translation.ignored.push(CLUSTER_ID.to_owned());
+        }
+        translation.refuse_protection(&mut all);
+        all.retain(|_, one| !translation.skips(one));
+        let listeners_line = translation.complete_listeners(&mut all);
+        quorum::translate(&mut translation, &mut all);
+        let contents = translation.finish(all, "the container's configuration");
+        Some(Self {
+            path: file.to_owned(),
+            contents,
+            listeners_line,
+        })
+    }
+
+    /// The names of the variables that Kafka's image would read.
+    #[must_use]
+    pub fn variable_names(environment: &[(OsString, OsString)]) -> Vec<&str> {
+        variables(environment).into_keys().collect()
+    }
+}
+
+fn variables(environment: &[(OsString, OsString)]) -> BTreeMap<&str, &OsStr> {
+    let all = environment
+        .iter()
+        .filter_map(|(name, value)| Some((name.to_str()?, value.as_os_str())));
+    all.filter(|(name, _)| name.starts_with(PREFIX)).collect()
+}
+
+/// One underscore stands for a dot, two for an underscore, and three for a hyphen.
+fn setting_of(variable: &str) -> String {
+    let dotted = variable[PREFIX.len()..]
+        .to_ascii_lowercase()
+        .replace('_', ".");
+    dotted.replace("...", "-").replace("..", "_")
+}
+
+fn asks_for_protection(one: &Property) -> bool {
+    let is_off = one.value.is_empty() || one.value.eq_ignore_ascii_case("PLAINTEXT");
+    // The map may name protocols that no listener uses.
+    let is_map = one.key.ends_with("listener.security.protocol.map");
+    one.value.contains(JAAS_OPTION) || (rules::is_about_security(&one.key) && !is_off && !is_map)
+}
+
+impl Translation<'_> {
+    fn read_file(&mut self) -> Assignments {
+        match input::read(self.path, FILE_BYTES_MAX).and_then(|bytes| properties::decode(&bytes)) {
+            Ok(text) => self.assignments(&text),
+            Err(error) => {
+                let (path, problem) = (self.path.to_owned(), error.to_string());
+                self.contents
+                    .faults
+                    .push(Fault::Unreadable { path, problem });
+                Assignments::new()
+            }
+        }
+    }
+
+    fn append_variables(&mut self, variables: &BTreeMap<&str, &OsStr>, all: &mut Assignments) {
+        let last_line = all.values().map(|one| one.line).max().unwrap_or(0);
+        for ((name, value), line) in variables.iter().zip(last_line + 1..) {
+            let variable = (*name).to_owned();
+            let Some(value) = value.to_str() else {
+                self.contents.faults.push(Fault::NotText { variable });
+                continue;
+            };
+            self.contents.variables.insert(line, variable);
+            let (key, value) = (setting_of(name), meant(value).to_owned());
+            all.insert(key.clone(), Property { line, key, value });
+        }
+    }
+
+    fn refuse_protection(&mut self, all: &mut Assignments) {
+        if let Some(one) =
+            listeners::protection(all).filter(|_| !is_on(Mutant::SecureListenerRunsOpen))
+        {
+            self.refuse(&one.key, one.line, PROTECTS);
+        }
+        all.retain(|_, one| {
+            let is_refused = asks_for_protection(one);
+            if is_refused && !is_on(Mutant::ProtectionIsIgnored) {
+                self.refuse(&one.key, one.line, PROTECTS);
+            }
+            !is_refused
+        });
+    }
+
+    /// Kafka ignores the names that it does not know, so a container that works with it may have any. The options of its JVM
+    /// are among them.
+    fn skips(&mut self, one: &Property) -> bool {
+        match rules::rule(&one.key, &one.value) {
+            Rule::Unknown(Some(nearest)) => {
+                let origin = self.origin(one.line);
+                let warning = format!(
+                    "{origin}: `{}` is unknown and ignored; did you mean `{nearest}`?",
+                    one.key
+                );
+                self.contents.warnings.push(warning);
+            }
+            Rule::Unknown(None) | Rule::Refuse(rules::OLD_ADDRESS) => self.ignore(one),
+            Rule::Refuse(_) if one.value.eq_ignore_ascii_case("PLAINTEXT") => self.ignore(one),
+            _ => return false,
+        }
+        true
+    }
+
+    /// Makes sure that both lists of listeners are there, and returns the line that declares them.
+    fn complete_listeners(&mut self, all: &mut Assignments) -> Option<usize> {
+        all.retain(|key, one| {
+            !([LISTENERS, ADVERTISED].contains(&key.as_str()) && one.value.is_empty())
+        });
+        let Some(line) = all
+            .get(LISTENERS)
+            .or(all.get(ADVERTISED))
+            .map(|one| one.line)
+        else {
+            let line = all.get("process.roles").map_or(1, |one| one.line);
+            self.refuse(LISTENERS, line, NO_LISTENERS);
+            return None;
+        };
+        let on_all_hosts = |(name, address): &(String, String)| {
+            format!(
+                "{name}://:{}",
+                address.rsplit(':').next().unwrap_or_default()
+            )
+        };
+        let derived: Vec<String> = listeners::named(all, ADVERTISED)
+            .iter()
+            .map(on_all_hosts)
+            .collect();
+        // Even an empty list of advertised listeners has to replace that of our own image.
+        for (key, value) in [(LISTENERS, derived.join(",")), (ADVERTISED, String::new())] {
+            let key = key.to_owned();
+            all.entry(key.clone())
+                .or_insert(Property { line, key, value });
+        }
+        Some(line)
+    }
+}

@@ -1,0 +1,77 @@
+//! `highwater kafka-script`: stands in for the scripts that Compose files call in Kafka's image, to check a broker's health and to
+//! create topics. The files in the image's `/opt/kafka/bin` run it. It speaks Kafka's protocol, since it is given Kafka's port.
+
+mod server;
+mod topics;
+
+use clap::{Args, Subcommand};
+use highwater_kafka::api::ApiKey;
+use highwater_kafka::messages::api_versions::ApiVersionsRequest;
+
+use self::server::Server;
+use crate::exit::{Exit, Outcome};
+use crate::output;
+
+/// Arguments of `highwater kafka-script`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The image has these in /opt/kafka/bin, for Compose files that were written for apache/kafka. They
+take only the options that health checks and start scripts use, and connect without TLS or a login.
+
+Examples:
+  highwater kafka-script kafka-topics.sh --bootstrap-server localhost:9092 --create --topic orders
+  highwater kafka-script kafka-broker-api-versions.sh --bootstrap-server localhost:9092
+  highwater kafka-script kafka-cluster.sh cluster-id --bootstrap-server localhost:9092")]
+pub(crate) struct KafkaScriptArgs {
+    #[command(subcommand)]
+    script: Script,
+}
+
+#[derive(Debug, Subcommand)]
+enum Script {
+    /// Create, list and describe topics
+    #[command(name = "kafka-topics.sh")]
+    Topics(topics::TopicsArgs),
+    /// List the versions of Kafka's requests that a broker serves
+    #[command(name = "kafka-broker-api-versions.sh")]
+    ApiVersions(Server),
+    /// Print the id of the cluster
+    #[command(name = "kafka-cluster.sh")]
+    Cluster {
+        /// What to print
+        #[arg(value_parser = ["cluster-id"])]
+        command: String,
+        #[command(flatten)]
+        server: Server,
+    },
+}
+
+/// Runs the command.
+pub(crate) fn run(args: &KafkaScriptArgs) -> Outcome {
+    let lines = match &args.script {
+        Script::Topics(args) => topics::run(args)?,
+        Script::ApiVersions(server) => {
+            // A broker that is cut off still tells its versions, and a health check must not pass for that.
+            server.metadata()?;
+            let apis = server.ask(&ApiVersionsRequest::default(), 0)?.api_keys;
+            let lines = apis.iter().map(|api| {
+                let name = ApiKey::from_number(api.api_key).map_or("Unknown", ApiKey::name);
+                format!(
+                    "{name}({}): {} to {}",
+                    api.api_key, api.min_version, api.max_version
+                )
+            });
+            lines.collect()
+        }
+        Script::Cluster { server, .. } => {
+            vec![format!(
+                "Cluster ID: {}",
+                server.metadata()?.cluster_id.unwrap_or_default()
+            )]
+        }
+    };
+    for line in lines {
+        output::print(format_args!("{}\n", output::printable(&line)))?;
+    }
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,101 @@
+//! The brokers that a script is given. Like Kafka's own tools, it waits for them, because Compose starts both at once.
+
+use std::io;
+use std::net::{TcpStream, ToSocketAddrs as _};
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use highwater_kafka::api::Request;
+use highwater_kafka::client::Connection;
+use highwater_kafka::messages::metadata::{MetadataRequest, MetadataResponse};
+
+use crate::exit::{Exit, Failure};
+use crate::options::parse_duration;
+
+const PAUSE: Duration = Duration::from_millis(250);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The options that all scripts share.
+#[derive(Debug, Args)]
+pub(super) struct Server {
+    /// A broker's listener for Kafka's clients; separate several with commas
+    #[arg(
+        short = 'b',
+        long,
+        value_name = "HOST:PORT",
+        value_delimiter = ',',
+        required = true
+    )]
+    bootstrap_server: Vec<String>,
+    /// How long to wait for a broker
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
+    timeout: Duration,
+}
+
+impl Server {
+    /// The metadata of all topics.
+    pub(super) fn metadata(&self) -> Result<MetadataResponse, Failure> {
+        self.ask(
+            &MetadataRequest {
+                topics: None,
+                ..MetadataRequest::default()
+            },
+            4,
+        )
+    }
+
+    pub(super) fn ask<R: Request>(
+        &self,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response, Failure> {
+        self.ask_until(request, version, |_| true)
+    }
+
+    /// Asks the brokers in turn until a response is final. When the time is up, any response is.
+    pub(super) fn ask_until<R: Request>(
+        &self,
+        request: &R,
+        version: i16,
+        is_final: impl Fn(&R::Response) -> bool,
+    ) -> Result<R::Response, Failure> {
+        let began = Instant::now();
+        loop {
+            for address in &self.bootstrap_server {
+                let time_left = self.timeout.saturating_sub(began.elapsed()).max(PAUSE);
+                let answer = connect(address, time_left).and_then(|mut connection| {
+                    connection.send(request, version, "highwater")?;
+                    connection.receive::<R>(version)
+                });
+                let is_over = began.elapsed() >= self.timeout;
+                match answer {
+                    Ok(response) if is_over || is_final(&response) => return Ok(response),
+                    Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                        return Err(Failure::usage(format!("{address:?} is not HOST:PORT")));
+                    }
+                    Err(error) if is_over => {
+                        let message = format!("no response from {address}: {error}");
+                        return Err(Failure::new(Exit::Timeout, "TimedOut", message));
+                    }
+                    _ => {}
+                }
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+}
+
+fn connect(address: &str, timeout: Duration) -> io::Result<Connection<TcpStream>> {
+    // Kafka's tools allow the name of a listener before the address.
+    let address = address.split_once("://").map_or(address, |(_, rest)| rest);
+    let mut stream = Err(io::ErrorKind::NotFound.into());
+    for resolved in address.trim().to_socket_addrs()? {
+        stream = stream.or_else(|_: io::Error| {
+            TcpStream::connect_timeout(&resolved, timeout.min(CONNECT_TIMEOUT))
+        });
+    }
+    let stream = stream?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
+    Ok(Connection::new(stream))
+}
