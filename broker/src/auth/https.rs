@@ -2,17 +2,11 @@
 
 use std::io::{self, Error};
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, to_bytes};
-use axum::http::{Request, StatusCode, Uri, header};
-use highwater_security::tls::{ClientTls, explain};
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::ClientConfig;
-use tokio_rustls::rustls::pki_types::ServerName;
+use axum::http::{Request, StatusCode, header};
+use highwater_objects::Http;
+use highwater_security::tls::ClientTls;
 
 use crate::resources::spawn;
 
@@ -24,52 +18,26 @@ pub(super) const BYTES_MAX: usize = 1 << 20;
 
 /// The document at an address whose certificate one of the authorities in `trust_file` has signed.
 pub(crate) async fn get(url: &str, trust_file: &Path) -> io::Result<Vec<u8>> {
+    let request = Request::get(url).header(header::ACCEPT, "application/json");
+    let request = request.body(()).map_err(Error::other)?;
+    if request.uri().scheme_str() != Some("https") {
+        return Err(Error::other("it does not begin with https://"));
+    }
     let trust_file = trust_file.to_owned();
-    let config = spawn::blocking(move || client_config(&trust_file)).await??;
-    tokio::time::timeout(TIMEOUT, exchange(url, config)).await?
+    let http = spawn::blocking(move || client(&trust_file)).await??;
+    let answer = tokio::time::timeout(TIMEOUT, http.send_once(request, BYTES_MAX + 1)).await?;
+    let (status, document) = answer.map_err(Error::other)?;
+    if status != StatusCode::OK {
+        return Err(Error::other(format!("status {status}")));
+    }
+    if document.len() > BYTES_MAX {
+        return Err(Error::other("length limit exceeded"));
+    }
+    Ok(document)
 }
 
-fn client_config(trust_file: &Path) -> io::Result<Arc<ClientConfig>> {
+fn client(trust_file: &Path) -> io::Result<Http> {
     let tls = ClientTls::from_files(trust_file, None);
     let tls = tls.map_err(|error| Error::other(format!("oidc.trust.file {error}")))?;
-    Ok(tls.config())
-}
-
-fn explained(error: Error) -> Error {
-    let cause = error.get_ref();
-    let cause = cause.and_then(|cause| cause.downcast_ref::<rustls::Error>());
-    let words = cause.map(explain);
-    words.map_or(error, Error::other)
-}
-
-async fn exchange(url: &str, config: Arc<ClientConfig>) -> io::Result<Vec<u8>> {
-    let url: Uri = url.parse().map_err(Error::other)?;
-    let authority = url.authority().ok_or(Error::other("it names no host"))?;
-    let host = authority.host().trim_matches(['[', ']']);
-    let name = ServerName::try_from(host.to_owned()).map_err(Error::other)?;
-    let stream = TcpStream::connect((host, url.port_u16().unwrap_or(443))).await?;
-    let connector = TlsConnector::from(config);
-    let stream = TokioIo::new(connector.connect(name, stream).await.map_err(explained)?);
-    let handshake = hyper::client::conn::http1::handshake(stream).await;
-    let (mut sender, connection) = handshake.map_err(Error::other)?;
-    let request = Request::get(url.path_and_query().map_or("/", |path| path.as_str()))
-        .header(header::HOST, authority.as_str())
-        .header(header::ACCEPT, "application/json")
-        .header(header::USER_AGENT, "highwater")
-        .body(Body::empty());
-    let request = request.map_err(Error::other)?;
-    let document = async {
-        let response = sender.send_request(request).await.map_err(Error::other)?;
-        if response.status() != StatusCode::OK {
-            return Err(Error::other(format!("status {}", response.status())));
-        }
-        let body = to_bytes(Body::new(response.into_body()), BYTES_MAX).await;
-        Ok(body.map_err(Error::other)?.to_vec())
-    };
-    tokio::pin!(document);
-    tokio::select! {
-        document = &mut document => document,
-        // It has passed on what it has received, or its error.
-        _ = connection => document.await,
-    }
+    Ok(Http::with_tls(Some(&tls), TIMEOUT))
 }

@@ -1,6 +1,7 @@
-//! The library's transport: HTTP/1.1 with keep-alive, without proxies and redirections.
+//! The product's HTTP client, and the transport of the library `object_store`: HTTP/1.1 with keep-alive, without proxies and
+//! redirections.
 //!
-//! Each answer is read to its end here. So it has a size limit, and the library's retries cover a body that is cut off.
+//! Each answer for the library is read to its end here. So it has a size limit, and the library's retries cover a body that is cut off.
 
 use std::error::Error as StdError;
 use std::io;
@@ -12,10 +13,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use highwater_security::tls::{ClientTls, explain};
 use http_body_util::BodyExt as _;
-use hyper::Uri;
 use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper::header::{CONTENT_RANGE, HOST, HeaderValue, USER_AGENT};
+use hyper::{StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use object_store::ClientOptions;
 use object_store::client::{
@@ -102,11 +103,38 @@ impl Http {
         let tls = trust_file.map(|path| ClientTls::from_files(path, None));
         let tls = tls.transpose();
         let tls = tls.map_err(|error| Error::Invalid(format!("the trust file {error}")))?;
-        Ok(Self {
-            tls: tls.as_ref().map(ClientTls::config),
+        Ok(Self::with_tls(tls.as_ref(), patience))
+    }
+
+    /// Without `tls`, HTTPS is refused. A connection fails when no byte moves for `patience`, which may be [`Duration::MAX`].
+    pub fn with_tls(tls: Option<&ClientTls>, patience: Duration) -> Self {
+        Self {
+            tls: tls.map(ClientTls::config),
             patience,
             idle: Arc::default(),
-        })
+        }
+    }
+
+    /// Sends a request over a connection of its own. Returns any status, and the first `bytes_max` of the body.
+    ///
+    /// Errors of the socket and of hyper keep their types, so that callers can word them.
+    pub async fn send_once(
+        &self,
+        request: hyper::Request<()>,
+        bytes_max: usize,
+    ) -> Result<(StatusCode, Vec<u8>), Fault> {
+        let mut request = request.map(|()| HttpRequestBody::empty());
+        let uri = move_host_to_header(&mut request)?;
+        let mut sender = self.new_sender(&uri).await?;
+        let (head, mut body) = sender.send_request(request).await?.into_parts();
+        let mut bytes = Vec::new();
+        while bytes.len() < bytes_max
+            && let Some(frame) = body.frame().await
+        {
+            bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
+        }
+        bytes.truncate(bytes_max);
+        Ok((head.status, bytes))
     }
 
     /// A request to another service than a store. Returns the status, and a body of at most 32 MiB.
@@ -122,18 +150,10 @@ impl Http {
         origin: &str,
         mut request: HttpRequest,
     ) -> Result<HttpResponse, Fault> {
-        let uri = request.uri().clone();
+        let uri = move_host_to_header(&mut request)?;
         let bytes_max = request.extensions().get::<BytesMax>().copied();
         let is_page = request.extensions().get::<Page>().is_some();
         let comparison = request.extensions_mut().remove::<Comparison>();
-        *request.uri_mut() = uri
-            .path_and_query()
-            .cloned()
-            .map(Uri::from)
-            .unwrap_or_default();
-        let headers = request.headers_mut();
-        headers.insert(HOST, HeaderValue::from_str(&host_and_port(&uri))?);
-        headers.insert(USER_AGENT, HeaderValue::from_static("highwater"));
 
         let mut sender = self.sender(origin, &uri).await?;
         let (head, body) = sender.send_request(request).await?.into_parts();
@@ -181,6 +201,10 @@ impl Http {
                 return Ok(sender);
             }
         }
+        self.new_sender(uri).await
+    }
+
+    async fn new_sender(&self, uri: &Uri) -> Result<Sender, Fault> {
         let stream = TokioIo::new(self.open(uri).await?);
         let mut builder = Builder::new();
         // Otherwise hyper copies each body into its own buffer.
@@ -209,6 +233,20 @@ impl Http {
         let stream = stream.map_err(|error| handshake_fault(host, error))?;
         Ok(Box::new(stream))
     }
+}
+
+/// Gives a request the form in which a server expects it. Returns the whole URI that it had.
+fn move_host_to_header(request: &mut HttpRequest) -> Result<Uri, Fault> {
+    let uri = request.uri().clone();
+    *request.uri_mut() = uri
+        .path_and_query()
+        .cloned()
+        .map(Uri::from)
+        .unwrap_or_default();
+    let headers = request.headers_mut();
+    headers.insert(HOST, HeaderValue::from_str(&host_and_port(&uri))?);
+    headers.insert(USER_AGENT, HeaderValue::from_static("highwater"));
+    Ok(uri)
 }
 
 /// The library refuses a whole page if one key has a part that is empty, `.` or `..`, so such parts are percent-encoded.

@@ -2,6 +2,8 @@
 //!
 //! Servers disagree on conditional writes, checksums and the order of listings, so nothing here relies on them. Their answers are
 //! untrusted input.
+//!
+//! [`Http`] is also the client for identity providers, schema registries and admin endpoints.
 #![forbid(unsafe_code)]
 
 mod bucket;

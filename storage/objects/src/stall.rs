@@ -30,7 +30,9 @@ impl Watched {
 
     fn watch<T>(&mut self, cx: &mut Context<'_>, poll: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if poll.is_ready() {
-            self.timer.as_mut().reset(Instant::now() + self.patience);
+            if let Some(deadline) = Instant::now().checked_add(self.patience) {
+                self.timer.as_mut().reset(deadline);
+            }
             return poll;
         }
         ready!(self.timer.as_mut().poll(cx));

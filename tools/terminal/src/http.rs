@@ -1,15 +1,11 @@
-//! The HTTP client for admin endpoints.
+//! Requests to admin endpoints, with failures in the words of the command line.
 
 use std::error::Error;
-use std::future::poll_fn;
-use std::pin::pin;
+use std::time::Duration;
 
-use hyper::Request;
-use hyper::body::Body as _;
-use hyper::client::conn::http1;
-use hyper::header::{CONNECTION, HOST};
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
+use highwater_objects::Http;
+use hyper::header::CONNECTION;
+use hyper::{Request, Uri};
 
 use crate::exit::{Exit, Failure};
 
@@ -20,35 +16,24 @@ pub async fn get(address: &str, path: &str, bytes_max: usize) -> Result<(u16, St
         Failure::new(Exit::Error, "ConnectFailed", message)
             .hint("is a broker running there, with its admin endpoint on?")
     };
-    let unreadable = |error: hyper::Error| match error.source() {
+    let uri = Uri::builder().scheme("http").authority(address);
+    let request = uri
+        .path_and_query(path)
+        .build()
+        .and_then(|uri| Request::get(uri).header(CONNECTION, "close").body(()))
+        .map_err(|error| failed(&error))?;
+    // A time limit is up to the caller.
+    let http = Http::with_tls(None, Duration::MAX);
+    let answer = http.send_once(request, bytes_max).await;
+    let (status, body) = answer.map_err(|fault| match fault.source() {
+        _ if !fault.is::<hyper::Error>() => failed(&*fault),
         Some(cause) if cause.is::<std::io::Error>() => failed(cause),
         _ => {
             let message = format!("{address} does not respond with HTTP");
             Failure::new(Exit::Error, "BadAnswer", message)
         }
-    };
-    let stream = TcpStream::connect(address).await;
-    let stream = stream.map_err(|error| failed(&error))?;
-    let request = Request::get(path)
-        .header(HOST, address)
-        .header(CONNECTION, "close")
-        .body(String::new())
-        .map_err(|error| failed(&error))?;
-    let handshake = http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = handshake.map_err(unreadable)?;
-    // It ends when the request is dropped, and its errors are also those of the request.
-    tokio::spawn(connection);
-    let response = sender.send_request(request).await.map_err(unreadable)?;
-    let status = response.status().as_u16();
-    let mut frames = pin!(response.into_body());
-    let mut body = Vec::new();
-    while body.len() < bytes_max
-        && let Some(frame) = poll_fn(|context| frames.as_mut().poll_frame(context)).await
-    {
-        body.extend_from_slice(&frame.map_err(unreadable)?.into_data().unwrap_or_default());
-    }
-    body.truncate(bytes_max);
-    Ok((status, String::from_utf8_lossy(&body).into_owned()))
+    })?;
+    Ok((status.as_u16(), String::from_utf8_lossy(&body).into_owned()))
 }
 
 #[cfg(test)]

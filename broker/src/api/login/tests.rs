@@ -453,6 +453,7 @@ async fn keys_come_over_https_only_from_the_trusted_provider() {
             "not valid for name",
         ),
         (url.replace("keys", "other"), &trust, "404"),
+        (url.replace("https", "http"), &trust, "begin with https://"),
     ] {
         let error = https::get(&url, trust).await.unwrap_err().to_string();
         assert!(error.contains(reason), "{url}: {error}");

@@ -36,7 +36,10 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ("verify", "client"),
     ("rig", "client"),
     ("conformance", "protocol storage"),
-    ("terminal", "client config diagnosis protocol security"),
+    (
+        "terminal",
+        "client config diagnosis objects protocol security",
+    ),
     (
         "bench",
         "client config kafka objects protocol rig security storage terminal transport registry schemas",
@@ -243,9 +246,7 @@ fn connections_to_brokers_are_opened_in_one_place() {
     opening.retain(|path| {
         let is_in = |name| path.starts_with(format!("{name}/src"));
         let is_test = path.to_string_lossy().contains("tests");
-        // It connects to the identity provider.
-        let is_other = path.starts_with("broker/src") && path.ends_with("auth/https.rs");
-        libraries.split(' ').any(is_in) && !is_test && !is_other
+        libraries.split(' ').any(is_in) && !is_test
     });
     assert_eq!(opening, [Path::new("transport/src/stream.rs")]);
 }
