@@ -9,7 +9,6 @@ mod decimal;
 mod decoding;
 mod filter;
 mod follow;
-mod json;
 mod lines;
 mod page;
 mod plan;
@@ -23,6 +22,10 @@ mod stream;
 mod tests;
 mod views;
 mod window;
+
+#[cfg(test)]
+#[path = "../../registry/src/json/generator_tests.rs"]
+mod json_generator;
 
 use crate::routes::{Route, route};
 

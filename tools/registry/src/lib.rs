@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod decoder;
+pub mod json;
 mod text;
 
 use std::{env::var, time::Duration};

@@ -1,31 +1,20 @@
 //! Schemas and decoded records for people: layout, differences and search.
 
-use serde_json::{Deserializer, Value, value::RawValue};
+use serde_json::Value;
+
+use crate::json;
+
+/// Deeper levels of a schema are not indented further.
+const INDENT_MAX: usize = 20;
+/// A condition looks no deeper into a record, because each level takes stack and another pass over its text.
+const DEPTH_MAX: usize = 128;
 
 /// Indents JSON, whose keys keep their order. Other text, such as Protobuf's, is returned as it is.
 pub fn pretty(text: &str) -> String {
     if text.len() > highwater_schemas::TEXT_BYTES_MAX || text.parse::<Value>().is_err() {
         return text.to_owned();
     }
-    let (mut out, mut depth, mut is_quoted, mut is_escaped) = (String::new(), 0, false, false);
-    for one in text.chars() {
-        if !is_quoted {
-            if one.is_whitespace() {
-                continue;
-            }
-            let (opened, closes) = (out.ends_with(['{', '[']), matches!(one, '}' | ']'));
-            depth = depth + usize::from(opened) - usize::from(closes);
-            if opened != closes || out.ends_with(',') {
-                out += &format!("\n{}", "  ".repeat(depth.min(20)));
-            } else if out.ends_with(':') {
-                out.push(' ');
-            }
-        }
-        is_quoted ^= one == '"' && !is_escaped;
-        is_escaped = one == '\\' && !is_escaped;
-        out.push(one);
-    }
-    out
+    json::indent_up_to(INDENT_MAX, text, false).unwrap_or_else(|_| text.to_owned())
 }
 
 /// The lines of two texts, marked `-` (only in `old`), `+` (only in `new`) or with a space.
@@ -66,31 +55,20 @@ impl std::str::FromStr for Where {
 impl Where {
     /// Whether `json` is JSON that meets the condition.
     pub fn matches(&self, json: &[u8]) -> bool {
-        serde_json::from_slice::<&RawValue>(json).is_ok_and(|all| self.holds(all.get(), &self.0, 0))
+        str::from_utf8(json).is_ok_and(|text| self.holds(text, &self.0, 0))
     }
 
     /// Walks the text, because a tree can take a hundred times its memory.
-    fn holds(&self, json: &str, path: &str, depth: usize) -> bool {
-        let Some(mut rest) = json.strip_prefix(['[', '{']) else {
-            return path.is_empty() && json.parse().is_ok_and(|value| self.equals(&value));
+    fn holds(&self, text: &str, path: &str, depth: usize) -> bool {
+        if !text.trim_ascii_start().starts_with(['[', '{']) {
+            return path.is_empty() && text.parse().is_ok_and(|value| self.equals(&value));
+        }
+        let mut is_met = false;
+        let visit = |key: Option<&str>, member: &str| {
+            let below = key.map_or(Some(path), |key| path_below(path, key));
+            is_met = is_met || below.is_some_and(|below| self.holds(member, below, depth + 1));
         };
-        let mut next = || {
-            let mut values = Deserializer::from_str(rest).into_iter::<&RawValue>();
-            let value = values.next()?.ok()?;
-            // A comma, a colon or the closing bracket follows.
-            rest = rest[values.byte_offset()..].trim_start().get(1..)?;
-            Some(value.get())
-        };
-        let mut members = std::iter::from_fn(|| {
-            if json.starts_with('[') {
-                return Some((next()?, Some(path)));
-            }
-            // A name may have dots of its own.
-            let name: String = serde_json::from_str(next()?).ok()?;
-            let below = path.strip_prefix(&name).and_then(|to| to.strip_prefix('.'));
-            Some((next()?, below.or((path == name).then_some(""))))
-        });
-        depth < 128 && members.any(|(one, at)| at.is_some_and(|at| self.holds(one, at, depth + 1)))
+        depth < DEPTH_MAX && json::members(text, || false, visit).is_ok() && is_met
     }
 
     fn equals(&self, value: &Value) -> bool {
@@ -99,5 +77,14 @@ impl Where {
             _ if value.is_f64() => value.as_f64() == self.1.parse().ok(),
             _ => self.1.parse().is_ok_and(|wanted: Value| wanted == *value),
         }
+    }
+}
+
+/// The rest of a path that begins with the name in this key. A name may have dots of its own.
+fn path_below<'a>(path: &'a str, key: &str) -> Option<&'a str> {
+    let name = json::string(key)?;
+    match path.strip_prefix(&*name)? {
+        "" => Some(""),
+        rest => rest.strip_prefix('.'),
     }
 }

@@ -6,12 +6,12 @@ mod pattern;
 use std::cmp::Ordering;
 
 use highwater_client::RecordRef;
+use highwater_registry::json::{self, Step};
 
 pub(super) use self::pattern::Case;
 use self::pattern::Pattern;
 use super::apart::Cancel;
 use super::decimal::Decimal;
-use super::json::{self, Step};
 
 /// A parsed `where`.
 #[derive(Debug)]
@@ -167,7 +167,7 @@ impl Field {
         let Ok(text) = std::str::from_utf8(json::split_schema_id(value).1) else {
             return Verdict::NotJson;
         };
-        match json::find(text, &self.path, cancel) {
+        match json::find(text, &self.path, || cancel.is_set()) {
             Ok(found) => Verdict::of(found.is_some_and(|found| self.holds(found, cancel))),
             Err(_) => Verdict::NotJson,
         }
@@ -185,7 +185,8 @@ impl Field {
             Operator::GreaterOrEqual => is(Ordering::is_ge),
             Operator::Contains if found.starts_with('[') => {
                 let mut has = false;
-                let checked = json::members(found, cancel, |_, element| {
+                let is_cancelled = || cancel.is_set();
+                let checked = json::members(found, is_cancelled, |_, element| {
                     has |= self.order_of(element).is_some_and(Ordering::is_eq);
                 });
                 checked.is_ok() && has
@@ -214,7 +215,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::records::json::tests::any_json;
+    use crate::records::json_generator::any_json;
 
     /// A record with the key `Key`.
     fn record(value: &str) -> RecordRef<'_> {

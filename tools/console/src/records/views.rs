@@ -2,7 +2,8 @@
 
 use std::fmt::Write as _;
 
-use super::json;
+use highwater_registry::json;
+
 use super::lines::prefix;
 
 /// The JSON and text views show this much of a value. The rest is in the download.

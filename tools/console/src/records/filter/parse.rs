@@ -1,8 +1,9 @@
 //! The grammar of `where`.
 
+use highwater_registry::json::{self, Step};
+
 use super::{Case, Field, Filter, Literal, Node, Operator, Part, Pattern, Test};
 use crate::records::decimal::Decimal;
-use crate::records::json::{self, Step};
 
 // Each condition and each step of a path is one pass over a value. These limits bound the work for a record.
 const TEXT_BYTES_MAX: usize = 4096;

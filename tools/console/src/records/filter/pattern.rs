@@ -4,11 +4,11 @@
 
 use std::cmp::Ordering;
 
+use highwater_registry::json;
 use memchr::memchr;
 use memchr::memmem::Finder;
 
 use crate::records::apart::Cancel;
-use crate::records::json;
 
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -83,7 +83,8 @@ impl Pattern {
         self.is_text
             && memchr(b'\\', bytes).is_some()
             && self.is_in_converted(bytes, self.conversion(true), cancel)
-            && std::str::from_utf8(bytes).is_ok_and(|text| json::find(text, &[], cancel).is_ok())
+            && std::str::from_utf8(bytes)
+                .is_ok_and(|text| json::find(text, &[], || cancel.is_set()).is_ok())
     }
 
     fn conversion(&self, unescapes: bool) -> Conversion {

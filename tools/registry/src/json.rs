@@ -3,8 +3,6 @@
 
 use std::borrow::Cow;
 
-use super::apart::Cancel;
-
 /// A text with deeper nesting does not count as JSON.
 const DEPTH_MAX: usize = 10_000;
 /// Deeper levels are not indented further, so that the output stays proportional to the input.
@@ -12,7 +10,7 @@ const INDENT_MAX: usize = 32;
 
 /// The reason why a text is not JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum NotJson {
+pub enum NotJson {
     /// The text is the beginning of JSON.
     Truncated,
     /// No continuation can make it JSON.
@@ -200,15 +198,15 @@ impl<'a> Tokens<'a> {
 }
 
 /// Checks the text, and calls `visit` with the key (if any) and the text of each member of the outermost object or array.
-pub(super) fn members<'a>(
+pub fn members<'a>(
     text: &'a str,
-    cancel: &Cancel,
+    is_cancelled: impl Fn() -> bool,
     mut visit: impl FnMut(Option<&'a str>, &'a str),
 ) -> Result<(), NotJson> {
     let mut tokens = Tokens::new(text);
     let (mut key, mut opened) = (None, 0);
     while let Some(token) = tokens.next()? {
-        if cancel.is_set() {
+        if is_cancelled() {
             return Err(NotJson::Cancelled);
         }
         if token.depth != 1 {
@@ -226,7 +224,7 @@ pub(super) fn members<'a>(
 
 /// One step of a path such as `$.items[0]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Step {
+pub enum Step {
     /// A member of an object. If the name occurs several times, the last one counts.
     Field(String),
     /// An element of an array.
@@ -234,17 +232,17 @@ pub(super) enum Step {
 }
 
 /// The text of the value at a path; `None` if there is none.
-pub(super) fn find<'a>(
+pub fn find<'a>(
     mut text: &'a str,
     path: &[Step],
-    cancel: &Cancel,
+    is_cancelled: impl Fn() -> bool,
 ) -> Result<Option<&'a str>, NotJson> {
     if path.is_empty() {
-        members(text, cancel, |_, _| {})?;
+        members(text, &is_cancelled, |_, _| {})?;
     }
     for step in path {
         let (mut found, mut index) = (None, 0);
-        members(text, cancel, |key, member| {
+        members(text, &is_cancelled, |key, member| {
             let is_wanted = match (step, key) {
                 (Step::Field(name), Some(key)) => string(key).is_some_and(|key| key == *name),
                 (Step::Index(wanted), None) => *wanted == index,
@@ -264,7 +262,7 @@ pub(super) fn find<'a>(
 }
 
 /// The content of a string token; `None` for other tokens, and for half of a surrogate pair.
-pub(super) fn string(token: &str) -> Option<Cow<'_, str>> {
+pub fn string(token: &str) -> Option<Cow<'_, str>> {
     let content = token.strip_prefix('"')?.strip_suffix('"')?;
     if content.contains('\\') {
         serde_json::from_str(token).ok().map(Cow::Owned)
@@ -276,7 +274,12 @@ pub(super) fn string(token: &str) -> Option<Cow<'_, str>> {
 /// Indents JSON. Only white space between tokens changes.
 ///
 /// If `is_prefix`, the text is the beginning of a longer one, and may end anywhere.
-pub(super) fn indent(text: &str, is_prefix: bool) -> Result<String, NotJson> {
+pub fn indent(text: &str, is_prefix: bool) -> Result<String, NotJson> {
+    indent_up_to(INDENT_MAX, text, is_prefix)
+}
+
+/// As [`indent`], with another number of levels that are indented.
+pub(crate) fn indent_up_to(levels: usize, text: &str, is_prefix: bool) -> Result<String, NotJson> {
     let mut tokens = Tokens::new(text);
     let mut out = String::with_capacity(text.len());
     let mut previous: Option<Token> = None;
@@ -298,7 +301,7 @@ pub(super) fn indent(text: &str, is_prefix: bool) -> Result<String, NotJson> {
         };
         out.push_str(separator);
         if separator.ends_with('\n') {
-            out.extend(std::iter::repeat_n("  ", token.depth.min(INDENT_MAX)));
+            out.extend(std::iter::repeat_n("  ", token.depth.min(levels)));
         }
         out.push_str(&text[token.start..token.end]);
         previous = Some(token);
@@ -306,7 +309,7 @@ pub(super) fn indent(text: &str, is_prefix: bool) -> Result<String, NotJson> {
 }
 
 /// Splits off the schema id with which the serializers of a schema registry begin a value: a 0 and four bytes.
-pub(super) fn split_schema_id(value: &[u8]) -> (Option<u32>, &[u8]) {
+pub fn split_schema_id(value: &[u8]) -> (Option<u32>, &[u8]) {
     match value {
         [0, a, b, c, d, rest @ ..] => (Some(u32::from_be_bytes([*a, *b, *c, *d])), rest),
         _ => (None, value),
@@ -314,29 +317,15 @@ pub(super) fn split_schema_id(value: &[u8]) -> (Option<u32>, &[u8]) {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod generator_tests;
+
+#[cfg(test)]
+mod tests {
     use proptest::prelude::*;
     use serde_json::Value;
 
+    use super::generator_tests::any_json;
     use super::*;
-
-    /// Random JSON with random white space. Objects have few names, so that names repeat.
-    pub(in crate::records) fn any_json() -> impl Strategy<Value = String> {
-        let scalar = prop_oneof![
-            "true|false|null",
-            r"-?(0|[1-9][0-9]{0,24})(\.[0-9]{1,6})?([eE][+-]?[0-9]{1,2})?",
-            r#""([a-c ,:\[\]{}ä😀]|\\["\\/n]|\\u006[1-3]){0,5}""#,
-        ];
-        scalar.prop_recursive(4, 24, 4, |inner| {
-            let padded = ("[ \n\t]?", inner, "[ \r]?").prop_map(|(a, b, c)| a + &b + &c);
-            let member = (r#""([a-c]|\\u0061)" ?:"#, padded.clone()).prop_map(|(k, v)| k + &v);
-            prop_oneof![
-                prop::collection::vec(padded, 0..4).prop_map(|all| format!("[{}]", all.join(","))),
-                prop::collection::vec(member, 0..4)
-                    .prop_map(|all| format!("{{{}}}", all.join(","))),
-            ]
-        })
-    }
 
     fn without_white_space(text: &str) -> String {
         let (mut in_string, mut escaped) = (false, false);
@@ -382,7 +371,7 @@ pub(super) mod tests {
                 Some(index) => Step::Index(index as usize),
                 None => Step::Field(step.to_string()),
             });
-            let found = find(&text, &steps.collect::<Vec<_>>(), &Cancel::default()).unwrap();
+            let found = find(&text, &steps.collect::<Vec<_>>(), || false).unwrap();
             let found: Option<Value> = found.map(|text| serde_json::from_str(text).unwrap());
             prop_assert_eq!(found.as_ref(), whole.pointer(&pointer));
         }
@@ -401,7 +390,7 @@ pub(super) mod tests {
         let nested = |depth| "[".repeat(depth) + &"]".repeat(depth);
         let indented = indent(&nested(DEPTH_MAX), false).unwrap();
         assert!(indented.len() <= 2 * DEPTH_MAX * (2 * INDENT_MAX + 2));
-        let found = find(&nested(1_000_000), &[], &Cancel::default()).err();
+        let found = find(&nested(1_000_000), &[], || false).err();
         assert_eq!(found, Some(NotJson::Malformed));
     }
 }
