@@ -337,13 +337,10 @@ fn layout_differences_and_conditions() {
     );
     assert_eq!(pretty("}} x"), "}} x");
     let long = "x\n".repeat(1200);
-    // The budget ends before the common line.
-    let far = ["x\n", "y\n"].map(|line| line.repeat(6001) + "z");
     for (old, new, same) in [
-        (&*far[0], &*far[1], 0),
         ("a\nb\nc", "a\nx\ny\nc\nd", 2),
         ("", "a", 0),
-        (&long, "a", 0),
+        (long.as_str(), "a", 0),
     ] {
         let lines = diff(old, new);
         let without = |mark| {

@@ -1,6 +1,10 @@
 //! Schemas and decoded records for people: layout, differences and search.
 
+use std::time::{Duration, Instant};
+
 use serde_json::Value;
+use similar::algorithms::{Capture, Replace, diff_slices_deadline};
+use similar::{Algorithm, DiffTag};
 
 use crate::json;
 
@@ -8,6 +12,8 @@ use crate::json;
 const INDENT_MAX: usize = 20;
 /// A condition looks no deeper into a record, because each level takes stack and another pass over its text.
 const DEPTH_MAX: usize = 128;
+/// Limits the search for common lines. What is left after this time is shown as removed and added.
+const DIFF_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Indents JSON, whose keys keep their order. Other text, such as Protobuf's, is returned as it is.
 pub fn pretty(text: &str) -> String {
@@ -19,21 +25,23 @@ pub fn pretty(text: &str) -> String {
 
 /// The lines of two texts, marked `-` (only in `old`), `+` (only in `new`) or with a space.
 pub fn diff<'a>(old: &'a str, new: &'a str) -> Vec<(char, &'a str)> {
+    diff_until(Instant::now() + DIFF_TIME_MAX, old, new)
+}
+
+fn diff_until<'a>(deadline: Instant, old: &'a str, new: &'a str) -> Vec<(char, &'a str)> {
     let [old, new] = [old, new].map(|text| text.lines().collect::<Vec<_>>());
-    let (mut old, mut new, mut lines) = (&old[..], &new[..], Vec::new());
-    // For the whole search. Once it is spent, lines are common only where they are side by side.
-    let mut budget = 0..5_000_000;
-    while old.len() + new.len() > 0 {
-        // The nearest common line.
-        let skips = (0..1000).flat_map(|sum| (0..=sum).map(move |o| (o, sum - o)));
-        let mut skips = skips.take_while(|skip| *skip == (0, 0) || budget.next().is_some());
-        let common = skips.find(|(o, n)| *o < old.len() && old.get(*o) == new.get(*n));
-        let (o, n) = common.unwrap_or((old.len().min(500), new.len().min(500)));
-        let same = usize::from(common.is_some());
-        for (mark, some) in [('-', &old[..o]), ('+', &new[..n]), (' ', &old[o..o + same])] {
-            lines.extend(some.iter().map(|line| (mark, *line)));
+    // The library's `capture_diff` would add a pass that ignores the deadline.
+    let mut changes = Replace::new(Capture::new());
+    let Ok(()) = diff_slices_deadline(Algorithm::Myers, &mut changes, &old, &new, Some(deadline));
+    let mut lines = Vec::new();
+    for change in changes.into_inner().into_ops() {
+        let (tag, in_old, in_new) = change.as_tag_tuple();
+        if tag == DiffTag::Equal {
+            lines.extend(old[in_old].iter().map(|line| (' ', *line)));
+        } else {
+            lines.extend(old[in_old].iter().map(|line| ('-', *line)));
+            lines.extend(new[in_new].iter().map(|line| ('+', *line)));
         }
-        (old, new) = (&old[o + same..], &new[n + same..]);
     }
     lines
 }
@@ -86,5 +94,19 @@ fn path_below<'a>(path: &'a str, key: &str) -> Option<&'a str> {
     match path.strip_prefix(&*name)? {
         "" => Some(""),
         rest => rest.strip_prefix('.'),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn after_the_deadline_the_remaining_lines_are_removed_and_added() {
+        let [old, new] = ["x\n", "y\n"].map(|line| line.repeat(6001) + "z\n" + line);
+        let removed = old.lines().map(|line| ('-', line));
+        let added = new.lines().map(|line| ('+', line));
+        let lines = diff_until(Instant::now(), &old, &new);
+        assert!(removed.chain(added).eq(lines));
     }
 }
