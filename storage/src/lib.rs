@@ -48,6 +48,7 @@ mod error;
 mod file_range;
 mod flush;
 mod folios;
+#[cfg(feature = "testing")]
 pub mod fuzzing;
 mod guards;
 mod header_checks;
@@ -86,6 +87,7 @@ mod segment;
 mod session;
 mod set_aside;
 mod shrink;
+#[cfg(feature = "testing")]
 pub mod sim_disk;
 mod small_file;
 mod stats;

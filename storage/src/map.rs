@@ -85,6 +85,7 @@ impl Map {
     ///
     /// # Errors
     /// The error of the system call.
+    #[cfg(feature = "testing")]
     pub fn anonymous(length: usize, content: &[u8]) -> io::Result<Arc<Self>> {
         assert!(content.len() <= length, "the content fits the map");
         let raw = MmapOptions::new()

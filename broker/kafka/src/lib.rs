@@ -10,6 +10,7 @@ pub mod api;
 pub mod client;
 pub mod codec;
 pub mod error;
+#[cfg(any(test, feature = "testing"))]
 pub mod fuzzing;
 pub mod messages;
 pub mod records;

@@ -39,6 +39,7 @@ pub mod refusal;
 pub mod shard;
 pub mod shards;
 pub mod storage_error;
+#[cfg(feature = "testing")]
 pub mod test_replica;
 pub mod topic_settings;
 mod volume;

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod avro;
+#[cfg(any(test, feature = "testing"))]
 pub mod fuzzing;
 mod json;
 mod protobuf;

@@ -17,6 +17,7 @@ mod cache;
 pub mod catalog;
 mod envelope;
 mod error;
+#[cfg(any(test, feature = "testing"))]
 pub mod fuzzing;
 mod host;
 mod index;

@@ -73,3 +73,12 @@ fn builds_without_tests_have_no_features_for_tests() {
         }
     }
 }
+
+/// The simulation is a program that needs the feature, so this does not hold for the whole workspace.
+#[test]
+fn the_binary_is_built_without_the_code_that_tests_share() {
+    for ((package, _), features) in features(&["--package=highwater", "--edges=normal,build"]) {
+        let has_it = features.split(',').any(|feature| feature == "testing");
+        assert!(!has_it, "{package} has the feature testing");
+    }
+}
