@@ -24,7 +24,6 @@ mod kafka_scripts;
 mod manual;
 mod mirror;
 mod naive_client;
-mod objects;
 mod offline;
 mod output;
 mod produce;

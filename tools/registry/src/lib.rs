@@ -4,6 +4,8 @@
 
 mod decoder;
 pub mod json;
+#[cfg(test)]
+mod tests;
 mod text;
 
 use std::{env::var, time::Duration};

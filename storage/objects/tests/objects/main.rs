@@ -1,4 +1,5 @@
 //! Opening a store, which sends nothing, and the directory.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod answers;
 mod mock;
