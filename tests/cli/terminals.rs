@@ -251,7 +251,11 @@ fn verbs_print_only_through_the_output_module() {
         " stderr()",
     ];
     let tools = Path::new(env!("CARGO_MANIFEST_DIR")).join("tools");
-    let mut paths = vec![tools.join("cli/src"), tools.join("bench/src")];
+    let mut paths = vec![
+        tools.join("cli/src"),
+        tools.join("bench/src"),
+        tools.join("transfer/src"),
+    ];
     while let Some(path) = paths.pop() {
         if EXCEPTIONS.iter().any(|one| path.ends_with(one)) {
             continue;

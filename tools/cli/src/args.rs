@@ -2,10 +2,10 @@
 
 use clap::{Parser, Subcommand};
 use highwater_bench::BenchArgs;
+use highwater_transfer::{BackupArgs, ImportArgs, MirrorArgs, TierArgs};
 
 use crate::acl::AclArgs;
 use crate::apply::ApplyArgs;
-use crate::backup::BackupArgs;
 use crate::balance::BalanceArgs;
 use crate::broker::BrokerArgs;
 use crate::cluster::ClusterArgs;
@@ -18,11 +18,9 @@ use crate::demo::DemoArgs;
 use crate::doctor::DoctorArgs;
 use crate::group::GroupArgs;
 use crate::health::HealthArgs;
-use crate::import::ImportArgs;
 use crate::kafka_script::KafkaScriptArgs;
 use crate::log::LogArgs;
 use crate::manual::ManualArgs;
-use crate::mirror::MirrorArgs;
 use crate::monitoring::MonitoringArgs;
 use crate::node::NodeArgs;
 use crate::partition::PartitionArgs;
@@ -34,7 +32,6 @@ use crate::quota::QuotaArgs;
 use crate::schema::SchemaArgs;
 use crate::security::SecurityArgs;
 use crate::support::SupportArgs;
-use crate::tier::TierArgs;
 use crate::token::TokenArgs;
 use crate::top::TopArgs;
 use crate::topic::TopicArgs;

@@ -209,7 +209,7 @@ fn key_files(config: &BrokerConfig) -> Option<(PathBuf, PathBuf)> {
 
 fn registry(url: Option<&str>) -> Result<Option<highwater_registry::Registry>, Failure> {
     let registry = url.map(highwater_registry::Registry::at).transpose();
-    registry.map_err(crate::schema::refused)
+    registry.map_err(crate::registry_failure::refused)
 }
 
 fn server_tls(files: Option<(PathBuf, PathBuf)>) -> Result<Option<ServerTls>, Failure> {

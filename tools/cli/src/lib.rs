@@ -7,13 +7,13 @@
 //! [`topic`], [`produce`], [`consume`], [`cluster`], [`node`], [`partition`], [`balance`] and
 //! [`verify`] are clients of running brokers. [`broker`] runs one, and [`conformance`] simulates
 //! several for other clients. [`log`] and [`config`] only read files. [`output`] prints results,
-//! [`progress`] the progress of a command.
+//! [`progress`] the progress of a command. [`highwater_bench`] and [`highwater_transfer`] have the
+//! verbs that are not in this crate.
 #![forbid(unsafe_code)]
 
 mod acl;
 mod apply;
 mod args;
-mod backup;
 mod balance;
 mod broker;
 mod cluster;
@@ -29,28 +29,23 @@ mod escape;
 mod examples;
 mod group;
 mod health;
-mod import;
 mod kafka_script;
 mod log;
 mod manual;
-mod mirror;
 mod monitoring;
 mod node;
 mod own_brokers;
 mod partition;
 mod produce;
 mod profile;
-mod progress;
 mod queue;
 mod quorum;
 mod quota;
 mod replicas;
 mod schema;
 mod security;
-mod source;
 mod support;
 mod systemd;
-mod tier;
 mod token;
 mod top;
 mod topic;
@@ -64,7 +59,10 @@ use std::process::ExitCode;
 
 use clap::FromArgMatches as _;
 use highwater_client::moment;
-use highwater_terminal::{acks, client_failure, connect, exit, interrupt, options, output};
+use highwater_terminal::{
+    acks, age, client_failure, connect, exit, interrupt, options, output, packing, pattern,
+    progress, registry_failure,
+};
 
 use crate::args::{Cli, Verb};
 use crate::exit::{Exit, Failure, Outcome};
@@ -126,10 +124,10 @@ fn run(verb: Verb) -> Outcome {
         Verb::Produce(args) => block_on(Box::pin(produce::run(&args))),
         Verb::Consume(args) => block_on(Box::pin(consume::run(&args))),
         Verb::Schema(args) => block_on(Box::pin(schema::run(&args))),
-        Verb::Import(args) => block_on(Box::pin(import::run(&args))),
-        Verb::Mirror(args) => block_on(Box::pin(mirror::run(&args))),
-        Verb::Backup(args) => block_on(Box::pin(backup::run(&args))),
-        Verb::Tier(args) => block_on(Box::pin(tier::run(&args))),
+        Verb::Import(args) => block_on(highwater_transfer::run_import(&args)),
+        Verb::Mirror(args) => block_on(highwater_transfer::run_mirror(&args)),
+        Verb::Backup(args) => block_on(highwater_transfer::run_backup(&args)),
+        Verb::Tier(args) => block_on(highwater_transfer::run_tier(&args)),
         Verb::Apply(args) => block_on(Box::pin(apply::run(&args))),
         Verb::Group(args) => block_on(Box::pin(group::run(&args))),
         Verb::Queue(args) => block_on(Box::pin(queue::run(&args))),

@@ -10,9 +10,10 @@ use highwater_schemas::{Level, REFERENCES_MAX, Schema, SchemaType, proto_imports
 use serde_json::{Value, Value::Null, json};
 
 use crate::connect::{Session, confirm};
-use crate::exit::{Exit, Failure, Outcome};
+use crate::exit::{Failure, Outcome};
 use crate::options::{ConnectArgs, OutputArgs};
 use crate::output::{Table, or_dash, printable, text_or};
+use crate::registry_failure::refused;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -103,17 +104,6 @@ fn reference(text: &str) -> Result<Value, &'static str> {
     let (subject, version) = at.rsplit_once(':').unwrap_or((at, "-1"));
     let version: i32 = version.parse().or(Err("the version is no number"))?;
     Ok(json!({ "name": name, "subject": subject, "version": version }))
-}
-
-/// A registry's refusal as the failure of a command.
-pub(crate) fn refused(failure: rest::Failure) -> Failure {
-    let (exit, code) = match failure.status() {
-        401 | 403 => (Exit::Denied, "schema_denied"),
-        404 => (Exit::NotFound, "schema_not_found"),
-        409 => (Exit::Error, "schema_incompatible"),
-        _ => (Exit::Error, "schema_failed"),
-    };
-    Failure::new(exit, code, failure.message)
 }
 
 type Files = Vec<(String, String)>;

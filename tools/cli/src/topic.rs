@@ -8,7 +8,6 @@ mod delete;
 mod describe;
 mod list;
 mod offsets;
-pub(crate) mod pattern;
 pub(crate) mod set_replicas;
 mod trim;
 

@@ -5,14 +5,11 @@ mod describe;
 mod hanging;
 mod list;
 
-use std::time::Duration;
-
 use clap::{Args, Subcommand};
-use highwater_client::{Timestamp, TransactionState};
+use highwater_client::TransactionState;
 
 use crate::connect::Session;
 use crate::exit::Outcome;
-use crate::moment::now;
 use crate::options::{ConnectArgs, OutputArgs};
 
 /// Arguments of `highwater txn`.
@@ -58,10 +55,4 @@ const fn state_name(state: TransactionState) -> &'static str {
         TransactionState::CompleteCommit => "complete_commit",
         TransactionState::CompleteAbort => "complete_abort",
     }
-}
-
-/// The time since a moment, by the clock of this machine.
-pub(crate) fn since(moment: Timestamp) -> Duration {
-    let millis = now().millis().saturating_sub(moment.millis());
-    Duration::from_millis(u64::try_from(millis).unwrap_or(0))
 }

@@ -1,10 +1,11 @@
-//! What the verbs of `highwater` share, in the crates `cli` and `bench`.
+//! What the verbs of `highwater` share, in the crates `cli`, `bench` and `transfer`.
 //!
 //! A verb declares its arguments with [`options`], reaches the cluster through [`connect`] or an admin endpoint
 //! through [`http`], prints with [`output`], and returns an [`exit::Outcome`].
 #![forbid(unsafe_code)]
 
 pub mod acks;
+pub mod age;
 pub mod client_failure;
 pub mod connect;
 pub mod exit;
@@ -13,3 +14,7 @@ pub mod interrupt;
 mod login;
 pub mod options;
 pub mod output;
+pub mod packing;
+pub mod pattern;
+pub mod progress;
+pub mod registry_failure;

@@ -38,7 +38,11 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ("conformance", "protocol storage"),
     (
         "terminal",
-        "client config diagnosis objects protocol security",
+        "client config diagnosis objects protocol schemas security",
+    ),
+    (
+        "transfer",
+        "client config coordination diagnosis kafka objects protocol registry schemas security terminal tier",
     ),
     (
         "bench",
@@ -50,7 +54,7 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ),
     (
         "cli",
-        "broker client config console coordination diagnosis kafka objects storage protocol verify rig security bench conformance terminal tier registry schemas",
+        "broker client config console coordination diagnosis kafka storage protocol verify rig security bench conformance terminal transfer registry schemas",
     ),
     ("highwater", "cli"),
     (

@@ -8,7 +8,7 @@ use std::io::{self, Read};
 use bytes::{Bytes, BytesMut};
 use memchr::memmem;
 
-use crate::backup::packing::Packing;
+use crate::packing::Packing;
 
 /// Bytes per read.
 const READ_BYTES: usize = 1 << 20;

@@ -122,7 +122,7 @@ async fn encoding(args: &ProduceArgs, client: &Client) -> Result<Encoding, Failu
     let subject = output::text_or(args.subject.as_ref(), &format!("{}-value", args.topic));
     let target = highwater_registry::version_path(&subject, version);
     let found = args.source.registry(client)?.schema(&target).await;
-    let (entry, schema, _) = found.map_err(crate::schema::refused)?;
+    let (entry, schema, _) = found.map_err(crate::registry_failure::refused)?;
     let id = entry.id.ok_or(Failure::error("the registry names no id"))?;
     let frame = [&[0][..], &id.to_be_bytes()].concat();
     Ok(Some(((schema, args.source.message.clone()).into(), frame)))

@@ -8,7 +8,7 @@ use std::io::{self, Cursor, Read};
 use highwater_protocol::text::{Encoding, byte_order_mark};
 
 use super::blocks::BlockError;
-use crate::backup::packing::Packing;
+use crate::packing::Packing;
 
 /// Bytes per read.
 const READ_BYTES: usize = 64 << 10;

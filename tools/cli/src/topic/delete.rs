@@ -5,10 +5,10 @@ use highwater_client::AdminError;
 use highwater_protocol::error_code::ErrorCode;
 use serde_json::json;
 
-use super::pattern::Pattern;
 use crate::connect::{Session, confirm};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output;
+use crate::pattern::Pattern;
 
 /// The most names in a hint.
 const NAMES_MAX: usize = 20;

@@ -7,10 +7,10 @@ use clap::Args;
 use highwater_client::{LoadQuery, TopicDescription, sum_topics};
 use serde_json::json;
 
-use super::pattern::Pattern;
 use crate::connect::Session;
 use crate::exit::Outcome;
 use crate::output::{self, Table, or_dash};
+use crate::pattern::Pattern;
 use crate::replicas::is_offline;
 
 /// How long the list waits for sizes.

@@ -4,7 +4,8 @@ use clap::Args;
 use highwater_protocol::views::TransactionView;
 use serde_json::json;
 
-use super::{since, state_name};
+use super::state_name;
+use crate::age::since;
 use crate::connect::Session;
 use crate::exit::Outcome;
 use crate::moment::now;

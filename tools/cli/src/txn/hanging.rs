@@ -5,7 +5,7 @@ use highwater_client::OpenTransaction;
 use highwater_protocol::views::HangingTransaction;
 use serde_json::{Value, json};
 
-use super::since;
+use crate::age::since;
 use crate::connect::Session;
 use crate::exit::{Exit, Outcome};
 use crate::output::{self, Table, short_duration};

@@ -7,7 +7,8 @@ use highwater_client::{AdminError, ListedTransaction};
 use highwater_protocol::views::TransactionSummary;
 use serde_json::json;
 
-use super::{since, state_name};
+use super::state_name;
+use crate::age::since;
 use crate::connect::Session;
 use crate::coordinators;
 use crate::exit::{Exit, Outcome};

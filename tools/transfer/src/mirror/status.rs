@@ -16,8 +16,8 @@ use crate::exit::{Exit, Outcome};
 use crate::moment;
 use crate::options::ConnectArgs;
 use crate::output::{self, Table};
+use crate::pattern::Pattern;
 use crate::source::{Cluster, Problem, address_of};
-use crate::topic::pattern::Pattern;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, BufReader, Read, Seek as _};
 
 use flate2::bufread::GzDecoder;
 
-use super::packing::Packing;
+use crate::packing::Packing;
 
 /// The size of a header in a tar.
 const HEADER_BYTES: u64 = 512;

@@ -9,9 +9,9 @@ use highwater_client::system_trust_file;
 use highwater_objects::{Credentials, Error, Options, Store};
 use highwater_protocol::variable::meant;
 
-use super::packing::Packing;
 use super::sink::file_extension;
 use crate::exit::{Exit, Failure};
+use crate::packing::Packing;
 
 /// The code of a failure that says nothing about the backup.
 pub(super) const STORE_FAILED: &str = "StoreFailed";

@@ -250,7 +250,7 @@ impl<'a> Restore<'a> {
             Ok(loaded) => format!("{} restored, {} were there", loaded.added, loaded.present),
             // Here no id can mean another schema.
             Err(why) if why.status() == 403 && is_home => format!("left as they are: {why}"),
-            Err(why) => return Err(crate::schema::refused(why).hint(hint)),
+            Err(why) => return Err(crate::registry_failure::refused(why).hint(hint)),
         };
         output::note(format_args!("schemas: {note}"));
         Ok(())

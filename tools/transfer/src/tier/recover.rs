@@ -23,7 +23,7 @@ use crate::backup::patiently;
 use crate::connect::Session;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{note, short_duration};
-use crate::schema::refused;
+use crate::registry_failure::refused;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

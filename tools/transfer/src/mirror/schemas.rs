@@ -7,7 +7,7 @@ use highwater_registry::Registry;
 use highwater_schemas::rest;
 use highwater_schemas::transfer::{Dump, import, key, load, raise, refresh};
 
-use crate::{exit::Failure, mirror::job::Job, schema::refused};
+use crate::{exit::Failure, mirror::job::Job, registry_failure::refused};
 
 /// Copies what has changed since `done`. A refused version holds back only those that refer to it.
 pub(super) async fn copy(url: &str, to: &Registry, done: &mut Dump) -> Result<(), rest::Failure> {

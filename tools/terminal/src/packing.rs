@@ -4,18 +4,24 @@ use std::fmt;
 
 /// A format of compressed files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Packing {
+pub enum Packing {
+    /// That of `.gz` files.
     Gzip,
+    /// That of `.zst` files.
     Zstd,
+    /// That of `.xz` files.
     Xz,
+    /// That of `.bz2` files.
     Bzip2,
+    /// That of `.lz4` files.
     Lz4,
+    /// That of `.zip` files.
     Zip,
 }
 
 impl Packing {
     /// The format of a file that begins with these bytes.
-    pub(crate) fn of(start: &[u8]) -> Option<Self> {
+    pub fn of(start: &[u8]) -> Option<Self> {
         match start {
             [0x1f, 0x8b, 8, ..] => Some(Self::Gzip),
             [0x28, 0xb5, 0x2f, 0xfd, ..] => Some(Self::Zstd),
@@ -28,7 +34,7 @@ impl Packing {
     }
 
     /// The format that the extension of a file name stands for.
-    pub(crate) fn of_extension(extension: &str) -> Option<Self> {
+    pub fn of_extension(extension: &str) -> Option<Self> {
         match extension {
             "gz" | "tgz" => Some(Self::Gzip),
             "zst" | "tzst" => Some(Self::Zstd),
@@ -41,7 +47,7 @@ impl Packing {
     }
 
     /// The command that writes the content of such a file to stdout.
-    pub(crate) fn unpacker(self) -> String {
+    pub fn unpacker(self) -> String {
         match self {
             Self::Zip => "unzip -p FILE".to_owned(),
             program => format!("{program} -dc FILE"),

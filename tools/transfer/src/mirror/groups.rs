@@ -14,9 +14,9 @@ use super::job::Job;
 use super::link::partition_name;
 use super::{AT_ONCE, checkpoint};
 use crate::exit::{Exit, Failure};
+use crate::pattern::Pattern;
 use crate::source::connection::Connection;
 use crate::source::{Problem, address_of, explain};
-use crate::topic::pattern::Pattern;
 
 const LIST_GROUPS_VERSION: i16 = 2;
 const OFFSET_FETCH_VERSION: i16 = 5;

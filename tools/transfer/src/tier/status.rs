@@ -12,10 +12,10 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::recover::is_locked;
+use crate::age::since;
 use crate::connect::Session;
 use crate::exit::{Exit, Outcome};
 use crate::output::{Table, bytes, note, or_dash, short_duration};
-use crate::txn::since;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

@@ -2,7 +2,7 @@
 
 /// A pattern for names.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Pattern(String);
+pub struct Pattern(String);
 
 impl std::str::FromStr for Pattern {
     type Err = std::convert::Infallible;
@@ -13,13 +13,13 @@ impl std::str::FromStr for Pattern {
 
 impl Pattern {
     /// The only name that fits, if the pattern has no `*` or `?`.
-    pub(crate) fn name(&self) -> Option<&str> {
+    pub fn name(&self) -> Option<&str> {
         (!self.0.contains(['*', '?'])).then_some(self.0.as_str())
     }
 
     /// Whether the whole name fits. Linear in the name for each `*`, never exponential: only the last
     /// star has to be tried again.
-    pub(crate) fn fits(&self, name: &str) -> bool {
+    pub fn fits(&self, name: &str) -> bool {
         let (pattern, name) = (self.0.as_bytes(), name.as_bytes());
         let (mut in_pattern, mut in_name) = (0, 0);
         let mut star: Option<(usize, usize)> = None;

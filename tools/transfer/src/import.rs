@@ -54,7 +54,7 @@ Examples:
   highwater import orders --from kafka-1:9092 --as orders-old
   highwater import orders --from kafka-1:9093 --from-tls \\
       --from-user ann --from-password-file ann.txt")]
-pub(crate) struct ImportArgs {
+pub struct ImportArgs {
     /// The topic in the Kafka cluster
     topic: String,
     /// A broker of the Kafka cluster, 2.4 or later; with several, they are tried in turn
@@ -71,8 +71,9 @@ pub(crate) struct ImportArgs {
     transaction_wait: Duration,
     #[command(flatten)]
     connect: ConnectArgs,
+    /// The format of the results.
     #[command(flatten)]
-    pub(crate) output: OutputArgs,
+    pub output: OutputArgs,
     #[command(flatten)]
     security: SourceSecurityArgs,
 }

@@ -23,8 +23,8 @@ use crate::connect::connect;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::options::{ConnectArgs, parse_duration};
 use crate::output::{self, printable};
+use crate::pattern::Pattern;
 use crate::source::Cluster;
-use crate::topic::pattern::Pattern;
 
 const FORCE_HINT: &str = "if the source is lost, --force promotes the mirrors with what they have";
 
@@ -130,7 +130,7 @@ pub(super) async fn run(args: &PromoteArgs, connect_args: &ConnectArgs, json: bo
     };
     if let Some(url) = &args.groups.from_registry {
         let copied = schemas::copy(url, &Registry::of(&client), &mut Default::default()).await;
-        copied.map_err(|why| after_promoting(&[], crate::schema::refused(why)))?;
+        copied.map_err(|why| after_promoting(&[], crate::registry_failure::refused(why)))?;
     }
     ready.warnings.extend(ready.groups_ahead.iter().map(|group| {
         format!("group {group:?} keeps later offsets than it has in the source; if it was rewound there, `highwater group reset` does so here")

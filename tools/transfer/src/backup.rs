@@ -14,7 +14,6 @@ mod cut;
 mod ends;
 pub(crate) mod groups;
 mod manifest;
-pub(crate) mod packing;
 pub(crate) mod queues;
 mod refill;
 mod restore;
@@ -56,13 +55,14 @@ Examples:
   highwater backup verify /backups/monday
   highwater backup restore /backups/monday
   highwater backup restore orders.tar.gz --as orders-before --until 2026-01-31T12:00Z")]
-pub(crate) struct BackupArgs {
+pub struct BackupArgs {
     #[command(subcommand)]
     verb: BackupVerb,
     #[command(flatten)]
     connect: ConnectArgs,
+    /// The format of the results.
     #[command(flatten)]
-    pub(crate) output: OutputArgs,
+    pub output: OutputArgs,
     #[command(flatten)]
     bucket: BucketArgs,
 }

@@ -12,20 +12,20 @@ const WITHOUT_END: &str = "{spinner} {binary_bytes}  {binary_bytes_per_sec}  {ms
 
 /// A line on stderr with the progress of a long command; nothing if stderr is not a terminal.
 #[derive(Debug)]
-pub(crate) struct Progress {
+pub struct Progress {
     bar: ProgressBar,
 }
 
 impl Progress {
     /// Shows nothing.
-    pub(crate) fn hidden() -> Self {
+    pub fn hidden() -> Self {
         Self {
             bar: ProgressBar::hidden(),
         }
     }
 
     /// Bytes, of a total if it is known.
-    pub(crate) fn bytes(total: Option<u64>) -> Self {
+    pub fn bytes(total: Option<u64>) -> Self {
         match total {
             Some(total) => Self::shown(ProgressBar::new(total), OF_A_TOTAL),
             None => Self::shown(ProgressBar::new_spinner(), WITHOUT_END),
@@ -33,7 +33,7 @@ impl Progress {
     }
 
     /// A message that changes.
-    pub(crate) fn message() -> Self {
+    pub fn message() -> Self {
         Self::shown(ProgressBar::new_spinner(), MESSAGE)
     }
 
@@ -49,28 +49,28 @@ impl Progress {
     }
 
     /// Whether the line is visible.
-    pub(crate) fn is_shown(&self) -> bool {
+    pub fn is_shown(&self) -> bool {
         !self.bar.is_hidden()
     }
 
     /// Changes the message.
-    pub(crate) fn say(&self, message: impl AsRef<str>) {
+    pub fn say(&self, message: impl AsRef<str>) {
         self.bar
             .set_message(crate::output::printable(message.as_ref()));
     }
 
     /// Prints a line that stays, also if stderr is not a terminal.
-    pub(crate) fn note(&self, line: &str) {
+    pub fn note(&self, line: &str) {
         self.bar.suspend(|| crate::output::note(line));
     }
 
     /// Hides the line while something else is printed.
-    pub(crate) fn suspend(&self, print: impl FnOnce()) {
+    pub fn suspend(&self, print: impl FnOnce()) {
         self.bar.suspend(print);
     }
 
     /// Adds processed bytes, and sets the number of records.
-    pub(crate) fn advance(&self, bytes: u64, records: u64) {
+    pub fn advance(&self, bytes: u64, records: u64) {
         if !self.bar.is_hidden() {
             self.bar.inc(bytes);
             self.bar.set_message(format!("{records} records"));
@@ -78,12 +78,12 @@ impl Progress {
     }
 
     /// Adds processed bytes, and keeps the message.
-    pub(crate) fn add_bytes(&self, bytes: u64) {
+    pub fn add_bytes(&self, bytes: u64) {
         self.bar.inc(bytes);
     }
 
     /// Removes the line.
-    pub(crate) fn finish(&self) {
+    pub fn finish(&self) {
         self.bar.finish_and_clear();
     }
 }

@@ -16,11 +16,11 @@ use serde::Deserialize;
 
 use super::bucket;
 use super::manifest::{self, FORMAT, MANIFEST, MANIFEST_BYTES_MAX, Manifest, Place, SEAL};
-use super::packing::Packing;
 use super::spool::{SpoolError, seekable};
 use super::tar_index::{self, Entries};
 use crate::exit::{Exit, Failure};
 use crate::output::printable;
+use crate::packing::Packing;
 
 /// The codes of failures that are a verdict on the backup.
 pub(super) const VERDICTS: [&str; 2] = ["BackupDamaged", "BackupIncomplete"];

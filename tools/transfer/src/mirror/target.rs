@@ -10,7 +10,7 @@ use ring::digest::{SHA256, digest};
 
 use super::cursor::Tail;
 use super::{AT_ONCE, selects};
-use crate::topic::pattern::Pattern;
+use crate::pattern::Pattern;
 
 /// The most fillers that are passed on the way back to the last records.
 const FILLERS_MAX: usize = 256;

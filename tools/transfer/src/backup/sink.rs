@@ -13,10 +13,10 @@ use flate2::write::GzEncoder;
 use highwater_objects::Store;
 
 use super::manifest::{MANIFEST, MANIFEST_BYTES_MAX, Manifest, SEAL, seal, sha256};
-use super::packing::Packing;
 use super::upload::Upload;
 use crate::exit::{Exit, Failure};
 use crate::moment;
+use crate::packing::Packing;
 
 /// A backup that is being written. The readers of all partitions share it.
 pub(super) enum Sink {

@@ -15,9 +15,9 @@ use super::settings::SettingsArgs;
 use super::{checkpoint, groups, survey, worker};
 use crate::exit::{Exit, Failure, Failures};
 use crate::output::{self, printable};
+use crate::pattern::Pattern;
 use crate::progress::Progress;
 use crate::source::{Cluster, Problem};
-use crate::topic::pattern::Pattern;
 
 /// Interval at which workers are started and obstacles are looked at.
 pub(super) const TICK: Duration = Duration::from_millis(50);

@@ -30,9 +30,9 @@ use clap::{Args, Subcommand};
 
 use crate::exit::{Failure, Outcome};
 use crate::options::{ConnectArgs, OutputArgs};
+use crate::pattern::Pattern;
 use crate::source::Cluster;
 use crate::source::security::SourceSecurityArgs;
-use crate::topic::pattern::Pattern;
 
 /// Requests to this cluster that one task has in flight.
 const AT_ONCE: usize = 64;
@@ -49,13 +49,14 @@ Examples:
   highwater mirror status --from kafka-1:9092
   highwater mirror promote orders --from kafka-1:9092          # after its producers have stopped
   highwater mirror promote '*' --force                         # the source is lost")]
-pub(crate) struct MirrorArgs {
+pub struct MirrorArgs {
     #[command(subcommand)]
     verb: MirrorVerb,
     #[command(flatten)]
     connect: ConnectArgs,
+    /// The format of the results.
     #[command(flatten)]
-    pub(crate) output: OutputArgs,
+    pub output: OutputArgs,
 }
 
 #[derive(Debug, Subcommand)]

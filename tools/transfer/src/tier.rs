@@ -24,13 +24,14 @@ const TOPICS_AT_ONCE: usize = 1000;
 
 /// Arguments of `highwater tier`.
 #[derive(Debug, Args)]
-pub(crate) struct TierArgs {
+pub struct TierArgs {
     #[command(subcommand)]
     verb: TierVerb,
     #[command(flatten)]
     connect: ConnectArgs,
+    /// The format of the results.
     #[command(flatten)]
-    pub(crate) output: OutputArgs,
+    pub output: OutputArgs,
 }
 
 #[derive(Debug, Subcommand)]

@@ -16,8 +16,8 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::options::{ConnectArgs, parse_duration};
 use crate::output::{self, printable};
+use crate::pattern::Pattern;
 use crate::source::Problem;
-use crate::topic::pattern::Pattern;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

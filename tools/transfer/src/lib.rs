@@ -1,0 +1,48 @@
+//! The verbs that move records between a cluster and files, buckets or another cluster.
+//!
+//! `backup`, `mirror`, `import` and `tier` have one module each, and `source` reads the other cluster for `mirror` and `import`.
+//! All of them are clients of running brokers.
+#![forbid(unsafe_code)]
+
+mod backup;
+mod import;
+mod mirror;
+mod source;
+mod tier;
+
+use std::pin::Pin;
+
+use highwater_client::moment;
+use highwater_terminal::{
+    age, client_failure, connect, exit, interrupt, options, output, packing, pattern, progress,
+    registry_failure,
+};
+
+pub use crate::backup::BackupArgs;
+use crate::exit::Outcome;
+pub use crate::import::ImportArgs;
+pub use crate::mirror::MirrorArgs;
+pub use crate::tier::TierArgs;
+
+/// The future of a verb. The box keeps its code in this crate: an `async fn` is compiled by the crate that polls it.
+pub type VerbFuture<'a> = Pin<Box<dyn Future<Output = Outcome> + 'a>>;
+
+/// Runs `highwater backup`.
+pub fn run_backup(args: &BackupArgs) -> VerbFuture<'_> {
+    Box::pin(backup::run(args))
+}
+
+/// Runs `highwater import`.
+pub fn run_import(args: &ImportArgs) -> VerbFuture<'_> {
+    Box::pin(import::run(args))
+}
+
+/// Runs `highwater mirror`.
+pub fn run_mirror(args: &MirrorArgs) -> VerbFuture<'_> {
+    Box::pin(mirror::run(args))
+}
+
+/// Runs `highwater tier`.
+pub fn run_tier(args: &TierArgs) -> VerbFuture<'_> {
+    Box::pin(tier::run(args))
+}
