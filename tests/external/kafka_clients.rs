@@ -12,6 +12,7 @@ use highwater_tests::{embedded, http, workspace_root};
 
 mod avro_judge;
 mod cut_off;
+mod examples;
 mod exchange;
 mod logins;
 mod mirror;
