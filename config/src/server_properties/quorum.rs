@@ -72,7 +72,7 @@ pub(super) fn translate(translation: &mut Translation<'_>, all: &mut Assignments
     translation.take("cluster.seeds", seeds, line);
     match own_address {
         Some(address) if !is_alone || is_reachable(&address) => {
-            translation.take("advertised.listen", address, line)
+            translation.take("advertised.listen", address, line);
         }
         None if !is_alone => translation.refuse(key, line, NO_OWN_HOST),
         _ => {}
