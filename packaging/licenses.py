@@ -1,11 +1,16 @@
-"""Prints the licences of all code of others in the static binary. Each text appears once."""
+"""Prints the licences of all code of others in the static binary. Each text appears once.
+
+Called by packaging/release: licenses.py ARCHITECTURE GLIBC_VERSION
+"""
 
 import json
 import re
 import subprocess
+import sys
 from pathlib import Path
 
-TARGET = "x86_64-unknown-linux-gnu"
+ARCHITECTURE, GLIBC = sys.argv[1:]
+TARGET = f"{ARCHITECTURE}-unknown-linux-gnu"
 LICENCE_FILE = re.compile(r"(licen[cs]e|copying|copyright|notice|unlicense)([-._](?!.*\.rs$).*)?$", re.IGNORECASE)
 
 
@@ -35,14 +40,13 @@ def main():
         text = Path(file).read_text(encoding="utf-8", errors="replace").strip()
         texts.setdefault(text, {})[user] = None
 
-    glibc = output("dpkg-query", "--show", "--showformat=${source:Version}", "libc6:amd64")
     print(f"""The highwater binary contains the following code of others. Where a licence offers a choice, we use Apache-2.0,
 or else MIT or BSD.
 
 The GNU C Library is linked statically, under the LGPL 2.1 or later. Its source is Debian's source package
-glibc {glibc}. To use another version, build Highwater's source with it: `packaging/release` links the binary.
+glibc {GLIBC}. To use another version, build Highwater's source with it: `packaging/release` links the binary.
 """)
-    print(f"glibc {glibc}: LGPL-2.1-or-later")
+    print(f"glibc {GLIBC}: LGPL-2.1-or-later")
     add("glibc", "/usr/share/doc/libc6/copyright")
     add("glibc", "/usr/share/common-licenses/LGPL-2.1")
     print("libgcc: GPL-3.0-or-later WITH GCC-exception-3.1")

@@ -23,9 +23,11 @@ jobs:
       # The folder gets the name that is uploaded only after its tests have passed.
       command: |
         cargo fetch --locked
-        .ci/install images
-        packaging/release target/untested
+        .ci/install images images-aarch64
+        .ci/with-qemu packaging/release target/untested
         RELEASE=target/untested .ci/packages
+        RELEASE=target/untested .ci/arm
         mv target/untested target/tested
+      minutes: 150
       artifact: highwater-${{ github.ref_name }}
       keep: target/tested

@@ -14,8 +14,11 @@ ROOT = Path(__file__).resolve().parents[2]
 FOLDER = Path(os.environ["RELEASE"])
 # Of the names of all containers and networks.
 PREFIX = os.environ["PREFIX"]
-(BINARY,) = FOLDER.glob("highwater-*-linux-x86_64")
-VERSION = BINARY.name.removeprefix("highwater-").removesuffix("-linux-x86_64")
+ARCHITECTURE = os.environ.get("ARCHITECTURE", "x86_64")
+PLATFORM, IMAGE_SUFFIX = {"x86_64": ("amd64", ""), "aarch64": ("arm64", "-aarch64")}[ARCHITECTURE]
+(BINARY,) = FOLDER.glob(f"highwater-*-linux-{ARCHITECTURE}")
+(PACKAGE,) = FOLDER.glob(f"*_{PLATFORM}.deb")
+VERSION = BINARY.name.removeprefix("highwater-").removesuffix(f"-linux-{ARCHITECTURE}")
 DEADLINE = 120
 _numbers = itertools.count()
 
@@ -42,8 +45,11 @@ def wait_until(what: str, observe: Callable[[], object]) -> None:
 
 def load_image(variant: str) -> str:
     """Loads an archive into the Docker Engine, and returns the tag of its image."""
-    loaded = run("docker", "load", "--input", FOLDER / f"highwater-{VERSION}-image-{variant}.tar.gz")
-    return loaded.split("Loaded image: ")[1].strip()
+    loaded = run("docker", "load", "--input", FOLDER / f"highwater-{VERSION}-image-{variant}{IMAGE_SUFFIX}.tar.gz")
+    tag = loaded.split("Loaded image: ")[1].strip()
+    platform = run("docker", "image", "inspect", "--format={{.Architecture}}", tag).strip()
+    assert platform == PLATFORM, f"{tag} is an image for {platform}"
+    return tag
 
 
 def unique() -> str:

@@ -3,9 +3,8 @@
 import os
 import time
 
-from release import FOLDER, Case, attempt, wait_until
+from release import PACKAGE, Case, attempt, wait_until
 
-(PACKAGE,) = FOLDER.glob("*.deb")
 # systemd gets the container's own subtree of the control groups, and so never sees a process of the host.
 BOOT = ("grep -qx 0::/ /proc/self/cgroup && umount -R /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup"
         " && exec /lib/systemd/systemd --unit=basic.target")
