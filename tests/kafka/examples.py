@@ -1,4 +1,4 @@
-"""Runs the programs in `examples` against an empty cluster: `examples.py LANGUAGE SERVERS REGISTRY HIGHWATER`.
+"""Runs the programs in `docs/examples` against an empty cluster: `examples.py LANGUAGE SERVERS REGISTRY HIGHWATER`.
 
 HIGHWATER is the binary, which prepares and reads the topics. It finds the cluster by HIGHWATER_BOOTSTRAP.
 """
@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 LANGUAGE, SERVERS, REGISTRY, HIGHWATER = sys.argv[1:]
-SOURCES = Path(__file__).resolve().parents[2] / "examples" / LANGUAGE
+SOURCES = Path(__file__).resolve().parents[2] / "docs/examples" / LANGUAGE
 DEADLINE = 60
 LARGE = "dan:" + "x" * 30000
 ORDERS = [f"customer {number % 20}:item {number}" for number in range(200)] + ["ann:flaky", "bob:spam", LARGE]

@@ -1,4 +1,4 @@
-//! The programs in `examples` do what their README says (`tests/kafka/examples.py`).
+//! The programs in `docs/examples` do what their README says (`tests/kafka/examples.py`).
 
 use highwater_tests::broker_process::binary;
 
