@@ -56,7 +56,7 @@ RUN install -d -o highwater -g highwater -m 0700 /etc/highwater /pki /pki/ca /pk
     && install -d /etc/xdg \
     && ln -s /var/lib/highwater/security/user-admin /etc/xdg/highwater
 # What Compose files and Testcontainers expect of the image apache/kafka (docs/start/COMPOSE.md).
-RUN install -d -o highwater -g highwater /var/lib/kafka /var/lib/kafka/data \
+RUN install -d -o highwater -g highwater /var/lib/kafka /var/lib/kafka/data /opt/kafka /tmp/kraft-combined-logs \
     && install -d /etc/kafka/docker /opt/kafka/bin \
     && printf '#!/bin/sh\nexec env "$@" highwater broker --container\n' >/etc/kafka/docker/run \
     && for script in kafka-topics.sh kafka-broker-api-versions.sh kafka-cluster.sh; do \

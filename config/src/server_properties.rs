@@ -4,6 +4,7 @@
 //! less durable without it, and otherwise ignored and listed.
 
 mod image;
+mod limits;
 mod listeners;
 mod quorum;
 mod rules;

@@ -23,6 +23,7 @@ fn kafkas_scripts_create_list_and_describe_topics() {
     topics(create).fails_with(1, "cannot create the topic orders");
     assert_eq!(topics(&format!("{create} --if-not-exists")).ok(), "");
     topics("--create --topic wide --replication-factor 3 --timeout 2s").fails(1);
+    topics("--list --topic o.*").fails_with(64, "not a pattern");
     topics("--delete --topic orders").fails_with(64, "--delete");
 
     assert_eq!(topics("--list").ok(), "orders\n");
@@ -30,6 +31,7 @@ fn kafkas_scripts_create_list_and_describe_topics() {
     topics("--describe --topic other").fails_with(1, "does not exist");
     broker.run("topic config orders").ok_with(" compact ");
     script("kafka-broker-api-versions.sh").ok_with("Metadata(3): 0 to ");
+    script("kafka-broker-api-versions.sh").ok_with(&format!("{address} (id: 1 rack: null)"));
     script("kafka-cluster.sh cluster-id").ok_with("Cluster ID: ");
 }
 

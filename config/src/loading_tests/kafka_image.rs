@@ -153,6 +153,9 @@ fn variables_for_tls_sasl_and_authorizers_are_refused_by_name() {
             "secret",
         ),
         ("KAFKA_AUTHORIZER_CLASS_NAME", "StandardAuthorizer"),
+        (PROTOCOLS, "HOST:SLL"),
+        (PROTOCOLS, "HOST=SSL"),
+        ("KAFKA_INTER_BROKER_LISTENER_NAME", "SSL"),
         ("KAFKA_SUPER_USERS", "User:admin"),
         ("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", "false"),
         ("KAFKA_SECURITY_INTER_BROKER_PROTOCOL", "SSL"),
@@ -188,6 +191,12 @@ fn variables_without_a_counterpart_are_named_in_a_warning() {
         ("KAFKA_HEAP_OPTS", "-Xmx1G"),
         ("KAFKA_OPTS", "-javaagent:jmx.jar"),
         ("KAFKA_JMX_OPTS", "-Dcom.sun.management.jmxremote.ssl=false"),
+        ("KAFKA_BOOTSTRAP_SERVERS", "k1:9092"),
+        ("KAFKA_BROKER_ID", "-1"),
+        ("KAFKA_DATA_DIR", "/data"),
+        ("KAFKA_MAX_CONNECTION_CREATION_RATE", "2147483647"),
+        ("KAFKA_SSL_CLIENT_AUTH", "none"),
+        ("KAFKA_CONNECTIONS_MAX_IDLE_MS", "-1"),
         ("KAFKA_JMX_PORT", "9101"),
         ("KAFKA_LOG4J_ROOT_LOGLEVEL", "WARN"),
         ("KAFKA_PORT", "tcp://10.0.0.1:9092"),
@@ -236,4 +245,29 @@ fn listeners_on_loopback_keep_the_other_ports_on_loopback_too() {
     let listeners = (LISTENERS, "HOST://localhost:9092,CONTROLLER://:9093");
     let config = load(&[listeners, (ADVERTISED, ""), (VOTERS, "2@localhost:9093")]).config;
     assert_eq!(config.beyond_loopback(), []);
+}
+
+#[test]
+fn sizes_that_kafka_accepts_are_made_to_fit_each_other() {
+    const NAMES: [&str; 3] = [
+        "KAFKA_MESSAGE_MAX_BYTES",
+        "KAFKA_SOCKET_REQUEST_MAX_BYTES",
+        "KAFKA_LOG_SEGMENT_BYTES",
+    ];
+    let batch_max = |sizes: [&str; 3]| {
+        let given = NAMES
+            .into_iter()
+            .zip(sizes)
+            .filter(|(_, size)| !size.is_empty());
+        load(&Vec::from_iter(given))
+            .config
+            .topic_defaults
+            .max_message_bytes
+    };
+    assert_eq!(batch_max(["104857600", "", ""]), 100 << 20);
+    assert_eq!(batch_max(["104857600", "104857600", ""]), 100 << 20);
+    assert_eq!(batch_max(["", "", "1048576"]), 1 << 20);
+    assert_eq!(batch_max(["104857600", "", "1048576"]), 1 << 20);
+    assert!(batch_max(["2147483647", "2000000000", ""]) >= 100 << 20);
+    assert!(batch_max(["2147483647"; 3]) >= 100 << 20);
 }

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use highwater_protocol::properties::{self, Property};
 use highwater_protocol::variable::meant;
 
-use super::listeners::{self, ADVERTISED, LISTENERS};
+use super::listeners::{self, ADVERTISED, LISTENERS, PROTOCOLS};
 use super::rules::{self, Rule};
-use super::{Assignments, Translation, quorum};
+use super::{Assignments, Translation, limits, quorum};
 use crate::error::Fault;
 use crate::file::{Contents, FILE_BYTES_MAX};
 use crate::input;
@@ -32,6 +32,15 @@ const CLUSTER_ID: &str = "CLUSTER_ID";
 
 /// The option of the JVM that names the file of SASL's users.
 const JAAS_OPTION: &str = "java.security.auth.login.config";
+
+/// Settings with the value that turns them off in Kafka, so that they ask for nothing.
+const TURNED_OFF: [(&str, &str); 5] = [
+    ("allow.everyone.if.no.acl.found", "true"),
+    ("broker.id", "-1"),
+    ("connections.max.reauth.ms", "0"),
+    ("max.connection.creation.rate", "2147483647"),
+    ("ssl.client.auth", "none"),
+];
 
 const PROTECTS: &str = "this asks for TLS, SASL or an authorizer, but Kafka's variables can only start a broker without \
     them; close the cluster with Highwater's own settings instead (docs/operating/SECURITY.md)";
@@ -76,6 +85,7 @@ impl KafkaImage {
         translation.refuse_protection(&mut all);
         all.retain(|_, one| !translation.skips(one));
         let listeners_line = translation.complete_listeners(&mut all);
+        limits::adapt(&mut translation, &mut all);
         quorum::translate(&mut translation, &mut all);
         let contents = translation.finish(all, "the container's configuration");
         Some(Self {
@@ -107,10 +117,15 @@ fn setting_of(variable: &str) -> String {
     dotted.replace("...", "-").replace("..", "_")
 }
 
+fn is_turned_off(one: &Property) -> bool {
+    TURNED_OFF.contains(&(&one.key, &one.value.to_ascii_lowercase()))
+}
+
 fn asks_for_protection(one: &Property) -> bool {
-    let is_off = one.value.is_empty() || one.value.eq_ignore_ascii_case("PLAINTEXT");
+    let is_off =
+        one.value.is_empty() || one.value.eq_ignore_ascii_case("PLAINTEXT") || is_turned_off(one);
     // The map may name protocols that no listener uses.
-    let is_map = one.key.ends_with("listener.security.protocol.map");
+    let is_map = one.key.ends_with(PROTOCOLS);
     one.value.contains(JAAS_OPTION) || (rules::is_about_security(&one.key) && !is_off && !is_map)
 }
 
@@ -147,6 +162,8 @@ impl Translation<'_> {
             listeners::protection(all).filter(|_| !is_on(Mutant::SecureListenerRunsOpen))
         {
             self.refuse(&one.key, one.line, PROTECTS);
+            // The rules for a file would report it again.
+            all.remove(PROTOCOLS);
         }
         all.retain(|_, one| {
             let is_refused = asks_for_protection(one);
@@ -161,6 +178,8 @@ impl Translation<'_> {
     /// are among them.
     fn skips(&mut self, one: &Property) -> bool {
         match rules::rule(&one.key, &one.value) {
+            // Kafka has no `data.dir`, so that variable is not meant for the broker.
+            _ if is_turned_off(one) || one.key == "data.dir" => self.ignore(one),
             Rule::Unknown(Some(nearest)) => {
                 let origin = self.origin(one.line);
                 let warning = format!(
@@ -169,7 +188,9 @@ impl Translation<'_> {
                 );
                 self.contents.warnings.push(warning);
             }
-            Rule::Unknown(None) | Rule::Refuse(rules::OLD_ADDRESS) => self.ignore(one),
+            Rule::Unknown(None) | Rule::Refuse(rules::OLD_ADDRESS | rules::CLIENT) => {
+                self.ignore(one)
+            }
             Rule::Refuse(_) if one.value.eq_ignore_ascii_case("PLAINTEXT") => self.ignore(one),
             _ => return false,
         }

@@ -6,7 +6,8 @@ use super::Assignments;
 
 pub(super) const LISTENERS: &str = "listeners";
 pub(super) const ADVERTISED: &str = "advertised.listeners";
-const PROTOCOLS: &str = "listener.security.protocol.map";
+pub(super) const INTER_BROKER: &str = "inter.broker.listener.name";
+pub(super) const PROTOCOLS: &str = "listener.security.protocol.map";
 const CONTROLLERS: &str = "controller.listener.names";
 const PLAINTEXT: &str = "PLAINTEXT";
 
@@ -62,31 +63,30 @@ pub(super) fn named(all: &Assignments, key: &str) -> Vec<(String, String)> {
         .collect()
 }
 
-/// The setting that asks for TLS or SASL on a listener that is in use, if there is one.
+/// The setting that gives a listener in use another protocol than PLAINTEXT, if there is one. A misspelled protocol counts too,
+/// because it was probably meant to protect.
 pub(super) fn protection(all: &Assignments) -> Option<&Property> {
-    let (names, unmapped) = (Names::of(all), Names::default());
-    let names_of = |key| {
-        named(all, key)
-            .into_iter()
-            .map(move |(name, _)| (key, name))
-    };
-    let controllers = names
-        .controllers
-        .iter()
-        .map(|name| (CONTROLLERS, name.clone()));
-    let mut in_use = names_of(LISTENERS)
-        .chain(names_of(ADVERTISED))
-        .chain(controllers);
-    let (key, name) = in_use.find(|(_, name)| names.is_secure(name))?;
-    all.get(if unmapped.is_secure(&name) {
-        key
-    } else {
-        PROTOCOLS
-    })
+    let names = Names::of(all);
+    if names.protocols.iter().any(|pair| !pair.contains(':')) {
+        return all.get(PROTOCOLS);
+    }
+    for key in [LISTENERS, ADVERTISED, CONTROLLERS, INTER_BROKER] {
+        for item in list(all, key) {
+            let name = item.split("://").next().unwrap_or_default();
+            match names.mapped(name) {
+                Some(protocol) if protocol.eq_ignore_ascii_case(PLAINTEXT) => {}
+                Some(protocol) if !protocol.eq_ignore_ascii_case(name) => {
+                    return all.get(PROTOCOLS);
+                }
+                None if !names.is_secure(name) => {}
+                _ => return all.get(key),
+            }
+        }
+    }
+    None
 }
 
 /// What the file says about the names of listeners. Kafka ignores their case.
-#[derive(Default)]
 pub(super) struct Names {
     /// Each `NAME:PROTOCOL`.
     protocols: Vec<String>,
@@ -107,12 +107,16 @@ impl Names {
             .any(|one| one.eq_ignore_ascii_case(name))
     }
 
-    /// The protocol of a listener, unless it is PLAINTEXT.
-    fn secure_protocol(&self, name: &str) -> Option<String> {
+    /// The protocol that the map gives a listener.
+    fn mapped(&self, name: &str) -> Option<&str> {
         let mut pairs = self.protocols.iter().filter_map(|one| one.split_once(':'));
         let mapped = pairs.rfind(|(of, _)| of.trim().eq_ignore_ascii_case(name));
-        let protocol = mapped.map_or(name, |(_, protocol)| protocol.trim());
-        let protocol = protocol.to_ascii_uppercase();
+        mapped.map(|(_, protocol)| protocol.trim())
+    }
+
+    /// The protocol of a listener, unless it is PLAINTEXT.
+    fn secure_protocol(&self, name: &str) -> Option<String> {
+        let protocol = self.mapped(name).unwrap_or(name).to_ascii_uppercase();
         (protocol.contains("SSL") || protocol.contains("SASL") || protocol.contains("TLS"))
             .then_some(protocol)
     }

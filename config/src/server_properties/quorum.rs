@@ -2,7 +2,7 @@
 //!
 //! The brokers talk on the port of the controller's listener, because the network already lets them reach each other there.
 
-use super::listeners::{ADVERTISED, LISTENERS, Names, list, named};
+use super::listeners::{ADVERTISED, INTER_BROKER, LISTENERS, Names, list, named};
 use super::{Assignments, Translation};
 use crate::relations::{is_loopback, is_wildcard};
 
@@ -12,7 +12,6 @@ const VOTERS: [&str; 2] = [
     "controller.quorum.bootstrap.servers",
 ];
 const ROLES: &str = "process.roles";
-const INTER_BROKER: &str = "inter.broker.listener.name";
 
 /// For a node that is only a broker in Kafka, and so has no listener of a controller.
 const DEFAULT_PORT: &str = "7171";

@@ -19,7 +19,8 @@ const DELETION: &str =
     "topics can always be deleted; remove the setting, and deny `delete` with `highwater acl`";
 const CONTROLLER: &str =
     "there are no separate controllers: every node is a broker; use the file of a broker";
-const CLIENT: &str = "this is a setting of Kafka's clients; a broker needs server.properties";
+pub(super) const CLIENT: &str =
+    "this is a setting of Kafka's clients; a broker needs server.properties";
 pub(super) const OLD_ADDRESS: &str = "write the address as `listeners` or `advertised.listeners`";
 
 /// Java's `Integer.MAX_VALUE`, which stands for "no limit".

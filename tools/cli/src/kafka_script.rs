@@ -9,7 +9,7 @@ use highwater_kafka::api::ApiKey;
 use highwater_kafka::messages::api_versions::ApiVersionsRequest;
 
 use self::server::Server;
-use crate::exit::{Exit, Outcome};
+use crate::exit::{Exit, Failure, Outcome};
 use crate::output;
 
 /// Arguments of `highwater kafka-script`.
@@ -32,7 +32,7 @@ enum Script {
     /// Create, list and describe topics
     #[command(name = "kafka-topics.sh")]
     Topics(topics::TopicsArgs),
-    /// List the versions of Kafka's requests that a broker serves
+    /// List the brokers, and the versions of Kafka's requests that the given one serves
     #[command(name = "kafka-broker-api-versions.sh")]
     ApiVersions(Server),
     /// Print the id of the cluster
@@ -50,19 +50,7 @@ enum Script {
 pub(crate) fn run(args: &KafkaScriptArgs) -> Outcome {
     let lines = match &args.script {
         Script::Topics(args) => topics::run(args)?,
-        Script::ApiVersions(server) => {
-            // A broker that is cut off still tells its versions, and a health check must not pass for that.
-            server.metadata()?;
-            let apis = server.ask(&ApiVersionsRequest::default(), 0)?.api_keys;
-            let lines = apis.iter().map(|api| {
-                let name = ApiKey::from_number(api.api_key).map_or("Unknown", ApiKey::name);
-                format!(
-                    "{name}({}): {} to {}",
-                    api.api_key, api.min_version, api.max_version
-                )
-            });
-            lines.collect()
-        }
+        Script::ApiVersions(server) => api_versions(server)?,
         Script::Cluster { server, .. } => {
             vec![format!(
                 "Cluster ID: {}",
@@ -74,4 +62,24 @@ pub(crate) fn run(args: &KafkaScriptArgs) -> Outcome {
         output::print(format_args!("{}\n", output::printable(&line)))?;
     }
     Ok(Exit::Ok)
+}
+
+/// Health checks search or count the lines of the brokers, so those begin as Kafka's do.
+fn api_versions(server: &Server) -> Result<Vec<String>, Failure> {
+    let mut lines = Vec::new();
+    for broker in server.metadata()?.brokers {
+        let rack = broker.rack.as_deref().unwrap_or("null");
+        lines.push(format!(
+            "{}:{} (id: {} rack: {rack})",
+            broker.host, broker.port, broker.node_id
+        ));
+    }
+    for api in server.ask(&ApiVersionsRequest::default(), 0)?.api_keys {
+        let name = ApiKey::from_number(api.api_key).map_or("Unknown", ApiKey::name);
+        lines.push(format!(
+            "{name}({}): {} to {}",
+            api.api_key, api.min_version, api.max_version
+        ));
+    }
+    Ok(lines)
 }

@@ -37,7 +37,9 @@ pub(super) fn choose(file: &ConfigFile, options: &LoadOptions) -> Result<Start, 
     let mut own = options.clone();
     own.sets.push("security.mode=off".to_owned());
     if has_run_closed(&checked(file, &own)?.config) {
-        return Ok(closed("it has run closed before"));
+        return Ok(closed(
+            "it has run closed before; an open broker needs a new volume",
+        ));
     }
     let extended = file.clone().with_kafka_image(image);
     let config = checked(&extended, options)?.config;

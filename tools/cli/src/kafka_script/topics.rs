@@ -28,7 +28,7 @@ pub(super) struct TopicsArgs {
     #[arg(long, group = "action")]
     describe: bool,
     /// The name of the topic
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = parse_name)]
     topic: Option<String>,
     /// The number of partitions of the new topic
     #[arg(long, value_name = "N", conflicts_with_all = ["list", "describe"])]
@@ -42,6 +42,19 @@ pub(super) struct TopicsArgs {
     /// Succeed if the topic exists already
     #[arg(long, conflicts_with_all = ["list", "describe"])]
     if_not_exists: bool,
+    /// Has no effect, because internal topics are never listed
+    #[arg(long)]
+    exclude_internal: bool,
+}
+
+/// Kafka's script also takes patterns, which must not seem to match nothing here.
+fn parse_name(text: &str) -> Result<String, &'static str> {
+    let is_name = text
+        .chars()
+        .all(|one| one.is_ascii_alphanumeric() || "._-".contains(one));
+    is_name
+        .then(|| text.to_owned())
+        .ok_or("write the name of one topic, not a pattern or a list")
 }
 
 fn parse_setting(text: &str) -> Result<CreatableTopicConfig, &'static str> {
