@@ -7,7 +7,7 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
     match mutant {
         FormerLeaderStaysUnseen => &[
             "a_replaced_leader_whose_verdicts_do_not_arrive_leaves_the_isr_once",
-            "a_replaced_leader_is_remembered_while_its_successor_is_in_doubt",
+            "a_replaced_leader_is_remembered_while_the_verdicts_change",
         ],
         NoWayForEligibleReplicas => {
             &["a_leader_makes_way_for_eligible_replicas_whose_logs_are_then_compared"]

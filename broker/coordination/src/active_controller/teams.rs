@@ -115,6 +115,8 @@ impl ActiveController {
         let has_fault =
             self.health.worst_among(|node| standings.is_active(node)) >= Condition::Slow;
         if !has_fault && before.has_no_vacancy {
+            // A link that is held for a moment may fail again before the handover has ended.
+            teams.former_leaders = before.former_leaders;
             self.memory.teams = teams;
             return Vec::new();
         }

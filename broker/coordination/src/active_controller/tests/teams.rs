@@ -115,7 +115,7 @@ fn a_replaced_leader_whose_verdicts_do_not_arrive_leaves_the_isr_once() {
 }
 
 #[test]
-fn a_replaced_leader_is_remembered_while_its_successor_is_in_doubt() {
+fn a_replaced_leader_is_remembered_while_the_verdicts_change() {
     let mut bed = Bed::with_partition(None);
     let behind = bed.heartbeat(2);
     bed.alive.remove(&2);
@@ -126,6 +126,8 @@ fn a_replaced_leader_is_remembered_while_its_successor_is_in_doubt() {
     }
     assert_eq!(bed.leader(), Some(3));
     bed.sees(&[(1, 2, Condition::Held), (3, 3, Condition::Slow)]);
+    bed.pass(TICK);
+    bed.sees(&[(1, 2, Condition::Held)]);
     bed.pass(TICK);
     bed.sees(&[(1, 2, Condition::Down)]);
     bed.alive.insert(2);
