@@ -114,6 +114,8 @@ pub(crate) struct Shared {
     pub(crate) witness: Arc<OwnWitness>,
     pub(crate) heartbeats: Heartbeats,
     pub(crate) health: Arc<Health>,
+    /// Held by whoever looks at all replicas, for the load or the metrics.
+    pub(crate) inspection_turn: Arc<tokio::sync::Mutex<()>>,
     pub(crate) audit: Audit,
     pub(crate) accounts: Accounts,
     pub(crate) metrics: Arc<Metrics>,

@@ -4,20 +4,25 @@ pub(crate) mod load;
 pub(crate) mod queues;
 pub(crate) mod scrape;
 
+use std::sync::Arc;
+
 use highwater_config::{BrokerConfig, Kind, Origin, Origins, SETTINGS, Setting};
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
     BrokerSetting, DescribeLoadRequest, DescribeSettingsRequest, DescribeSettingsResponse,
     DumpDiagnosticsRequest, DumpDiagnosticsResponse,
 };
 
 use self::scrape::scrape;
-use super::{Answer, Call, Handle};
+use super::{Answer, Call, Handle, Refusal, refusal};
+use crate::resources::spawn;
+use crate::shared::Shared;
 use crate::telemetry::recent_log::RecentLog;
 
 impl Handle for DescribeLoadRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let response = load::describe(call.shared, &self);
-        call.now(response)
+        let shared = Arc::clone(call.shared);
+        call.later(inspect(shared, move |shared| load::describe(shared, &self)))
     }
 }
 
@@ -30,12 +35,27 @@ impl Handle for DescribeSettingsRequest {
 
 impl Handle for DumpDiagnosticsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let response = DumpDiagnosticsResponse {
+        let shared = Arc::clone(call.shared);
+        call.later(inspect(shared, |shared| DumpDiagnosticsResponse {
             log: RecentLog::text().into(),
-            metrics: call.shared.metrics.render(scrape(call.shared)).into(),
-        };
-        call.now(response)
+            metrics: shared.metrics.render(scrape(shared)).into(),
+        }))
     }
+}
+
+/// Looks at the replicas on a thread that may block, because a write to a disk that hangs keeps the locks of its replica. Only one
+/// look runs at a time, so such a disk costs one thread.
+async fn inspect<T: Send + 'static>(
+    shared: Arc<Shared>,
+    look: impl FnOnce(&Shared) -> T + Send + 'static,
+) -> Result<T, Refusal> {
+    let turn = Arc::clone(&shared.inspection_turn).lock_owned().await;
+    let seen = spawn::blocking(move || {
+        let _turn = turn;
+        look(&shared)
+    });
+    seen.await
+        .map_err(|error| refusal(ErrorCode::Internal, error.to_string()))
 }
 
 /// The settings in force.
@@ -95,7 +115,52 @@ fn without_credentials(value: String) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use futures_util::FutureExt as _;
+    use futures_util::future::try_join;
+    use highwater_protocol::messages::LoadDetail;
+
     use super::*;
+    use crate::EmbeddedBroker;
+    use crate::api::{Peer, carry_out};
+
+    #[tokio::test]
+    async fn an_inspection_that_waits_for_a_lock_does_not_block_its_network_thread() {
+        let broker = EmbeddedBroker::start().await.unwrap();
+        let shared = broker.running().shared();
+        let ((locked, is_locked), (release, is_released)) = (mpsc::channel(), mpsc::channel());
+        let health = Arc::clone(&shared.health);
+        // A scrape needs this lock, as it needs those that a hung write keeps.
+        let holder = std::thread::spawn(move || {
+            let _held = health.monitor();
+            locked.send(()).unwrap();
+            is_released.recv_timeout(Duration::from_secs(30))
+        });
+        is_locked.recv().unwrap();
+        let load = DescribeLoadRequest {
+            history_steps: 0,
+            recent_minutes: 1,
+            metrics: true,
+            detail: LoadDetail::Broker,
+            topics: None,
+        };
+        let mut answers = Box::pin(try_join(
+            carry_out(shared, Peer::default(), load),
+            carry_out(
+                shared,
+                Peer::default(),
+                DumpDiagnosticsRequest { reserved: false },
+            ),
+        ));
+        assert!(answers.as_mut().now_or_never().is_none());
+        release.send(()).unwrap();
+        holder.join().unwrap().unwrap();
+        let (load, dump) = answers.await.unwrap();
+        assert!(!load.metrics.is_empty() && !dump.metrics.is_empty());
+        broker.shutdown().await.unwrap();
+    }
 
     #[test]
     fn urls_lose_their_credentials() {

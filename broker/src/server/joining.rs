@@ -273,6 +273,7 @@ impl Joining {
             witness: Arc::new(OwnWitness::new(failover_ms)),
             heartbeats: Heartbeats::default(),
             health,
+            inspection_turn: Arc::default(),
             metrics: self.metrics,
             load,
             limits,

@@ -9,7 +9,7 @@ use highwater_protocol::messages::{
     CertificateExpiry, DescribeLoadRequest, DescribeLoadResponse, LOAD_STEP_MS,
 };
 
-use super::scrape;
+use super::{inspect, scrape};
 use crate::shared::Shared;
 use crate::telemetry::metrics::{Scrape, process};
 
@@ -25,7 +25,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         let wait_ms = last_end(now) + step_ms - now;
         tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs())).await;
         let end = Timestamp::from_millis(last_end(shared.clock.of_machine().millis()));
-        step(&shared, end);
+        // It fails only if the runtime is stopping.
+        let _ = inspect(Arc::clone(&shared), move |shared| step(shared, end)).await;
     }
 }
 
