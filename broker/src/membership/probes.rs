@@ -8,6 +8,7 @@ use highwater_coordination::health::{Condition, HealthView, Outlook, ROUNDS_PER_
 use highwater_coordination::moment::Moment;
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::{ExtendedWitnessRequest, Probe, WitnessRequest};
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::cluster::lease::now;
@@ -17,6 +18,9 @@ use crate::resources::disk_probe::DiskProbe;
 use crate::resources::spawn;
 use crate::shared::Shared;
 
+/// A registration is stuck after this many times the patience, which is a session with the default settings.
+const STUCK_PATIENCES: u32 = 3;
+
 /// Starts the thread that probes the disk.
 pub(crate) fn start_disk_probe(shared: &Shared) -> std::io::Result<DiskProbe> {
     let health = Arc::clone(&shared.health);
@@ -25,13 +29,23 @@ pub(crate) fn start_disk_probe(shared: &Shared) -> std::io::Result<DiskProbe> {
     })
 }
 
-/// Runs the rounds until cancelled.
-pub(crate) async fn run(shared: Arc<Shared>, disk: DiskProbe) {
+/// Runs the rounds until cancelled. They begin when the broker `has_joined`, or when its registration is stuck: a link may be
+/// the cause, and only probes can name it. The broker acts on no verdict until it has joined, because its metadata may be old.
+pub(crate) async fn run(
+    shared: Arc<Shared>,
+    disk: DiskProbe,
+    mut has_joined: watch::Receiver<bool>,
+) {
     // Connections of their own: a large probe that gets stuck must not hold up heartbeats, nor a snapshot the probes.
     let peers = shared.bulk_peers()(&tokio::runtime::Handle::current());
     let pause_ms = shared.health.monitor().pause_ms();
     let patience = Duration::from_millis(pause_ms * ROUNDS_PER_PATIENCE);
-    let mut due = now();
+    if let Ok(Err(_)) = tokio::time::timeout(patience * STUCK_PATIENCES, has_joined.changed()).await
+    {
+        // The start has failed.
+        return;
+    }
+    let (mut due, mut logged) = (now(), HealthView::default());
     loop {
         let image = Arc::clone(&shared.quorum.applied().image);
         let (round, view) = {
@@ -45,7 +59,13 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: DiskProbe) {
             let (shared, peers) = (Arc::clone(&shared), Arc::clone(&peers));
             spawn::here(async move { call(&shared, &peers, node, probe, due, patience).await });
         }
-        act(&shared, view);
+        if logged != view {
+            log_changes(shared.node_id, &logged, &view);
+            logged.clone_from(&view);
+        }
+        if *has_joined.borrow() {
+            act(&shared, view);
+        }
         // No interval, which would catch up: a stall of this broker must count as one round.
         due = now().plus_millis(pause_ms);
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
@@ -85,7 +105,6 @@ fn act(shared: &Shared, view: HealthView) {
     shared.quorum.set_fitness(outlook.fitness);
     shared.controller.on_health(&outlook);
     if before.view != outlook.view {
-        log_changes(me, &before.view, &outlook.view);
         shared.controller.upkeep_soon();
     }
 }

@@ -19,6 +19,7 @@ use highwater_protocol::ids::BrokerEpoch;
 use highwater_protocol::messages::{PartitionsOfTopic, RegisterBrokerRequest};
 use highwater_replica::doubts;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
@@ -117,7 +118,8 @@ impl ClusterTasks {
         let opened = opened.map_err(|source| storage_error(&shared.config, source))?;
         let image = Arc::clone(&shared.quorum.applied().image);
         let damaged = doubts::to_report(&shared.engine, &image, shared.node_id, &opened);
-        self.register(shared, damaged).await?;
+        let (joined, has_joined) = watch::channel(false);
+        self.register(shared, damaged, has_joined).await?;
 
         let reconcile = replication::reconcile(shared);
         let replication =
@@ -126,8 +128,7 @@ impl ClusterTasks {
         self.spawn(follow_metadata(Arc::clone(shared), reconcile, opened));
         self.spawn(life::send_heartbeats(Arc::clone(shared)));
         self.spawn(pings::send_pings(Arc::clone(shared)));
-        let disk_probe = probes::start_disk_probe(shared).map_err(StartError::Thread)?;
-        self.spawn(probes::run(Arc::clone(shared), disk_probe));
+        joined.send_replace(true);
         let (controller, witness) = (Arc::clone(&shared.controller), Arc::clone(&shared.witness));
         self.spawn(controller.fence_silent(witness, shared.broker_epoch()));
         shared.heartbeats.wish(Wish::Serve);
@@ -147,6 +148,7 @@ impl ClusterTasks {
         &self,
         shared: &Arc<Shared>,
         damaged: Vec<PartitionsOfTopic>,
+        has_joined: watch::Receiver<bool>,
     ) -> Result<(), StartError> {
         let (engine, readiness) = (Arc::clone(&shared.engine), &shared.readiness);
         readiness.waits_for("registering with the controller");
@@ -157,6 +159,9 @@ impl ClusterTasks {
         {
             warn!(%doubt, "there is no proof that the logs have everything that the last incarnation acknowledged");
         }
+        // Only now, because those syncs would make the disk look slow.
+        let disk_probe = probes::start_disk_probe(shared).map_err(StartError::Thread)?;
+        self.spawn(probes::run(Arc::clone(shared), disk_probe, has_joined));
         let request = RegisterBrokerRequest {
             node_id: shared.node_id,
             directory: shared.directory,

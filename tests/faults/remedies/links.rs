@@ -1,8 +1,10 @@
 //! Brokers that run, but cannot reach each other. These tests need root for the network namespaces.
 
 use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
 use std::process::Stdio;
 
+use futures_util::FutureExt as _;
 use highwater_diagnosis::{State, Survey};
 use highwater_tests::cluster_process::ClusterProcess;
 use highwater_tests::command_line::command_at;
@@ -89,6 +91,16 @@ async fn a_broker_that_is_cut_off_is_not_offered_for_removal_until_it_is_dead() 
     assert!(down.fixes()[0].contains("node remove 3"), "{down:?}");
     let is_only_down = |s: &Survey| has(s, "broker-down") && !has(s, "link-down");
     patient.until("only down", is_only_down).await;
+
+    // It cannot register during the cut, and must name the links all the same.
+    let mut restarted = cluster.spawn(2);
+    let evidence = "Broker 3 gets no answer to its calls to broker 1 and broker 2";
+    let named = AssertUnwindSafe(operator.finds("link-down", evidence))
+        .catch_unwind()
+        .await;
+    restarted.kill().unwrap();
+    restarted.wait().unwrap();
+    assert!(named.is_ok());
 
     cluster.network().set_brokers_link(2, Link::Up);
     cluster.restart(2);
