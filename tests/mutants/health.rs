@@ -29,6 +29,9 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
         StallingPartRecovers => &["a_slow_disk_stays_slow_while_another_one_stalls_for_a_moment"],
         RelapseIsForgiven => &["each_relapse_doubles_the_hold_until_the_link_has_worked_for_long"],
         TeamOutranksDeletion => &["a_better_rank_does_not_bring_deleted_records_back"],
+        AwaitedReplicaThrottled => {
+            &["a_replica_for_which_the_high_watermark_waits_is_not_throttled"]
+        }
         GrowthEarnsNoCredit => &["only_bytes_beyond_the_growth_of_the_partition_count"],
     }
 }

@@ -3,6 +3,11 @@
 //! The rate says how fast a backlog shrinks, so what keeps pace with producers is free. Otherwise a replica would never catch
 //! up with producers that write faster than the rate. The advance of the leader's high watermark between two answers is a
 //! *credit*, in offsets, because a follower does not know the size of records that it has not fetched.
+//!
+//! A leader stops its high watermark for a follower that is only some seconds behind. Producers then wait for that follower, so
+//! the rest of its backlog is free too.
+
+use std::collections::VecDeque;
 
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 
@@ -11,6 +16,12 @@ use crate::moment::Moment;
 
 /// Growth that is older than this is backlog, so no credit is saved up for a burst.
 const CREDIT_LAPSE_MS: u64 = 5000;
+
+/// A leader waits for a follower that is at most this far behind. It is the default of `replica.lag.time.max`.
+const AWAITED_MS: u64 = 10_000;
+
+/// A high watermark that has not moved for this long has stopped.
+const STOPPED_MS: u64 = 250;
 
 /// The gap is compared between periods of at least this length.
 const PERIOD_MS: u64 = 5000;
@@ -39,6 +50,9 @@ pub struct Backlog {
     /// Of the last answer with records.
     bytes_per_offset: u64,
     trend: Trend,
+    watermarks: Watermarks,
+    /// The leader's high watermark seems to wait for this replica.
+    is_awaited: bool,
 }
 
 impl Backlog {
@@ -56,17 +70,25 @@ impl Backlog {
                     self.credit.earn(growth, now);
                 }
             }
-            _ => self.credit = Credit::default(),
+            _ => (self.credit, self.watermarks) = Default::default(),
         }
         let offsets = answer.to.records_since(answer.from);
         let excess = self.credit.spend(offsets);
         let gap = answer.high_watermark.records_since(answer.to);
         self.credit.limit(gap);
         self.trend.note(gap, now);
+        let was_awaited = self.is_awaited;
+        self.watermarks.note(answer.high_watermark, now);
+        self.is_awaited = gap > 0
+            && self.watermarks.waits_for(answer.to, now)
+            && !is_on(HealthMutant::AwaitedReplicaThrottled);
         if offsets == 0 {
             return answer.bytes;
         }
         self.bytes_per_offset = answer.bytes.div_ceil(offsets);
+        if was_awaited {
+            return 0;
+        }
         if is_on_credit {
             self.credit.owed = self.credit.owed.saturating_add(excess);
             return 0;
@@ -80,6 +102,9 @@ impl Backlog {
     pub fn credit_bytes(&self, now: Moment) -> u64 {
         if self.age_ms(now) > CREDIT_LAPSE_MS {
             return 0;
+        }
+        if self.is_awaited {
+            return u64::MAX;
         }
         let bytes_per_offset = self.bytes_per_offset.max(1);
         self.credit.offsets().saturating_mul(bytes_per_offset)
@@ -95,6 +120,44 @@ impl Backlog {
     #[must_use]
     pub const fn is_growing(&self) -> bool {
         self.trend.is_growing
+    }
+}
+
+/// The leader's high watermark over the last [`AWAITED_MS`].
+#[derive(Debug, Clone, Default)]
+struct Watermarks {
+    /// About one for each second, the oldest first.
+    samples: VecDeque<(Offset, Moment)>,
+    /// The latest one, and when it was first seen.
+    latest: Option<(Offset, Moment)>,
+}
+
+impl Watermarks {
+    fn note(&mut self, high_watermark: Offset, now: Moment) {
+        const SAMPLE_MS: u64 = 1000;
+        self.latest.take_if(|(known, _)| *known != high_watermark);
+        self.latest.get_or_insert((high_watermark, now));
+        let samples = &mut self.samples;
+        samples.retain(|(_, at)| now.millis_since(*at) <= AWAITED_MS + SAMPLE_MS);
+        if samples
+            .back()
+            .is_none_or(|(_, at)| now.millis_since(*at) >= SAMPLE_MS)
+        {
+            samples.push_back((high_watermark, now));
+        }
+    }
+
+    /// Whether it has stopped, and a log with this end lacks only what was committed lately. Producers that have paused look
+    /// the same, which costs a burst of those few seconds of records.
+    fn waits_for(&self, end: Offset, now: Moment) -> bool {
+        let has_stopped = self
+            .latest
+            .is_some_and(|(_, since)| now.millis_since(since) >= STOPPED_MS);
+        has_stopped
+            && self
+                .samples
+                .front()
+                .is_some_and(|(oldest, _)| end >= *oldest)
     }
 }
 
@@ -204,6 +267,33 @@ mod tests {
         fn credit_bytes(&self, millis: u64) -> u64 {
             self.backlog.credit_bytes(Moment::from_millis(millis))
         }
+    }
+
+    #[test]
+    fn a_replica_for_which_the_high_watermark_waits_is_not_throttled() {
+        // Producers write 100 records a second, and the replica keeps its distance. Then the high watermark stops.
+        let is_free = |seconds_behind: u64| {
+            let mut backlog = Backlog::default();
+            let mut answer = |millis: u64, high_watermark: u64, fetched: u64| {
+                let end = high_watermark - 100 * seconds_behind;
+                let answer = Answered {
+                    epoch: LeaderEpoch::new(1),
+                    high_watermark: Offset::new(high_watermark),
+                    from: Offset::new(end - fetched),
+                    to: Offset::new(end),
+                    bytes: 10 * fetched,
+                };
+                let now = Moment::from_millis(millis);
+                backlog.on_answer(answer, false, now);
+                backlog.credit_bytes(now) > 0
+            };
+            for second in 0..=30 {
+                assert!(!answer(1000 * second, 5000 + 100 * second, 100));
+            }
+            answer(30_500, 8000, 0)
+        };
+        assert!(is_free(1) && is_free(9));
+        assert!(!is_free(15));
     }
 
     #[test]

@@ -30,4 +30,6 @@ highwater_protocol::mutants! {
     TeamOutranksDeletion,
     /// New records count against the rate at which a replica catches up.
     GrowthEarnsNoCredit,
+    /// A replica stays throttled although the high watermark waits for it.
+    AwaitedReplicaThrottled,
 }

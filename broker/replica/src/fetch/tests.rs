@@ -160,17 +160,23 @@ fn a_replica_is_not_throttled_while_it_is_caught_up() {
 }
 
 /// Fetches for a replica that lacks 200 batches, while the leader gets `growth` more every 100 ms. The rate allows 10 batches a
-/// second. Returns the time until the replica has caught up, in ms.
-fn time_to_catch_up(growth: usize) -> u64 {
+/// second. Returns the time to catch up if the rate held to the end, and the time for which the high watermark waits for the
+/// replica, both in ms.
+fn time_to_catch_up(growth: usize) -> (u64, u64) {
     let [leader, follower] = Replica::pair(&[1], 1);
     let mut pair = Pair::of(leader, follower, Standing::Behind);
     let value = "x".repeat(8 << 10);
     let batch_bytes = batch(1, &value).len() as i64;
     let mut bucket = 0;
+    let mut stopped = None;
     for step in 0..400 {
         let now = Moment::from_millis(100 * step);
         for _ in 0..if step == 0 { 200 } else { growth } {
             pair.leader.append(1, &value, Acks::Leader).unwrap();
+        }
+        let high_watermark = pair.leader.partition.high_watermark();
+        if high_watermark < pair.leader.log().end() {
+            stopped.get_or_insert((now, high_watermark.records_since(pair.follower.log().end())));
         }
         bucket = (bucket + batch_bytes).min(5 * batch_bytes);
         loop {
@@ -191,7 +197,8 @@ fn time_to_catch_up(growth: usize) -> u64 {
             bucket -= pair.fetcher.take_backlog_bytes() as i64;
             assert_eq!(pair.fetcher.falling_behind(), 0);
             if pair.follower.log().end() == pair.leader.log().end() {
-                return now.millis();
+                let (at, left) = stopped.unwrap_or((now, 0));
+                return (at.millis() + 100 * left, now.millis_since(at));
             }
         }
     }
@@ -201,8 +208,12 @@ fn time_to_catch_up(growth: usize) -> u64 {
 #[test]
 fn a_backlog_shrinks_at_the_rate_however_fast_producers_write() {
     for growth in [0, 1, 8] {
-        let millis = time_to_catch_up(growth);
+        let (millis, waited_ms) = time_to_catch_up(growth);
         assert!((18_000..22_000).contains(&millis), "{growth}: {millis}");
+        assert!(
+            waited_ms <= 1000,
+            "{growth}: producers wait for {waited_ms} ms"
+        );
     }
 }
 
