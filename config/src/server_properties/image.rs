@@ -189,7 +189,7 @@ impl Translation<'_> {
                 self.contents.warnings.push(warning);
             }
             Rule::Unknown(None) | Rule::Refuse(rules::OLD_ADDRESS | rules::CLIENT) => {
-                self.ignore(one)
+                self.ignore(one);
             }
             Rule::Refuse(_) if one.value.eq_ignore_ascii_case("PLAINTEXT") => self.ignore(one),
             _ => return false,
