@@ -235,6 +235,9 @@ pub(crate) fn of_replica(mutant: ReplicaMutant) -> &'static [&'static str] {
         MarkerOfFormerCoordinator => &["markers_of_former_and_invented_coordinators_are_refused"],
         StaleLogContinued => &["a_replica_that_did_not_count_is_filled_anew"],
         FillsMixed => &["a_new_replica_that_two_leaders_fill_gets_no_value_without_its_tombstone"],
+        TrimHidesDivergence => {
+            &["a_transaction_that_diverged_before_the_leaders_log_start_is_forgotten"]
+        }
         LostMarkerAwaited => &["a_new_replica_does_not_wait_for_a_marker_that_is_gone"],
         FormerLogReports => &["a_deleted_log_acknowledges_nothing_for_its_successor"],
         EvictedBeforeCommit => &["only_what_is_stored_verified_and_old_is_evicted"],

@@ -176,6 +176,17 @@ impl PartitionFollower {
         self.leader_high_watermark.is_some()
     }
 
+    /// Whether the log ends in records that may never have been committed, and that the leader cannot confirm because its log
+    /// starts right after them. They would be trimmed, but their sequence numbers and open transactions would stay. So the log
+    /// must be restarted although the leader agrees with it.
+    #[must_use]
+    pub fn has_unconfirmable_tail(&self, own: LogPosition, leader_start: Offset) -> bool {
+        !self.has_agreed()
+            && own.log_end == leader_start
+            && own.last_epoch < Some(self.epoch)
+            && self.high_watermark.max(own.log_start) < own.log_end
+    }
+
     /// Whether the leader and the end of the log are still those of a request.
     #[must_use]
     pub fn is_current(&self, asked: &Ask, now: LogPosition) -> bool {

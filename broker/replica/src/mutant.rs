@@ -67,6 +67,8 @@ highwater_protocol::mutants! {
     FillsMixed,
     /// A replica that was away while compaction removed the marker of a transaction waits for it for ever.
     LostMarkerAwaited,
+    /// A follower keeps the producers of records that diverged before the leader's log start.
+    TrimHidesDivergence,
     /// A leader whose log is offline answers reads, while the controller gives the partition to another one.
     OfflineLeaderAnswers,
     /// A coordinator counts sessions while its predecessor may still renew them: two members read one partition.

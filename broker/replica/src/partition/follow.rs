@@ -128,14 +128,14 @@ impl Partition {
             let Role::Follower(follower) = &mut state.role else {
                 return Followed::Dropped;
             };
-            let leader_high_watermark = result.high_watermark;
-            follower.on_answer(
-                asked,
-                answer,
-                leader_high_watermark,
-                self.position(),
-                |epoch| self.epoch_end(epoch),
-            )
+            let (leader_high_watermark, own) = (result.high_watermark, self.position());
+            let is_unconfirmed = follower.has_unconfirmable_tail(own, result.log_start)
+                && !is_on(Mutant::TrimHidesDivergence);
+            let epoch_end = |epoch| self.epoch_end(epoch);
+            match follower.on_answer(asked, answer, leader_high_watermark, own, epoch_end) {
+                FollowerStep::Append if is_unconfirmed => FollowerStep::Restart { at: own.log_end },
+                step => step,
+            }
         };
         let done = match step {
             FollowerStep::Drop => return Followed::Dropped,
@@ -335,6 +335,35 @@ fn verified_run(records: &[u8], epoch: LeaderEpoch) -> Result<(Offset, &[u8]), F
         bytes += header.batch_bytes as usize;
         if bytes >= RUN_BYTES || bytes >= records.len() {
             return Ok((first, &records[..bytes]));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::ids::Offset;
+    use highwater_protocol::messages::Acks;
+
+    use crate::test_replica::{Replica, transactional};
+
+    #[test]
+    fn a_transaction_that_diverged_before_the_leaders_log_start_is_forgotten() {
+        // The former leader's log ends at the new one's start, or must first be truncated there.
+        for has_more in [false, true] {
+            let [former, leader] = Replica::pair(&[1, 2], 1);
+            former.begin(&transactional(7, 0, 3));
+            if has_more {
+                former.append(1, "lost", Acks::Leader).unwrap();
+            }
+            leader.lead(5, &[2], 1);
+            leader.append(3, "deleted", Acks::Leader).unwrap();
+            leader.append(2, "kept", Acks::Leader).unwrap();
+            leader.log().trim_prefix(Offset::new(3)).unwrap();
+
+            former.follow(&leader, 5, false);
+            former.catch_up(&leader);
+            assert_eq!(former.log().end(), Offset::new(5));
+            assert!(former.log().open_transactions(1).is_empty(), "{has_more}");
         }
     }
 }
