@@ -114,7 +114,7 @@ pub(crate) struct Shared {
     pub(crate) witness: Arc<OwnWitness>,
     pub(crate) heartbeats: Heartbeats,
     pub(crate) health: Arc<Health>,
-    /// Held by whoever looks at all replicas, for the load or the metrics.
+    /// Allows one scan of the replicas at a time, for load reports and diagnostics.
     pub(crate) inspection_turn: Arc<tokio::sync::Mutex<()>>,
     pub(crate) audit: Audit,
     pub(crate) accounts: Accounts,

@@ -43,8 +43,8 @@ impl Handle for DumpDiagnosticsRequest {
     }
 }
 
-/// Looks at the replicas on a thread that may block, because a write to a disk that hangs keeps the locks of its replica. Only one
-/// look runs at a time, so such a disk costs one thread.
+/// Scans the replicas on a blocking thread, because a write to a hung disk holds the locks of its replica. Only one scan runs at
+/// a time, so a hung disk blocks at most one thread here.
 async fn inspect<T: Send + 'static>(
     shared: Arc<Shared>,
     look: impl FnOnce(&Shared) -> T + Send + 'static,
