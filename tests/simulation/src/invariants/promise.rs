@@ -207,9 +207,7 @@ impl Promise {
                 history.leaders.extend(leader);
             }
             history.returns += now.isr.iter().filter(|id| !was.isr.contains(id)).count();
-            let (name, trial) = (Name(key), self.plan.trial);
-            // Without a time to recover, the cluster still reacts to the usual faults when the trial begins.
-            let faults = self.faults.max(usize::from(trial == Trial::CoreAtOnce));
+            let (name, trial, faults) = (Name(key), self.plan.trial, self.faults);
             let what = if trial.is_harmless() && was.leader_epoch != now.leader_epoch {
                 format!("{name} changes its leader without a fault, from {was:?} to {now:?}")
             } else if history.leaders.len() > 1 + CHANGES_PER_FAULT * (faults + 1) {
