@@ -14,6 +14,9 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
         }
         BalancerIgnoresTeams => &["a_leadership_returns_only_to_a_broker_that_is_trusted_again"],
         FirstVerdictMovesLeaders => &["a_verdict_that_passes_at_once_moves_no_leader"],
+        UnheardBrokerLeads => {
+            &["a_new_controller_gives_no_leadership_to_a_broker_that_it_has_not_heard"]
+        }
         CutOffBrokerPings => &["a_broker_without_answers_goes_on_with_its_heartbeats"],
         ShutOutBrokerPings => {
             &["a_broker_that_cannot_call_the_controller_stops_its_pings_unless_that_is_deaf"]

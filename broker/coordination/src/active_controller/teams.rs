@@ -239,7 +239,12 @@ impl ActiveController {
         if present.0 < Condition::Slow || mutant::is_on(Mutant::LeaderWithoutTeamStays) {
             return None;
         }
-        let is_active = |node: &&NodeId| standings.is_active(**node);
+        // A new controller takes every broker for active, also one that has restarted and will be fenced when it registers.
+        let can_lead = |node: &&NodeId| {
+            let vitals = self.memory.registry.vitals(**node);
+            let was_heard = vitals.is_some_and(|vitals| vitals.has_reported);
+            standings.is_active(**node) && (was_heard || is_on(HealthMutant::UnheardBrokerLeads))
+        };
         // A successor that the former leader can fetch from need not wait for it.
         let rank = |node: &&NodeId| {
             (
@@ -248,11 +253,15 @@ impl ActiveController {
                 self.health.link(leader, **node),
             )
         };
-        let best = *partition.isr.iter().filter(is_active).min_by_key(rank)?;
-        if strength(best) < present {
-            return Some(Election::Node(best));
+        let active = partition
+            .isr
+            .iter()
+            .filter(|node| standings.is_active(**node));
+        if active.clone().map(|node| strength(*node)).min()? < present {
+            let best = *active.filter(can_lead).min_by_key(rank)?;
+            return (strength(best) < present).then_some(Election::Node(best));
         }
-        let mut eligible = partition.elr.iter().filter(is_active);
+        let mut eligible = partition.elr.iter().filter(can_lead);
         (may_vacate && eligible.any(|node| strength(*node).0 < present.0))
             .then_some(Election::Nobody)
     }

@@ -10,6 +10,8 @@ highwater_protocol::mutants! {
     BalancerIgnoresTeams,
     /// A leader is replaced before the verdicts about a fault have settled.
     FirstVerdictMovesLeaders,
+    /// A new controller replaces a leader with a broker from which it has had no heartbeat.
+    UnheardBrokerLeads,
     /// A broker that reaches no majority goes on asking for vouches.
     CutOffBrokerPings,
     /// A broker that cannot call a working controller goes on asking for vouches.

@@ -55,6 +55,18 @@ fn a_leader_is_replaced_exactly_if_another_replica_has_a_better_team() {
 }
 
 #[test]
+fn a_new_controller_gives_no_leadership_to_a_broker_that_it_has_not_heard() {
+    for (unheard, leader) in [(&[][..], 3), (&[3], 4), (&[3, 4], 2)] {
+        let mut bed = Bed::with_partition(None);
+        bed.term = Some(2);
+        bed.alive.retain(|id| !unheard.contains(id));
+        bed.sees(&[(2, 2, Condition::Down)]);
+        bed.pass(3 * TICK);
+        assert_eq!(bed.leader(), Some(leader), "{unheard:?}");
+    }
+}
+
+#[test]
 fn a_verdict_that_passes_at_once_moves_no_leader() {
     let mut bed = Bed::with_partition(None);
     let before: PartitionImage = bed.orders().clone();
