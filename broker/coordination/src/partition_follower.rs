@@ -77,6 +77,11 @@ pub enum FollowerStep {
         /// The new end.
         to: Offset,
     },
+    /// Delete the records before this offset, which keeps the state of their producers, then ask again.
+    Trim {
+        /// The new start.
+        to: Offset,
+    },
     /// Delete all records and restart the log at this offset, then call [`PartitionFollower::on_restarted`].
     Restart {
         /// The new start and end.
@@ -176,17 +181,6 @@ impl PartitionFollower {
         self.leader_high_watermark.is_some()
     }
 
-    /// Whether the log ends in records that may never have been committed, and that the leader cannot confirm because its log
-    /// starts right after them. They would be trimmed, but their sequence numbers and open transactions would stay. So the log
-    /// must be restarted although the leader agrees with it.
-    #[must_use]
-    pub fn has_unconfirmable_tail(&self, own: LogPosition, leader_start: Offset) -> bool {
-        !self.has_agreed()
-            && own.log_end == leader_start
-            && own.last_epoch < Some(self.epoch)
-            && self.high_watermark.max(own.log_start) < own.log_end
-    }
-
     /// Whether the leader and the end of the log are still those of a request.
     #[must_use]
     pub fn is_current(&self, asked: &Ask, now: LogPosition) -> bool {
@@ -244,6 +238,11 @@ impl PartitionFollower {
                         at: lost,
                         high_watermark: self.high_watermark,
                     });
+                }
+                // The leader cannot confirm the records before its start, but this replica knows that they were committed.
+                let is_committed = self.high_watermark >= log_start && !self.is_unclean;
+                if is_committed && now.log_start < log_start && now.log_end == log_start {
+                    return FollowerStep::Trim { to: log_start };
                 }
                 FollowerStep::Restart { at: log_start }
             }

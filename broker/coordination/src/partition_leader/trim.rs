@@ -1,8 +1,8 @@
 //! Deleted records stay deleted: every replica that may be elected has the acknowledged log start.
 
-use highwater_protocol::ids::{NodeId, Offset};
+use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset};
 
-use super::{AckState, Follower, PartitionLeader};
+use super::{AckState, Follower, FollowerFetch, PartitionLeader};
 use crate::mutant::{self, Mutant};
 
 impl PartitionLeader {
@@ -42,6 +42,25 @@ impl PartitionLeader {
         } else {
             AckState::Waiting
         }
+    }
+
+    /// Whether a follower's log may have diverged before `log_start`, where the leader has no epochs left to compare. A trim
+    /// would remove such records, but keep their sequence numbers and open transactions. `first_epoch` is that of `log_start`.
+    ///
+    /// An in-sync replica has exactly the committed records there, and must keep their producers because it may lead next.
+    #[must_use]
+    pub fn cannot_confirm(
+        &self,
+        fetch: &FollowerFetch,
+        log_start: Offset,
+        first_epoch: impl FnOnce() -> Option<LeaderEpoch>,
+    ) -> bool {
+        let has_agreed = |follower: &Follower| follower.progress.is_some();
+        fetch.offset == log_start
+            && !self.is_in_maximal(fetch.follower)
+            && !self.followers.get(&fetch.follower).is_some_and(has_agreed)
+            && fetch.last_epoch.is_some()
+            && fetch.last_epoch < first_epoch()
     }
 
     pub(super) fn has_trimmed(&self, follower: &Follower) -> bool {

@@ -128,14 +128,14 @@ impl Partition {
             let Role::Follower(follower) = &mut state.role else {
                 return Followed::Dropped;
             };
-            let (leader_high_watermark, own) = (result.high_watermark, self.position());
-            let is_unconfirmed = follower.has_unconfirmable_tail(own, result.log_start)
-                && !is_on(Mutant::TrimHidesDivergence);
             let epoch_end = |epoch| self.epoch_end(epoch);
-            match follower.on_answer(asked, answer, leader_high_watermark, own, epoch_end) {
-                FollowerStep::Append if is_unconfirmed => FollowerStep::Restart { at: own.log_end },
-                step => step,
-            }
+            follower.on_answer(
+                asked,
+                answer,
+                result.high_watermark,
+                self.position(),
+                epoch_end,
+            )
         };
         let done = match step {
             FollowerStep::Drop => return Followed::Dropped,
@@ -154,6 +154,7 @@ impl Partition {
                 }
             }
             FollowerStep::Truncate { to } => self.truncate(to, asked.epoch),
+            FollowerStep::Trim { to } => self.log.trim_prefix(to).map(drop).map_err(Into::into),
             FollowerStep::Restart { at } if result.diverging.is_some() => self.empty_from(at),
             FollowerStep::Restart { at } => self.restart(at),
             FollowerStep::Quarantine(why) => {
@@ -364,6 +365,28 @@ mod tests {
             former.catch_up(&leader);
             assert_eq!(former.log().end(), Offset::new(5));
             assert!(former.log().open_transactions(1).is_empty(), "{has_more}");
+        }
+    }
+
+    #[test]
+    fn a_follower_keeps_the_producers_of_trimmed_records_that_are_known_to_be_committed() {
+        for is_in_sync in [true, false] {
+            let [leader, follower] = Replica::pair(&[1, 2], 1);
+            leader.begin(&transactional(7, 0, 3));
+            follower.pull(&leader);
+            // In sync, the follower misses the high watermark, and only the leader knows that the records are committed.
+            follower.pull_changed(&leader, |result| {
+                if is_in_sync {
+                    result.high_watermark = Offset::ZERO;
+                }
+            });
+            leader.lead(5, if is_in_sync { &[1, 2] } else { &[1] }, 1);
+            leader.log().trim_prefix(Offset::new(3)).unwrap();
+
+            follower.follow(&leader, 5, false);
+            follower.catch_up(&leader);
+            assert_eq!(follower.log().log_start(), Offset::new(3));
+            assert_eq!(follower.log().open_transactions(1).len(), 1, "{is_in_sync}");
         }
     }
 }

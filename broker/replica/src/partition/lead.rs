@@ -444,6 +444,15 @@ impl Partition {
         let epoch_end = |epoch| self.epoch_end(epoch);
         let log_start = self.start_for(leader, fetch, follower_start == Some(fetch.offset));
         let log_start = log_start.ok_or(FollowerRefusal::Tiered)?;
+        // If the tier has earlier records, `start_for` has compared the epochs.
+        if follower_start.is_some_and(|start| start < log_start)
+            && leader.cannot_confirm(fetch, log_start, || self.log.epoch_at(log_start))
+            && log_start == self.log_start()
+            && leader.check_fetch(fetch, log_start, epoch_end) == Ok(FetchAnswer::Records)
+            && !is_on(Mutant::TrimHidesDivergence)
+        {
+            return Err(FollowerRefusal::Fetch(FetchRefusal::OutOfRange));
+        }
         // Under this lock, and before the fetch moves the high watermark: when the log is asked about a high watermark past a
         // marker, it forgets the transaction, which would then count as ended for an earlier high watermark as well.
         let last_stable = self.last_stable();

@@ -102,6 +102,7 @@ fn follow(
                 follower.on_restarted(at);
             }
             FollowerStep::Quarantine(why) => return Err(why),
+            FollowerStep::Trim { .. } => panic!("the leader has trimmed nothing"),
             FollowerStep::Drop => panic!("nothing else was asked meanwhile"),
         }
     }
