@@ -160,6 +160,10 @@ fn variables_for_tls_sasl_and_authorizers_are_refused_by_name() {
         ("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", "false"),
         ("KAFKA_SECURITY_INTER_BROKER_PROTOCOL", "SSL"),
         (
+            "JAVA_TOOL_OPTIONS",
+            "-Djava.security.auth.login.config=/etc/secret",
+        ),
+        (
             "KAFKA_OPTS",
             "-Djava.security.auth.login.config=/etc/secret",
         ),
@@ -189,6 +193,7 @@ fn variables_for_tls_sasl_and_authorizers_are_refused_by_name() {
 fn variables_without_a_counterpart_are_named_in_a_warning() {
     let variables = [
         ("KAFKA_HEAP_OPTS", "-Xmx1G"),
+        ("JAVA_TOOL_OPTIONS", "-Xss1m"),
         ("KAFKA_OPTS", "-javaagent:jmx.jar"),
         ("KAFKA_JMX_OPTS", "-Dcom.sun.management.jmxremote.ssl=false"),
         ("KAFKA_BOOTSTRAP_SERVERS", "k1:9092"),

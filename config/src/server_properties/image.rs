@@ -33,6 +33,14 @@ const CLUSTER_ID: &str = "CLUSTER_ID";
 /// The option of the JVM that names the file of SASL's users.
 const JAAS_OPTION: &str = "java.security.auth.login.config";
 
+/// The JVM and Kafka's start script also take options from these variables.
+const JVM_VARIABLES: [&str; 4] = [
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
+    "_JAVA_OPTIONS",
+    "EXTRA_ARGS",
+];
+
 /// Settings with the value that turns them off in Kafka, so that they ask for nothing.
 const TURNED_OFF: [(&str, &str); 5] = [
     ("allow.everyone.if.no.acl.found", "true"),
@@ -98,7 +106,8 @@ impl KafkaImage {
     /// The names of the variables that Kafka's image would read.
     #[must_use]
     pub fn variable_names(environment: &[(OsString, OsString)]) -> Vec<&str> {
-        variables(environment).into_keys().collect()
+        let names = variables(environment).into_keys();
+        names.filter(|name| name.starts_with(PREFIX)).collect()
     }
 }
 
@@ -106,12 +115,15 @@ fn variables(environment: &[(OsString, OsString)]) -> BTreeMap<&str, &OsStr> {
     let all = environment
         .iter()
         .filter_map(|(name, value)| Some((name.to_str()?, value.as_os_str())));
-    all.filter(|(name, _)| name.starts_with(PREFIX)).collect()
+    all.filter(|(name, _)| name.starts_with(PREFIX) || JVM_VARIABLES.contains(name))
+        .collect()
 }
 
 /// One underscore stands for a dot, two for an underscore, and three for a hyphen.
 fn setting_of(variable: &str) -> String {
-    let dotted = variable[PREFIX.len()..]
+    let dotted = variable
+        .strip_prefix(PREFIX)
+        .unwrap_or(variable)
         .to_ascii_lowercase()
         .replace('_', ".");
     dotted.replace("...", "-").replace("..", "_")
