@@ -536,7 +536,9 @@ impl Store {
     /// the page cannot even be read.
     fn divert(&self, address: usize) -> bool {
         let position = address.wrapping_sub(self.base.addr());
-        if !self.range.contains(&position) || self.is_diverted.swap(true, Ordering::Relaxed) {
+        // Arm may report an address a little before the first byte of a wide store, but in the same page.
+        let is_own = pages::from_page_start(&self.range, page_bytes()).contains(&position);
+        if !is_own || self.is_diverted.swap(true, Ordering::Relaxed) {
             return false;
         }
         // SAFETY: the writer that is storing keeps the map alive.
