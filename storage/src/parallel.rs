@@ -46,8 +46,9 @@ mod tests {
     #[test]
     fn answers_come_in_order() {
         let items: Vec<_> = (0..100).collect();
+        let doubled: Vec<_> = (0..200).step_by(2).collect();
         for threads in [0, 1, 3, 200] {
-            assert_eq!(for_each(threads, &items, |n| n * 2)[99], 198);
+            assert_eq!(for_each(threads, &items, |n| n * 2), doubled);
         }
         assert!(for_each(4, &[] as &[u8], |n| *n).is_empty());
     }

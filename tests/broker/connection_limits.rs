@@ -297,8 +297,8 @@ async fn long_polls_beyond_the_limit_wait_too() {
     for _ in 0..36 {
         let ((_, error), _) = client.receive().unwrap();
         assert_eq!(error, ErrorCode::None);
+        assert!(began.elapsed() >= Duration::from_millis(100));
     }
-    assert!(began.elapsed() >= Duration::from_millis(100));
     RawClient::hello(broker.address()).append_value(topic, b"a".as_slice());
     for _ in 0..64 {
         let ((_, error), _) = client.receive().unwrap();

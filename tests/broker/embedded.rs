@@ -312,7 +312,7 @@ async fn every_stored_batch_can_be_fetched() {
     cluster.shutdown().await.unwrap();
 }
 
-/// A response of version 1 has no list of aborted transactions, so it must leave out their records.
+/// A response of version 1 has no list of aborted transactions, so it cannot carry their records.
 #[tokio::test]
 async fn an_old_fetch_of_committed_records_gets_no_aborted_ones() {
     let (broker, mut raw, topic) = with_topic().await;

@@ -203,7 +203,7 @@ async fn records_that_carry_next_to_nothing_end_the_connection() {
     let patience = Some(Duration::from_secs(5));
     stream.sock.set_read_timeout(patience).unwrap();
     let end = stream.read(&mut [0]).map_err(|error| error.kind());
-    assert!(is_cut_off || end != Err(std::io::ErrorKind::WouldBlock));
+    assert!(is_cut_off || !matches!(end, Ok(1) | Err(std::io::ErrorKind::WouldBlock)));
 }
 
 #[tokio::test]
