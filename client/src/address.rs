@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_understood_as_people_write_them() {
+    fn common_forms_of_address_lists_are_parsed_and_normalized() {
         for (list, expected) in [
             ("localhost", "localhost:7171"),
             ("10.0.0.1", "10.0.0.1:7171"),
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused_with_the_reason() {
+    fn an_invalid_address_is_refused_with_the_reason() {
         for (list, words) in [
             (" , ", "empty"),
             ("7171", "no host"),
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hang_up_at_a_port_of_kafka_is_explained() {
+    fn the_error_for_a_disconnect_on_a_typical_kafka_port_mentions_kafka() {
         for (address, is_kafka) in [("h:9092", true), ("[::1]:29093", true), ("h:7171", false)] {
             let error = explain(ConnectError::Io {
                 address: address.into(),

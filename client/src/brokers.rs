@@ -362,7 +362,7 @@ mod tests {
 
     /// Two brokers without a newer leader do not keep a client from asking others.
     #[test]
-    fn who_was_asked_in_vain_is_asked_again_after_all_others() {
+    fn a_broker_without_newer_metadata_is_queried_again_only_after_all_others() {
         let [a, b, c] = [1, 2, 3].map(NodeId::new);
         let mut asked = WithoutNews::default();
         asked.note(a, false);

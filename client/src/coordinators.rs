@@ -307,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_earlier_coordinator_never_comes_back() {
+    fn a_coordinator_with_an_older_epoch_does_not_replace_the_current_one() {
         let coordinators = Coordinators::default();
         let subject = Coordinated::group("billing");
         let start = Instant::now();

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn malformed_times_are_refused() {
         for bad in [
             "",
             "12",
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_is_read_back() {
+    fn formatted_timestamps_parse_back_to_the_same_value() {
         let years = [
             -719_528, -1, 0, 1, 59, 60, 11_016, 19_782, 20_000, 2_932_896,
         ];

@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets() {
+    fn absolute_and_relative_offset_ranges_are_parsed() {
         assert_eq!(parse("start"), (Place::Start, None));
         assert_eq!(parse("end"), (Place::End, None));
         assert_eq!(parse("0"), (exact(0), None));
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ends_have_the_names_of_other_tools_too() {
+    fn start_and_end_have_aliases_such_as_earliest_and_latest() {
         for name in ["earliest", "beginning", "oldest", "smallest", "EARLIEST"] {
             assert_eq!(parse(name), (Place::Start, None), "{name}");
             assert_eq!(parse(&format!("{name}:9")), (Place::Start, Some(exact(9))));
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn times() {
+    fn absolute_and_relative_time_ranges_are_parsed() {
         assert_eq!(parse("@-1h"), (ago(1), None));
         assert_eq!(parse("@-1h:"), (ago(1), None));
         assert_eq!(parse("@-1h:end"), (ago(1), Some(Place::End)));
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn malformed_and_backwards_ranges_are_refused() {
         for bad in [
             "",
             ":",
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn counted_places_stay_inside_of_the_partition() {
+    fn relative_offsets_are_clamped_to_the_partition_bounds() {
         let bounds = Bounds {
             start: Offset::new(10),
             end: Offset::new(20),
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn single_positions() {
+    fn place_parses_a_single_position_but_not_a_range() {
         assert_eq!(Place::parse("-50", NOW), Some(Place::BeforeEnd(50)));
         assert_eq!(Place::parse("@-1h", NOW), Some(ago(1)));
         assert_eq!(Place::parse("@2025-12-31T22:00", NOW), Some(ago(2)));
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn times_to_look_up() {
+    fn a_range_lists_the_timestamps_that_need_an_offset_lookup() {
         let range = OffsetRange::parse("@-2h:-1h", NOW).unwrap();
         let times: Vec<i64> = range.times().map(Timestamp::millis).collect();
         assert_eq!(times, [NOW.millis() - 2 * HOUR, NOW.millis() - HOUR]);

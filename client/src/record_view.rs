@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn text_stands_as_text_and_other_bytes_in_base64() {
+    fn json_shows_utf8_as_text_and_other_bytes_as_base64() {
         let mut record = RecordView {
             topic: "t",
             partition: PartitionId::new(1),

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_grow_and_stay_within_bounds() {
+    fn backoff_grows_exponentially_up_to_its_maximum() {
         let backoff = Backoff {
             first: Duration::from_millis(8),
             max: Duration::from_millis(100),

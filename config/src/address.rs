@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_checked() {
+    fn valid_addresses_are_parsed_and_malformed_ones_are_refused() {
         for good in [
             "127.0.0.1:7171",
             "localhost:1",

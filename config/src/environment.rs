@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn links_to_services_are_not_ours() {
+    fn service_link_and_tool_variables_are_not_treated_as_settings() {
         for name in [
             "HIGHWATER_SERVICE_HOST",
             "HIGHWATER_SERVICE_PORT_ADMIN",

@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn tiering_changes_only_when_a_kafka_client_means_it() {
+    fn tiering_follows_only_explicit_changes_of_kafkas_remote_storage_settings() {
         use Tiered::{Off, On, Paused};
         let (yes, no) = (Some("true"), Some("false"));
         for (now, name, before, after, replaces, expected) in [
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_contradicts_the_value_in_force_is_not_shown() {
+    fn a_stored_kafka_value_is_hidden_if_it_contradicts_the_effective_value() {
         let own = BTreeMap::from_iter(to_native("retention.ms", "0").unwrap());
         let setting = find("retention.ms").unwrap();
         assert_eq!(setting.text(&own, Some("1ms")), Some("0"));

@@ -11,7 +11,7 @@ const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/highwater.toml");
 const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/CONFIG.md");
 
 #[test]
-fn the_files_are_what_the_table_says() {
+fn the_generated_reference_files_match_the_settings_table() {
     for (path, expected) in [(FILE, reference_file()), (DOCUMENT, reference_document())] {
         if std::env::var_os("HIGHWATER_TEST_BLESS").is_some() {
             std::fs::write(path, &expected).unwrap();
@@ -47,7 +47,7 @@ fn the_protocol_lists_the_settings_of_topics() {
 }
 
 #[test]
-fn the_file_loads_and_equals_the_defaults() {
+fn the_reference_file_loads_and_equals_the_defaults() {
     let text = std::fs::read_to_string(FILE).unwrap();
     let loaded = load_text(Path::new("highwater.toml"), &text).unwrap();
     assert_eq!(loaded.config, BrokerConfig::default());
@@ -73,7 +73,7 @@ fn every_setting_in_the_file_has_a_comment_right_above() {
 }
 
 #[test]
-fn every_default_reads_fits_its_field_and_writes_back() {
+fn every_default_round_trips_through_its_text_and_its_field() {
     let mut config = BrokerConfig::default();
     for setting in SETTINGS {
         let value = setting.parse(setting.key, setting.default).unwrap();
@@ -169,7 +169,7 @@ fn explain_knows_names_aliases_and_variables() {
 /// Odd texts for every setting: refused, or accepted as something that is written and read back as
 /// the same.
 #[test]
-fn whatever_is_accepted_reads_back_as_the_same() {
+fn every_accepted_value_round_trips_through_its_text() {
     let odd = [
         "",
         " ",
@@ -259,7 +259,7 @@ fn whatever_is_accepted_reads_back_as_the_same() {
 
 /// A file with some bytes changed is refused or accepted, and never worse.
 #[test]
-fn damaged_files_do_no_harm() {
+fn loading_a_randomly_damaged_file_never_panics() {
     let text = reference_file().into_bytes();
     let mut random = 0x9E37_79B9_7F4A_7C15_u64;
     let mut next = |below: usize| {

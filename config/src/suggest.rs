@@ -58,7 +58,7 @@ mod tests {
     use crate::table::SETTINGS;
 
     #[test]
-    fn distances() {
+    fn edit_distance_counts_insertions_substitutions_and_transpositions() {
         assert_eq!(distance("", "abc"), 3);
         assert_eq!(distance("abc", "abc"), 0);
         assert_eq!(distance("abc", "acb"), 1);
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn slips_are_recognised_and_other_words_are_not() {
+    fn typos_get_a_suggestion_and_unrelated_words_do_not() {
         let meant = |key| nearest(key, SETTINGS);
         for (slip, key) in [
             ("retention.sm", "retention.ms"),

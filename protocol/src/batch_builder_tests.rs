@@ -50,7 +50,7 @@ fn small_batches_share_one_chunk() {
 }
 
 #[test]
-fn batches_far_beyond_the_chunk_work() {
+fn a_batch_much_larger_than_a_buffer_chunk_round_trips() {
     let mut builder = BatchBuilder::new(Compression::None, None);
     let value = vec![9; 3 << 20];
     for n in 0..5 {
@@ -68,7 +68,7 @@ fn batches_far_beyond_the_chunk_work() {
 }
 
 #[test]
-fn what_does_not_shrink_stays_plain() {
+fn a_batch_stays_uncompressed_if_compression_does_not_shrink_it() {
     for codec in Compression::ALL {
         let mut builder = BatchBuilder::new(*codec, None);
         builder.push(Timestamp::default(), None, Some(b"short"), &[]);
@@ -123,7 +123,7 @@ fn records() -> impl Strategy<Value = Vec<Fields>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn whatever_goes_in_comes_out(records in records(), code in 0_u8..5) {
+    fn arbitrary_records_round_trip_with_every_codec(records in records(), code in 0_u8..5) {
         let codec = Compression::from_code(code).unwrap();
         let mut builder = BatchBuilder::new(codec, None);
         for (time, key, value, headers) in &records {

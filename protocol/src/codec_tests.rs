@@ -122,7 +122,7 @@ fn large_byte_strings_are_shared_and_come_back_as_slices() {
 }
 
 #[test]
-fn invalid_values_are_told_apart() {
+fn each_kind_of_invalid_value_has_its_own_decode_error() {
     let invalid = |what, value| DecodeError::Invalid { what, value };
     assert_eq!(decoded::<bool>(&[2]), Err(invalid("bool", 2)));
     assert_eq!(decoded::<Option<u8>>(&[9, 0]), Err(invalid("bool", 9)));
@@ -184,7 +184,7 @@ fn elements_in_memory_stay_a_small_multiple_of_the_wire() {
 }
 
 #[test]
-fn unknown_error_codes_survive() {
+fn unknown_error_codes_round_trip() {
     let code = ErrorCode::from_code(54_321);
     assert_eq!(decoded::<ErrorCode>(&encoded(&code)), Ok(code));
 }

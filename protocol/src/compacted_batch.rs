@@ -253,7 +253,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_thinned_batch_has_the_records_that_stay_and_the_place_of_the_whole_one(
+        fn a_compacted_batch_has_the_retained_records_and_its_original_offset_range(
             kept in prop::collection::vec(any::<bool>(), 1..40),
             codec in prop::sample::select(Compression::ALL),
         ) {

@@ -32,7 +32,7 @@ fn names_and_codes_round_trip() {
 }
 
 #[test]
-fn every_codec_gives_back_what_it_got() {
+fn every_codec_round_trips_and_enforces_the_exact_size_limit() {
     for codec in Compression::ALL {
         for length in [0, 1, 100, 65_535, 65_536, 65_537, 1_000_000] {
             let plain = sample(length);
@@ -63,7 +63,7 @@ fn every_level_works() {
 }
 
 #[test]
-fn bombs_stop_at_the_limit() {
+fn decompression_bombs_fail_at_the_size_limit() {
     let plain = vec![0; 16 << 20];
     for codec in real_codecs() {
         let bomb = compress(*codec, &plain);
@@ -109,7 +109,7 @@ fn gzip_members_and_lz4_and_zstd_frames_may_be_joined() {
 }
 
 #[test]
-fn damage_is_an_error() {
+fn decompressing_truncated_or_invalid_data_fails() {
     for codec in real_codecs() {
         let packed = compress(*codec, &sample(10_000));
         for end in [1, packed.len() / 2, packed.len() - 4, packed.len() - 1] {
@@ -156,7 +156,7 @@ fn every_kind_of_lz4_frame_is_read() {
 
 proptest! {
     #[test]
-    fn anything_round_trips(plain in proptest::collection::vec(any::<u8>(), 0..2000), repeat in 1_usize..5) {
+    fn arbitrary_bytes_round_trip_with_every_codec(plain in proptest::collection::vec(any::<u8>(), 0..2000), repeat in 1_usize..5) {
         let plain = plain.repeat(repeat);
         for codec in Compression::ALL {
             let packed = compress(*codec, &plain);

@@ -44,7 +44,7 @@ fn table<'a>(document: &'a str, start: &str) -> Vec<Vec<&'a str>> {
 }
 
 #[test]
-fn no_message_was_forgotten() {
+fn source_schema_and_document_have_the_same_number_of_message_structs() {
     // `PartitionRef` is declared with the records of groups.
     let mut declared = 1;
     for entry in std::fs::read_dir(protocol().join("src/messages")).unwrap() {
@@ -82,7 +82,7 @@ fn every_api_is_documented() {
 }
 
 #[test]
-fn the_error_table_is_the_enum() {
+fn the_documented_error_table_matches_the_error_code_enum() {
     let document = document();
     let rows = table(&document, "## Error codes");
     assert_eq!(rows.len(), ErrorCode::ALL.len());

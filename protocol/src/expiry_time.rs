@@ -85,13 +85,13 @@ mod tests {
     }
 
     #[test]
-    fn nothing_has_an_age_while_the_time_is_suspended() {
+    fn timestamps_have_no_age_while_expiry_is_suspended() {
         assert_eq!(ExpiryTime::exact(ms(70)).age_ms(ms(20)), Some(50));
         assert!(ExpiryTime::suspended(ms(70)).age_ms(ms(20)) < Some(i64::MIN));
     }
 
     #[test]
-    fn a_fresh_stamp_is_never_old() {
+    fn a_new_timestamp_has_age_zero_when_the_clocks_disagree() {
         let time = ExpiryTime::new(ms(10), ms(500), Some(ms(500)));
         assert_eq!((time.due(), time.age_ms(time.stamp())), (ms(10), Some(0)));
     }

@@ -124,7 +124,7 @@ fn with_generated_tables(page: &str, schema: &Value) -> String {
 }
 
 #[test]
-fn the_tables_of_fields_are_what_the_schema_says() {
+fn the_documented_field_tables_match_the_schema() {
     let path = protocol().join("../docs/reference/MESSAGES.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let expected = with_generated_tables(&page, &schema());

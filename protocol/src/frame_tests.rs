@@ -26,7 +26,7 @@ fn produce(records: Bytes) -> m::ProduceRequest {
 }
 
 #[test]
-fn a_request_goes_through_a_frame() {
+fn a_request_round_trips_through_a_frame() {
     for size in [0, 10, 2047, 2048, 100_000] {
         let request = produce(Bytes::from(vec![9; size]));
         let correlation = CorrelationId::new(77);

@@ -113,7 +113,7 @@ fn any_bytes_are_a_record_or_an_error() {
 }
 
 #[test]
-fn partitions_out_of_order_are_damage() {
+fn a_record_with_unsorted_or_duplicate_partitions_decodes_as_damaged() {
     let at = |partition| TopicPartition {
         topic_id: TopicId::from_bytes([1; 16]),
         partition: PartitionId::new(partition),
@@ -131,7 +131,7 @@ fn partitions_out_of_order_are_damage() {
 
 /// The format of the keys never changes: compaction compares them.
 #[test]
-fn keys_keep_their_bytes() {
+fn the_encoding_of_an_offset_key_is_stable() {
     let at = TopicPartition {
         topic_id: TopicId::from_bytes([7; 16]),
         partition: PartitionId::new(3),

@@ -439,7 +439,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topic_names_follow_the_rule() {
+    fn topic_names_are_validated_by_length_and_characters() {
         for good in ["a", "orders", "Orders_2-x.y", "...", &"x".repeat(249)] {
             assert_eq!(TopicName::new(good).unwrap().as_str(), good);
         }
@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn every_start_number_has_one_that_follows_it() {
+    fn the_next_start_number_follows_the_previous_one_across_wraparound() {
         for number in [0, 1, u64::MAX / 2, u64::MAX / 2 + 1, u64::MAX].map(StartNumber::new) {
             assert!(number.next().follows(number));
             assert!(!number.follows(number.next()) && !number.follows(number));

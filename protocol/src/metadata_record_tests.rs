@@ -46,7 +46,7 @@ mod next_build {
 
 /// The controller of a cluster that is being upgraded knows more than the other brokers can read.
 #[test]
-fn only_what_the_version_in_force_has_is_written() {
+fn records_are_encoded_for_the_active_metadata_version() {
     use next_build::NextRecord as Next;
     let in_force = MetadataVersion::new;
     let grown = |new| Next::Grown { old: 7, new };

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn principals_are_read_as_they_are_written() {
+    fn principals_round_trip_through_text_and_malformed_ones_are_refused() {
         for text in ["User:ANONYMOUS", "User:alice", "User:a:b", "Node:3"] {
             assert_eq!(text.parse::<Principal>().unwrap().to_string(), text);
         }

@@ -66,7 +66,7 @@ fn stamping_keeps_the_checksum_right() {
 }
 
 #[test]
-fn every_changed_byte_is_noticed() {
+fn any_bit_flip_outside_base_offset_and_leader_epoch_fails_verification() {
     let good = batch();
     // What the leader stamps is not covered, everything else is.
     for at in (LENGTH_AT..LEADER_EPOCH_AT).chain(MAGIC_AT..good.len()) {
@@ -79,7 +79,7 @@ fn every_changed_byte_is_noticed() {
 }
 
 #[test]
-fn each_fault_has_its_error() {
+fn each_kind_of_malformed_batch_has_its_own_error() {
     let good = batch();
     let size = good.len() as u32;
     let parse = |bytes: &[u8]| verify_batch(bytes).unwrap_err();
@@ -192,7 +192,7 @@ fn records_that_compress_extremely_well_are_accepted() {
 }
 
 #[test]
-fn producers_must_not_write_what_brokers_write() {
+fn producer_batches_with_forbidden_attributes_or_a_wrong_max_timestamp_are_refused() {
     let refused = |bad: Vec<u8>| {
         assert!(verify_batch(&bad).is_ok());
         verify_producer_batch(&bad, u32::MAX).unwrap_err()
@@ -208,7 +208,7 @@ fn producers_must_not_write_what_brokers_write() {
 }
 
 #[test]
-fn a_producer_stamp_is_whole_or_missing() {
+fn a_producer_id_requires_an_epoch_and_a_sequence_number() {
     let stamped = |id: i64, epoch: i16, sequence: i32| {
         let mut bytes = id.to_be_bytes().to_vec();
         bytes.extend_from_slice(&epoch.to_be_bytes());
@@ -248,7 +248,7 @@ fn a_producer_stamp_round_trips() {
 }
 
 #[test]
-fn a_producer_can_be_named_after_the_batch_was_finished() {
+fn set_producer_keeps_a_finished_batch_valid() {
     let producer = Some(ProducerStamp {
         id: ProducerId::new(9),
         epoch: ProducerEpoch::new(2),
@@ -263,7 +263,7 @@ fn a_producer_can_be_named_after_the_batch_was_finished() {
 }
 
 #[test]
-fn batches_are_walked_and_a_cut_one_is_an_error() {
+fn batch_iteration_ends_with_an_error_at_a_truncated_batch() {
     let one = batch();
     let mut log = one.repeat(3);
     let sizes = Batches::new(&log).map(|item| item.unwrap().1.len());
@@ -285,7 +285,7 @@ fn batches_are_walked_and_a_cut_one_is_an_error() {
 
 proptest! {
     #[test]
-    fn no_bytes_make_it_panic(
+    fn parsing_arbitrary_bytes_as_a_batch_never_panics(
         mut bytes in proptest::collection::vec(any::<u8>(), 0..200),
         plausible: bool,
     ) {
@@ -349,7 +349,7 @@ fn records_that_contradict_their_header_are_refused() {
 }
 
 #[test]
-fn compressed_records_are_looked_at_where_that_is_asked_for() {
+fn compressed_records_are_validated_by_open_but_not_by_verify() {
     for &codec in &Compression::ALL[1..] {
         let mut builder = BatchBuilder::new(codec, None);
         for n in 0..50 {

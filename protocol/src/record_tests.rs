@@ -185,7 +185,7 @@ fn owned_records_share_the_memory_of_the_batch() {
 }
 
 #[test]
-fn a_lending_walk_sees_the_same() {
+fn borrowing_and_owning_iteration_return_the_same_values() {
     let mut builder = BatchBuilder::new(Compression::Zstd, None);
     for n in 0..500_u32 {
         let value = n.to_be_bytes().repeat(9);

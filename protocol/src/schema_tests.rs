@@ -164,6 +164,6 @@ pub(crate) fn schema() -> Value {
 }
 
 #[test]
-fn the_schema_is_what_brokers_speak() {
+fn the_checked_in_schema_json_matches_the_code() {
     assert_checked_in("schema.json", &schema());
 }

@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_names_its_encoding() {
+    fn a_byte_order_mark_identifies_the_encoding() {
         let names = ["UTF-8", "UTF-16LE", "UTF-16BE", "UTF-32LE", "UTF-32BE"];
         for (bytes, name) in encodings("\u{FEFF}").iter().zip(names) {
             let (encoding, length) = byte_order_mark(bytes).unwrap();

@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_out_of_order_are_damage() {
+    fn a_transaction_with_unsorted_partitions_decodes_as_damaged() {
         let mut transaction = Transaction::sample(&mut Random::new(1));
         let partitions = [2, 1].map(PartitionId::new).to_vec();
         let topic_id = TopicId::from_bytes([0; 16]);

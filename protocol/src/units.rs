@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn durations_and_sizes_round_trip_through_text() {
         for millis in [0, 1, 999, 1000, 60_000, 90_061_001, 604_800_000, u64::MAX] {
             let text = format_duration(Duration::from_millis(millis));
             assert_eq!(parse_duration(&text), ms(millis), "{text}");

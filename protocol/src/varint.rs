@@ -146,7 +146,7 @@ mod tests {
 
     /// From the tests of Kafka's `ByteUtils`.
     #[test]
-    fn known_encodings() {
+    fn encodings_match_kafkas_test_vectors() {
         let largest = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
         let smallest = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
         let cases: &[(i64, &[u8])] = &[
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn too_long_or_cut_is_none() {
+    fn an_overlong_or_truncated_varint_reads_as_none() {
         assert_eq!(read_varint(&[0xff, 0xff, 0xff, 0xff, 0x1f]), None);
         assert_eq!(read_varint(&[0x80, 0x80, 0x80, 0x80, 0x80, 0x00]), None);
         assert_eq!(read_varlong(&[0xff; 10]), None);
@@ -194,7 +194,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn round_trips(value: i64, narrow: i32, behind: u8) {
+        fn arbitrary_varints_and_varlongs_round_trip(value: i64, narrow: i32, behind: u8) {
             let mut out = [behind; VARLONG_BYTES_MAX + 1];
             let written = write_varint(&mut out, value);
             out[written] = behind;
@@ -205,7 +205,7 @@ mod tests {
         }
 
         #[test]
-        fn register_form_is_the_same(bits in 0_u32..28, value: i64) {
+        fn varint_in_register_gives_the_same_bytes_as_write_varint(bits in 0_u32..28, value: i64) {
             let value = value >> (63 - bits);
             prop_assume!(zigzag(value) < 1 << 28);
             let mut out = [0; 8];
@@ -215,7 +215,7 @@ mod tests {
         }
 
         #[test]
-        fn never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..16)) {
+        fn reading_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..16)) {
             let _ = read_varint(&bytes);
             let _ = read_varlong(&bytes);
         }

@@ -247,7 +247,7 @@ fn refusal(name: &str, bytes: &Bytes) -> ErrorCode {
 }
 
 #[test]
-fn the_vectors_are_what_their_values_say() {
+fn vectors_json_matches_the_decoded_test_vectors() {
     let schema = schema();
     let valid = vectors("vectors").into_iter().map(|(name, comment, bytes)| {
         let (kind, values) = if name.starts_with("batch_") {

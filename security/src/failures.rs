@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_has_ten_guesses_at_once_and_then_one_a_second() {
+    fn an_address_may_fail_ten_logins_at_once_and_then_one_per_second() {
         let (failures, now) = (Failures::default(), Instant::now());
         assert_eq!(guesses(&failures, "2001:db8::1", "a", now), 10);
         assert_eq!(guesses(&failures, "2001:db8::2", "b", now), 0);
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_neighbour_does_not_keep_out_a_user_who_has_logged_in_before() {
+    fn failed_logins_of_others_at_the_same_address_do_not_lock_out_a_returning_user() {
         let (failures, now) = (Failures::default(), Instant::now());
         failures.succeeded("10.0.0.1".parse().unwrap(), "alice");
         assert_eq!(guesses(&failures, "10.0.0.1", "admin", now), 10);
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tables_are_bounded() {
+    fn the_tables_of_failed_and_successful_logins_are_bounded() {
         let (failures, now) = (Failures::default(), Instant::now());
         for number in 0..3 * ENTRIES_MAX as u32 {
             let address = IpAddr::from(number.to_be_bytes());

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_own_names_and_addresses_are_allowed() {
+    fn only_own_host_names_and_ip_addresses_are_allowed_as_host() {
         let mut names = AllowedHosts {
             names: vec!["broker1".to_owned(), "hw.example".to_owned()],
             is_loopback: true,

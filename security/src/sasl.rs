@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_has_a_user_a_password_and_no_other_identity() {
+    fn sasl_plain_requires_user_and_password_and_refuses_another_authorization_id() {
         for message in ["\0tim\0tanstaaf", "tim\0tim\0tanstaaf"] {
             let read = read_plain(message.as_bytes());
             assert_eq!(read, Ok(("tim", "tanstaaf".into())));
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_escaped_in_one_way() {
+    fn escaped_names_round_trip_and_invalid_escapes_are_refused() {
         for name in ["a", "a,b=c", "=2C", "=3D2C"] {
             assert_eq!(unescape(&escape(name)).as_deref(), Ok(name));
         }

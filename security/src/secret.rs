@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_the_same_however_it_was_saved() {
+    fn a_password_is_read_the_same_with_any_encoding_bom_or_line_ending() {
         // In UTF-16, the third character has the byte of a line feed.
         let password = " p\u{10a}ss wörd ";
         for mark in ["", "\u{feff}"] {

@@ -36,7 +36,7 @@ fn bare(text: &str) -> Secret {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_token_is_read_however_it_was_copied() {
+    fn quotes_whitespace_and_the_bearer_prefix_are_stripped_from_a_token() {
         for text in ["a.b.c", " a.b.c ", "\"a.b.c\"", "Bearer a.b.c", "a.b\n.c"] {
             assert_eq!(super::bare(text).expose(), "a.b.c", "{text}");
         }

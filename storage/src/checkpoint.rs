@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newer_slot_counts_and_a_torn_one_falls_back() {
+    fn the_newer_slot_is_read_and_the_older_one_if_the_newer_is_corrupt() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("checkpoint");
         assert_eq!(read(&FsDisk, &path).unwrap(), None);
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn writing_both_leaves_no_older_value() {
+    fn write_both_replaces_the_recovery_point_in_both_slots() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("checkpoint");
         write(&FsDisk, &path, &checkpoint(7)).unwrap();

@@ -569,7 +569,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_failed_append_left_is_cleared_before_the_next() {
+    fn leftover_bytes_of_a_failed_append_are_zeroed_by_the_next_append() {
         let file = FsFile {
             zeroed_end: AtomicUsize::new(0),
             file: tempfile::tempfile().unwrap(),

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn content_comes_back_and_anything_else_is_refused() {
+    fn content_round_trips_and_a_wrong_kind_version_or_size_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("vote");
         assert_eq!(read(&FsDisk, &path, KIND, 1).unwrap(), None);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_sync_is_an_error_and_the_next_replacement_counts() {
+    fn a_failed_sync_keeps_the_old_content_and_the_next_replace_is_durable() {
         let disk = SimDisk::new();
         disk.create_dir_all(path().parent().unwrap()).unwrap();
         replace(&disk, path(), KIND, 1, b"one").unwrap();

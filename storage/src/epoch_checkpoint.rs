@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn end_offsets_follow_the_four_cases() {
+    fn end_offset_for_handles_the_latest_future_too_old_and_earlier_epochs() {
         let cache = cache(&[(2, 0), (4, 10), (7, 25)]);
         let ask = |epoch| cache.end_offset_for(LeaderEpoch::new(epoch), Offset::new(40));
         assert_eq!(ask(7), end(7, 40), "the latest ends at the end");
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn assign_drops_what_contradicts_it() {
+    fn assigning_an_epoch_removes_conflicting_entries() {
         let mut epochs = cache(&[(1, 0), (3, 10), (5, 20)]);
         let has_changed = epochs.assign(LeaderEpoch::new(5), Offset::new(22));
         assert!(!has_changed, "known");
@@ -224,7 +224,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn entries_always_grow_and_survive_the_file(steps in prop::collection::vec(step(), 0..40)) {
+        fn epoch_entries_stay_strictly_increasing_and_round_trip_through_encoding(steps in prop::collection::vec(step(), 0..40)) {
             let mut cache = EpochCache::default();
             for step in steps {
                 match step {

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zeros_for_a_store_lie_between_the_records_and_the_end_of_the_file() {
+    fn zeroing_for_a_mapped_write_stays_between_the_records_and_the_end_of_the_file() {
         let (at, end) = (BUSY_BYTES_MIN, BUSY_BYTES_MIN + MAPPED_FOLIO_BYTES);
         assert_eq!(zeros_for_store(&(0..9), 0, end), 0..4096);
         assert_eq!(zeros_for_store(&(at - 9..at + 1), at, 2 * end), at..end);
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn releases_are_compared_by_number() {
+    fn kernel_versions_are_compared_numerically_to_detect_large_folios() {
         let releases = ["6.16-rc1", "10.0.1\n", "6.8.0-45-generic", "5.19.0", ""];
         assert_eq!(
             releases.map(are_large_in),

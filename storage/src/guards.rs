@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn guards_are_bounded() {
+    fn the_oldest_verification_guard_is_evicted_at_the_limit() {
         let mut guards = Guards::default();
         let epoch = ProducerEpoch::ZERO;
         let first = guards.take(ProducerId::new(0), epoch);

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_allowance_ends_and_returns_with_the_next_period() {
+    fn the_header_check_budget_runs_out_and_refills_in_the_next_period() {
         let start = Instant::now();
         let checks = HeaderChecks(Mutex::new((start, 0)));
         checks.spend(ALLOWANCE - 1);
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_costs_at_most_one_fault() {
+    fn a_header_check_is_charged_at_most_one_page_fault_per_batch() {
         assert_eq!(cost_of(&(100..200)), 1);
         assert_eq!(cost_of(&(100..16 * FAULT_BYTES)), 1 + FAULT_COST);
     }

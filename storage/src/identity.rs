@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_is_believed_once_and_only_by_its_own_session() {
+    fn a_clean_shutdown_marker_is_valid_only_for_the_next_start() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path();
         let first = begin(path).unwrap();
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_without_a_start_number_keeps_its_marker() {
+    fn a_clean_shutdown_marker_is_accepted_with_an_identity_without_a_start_number() {
         let dir = tempfile::tempdir().unwrap();
         let bytes = small_file::wrap(IDENTITY_KIND, 1, &[[7u8; 16], [8; 16]].concat());
         let old = Identity::decode(&bytes).unwrap();

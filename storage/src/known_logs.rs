@@ -242,7 +242,7 @@ mod tests {
     /// The list from before some starts reappears, because a build that does not know it ran in the meantime, or
     /// because it was restored.
     #[test]
-    fn an_older_list_proves_nothing() {
+    fn a_stale_list_of_known_logs_is_not_trusted() {
         let disk = SimDisk::new();
         let engine = start(&disk);
         let is_known = never_had(&engine, 0);

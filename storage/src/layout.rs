@@ -274,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn segment_names_are_read_back_and_nothing_else_is() {
+    fn segment_file_names_round_trip_and_malformed_names_are_refused() {
         let base = Offset::new(12_345);
         for generation in [0, 1, 10, u32::MAX] {
             for kind in SegmentFileKind::ALL {
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn partition_directories_have_one_spelling() {
+    fn only_canonical_partition_directory_names_are_parsed() {
         let topic = TopicId::random();
         let name = partition_dir_name(topic, PartitionId::new(7));
         let parsed = parse_partition_dir_name(&name);

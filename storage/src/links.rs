@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn stray_files_disturb_nothing_and_litter_goes_with_its_log() {
+    fn stray_files_are_ignored_and_os_litter_is_deleted_with_its_log() {
         let dirs = Dirs::new();
         for dir in [&dirs.data, &dirs.log] {
             for name in LITTER {
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn deleting_a_log_keeps_the_files_of_others() {
+    fn deleting_a_log_keeps_foreign_files_and_symlink_targets() {
         let dirs = Dirs::new();
         fs::write(dirs.log.join("notes.txt"), "kept").unwrap();
         fs::create_dir(dirs.log.join("lost+found")).unwrap();

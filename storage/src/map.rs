@@ -624,7 +624,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_see_what_was_published_and_keep_it() {
+    fn slices_of_published_bytes_stay_valid_after_the_map_is_dropped() {
         let map = Map::anonymous(1 << 20, b"abc").unwrap();
         let before = map.slice(0..3);
         map.set_writable(4096);
@@ -653,7 +653,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "M2")]
-    fn space_that_the_file_does_not_have_cannot_be_written() {
+    fn a_write_beyond_the_writable_length_panics() {
         let map = Map::anonymous(4096, b"").unwrap();
         map.set_writable(10);
         MapWriter::claim(&map).unwrap().stage(&[0; 11]);
@@ -671,7 +671,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signal_outside_a_store_is_not_diverted() {
+    fn a_fault_outside_the_range_of_a_mapped_write_is_not_diverted() {
         let takes_stores = AtomicBool::new(true);
         let store = Store {
             base: std::ptr::null_mut(),
@@ -685,7 +685,7 @@ mod tests {
     }
 
     #[test]
-    fn a_diverted_store_leaves_the_file_and_the_readers_alone() {
+    fn a_diverted_mapped_write_changes_neither_the_file_nor_published_bytes() {
         let file = tempfile::tempfile().unwrap();
         file.set_len(8192).unwrap();
         let map = Map::of_file(&file, 1 << 20, 0).unwrap();
@@ -708,7 +708,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_grows_under_its_map() {
+    fn a_file_that_is_extended_after_mapping_is_writable_through_the_map() {
         let file = tempfile::tempfile().unwrap();
         let map = Map::of_file(&file, 1 << 20, 0).unwrap();
         file.set_len(8192).unwrap();

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_system_without_an_entry_has_no_number() {
+    fn the_proc_file_system_has_no_mount_number() {
         assert_eq!(number_of(Path::new("/proc")), None);
     }
 }

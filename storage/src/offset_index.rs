@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn floors() {
+    fn floor_lookups_return_the_last_entry_at_or_below_an_offset_or_position() {
         let bytes = index(&[(10, 4096), (20, 9000), (30, 14_000)]);
         let offset = |wanted| floor_of_offset(&bytes, wanted).position;
         let positions = [0, 9, 10, 19, 20, 1000].map(offset);
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn disorder_ends_what_is_believed() {
+    fn the_index_is_valid_up_to_the_first_unordered_out_of_range_or_torn_entry() {
         let sane = |entries: &[(u32, u32)]| sane_entries(&index(entries), 100);
         assert_eq!(sane(&[(1, 1), (2, 2), (0, 0), (4, 4)]), 2);
         assert_eq!(sane(&[(1, 1), (2, 100)]), 1);

@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_start_at_pages_and_count_them() {
+    fn a_range_is_split_into_page_aligned_pieces_with_their_page_counts() {
         for page in PAGE_SIZES {
             let found: Vec<_> = pieces(page + 1..7 * page + 1, 4, page).collect();
             assert_eq!(found, [(page..5 * page, 4), (5 * page..7 * page + 1, 3)]);
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn allocations_end_at_pages() {
+    fn allocations_are_rounded_up_to_a_page_boundary() {
         let ends = PAGE_SIZES.map(|page| allocation_end(65_537, page));
         assert_eq!(ends, [69_632, 81_920, 131_072]);
         assert_eq!(

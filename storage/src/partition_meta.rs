@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_is_read_back_and_garbage_is_not() {
+    fn partition_metadata_round_trips_and_invalid_or_newer_files_are_refused() {
         let meta = PartitionMeta {
             topic_id: TopicId::random(),
             topic: TopicName::new("orders").unwrap(),

@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_producer_snapshot_that_makes_no_sense_is_refused() {
+    fn an_inconsistent_producer_snapshot_is_refused() {
         let good = snapshot();
         let refused = |change: &dyn Fn(&mut ProducerSnapshot)| {
             let mut bad = good.clone();

@@ -105,7 +105,7 @@ fn send() -> impl Strategy<Value = Send> {
 proptest! {
     /// Random producers that begin anywhere, also just before the sequence numbers wrap.
     #[test]
-    fn verdicts_are_those_of_the_table(
+    fn sequence_and_epoch_checks_match_the_reference_model(
         starts in prop::collection::vec(prop_oneof![Just(ZERO), ZERO + SEQUENCES - 40..ZERO + SEQUENCES + 3], 3),
         sends in prop::collection::vec(send(), 1..120),
     ) {
@@ -144,7 +144,7 @@ proptest! {
 
     /// All or none: the verdict on several batches equals the verdicts on them one by one.
     #[test]
-    fn several_batches_are_judged_as_one(
+    fn checking_batches_together_agrees_with_checking_them_one_by_one(
         before in prop::collection::vec(send(), 0..20),
         unit in prop::collection::vec(send(), 1..6),
     ) {
@@ -235,7 +235,7 @@ proptest! {
 }
 
 #[test]
-fn what_a_leader_accepted_is_recorded_whatever_it_is() {
+fn replicated_batches_are_recorded_despite_sequence_gaps_or_older_epochs() {
     let mut producers = Producers::default();
     producers.record(&header(1, 5, ZERO, 10, 0), None);
     producers.record(&header(1, 5, ZERO + 50, 10, 10), None);
@@ -305,7 +305,7 @@ fn producers_are_forgotten_after_a_day_of_silence_by_a_steady_clock() {
 /// If another client uses the next sequence numbers of a producer, the producer's own batch must not be acknowledged
 /// and dropped.
 #[test]
-fn the_same_numbers_with_other_records_are_no_repetition() {
+fn a_batch_with_the_same_sequences_but_other_records_is_not_a_duplicate() {
     let mut producers = Producers::default();
     producers.record(&header(1, 5, ZERO, 10, 0), None);
     let other = header(1, 5, ZERO + 10, 10, 10);
@@ -345,7 +345,7 @@ fn known(producers: &Producers) -> Vec<u64> {
 /// A request with ten thousand invented ids must not displace an honest producer, whose retry would be appended a
 /// second time.
 #[test]
-fn invented_ids_push_out_each_other() {
+fn unallocated_producer_ids_are_evicted_before_allocated_ones() {
     let budget = Arc::new(ProducerBudget::new(1600));
     budget.on_allocated(ProducerId::new(1000));
     let mut producers = Producers::with_max(50).paid_from(&budget);

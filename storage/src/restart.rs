@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_goes_on_at_any_offset_and_epoch_and_finds_it_again() {
+    fn a_log_reset_to_any_offset_accepts_an_earlier_epoch_and_survives_reopening() {
         let dir = tempfile::tempdir().unwrap();
         let begun = start_in(dir.path());
         let log = create(&begun, partition(3));
@@ -258,7 +258,7 @@ mod tests {
 
     /// An unreadable `restart` file shows that the old log is gone, but not the new offset.
     #[test]
-    fn a_damaged_note_is_damage() {
+    fn a_log_with_a_corrupt_restart_file_fails_to_open() {
         let dir = tempfile::tempdir().unwrap();
         let begun = start_in(dir.path());
         let log = create(&begun, partition(3));

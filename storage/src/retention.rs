@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_size_counts_while_the_time_is_suspended() {
+    fn only_size_retention_applies_while_time_retention_is_suspended() {
         let all = segments(&[(100, 0); 3]);
         let now = ExpiryTime::suspended(Timestamp::from_millis(1_000_000));
         let policy = Policy {
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn time_size_and_high_watermark() {
+    fn retention_deletes_by_time_and_size_but_not_past_the_high_watermark() {
         let list = [(100, 10), (100, 30), (100, 20), (100, 40)];
         let by_time = Policy {
             retention_ms: Some(50),
@@ -174,7 +174,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_plan_is_within_its_bounds(
+        fn retention_stops_at_a_segment_boundary_within_the_log_and_the_high_watermark(
             list in prop::collection::vec((0u64..1000, 0i64..1000), 0..12),
             now in 0i64..3000,
             high_watermark in 0u64..150,

@@ -141,7 +141,7 @@ fn healthy_segments_are_read_whole_and_nothing_is_found() {
 }
 
 #[test]
-fn one_flipped_bit_is_found_and_told_with_its_place() {
+fn scrubbing_reports_a_flipped_bit_with_its_batch_position_and_offset() {
     let (disk, engine, log) = old_log();
     let second = engine.sealed_segments()[1];
     let path = layout::segment_path(log.dir(), second.key.base, SegmentFileKind::Log);
@@ -193,7 +193,7 @@ fn damage_that_was_found_is_known_to_later_starts() {
 
 /// The leader epoch of a batch is not covered by the batch's own checksum, but by the seal.
 #[test]
-fn a_changed_epoch_is_found_by_the_seal_alone() {
+fn scrubbing_detects_a_corrupt_leader_epoch() {
     let (disk, _engine, log) = old_log();
     disk.corrupt(&first_segment(log.dir()), 15, 0x01).unwrap();
     let end = scrub(&log, Offset::ZERO).1;

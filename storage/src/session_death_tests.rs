@@ -21,7 +21,7 @@ fn live(engine: Arc<Engine>) -> Arc<Engine> {
 }
 
 #[test]
-fn every_start_in_the_same_boot_and_directory_proves_the_death() {
+fn a_start_in_the_same_boot_and_directory_proves_that_the_previous_process_ended() {
     let disk = SimDisk::new();
     let first = start(&disk);
     assert_eq!(first.ended_incarnation(), None);
@@ -33,7 +33,7 @@ fn every_start_in_the_same_boot_and_directory_proves_the_death() {
 }
 
 #[test]
-fn a_copy_or_another_boot_proves_no_death() {
+fn a_copied_directory_or_another_boot_does_not_prove_that_the_process_ended() {
     let disk = SimDisk::new();
     let _running = live(start(&disk));
     let (beside, cloned) = (disk.copy(), disk.copy());
@@ -51,7 +51,7 @@ fn a_copy_or_another_boot_proves_no_death() {
 }
 
 #[test]
-fn a_real_directory_proves_the_death_and_its_copy_does_not() {
+fn on_a_real_disk_only_the_original_directory_proves_that_the_process_ended() {
     let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let running = live(start_in(dir.path()).unwrap());
     for name in [layout::LOCK, layout::IDENTITY, layout::BROKER_EPOCH] {

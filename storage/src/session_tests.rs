@@ -106,7 +106,7 @@ fn killed_with_tail(tail: &[u8]) -> SimDisk {
 /// The cluster knows a later start than that of this directory, so the directory is a copy or a backup. Neither this
 /// start nor the next one may vouch for what the directory lacks.
 #[test]
-fn a_directory_that_was_restored_has_no_last_life() {
+fn a_restored_directory_reports_an_unclean_shutdown_and_no_broker_epoch() {
     let disk = left_open();
     let engine = start(&disk);
     assert_eq!(look(&engine).0.last_broker_epoch, epoch(7));
@@ -121,7 +121,7 @@ fn a_directory_that_was_restored_has_no_last_life() {
 }
 
 #[test]
-fn the_first_start_has_nothing_to_tell() {
+fn the_first_start_reports_an_unclean_shutdown_and_no_broker_epoch() {
     let disk = SimDisk::new();
     let engine = start(&disk);
     let doubt = engine.session_evidence().doubt;
@@ -143,7 +143,7 @@ fn an_orderly_close_is_clean() {
 }
 
 #[test]
-fn a_kill_is_a_process_crash_and_what_it_left_is_made_durable() {
+fn a_kill_is_reported_as_a_process_crash_after_its_records_are_synced() {
     let disk = killed();
     let engine = start(&disk);
     let (evidence, log) = look(&engine);
@@ -174,7 +174,7 @@ fn shorten_record(disk: &SimDisk) {
 }
 
 #[test]
-fn the_record_of_the_first_release_keeps_its_meaning() {
+fn a_broker_epoch_file_of_the_first_release_gives_the_same_shutdown_kind() {
     for end in [Clean, ProcessCrash, Unclean] {
         let clean = end == Clean;
         let disk = if clean { left_closed() } else { left_open() };
@@ -200,7 +200,7 @@ fn a_power_loss_is_unclean() {
 }
 
 #[test]
-fn a_remount_is_no_process_crash_however_many_starts_follow() {
+fn a_remount_is_reported_as_an_unclean_shutdown_even_after_interrupted_starts() {
     let ended = || {
         let disk = left_open();
         disk.remount(&mut Dice::new(5));
@@ -223,7 +223,7 @@ fn a_remount_after_an_orderly_close_loses_nothing() {
 
 /// Earlier builds write no mount, and read only the first envelope.
 #[test]
-fn a_missing_mount_is_no_doubt_and_a_damaged_one_is() {
+fn a_missing_mount_record_is_accepted_and_a_damaged_one_counts_as_a_remount() {
     let path = data().join(layout::BROKER_EPOCH);
     for (kept, doubt) in [(0, None), (20, Some(Doubt::OtherMount))] {
         let disk = killed();
@@ -239,7 +239,7 @@ fn a_missing_mount_is_no_doubt_and_a_damaged_one_is() {
 
 /// A marker that was restored, or whose removal was lost, describes an earlier incarnation than the last one.
 #[test]
-fn a_marker_of_an_earlier_close_proves_nothing_about_a_later_life() {
+fn a_stale_clean_shutdown_marker_does_not_hide_a_later_unclean_shutdown() {
     let marker = data().join(crate::layout::CLEAN_SHUTDOWN);
     for seed in 0..20 {
         let disk = left_closed();
@@ -263,7 +263,7 @@ fn a_marker_of_an_earlier_close_proves_nothing_about_a_later_life() {
 /// Starts that end before `begin_life`: what was proved stays proved, and what was not cannot be proved by trying
 /// again.
 #[test]
-fn a_start_without_a_life_passes_on_what_it_found_and_nothing_better() {
+fn an_abandoned_start_does_not_change_whether_the_last_shutdown_was_unclean() {
     for clean in [true, false] {
         let disk = if clean { left_closed() } else { left_open() };
         let first = restart_and_look(&disk).end;
@@ -324,7 +324,7 @@ fn kill_two_starts(
 
 /// A process that is killed again while it recovers, by an impatient health check, loses no evidence.
 #[test]
-fn starts_that_are_killed_prove_as_much_as_the_first() {
+fn kills_during_startup_do_not_make_the_last_shutdown_unclean() {
     let rebooted = || {
         let disk = left_closed();
         disk.crash(&mut Dice::new(1));
@@ -351,7 +351,7 @@ fn starts_that_are_killed_do_not_turn_a_power_loss_into_a_process_crash() {
 
 /// Recovery truncates evidence against the last incarnation. If it is killed then, the next start must still know.
 #[test]
-fn what_recovery_cut_is_remembered_when_it_is_killed() {
+fn a_shutdown_stays_unclean_if_recovery_is_killed_after_truncating_the_log() {
     let ended = || {
         let disk = killed_with_tail(&batch(3).repeat(2));
         disk.restart();
@@ -365,7 +365,7 @@ fn what_recovery_cut_is_remembered_when_it_is_killed() {
 /// The controller knows the registration of a start that was killed before `begin_life`, and must learn that nothing
 /// was appended under it.
 #[test]
-fn registrations_that_never_led_to_a_life_are_named() {
+fn abandoned_starts_are_reported_up_to_a_limit() {
     let disk = left_open();
     let mut registered = Vec::new();
     for _ in 0..ABANDONED_STARTS_MAX + 3 {
@@ -390,7 +390,7 @@ fn registrations_that_never_led_to_a_life_are_named() {
 }
 
 #[test]
-fn a_failed_sync_is_remembered_until_the_next_life() {
+fn a_failed_sync_makes_the_shutdown_unclean_until_the_next_broker_epoch_begins() {
     let disk = SimDisk::new();
     let (engine, log) = lived(&disk);
     assert!(!engine.has_failed());
@@ -411,7 +411,7 @@ fn a_failed_sync_is_remembered_until_the_next_life() {
 }
 
 #[test]
-fn a_failure_that_cannot_be_noted_takes_the_proof_away() {
+fn a_failed_sync_that_cannot_be_recorded_still_makes_the_shutdown_unclean() {
     for is_dying in [false, true] {
         let disk = SimDisk::new();
         let (engine, log) = lived(&disk);
@@ -437,7 +437,7 @@ fn a_failure_that_cannot_be_noted_takes_the_proof_away() {
 
 /// Tails of a log that a kill may leave, and tails that no kill leaves.
 #[test]
-fn one_unfinished_batch_is_what_a_kill_leaves_and_more_is_not() {
+fn a_torn_tail_counts_as_a_process_crash_only_if_it_is_one_unfinished_batch() {
     let unstamped = batch(3);
     let whole = unstamped.len();
     let after_hole = [&[0; 100][..], &unstamped].concat();
@@ -463,7 +463,7 @@ fn one_unfinished_batch_is_what_a_kill_leaves_and_more_is_not() {
 }
 
 #[test]
-fn a_log_that_cannot_be_opened_or_is_gone_is_no_orderly_end() {
+fn a_missing_or_unopenable_log_makes_the_shutdown_unclean() {
     let dir = data().join(meta().dir_name());
     for close in [true, false] {
         let disk = if close { left_closed() } else { left_open() };
@@ -482,7 +482,7 @@ fn a_log_that_cannot_be_opened_or_is_gone_is_no_orderly_end() {
 
 /// Boot id and the directory's own number: a copy of a directory proves nothing.
 #[test]
-fn on_a_real_disk_a_kill_is_a_process_crash_and_a_copy_is_not() {
+fn on_a_real_disk_a_kill_is_a_process_crash_and_a_copied_directory_is_unclean() {
     let parent = tempfile::tempdir().unwrap();
     let (real, copy) = (parent.path().join("real"), parent.path().join("copy"));
     assert!(FsDisk.boot().is_some(), "the kernel says which boot it is");
@@ -513,7 +513,7 @@ fn on_a_real_disk_a_kill_is_a_process_crash_and_a_copy_is_not() {
 /// A backup from the incarnation that the controller knows looks like the directory of that incarnation, but lacks
 /// the records that were appended since. The operator's remedy is to delete the file `broker-epoch`.
 #[test]
-fn a_backup_of_the_last_life_vouches_for_nothing_without_its_record() {
+fn a_restored_backup_without_its_broker_epoch_file_reports_an_unclean_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     let start = || start_in(dir.path());
     let engine = start();

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_log_makes_place_for_a_fresh_one_and_is_kept() {
+    fn a_damaged_log_is_set_aside_intact_so_that_a_new_one_can_be_created() {
         let disk = SimDisk::new();
         let engine = start(&disk);
         let log = create(&engine, meta());

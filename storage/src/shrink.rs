@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trimmed_segment_loses_its_name_at_once_and_then_its_space() {
+    fn a_trimmed_segment_is_unlinked_at_once_and_shrunk_in_the_background() {
         if !large_file().is_some_and(|(_, deleted)| deleted.has_room()) {
             return;
         }
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_speed_up_as_files_age_or_pile_up() {
+    fn shrinking_speeds_up_as_deleted_files_age_or_accumulate() {
         let pace = |age, files| {
             let slack = Slack::of(age, files);
             let pause = slack.pause_after(Duration::from_millis(4));

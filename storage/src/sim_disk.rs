@@ -701,7 +701,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_sync_leaves_a_cache_that_lies() {
+    fn after_a_failed_sync_the_data_is_in_the_page_cache_but_never_reaches_the_disk() {
         let disk = SimDisk::new();
         disk.create_dir_all(Path::new("/d")).unwrap();
         let file = disk.create(Path::new("/d/f")).unwrap();

@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_version_is_refused_by_name() {
+    fn a_newer_version_is_refused_with_its_version_number() {
         let newer = wrap(KIND, 2, b"");
         assert_eq!(unwrap(KIND, 1, &newer), Err(SmallFileError::Version(2)));
     }

@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scan_starts_before_every_record_of_the_time() {
+    fn a_scan_starts_no_later_than_the_first_record_at_or_after_the_timestamp() {
         let mut builder = IndexBuilder::default();
         // One batch per 100 bytes and offset, timestamps going up and down.
         let timestamps: Vec<i64> = (0..1000).map(|n| i64::from(n * 7 % 50 + n)).collect();
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn disorder_ends_what_is_believed() {
+    fn the_index_is_valid_up_to_the_first_unordered_or_torn_entry() {
         let entry = |timestamp_ms, relative_offset| TimeEntry {
             timestamp_ms,
             relative_offset,

@@ -329,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn aborted_transactions_are_read_back_and_nonsense_is_not() {
+    fn aborted_transactions_round_trip_and_invalid_entries_are_refused() {
         let entry = |first: u64, marker: u64| AbortedTransaction {
             producer: ProducerId::new(7),
             first: Offset::new(first),

@@ -10,7 +10,7 @@ const RATE: u64 = 64 << 10;
 const RECORD_BYTES: usize = 8 << 10;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_catches_up_with_producers_that_are_faster_than_the_rate() {
+async fn a_broker_catches_up_although_producers_exceed_the_catchup_rate() {
     let starting = start_cluster(3, |_, config| config.replication.catchup_rate = Some(RATE));
     let mut cluster = starting.await.unwrap();
     let client = client(&cluster).await;

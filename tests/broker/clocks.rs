@@ -164,7 +164,7 @@ async fn a_wrong_clock_does_not_change_the_retention_of_the_tier() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_clock_stamps_the_true_time_and_refuses_no_true_timestamp() {
+async fn a_skewed_broker_clock_does_not_affect_assigning_or_validating_timestamps() {
     let scene = Scene::start(|_| {}).await;
     let (client, admin) = (&scene.client, scene.client.admin());
     let stamped = [("message.timestamp.type", "log-append")];
@@ -203,7 +203,7 @@ async fn a_wrong_clock_stamps_the_true_time_and_refuses_no_true_timestamp() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_clock_runs_jobs_on_time_and_stamps_their_dead_letters_truly() {
+async fn a_skewed_broker_clock_does_not_affect_job_delays_or_dead_letter_timestamps() {
     let scene = Scene::start(|_| {}).await;
     let (client, admin) = (&scene.client, scene.client.admin());
     scene.create("jobs", &[]).await;

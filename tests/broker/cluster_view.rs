@@ -29,7 +29,7 @@ async fn sum(cluster: &EmbeddedCluster, brokers: &[usize], name: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_goes_and_comes_back_is_seen_by_the_others() {
+async fn metrics_and_the_http_api_show_a_broker_failing_and_rejoining() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
     let client = client(&cluster).await;
     create_replicated(&client, "t", 4).await;
@@ -142,7 +142,7 @@ async fn without_a_majority_a_broker_is_not_ready_and_says_why() {
 
 /// The readiness probe of the Kubernetes manifest. If it passed too early, a drain could stop a second broker.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_on_a_new_volume_serves_at_once_and_is_in_sync_only_with_its_replicas() {
+async fn a_broker_on_a_new_volume_serves_at_once_but_is_in_sync_only_after_catching_up() {
     let manifest = include_str!("../../packaging/kubernetes/highwater.yaml");
     let probe = "/readyz?in_sync=true";
     assert!(manifest.contains(probe));

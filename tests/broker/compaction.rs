@@ -85,7 +85,7 @@ async fn is_small(admin: SocketAddr) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_compacted_topic_is_the_same_small_table_on_every_replica() {
+async fn compaction_shrinks_every_replica_and_keeps_the_latest_value_of_each_key() {
     let cluster = start_cluster(3, quick).await.unwrap();
     let admin_of = |node: NodeId| cluster.broker(index(node)).admin_address();
     let client = client(&cluster).await;
@@ -149,7 +149,7 @@ async fn a_compacted_topic_is_the_same_small_table_on_every_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kills_during_passes_lose_nothing() {
+async fn killing_the_broker_during_compaction_keeps_the_latest_value_of_each_key() {
     const KILLS: u64 = 5;
     /// Between two kills; a pass reads and writes about three times as much.
     const STEP_BYTES: u64 = 500_000;

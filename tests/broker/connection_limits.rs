@@ -42,7 +42,7 @@ fn fetch_request(topic_id: TopicId, copies: usize, bytes_min: u32, bytes_max: u3
 /// Requests that arrive together are all answered without further bytes from the client. Otherwise, each round of this
 /// test would wait until the connection next checks its timeouts.
 #[tokio::test]
-async fn requests_that_came_together_are_answered_without_waiting_for_more() {
+async fn pipelined_requests_are_answered_without_waiting_for_more_bytes() {
     const ROUNDS: u32 = 60;
     const PIPELINED: u32 = 700;
     let (broker, mut client) = connected().await;
@@ -64,7 +64,7 @@ async fn requests_that_came_together_are_answered_without_waiting_for_more() {
 }
 
 #[tokio::test]
-async fn a_client_that_closes_its_side_gets_the_answers_to_what_it_asked() {
+async fn a_half_closed_connection_still_gets_its_pending_response() {
     let (broker, mut client, topic) = with_topic().await;
     // The topic is `synced`, so the responses wait for the disk.
     client.send(&produce_request(topic, Acks::All, 1, b"a"));
@@ -77,7 +77,7 @@ async fn a_client_that_closes_its_side_gets_the_answers_to_what_it_asked() {
 }
 
 #[tokio::test]
-async fn a_name_asked_for_many_times_is_answered_once() {
+async fn a_topic_repeated_in_a_metadata_request_appears_once_in_the_response() {
     let (broker, mut client) = connected().await;
     client.create_topic("many", 500);
     let mut names = vec!["many".to_owned(); 100_000];
@@ -117,7 +117,7 @@ async fn a_large_frame_before_hello_is_rejected() {
 /// Clients cannot connect to `0.0.0.0`, so the metadata must contain the address at which the client reached the
 /// broker.
 #[tokio::test]
-async fn a_broker_on_all_addresses_is_where_the_client_reached_it() {
+async fn a_wildcard_listener_advertises_the_address_that_the_client_connected_to() {
     let broker = EmbeddedBroker::start_with(|config| {
         config.listen = "0.0.0.0:0".to_owned();
         config.security.mode = Some(highwater_config::SecurityMode::Off);
@@ -148,7 +148,7 @@ async fn records_without_acknowledgement_become_readable_without_the_background_
 }
 
 #[tokio::test]
-async fn more_than_may_be_sent_is_not_waited_for_and_an_answer_stays_a_frame() {
+async fn a_fetch_response_is_capped_and_does_not_wait_for_min_bytes_when_full() {
     let (broker, mut client, topic) = with_topic().await;
     let value = vec![7; 500_000];
     client.append_value(topic, &value[..]);
@@ -198,7 +198,7 @@ async fn with_memory_for_one_frame(bytes: usize) -> EmbeddedBroker {
 
 /// Many incomplete frames that together exceed the broker's budget must all get through.
 #[tokio::test]
-async fn frames_that_are_half_there_do_not_wait_for_each_other() {
+async fn partial_frames_that_together_exceed_the_memory_budget_do_not_deadlock() {
     const FRAME: usize = 4 << 20;
     let broker = with_memory_for_one_frame(FRAME).await;
     let mut clients: Vec<_> = (0..8).map(|_| RawClient::hello(broker.address())).collect();
@@ -254,7 +254,7 @@ async fn clients_cannot_lock_other_brokers_out() {
 
 /// Incomplete frames hold all memory. Appended records must still be acknowledged.
 #[tokio::test]
-async fn what_was_appended_is_acknowledged_without_memory() {
+async fn appends_are_acknowledged_while_partial_frames_hold_the_memory_budget() {
     const FRAME: usize = 4 << 20;
     const PIPELINED: usize = 8;
     let broker = with_memory_for_one_frame(FRAME).await;
@@ -287,7 +287,7 @@ async fn what_was_appended_is_acknowledged_without_memory() {
 /// A client with a hundred consumers on one connection. The broker must not answer any of them at once without records,
 /// because they would ask again at once.
 #[tokio::test]
-async fn long_polls_beyond_the_limit_wait_too() {
+async fn long_polls_over_the_limit_of_a_connection_do_not_return_immediately() {
     let (broker, mut client, topic) = with_topic().await;
     let began = Instant::now();
     for _ in 0..100 {

@@ -31,7 +31,7 @@ fn topics(client: &mut RawClient, names: Option<&[&str]>) -> Vec<TopicMetadata> 
 }
 
 #[tokio::test]
-async fn the_first_use_creates_the_coordinators_whose_topic_clients_cannot_change() {
+async fn finding_a_coordinator_creates_the_offsets_topic_which_clients_cannot_change() {
     let (broker, mut client) = connected().await;
     let unknown = topics(&mut client, Some(&[OFFSETS]));
     assert_eq!(unknown[0].error, ErrorCode::UnknownTopicOrPartition);
@@ -76,7 +76,7 @@ async fn a_request_about_very_many_groups_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_topics_of_a_first_broker_get_replicas_on_the_next_ones() {
+async fn the_offsets_topic_gains_replicas_when_brokers_join() {
     let mut cluster =
         start_quick_cluster(1, |config| config.coordinators.group_partitions = 3).await;
     find(&mut RawClient::hello(cluster.broker(0).address()), &["a"]);
@@ -112,7 +112,7 @@ fn sleeps_per_second(broker: &BrokerProcess) -> u64 {
 }
 
 #[test]
-fn coordinators_rest_until_a_request_comes() {
+fn idle_coordinators_tick_less_often_until_a_request_arrives() {
     // Each tick wakes two threads. There are ten ticks a second, and two at rest.
     const BUSY: u64 = 15;
     let (_dir, broker, mut client) = start_connected(&[]);

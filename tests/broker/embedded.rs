@@ -110,7 +110,7 @@ async fn a_broker_on_a_restored_identity_registers_again() {
 /// Every incarnation of a leader needs a new leader epoch. Otherwise, records that the previous incarnation may have
 /// lost could be confused with records that are appended now.
 #[tokio::test]
-async fn every_life_of_a_broker_begins_leader_epochs_of_its_own() {
+async fn every_restart_of_a_broker_raises_the_leader_epoch() {
     let (mut broker, _, _) = with_topic().await;
     let address = broker.address();
     let epoch = || {
@@ -127,7 +127,7 @@ async fn every_life_of_a_broker_begins_leader_epochs_of_its_own() {
 }
 
 #[tokio::test]
-async fn a_recreated_topic_never_meets_its_old_data() {
+async fn a_recreated_topic_is_empty_and_its_old_id_is_refused() {
     let (broker, mut client, old) = with_topic().await;
     append(&mut client, old, &["old"]);
     let mut delete = delete_request("t");
@@ -146,7 +146,7 @@ async fn a_recreated_topic_never_meets_its_old_data() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_is_refused_with_a_reason() {
+async fn creating_a_topic_with_invalid_settings_or_too_many_replicas_is_refused() {
     let (broker, mut client) = connected().await;
     let mut create = |replicas, key: &str, value: &str| {
         let mut request = create_request("t", 1, Some(replicas), &[(key, value)]);
@@ -171,7 +171,7 @@ async fn what_cannot_be_is_refused_with_a_reason() {
 }
 
 #[tokio::test]
-async fn settings_partitions_trimming_and_offsets() {
+async fn a_trim_added_partitions_and_a_changed_setting_survive_a_kill() {
     let (mut broker, mut client, topic) = with_topic().await;
     append(&mut client, topic, &["a", "b", "c", "d"]);
 
@@ -251,7 +251,7 @@ async fn stopping_answers_long_polls() {
 
 /// Leases, sessions and timers use monotonic clocks. Only timestamps use the wall clock, which this test changes.
 #[tokio::test]
-async fn a_broker_whose_clock_is_set_goes_on_serving() {
+async fn a_broker_keeps_serving_when_the_wall_clock_jumps() {
     const JUMP_MS: i64 = 30 * 60 * 1000;
     let (broker, mut client, topic) = with_topic().await;
     append(&mut client, topic, &["a"]);
@@ -314,7 +314,7 @@ async fn every_stored_batch_can_be_fetched() {
 
 /// A response of version 1 has no list of aborted transactions, so it cannot carry their records.
 #[tokio::test]
-async fn an_old_fetch_of_committed_records_gets_no_aborted_ones() {
+async fn a_read_committed_fetch_v1_is_refused_if_it_covers_aborted_records() {
     let (broker, mut raw, topic) = with_topic().await;
     let mut request = fetch_request(topic, ZERO, Offset::ZERO, 30_000);
     request.isolation = Isolation::ReadCommitted;

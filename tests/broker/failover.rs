@@ -83,7 +83,7 @@ async fn killed_leaders_lose_nothing_when_replicated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leaders_that_stop_in_order_lose_nothing() {
+async fn clean_shutdowns_of_leaders_lose_no_records() {
     kill_the_leader_again_and_again("synced", true).await;
 }
 

@@ -187,7 +187,7 @@ async fn gaps_and_old_epochs_are_refused() {
 
 /// A producer stamp must be complete.
 #[tokio::test]
-async fn half_a_stamp_is_refused() {
+async fn a_batch_with_a_producer_id_but_no_sequence_is_refused() {
     let (broker, mut client, producer) = set_up().await;
     let mut builder = BatchBuilder::new(Compression::None, None);
     builder.set_producer(Some(ProducerStamp {
@@ -231,7 +231,7 @@ async fn retries_are_recognized_after_kills_and_orderly_restarts() {
 /// Every batch contains a producer id, so any client can use the next sequence numbers of a producer. The producer's
 /// own batch must then be refused, not acknowledged as a repetition and dropped.
 #[tokio::test]
-async fn a_batch_is_no_repetition_of_another_clients_batch() {
+async fn a_different_batch_with_the_same_sequence_is_refused_not_deduplicated() {
     let (broker, mut client, own) = set_up().await;
     own.send_all(&mut client, 0..1);
     let mut other = own.batch(1).to_vec();

@@ -465,7 +465,7 @@ async fn a_newer_client_learns_the_versions() {
 /// A lowest version is as much an interface as a highest one: clients give up functions when the one version that they
 /// know is missing. So a change of the ranges has to be visible as a change of this file.
 #[tokio::test]
-async fn the_announced_versions_are_those_on_file() {
+async fn the_announced_api_versions_match_the_golden_file() {
     let (broker, mut client) = connected().await;
     let announced = client.ask(&ApiVersionsRequest::default(), 4);
     let mut found = "# What a broker tells Kafka's clients (ApiVersions). HIGHWATER_TEST_BLESS=1 writes this file anew.\n"
@@ -487,7 +487,7 @@ async fn the_announced_versions_are_those_on_file() {
 }
 
 #[tokio::test]
-async fn what_has_no_response_ends_the_connection() {
+async fn an_unparsable_request_or_a_failed_acks_0_produce_closes_the_connection() {
     let (broker, mut client, id) = with_topic().await;
     let records = batch(&["a"]);
     // Without acknowledgement there is no response, and the next request is answered.
@@ -533,7 +533,7 @@ async fn a_topic_is_described_by_its_id() {
 /// A new topic is described with its settings. AlterConfigs does not wait for a setting to have no value if its default
 /// is stored with the topic.
 #[tokio::test]
-async fn settings_are_changed_at_once() {
+async fn create_topics_returns_the_settings_and_alter_configs_responds_promptly() {
     let (broker, mut client) = connected().await;
     let request = creation(vec![new_topic(TOPIC, &[("retention.ms", "3600000")])]);
     let created = client.ask(&request, 7);

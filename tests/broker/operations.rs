@@ -53,7 +53,7 @@ fn first_column(text: &str, heading: &str) -> Vec<String> {
 }
 
 #[test]
-fn settings_exist() {
+fn every_setting_in_the_operations_guide_exists() {
     let text = document();
     let mut known = 0;
     for name in text.split('`').skip(1).step_by(2) {
@@ -75,7 +75,7 @@ fn settings_exist() {
 }
 
 #[test]
-fn metrics_exist() {
+fn every_metric_in_the_operations_guide_appears_in_the_source() {
     let (text, sources) = (document(), sources());
     // Prometheus checks those of the alarms: `tests/external/monitoring/live.rs`.
     for name in first_column(&text, "## Metrics") {
@@ -84,7 +84,7 @@ fn metrics_exist() {
 }
 
 #[test]
-fn lines_of_the_log_exist() {
+fn every_log_message_in_the_operations_guide_appears_in_the_source() {
     let (text, sources) = (document(), sources());
     for heading in [
         "### A broker does not come up",

@@ -159,7 +159,7 @@ fn replicated_keeps_what_it_acknowledged_over_kill_9() {
 
 /// After a clean shutdown, no recovery is needed and no record is lost.
 #[test]
-fn a_clean_restart_finds_everything() {
+fn all_records_survive_a_clean_restart() {
     let (dir, broker, mut client) = start_connected(&[]);
     let topic = client.create_topic("t", 1);
     let values: Vec<String> = (0..100u32).map(|n| n.to_string()).collect();

@@ -60,7 +60,7 @@ async fn a_partition_that_lost_its_directory_is_offline_and_never_begins_anew() 
 }
 
 #[tokio::test]
-async fn what_a_deletion_left_behind_is_removed_by_the_next_start() {
+async fn startup_removes_the_leftover_directory_of_a_deleted_topic() {
     let (mut broker, mut client) = connected().await;
     let topic = client.create_topic("t", 1);
     client.append_value(topic, b"a");
@@ -77,7 +77,7 @@ async fn what_a_deletion_left_behind_is_removed_by_the_next_start() {
 }
 
 #[tokio::test]
-async fn of_a_creation_that_was_cut_off_nothing_stays_but_records_are_never_removed() {
+async fn startup_removes_the_directory_of_an_unknown_topic_only_if_it_has_no_records() {
     let (mut broker, mut client) = connected().await;
     let topic = client.create_topic("t", 1);
     client.append_value(topic, b"a");

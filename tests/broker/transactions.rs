@@ -71,7 +71,7 @@ fn open(brokers: &Brokers, topic: &str, topic_id: TopicId) -> Vec<OpenTransactio
 }
 
 #[tokio::test]
-async fn the_coordinator_gives_identities_and_ends_transactions() {
+async fn the_coordinator_assigns_producer_epochs_and_aborts_transactions() {
     let (broker, mut client, topic_id, brokers) = alone(1).await;
     let too_long = RawProducer::start(&brokers, "billing", 15 * 60 * 1000 + 1).unwrap_err();
     assert_eq!(too_long.code, ErrorCode::InvalidTransactionTimeout);
@@ -212,7 +212,7 @@ async fn a_transaction_ends_in_all_of_its_partitions() {
 }
 
 #[tokio::test]
-async fn offsets_count_when_their_transaction_commits() {
+async fn transactional_offsets_become_visible_only_when_the_transaction_commits() {
     let (broker, _, orders, brokers) = alone(1).await;
     let group = CoordinatorKind::Group;
     let commit = |producer: &RawProducer, offset| {

@@ -17,7 +17,7 @@ async fn produce(client: &Client, values: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_may_give_up_what_nobody_has_any_more_and_the_old_leader_follows() {
+async fn the_old_leader_truncates_its_log_and_follows_after_an_unclean_election() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
     let client = client(&cluster).await;
     let topic = new_topic("t", 1, 2, &[("min.insync.replicas", "1")]);

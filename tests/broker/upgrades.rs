@@ -27,7 +27,7 @@ async fn raise(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn formats_change_by_command_when_every_broker_knows_them_and_shut_old_builds_out() {
+async fn raising_the_metadata_version_needs_all_brokers_upgraded_and_bars_old_builds() {
     let mut cluster = EmbeddedCluster::start(3).await.unwrap();
     let health = Health::of(cluster.addresses(), DEADLINE).await;
     let client = health.client();

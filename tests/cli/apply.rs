@@ -122,7 +122,7 @@ fn an_impossible_change_is_reported_before_any_other_is_made() {
 }
 
 #[test]
-fn on_a_closed_cluster_the_caller_keeps_its_access() {
+fn apply_on_a_secured_cluster_does_not_remove_the_callers_access() {
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path();
     let broker = Broker::start_in(dir, &["--secure"]);

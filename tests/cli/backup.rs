@@ -71,7 +71,7 @@ fn commit(mut transaction: Child) {
 }
 
 #[test]
-fn the_texts_of_kafkas_settings_are_restored_but_not_listed() {
+fn kafka_prefixed_settings_are_restored_but_hidden_from_topic_config() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     let segments = "-c segment.bytes=64KiB -c kafka.segment.bytes=14";
@@ -174,7 +174,7 @@ fn a_partition_that_needs_several_files_is_restored_whole() {
 }
 
 #[test]
-fn a_point_in_time_is_the_same_at_create_and_at_restore() {
+fn the_until_flag_selects_the_same_records_in_create_and_restore() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     sh.ok("topic create events payments");
@@ -235,7 +235,7 @@ fn a_backup_waits_for_open_transactions_and_warns_if_they_do_not_end() {
 }
 
 #[test]
-fn records_that_retention_would_delete_at_once_need_a_decision() {
+fn a_restore_is_refused_if_retention_would_delete_its_records_at_once() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     sh.ok("topic create old");
@@ -253,7 +253,7 @@ fn records_that_retention_would_delete_at_once_need_a_decision() {
 }
 
 #[test]
-fn records_without_a_timestamp_are_restored_without_a_decision() {
+fn records_without_a_timestamp_are_restored_without_overriding_retention() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     sh.ok("topic create untimed");
@@ -264,7 +264,7 @@ fn records_without_a_timestamp_are_restored_without_a_decision() {
 }
 
 #[test]
-fn the_documented_rights_suffice_on_a_closed_cluster() {
+fn the_documented_rights_suffice_on_a_secured_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::start_in(dir.path(), &["--secure"]);
     let sh = Shell::new(&dir, &broker.address);

@@ -65,7 +65,7 @@ const WORKLOAD_FIELDS: [&str; 12] = [
 ];
 
 #[test]
-fn with_tls_the_brokers_and_the_limit_are_encrypted() {
+fn the_tls_flag_applies_to_both_the_workload_and_its_baseline() {
     let report = bench("consume --tls --records 2000");
     has_numbers(&report, &WORKLOAD_FIELDS);
     assert_eq!(report["tls"], true);
@@ -104,7 +104,7 @@ fn produce_reports_what_was_acknowledged() {
 }
 
 #[test]
-fn records_that_retention_deletes_during_the_run_count() {
+fn produce_counts_records_that_retention_deletes_during_the_run() {
     let line = "produce --records 2000 --rate 2000 --batch 16KiB --set segment.bytes=64KiB --set max.message.bytes=64KiB \
                 --set retention.bytes=0 --set storage.retention.check.interval=100ms";
     let report = bench(line);
@@ -112,7 +112,7 @@ fn records_that_retention_deletes_during_the_run_count() {
 }
 
 #[test]
-fn produce_one_at_a_time_is_held_against_an_echo() {
+fn produce_with_one_in_flight_is_compared_with_an_echo_baseline() {
     let report = bench("produce --records 300 --in-flight 1");
     assert_eq!(report["limit"], "echo");
     has_numbers(&report["latency_ratio"], &["/p50", "/p99"]);
@@ -120,7 +120,7 @@ fn produce_one_at_a_time_is_held_against_an_echo() {
 }
 
 #[test]
-fn the_echo_of_many_producers_carries_all_their_records() {
+fn the_echo_baseline_carries_one_record_for_each_producer() {
     let line = "produce --records 300 --in-flight 1 --producers 16 --size 1000";
     let report = bench(line);
     assert_eq!(report["limit"], "echo");
@@ -147,7 +147,7 @@ fn produce_at_a_rate_with_several_producers() {
 
 /// Each repetition starts another single broker for comparison.
 #[test]
-fn three_replicas_are_held_against_a_single_broker_again_and_again() {
+fn repeated_runs_with_three_replicas_are_compared_with_a_single_broker() {
     let report = bench("produce --records 300 --replicas 3 --acks all --repeat 2");
     assert_eq!(report["limit"], "alone");
     assert_eq!(report["runs"], 2);
@@ -183,13 +183,13 @@ fn e2e_measures_every_record_from_when_it_was_due() {
 }
 
 #[test]
-fn first_records_that_would_fill_the_page_cache_are_refused() {
+fn produce_refuses_a_record_size_too_large_for_the_number_of_partitions() {
     let line = "bench produce --warm=false --records 1 --size 16MiB --partitions 129";
     run(line).fails_with(1, "lower --size");
 }
 
 #[test]
-fn contradictions_are_usage_errors() {
+fn conflicting_or_invalid_arguments_are_usage_errors() {
     for line in [
         "bench produce --rate 5 --in-flight 2",
         "bench produce --size 0",
@@ -238,7 +238,7 @@ fn transactions_are_compared_with_plain_producers() {
 }
 
 #[test]
-fn each_figure_of_a_queue_has_its_reference() {
+fn the_queue_benchmark_reports_a_baseline_for_each_measurement() {
     let report = bench("queue --records 8000 --batch 16KiB --duration 50ms");
     assert_eq!(len(&report["figures"]), 6, "{report}");
     for figure in report["figures"].as_array().unwrap() {
@@ -249,7 +249,7 @@ fn each_figure_of_a_queue_has_its_reference() {
 }
 
 #[test]
-fn each_figure_of_the_schema_registry_has_its_reference() {
+fn the_schema_benchmark_reports_a_baseline_for_each_measurement() {
     let report = bench("schema --schemas 100 --records 1000 --duration 20ms");
     assert_eq!(len(&report["figures"]), 6, "{report}");
     for figure in report["figures"].as_array().unwrap() {

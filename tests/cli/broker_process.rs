@@ -54,7 +54,7 @@ fn what_was_acknowledged_is_there_after_a_restart() {
 }
 
 #[test]
-fn a_data_directory_has_one_broker() {
+fn a_second_broker_on_the_same_data_directory_does_not_start() {
     let broker = Broker::start();
     let mut second = command("broker --listen 127.0.0.1:0 --admin off --data-dir");
     second.arg(broker.data_dir());
@@ -62,7 +62,7 @@ fn a_data_directory_has_one_broker() {
 }
 
 #[test]
-fn all_faults_of_the_configuration_at_once() {
+fn all_configuration_errors_are_reported_together() {
     let mut command = command("broker --set retention.msx=1d --set segment.bytes=lots --listen x");
     command.env("HIGHWATER_NUM_PARTITIONS", "none");
     let error = run_command(&mut command, b"").fails(1);
@@ -73,7 +73,7 @@ fn all_faults_of_the_configuration_at_once() {
 }
 
 #[test]
-fn an_empty_variable_names_no_file_and_a_wrong_one_is_named() {
+fn an_empty_config_variable_is_ignored_and_a_wrong_path_is_reported() {
     let check = |value: &str| {
         let mut command = command("config check");
         run_command(

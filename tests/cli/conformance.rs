@@ -102,7 +102,7 @@ fn a_naive_client_fails_every_scenario() {
 
 /// The clients of this test and the next differ in nothing but the rule that they break.
 #[test]
-fn each_broken_rule_of_groups_and_transactions_is_found() {
+fn group_and_transaction_scenarios_detect_each_injected_client_bug() {
     use group_client::Fault as Group;
     use transaction_client::Fault as Txn;
     let groups = [

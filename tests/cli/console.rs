@@ -76,7 +76,7 @@ fn the_commands_that_the_console_shows_work() {
 }
 
 #[test]
-fn a_closed_broker_lends_its_console_no_rights() {
+fn the_console_of_a_secured_broker_requires_a_login() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::start_in(dir.path(), &["--secure", "--console", "127.0.0.1:0"]);
     let admin = dir.path().join("security/user-admin");

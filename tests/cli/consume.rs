@@ -32,7 +32,7 @@ fn with_records(count: u32) -> Broker {
 const MIDNIGHT: i64 = 1_767_225_600_000;
 
 #[test]
-fn every_form_of_the_offset_grammar() {
+fn every_form_of_the_offset_flag_selects_the_right_records() {
     let broker = broker();
     let read = |offset: &str, more: &str| broker.ok(&format!("consume t -f %v -o {offset} {more}"));
     assert_eq!(read("start", "-e"), "0123456789");
@@ -63,7 +63,7 @@ fn every_form_of_the_offset_grammar() {
 }
 
 #[test]
-fn formats_and_json() {
+fn records_are_printed_with_a_format_string_or_as_json() {
     let broker = broker();
     let format = "%t/%p@%o %k %d %T %%\\x21\\n";
     let printed = broker.run_args(&["consume", "t", "-o", "3", "-n", "1", "-f", format]);
@@ -76,7 +76,7 @@ fn formats_and_json() {
 }
 
 #[test]
-fn several_partitions() {
+fn consume_reads_all_partitions_or_only_the_selected_ones() {
     let broker = with_topic("m -p 3");
     for partition in ["0", "1", "2"] {
         let input: String = (0..100).map(|n| format!("{partition}-{n}\n")).collect();
@@ -97,7 +97,7 @@ fn several_partitions() {
 }
 
 #[test]
-fn a_mistyped_topic_gets_the_name_that_is_meant() {
+fn a_mistyped_topic_gets_a_did_you_mean_hint() {
     let broker = with_topic("orders order2");
     for line in ["consume oredrs", "consume oredrs -g g", "produce oredrs"] {
         broker.refuses(line, 5, "hint: did you mean `orders`?");
@@ -121,7 +121,7 @@ fn new_records_are_followed() {
 }
 
 #[test]
-fn an_offset_to_come_is_waited_for() {
+fn consume_waits_for_a_start_offset_beyond_the_log_end() {
     let broker = broker();
     let mut child = broker.start_printing("consume t -o 11:12");
     broker.feed("produce t", "ten\neleven\ntwelve\n");
@@ -160,7 +160,7 @@ fn a_closed_pipe_ends_the_wait_for_new_records() {
 }
 
 #[test]
-fn what_is_gone_is_said() {
+fn consume_reports_requested_records_that_were_deleted() {
     let broker = broker();
     broker.ok("topic trim t --before 4");
     let run = broker.run("consume t -o 2:6");
@@ -170,7 +170,7 @@ fn what_is_gone_is_said() {
 
 /// The output is not read, so the first Ctrl-C cannot end the command cleanly.
 #[test]
-fn a_second_ctrl_c_ends_it_at_once() {
+fn a_second_ctrl_c_ends_a_consumer_that_is_blocked_on_output() {
     let broker = with_records(50_000);
     let mut child = broker.start_printing("consume t");
     let mut stdout = child.stdout.take().unwrap();

@@ -33,7 +33,7 @@ fn ms_behind(text: &str, before: &str) -> u64 {
 }
 
 #[test]
-fn the_demo_survives_its_own_kill() {
+fn the_demo_kills_its_broker_and_a_consumer_and_loses_no_records() {
     let dir = tempfile::tempdir().unwrap();
     let poem = "one line\n\nand another\n".repeat(500);
     std::fs::write(dir.path().join("poem.txt"), poem).unwrap();
@@ -132,7 +132,7 @@ fn a_kept_directory_can_be_verified() {
 }
 
 #[test]
-fn what_the_demo_cannot_do_it_refuses() {
+fn the_demo_refuses_invalid_arguments() {
     for nodes in ["0", "2", "4", "11"] {
         let refusal = run(&format!("demo --nodes {nodes}")).fails(64);
         refusal.assert_has(&format!("--nodes {nodes}"));

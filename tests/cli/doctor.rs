@@ -63,7 +63,7 @@ fn a_low_limit_of_files_is_reported_with_its_remedy() {
 }
 
 #[test]
-fn faults_of_a_closed_broker_are_found_and_missing_rights_are_named() {
+fn doctor_reports_audit_failures_and_checks_that_the_user_may_not_run() {
     let dir = tempfile::tempdir().unwrap();
     let audit = "audit.file=/dev/full";
     let flags = ["--secure", "--set", audit, "--set", PATIENT_WITH_DISK];
@@ -83,7 +83,7 @@ fn faults_of_a_closed_broker_are_found_and_missing_rights_are_named() {
 }
 
 #[test]
-fn a_broker_that_hangs_blanks_nothing() {
+fn a_hung_broker_is_reported_and_the_other_brokers_are_still_checked() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = start_cluster(launches(dir.path(), 3, &["cluster.session.timeout=2m"]));
     let seeds = cluster.seeds();

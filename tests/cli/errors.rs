@@ -11,7 +11,7 @@ fn closed_port() -> String {
 }
 
 #[test]
-fn no_broker() {
+fn an_unreachable_broker_gives_an_error_with_its_address_and_a_hint() {
     let address = closed_port();
     for line in [
         "topic list",
@@ -38,7 +38,7 @@ fn a_usage_error_does_not_repeat_control_characters() {
 }
 
 #[test]
-fn no_broker_in_json() {
+fn an_unreachable_broker_gives_connect_failed_in_json_output() {
     let error = run_args(&["topic", "list", "-o", "json", "-b", &closed_port()]).fails(1);
     let error: serde_json::Value = serde_json::from_str(&error).unwrap();
     assert_eq!(error["error"]["code"], "ConnectFailed");
@@ -47,7 +47,7 @@ fn no_broker_in_json() {
 }
 
 #[test]
-fn somebody_who_does_not_answer() {
+fn a_server_that_never_responds_gives_a_timeout_with_a_hint() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     run(&format!("topic list -b {address} --timeout 200ms")).fails_with(3, "hint: ");

@@ -85,7 +85,7 @@ impl Drop for Member {
 }
 
 #[test]
-fn a_group_from_its_first_record_to_its_deletion() {
+fn a_group_is_created_by_consuming_then_described_listed_and_deleted() {
     let broker = broker();
     let none = broker.run("group list");
     assert!(none.stderr.contains("no groups yet"), "{none:?}");
@@ -196,7 +196,7 @@ fn a_group_with_members_is_shown_and_protected() {
 
 /// It waited for ever for partitions that the other member has.
 #[test]
-fn a_member_without_partitions_is_at_the_end() {
+fn consuming_to_the_end_exits_if_the_member_gets_no_partitions() {
     let broker = with_topic("one -p 1");
     broker.feed("produce one", "a\n");
     let mut member = Member::join(&broker, "one");
@@ -230,7 +230,7 @@ fn a_group_is_watched_until_ctrl_c() {
 
 /// `script` gives the command a terminal.
 #[test]
-fn on_a_terminal_it_asks_first() {
+fn group_delete_asks_for_confirmation_on_a_terminal() {
     let broker = broker();
     assert_eq!(read(&broker, ""), "abcd");
     let delete = |answer: &str, more: &str| {
@@ -348,7 +348,7 @@ fn the_log_of_the_coordinators_can_be_read() {
 
 /// Without a commit the lag is not 0, and a reset to the end skips records.
 #[test]
-fn partitions_without_a_commit_are_not_forgotten() {
+fn describe_and_reset_report_partitions_without_a_committed_offset() {
     let broker = broker();
     let reset = "group reset g --topic orders --to end";
     broker.ok(&format!("{reset} -p 1 -y"));

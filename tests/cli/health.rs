@@ -15,7 +15,7 @@ fn a_broker_that_serves_is_ready() {
 }
 
 #[test]
-fn without_a_url_the_configuration_tells_where_to_ask() {
+fn without_a_url_health_uses_the_configured_admin_listener() {
     let broker = Broker::start();
     let (_, port) = broker.admin.rsplit_once(':').unwrap();
     let mut health = highwater();
@@ -28,7 +28,7 @@ fn without_a_url_the_configuration_tells_where_to_ask() {
 }
 
 #[test]
-fn what_is_not_ready_fails() {
+fn health_fails_on_an_http_error_a_timeout_or_a_refused_connection() {
     let broker = Broker::start();
     let missing = format!("http://{}/nothing", broker.admin);
     run(&format!("health --url {missing}")).fails_with(1, "404");

@@ -162,7 +162,7 @@ async fn a_copy_takes_over_from_one_that_still_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closed_source_needs_tls_and_a_login_or_a_certificate() {
+async fn a_secured_source_needs_tls_and_a_login_or_a_certificate() {
     let dir = tempfile::tempdir().unwrap();
     let pki = Pki::create(dir.path(), None).unwrap();
     let (node, admin) = (NodeId::new(1), Holder::User("admin".to_owned()));

@@ -8,7 +8,7 @@ use crate::output::{Outcome as _, Text as _, json_lines};
 use crate::shell::Cli as _;
 
 #[test]
-fn a_right_configuration_and_a_wrong_one() {
+fn config_check_accepts_a_valid_file_and_lists_the_errors_of_an_invalid_one() {
     let dir = tempfile::tempdir().unwrap();
     let right = dir.path().join("right.toml");
     std::fs::write(&right, "retention.ms = \"3d\"\n[network]\nthreads = 2\n").unwrap();

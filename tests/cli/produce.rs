@@ -20,7 +20,7 @@ fn assert_acknowledged(run: &Run, records: u32) {
 }
 
 #[test]
-fn one_record_a_line_acknowledged_and_counted() {
+fn each_input_line_becomes_one_acknowledged_record() {
     let broker = with_topic("t -p 1");
     let run = broker.run_with("produce t", "one\n\nthree");
     assert_acknowledged(&run, 3);
@@ -29,7 +29,7 @@ fn one_record_a_line_acknowledged_and_counted() {
 }
 
 #[test]
-fn keys_headers_null_and_partitions() {
+fn flags_set_the_key_headers_null_value_and_partition_of_records() {
     let broker = with_topic("t -p 3");
     let line = "produce t -K \\t --null NULL -p 2 -H a=1 -H b=x=y";
     broker.feed(line, "k\tv\nk\tNULL\n");
@@ -58,7 +58,7 @@ fn one_key_goes_to_one_partition() {
 }
 
 #[test]
-fn files_in_order_with_every_codec() {
+fn files_are_produced_in_order_with_every_codec() {
     let broker = with_topic("t -p 1");
     let dir = tempfile::tempdir().unwrap();
     let mut expected = String::new();
@@ -97,7 +97,7 @@ fn a_large_input_arrives_whole_and_in_order() {
 }
 
 #[test]
-fn json_makes_the_round_trip() {
+fn the_json_output_of_consume_can_be_produced_again_unchanged() {
     let broker = with_topic("t -p 1");
     broker.ok("topic create u -p 1");
     let mut input = b"k:text\nk2:".to_vec();
@@ -114,7 +114,7 @@ fn json_makes_the_round_trip() {
 }
 
 #[test]
-fn limits_and_rates() {
+fn produce_accepts_count_rate_delimiter_key_and_acks_flags() {
     let broker = with_topic("t -p 1");
     broker.feed("produce t -n 2", "1\n2\n3\n");
     broker.feed("produce t --rate 1000/s", "4\n5\n");
@@ -133,7 +133,7 @@ fn limits_and_rates() {
 }
 
 #[test]
-fn wrong_input_is_named_and_what_came_before_is_sent() {
+fn an_invalid_record_is_reported_by_number_and_earlier_records_are_sent() {
     let broker = with_topic("t -p 1");
     let run = broker.run_with("produce t -K :", "a:1\nb:2\nnokey\nc:3\n");
     assert!(run.stderr.contains("2 records acknowledged"), "{run:?}");
@@ -163,7 +163,7 @@ fn utf16(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn files_as_people_save_them_give_the_records_of_clean_ones() {
+fn input_with_crlf_a_bom_or_utf16_gives_the_same_records_as_plain_utf8() {
     let (broker, dir) = (with_topic("t json raw -p 1"), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     let forms = [
@@ -236,7 +236,7 @@ fn nothing_after_a_bad_line_is_stored() {
 }
 
 #[test]
-fn what_cannot_be_sent_fails() {
+fn produce_fails_on_a_missing_topic_partition_or_file_or_an_oversized_record() {
     let broker = Broker::start();
     let error = broker.run_with("produce nothere", "x\n").fails(5);
     error.assert_has("highwater topic create nothere");

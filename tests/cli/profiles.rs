@@ -26,7 +26,7 @@ fn declined(home: &Path, line: &str) -> Run {
 }
 
 #[test]
-fn a_properties_file_opens_a_closed_cluster_and_becomes_a_profile() {
+fn a_kafka_properties_file_logs_in_to_a_secured_cluster_and_becomes_a_profile() {
     let dir = tempfile::tempdir().unwrap();
     let home = dir.path();
     let run = |line: &str| run_command(&mut at_home(home, line), b"");

@@ -44,7 +44,7 @@ fn has_ended(id: &str) -> bool {
 }
 
 #[test]
-fn the_status_of_a_program_settles_its_record_and_redrive_repeats_the_dead() {
+fn the_exit_status_settles_a_job_and_redrive_redelivers_dead_letters() {
     let broker = with_queue("--attempts 2 --backoff none", "a:0\nb:65\nc:3\n");
     let script = "status=$(cat)
         echo $HIGHWATER_JOB_TOPIC/$HIGHWATER_JOB_PARTITION/$HIGHWATER_JOB_OFFSET $HIGHWATER_JOB_KEY $HIGHWATER_JOB_ATTEMPT

@@ -76,7 +76,7 @@ impl Three {
 }
 
 #[test]
-fn a_raise_outlasts_its_controller_and_a_lost_replica_is_missed() {
+fn adding_replicas_survives_a_controller_kill_and_a_lost_replica_is_reported() {
     let mut three = Three::start();
     let health = three.json("cluster health --wait healthy --timeout 55s -o json");
     let controller = health["controller_id"].as_u64().unwrap() as usize - 1;
@@ -105,7 +105,7 @@ fn a_raise_outlasts_its_controller_and_a_lost_replica_is_missed() {
 }
 
 #[test]
-fn the_command_a_file_and_the_admin_endpoint_change_the_number_both_ways() {
+fn set_replicas_apply_and_the_admin_endpoint_change_the_replication_factor() {
     let three = Three::start();
     let raised = three.run("topic set-replicas t --to 2");
     raised.stderr.assert_has("of 4 partitions done");

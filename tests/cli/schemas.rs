@@ -62,7 +62,7 @@ fn files() -> TempDir {
 }
 
 #[test]
-fn a_subject_from_its_first_version_to_its_deletion() {
+fn a_subject_is_registered_evolved_configured_and_deleted() {
     let (mut broker, dir) = (with_topic("t"), files());
     let shell = Shell::new(&dir, &broker.address);
     shell.prints("schema add a/c customer.avsc --dry-run", "dry run: ");
@@ -161,7 +161,7 @@ fn large_batches_are_decoded_whole_and_in_order() {
 }
 
 #[test]
-fn a_file_serves_for_records_without_a_frame() {
+fn a_local_schema_file_encodes_and_decodes_records_without_a_schema_id() {
     let (broker, dir) = (with_topic("t -p 1"), files());
     let shell = Shell::new(&dir, &broker.address);
     let proto = "--schema-file order.proto --message Order";
@@ -191,7 +191,7 @@ fn a_file_serves_for_records_without_a_frame() {
 }
 
 #[test]
-fn another_registry_is_asked_once_for_each_id_and_not_while_it_is_away() {
+fn lookups_in_an_external_registry_are_cached_and_pause_while_it_is_down() {
     let (address, heads) = mock(|path| match path {
         "/r/schemas/ids/1" => json!({ "schema": "{}", "schemaType": "JSON" }),
         "/r/schemas/guids/01010101-0101-0101-0101-010101010101" => json!({

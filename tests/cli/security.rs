@@ -47,7 +47,7 @@ fn a_secure_broker_needs_one_flag_and_its_clients_one_variable() {
 }
 
 #[test]
-fn the_files_of_init_make_a_closed_cluster() {
+fn security_init_writes_files_that_start_a_secured_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let pki = dir.path().join("pki");
     let (text, admin) = (pki.to_str().unwrap(), pki.join("user-admin"));
@@ -86,7 +86,7 @@ fn the_files_of_init_make_a_closed_cluster() {
 }
 
 #[test]
-fn an_open_broker_is_a_finding() {
+fn security_check_reports_an_unsecured_broker() {
     let checked = Broker::start().run("security check");
     checked.exits_with(2, "it is open");
     run("config check --set listen=0.0.0.0:7171").exits_with(2, "--secure");

@@ -133,7 +133,7 @@ impl Hostile {
 }
 
 #[test]
-fn no_verb_prints_a_name_raw_or_fails_to_notice_lost_output() {
+fn listing_commands_escape_names_and_fail_if_stdout_is_a_full_disk() {
     let hostile = Hostile::start();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let member = runtime.block_on(async {

@@ -126,7 +126,7 @@ fn the_status_shows_both_tiers_and_a_drop_keeps_the_local_one() {
 }
 
 #[test]
-fn damage_is_repaired_from_the_log_or_given_up() {
+fn repair_restores_objects_from_the_local_log_or_requires_the_give_up_flag() {
     let (dir, broker, objects) = uploaded();
     broker.prints("tier check --deep", "1 partition: 0 faults");
     fs::write(objects.join("notes.txt"), "not ours").unwrap();

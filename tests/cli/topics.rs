@@ -9,7 +9,7 @@ use crate::output::{Text as _, len};
 use crate::shell::{Cli as _, with_topic};
 
 #[test]
-fn a_topic_from_creation_to_deletion() {
+fn a_topic_is_created_listed_described_expanded_and_deleted() {
     let broker = Broker::start();
     let created = broker.ok("topic create orders -p 3 -c retention.ms=3d");
     assert_eq!(
@@ -85,7 +85,7 @@ fn more_than_one_replica_is_refused_clearly() {
 }
 
 #[test]
-fn settings_of_a_topic() {
+fn topic_config_gets_sets_and_unsets_settings() {
     let broker = with_topic("a");
     let value = |key: &str| {
         let configs = broker.json(&format!("topic config a get {key} -o json"));
@@ -129,7 +129,7 @@ fn trimming_deletes_the_oldest_records() {
 }
 
 #[test]
-fn offsets_by_time() {
+fn topic_offsets_looks_up_offsets_by_timestamp() {
     let broker = with_topic("a -p 1");
     let records = "{\"value\":\"x\",\"timestamp\":1767225600000}\n{\"value\":\"y\",\"timestamp\":1767225660000}\n";
     broker.feed("produce a --from-json", records);

@@ -15,7 +15,7 @@ use crate::output::{Outcome as _, Text as _};
 use crate::shell::{Cli as _, with_topic};
 
 #[test]
-fn all_records_count_or_none() {
+fn a_transactional_produce_commits_all_records_or_none() {
     let broker = with_topic("t -p 2");
     let none = broker.run("txn list");
     none.stderr.assert_has("no transactional ids yet");

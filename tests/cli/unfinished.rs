@@ -82,7 +82,7 @@ fn output_that_cannot_be_written_is_an_error_and_is_not_committed() {
 }
 
 #[test]
-fn parts_for_which_the_user_has_no_right_are_not_left_out_in_silence() {
+fn describe_and_export_fail_if_missing_permissions_make_them_incomplete() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::start_in(dir.path(), &["--secure"]);
     let sh = Shell::new(&dir, &broker.address);
@@ -97,7 +97,7 @@ fn parts_for_which_the_user_has_no_right_are_not_left_out_in_silence() {
 }
 
 #[test]
-fn a_signal_before_the_end_is_an_interruption() {
+fn consume_and_produce_exit_with_130_if_a_signal_interrupts_them() {
     let broker = Broker::start();
     let at = At(broker.address.clone());
     at.ok("topic create t -p 1");
@@ -127,7 +127,7 @@ fn a_signal_before_the_end_is_an_interruption() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn results_without_the_part_of_a_missing_broker_say_so() {
+async fn commands_exit_nonzero_if_a_dead_broker_makes_their_results_incomplete() {
     // The first broker is the whole quorum, and some coordinators have no replica on it.
     let cluster = EmbeddedCluster::start_with(4, |_, config| {
         config.healing.disk_percent_max = 100;

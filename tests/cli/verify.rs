@@ -45,7 +45,7 @@ fn found(verdict: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn brokers_of_its_own_are_killed_and_paused_and_a_falsified_history_is_refused() {
+fn a_run_with_kills_and_pauses_is_valid_and_a_falsified_history_is_not() {
     let dir = tempfile::tempdir().unwrap();
     let history = dir.path().join("history");
     let mut command = command("verify run --spawn 3 --faults kill,pause --duration 10s --seed 3");
@@ -108,7 +108,7 @@ fn brokers_of_its_own_are_killed_and_paused_and_a_falsified_history_is_refused()
 }
 
 #[test]
-fn a_cluster_of_somebody_else_is_left_as_it_was() {
+fn a_run_on_an_existing_cluster_deletes_its_topics_unless_told_to_keep_them() {
     let broker = Broker::start();
     let address = broker.address.as_str();
     let run = verify(&format!("run -b {address} -d 2s -p 2 --rate 400"));
@@ -155,7 +155,7 @@ fn a_run_in_which_too_little_happened_does_not_pass() {
 }
 
 #[test]
-fn what_is_no_history_is_refused() {
+fn a_missing_or_malformed_history_file_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let missing = dir.path().join("missing");
     check(&missing).fails(5);

@@ -125,13 +125,13 @@ async fn run(runtime: Runtime, name: &str) -> BTreeSet<u32> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn librdkafka() {
+async fn librdkafka_passes_the_client_scenario() {
     assert_eq!(run(Runtime::Python, "confluent.py").await, [1].into());
 }
 
 /// What aiokafka has committed and aborted, librdkafka and the native client see in the same way.
 #[tokio::test(flavor = "multi_thread")]
-async fn aiokafka() {
+async fn aiokafka_transactions_read_the_same_in_kcat_and_the_native_client() {
     for runtime in [Runtime::Python, Runtime::OldPython] {
         let cluster = start().await;
         finish(scenario(runtime, "aio.py", &cluster)).await;
@@ -161,23 +161,23 @@ async fn values_of(client: &Client, topic: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kafka_python() {
+async fn kafka_python_passes_the_client_scenario() {
     run(Runtime::Python, "pure_python.py").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn java_4() {
+async fn java_4_passes_the_client_scenario_with_transaction_protocol_v2() {
     assert_eq!(run(Runtime::Java4, "Jvm.java").await, [5].into());
 }
 
 /// With the first protocol of transactions.
 #[tokio::test(flavor = "multi_thread")]
-async fn java_3() {
+async fn java_3_passes_the_client_scenario_with_transaction_protocol_v1() {
     assert_eq!(run(Runtime::Java3, "Jvm.java").await, [4].into());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn connect() {
+async fn kafka_connect_runs_connectors_against_the_cluster() {
     run(Runtime::Python, "connect.py").await;
 }
 
@@ -202,7 +202,7 @@ async fn kafka_go_administers_topics_and_groups() {
 
 /// What four clients have written, each of them has read as a member of the same group, and the native client reads it, too.
 #[tokio::test(flavor = "multi_thread")]
-async fn different_clients_in_one_group() {
+async fn four_client_libraries_share_one_consumer_group() {
     let cluster = start().await;
     finish(scenario(Runtime::Python, "mixed.py", &cluster)).await;
     let mut by_client = BTreeMap::<String, u32>::new();

@@ -89,7 +89,7 @@ async fn until_set_aside(cluster: &ClusterProcess, broker: usize, topic: TopicId
 /// Damages a sealed segment of a leader and one of a follower while they serve, then one file of each kind while the
 /// broker is down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_rots_on_one_broker_is_found_and_repaired_from_the_others() {
+async fn corrupt_files_on_one_broker_are_detected_and_repaired_from_other_replicas() {
     let mut scene = Scene::set_up(cluster(), PLAN).await;
     for _ in 0..rounds() {
         let (hurt, other) = (1, 2);
@@ -147,7 +147,7 @@ async fn whatever_rots_on_one_broker_is_found_and_repaired_from_the_others() {
 /// Two replicas with `min.insync.replicas=2`. The last in-sync replica comes back first, with a truncated sealed
 /// segment. It must not be elected; the other replica must be.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_replica_is_not_elected_although_it_was_the_last() {
+async fn a_damaged_replica_is_not_elected_even_if_it_was_the_last_in_the_isr() {
     let mut cluster = cluster();
     let health = Health::of(cluster.seeds(), DEADLINE).await;
     let new = new_topic(TOPIC, 1, 2, PLAN.configs).config("min.insync.replicas", "2");

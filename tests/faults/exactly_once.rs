@@ -96,7 +96,7 @@ async fn read(client: &Client, topic: &str) -> Vec<u32> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_record_has_one_result_whatever_is_killed() {
+async fn every_record_is_processed_exactly_once_when_a_broker_and_workers_are_killed() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
     let client = client(&cluster).await;
     for (topic, partitions) in [("in", 4), ("left", 2), ("right", 1)] {

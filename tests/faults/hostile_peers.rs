@@ -153,7 +153,7 @@ fn registration(node_id: NodeId, directory: DirectoryId) -> RegisterBrokerReques
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_of_another_cluster_or_in_the_name_of_another_is_refused() {
+async fn a_peer_with_a_wrong_cluster_id_or_another_nodes_id_is_refused() {
     let target = Target::start().await;
     let (one, two, three) = (NodeId::new(1), NodeId::new(2), NodeId::new(3));
     let address = target.address(one);
@@ -193,7 +193,7 @@ async fn a_broker_of_another_cluster_or_in_the_name_of_another_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_an_earlier_life_or_another_process_sends_changes_nothing() {
+async fn a_stale_broker_epoch_an_unknown_node_or_a_wrong_directory_id_is_refused() {
     let target = Target::start().await;
     let two = NodeId::new(2);
     let (topic, leader, ..) = target.topic("t", 3);
@@ -298,7 +298,7 @@ async fn a_proposal_that_is_late_or_comes_twice_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_no_follower_or_lies_gets_no_records_and_commits_none() {
+async fn invalid_replica_fetches_are_refused_and_do_not_move_the_high_watermark() {
     let target = Target::start().await;
     let (topic, leader, leader_epoch, replicas) = target.topic("t", 2);
     let follower = *replicas.iter().find(|node| **node != leader).unwrap();

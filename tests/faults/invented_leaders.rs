@@ -122,7 +122,7 @@ impl Attacker {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_do_not_depose_the_controller() {
+async fn forged_raft_messages_do_not_depose_the_controller() {
     let plan = Plan::new(3, &[("durability", "synced")]);
     let mut scene = Scene::set_up(ClusterProcess::start(3, SETTINGS), plan).await;
     let described = RawClient::hello(scene.cluster.address(0)).describe_cluster();

@@ -72,7 +72,7 @@ async fn all_brokers_killed_at_once_come_back_by_themselves() {
 /// The leader of one partition is killed, and then each of its successors, as soon as the previous
 /// leader is running again, without waiting until it is in sync.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_of_one_partition_is_chased() {
+async fn a_partition_survives_the_kill_of_each_successive_leader() {
     let configs = [("durability", "synced"), ("segment.bytes", "2MiB")];
     let plan = Plan::new(3, &configs);
     let mut scene = Scene::set_up(ClusterProcess::start(3, QUICK), plan).await;

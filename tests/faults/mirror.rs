@@ -53,7 +53,7 @@ fn copied(target: &str) -> u64 {
 }
 
 #[test]
-fn every_record_has_its_offset_after_all_three_parties_were_killed() {
+fn a_mirror_keeps_all_offsets_when_source_target_and_mirror_process_are_killed() {
     let dir = tempfile::tempdir().unwrap();
     let [source, kafka, target]: [String; 3] = free_addresses(3).try_into().unwrap();
     let launch = |name: &str, address: &str, listeners: &str| {

@@ -165,7 +165,7 @@ async fn a_leader_that_nobody_reaches_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_is_cut_off_holds_nobody_up_and_deposes_nobody() {
+async fn an_isolated_follower_neither_blocks_producers_nor_causes_a_controller_election() {
     let scene = set_up(&quick_but(&[PATIENT_QUORUM])).await;
     for _ in 0..2 {
         let controller = scene.health.controller().await;

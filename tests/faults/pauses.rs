@@ -142,18 +142,18 @@ async fn a_leader_that_stood_still_serves_nothing_stale(durability: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_stood_still_serves_nothing_stale_when_synced() {
+async fn a_resumed_former_leader_serves_no_stale_data_with_synced_durability() {
     a_leader_that_stood_still_serves_nothing_stale("synced").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_stood_still_serves_nothing_stale_when_replicated() {
+async fn a_resumed_former_leader_serves_no_stale_data_with_replicated_durability() {
     a_leader_that_stood_still_serves_nothing_stale("replicated").await;
 }
 
 /// The other two continue, including the broker that was suspended before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_stands_still_holds_nobody_up() {
+async fn a_paused_follower_leaves_the_isr_and_does_not_block_producers() {
     let (cluster, health, load) = set_up("synced").await;
     for _ in 0..2 {
         let paused = health.controller_or_other(false).await;
@@ -175,7 +175,7 @@ async fn a_follower_that_stands_still_holds_nobody_up() {
 /// A producer and a reader are only connected to a leader that is suspended. Its connections stay open without
 /// responses. The clients must find the new leader long before their requests time out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_leaves_a_leader_that_stands_still_for_its_successor() {
+async fn clients_switch_quickly_from_a_paused_leader_to_the_new_leader() {
     let cluster = ClusterProcess::start(3, QUICK);
     let health = Health::of(cluster.seeds(), DEADLINE).await;
     health.create(TOPIC, 1, &[]).await;
@@ -217,7 +217,7 @@ async fn a_client_leaves_a_leader_that_stands_still_for_its_successor() {
 /// Suspends a leader that is not the controller, and a controller that leads no partition. A broker must lose only the
 /// role that it had.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_and_a_controller_that_stand_still_are_replaced_one_without_the_other() {
+async fn the_cluster_survives_separate_pauses_of_a_leader_and_of_the_controller() {
     let configs = [("durability", "synced"), ("segment.bytes", "2MiB")];
     let plan = Plan::new(PARTITIONS, &configs);
     let scene = Scene::set_up(ClusterProcess::start(3, QUICK), plan).await;
@@ -245,7 +245,7 @@ async fn a_leader_and_a_controller_that_stand_still_are_replaced_one_without_the
 /// Suspends the current leader again and again for less than a session. No broker needs to be replaced, and if one is,
 /// no record is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn short_pauses_of_leaders_cost_no_more_than_time() {
+async fn short_pauses_of_leaders_lose_no_records() {
     let (cluster, health, load) = set_up("synced").await;
     for round in 0..12u64 {
         let paused = health.leader(TOPIC, (round % 3) as u32).await;
@@ -261,7 +261,7 @@ async fn short_pauses_of_leaders_cost_no_more_than_time() {
 /// All brokers are suspended, like virtual machines whose host is suspended. They must all continue, whichever of them
 /// is resumed first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_brokers_that_stand_still_go_on() {
+async fn the_cluster_recovers_after_all_brokers_are_paused_and_resumed() {
     let (cluster, health, load) = set_up("synced").await;
     for round in 0..3 {
         for broker in 0..3 {

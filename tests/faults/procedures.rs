@@ -66,47 +66,47 @@ fn follow(chain: &[Step], mode: Mode) {
 }
 
 #[test]
-fn an_open_cluster_is_formed_and_changed() {
+fn documented_steps_form_and_change_an_unsecured_cluster() {
     follow(CHANGES, Mode::Open);
 }
 
 #[test]
-fn a_closed_cluster_is_formed_and_changed() {
+fn documented_steps_form_and_change_a_secured_cluster() {
     follow(CHANGES, Mode::Closed);
 }
 
 #[test]
-fn an_open_broker_grows_and_is_upgraded() {
+fn documented_steps_grow_an_unsecured_broker_into_a_cluster_and_upgrade_it() {
     follow(GROWTH, Mode::Open);
 }
 
 #[test]
-fn a_closed_broker_grows_and_is_upgraded() {
+fn documented_steps_grow_a_secured_broker_into_a_cluster_and_upgrade_it() {
     follow(GROWTH, Mode::Closed);
 }
 
 #[test]
-fn an_open_cluster_shrinks_to_one_broker_and_grows_again() {
+fn documented_steps_shrink_an_unsecured_cluster_to_one_broker_and_grow_it_again() {
     follow(SHRINKING, Mode::Open);
 }
 
 #[test]
-fn a_closed_cluster_shrinks_to_one_broker_and_grows_again() {
+fn documented_steps_shrink_a_secured_cluster_to_one_broker_and_grow_it_again() {
     follow(SHRINKING, Mode::Closed);
 }
 
 #[test]
-fn an_open_cluster_recovers_from_disasters() {
+fn documented_steps_recover_an_unsecured_cluster_from_disasters() {
     follow(DISASTERS, Mode::Open);
 }
 
 #[test]
-fn a_closed_cluster_recovers_from_disasters() {
+fn documented_steps_recover_a_secured_cluster_from_disasters() {
     follow(DISASTERS, Mode::Closed);
 }
 
 #[test]
-fn every_command_of_the_page_is_run_or_excused() {
+fn every_documented_procedure_with_commands_has_a_test() {
     let steps = [CHANGES, GROWTH, SHRINKING, DISASTERS].concat();
     let sections = page::sections();
     for (heading, text) in &sections {

@@ -158,7 +158,7 @@ async fn a_remaining_node_serves_again_and_an_old_voter_joins_without_harm() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_longest_log_wins_wherever_it_is() {
+async fn recovery_keeps_the_longest_log_even_if_it_is_not_on_the_recovered_node() {
     let mut cluster = disaster(&[0]).await;
     cluster.restart(0).await.unwrap();
     cluster.restart(1).await.unwrap();
@@ -166,7 +166,7 @@ async fn the_longest_log_wins_wherever_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_recovered_quorums_reject_each_other_until_one_is_repeated() {
+async fn two_recovered_quorums_reject_each_other_until_one_node_is_recovered_again() {
     let mut cluster = disaster(&[0, 1]).await;
     cluster.restart(1).await.unwrap();
     assert_fails(cluster.restart(0).await, &["recovered on two nodes"]);
@@ -181,7 +181,7 @@ async fn two_recovered_quorums_reject_each_other_until_one_is_repeated() {
 /// The recovery of the first node was interrupted before its last step, or undone. What it left must not make the
 /// node a second quorum when it joins that of another node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_an_undone_recovery_left_does_no_harm() {
+async fn a_node_whose_recovery_was_undone_joins_the_recovered_quorum_of_another_node() {
     let mut cluster = disaster(&[]).await;
     let identity = cluster.broker(0).data_dir().join("identity");
     let before = std::fs::read(&identity).unwrap();
@@ -202,7 +202,7 @@ async fn what_an_undone_recovery_left_does_no_harm() {
 /// Two nodes were recovered and wrote at the same offsets. When they see each other they stop, and when one has
 /// joined the other, all replicas have the same records.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_quorums_that_both_served_end_in_one() {
+async fn replicas_converge_after_two_recovered_quorums_both_accepted_writes() {
     let mut cluster = disaster(&[0, 1]).await;
     seeds_of(&mut cluster, 1, &[1]);
     cluster.restart(0).await.unwrap();
@@ -238,7 +238,7 @@ async fn two_quorums_that_both_served_end_in_one() {
 
 /// An operator recovers a node of a healthy cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_quorum_that_is_not_lost_is_given_up_only_by_force_and_then_for_good() {
+async fn a_healthy_quorum_is_replaced_only_by_force_and_then_permanently() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
     let client = client_at(cluster.addresses()).await;
     create_replicated(&client, TOPIC, PARTITIONS).await;

@@ -92,7 +92,7 @@ async fn watch(scene: &Scene) -> Changes {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_link_of_one_broker_slows_down_and_shakes_nobody_off() {
+async fn a_slow_link_of_one_broker_causes_few_elections_and_isr_changes() {
     slow_down(QUICK, &[(false, false), (true, false), (false, true)]).await;
 }
 

@@ -170,7 +170,7 @@ fn number(variable: &str) -> Option<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_happens_nothing_acknowledged_is_lost() {
+async fn random_faults_lose_no_acknowledged_record() {
     let seed = number("HIGHWATER_SEED").unwrap_or_else(|| {
         let since = SystemTime::UNIX_EPOCH.elapsed().unwrap();
         since.as_nanos() as u64 % 1_000_000

@@ -24,7 +24,7 @@ const WITHIN: Duration = Duration::from_secs(180);
 
 /// Readers of committed records wait for the marker.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_marker_for_a_killed_leader_is_repeated_at_once() {
+async fn a_transaction_marker_for_a_killed_leader_is_retried_at_once() {
     lose_a_response(|cluster, leader| {
         cluster.kill(leader);
         cluster.restart(leader);

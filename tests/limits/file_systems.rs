@@ -210,7 +210,7 @@ impl Drop for Overlay {
 }
 
 #[test]
-fn a_remount_changes_the_number_of_a_mount_and_an_overlay_does_not() {
+fn a_remount_changes_the_mount_id_and_an_overlay_does_not() {
     let _shared = MOUNTS.blocking_read();
     for kind in ["ext4", "xfs", "btrfs"] {
         let dir = tempfile::tempdir().unwrap();
@@ -315,7 +315,7 @@ fn appends_wait_for_space(disk: &DiskImage, data: &Path, share: impl Fn()) {
 }
 
 #[test]
-fn a_full_disk_refuses_appends_to_blocks_that_a_copy_shares() {
+fn a_full_disk_refuses_appends_to_blocks_shared_with_a_reflink_copy() {
     let _shared = MOUNTS.blocking_read();
     for kind in ["xfs", "btrfs"] {
         let dir = tempfile::tempdir().unwrap();

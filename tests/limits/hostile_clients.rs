@@ -43,7 +43,7 @@ fn say(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn garbage_is_closed_with_one_error_and_others_are_served() {
+fn a_malformed_frame_closes_its_connection_with_an_error_and_others_are_served() {
     let (_dir, broker, mut other) = start_connected(&[]);
     let address = broker.address();
 
@@ -114,7 +114,7 @@ fn a_request_before_hello_and_a_second_hello_are_refused() {
 /// Thirty clients each announce a frame of the maximum size and send almost none of it. The broker must not allocate
 /// memory for bytes that were only announced.
 #[test]
-fn announced_frames_cost_nothing_until_they_arrive() {
+fn a_large_frame_length_allocates_no_memory_before_the_bytes_arrive() {
     let (_dir, broker) = start_fresh(&[]);
     let before = broker.anonymous_bytes();
     let mut slow: Vec<RawClient> = (0..30).map(|_| broker.client()).collect();
@@ -172,7 +172,7 @@ fn a_client_that_does_not_read_costs_bounded_memory() {
 }
 
 #[test]
-fn damaged_and_oversized_batches_are_refused_by_name() {
+fn damaged_and_oversized_batches_are_refused_with_specific_error_codes() {
     let (_dir, broker, mut client) = start_connected(&[]);
     let topic_id = client.create_topic("t", 1);
     let mut builder = BatchBuilder::new(Compression::None, None);
@@ -252,7 +252,7 @@ fn batches_that_nobody_could_read_are_refused() {
 /// Producer ids are not secret. If a client uses the id of another producer, or thousands of invented ids, the broker
 /// neither drops nor duplicates that producer's records.
 #[test]
-fn producer_ids_of_others_cost_no_record() {
+fn spoofed_producer_ids_cause_no_lost_or_duplicated_records() {
     const INVENTED: u64 = 10_001;
     let (dir, broker) = start_fresh(&[]);
     let bystander = Bystander::start(&broker, "bystander", 100);
@@ -298,7 +298,7 @@ fn web_pages_cannot_read_the_admin_endpoint() {
 
 /// Opens ten thousand connections. Another client must be served while they are open and after they are closed.
 #[test]
-fn ten_thousand_connections() {
+fn the_broker_serves_clients_with_ten_thousand_connections_open() {
     const CONNECTIONS: usize = 10_000;
     let mut limit = getrlimit(Resource::Nofile);
     let may = limit.maximum.unwrap_or(u64::MAX);

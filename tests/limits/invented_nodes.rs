@@ -131,7 +131,7 @@ async fn nodes_that_do_not_exist_get_neither_votes_nor_replicas() {
 
 /// A real node that stores no metadata after it has joined has to make room, too. It joins again under its id.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_real_node_that_had_to_make_room_joins_again() {
+async fn a_real_node_evicted_by_fake_joins_rejoins_with_the_same_id() {
     let cluster = EmbeddedCluster::start_with(1, quick).await.unwrap();
     let address = cluster.broker(0).address();
     let seeds = format!("cluster.seeds={address}");

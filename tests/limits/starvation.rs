@@ -217,7 +217,7 @@ fn a_topic_with_too_many_partitions_is_rejected() {
 /// connections of its thread must be served. The time that their requests take is measured in appends, so that the
 /// limit does not depend on the speed of the machine.
 #[test]
-fn a_long_poll_that_is_woken_in_vain_does_not_occupy_its_thread() {
+fn a_long_poll_woken_without_enough_data_does_not_starve_other_connections() {
     const IDLE: u32 = 3000;
     const VALUE_BYTES: usize = 10 << 10;
     const APPENDS: usize = 4000;

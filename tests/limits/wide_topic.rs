@@ -15,7 +15,7 @@ const PARTITIONS: u32 = 600;
 const USED: usize = 4;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_with_hundreds_of_partitions_forms_and_survives_its_leaders() {
+async fn a_cluster_with_hundreds_of_partitions_forms_and_survives_killed_leaders() {
     let mut cluster = ClusterProcess::start(3, QUICK);
     let health = Health::of(cluster.seeds(), DEADLINE).await;
     let began = Instant::now();

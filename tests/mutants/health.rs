@@ -13,16 +13,16 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
             &["a_leader_makes_way_for_eligible_replicas_whose_logs_are_then_compared"]
         }
         BalancerIgnoresTeams => &["a_leadership_returns_only_to_a_broker_that_is_trusted_again"],
-        FirstVerdictMovesLeaders => &["a_verdict_that_passes_at_once_moves_no_leader"],
+        FirstVerdictMovesLeaders => &["a_brief_link_failure_moves_no_leader"],
         UnheardBrokerLeads => {
             &["a_new_controller_gives_no_leadership_to_a_broker_that_it_has_not_heard"]
         }
-        CutOffBrokerPings => &["a_broker_without_answers_goes_on_with_its_heartbeats"],
+        CutOffBrokerPings => &["a_broker_keeps_sending_heartbeats_when_it_gets_no_responses"],
         ShutOutBrokerPings => {
-            &["a_broker_that_cannot_call_the_controller_stops_its_pings_unless_that_is_deaf"]
+            &["a_broker_that_cannot_reach_the_controller_stops_pinging_unless_no_broker_can"]
         }
         OldPositionGuidesClients => {
-            &["a_broker_that_was_cut_off_guides_clients_only_with_what_it_has_missed"]
+            &["a_broker_that_was_cut_off_serves_metadata_only_after_catching_up"]
         }
         ProbesAreSmall => &["a_link_that_loses_only_jumbo_frames_stays_down"],
         BusyBrokerIsAccused => {
@@ -35,6 +35,6 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
         AwaitedReplicaThrottled => {
             &["a_replica_for_which_the_high_watermark_waits_is_not_throttled"]
         }
-        GrowthEarnsNoCredit => &["only_bytes_beyond_the_growth_of_the_partition_count"],
+        GrowthEarnsNoCredit => &["only_bytes_beyond_the_growth_of_the_partition_are_throttled"],
     }
 }

@@ -130,29 +130,29 @@ where
 }
 
 #[test]
-fn each_broken_rule_of_the_storage_is_noticed() {
+fn unit_tests_catch_every_storage_mutant() {
     hunt("highwater_storage", &StorageMutant::ALL, tables::of_storage);
 }
 
 #[test]
-fn each_broken_rule_of_transactions_is_noticed() {
+fn unit_tests_catch_every_transaction_mutant() {
     let mutants = &TransactionMutant::ALL;
     hunt("highwater_coordination", mutants, tables::of_transactions);
 }
 
 #[test]
-fn each_broken_rule_of_groups_is_noticed() {
+fn unit_tests_catch_every_group_mutant() {
     let mutants = &GroupMutant::ALL;
     hunt("highwater_coordination", mutants, tables::of_groups);
 }
 
 #[test]
-fn each_broken_rule_of_replicas_is_noticed() {
+fn unit_tests_catch_every_replica_mutant() {
     hunt("highwater_replica", &ReplicaMutant::ALL, tables::of_replica);
 }
 
 #[test]
-fn each_broken_rule_of_tiered_storage_is_noticed() {
+fn unit_tests_catch_every_tiered_storage_mutant() {
     hunt("highwater_tier", &TierMutant::ALL, tier::tests_of);
     hunt(
         "highwater_coordination",
@@ -162,17 +162,17 @@ fn each_broken_rule_of_tiered_storage_is_noticed() {
 }
 
 #[test]
-fn each_broken_rule_of_the_broker_is_noticed() {
+fn unit_tests_catch_every_broker_mutant() {
     hunt("highwater_broker", &BrokerMutant::ALL, tables::of_broker);
 }
 
 #[test]
-fn each_broken_rule_of_the_quorum_is_noticed() {
+fn unit_tests_catch_every_quorum_mutant() {
     hunt("highwater_quorum", &QuorumMutant::ALL, tables::of_quorum);
 }
 
 #[test]
-fn each_broken_rule_of_queues_is_noticed() {
+fn unit_tests_catch_every_queue_mutant() {
     hunt(
         "highwater_coordination",
         &QueueMutant::ALL,
@@ -181,14 +181,14 @@ fn each_broken_rule_of_queues_is_noticed() {
 }
 
 #[test]
-fn each_broken_rule_of_the_schema_registry_is_noticed() {
+fn unit_tests_catch_every_schema_registry_mutant() {
     hunt("highwater_coordination", &SchemaMutant::ALL, |_| {
-        &["the_schema_registry_keeps_its_invariants"]
+        &["the_schema_registry_keeps_its_invariants_under_random_operations"]
     });
 }
 
 #[test]
-fn each_broken_rule_about_brokers_that_are_half_alive_is_noticed() {
+fn unit_tests_catch_every_broker_health_mutant() {
     hunt(
         "highwater_coordination",
         &HealthMutant::ALL,
@@ -197,6 +197,6 @@ fn each_broken_rule_about_brokers_that_are_half_alive_is_noticed() {
 }
 
 #[test]
-fn each_broken_rule_of_the_configuration_is_noticed() {
+fn unit_tests_catch_every_configuration_mutant() {
     hunt("highwater_config", &ConfigMutant::ALL, tables::of_config);
 }

@@ -12,9 +12,9 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
         | KeyFreedByLoad
         | DoneBeforeDeadLetter
         | LateVerdictCounts
-        | SuspectNotAlone => &["a_queue_does_what_its_model_does"],
-        BaseNotChecked => &["a_write_on_a_base_that_the_coordinator_has_lost_is_refused"],
+        | SuspectNotAlone => &["a_queue_matches_its_reference_model_under_random_operations"],
+        BaseNotChecked => &["a_write_based_on_state_that_the_coordinator_has_lost_is_fenced"],
         NextSurvivesTruncation => &["offsets_that_an_unclean_election_reuses_are_delivered"],
-        RoomIgnored => &["a_queue_stays_within_the_coordinators_budget_and_goes_on"],
+        RoomIgnored => &["a_queue_stops_admitting_at_its_memory_budget_and_resumes_after_acks"],
     }
 }

@@ -28,30 +28,46 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
             "damage_below_the_recovery_point_is_reported_and_never_cut",
             "a_missing_segment_is_damage",
         ],
-        EpochMayFall => &["a_batch_of_an_earlier_epoch_is_not_taken_behind_one_of_a_later"],
+        EpochMayFall => &["recovery_refuses_a_batch_whose_leader_epoch_goes_backwards"],
         EpochFileBelieved => {
             &["a_truncation_into_a_sealed_segment_that_a_crash_cuts_off_keeps_every_epoch"]
         }
         SnapshotKeepsOneBatch => &["producers_outlive_the_deletion_of_their_batches"],
-        RecordsNotCompared => &["the_same_numbers_with_other_records_are_no_repetition"],
+        RecordsNotCompared => {
+            &["a_batch_with_the_same_sequences_but_other_records_is_not_a_duplicate"]
+        }
         BootOfTheStart => &["starts_that_are_killed_do_not_turn_a_power_loss_into_a_process_crash"],
         PaddingBeyondAllocation => &["only_the_first_append_to_an_allocated_folio_is_padded"],
-        ZerosOverRecords => &["zeros_for_a_store_lie_between_the_records_and_the_end_of_the_file"],
+        ZerosOverRecords => {
+            &["zeroing_for_a_mapped_write_stays_between_the_records_and_the_end_of_the_file"]
+        }
         WriteBackInBursts => &["logs_that_are_pinned_together_are_synced_one_by_one"],
-        ColdReadsStarve => &["a_cold_read_waits_briefly_and_only_for_a_brief_backlog"],
-        LeftoverStays => &["what_a_failed_append_left_is_cleared_before_the_next"],
-        RemountIgnored => &["a_remount_is_no_process_crash_however_many_starts_follow"],
-        CopyProvesDeath => &["a_copy_or_another_boot_proves_no_death"],
-        DoubtForgotten => &["what_recovery_cut_is_remembered_when_it_is_killed"],
+        ColdReadsStarve => {
+            &["a_cold_read_yields_briefly_to_pending_flushes_unless_the_backlog_is_old"]
+        }
+        LeftoverStays => &["leftover_bytes_of_a_failed_append_are_zeroed_by_the_next_append"],
+        RemountIgnored => {
+            &["a_remount_is_reported_as_an_unclean_shutdown_even_after_interrupted_starts"]
+        }
+        CopyProvesDeath => {
+            &["a_copied_directory_or_another_boot_does_not_prove_that_the_process_ended"]
+        }
+        DoubtForgotten => {
+            &["a_shutdown_stays_unclean_if_recovery_is_killed_after_truncating_the_log"]
+        }
         MarkerByExistence => &[
-            "a_marker_is_believed_once_and_only_by_its_own_session",
-            "a_marker_of_an_earlier_close_proves_nothing_about_a_later_life",
+            "a_clean_shutdown_marker_is_valid_only_for_the_next_start",
+            "a_stale_clean_shutdown_marker_does_not_hide_a_later_unclean_shutdown",
         ],
-        SegmentNamedEarly => &["a_segment_that_finds_no_space_hides_no_records"],
+        SegmentNamedEarly => {
+            &["a_crash_after_a_failed_segment_roll_on_a_full_disk_loses_no_synced_records"]
+        }
         DamageForgotten => &["damage_that_was_found_is_known_to_later_starts"],
         TombstonesNotSettled => &["tombstones_wait_for_the_slowest_replica"],
-        SourcesNotCompared => &["a_pass_undoes_nothing_that_happens_beside_it"],
-        UnfinishedCopyCounts => &["a_kill_during_a_copy_of_trimmed_segments_costs_nothing"],
+        SourcesNotCompared => {
+            &["compaction_does_not_undo_a_concurrent_trim_truncation_or_log_reset"]
+        }
+        UnfinishedCopyCounts => &["a_kill_during_compaction_of_trimmed_segments_loses_no_records"],
         SealBeforeSync => &["a_crash_at_every_operation_of_a_pass_is_recovered_from"],
         FillerOverEpochs => &["a_filler_covers_one_leader_epoch"],
         LastBatchClean => &["a_value_beside_its_tombstone_stays_deleted"],
@@ -63,23 +79,30 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         CompactionForgetsTime | CopiedGapIsAncient => {
             &["offsets_stay_valid_when_compaction_removes_their_records"]
         }
-        LastSegmentStays => &["a_quiet_log_expires_as_a_whole_and_goes_on", LIFETIMES],
-        LargeSegmentExceedsSize => &["a_lower_size_frees_the_space_of_one_large_segment"],
+        LastSegmentStays => &[
+            "an_idle_log_expires_completely_and_keeps_its_end_offset_and_epoch",
+            LIFETIMES,
+        ],
+        LargeSegmentExceedsSize => {
+            &["lowering_retention_bytes_frees_space_within_one_large_segment"]
+        }
         TrickleKeepsSegment | MergedBeyondRetention => {
-            &["a_trickle_of_records_does_not_keep_old_ones"]
+            &["occasional_appends_do_not_keep_old_records_from_expiring"]
         }
         FutureDelaysCompaction | FirstAppendInFuture => {
-            &["the_compaction_lags_count_from_the_append_if_the_timestamp_is_of_no_use"]
+            &["compaction_lag_uses_the_append_time_for_missing_or_far_future_timestamps"]
         }
         TombstonesAwaitRecords => &[
             "the_tombstones_of_a_quiet_log_expire_in_one_pass",
             LIFETIMES,
         ],
-        TrimmedSegmentStays => &["an_expired_segment_that_a_crash_brings_back_goes_again"],
+        TrimmedSegmentStays => {
+            &["an_expired_segment_that_reappears_after_a_crash_is_deleted_again"]
+        }
         ReclaimForgetsProducers => &["producers_outlive_the_copy_of_a_trimmed_segment"],
-        CleanEndOutlivesRestart => &["a_log_that_restarts_vouches_for_nothing"],
-        CutBelowCleanEnd => &["a_log_is_never_cut_below_the_records_that_replaced_others"],
-        SettledBeyondEnd => &["a_settled_end_beyond_the_log_ends_with_the_next_leader"],
+        CleanEndOutlivesRestart => &["restart_at_resets_the_clean_end_and_the_settled_end"],
+        CutBelowCleanEnd => &["truncation_below_the_clean_end_of_a_compacted_log_is_refused"],
+        SettledBeyondEnd => &["a_new_leader_epoch_clamps_the_settled_end_to_the_log_end"],
         EpochOfTransactionIgnored => &["the_next_transaction_waits_for_the_marker_of_the_last"],
         PlainBatchesCompared => {
             &["plain_batches_of_others_are_not_taken_for_those_of_a_transaction"]
@@ -87,56 +110,70 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         LateMarkerAccepted => &["the_next_transaction_waits_for_the_marker_of_the_last"],
         GuardNotCompared => &["a_batch_that_comes_after_the_end_of_its_transaction_is_refused"],
         DecidedIsStable => &["records_are_stable_when_the_marker_is_committed"],
-        AbortedKeyCounts => &["an_aborted_record_replaces_nothing"],
+        AbortedKeyCounts => &["an_aborted_record_does_not_replace_an_earlier_value_of_its_key"],
         MarkerGoesFirst => &["a_marker_stays_as_long_as_a_batch_of_its_transaction"],
-        MarkerNotSettled => &["a_marker_waits_until_no_replica_has_its_transaction"],
-        EntryOutlivesMarker => &["aborted_records_go_and_their_markers_later"],
+        MarkerNotSettled => {
+            &["a_marker_is_kept_until_all_replicas_have_compacted_its_transaction_away"]
+        }
+        EntryOutlivesMarker => &["compaction_removes_aborted_records_first_and_their_marker_later"],
         SealForgetsAborted => &["aborted_transactions_outlive_a_crash_between_roll_and_seal"],
         JournalNotSynced | JournalNotReplayed => &["a_block_that_wraps_is_whole_or_ignored"],
         RoomFromUnsyncedTail => &["a_block_overwrites_only_what_a_synced_block_has_freed"],
         JournalSkipsGap | JournalBeyondSyncedRoom => {
-            &["an_entry_follows_no_hole_and_needs_no_new_space_or_name"]
+            &["journaled_records_survive_a_crash_after_unsynced_appends_file_growth_and_rolls"]
         }
         TruncationNotFenced => &["replay_brings_no_truncated_record_back"],
         RestartNotFenced | FenceBeforeSync => {
             &["a_log_that_restarts_at_its_base_is_the_whole_old_one_or_the_new_one"]
         }
-        TrimByDurableEnd => &["a_trim_passes_no_record_that_only_the_journal_has"],
+        TrimByDurableEnd => {
+            &["a_crash_during_a_trim_of_records_that_only_the_journal_has_is_recoverable"]
+        }
         NewLogNotFenced => &["a_new_log_gets_no_entries_of_its_predecessor"],
         JournalEndedBeforeSync => &["a_crash_at_every_operation_of_a_replay_is_recovered_from"],
         JournalIdIgnored => &["a_record_cannot_imitate_a_block"],
         ZerosOverBlock => &["zeros_ahead_of_the_head_overwrite_no_block"],
         CheckpointAtEveryTimer => &["the_timer_writes_the_checkpoint_once_a_log_has_no_new_bytes"],
         TimerPostponedForEver => &["the_timer_counts_from_the_start_of_the_last_sync"],
-        SlowCommitBlocksCaller => &["a_gathering_commits_only_while_the_journal_is_quick_and_free"],
-        FreeingFallsBehind => &["steps_speed_up_as_files_age_or_pile_up"],
+        SlowCommitBlocksCaller => {
+            &["a_gather_guard_commits_inline_only_if_the_journal_is_fast_and_idle"]
+        }
+        FreeingFallsBehind => &["shrinking_speeds_up_as_deleted_files_age_or_accumulate"],
         SlowLogAllocatesFar => &["only_a_log_that_grows_fast_allocates_far_ahead"],
         MappedFileShrunk => &["a_mapped_file_is_not_shrunk"],
         LinkedFileShrunk => &["a_file_with_another_name_is_not_shrunk"],
         CommitNotAwaited => {
             &["truncation_restart_and_deletion_wait_for_a_commit_and_its_callbacks"]
         }
-        FailedCommitRepeated => &["a_failed_commit_stops_the_journal_and_no_log"],
+        FailedCommitRepeated => &["a_failed_commit_stops_the_journal_but_the_logs_stay_online"],
         HeadAfterWrite => &["a_fence_covers_the_block_of_a_failed_commit"],
         PinReleasedAtSyncBegin | TailIgnoresPins | ReplaySkipsEqualBytes => {
             &["the_journal_keeps_the_records_of_a_log_whose_sync_has_failed"]
         }
         UnpinnedBeforeRename => &["a_deletion_that_is_not_durable_keeps_the_entries_of_its_log"],
-        KeptJournalCountsForAll => &["a_journal_that_is_kept_for_one_log_counts_for_no_other"],
+        KeptJournalCountsForAll => {
+            &["a_journal_kept_for_one_failed_log_is_not_replayed_into_other_logs"]
+        }
         JournalDamageCut | JournalDamageKeepsRecord => {
             &["damage_to_a_needed_block_is_reported_and_the_start_goes_on"]
         }
         JournalEndedBeforeDoubt => &["no_crash_makes_a_start_forget_that_the_journal_was_damaged"],
         EntriesForgottenAtTail => &["damage_to_the_newest_header_brings_no_truncated_record_back"],
         StartLacksProducers => &["a_tiered_log_knows_the_producers_at_its_start"],
-        TierSnapshotsRemoved => &["the_producers_at_the_end_of_the_tier_cost_few_reads"],
+        TierSnapshotsRemoved => &["producer_state_at_the_tier_end_is_rebuilt_with_few_reads"],
         RestartLacksProducers => {
             &["a_crash_leaves_the_old_log_or_the_resumed_one_with_its_producers"]
         }
-        HoleBeforeEntryIgnored => &["an_invalid_batch_before_an_entry_makes_its_log_incomplete"],
+        HoleBeforeEntryIgnored => {
+            &["an_invalid_batch_before_a_journal_entry_marks_the_log_incomplete"]
+        }
         CutBeforeMarker => &["no_crash_makes_a_start_forget_a_hole_before_an_entry"],
-        CloseForgotten => &["no_crash_makes_a_start_forget_that_a_log_is_older_than_its_close"],
-        StartWithoutCheckpoint => &["a_start_that_no_checkpoint_proves_makes_a_log_suspect"],
+        CloseForgotten => {
+            &["a_log_shorter_than_at_shutdown_stays_incomplete_after_a_crash_during_startup"]
+        }
+        StartWithoutCheckpoint => {
+            &["a_nonzero_log_start_offset_without_a_checkpoint_marks_the_log_suspect"]
+        }
         ReadsUnverified | ReadDamageIgnored => {
             &["no_changed_bit_is_served_and_each_takes_the_log_offline"]
         }
@@ -149,10 +186,12 @@ pub(crate) fn of_groups(mutant: GroupMutant) -> &'static [&'static str] {
     use GroupMutant::*;
     match mutant {
         OwnerLostWhenReassigned | HeldReportReleases => {
-            &["partitions_have_one_reader_whatever_happens"]
+            &["no_partition_has_two_readers_under_random_faults"]
         }
         AdvancedUnheard => &["a_member_that_misses_assignments_is_not_fenced"],
-        EmptyMarkerNotWritten => &["a_marker_without_offsets_waits_for_a_commit"],
+        EmptyMarkerNotWritten => {
+            &["a_transaction_marker_appends_to_the_log_even_without_pending_offsets"]
+        }
         CommitAfterMarker => &["offsets_that_arrive_after_their_marker_are_refused"],
         EarlierOffsetReturns => &[
             "the_end_of_a_transaction_does_not_undo_a_later_commit",
@@ -161,7 +200,9 @@ pub(crate) fn of_groups(mutant: GroupMutant) -> &'static [&'static str] {
         LateHeartbeatCounts => &["a_late_heartbeat_changes_nothing"],
         OldAssignmentIsStable => &["a_new_coordinator_knows_that_an_assignment_is_missing"],
         PendingOffsetReplaced => &["offsets_of_a_transaction_count_when_it_commits"],
-        PresentEpochIsStale => &["a_member_of_kafka_in_its_present_epoch_is_never_stale"],
+        PresentEpochIsStale => {
+            &["a_kafka_commit_in_the_current_epoch_never_gets_stale_member_epoch"]
+        }
         UnreadableSubscriptionIgnored => {
             &["offsets_are_deleted_only_in_topics_that_no_member_reads"]
         }
@@ -174,7 +215,7 @@ pub(crate) fn of_groups(mutant: GroupMutant) -> &'static [&'static str] {
         }
         ClassicCommitUnchecked => &["members_of_both_protocols_commit_only_what_they_own"],
         DowngradeBeforeStable => &["a_group_is_downgraded_once_its_classic_members_have_settled"],
-        LateCommitCounts => &["only_the_owner_commits"],
+        LateCommitCounts => &["only_the_owner_of_a_partition_can_commit_its_offset"],
         AdvanceRewinds => &["a_commit_with_an_empty_member_id_only_advances"],
     }
 }
@@ -196,7 +237,7 @@ pub(crate) fn of_replica(mutant: ReplicaMutant) -> &'static [&'static str] {
         SessionsCountBesideRival => &["timeouts_begin_when_no_former_coordinator_can_answer"],
         FullDiskIsDamage => &["a_full_disk_at_a_change_of_leaders_costs_no_replica"],
         MissingLogIsNew => &[
-            "a_log_that_is_missing_is_begun_anew_only_where_nobody_counts_on_it",
+            "a_missing_log_is_recreated_only_if_the_replica_is_outside_the_isr",
             "a_restored_directory_does_not_know_which_logs_have_existed",
         ],
         GrowthNotFetched | ProgressNotFetched => {
@@ -218,29 +259,35 @@ pub(crate) fn of_replica(mutant: ReplicaMutant) -> &'static [&'static str] {
             &["readers_of_committed_records_get_ended_transactions_and_learn_which_were_aborted"]
         }
         SettingsOfLastLife => &["settings_that_changed_while_a_broker_was_down_reach_its_logs"],
-        KafkaTextKept => &["a_native_change_drops_kafkas_text"],
+        KafkaTextKept => {
+            &["a_change_through_the_native_api_removes_the_stored_kafka_form_of_the_value"]
+        }
         DecisionInAnyEpoch => &["a_decision_never_lands_on_a_log_that_it_was_not_computed_from"],
         ReadNotParked => &["reads_wait_for_loaded_records_to_be_committed"],
         AnsweredBeforeWatermark | AnsweredWithoutLease => {
             &["changes_and_reads_are_answered_when_they_are_committed"]
         }
-        DecisionInParts => &["a_load_takes_steps_and_begins_again_when_the_log_cannot_be_read"],
+        DecisionInParts => &["a_shard_loads_in_steps_and_stays_loading_after_a_read_error"],
         MarkerRepeatedAtOnce => {
             &["a_marker_of_version_one_is_not_repeated_while_the_first_may_be_on_its_way"]
         }
         OvertakenMarkerWritten | MarkerInAnyEpoch => {
             &["a_marker_that_arrives_after_its_repetition_is_refused"]
         }
-        FinishedMarkerRepeated => &["a_response_that_was_decided_too_early_repeats_no_marker"],
+        FinishedMarkerRepeated => {
+            &["a_stale_coordinator_response_does_not_resend_a_written_marker"]
+        }
         MarkerOfFormerCoordinator => &["markers_of_former_and_invented_coordinators_are_refused"],
-        StaleLogContinued => &["a_replica_that_did_not_count_is_filled_anew"],
+        StaleLogContinued => &["a_replica_that_was_moved_away_and_missed_a_tombstone_is_rebuilt"],
         FillsMixed => &["a_new_replica_that_two_leaders_fill_gets_no_value_without_its_tombstone"],
         TrimHidesDivergence => {
             &["a_transaction_that_diverged_before_the_leaders_log_start_is_forgotten"]
         }
         LostMarkerAwaited => &["a_new_replica_does_not_wait_for_a_marker_that_is_gone"],
-        FormerLogReports => &["a_deleted_log_acknowledges_nothing_for_its_successor"],
-        EvictedBeforeCommit => &["only_what_is_stored_verified_and_old_is_evicted"],
+        FormerLogReports => {
+            &["a_sync_of_a_deleted_log_does_not_commit_records_of_the_recreated_log"]
+        }
+        EvictedBeforeCommit => &["only_uploaded_verified_and_old_segments_are_evicted"],
         EvictedBeforeAgreement => &["a_follower_evicts_nothing_before_its_leader_agrees"],
         ResumedWithoutProducers => {
             &["a_new_replica_copies_the_tail_and_knows_earlier_producers_and_transactions"]
@@ -254,8 +301,10 @@ pub(crate) fn of_replica(mutant: ReplicaMutant) -> &'static [&'static str] {
         TakeOverIgnoresTier => {
             &["a_new_leader_restarts_its_log_only_if_it_does_not_continue_the_tier"]
         }
-        TieredLogExpiresAlone => &["only_the_pointer_deletes_records_of_a_tiered_partition"],
-        StrayDeleted => &["what_the_metadata_does_not_mention_is_kept"],
+        TieredLogExpiresAlone => {
+            &["a_tiered_log_is_trimmed_by_the_tier_pointer_and_not_by_local_retention"]
+        }
+        StrayDeleted => &["a_log_that_is_missing_from_the_metadata_is_kept_on_disk"],
     }
 }
 
@@ -265,9 +314,11 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
     match mutant {
         ReserveCountsAsUsed => &["reserved_blocks_do_not_count_as_used"],
         LoginNotRequired => {
-            &["a_closed_broker_answers_a_stranger_nothing_but_hello_and_authenticate"]
+            &["a_secured_broker_accepts_only_hello_and_authenticate_before_a_login"]
         }
-        PlainTextOnEveryListener => &["only_a_listener_that_names_it_takes_plain_text"],
+        PlainTextOnEveryListener => {
+            &["only_listeners_named_sasl_plaintext_accept_connections_without_tls"]
+        }
         LoginNeverEnds => &[
             "a_login_ends_with_its_password_and_belongs_to_one_user",
             "a_login_ends_with_its_token_unless_it_is_renewed",
@@ -282,25 +333,33 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         }
         MirrorTrimmedByKafkaClients => &["only_native_clients_trim_a_mirror_and_only_to_its_end"],
         LiveTopicRestored => &["a_topic_is_either_restored_or_live"],
-        RefusedBatchOvertaken => &["batches_are_held_back_until_the_producer_goes_back"],
+        RefusedBatchOvertaken => {
+            &["later_batches_are_held_back_until_the_producer_resends_the_refused_one"]
+        }
         AllowedWithoutRule => &["access::tests::native::every_api_needs_exactly_its_rule"],
         ForwardedAsNode => &["a_forwarded_request_has_the_rights_of_its_client"],
-        CallerNotForwarded => &["the_controller_learns_whose_request_it_is"],
+        CallerNotForwarded => {
+            &["the_controller_audits_a_forwarded_request_under_its_original_caller"]
+        }
         AnyNodeAccepted => &["access::tests::native::every_api_needs_exactly_its_rule"],
         TransactionalIdNotChecked => &["access::tests::native::every_api_needs_exactly_its_rule"],
-        WaitingFetchKeepsRight => &["a_fetch_that_has_waited_looks_again"],
+        WaitingFetchKeepsRight => &["a_long_poll_fetch_is_authorized_again_after_its_wait"],
         FetchSessionsShared | FetchSessionEpochIgnored => {
             &["a_fetch_session_takes_only_the_next_request_of_its_owner"]
         }
         FetchSessionsUnbounded => &["fetch_sessions_are_limited_in_memory_and_number"],
         FetchSessionKeepsRight => &["a_fetch_session_loses_a_right_that_is_withdrawn"],
-        FetchSessionMissesRecords => &["a_fetch_session_reports_only_news"],
+        FetchSessionMissesRecords => {
+            &["a_fetch_session_returns_only_partitions_with_records_changes_or_errors"]
+        }
         VanishedMountWritten | VanishedMountClaimed => {
             &["a_mount_that_has_vanished_is_neither_claimed_nor_written_to"]
         }
         FormerOwnerHidesCatalog => &["a_former_owner_writes_no_catalog_during_its_recovery"],
         PurgeMissesLateUploads => &["an_upload_that_lands_after_the_deletion_is_purged_too"],
-        KafkaTiersToDataDirectory => &["kafkas_name_does_not_tier_into_the_data_directory"],
+        KafkaTiersToDataDirectory => {
+            &["remote_storage_enable_does_not_turn_on_tiering_into_the_data_directory"]
+        }
         FetchSessionSkipsLoad => &["a_load_wakes_a_fetch_session"],
         ThreadsInStrictTurns => &["the_second_connections_of_clients_are_spread_over_all_threads"],
         FetchSkipsLoad => &["a_fetch_without_a_wait_waits_for_the_store"],
@@ -319,7 +378,7 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         }
         NodesAdminister => &["a_node_may_describe_and_nothing_else"],
         JoinRelayedAsNode => {
-            &["a_node_joins_only_with_its_own_certificate_also_through_an_open_broker"]
+            &["a_join_needs_the_nodes_own_certificate_even_through_a_permissive_broker"]
         }
         QueuedRequestKeepsRight => &["a_queued_request_loses_a_right_that_is_withdrawn"],
         SpinsForPacedProducer => &["a_thread_stays_awake_only_for_a_single_producer_in_lockstep"],
@@ -328,13 +387,13 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
             &["records_are_deleted_on_all_in_sync_replicas_before_the_response"]
         }
         QuotaOnlyAnnounced => &["a_client_that_ignores_its_quota_is_slowed_down"],
-        SenderNotChecked => &["a_follower_that_lies_commits_nothing_beyond_what_is_there"],
-        BrokerByItsWord => &["neither_a_stranger_nor_a_user_speaks_as_a_broker"],
-        NodeNameNotChecked => &["a_node_speaks_only_for_itself"],
+        SenderNotChecked => &["false_claims_in_a_follower_fetch_do_not_corrupt_the_high_watermark"],
+        BrokerByItsWord => &["anonymous_clients_and_users_cannot_act_as_brokers"],
+        NodeNameNotChecked => &["a_node_certificate_is_valid_only_for_its_own_node_id"],
         RemovedNodeHeard => &["a_removed_node_is_refused_with_its_valid_certificate"],
-        RevocationsForgotten => &["a_stale_revocation_list_lets_nobody_in_again"],
+        RevocationsForgotten => &["reloading_an_older_revocation_list_is_refused"],
         SilentBrokerKept => &["a_lowering_drops_the_replicas_of_a_broker_that_has_just_failed"],
-        WithdrawnKeysKept => &["a_set_without_keys_withdraws_the_previous_ones"],
+        WithdrawnKeysKept => &["an_empty_key_set_revokes_the_previous_signing_keys"],
         CertificateCheckedOnce => &["a_connection_ends_with_its_certificate"],
     }
 }
@@ -344,17 +403,21 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
 pub(crate) fn of_transactions(mutant: TransactionMutant) -> &'static [&'static str] {
     use TransactionMutant::*;
     match mutant {
-        MirrorAdded => &["a_mirror_is_not_added"],
+        MirrorAdded => &["a_mirror_topic_cannot_be_added_to_a_transaction"],
         LockedTopicAdded => &["a_topic_is_not_added_while_it_is_being_restored"],
-        OutdatedConnectionCounts => &["a_late_end_does_not_end_the_next_transaction"],
-        UnknownConnectionCounts => &["a_new_coordinator_asks_for_the_end_again"],
+        OutdatedConnectionCounts => {
+            &["a_late_end_txn_on_an_old_connection_does_not_end_the_next_transaction"]
+        }
+        UnknownConnectionCounts => {
+            &["a_new_coordinator_makes_the_producer_retry_its_first_end_txn"]
+        }
         TimeoutDoesNotFence => &["a_timeout_fences_a_producer_of_version_one"],
         ForeignIdIsFenced => &["version_one_tells_a_foreign_producer_id_from_an_old_epoch"],
         ResumedEndKeepsEpoch | ResumedEndNotRepeated => {
-            &["an_end_of_version_one_ends_a_transaction_of_version_two"]
+            &["end_txn_of_version_one_ends_a_transaction_of_version_two"]
         }
         EmptyAbortKeepsEpoch => &["an_abort_without_a_transaction_begins_another_epoch"],
-        _ => &["transactions_are_whole_and_end_whatever_happens"],
+        _ => &["transactions_are_atomic_and_complete_under_random_faults"],
     }
 }
 
@@ -366,14 +429,18 @@ pub(crate) fn of_quorum(mutant: QuorumMutant) -> &'static [&'static str] {
             "invalid_messages_are_rejected_and_the_node_continues",
             "a_damaged_snapshot_is_rejected_and_the_node_continues",
         ],
-        EarlierRoundConfirms => &["only_responses_after_the_question_confirm_a_leader"],
+        EarlierRoundConfirms => {
+            &["confirming_leadership_needs_new_responses_from_a_majority_of_voters"]
+        }
         VotesForTheAsking => &["a_node_that_does_not_store_the_log_gets_no_vote"],
         UnsentEntriesAcknowledged => &["the_response_to_a_part_acknowledges_only_that_part"],
         UnprovenVoterCounts => &["a_voter_with_a_shortened_log_does_not_help_to_undo_an_entry"],
         FencedVoterIsWitness => &["an_unproven_voter_and_a_fenced_one_wait_for_the_third"],
         FloorIgnored => &["a_node_that_rejoins_supports_no_log_below_its_floor"],
         UnfitLeaderGoesOn => &["any_two_of_three_voters_that_can_call_each_other_get_a_leader"],
-        CutOffLeaderGoesOn => &["a_leader_without_a_majority_releases_the_voter_that_it_reaches"],
+        CutOffLeaderGoesOn => {
+            &["a_leader_without_a_majority_lets_its_last_follower_elect_a_new_leader"]
+        }
     }
 }
 
@@ -385,8 +452,6 @@ pub(crate) fn of_config(mutant: ConfigMutant) -> &'static [&'static str] {
         SecureListenerRunsOpen | ProtectionIsIgnored => {
             &["variables_for_tls_sasl_and_authorizers_are_refused_by_name"]
         }
-        KafkaOverridesMode => {
-            &["kafkas_variables_do_not_open_a_broker_that_its_own_settings_close"]
-        }
+        KafkaOverridesMode => &["kafka_variables_do_not_override_highwater_security_settings"],
     }
 }

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_buffer_comes_back_only_when_nobody_reads_it() {
+    fn a_buffer_is_reused_only_after_all_its_slices_are_dropped() {
         let mut buffers = ReceiveBuffers::default();
         let mut first = buffers.take(100_000);
         first.extend_from_slice(&[7; 100_000]);

@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_read_task_wakes_only_for_deadlines_that_nobody_else_notices() {
+    fn a_request_wakes_the_read_task_only_if_it_needs_an_earlier_deadline_check() {
         let (pending, start) = (PendingRequests::default(), Instant::now());
         let at = |ms| start + Duration::from_millis(ms);
         let insert = |timeout_ms, may_expire_late| {
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn no_request_has_the_correlation_id_of_requests_without_one() {
+    fn correlation_ids_start_at_one_and_skip_zero_on_wraparound() {
         let pending = PendingRequests::default();
         assert_eq!(pending.next_correlation(), CorrelationId::new(1));
         pending.last_id.store(u32::MAX - 1, Ordering::Relaxed);

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_broker_is_asked_reported_and_given_up() {
+    fn a_silent_broker_is_probed_then_reported_then_disconnected() {
         let mut watched = Watched::new();
         let expected = [
             (1_000, Verdict::Ask),
@@ -198,19 +198,19 @@ mod tests {
     }
 
     #[test]
-    fn a_late_response_alone_ends_nothing() {
+    fn one_expired_request_alone_does_not_close_the_connection() {
         assert_eq!(Watched::new().look(100, true), Verdict::Wait);
     }
 
     #[test]
-    fn a_response_from_before_a_request_does_not_excuse_its_expiry() {
+    fn a_response_from_before_an_expired_request_does_not_keep_the_connection_open() {
         let mut watched = Watched::new();
         (watched.last_sign, watched.pending_since) = (5, 10);
         assert_eq!(watched.look(6_010, true), Verdict::GiveUp);
     }
 
     #[test]
-    fn a_time_without_requests_is_no_silence() {
+    fn time_without_pending_requests_does_not_count_as_broker_silence() {
         let mut watched = Watched::new();
         (watched.last_sign, watched.pending_since) = (10, 950);
         assert_eq!(watched.look_until(2_000, None), [(1_950, Verdict::Ask)]);

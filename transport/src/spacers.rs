@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_slow_if_it_is_just_further_into_its_page_than_the_record() {
+    fn an_address_is_slow_if_its_page_offset_is_just_above_that_of_the_record() {
         let mut buffer = vec![0; 5 + BUFFER_BYTES];
         let mut feed = Feed::of(&b"rest"[..]);
         assert_eq!(feed.read(&mut buffer[9000..]).unwrap(), 4);

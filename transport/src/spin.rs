@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_stops_spinning_where_it_does_not_pay_and_begins_again_where_it_does() {
+    fn spinning_backs_off_at_a_low_hit_rate_and_resumes_at_a_high_one() {
         let mut backoff = Backoff::default();
         let period = 1 << BACKOFF_MAX;
         assert_eq!(spins(&mut backoff, 100, HITS_PER_MISS), 100);
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_spin_finds_a_turn_and_ends_without_one() {
+    async fn a_spin_finds_work_only_if_activity_occurs_within_its_window() {
         let activity = Activity::default();
         let window = Duration::from_micros(50);
         assert!(!activity.finds_work(window).await);
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_spin_outlasts_its_window_only_while_a_turn_is_expected() {
+    async fn a_spin_outlasts_its_window_only_while_activity_is_expected() {
         let (activity, delay) = (Activity::default(), Duration::from_millis(5));
         activity.expect_until(Instant::now() + Duration::from_secs(60));
         let late_turn = async {

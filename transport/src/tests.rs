@@ -146,7 +146,7 @@ async fn calls_wait_while_as_much_is_in_flight_as_the_broker_allows() {
 }
 
 #[tokio::test]
-async fn a_silent_broker_is_asked_reported_and_given_up() {
+async fn a_silent_broker_is_probed_then_reported_then_disconnected() {
     let reports = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&reports);
     let mut dialer = dialer();
@@ -175,7 +175,7 @@ async fn a_silent_broker_is_asked_reported_and_given_up() {
 }
 
 #[tokio::test]
-async fn a_large_request_on_a_slow_link_is_no_silence() {
+async fn write_progress_of_a_large_request_counts_as_a_sign_of_life() {
     let (connection, mut broker) = connect(&dialer()).await;
     let records = Bytes::from(vec![7; 48 << 20]);
     let large = ProduceRequest {
@@ -200,7 +200,7 @@ async fn a_large_request_on_a_slow_link_is_no_silence() {
 }
 
 #[tokio::test]
-async fn a_complaint_about_no_request_in_particular_is_the_reason_of_the_end() {
+async fn an_error_response_with_correlation_id_zero_closes_the_connection_with_its_message() {
     let (connection, mut broker) = connect(&dialer()).await;
     let call = ask(&connection);
     broker.request().await;

@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marks_run_when_everything_before_them_is_written() {
+    fn a_queued_callback_runs_once_all_bytes_before_it_are_written() {
         let reached = Arc::new(Mutex::new(Vec::new()));
         let mark = |name: u32| {
             let reached = Arc::clone(&reached);

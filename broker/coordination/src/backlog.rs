@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn only_bytes_beyond_the_growth_of_the_partition_count() {
+    fn only_bytes_beyond_the_growth_of_the_partition_are_throttled() {
         let mut follower = Follower::default();
         assert_eq!(follower.gets(0, 1000, 10), 100);
         assert_eq!(follower.gets(100, 1007, 10), 30);
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_epoch_and_a_long_silence_earn_nothing() {
+    fn growth_across_a_new_leader_epoch_or_a_long_fetch_gap_earns_no_throttle_credit() {
         let mut follower = Follower::default();
         follower.gets(0, 1000, 10);
         follower.epoch += 1;
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn growth_pays_for_a_batch_that_exceeded_the_credit() {
+    fn partition_growth_repays_overdrawn_throttle_credit_first() {
         let mut follower = Follower::default();
         follower.gets(0, 1000, 0);
         follower.gets(1, 1001, 0);
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn records_that_the_replica_has_already_earn_nothing() {
+    fn records_that_the_replica_already_has_earn_no_throttle_credit() {
         let mut follower = Follower::default();
         follower.gets(0, 0, 100);
         follower.gets(1, 100, 0);

@@ -92,7 +92,7 @@ fn only_unfenced_brokers_expire() {
 }
 
 #[test]
-fn a_controller_that_stood_still_blames_nobody_for_it() {
+fn a_controller_pause_renews_live_sessions_but_not_ended_ones() {
     let mut image = image(&[1, 2, 3]);
     set_fenced(&mut image, 3, true);
     let mut registry = active(&image, 0);
@@ -129,7 +129,7 @@ fn a_heartbeat_during_the_fencing_begins_another_session() {
 }
 
 #[test]
-fn a_fenced_broker_must_have_applied_the_fence_and_nothing_later() {
+fn a_fenced_broker_needs_to_apply_metadata_only_up_to_its_fencing() {
     let image = image(&[1, 2]);
     let mut registry = active(&image, 0);
     assert!(!registry.has_applied_fence(node(1), 19, 20));
@@ -151,7 +151,7 @@ fn a_fenced_broker_must_have_applied_the_fence_and_nothing_later() {
 }
 
 #[test]
-fn another_life_waits_for_the_session_of_the_old_one() {
+fn a_new_incarnation_waits_until_the_session_of_the_old_one_ends() {
     let image = image(&[1, 2]);
     let mut registry = active(&image, 0);
     let waits = |registry: &BrokerRegistry, id, life, now| {
@@ -183,7 +183,7 @@ fn another_life_waits_for_the_session_of_the_old_one() {
 }
 
 #[test]
-fn an_earlier_life_of_the_controller_itself_is_over() {
+fn a_new_controller_ends_the_session_of_its_own_previous_incarnation() {
     let image = image(&[1, 2]);
     let mut registry = BrokerRegistry::default();
     registry.activate(&image, node(1), incarnation(99), 0);
@@ -192,7 +192,7 @@ fn an_earlier_life_of_the_controller_itself_is_over() {
 }
 
 #[test]
-fn a_leaver_waits_until_the_others_have_applied_what_relieved_it() {
+fn a_stopping_broker_waits_until_the_others_have_applied_its_handover() {
     let mut image = image(&[1, 2, 3]);
     let mut registry = active(&image, 0);
     registry.touch(&beat(1), 0);
@@ -214,7 +214,7 @@ fn a_leaver_waits_until_the_others_have_applied_what_relieved_it() {
 }
 
 #[test]
-fn a_topic_has_settled_when_all_its_holders_have_applied_that_it_is_synced() {
+fn a_change_to_synced_mode_settles_when_all_replica_brokers_have_applied_it() {
     let image = image(&[1, 2, 3]);
     let mut registry = active(&image, 0);
     let topic = TopicImage {

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn leaderships_are_handed_on_over_a_node_between() {
+    fn leaderships_are_evened_out_through_an_intermediate_node() {
         // Node 0 can only hand over to node 1, which can hand over to node 2, which leads nothing.
         let sets = vec![vec![0, 1], vec![0, 1], vec![1, 2], vec![1, 2]];
         let mut firsts = vec![0, 0, 1, 1];
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_even_stays_and_the_second_count_decides_between_equals() {
+    fn an_even_leader_spread_is_kept_and_the_secondary_count_breaks_ties() {
         let sets = vec![vec![0, 1], vec![0, 1]];
         let mut firsts = vec![1, 0];
         even_out(&mut [[1, 1], [1, 1]], &sets, &mut firsts);

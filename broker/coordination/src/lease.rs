@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_counts_once_leaderships_are_given_up() {
+    fn a_heartbeat_response_changes_the_lease_only_after_lost_leaderships_are_applied() {
         for fenced in [false, true] {
             let change = after_heartbeat(SENT, &answer(fenced, 600), 600, 6);
             assert_eq!(change, LeaseChange::None);
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_step_in_when_pings_bring_no_vouch() {
+    fn a_heartbeat_is_due_when_two_ping_rounds_do_not_renew_the_lease() {
         let mut lease = watched();
         lease.vouched(at(1000), TIMEOUT);
         assert!(!lease.needs_heartbeat(TIMEOUT, at(1200)), "after one round");

@@ -33,7 +33,7 @@ fn with_isr(before: &PartitionImage, isr_min: u16, up: &[u32], isr: &[u32]) -> P
 }
 
 #[test]
-fn nothing_wanted_is_no_change() {
+fn a_change_that_alters_nothing_builds_no_new_state() {
     let all = active(&[1, 2, 3]);
     for before in [
         partition(&[1, 2, 3], &[1, 2, 3], &[]),
@@ -46,7 +46,7 @@ fn nothing_wanted_is_no_change() {
 }
 
 #[test]
-fn every_change_counts_and_only_some_begin_a_leader_epoch() {
+fn every_change_bumps_the_partition_epoch_and_only_some_the_leader_epoch() {
     let all = active(&[1, 2, 3]);
     let before = partition(&[1, 2, 3], &[1, 2, 3], &[]);
     let change = || PartitionChange::new(&before, 1, &all);
@@ -69,7 +69,7 @@ fn every_change_counts_and_only_some_begin_a_leader_epoch() {
 }
 
 #[test]
-fn below_the_minimum_those_that_leave_stay_eligible() {
+fn replicas_that_leave_the_isr_below_min_isr_join_the_elr() {
     let before = partition(&[1, 2, 3], &[1, 2, 3], &[]);
     let two = with_isr(&before, 2, &[1, 2, 3], &[1, 2]);
     assert_eq!((&two.isr, &two.elr), (&nodes(&[1, 2]), &vec![]));
@@ -105,7 +105,7 @@ fn below_the_minimum_those_that_leave_stay_eligible() {
 }
 
 #[test]
-fn what_may_have_lost_data_is_only_remembered() {
+fn a_replica_that_may_have_lost_data_moves_to_the_last_known_elr() {
     let before = partition(&[1, 2, 3], &[1], &[2]);
     let rest = active(&[1, 3]);
     let lost = PartitionChange::new(&before, 2, &rest).lost(node(2));
@@ -166,7 +166,7 @@ fn a_leader_that_stops_leads_until_another_can() {
 }
 
 #[test]
-fn an_unclean_election_is_the_last_resort_and_declares_itself() {
+fn an_unclean_election_is_the_last_resort_and_marks_the_partition_recovering() {
     let before = PartitionImage {
         leader: None,
         last_known_elr: nodes(&[1]),
@@ -242,7 +242,7 @@ fn a_move_ends_when_everything_added_and_enough_of_the_target_is_in_sync() {
 }
 
 #[test]
-fn another_minimum_empties_the_elr_exactly_where_things_commit_again() {
+fn changing_min_isr_clears_the_elr_only_if_the_isr_meets_the_new_value() {
     let all = active(&[1]);
     let frozen = partition(&[1, 2, 3], &[1], &[2]);
     let lowered = PartitionChange::new(&frozen, 1, &all).forced();
@@ -258,7 +258,7 @@ fn another_minimum_empties_the_elr_exactly_where_things_commit_again() {
 }
 
 #[test]
-fn each_broken_rule_is_found() {
+fn check_reports_each_violated_partition_invariant() {
     let good = partition(&[1, 2, 3], &[1], &[2]);
     assert_eq!(check(&good, 2), Ok(()));
     let broken = |change: fn(&mut PartitionImage), isr_min| {
@@ -293,7 +293,7 @@ proptest! {
     /// Any change of any state keeps the rules. Epochs do not go back, and a replica becomes complete only if
     /// the change asks for that.
     #[test]
-    fn no_change_breaks_a_rule(
+    fn random_changes_keep_the_partition_invariants(
         isr in some_of(&[1, 2, 3, 4]),
         elr in some_of(&[1, 2, 3, 4]),
         lost in some_of(&[1, 2, 3, 4]),

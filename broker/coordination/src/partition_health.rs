@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_counted_by_what_is_wrong_with_them() {
+    fn leaderless_under_replicated_and_moving_partitions_are_counted() {
         let image = created(4);
         let image = with(&image, 0, &state(1, Some(1), &[1, 2, 3]));
         let image = with(&image, 1, &state(1, Some(2), &[2]));
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_those_of_the_leader_after_the_step() {
+    fn elections_and_isr_changes_are_counted_by_the_leader_after_the_change() {
         let (one, two) = (NodeId::new(1), NodeId::new(2));
         let empty = ClusterImage::default();
         let new = with(&created(1), 0, &state(1, Some(1), &[1, 2, 3]));

@@ -90,7 +90,7 @@ impl Bed {
 }
 
 #[test]
-fn a_broker_is_given_up_a_timeout_after_its_last_ping() {
+fn a_witness_gives_up_on_a_broker_one_timeout_after_its_last_ping() {
     let mut bed = Bed::new();
     assert!(bed.ping());
     bed.pass(TIMEOUT - 1);
@@ -132,7 +132,7 @@ fn a_ban_is_lifted_only_by_a_later_fencing() {
 }
 
 #[test]
-fn a_repeated_question_extends_the_ban_and_a_late_one_does_not_weaken_it() {
+fn a_repeated_give_up_request_extends_the_ban_and_a_late_one_does_not_weaken_it() {
     let mut bed = Bed::after_giving_up();
     bed.pass(TIMEOUT);
     let subject = bed.name(2);
@@ -185,7 +185,7 @@ fn a_broker_that_was_never_heard_is_given_up_a_timeout_after_its_introduction() 
 }
 
 #[test]
-fn an_introduction_does_not_replace_what_a_ping_has_said() {
+fn an_introduction_does_not_override_the_timeout_from_a_ping() {
     let mut bed = Bed::new();
     assert!(bed.ping_with(TIMEOUT + 1, SESSION, true));
     bed.witness.on_position(bed.name(2), 1);
@@ -215,7 +215,7 @@ fn a_silent_broker_is_introduced_only_to_nodes_that_it_knows() {
 }
 
 #[test]
-fn a_witness_that_stood_still_or_was_cut_off_gives_nobody_up() {
+fn a_paused_witness_needs_fresh_ping_rounds_before_it_gives_up_on_a_broker() {
     let mut bed = Bed::new();
     assert!(bed.ping());
     bed.now = bed.now.plus_millis(3 * TIMEOUT);
@@ -262,7 +262,7 @@ fn a_fenced_broker_is_not_given_up_again() {
 }
 
 #[test]
-fn an_unknown_subject_leaves_nothing_behind() {
+fn a_witness_keeps_no_state_for_unknown_or_removed_brokers() {
     let mut bed = Bed::new();
     let (before, epoch) = (bed.witness.clone(), bed.cluster.epoch(2));
     let later = BrokerEpoch::new(epoch.get() + 100);
@@ -293,7 +293,7 @@ fn an_unfenced_broker_pings_all_other_active_ones() {
 }
 
 #[test]
-fn a_lease_needs_the_vouches_of_as_many_brokers_as_a_majority_can_give() {
+fn a_lease_needs_vouches_from_enough_peers_to_overlap_every_majority() {
     let at = Moment::from_millis;
     for (brokers, needed) in [(3, 1), (4, 1), (5, 2), (6, 2), (7, 3)] {
         let mut witness = Witness::default();

@@ -65,7 +65,7 @@ mod comparison {
     }
 
     #[test]
-    fn all_messages_are_those_of_kafka() {
+    fn every_message_encodes_as_in_the_kafka_protocol_crate() {
         macro_rules! compare_apis {
         ($( $name:ident $module:ident $request:ident $response:ident; )+) => {$(
             let api = ApiKey::$name;

@@ -9,7 +9,7 @@ fn all() -> impl Iterator<Item = (ErrorCode, ApiKey, i16)> {
 }
 
 #[test]
-fn errors_are_no_success_and_success_is_no_error() {
+fn no_error_maps_to_none_except_coordinator_loading_in_a_heartbeat() {
     for (error, api, version) in all() {
         let hides = api == ApiKey::Heartbeat && error == ErrorCode::CoordinatorLoading;
         let is_success = error == ErrorCode::None || hides;
@@ -23,7 +23,7 @@ fn errors_are_no_success_and_success_is_no_error() {
 
 /// Java's consumer throws IllegalStateException out of `poll` at other codes.
 #[test]
-fn a_fetch_has_only_errors_that_consumers_survive() {
+fn fetch_returns_only_error_codes_that_the_java_consumer_handles() {
     for (error, api, version) in all().filter(|(_, api, _)| *api == ApiKey::Fetch) {
         let code = code(error, api, version);
         assert!(FETCH.contains(&code), "{error}: {code}");
@@ -33,7 +33,7 @@ fn a_fetch_has_only_errors_that_consumers_survive() {
 }
 
 #[test]
-fn share_consumers_survive_what_passes() {
+fn share_consumers_get_error_codes_that_they_can_recover_from() {
     for &error in ErrorCode::ALL {
         let fetched = code(error, ApiKey::ShareFetch, 1);
         assert!(
@@ -93,7 +93,7 @@ fn old_versions_have_no_new_codes() {
 
 /// With other codes, kafka-python 2.0 raises an exception, and Java's admin client asks the same broker for ever.
 #[test]
-fn clients_are_sent_to_look_for_the_leader() {
+fn not_leader_and_a_busy_fetch_map_to_not_leader_or_follower() {
     for (error, api) in [
         (ErrorCode::Busy, ApiKey::Fetch),
         (ErrorCode::NotLeader, ApiKey::DeleteRecords),

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn every_target_holds_over_messages_and_mutations() {
+    fn fuzz_targets_pass_on_valid_and_mutated_messages() {
         macro_rules! run_each {
             ($( $name:ident $module:ident $request:ident $response:ident; )+) => {$(
                 for version in ApiKey::$name.versions() {
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn every_target_is_wired_up() {
+    fn every_fuzz_target_has_a_manifest_entry_and_a_wrapper() {
         let fuzz = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz");
         let manifest = std::fs::read_to_string(fuzz.join("Cargo.toml")).unwrap();
         for (name, _) in TARGETS {

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_maximum_is_computed_from_the_records() {
+    fn a_missing_max_timestamp_is_computed_from_the_records() {
         for codec in Compression::ALL.iter().copied() {
             let good = batch(codec, &[5, 9, 7]);
             let left = Cell::new(10_000);

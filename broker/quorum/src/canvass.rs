@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn proven_voters_need_no_further_answer() {
+    fn a_canvass_completes_with_a_majority_of_proven_voters() {
         let configs = [BTreeSet::from([1, 2, 3])];
         let mut canvass = Canvass::new(&configs, None, 1, Some(entry(7)), None);
         canvass.count(2, Some(&answer(7, None, None)), u64::MAX);
@@ -194,7 +194,7 @@ mod tests {
 
     /// The leader was started again at once, and the third voter does not miss it yet.
     #[test]
-    fn a_voter_that_still_follows_the_old_leader_vouches() {
+    fn a_voter_that_still_follows_the_old_leader_can_complete_a_canvass() {
         let configs = [BTreeSet::from([1, 2, 3])];
         let mut canvass = Canvass::new(&configs, Some(3), 2, Some(entry(7)), None);
         canvass.count(3, Some(&answer(7, None, Some(2000))), 3);
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn five_unproven_voters_need_four_answers_and_a_longer_log_is_none() {
+    fn a_canvass_of_five_unproven_voters_needs_four_whose_logs_are_not_longer() {
         let configs = [BTreeSet::from([1, 2, 3, 4, 5])];
         let wait = Some(Duration::from_secs(1));
         let mut canvass = Canvass::new(&configs, None, 1, Some(entry(7)), wait);

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_divergence_begins_once_and_lasts_while_it_is_repeated() {
+    async fn a_divergence_is_reported_until_it_stops_recurring() {
         let (divergence, leader) = (Divergence::default(), NodeId::new(2));
         assert_eq!(divergence.report(), None);
         assert!(divergence.note(leader, 18));

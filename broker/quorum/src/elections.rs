@@ -349,7 +349,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn majorities() {
+    fn a_majority_is_more_than_half_of_the_voters() {
         let set = |ids: &[u64]| ids.iter().copied().collect::<BTreeSet<_>>();
         assert!(is_majority(&set(&[1]), &set(&[1])));
         assert!(!is_majority(&set(&[1]), &set(&[1, 2])));

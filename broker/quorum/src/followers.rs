@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silence_restarts_the_measured_time() {
+    async fn a_follower_that_was_silent_does_not_keep_up_at_its_first_response() {
         let followers = Followers::new(SILENCE);
         followers.note(NODE, 1, Instant::now(), 10);
         tokio::time::advance(SILENCE * 2).await;

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn no_part_holds_heartbeats_up_for_an_election_timeout() {
+    fn sending_one_part_delays_heartbeats_by_less_than_an_election_timeout() {
         for round_trip_ms in [0, 1, 160, 300, 499] {
             for bytes_per_second in [32 << 10, 64 << 10, 1 << 20, 1 << 30] {
                 let times = transfer(round_trip_ms, bytes_per_second);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_lasting_round_trip_near_the_limit_is_reported_and_not_all_the_time() {
+    fn slow_link_warnings_need_consecutive_slow_round_trips_and_are_rate_limited() {
         let (mut link, now) = (Link::default(), Instant::now());
         let mut warnings = |round_trip_ms, count, at| {
             let took = Duration::from_millis(round_trip_ms);

@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_wait_grows_with_the_doubt() {
+    async fn a_voter_waits_longer_the_less_its_log_is_trusted() {
         let dir = tempfile::tempdir().unwrap();
         let hour = Duration::from_secs(3600);
         let waits = [Trust::Proven, Trust::Unproven, Trust::Cut]
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_longer_log_is_required_for_a_while_and_the_floor_until_it_is_reached() {
+    async fn requiring_a_longer_log_expires_but_the_floor_applies_until_it_is_reached() {
         let dir = tempfile::tempdir().unwrap();
         let proof = Proof::new(dir.path(), Trust::Proven, Some(entry(5)), TIMEOUT, None);
         proof.saw_longer(entry(9));
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_loss_of_another_voter_makes_the_wait_long_until_an_operator_ends_it() {
+    async fn a_voter_that_sees_another_lose_entries_waits_until_the_marker_file_is_deleted() {
         let dir = tempfile::tempdir().unwrap();
         let proof = Proof::new(dir.path(), Trust::Proven, None, TIMEOUT, None);
         proof.saw_loss(1).await;
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_sole_voter_waits_only_if_a_cut_may_hide_other_voters() {
+    async fn a_sole_voter_waits_only_if_its_truncated_log_may_have_named_other_voters() {
         let dir = tempfile::tempdir().unwrap();
         let proof = |trust| Proof::new(dir.path(), trust, None, TIMEOUT, None);
         let last = Some(entry(1));

@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_records_of_a_cluster_are_written_by_the_version_that_they_set() {
+    fn a_raised_metadata_version_applies_from_the_next_record_of_the_same_proposal() {
         let cluster_id = ClusterId::from_bytes([1; 16]);
         let version = MetadataVersion::new(2);
         let records = [

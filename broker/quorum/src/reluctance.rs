@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_voter_that_is_not_fit_waits_three_timeouts_once_for_each_vacancy() {
+    fn an_unfit_voter_delays_its_candidacy_by_three_timeouts_each_time_a_leader_is_lost() {
         let (timeout, start) = (Duration::from_secs(1), Instant::now());
         assert!(!Reluctance::new(timeout).holds_back(Fitness::Fit, start));
         for fitness in [Fitness::Doubtful, Fitness::Unfit] {

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_stands_aside_for_six_timeouts_and_then_serves_as_long() {
+    fn an_unfit_leader_alternates_between_standing_aside_and_leading_every_six_timeouts() {
         let mut leader = Leader::of(&[&[1, 2, 3]], false);
         assert_eq!(leader.in_contact(0, Doubtful), Leads);
         assert_eq!(leader.in_contact(1, Unfit), StandsAside);
@@ -164,14 +164,14 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_was_elected_as_the_last_resort_serves_first() {
+    fn an_unfit_leader_elected_as_a_last_resort_leads_for_six_timeouts() {
         let mut leader = Leader::of(&[&[1, 2, 3]], true);
         assert_eq!(leader.in_contact(5, Unfit), Leads);
         assert_eq!(leader.in_contact(6, Unfit), StandsAside);
     }
 
     #[test]
-    fn a_leader_that_every_majority_needs_is_never_silent() {
+    fn a_leader_that_every_majority_needs_keeps_leading_when_unfit_or_cut_off() {
         let cases: [&[&[u64]]; 4] = [
             &[&[1]],
             &[&[1, 2]],
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_is_cut_off_until_majorities_of_both_sets_answer() {
+    fn in_joint_consensus_a_leader_is_cut_off_unless_both_majorities_respond() {
         let mut leader = Leader::of(&[&[1, 2, 3], &[3, 4, 5]], false);
         assert_eq!(leader.answered_by(0, &[2]), Asks);
         assert_eq!(leader.answered_by(1, &[2]), Asks);

@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_open_that_fails_without_a_cut_leaves_the_log_unproven() {
+    fn an_open_that_fails_without_truncating_leaves_the_log_unproven() {
         for before in [Trust::Proven, Trust::Unproven, Trust::Cut] {
             let (data, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
             let engine = Engine::open(data.path(), EngineOptions::default()).unwrap();
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_that_is_shorter_or_gone_is_a_change() {
+    fn a_shortened_or_deleted_segment_is_detected_as_changed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("00000000000000000000.log");
         std::fs::write(&path, [1; 100]).unwrap();

@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn each_leader_gets_one_request_and_is_asked_again_for_what_is_missing() {
+    fn markers_are_batched_per_leader_and_unwritten_ones_are_retried() {
         let cluster = cluster();
         let mut sender = MarkerSender::new(PartitionId::ZERO, ARRIVED_MS);
         let first = markers(1, TWO, &[at(1, 1), at(1, 2), at(2, 1)]);
@@ -502,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn the_coordinator_hears_what_it_has_refused_and_names_what_was_lost() {
+    fn refused_and_lost_requests_to_the_coordinator_are_retried_after_a_backoff() {
         let mut sender = MarkerSender::new(PartitionId::ZERO, ARRIVED_MS);
         let ask = |again| Some(Request::Markers { again });
         assert_eq!(sender.next_request(moment(0)), ask(true));
@@ -523,7 +523,7 @@ mod tests {
 
     /// The next transaction of the producer can have the same epoch, so a second marker would end it.
     #[test]
-    fn a_response_that_was_decided_too_early_repeats_no_marker() {
+    fn a_stale_coordinator_response_does_not_resend_a_written_marker() {
         let (cluster, now) = (cluster(), moment(0));
         let markers = || Some(vec![markers(1, TransactionVersion::One, &[at(1, 1)])]);
         let mut sender = MarkerSender::new(PartitionId::ZERO, ARRIVED_MS);

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn growth_wakes_only_those_for_whom_it_may_be_enough() {
+    async fn log_growth_wakes_only_waiters_whose_byte_threshold_is_reached() {
         let progress = Progress::default();
         let (modest, greedy) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
         let _modest = progress.watch(&modest);

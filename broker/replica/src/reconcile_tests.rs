@@ -249,7 +249,7 @@ fn settings_that_changed_while_a_broker_was_down_reach_its_logs() {
 /// The minimum is lowered at the moment in which a replica leaves the ISR, and the leader learns of both at
 /// once. The remaining replicas hold fewer copies than even the lower minimum requires.
 #[test]
-fn a_lower_minimum_that_comes_with_fewer_in_sync_replicas_commits_nothing() {
+fn lowering_min_isr_while_the_isr_shrinks_below_it_commits_nothing() {
     let third = NodeId::new(3);
     let replicas = [ME, OTHER, third];
     let mut broker = Broker::new();
@@ -305,7 +305,7 @@ fn a_replica_that_moved_away_and_a_topic_that_was_deleted_take_their_data_with_t
 }
 
 #[test]
-fn what_the_metadata_does_not_mention_is_kept() {
+fn a_log_that_is_missing_from_the_metadata_is_kept_on_disk() {
     let mut broker = Broker::holding(partition(1, ME, &[ME], &[ME]));
     broker.append();
     let dir = broker.dir_of_log();
@@ -332,7 +332,7 @@ fn a_partition_that_is_created_again_does_not_adopt_the_log_of_the_earlier_one()
 }
 
 #[test]
-fn with_old_metadata_nothing_is_led_and_nothing_is_removed() {
+fn a_broker_with_stale_metadata_leads_no_partition_and_deletes_no_log() {
     let broker = Broker::holding(partition(5, ME, &[ME, OTHER], &[ME]));
     broker.append();
     let mut broker = broker.restart(false);
@@ -352,7 +352,7 @@ fn with_old_metadata_nothing_is_led_and_nothing_is_removed() {
 }
 
 #[test]
-fn a_log_that_is_missing_is_begun_anew_only_where_nobody_counts_on_it() {
+fn a_missing_log_is_recreated_only_if_the_replica_is_outside_the_isr() {
     for (isr, is_anew) in [(&[ME, OTHER][..], false), (&[OTHER][..], true)] {
         let mut broker = Broker::holding(partition(1, ME, &[ME, OTHER], &[ME, OTHER]));
         broker.append();
@@ -366,7 +366,7 @@ fn a_log_that_is_missing_is_begun_anew_only_where_nobody_counts_on_it() {
 }
 
 #[test]
-fn only_the_only_replica_asks_the_operator_for_its_missing_directory() {
+fn the_operator_is_told_to_restore_a_missing_directory_only_for_a_sole_replica() {
     for (replicas, advice) in [(&[ME, OTHER][..], "by itself"), (&[ME][..], "put it back")] {
         let broker = Broker::holding(partition(1, ME, replicas, replicas));
         broker.append();
@@ -427,7 +427,7 @@ fn a_restored_directory_does_not_know_which_logs_have_existed() {
 }
 
 #[test]
-fn a_replica_that_cannot_be_used_is_set_aside_once_nobody_counts_on_it() {
+fn a_quarantined_replica_is_rebuilt_only_outside_the_isr_and_in_a_later_epoch() {
     let mut broker = Broker::holding(partition(1, ME, &[ME, OTHER], &[ME, OTHER]));
     broker.append();
     broker.change(&[partition(2, OTHER, &[ME, OTHER], &[ME, OTHER])]);
@@ -490,7 +490,7 @@ fn a_full_disk_at_a_change_of_leaders_costs_no_replica() {
 
 /// Thousands of partitions change their roles or go away at the same moment.
 #[test]
-fn a_change_of_roles_costs_no_sync_and_a_deleted_topic_one() {
+fn a_role_change_needs_no_fsync_and_a_topic_deletion_needs_one() {
     let (mut broker, disk) = Broker::simulated();
     broker.change(&[topic(), partition(1, ME, &[ME, OTHER], &[ME, OTHER])]);
     broker.append();
@@ -530,7 +530,7 @@ fn a_log_for_which_the_disk_has_no_room_is_made_later() {
 
 /// Every rebuild costs a leader epoch, so a bad disk must not cause too many.
 #[test]
-fn a_replica_that_fails_after_each_rebuild_is_begun_anew_less_and_less_often() {
+fn rebuilds_of_a_replica_that_keeps_failing_back_off_exponentially() {
     let mut broker = Broker::holding(partition(1, OTHER, &[ME, OTHER], &[OTHER]));
     let partitions = Arc::clone(&broker.reconcile.deps.partitions);
     let mut rebuilt_at = Vec::new();
@@ -558,7 +558,7 @@ fn a_replica_that_fails_after_each_rebuild_is_begun_anew_less_and_less_often() {
 /// The roles of one image wait for the disk while the next image gives the leadership to another broker. This
 /// broker gives it up in time, and applying the rest of the earlier image does not take it back.
 #[test]
-fn what_others_lead_is_given_up_before_the_roles_of_an_earlier_image_are_taken() {
+fn applying_an_older_metadata_image_does_not_restore_a_lost_leadership() {
     let mut broker = Broker::new();
     let nothing = broker.image.clone();
     broker.change(&[topic(), partition(1, ME, &[ME, OTHER], &[ME, OTHER])]);

@@ -616,7 +616,7 @@ mod tests {
     }
 
     #[test]
-    fn a_native_change_drops_kafkas_text() {
+    fn a_change_through_the_native_api_removes_the_stored_kafka_form_of_the_value() {
         let settings = settings(|_| {});
         let stored = own(&[
             entry("retention.ms", "1ms"),

@@ -60,16 +60,16 @@ fn run(name: &str, kind: SchemaType) {
 }
 
 #[test]
-fn avro() {
+fn the_avro_fuzz_target_passes_on_its_corpus() {
     run("schema_avro", SchemaType::Avro);
 }
 
 #[test]
-fn protobuf() {
+fn the_protobuf_fuzz_target_passes_on_its_corpus() {
     run("schema_protobuf", SchemaType::Protobuf);
 }
 
 #[test]
-fn json() {
+fn the_json_fuzz_target_passes_on_its_corpus() {
     run("schema_json", SchemaType::Json);
 }

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn every_byte_is_judged_at_every_place() {
+    fn special_and_non_ascii_bytes_are_found_at_every_position() {
         for (byte, at) in (0..=255).flat_map(|byte| (0..19).map(move |at| (byte, at))) {
             let mut bytes = [b'#'; 19];
             bytes[at] = byte;

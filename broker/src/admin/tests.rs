@@ -172,7 +172,7 @@ async fn read_to_end(stream: &mut TcpStream) -> String {
 }
 
 #[tokio::test]
-async fn health_and_readiness() {
+async fn readyz_fails_during_recovery_and_shutdown_and_healthz_passes_during_recovery() {
     let served = Served::start().await;
     let health = served.get("/healthz").await;
     assert_eq!(health.status, 200);
@@ -217,7 +217,7 @@ async fn health_and_readiness() {
 
 /// A load balancer takes a broker out that must not answer clients; its operator can still look at it.
 #[tokio::test]
-async fn a_fenced_broker_is_not_ready_and_still_tells_what_it_knows() {
+async fn a_fenced_broker_is_not_ready_but_still_serves_cluster_and_topic_routes() {
     let served = Served::start().await;
     for (status, name) in [(Status::Fenced, "fenced"), (Status::Joining, "joining")] {
         served.backend.be(ReadinessView {
@@ -237,7 +237,7 @@ async fn a_fenced_broker_is_not_ready_and_still_tells_what_it_knows() {
 }
 
 #[tokio::test]
-async fn without_a_controller_the_answer_says_so() {
+async fn listing_moves_without_a_controller_returns_503_not_controller() {
     let served = Served::start().await;
     assert_eq!(served.get("/v1/cluster/moves").await.status, 200);
     served.backend.lose_controller();
@@ -247,7 +247,7 @@ async fn without_a_controller_the_answer_says_so() {
 }
 
 #[tokio::test]
-async fn metrics_say_what_they_are() {
+async fn metrics_are_served_with_the_openmetrics_content_type() {
     let served = Served::start().await;
     let metrics = served.get("/metrics").await;
     assert_eq!(metrics.status, 200);
@@ -257,7 +257,7 @@ async fn metrics_say_what_they_are() {
 }
 
 #[tokio::test]
-async fn topics_come_and_go() {
+async fn topics_are_created_listed_described_and_deleted() {
     let served = Served::start().await;
     assert_eq!(served.get("/v1/topics").await.json(), json!({"topics": []}));
 
@@ -340,7 +340,7 @@ async fn transactions_are_listed_by_age_and_aborted() {
 }
 
 #[tokio::test]
-async fn a_topic_can_be_tried_out() {
+async fn validate_only_does_not_create_the_topic() {
     let served = Served::start().await;
     let new = json!({"name": "a", "validate_only": true});
     let tried = served.create(&new).await;
@@ -349,7 +349,7 @@ async fn a_topic_can_be_tried_out() {
 }
 
 #[tokio::test]
-async fn bodies_that_are_no_topic_are_refused() {
+async fn malformed_create_topic_bodies_are_refused() {
     let served = Served::start().await;
     for (body, expected) in [
         ("", "EOF"),
@@ -390,7 +390,7 @@ async fn errors_of_the_broker_keep_their_code() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_says_so_in_json() {
+async fn unknown_paths_wrong_methods_and_invalid_topic_names_get_json_errors() {
     let served = Served::start().await;
     for path in [
         "/v1",
@@ -439,7 +439,7 @@ async fn a_connection_serves_many_requests() {
 }
 
 #[tokio::test]
-async fn shutdown_finishes_what_is_under_way_and_frees_the_port() {
+async fn shutdown_finishes_requests_in_flight_and_frees_the_port() {
     let served = Served::start().await;
     let address = served.address();
     let mut idle = served.connect().await;
@@ -460,7 +460,7 @@ async fn shutdown_finishes_what_is_under_way_and_frees_the_port() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_dropped_is_gone() {
+async fn dropping_the_server_closes_its_port() {
     let served = Served::start().await;
     let address = served.address();
     drop(served);

@@ -116,7 +116,7 @@ async fn only_a_policy_that_deletes_lets_clients_delete_records() {
 
 /// A topic becomes compacted. The log of one of its partitions is damaged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_that_cannot_be_compacted_does_not_keep_the_others_from_it() {
+async fn a_damaged_log_does_not_block_the_compaction_of_other_logs() {
     const ROUNDS: usize = 8;
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();

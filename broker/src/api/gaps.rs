@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_are_held_back_until_the_producer_goes_back() {
+    fn later_batches_are_held_back_until_the_producer_resends_the_refused_one() {
         let (mut gaps, topic) = (Gaps::default(), ("a", Uuid::nil()));
         let first = batch((1 << 31) - 1);
         for _ in 0..2 {
@@ -162,14 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn impossible_names_have_no_gaps() {
+    fn no_gap_is_recorded_for_an_overlong_topic_name() {
         let mut gaps = Gaps::default();
         gaps.open((&"a".repeat(250), Uuid::nil()), 0, batch(0));
         assert!(gaps.is_empty());
     }
 
     #[test]
-    fn nothing_passes_when_a_gap_could_not_be_recorded() {
+    fn batches_are_held_back_after_the_gap_table_overflows() {
         let (mut gaps, topic) = (Gaps::default(), ("a", Uuid::nil()));
         for partition in 0..10_000 {
             gaps.open(topic, partition, batch(0));

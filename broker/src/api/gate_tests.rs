@@ -54,7 +54,7 @@ async fn while_a_broker_recovers_clients_wait_and_brokers_and_administrators_do_
 }
 
 #[tokio::test]
-async fn clients_and_brokers_ask_only_what_is_for_them() {
+async fn clients_cannot_call_broker_apis_and_brokers_cannot_call_client_apis() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();
     let refused = Some(ErrorCode::InvalidRequest);

@@ -124,7 +124,7 @@ impl Scene {
 }
 
 #[tokio::test]
-async fn a_fetch_session_reports_only_news() {
+async fn a_fetch_session_returns_only_partitions_with_records_changes_or_errors() {
     let mut scene = Scene::start().await;
     scene.append(1, 10).await;
     // Until the client moves on, it gets the same records.

@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_are_looked_up_once_and_until_the_response_is_full() {
+    fn lookups_stop_when_the_response_is_full_and_duplicate_partitions_are_refused() {
         let one = OpenTransaction {
             identity: ProducerIdentity {
                 producer_id: ProducerId::new(1),

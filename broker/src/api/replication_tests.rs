@@ -181,7 +181,7 @@ impl Broker {
 }
 
 #[tokio::test]
-async fn without_a_lease_clients_are_sent_elsewhere() {
+async fn a_broker_without_a_lease_returns_not_leader_to_clients() {
     let broker = Broker::start().await;
     let produced = broker.produce(Acks::Leader, 1000).await;
     assert_eq!(produced.error, ErrorCode::None);
@@ -284,7 +284,7 @@ async fn a_producer_that_waits_while_the_replica_moves_away_is_sent_elsewhere() 
 }
 
 #[tokio::test]
-async fn what_is_not_committed_is_for_followers_only() {
+async fn only_followers_can_fetch_uncommitted_records() {
     let broker = Broker::start().await;
     assert_eq!(broker.produce(Acks::All, 1000).await.error, ErrorCode::None);
     let partition = broker.lead_with_follower();
@@ -317,7 +317,7 @@ async fn what_is_not_committed_is_for_followers_only() {
 }
 
 #[tokio::test]
-async fn a_follower_that_waits_is_woken_by_an_append_and_counts_as_it_was_when_it_asked() {
+async fn an_append_wakes_a_followers_long_poll_without_advancing_the_high_watermark() {
     let broker = Broker::start().await;
     let partition = broker.lead_with_follower();
     let mut poll = broker.follower(0);
@@ -331,7 +331,7 @@ async fn a_follower_that_waits_is_woken_by_an_append_and_counts_as_it_was_when_i
 }
 
 #[tokio::test]
-async fn followers_that_are_none_or_are_behind_are_told_why() {
+async fn a_fetch_from_a_non_replica_or_with_a_wrong_epoch_gets_the_matching_error() {
     let broker = Broker::start().await;
     broker.lead_with_follower();
     let answered = async |change: fn(&mut FetchRequest)| {
@@ -384,7 +384,7 @@ fn news(mut answer: FetchResponse) -> Option<FetchPartitionResult> {
 }
 
 #[tokio::test]
-async fn in_a_session_only_what_changed_is_told_and_only_news_are_heard() {
+async fn requests_and_responses_of_a_follower_session_omit_unchanged_partitions() {
     let broker = Broker::start().await;
     let epoch = broker.register_follower().await;
     let partition = broker.lead_with_follower();
@@ -454,7 +454,7 @@ async fn a_fetch_that_is_not_the_next_of_its_session_is_refused() {
 
 /// What a follower says of itself commits records, so nothing that cannot be so counts.
 #[tokio::test]
-async fn a_follower_that_lies_commits_nothing_beyond_what_is_there() {
+async fn false_claims_in_a_follower_fetch_do_not_corrupt_the_high_watermark() {
     let broker = Broker::start().await;
     let partition = broker.lead_with_follower();
     for _ in 0..3 {

@@ -81,7 +81,7 @@ async fn batches_are_appended_only_at_the_log_end() {
 }
 
 #[tokio::test]
-async fn a_restore_writes_no_producer_state_and_no_damage() {
+async fn a_restore_refuses_idempotent_batches_markers_and_corrupt_batches() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();
     let (topic, partition) = create(shared).await;

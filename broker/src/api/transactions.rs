@@ -398,7 +398,7 @@ mod tests {
 
     /// The live transactions of such a coordinator must not pass for hanging ones.
     #[test]
-    fn coordinators_that_have_not_begun_are_counted() {
+    fn coordinators_not_yet_started_in_their_current_epoch_are_counted() {
         let (this, other) = (NodeId::new(1), NodeId::new(2));
         let epoch = LeaderEpoch::new;
         let leaders = [

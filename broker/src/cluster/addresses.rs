@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_where_it_answered_until_it_registers_again() {
+    fn a_discovered_address_overrides_the_registered_one_until_the_node_registers_again() {
         let addresses = Addresses::new(SecurityMode::Off);
         let book = addresses.book();
         let of = |node| book(NodeId::new(node));

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn the_identity_stays_and_another_node_is_refused() {
+    fn the_identity_is_persisted_and_a_different_node_id_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let missing = Identity::load(dir.path(), Some(NodeId::new(7)));
         assert_eq!(missing.unwrap(), None);

@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_ends_by_itself_and_is_not_shortened_by_a_late_answer() {
+    fn a_lease_expires_and_is_not_shortened_by_a_late_response() {
         let lease = Lease::new(None, Arc::default());
         assert!(!lease.is_valid());
         let now = now().millis();
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lapse_is_a_loss_only_after_a_timeout_of_rounds() {
+    fn an_expired_lease_counts_as_lost_only_after_a_full_timeout_without_renewal() {
         let lease = lapsed();
         for _ in 0..2 {
             assert!(!lease.is_valid() && lease.needs_heartbeat());
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lapse_is_waited_out_for_a_third_of_the_timeout() {
+    async fn waiting_for_a_lease_renewal_takes_at_most_a_third_of_the_timeout() {
         let (lease, began) = (lapsed(), Instant::now());
         assert!(!lease.regained(began + HOUR).await);
         assert_eq!(began.elapsed().as_secs(), TIMEOUT.as_secs() / 3);

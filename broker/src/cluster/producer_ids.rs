@@ -194,7 +194,7 @@ mod tests {
         assert_eq!(empty.next().await.unwrap_err().code, ErrorCode::Internal);
     }
     #[tokio::test]
-    async fn decisions_get_ids_without_waiting_and_return_what_they_do_not_need() {
+    async fn lend_never_waits_for_a_block_and_offers_an_unused_id_again() {
         let calls = Arc::new(AtomicU64::new(0));
         let ids = Arc::new(ProducerIds::new(source(&calls, 100, 0)));
         let kept = Arc::clone(&ids);

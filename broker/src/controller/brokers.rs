@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_directory_is_not_said_to_have_ended_badly() {
+    fn a_new_data_directory_is_not_reported_as_an_unclean_shutdown() {
         assert_eq!(last_life(None, SessionEnd::Unclean), "none");
         let registration = Some(BrokerEpoch::new(7));
         assert_eq!(last_life(registration, SessionEnd::Unclean), "unclean");

@@ -418,7 +418,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_setting_of_a_broker_has_a_counterpart() {
+    fn every_mapped_kafka_broker_config_names_an_existing_native_setting() {
         for (name, _, key) in CONFIGURED {
             assert_eq!(find(key).map(|setting| setting.key), Some(*key), "{name}");
         }

@@ -487,7 +487,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn kafkas_name_does_not_tier_into_the_data_directory() {
+    async fn remote_storage_enable_does_not_turn_on_tiering_into_the_data_directory() {
         let broker = crate::EmbeddedBroker::start().await.unwrap();
         let wanted = [("remote.storage.enable", Some("true"))].into_iter();
         let changes = changes(broker.running().shared(), "t", wanted, true).unwrap();

@@ -287,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_election_that_is_not_possible_is_not_called_needless() {
+    fn impossible_and_unneeded_elections_get_different_error_codes() {
         let failed = ErrorCode::PreconditionFailed;
         for (error, is_preferred, was_settled, expected) in [
             (ErrorCode::None, true, false, None),

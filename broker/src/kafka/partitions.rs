@@ -320,7 +320,7 @@ mod tests {
 
     /// Repeating a partition in a small request must not keep a network thread busy.
     #[test]
-    fn a_partition_counts_once() {
+    fn duplicate_partitions_in_a_request_are_dropped() {
         let of =
             |id, partitions: &[i32]| planned("a", Ok(TopicId::from_bytes([id; 16])), partitions);
         let topics = vec![of(1, &[2, 0, 2]), of(2, &[2]), of(1, &[0, 1])];

@@ -581,7 +581,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_incomplete_list_is_refused() {
+    async fn list_transactions_fails_while_a_coordinator_is_loading() {
         let loading = |_| {
             std::future::ready(Ok(m::ListTransactionsResponse {
                 transactions: Vec::new(),
@@ -597,7 +597,7 @@ mod tests {
 
     /// A small request must not collect hundreds of megabytes of transactional ids.
     #[tokio::test]
-    async fn a_list_that_is_too_long_is_refused() {
+    async fn list_transactions_fails_if_the_response_would_be_too_large() {
         const OF_PAGE: usize = 1000;
         let pages = Cell::new(0_usize);
         let endless = |_| {

@@ -69,7 +69,7 @@ fn lowest() -> Newcomer {
 }
 
 #[test]
-fn only_the_first_seed_forms_and_only_when_all_answer() {
+fn only_the_first_seed_forms_the_cluster_and_only_when_all_seeds_respond() {
     let me = newcomer(&ADDRESSES);
     let mine = || Some(me.introduction());
     let found = listed(&[mine(), blank(), blank()]);
@@ -84,7 +84,7 @@ fn only_the_first_seed_forms_and_only_when_all_answer() {
 }
 
 #[test]
-fn one_name_of_all_brokers_has_one_founder() {
+fn exactly_one_of_the_brokers_behind_a_shared_dns_name_forms_the_cluster() {
     let brokers = [(); 3].map(|()| newcomer(&["brokers:1"]));
     let mut answers = brokers.each_ref().map(|one| Some(one.introduction()));
     let mut founders = 0;
@@ -97,7 +97,7 @@ fn one_name_of_all_brokers_has_one_founder() {
 }
 
 #[test]
-fn every_address_of_the_only_name_has_to_answer() {
+fn formation_waits_for_every_address_of_a_single_seed_name() {
     let me = lowest();
     let found = named(&[Some(me.introduction()), blank(), None]);
     waits(&me, &found, Duration::MAX, "(at 127.0.0.3:1) to answer");
@@ -105,7 +105,7 @@ fn every_address_of_the_only_name_has_to_answer() {
 }
 
 #[test]
-fn a_broker_that_finds_only_itself_waits_for_others_unless_the_name_is_its_own() {
+fn a_lone_broker_waits_longer_to_form_a_cluster_unless_the_seed_is_its_own_hostname() {
     let mut me = lowest();
     let alone = named(&[Some(me.introduction())]);
     waits(&me, &alone, STEADY, "further brokers");
@@ -115,7 +115,7 @@ fn a_broker_that_finds_only_itself_waits_for_others_unless_the_name_is_its_own()
 }
 
 #[test]
-fn brokers_need_not_listen_on_both_families() {
+fn brokers_need_not_listen_on_both_ipv4_and_ipv6() {
     let me = lowest();
     let mine = || Some(me.introduction());
     for v6 in [None, mine()] {
@@ -152,7 +152,7 @@ fn a_new_address_restarts_the_wait_even_if_it_is_silent() {
 }
 
 #[test]
-fn a_member_is_joined_also_when_others_are_silent() {
+fn a_broker_joins_an_existing_cluster_even_if_some_seeds_do_not_respond() {
     let me = lowest();
     let member = answer_of(IncarnationId::random(), Some(ClusterId::random()));
     let answers = [Some(me.introduction()), None, member];
@@ -184,7 +184,7 @@ async fn a_member_that_starts_does_not_ask_itself() {
 
 /// The resolvers of two brokers have the address of a third one, but not yet those of each other.
 #[tokio::test]
-async fn of_two_founders_with_a_broker_in_common_only_one_forms() {
+async fn only_one_of_two_founders_that_share_a_broker_forms_a_cluster() {
     let bind = || TcpListener::bind("127.0.0.1:0");
     let listeners = [bind().await, bind().await, bind().await].map(Result::unwrap);
     let addresses = listeners.each_ref().map(|one| one.local_addr().unwrap());
@@ -218,7 +218,7 @@ async fn of_two_founders_with_a_broker_in_common_only_one_forms() {
 }
 
 #[test]
-fn only_a_missing_controller_is_reported_as_one() {
+fn a_failed_join_is_reported_with_its_actual_cause() {
     let of_request = |code| RequestError::Refused {
         code,
         message: "why".to_owned(),

@@ -368,7 +368,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_floor_takes_a_majority_that_follows_one_leader_in_one_term() {
+    fn the_rejoin_floor_needs_a_majority_that_agrees_on_leader_and_term() {
         let leader = NodeId::new(2);
         let last = RaftLogId {
             term: 5,

@@ -150,7 +150,7 @@ async fn until_closed(connection: &Connection) {
 }
 
 #[tokio::test]
-async fn neither_a_stranger_nor_a_user_speaks_as_a_broker() {
+async fn anonymous_clients_and_users_cannot_act_as_brokers() {
     let closed = Closed::start().await;
     let (clients, brokers) = (closed.broker.address(), closed.for_brokers());
     let refused = closed.refusal(clients, &alice(), Some(TWO)).await;
@@ -181,7 +181,7 @@ async fn neither_a_stranger_nor_a_user_speaks_as_a_broker() {
 }
 
 #[tokio::test]
-async fn a_node_speaks_only_for_itself() {
+async fn a_node_certificate_is_valid_only_for_its_own_node_id() {
     let closed = Closed::start().await;
     let (two, three) = (Holder::Node(TWO), Some(NodeId::new(3)));
     let refused = closed.refusal(closed.for_brokers(), &two, three).await;
@@ -306,7 +306,7 @@ async fn a_connection_ends_with_its_certificate() {
 }
 
 #[tokio::test]
-async fn a_stale_revocation_list_lets_nobody_in_again() {
+async fn reloading_an_older_revocation_list_is_refused() {
     let closed = Closed::start().await;
     let lists = closed.pki.broker_files(ONE).revocations.unwrap();
     let stale = std::fs::read(&lists).unwrap();
@@ -344,7 +344,7 @@ async fn logins_by_certificate_are_recorded() {
 }
 
 #[tokio::test]
-async fn only_a_listener_that_names_it_takes_plain_text() {
+async fn only_listeners_named_sasl_plaintext_accept_connections_without_tls() {
     use highwater_config::ClientCertificates::{Accepted, Demanded};
     use highwater_kafka::api::encode_request;
     use highwater_kafka::messages::api_versions::ApiVersionsRequest;

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn producers_stop_first_and_followers_before_the_last_bytes() {
+    fn low_disk_space_stops_producers_first_and_then_followers() {
         let disk = DiskSpace::default();
         assert_eq!(disk.writers(), Writers::All, "before the first measurement");
         for (free, writers) in [

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_follow_the_machine() {
+    fn default_limits_scale_with_memory_and_file_descriptors() {
         let large = with(1 << 20, 64 << 30);
         assert_eq!(large.connections_max, 20_000);
         assert_eq!(large.connections_per_ip_max, 12_000);

@@ -205,7 +205,7 @@ mod tests {
     use crate::cluster::lease;
 
     #[test]
-    fn an_answer_that_was_under_way_does_not_revive_a_broker_that_was_ended() {
+    fn a_late_heartbeat_response_does_not_renew_the_lease_after_heartbeats_end() {
         let (heartbeats, lease) = (Heartbeats::default(), Lease::new(None, Arc::default()));
         let answer = BrokerHeartbeatResponse {
             fenced: false,
@@ -224,7 +224,7 @@ mod tests {
 
     /// An answer to an earlier heartbeat may lack what was committed since.
     #[tokio::test]
-    async fn a_broker_has_caught_up_when_it_has_applied_what_a_later_heartbeat_names() {
+    async fn catch_up_waits_for_the_metadata_index_of_the_next_heartbeat_response() {
         let (heartbeats, metadata) = (Heartbeats::default(), Metadata::default());
         let answer = |index| heartbeats.note_answer(BootTime::now(), index);
         let publish = |index| metadata.publish(index, Arc::default());

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_share_the_memory_and_return_it() {
+    fn share_sessions_have_one_memory_limit_and_free_their_memory_when_dropped() {
         let memory = Arc::new(Semaphore::new(SESSION_BYTES));
         let open = |sessions: &mut ShareSessions| {
             let opened = sessions.advance(&memory, Default::default(), OPEN, |_| {});

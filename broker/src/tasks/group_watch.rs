@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_group_ids_leave_room_for_fewer_lags() {
+    fn long_group_ids_reduce_the_number_of_lags_that_are_reported() {
         for (id_bytes, expected) in [(0, 50_000), (255, 50_000), (256, 25_000), (32_767, 387)] {
             let (mut room, id) = (LAGS_MAX, "g".repeat(id_bytes));
             let taken = (0..LAGS_MAX).map(|_| take_room(&mut room, &id, 7));

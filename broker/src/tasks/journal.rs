@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_failure_no_journal_begins_but_one_may_end() {
+    fn after_a_failure_the_journal_is_not_started_but_may_be_stopped() {
         assert_eq!(bytes_max(JOURNAL, 2600, 1000, true), Some(0));
         assert_eq!(bytes_max(JOURNAL, 999, 1000, true), None);
     }

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn damage_is_found_and_the_healthy_log_goes_on() {
+    async fn a_damaged_log_goes_offline_and_scrubbing_of_the_healthy_log_continues() {
         let dir = tempfile::tempdir().unwrap();
         let engine = engine(dir.path());
         let (healthy, damaged) = (log(&engine, 0), log(&engine, 1));
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn it_reads_no_faster_than_it_may() {
+    async fn the_scrubber_pauses_to_stay_within_its_read_rate() {
         let dir = tempfile::tempdir().unwrap();
         let engine = engine(dir.path());
         let metrics = Arc::new(Metrics::new());

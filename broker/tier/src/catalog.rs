@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_twin_suspends_the_claim_but_a_change_of_controllers_does_not() {
+    fn a_concurrent_catalog_writer_suspends_the_claim_but_a_controller_change_does_not() {
         let host = Memory::default();
         let mut writer = Writer::new(&host, claim(1));
         for others in [5, 1, 0, 0, 5, 0] {
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recovered_quorum_succeeds_only_a_silent_one() {
+    fn a_recovered_quorum_takes_over_only_if_the_old_one_writes_no_more_catalogs() {
         for is_alive in [false, true] {
             let (host, mut succession) = (Memory::default(), Succession::default());
             write_as(&host, 1);

@@ -74,7 +74,7 @@ fn assert_has(text: &str, part: &str) {
 }
 
 #[test]
-fn a_file_is_the_same_however_it_was_saved() {
+fn a_file_gives_the_same_settings_in_any_format_encoding_and_line_ending() {
     for (name, clean) in [
         ("client.toml", "bootstrap = ['a', 'b:2']\nuser = 'ann'\n"),
         ("own.properties", "bootstrap = 'a,b:2'\nuser = 'ann'\n"),
@@ -139,7 +139,7 @@ fn deeply_nested_keys_are_refused() {
 }
 
 #[test]
-fn a_slip_does_not_turn_tls_off() {
+fn a_mistake_in_tls_settings_is_an_error_and_does_not_turn_tls_off() {
     for (text, words) in [
         ("tls.trust = 'file'", "not a setting"),
         ("tls.key.file = 'file'", "needs all of"),
@@ -157,7 +157,7 @@ fn a_slip_does_not_turn_tls_off() {
 }
 
 #[test]
-fn the_login_of_a_properties_file_is_read_as_its_client_reads_it() {
+fn sasl_credentials_are_read_from_java_and_librdkafka_properties() {
     let module =
         "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required";
     let jaas = |options: &str| format!("{module} {options}");
@@ -186,7 +186,7 @@ fn the_login_of_a_properties_file_is_read_as_its_client_reads_it() {
 }
 
 #[test]
-fn the_files_of_both_clients_become_settings() {
+fn tls_and_token_paths_are_read_from_java_and_librdkafka_properties() {
     let home = Home::new();
     let beside = home.write("beside.pem", "");
     for (text, key, file) in [
@@ -228,7 +228,7 @@ fn a_java_key_store_gets_the_command_that_converts_it() {
 }
 
 #[test]
-fn what_is_ignored_is_listed() {
+fn ignored_properties_are_listed_in_warnings() {
     let text = "acks=1\nacks=all\nsecurity.protocol=SSL\nssl.endpoint.identification.algorithm=\nsasl.password=hunter2";
     let settings = read("client.properties", text).unwrap();
     let warnings = settings.warnings().iter();
@@ -320,7 +320,7 @@ fn a_blank_variable_is_unset_and_a_wrong_one_is_named() {
 }
 
 #[test]
-fn flags_come_before_variables_and_those_before_the_default_profile() {
+fn flags_override_variables_and_variables_override_the_default_profile() {
     let home = Home::with_profiles();
     let chosen = |variables: &[(&str, &str)], flags: &[(&str, &str)]| {
         let settings = home.find(variables, flags).unwrap();
@@ -345,7 +345,7 @@ fn flags_come_before_variables_and_those_before_the_default_profile() {
 }
 
 #[test]
-fn the_credentials_of_a_standing_profile_stay_with_its_brokers() {
+fn credentials_of_a_default_or_environment_profile_are_not_used_for_other_brokers() {
     let home = Home::with_profiles();
     home.write("highwater/default-profile", "prod");
     for (brokers, user) in [

@@ -286,7 +286,7 @@ impl World {
 }
 
 #[test]
-fn a_partition_has_one_user_at_a_time_and_gets_one_in_the_end() {
+fn a_partition_never_has_two_owners_and_eventually_has_one() {
     for seed in 0..100 {
         let mut world = World::new(seed);
         for _ in 0..600 {
@@ -313,7 +313,7 @@ fn joined() -> (World, Member) {
 }
 
 #[test]
-fn nothing_is_committed_after_the_session_even_if_nobody_has_looked() {
+fn a_member_may_not_commit_once_its_session_timeout_has_elapsed() {
     let (world, mut member) = joined();
     member.name(topic_id(), topic_name());
     member.next_change(world.now);
@@ -324,7 +324,7 @@ fn nothing_is_committed_after_the_session_even_if_nobody_has_looked() {
 }
 
 #[test]
-fn partitions_of_a_topic_without_a_name_wait_for_it() {
+fn an_assignment_is_held_back_until_the_topic_name_is_known() {
     let (world, mut member) = joined();
     assert_eq!(member.unnamed(), BTreeSet::from([topic_id()]));
     assert_eq!(member.next_change(world.now), None);
@@ -336,7 +336,7 @@ fn partitions_of_a_topic_without_a_name_wait_for_it() {
 
 /// Otherwise the coordinator waits until the session of the member is over, and nobody reads its partitions.
 #[test]
-fn the_response_before_the_leave_does_not_end_the_membership() {
+fn a_leaving_member_does_not_take_an_earlier_response_for_the_leave_response() {
     let mut world = World::new(0);
     let mut member = world.client().member;
     let joined = world.exchange(&mut member);

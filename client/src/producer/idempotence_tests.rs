@@ -339,7 +339,7 @@ fn an_attempt_in_doubt_is_repeated_byte_for_byte() {
 }
 
 #[test]
-fn batches_behind_a_refused_one_go_again_behind_it() {
+fn batches_after_a_refused_batch_are_retried_in_sequence_order() {
     let mut bench = Bench::proven(4);
     bench.take_all();
     bench.deliver(Some(ErrorCode::DiskFull));
@@ -351,7 +351,7 @@ fn batches_behind_a_refused_one_go_again_behind_it() {
 }
 
 #[test]
-fn a_batch_that_fails_for_good_makes_the_sequence_start_over() {
+fn a_permanently_failed_batch_restarts_the_sequence_in_the_next_epoch() {
     let mut bench = Bench::proven(3);
     bench.take_all();
     bench.deliver(Some(ErrorCode::BatchTooLarge));
@@ -365,7 +365,7 @@ fn a_batch_that_fails_for_good_makes_the_sequence_start_over() {
 }
 
 #[test]
-fn what_was_given_up_in_doubt_is_fenced_by_the_next_epoch() {
+fn a_batch_abandoned_in_doubt_is_fenced_by_the_next_epoch() {
     let mut bench = Bench::proven(1);
     bench.take();
     bench.lose_connection();
@@ -380,7 +380,7 @@ fn what_was_given_up_in_doubt_is_fenced_by_the_next_epoch() {
 }
 
 #[test]
-fn what_was_given_up_in_doubt_and_is_there_leaves_no_hole() {
+fn the_sequence_continues_if_a_batch_abandoned_in_doubt_was_appended() {
     let mut bench = Bench::proven(2);
     bench.take_all();
     bench.deliver(None);
@@ -394,7 +394,7 @@ fn what_was_given_up_in_doubt_and_is_there_leaves_no_hole() {
 }
 
 #[test]
-fn behind_a_doubtful_one_that_is_missing_nothing_in_doubt_gets_new_numbers() {
+fn a_batch_in_doubt_is_not_renumbered_when_its_predecessor_is_missing() {
     let mut bench = Bench::proven(3);
     bench.take();
     bench.take();
@@ -413,7 +413,7 @@ fn behind_a_doubtful_one_that_is_missing_nothing_in_doubt_gets_new_numbers() {
 }
 
 #[test]
-fn another_log_has_another_sequence() {
+fn the_sequence_restarts_at_zero_for_a_recreated_topic() {
     let mut bench = Bench::proven(2);
     bench.take();
     bench.topic_id = TopicId::from_bytes([2; 16]);
@@ -430,7 +430,7 @@ fn another_log_has_another_sequence() {
 
 /// The answer was lost, and then the topic was deleted and created again.
 #[test]
-fn what_may_be_in_a_deleted_topic_is_not_stored_in_the_next_of_its_name() {
+fn a_batch_in_doubt_is_not_retried_on_a_recreated_topic() {
     let mut bench = Bench::proven(1);
     bench.take();
     bench.deliver(None);
@@ -446,7 +446,7 @@ fn what_may_be_in_a_deleted_topic_is_not_stored_in_the_next_of_its_name() {
 }
 
 #[test]
-fn a_broker_that_lost_everything_is_begun_with_anew() {
+fn the_next_batch_is_delivered_after_the_leader_lost_acknowledged_batches() {
     let mut bench = Bench::proven(2);
     bench.take();
     bench.exchange(None);
@@ -464,7 +464,7 @@ fn a_broker_that_lost_everything_is_begun_with_anew() {
 }
 
 #[test]
-fn a_fenced_id_is_replaced_and_nothing_is_given_up() {
+fn a_fenced_producer_id_is_replaced_and_no_batch_is_lost() {
     let mut bench = Bench::proven(2);
     bench.take();
     bench.exchange(Some(ErrorCode::InvalidProducerEpoch));
@@ -479,7 +479,7 @@ fn a_fenced_id_is_replaced_and_nothing_is_given_up() {
 /// Old records were deleted, and then a replica was made that knows the second batch of the producer and not the
 /// first. The first was repeated under new numbers, and was in the log twice.
 #[test]
-fn what_a_leader_cannot_know_any_more_is_not_sent_under_new_numbers() {
+fn a_batch_in_doubt_is_not_renumbered_if_the_leader_has_forgotten_its_sequence() {
     let mut bench = Bench::proven(2);
     bench.take_all();
     let second = bench.sent[1].bytes.clone();
@@ -535,7 +535,7 @@ proptest! {
 
     /// Whatever the network does, the log has every acknowledged record, each once, in order.
     #[test]
-    fn each_once_and_in_order(steps in steps()) {
+    fn acknowledged_records_are_written_once_and_in_order_under_random_faults(steps in steps()) {
         let mut bench = Bench::new();
         for step in steps {
             match step {

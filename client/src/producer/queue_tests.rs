@@ -117,7 +117,7 @@ fn numbers(finished: &[(u64, Outcome)]) -> Vec<u64> {
 }
 
 #[test]
-fn nothing_more_is_sent_once_a_batch_came_back() {
+fn a_refused_batch_stops_sending_while_other_batches_are_in_flight() {
     let mut bench = Bench::new(6, 3);
     assert!(bench.refused(1).is_empty());
     assert_eq!(bench.take(), None, "two are still in flight");
@@ -128,7 +128,7 @@ fn nothing_more_is_sent_once_a_batch_came_back() {
 }
 
 #[test]
-fn a_refused_batch_behind_which_one_was_appended_is_overtaken() {
+fn a_refused_batch_fails_as_overtaken_if_a_later_batch_is_appended() {
     let mut bench = Bench::new(3, 3);
     bench.refused(0);
     let finished = bench.appended(1);
@@ -139,7 +139,7 @@ fn a_refused_batch_behind_which_one_was_appended_is_overtaken() {
 }
 
 #[test]
-fn also_when_the_answers_come_the_other_way_round() {
+fn a_refused_batch_fails_as_overtaken_if_a_later_batch_was_acknowledged_first() {
     let mut bench = Bench::new(2, 2);
     bench.appended(1);
     let finished = bench.refused(0);
@@ -149,7 +149,7 @@ fn also_when_the_answers_come_the_other_way_round() {
 }
 
 #[test]
-fn one_that_may_have_been_appended_overtakes_too() {
+fn a_refused_batch_fails_if_a_later_batch_may_have_been_appended() {
     let mut bench = Bench::new(4, 4);
     bench.in_doubt(0);
     bench.refused(1);
@@ -160,7 +160,7 @@ fn one_that_may_have_been_appended_overtakes_too() {
 }
 
 #[test]
-fn without_retries_in_doubt_order_is_kept_all_the_same() {
+fn order_is_kept_with_retry_in_doubt_off() {
     let mut bench = Bench::new(3, 3);
     bench.options.retry_in_doubt = false;
     bench.refused(0);
@@ -171,7 +171,7 @@ fn without_retries_in_doubt_order_is_kept_all_the_same() {
 }
 
 #[test]
-fn doubt_is_not_forgotten_by_a_later_clean_refusal() {
+fn a_batch_stays_in_doubt_when_its_retry_fails_definitively() {
     let mut bench = Bench::new(1, 1);
     bench.in_doubt(0);
     assert_eq!(bench.retry(), [0]);
@@ -186,7 +186,7 @@ fn doubt_is_not_forgotten_by_a_later_clean_refusal() {
 }
 
 #[test]
-fn batches_keep_to_one_connection_until_its_answers_are_in() {
+fn a_queue_changes_connection_only_when_no_batch_is_in_flight() {
     let mut bench = Bench::new(3, 1);
     assert_eq!(bench.take_on(2), None);
     bench.appended(0);
@@ -194,7 +194,7 @@ fn batches_keep_to_one_connection_until_its_answers_are_in() {
 }
 
 #[test]
-fn an_answer_to_something_unknown_is_ignored() {
+fn a_response_for_an_unknown_batch_is_ignored() {
     let mut bench = Bench::new(1, 1);
     assert!(bench.appended(7).is_empty());
     assert_eq!(numbers(&bench.appended(0)), [0]);
@@ -202,7 +202,7 @@ fn an_answer_to_something_unknown_is_ignored() {
 }
 
 #[test]
-fn only_what_is_not_in_flight_expires() {
+fn only_batches_that_are_not_in_flight_expire() {
     let mut bench = Bench::new(3, 1);
     bench.push();
     let later = Instant::now() + Duration::from_secs(120);
@@ -223,7 +223,7 @@ fn only_what_is_not_in_flight_expires() {
 }
 
 #[test]
-fn abandoning_takes_everything_and_tells_what_was_sent() {
+fn abandon_returns_all_batches_and_marks_those_that_may_be_appended() {
     let mut bench = Bench::new(4, 2);
     bench.refused(0);
     let finished = bench.queue.abandon();
@@ -235,7 +235,7 @@ fn abandoning_takes_everything_and_tells_what_was_sent() {
 }
 
 #[test]
-fn an_idle_queue_sends_at_once_and_a_busy_one_gathers() {
+fn an_idle_queue_sends_at_once_and_a_busy_queue_accumulates_records() {
     let mut bench = Bench::new(0, 0);
     bench.options.limits.records = 100;
     assert_eq!(bench.readiness(), Readiness::Later);

@@ -262,14 +262,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_wrap_below_the_sign_bit() {
+    fn sequence_numbers_wrap_to_zero_after_i32_max() {
         assert_eq!(after(0, 3), 3);
         assert_eq!(after(i32::MAX as u32, 1), 0);
         assert_eq!(after(i32::MAX as u32 - 1, 5), 3);
     }
 
     #[test]
-    fn the_last_epoch_is_followed_by_a_new_id() {
+    fn a_new_producer_id_is_needed_when_the_epochs_are_exhausted() {
         let mut sequences = Sequences::default();
         sequences.adopt(Identity {
             id: ProducerId::new(7),

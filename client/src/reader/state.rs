@@ -438,7 +438,7 @@ mod tests {
     use crate::Timestamp;
 
     #[test]
-    fn an_answer_ends_with_an_error_before_offsets_that_contradict_each_other() {
+    fn a_fetch_response_is_cut_with_an_error_before_out_of_order_offsets() {
         let mut builder = BatchBuilder::new(Compression::None, None);
         for _ in 0..10 {
             let _ = builder.push(Timestamp::from_millis(1), None, None, &[]);
@@ -471,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_comes_back_is_not_the_same_as_before() {
+    fn a_partition_that_is_removed_and_added_again_gets_fresh_state() {
         let mut state = State::new();
         state.add(assigned(0, Offset::ZERO));
         let era = state.get_mut(key(0)).unwrap().era;

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_was_left_out_comes_first_or_else_the_one_after_it() {
+    fn the_next_fetch_starts_at_the_partition_that_was_left_out_or_its_successor() {
         let mut turns = Turns::default();
         let (named, extent) = begin(&mut turns, [0, 1, 2, 3].map(|one| (one, true)));
         assert_eq!((named, extent), (vec![0, 1, 2, 3], Extent::Whole));
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_without_a_backlog_are_all_named() {
+    fn a_fetch_includes_all_partitions_without_a_backlog() {
         let (named, extent) = begin(&mut Turns::default(), (0..1000).map(|one| (one, one < 64)));
         assert_eq!((named.len(), extent), (1000, Extent::Whole));
     }

@@ -86,28 +86,28 @@ async fn torture(seed: u64, partitions: u32, in_flight: usize, idempotent: bool)
 }
 
 #[tokio::test]
-async fn acknowledged_records_are_there_once_and_in_order() {
+async fn acknowledged_records_are_written_once_and_in_order() {
     for seed in 0..12 {
         torture(seed, 1 + (seed as u32 % 3), 1 + (seed as usize % 5), true).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn also_with_several_threads() {
+async fn acknowledged_records_are_written_once_and_in_order_on_several_threads() {
     for seed in 100..106 {
         torture(seed, 2, 5, true).await;
     }
 }
 
 #[tokio::test]
-async fn acknowledged_records_are_there_without_numbers_too() {
+async fn acknowledged_records_are_written_without_idempotence() {
     for seed in 0..12 {
         torture(seed, 1 + (seed as u32 % 3), 1 + (seed as usize % 5), false).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn and_without_numbers_with_several_threads() {
+async fn acknowledged_records_are_written_without_idempotence_on_several_threads() {
     for seed in 100..104 {
         torture(seed, 2, 5, false).await;
     }

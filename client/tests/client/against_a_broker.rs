@@ -159,7 +159,7 @@ async fn a_client_goes_on_after_the_broker_was_killed_and_restarted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bulk_goes_through_unchanged() {
+async fn records_sent_in_bulk_are_read_back_once_and_unchanged() {
     let (_broker, client) = with_topic(3).await;
     let producer = client.producer().build();
     let value = |n: u32| n.to_be_bytes().repeat(20);

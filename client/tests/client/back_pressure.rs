@@ -83,7 +83,7 @@ async fn a_bulk_call_goes_through_a_small_buffer() {
 }
 
 #[tokio::test]
-async fn a_bulk_call_that_is_broken_off_says_what_was_taken() {
+async fn a_bulk_call_that_fails_midway_reports_the_records_it_enqueued() {
     let (_broker, producer) = start_with(1, |p| p.buffer_bytes(32 * KIB)).await;
     let values = [vec![1; 100], vec![2; 100], vec![3; 20 * KIB], vec![4; 100]];
     let broken = fails(producer.enqueue_many("t", None, &values)).await;

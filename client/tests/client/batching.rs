@@ -17,7 +17,7 @@ async fn an_idle_producer_sends_at_once_whatever_the_linger_time() {
 }
 
 #[tokio::test]
-async fn records_gather_while_a_request_is_unanswered_and_go_with_the_answer() {
+async fn records_accumulate_during_a_request_and_are_sent_together_after_its_response() {
     let (broker, producer) = start_producer(1).await;
     let held = broker.hold_first_produce();
 
@@ -99,7 +99,7 @@ async fn without_acknowledgements_records_are_written_and_offsets_unknown() {
 }
 
 #[tokio::test]
-async fn a_record_that_no_buffer_holds_is_refused() {
+async fn a_record_larger_than_half_the_buffer_is_refused() {
     let (_broker, producer) = start_with(1, |p| p.buffer_bytes(10_000)).await;
     let error = send_error(&producer, ProducerRecord::new("t", vec![0; 6000])).await;
     let SendError::RecordTooLarge { bytes_max, .. } = error else {

@@ -26,7 +26,7 @@ async fn poll_and_drop<F: Future>(future: F, polls: usize) -> Option<F::Output> 
 }
 
 #[tokio::test]
-async fn a_dropped_send_keeps_its_place_and_gives_back_its_space() {
+async fn a_dropped_send_is_still_delivered_in_order_and_frees_its_buffer_space() {
     let (broker, producer) = start_producer(1).await;
     send(&producer, record(0)).await;
     for n in 1..100 {
@@ -60,7 +60,7 @@ async fn a_send_dropped_while_it_waits_for_space_takes_its_record_back() {
 }
 
 #[tokio::test]
-async fn dropped_acknowledgements_change_nothing() {
+async fn records_are_delivered_although_their_ack_futures_are_dropped() {
     let (broker, producer) = start_producer(1).await;
     for n in 0..50 {
         let ack = producer.enqueue(record(n)).await.unwrap();

@@ -41,7 +41,7 @@ async fn one_by_one(reader: &mut Reader) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn offsets_without_records_are_passed_from_wherever_a_reader_starts() {
+async fn a_reader_skips_compaction_gaps_from_any_start_offset() {
     let (_broker, client, left) = compacted().await;
     let end = Offset::new(100);
     for start in (0..=100).step_by(3) {

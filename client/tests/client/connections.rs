@@ -36,7 +36,7 @@ async fn foreign_service(answer: &'static [u8]) -> String {
 }
 
 #[tokio::test]
-async fn something_else_on_the_port_is_named() {
+async fn connecting_to_another_kind_of_service_fails_with_not_highwater() {
     for answer in [
         &b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n"[..],
         b"\0\0\0\x04abcd",
@@ -51,7 +51,7 @@ async fn something_else_on_the_port_is_named() {
 }
 
 #[tokio::test]
-async fn a_service_that_hangs_up_may_be_a_broker_that_stops() {
+async fn a_disconnect_during_the_handshake_is_a_retriable_error() {
     for answer in [&b""[..], b"\0"] {
         let error = fails(Client::connect(foreign_service(answer).await)).await;
         let is_io = matches!(error, ConnectError::Io { .. });
@@ -70,7 +70,7 @@ async fn a_silent_service_times_out() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_an_error_that_names_the_address() {
+async fn a_refused_connection_is_a_retriable_error_that_names_the_address() {
     let (listener, address) = listen().await;
     drop(listener);
     let error = soon(Client::connect(&address)).await.unwrap_err();
@@ -91,7 +91,7 @@ async fn bad_addresses_are_refused_before_connecting() {
 }
 
 #[tokio::test]
-async fn any_seed_that_answers_will_do() {
+async fn connect_succeeds_if_one_seed_is_reachable() {
     let broker = FakeBroker::start().await;
     let (listener, gone) = listen().await;
     drop(listener);
@@ -99,7 +99,7 @@ async fn any_seed_that_answers_will_do() {
 }
 
 #[tokio::test]
-async fn the_expected_cluster_is_demanded() {
+async fn connect_fails_if_the_cluster_id_is_not_the_expected_one() {
     let broker = FakeBroker::start().await;
     let client = connect(&broker).await;
     succeeds(quick(&broker).expect_cluster(client.cluster_id()).connect()).await;
@@ -109,7 +109,7 @@ async fn the_expected_cluster_is_demanded() {
 }
 
 #[tokio::test]
-async fn an_api_that_the_broker_lacks_fails_without_asking() {
+async fn an_api_that_the_broker_lacks_fails_with_unsupported_version() {
     let broker = FakeBroker::with_topic(1).await;
     broker.drop_api(ApiKey::Produce);
     let client = connect(&broker).await;
@@ -121,7 +121,7 @@ async fn an_api_that_the_broker_lacks_fails_without_asking() {
 }
 
 #[tokio::test]
-async fn one_connection_serves_all_and_answers_come_in_any_order() {
+async fn requests_share_one_connection_and_responses_may_arrive_out_of_order() {
     let (broker, client) = start(1).await;
     broker.topic("u", 1);
     let held = broker.hold_first_produce();
@@ -140,7 +140,7 @@ async fn one_connection_serves_all_and_answers_come_in_any_order() {
 }
 
 #[tokio::test]
-async fn a_silent_connection_is_given_up_and_made_anew() {
+async fn the_client_reconnects_and_retries_after_a_request_timeout() {
     let broker = FakeBroker::with_topic(1).await;
     broker.on_first_produces(vec![Verdict::AppendAndForget]);
     let builder = quick(&broker).request_timeout(Duration::from_millis(500));

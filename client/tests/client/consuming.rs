@@ -104,7 +104,7 @@ async fn a_group_goes_on_where_it_has_committed() {
 }
 
 #[tokio::test]
-async fn without_a_committed_offset_a_consumer_starts_where_it_was_told_or_asks() {
+async fn without_a_committed_offset_a_consumer_uses_its_start_option_or_fails() {
     let (_broker, client) = filled(1, 30).await;
     let builder = client.consumer("new").topics(["t"]);
     let mut unsure = soon(builder.build()).await.unwrap();
@@ -197,7 +197,7 @@ async fn what_was_marked_is_committed_before_a_partition_is_given_up() {
 }
 
 #[tokio::test]
-async fn offsets_can_be_kept_elsewhere() {
+async fn a_rebalance_callback_can_set_the_start_offsets() {
     let (_broker, client) = filled(2, 30).await;
     let builder = consumer(&client).on_rebalance(|change| async move {
         if let Rebalance::Assigned(assigned) = change {
@@ -311,7 +311,7 @@ async fn a_consumer_is_a_stream_of_batches() {
 }
 
 #[tokio::test]
-async fn impatient_callers_lose_nothing() {
+async fn cancelling_next_batch_loses_no_records() {
     for commit in [Commit::Manual, Commit::Handled, Commit::BeforeHandling] {
         let (_broker, client) = filled(2, 200).await;
         let builder = consumer(&client).commit(commit).fetch_bytes_max(200);
@@ -425,7 +425,7 @@ async fn a_commit_fails_if_the_partition_is_lost_before_its_turn() {
 
 /// The new consumer waits for the session of the killed process to end, even beyond its request timeout.
 #[tokio::test]
-async fn a_consumer_with_a_name_comes_back_after_a_crash() {
+async fn a_static_member_rejoins_after_a_crash_once_its_old_session_expires() {
     let (broker, _) = start(1).await;
     let join = || {
         let client = quick(&broker).request_timeout(SESSION / 5);
@@ -478,7 +478,7 @@ async fn a_failed_batch_comes_again_after_rewinding() {
 }
 
 #[tokio::test]
-async fn partitions_can_be_paused_and_set_anew() {
+async fn a_consumer_can_pause_resume_and_seek_partitions() {
     let (_broker, client) = filled(2, 50).await;
     let mut consumer = soon(consumer(&client).build()).await.unwrap();
     next(&mut consumer).await;
@@ -503,7 +503,7 @@ async fn partitions_can_be_paused_and_set_anew() {
 }
 
 #[tokio::test]
-async fn topics_may_be_deleted_and_created() {
+async fn a_pattern_subscription_follows_deleted_and_created_topics() {
     let (broker, client) = start(1).await;
     let builder = client.consumer("g").pattern("t.*").start(Start::Beginning);
     let (mut consumer, told) = telling(builder.fetch_wait(Duration::from_millis(50))).await;

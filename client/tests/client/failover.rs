@@ -54,7 +54,7 @@ async fn cluster_with_producer(count: u32) -> (Vec<FakeBroker>, Client, Producer
 }
 
 #[tokio::test]
-async fn one_seed_leads_to_all_leaders() {
+async fn all_leaders_are_discovered_from_one_seed() {
     let (brokers, client, producer) = cluster_with_producer(3).await;
     for partition in 0..3 {
         send(&producer, record(partition, partition)).await;
@@ -69,7 +69,7 @@ async fn one_seed_leads_to_all_leaders() {
 }
 
 #[tokio::test]
-async fn records_flow_on_each_once_and_in_order_while_leaders_move_and_die() {
+async fn records_are_written_once_and_in_order_while_leaders_move_and_die() {
     let (mut brokers, client) = cluster(3).await;
     let producer = client.producer().batch_records(2).build();
     let mut acks = Vec::new();
@@ -95,7 +95,7 @@ async fn records_flow_on_each_once_and_in_order_while_leaders_move_and_die() {
 }
 
 #[tokio::test]
-async fn a_dead_broker_keeps_nobody_from_the_others() {
+async fn a_dead_broker_does_not_block_partitions_on_other_brokers() {
     let (mut brokers, client, producer) = cluster_with_producer(2).await;
     deliver(&producer, 0, 0..1).await;
     brokers[0].stop().await;
@@ -221,7 +221,7 @@ async fn a_reader_waits_for_a_store_that_is_unavailable() {
 }
 
 #[tokio::test]
-async fn an_end_that_stays_lower_is_reported_in_the_end() {
+async fn an_end_offset_that_stays_below_the_position_becomes_offset_out_of_range() {
     let (brokers, client) = cluster(1).await;
     let producer = client.producer().batch_records(1).build();
     deliver(&producer, 0, 0..10).await;
@@ -253,7 +253,7 @@ async fn an_end_that_stays_lower_is_reported_in_the_end() {
 }
 
 #[tokio::test]
-async fn metadata_of_a_broker_that_lags_behind_is_not_believed() {
+async fn stale_metadata_does_not_replace_a_newer_leader() {
     let (brokers, client, producer) = cluster_with_producer(2).await;
     deliver(&producer, 0, 0..1).await;
     brokers[0].lead("t", 0, Some(2));
@@ -287,7 +287,7 @@ async fn when_all_known_brokers_are_gone_the_seeds_are_tried_again() {
 }
 
 #[tokio::test]
-async fn a_broker_that_hangs_is_left_for_the_new_leader() {
+async fn producers_and_readers_switch_from_a_hung_broker_to_the_new_leader() {
     let (brokers, client, producer) = cluster_with_producer(2).await;
     deliver(&producer, 0, 0..1).await;
     let mut reader = build_reader(reader_of(&client, 0)).await;
@@ -306,7 +306,7 @@ async fn a_broker_that_hangs_is_left_for_the_new_leader() {
 }
 
 #[tokio::test]
-async fn changes_are_asked_for_again_while_the_controller_cannot_be_reached() {
+async fn admin_requests_are_retried_after_not_controller() {
     let (brokers, client) = cluster(2).await;
     brokers[0].refuse_changes(ErrorCode::NotController, 4);
     soon(client.admin().delete_topic("t")).await.unwrap();
@@ -317,7 +317,7 @@ async fn changes_are_asked_for_again_while_the_controller_cannot_be_reached() {
 }
 
 #[tokio::test]
-async fn a_topic_that_not_every_broker_has_heard_of_is_there() {
+async fn a_topic_is_usable_while_a_lagging_broker_does_not_know_it_yet() {
     let (brokers, client) = cluster(2).await;
     // The client talks to broker 2, which leads partition 1; broker 1 is the controller.
     brokers[1].lag_behind("t", true);

@@ -37,7 +37,7 @@ async fn loads(admin: &Admin, query: &LoadQuery) -> Vec<BrokerLoad> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_load_counts_every_record_once_and_a_dead_broker_hides_no_other() {
+async fn load_counts_each_record_once_and_settings_are_compared_despite_a_dead_broker() {
     let starting = EmbeddedCluster::start_with(3, |index, config| {
         config.rack = Some(format!("rack-{index}"));
         config.healing.moves_max += usize::from(index == 2);

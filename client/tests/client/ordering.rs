@@ -39,7 +39,7 @@ async fn several_requests_are_in_flight_and_stay_in_order() {
 }
 
 #[tokio::test]
-async fn refused_batches_go_again_in_order() {
+async fn refused_batches_are_retried_in_order() {
     let (broker, producer) = one_by_one(1).await;
     // All five batches in flight are rejected at the start, and five more calls in the middle of the stream.
     broker.on_produce(|call| match call.number {
@@ -51,7 +51,7 @@ async fn refused_batches_go_again_in_order() {
 }
 
 #[tokio::test]
-async fn refused_batches_go_again_in_order_or_not_at_all_without_numbers() {
+async fn without_idempotence_refused_batches_are_retried_in_order_or_fail() {
     let (broker, producer) = without_numbers().await;
     broker.on_produce(|call| match call.number {
         0..5 | 30..35 => Verdict::Refuse(ErrorCode::DiskFull),
@@ -73,7 +73,7 @@ async fn refused_batches_go_again_in_order_or_not_at_all_without_numbers() {
 }
 
 #[tokio::test]
-async fn without_numbers_a_batch_that_was_overtaken_fails() {
+async fn without_idempotence_an_overtaken_batch_fails() {
     let (broker, producer) = without_numbers().await;
     let busy = Verdict::Refuse(ErrorCode::Busy);
     broker.on_first_produces(vec![Verdict::Append, busy, Verdict::Append]);
@@ -88,7 +88,7 @@ async fn without_numbers_a_batch_that_was_overtaken_fails() {
 }
 
 #[tokio::test]
-async fn with_one_in_flight_nothing_is_overtaken_without_numbers_either() {
+async fn without_idempotence_one_request_in_flight_preserves_order() {
     let (broker, client) = start(1).await;
     broker.on_produce(|call| match call.number % 3 {
         0 => Verdict::Refuse(ErrorCode::Busy),
@@ -115,7 +115,7 @@ async fn a_lost_connection_neither_repeats_records_nor_reorders_them() {
 }
 
 #[tokio::test]
-async fn without_numbers_a_lost_connection_repeats_records_but_never_reorders_them() {
+async fn without_idempotence_a_lost_connection_may_duplicate_but_never_reorders_records() {
     let (broker, producer) = without_numbers().await;
     broker.on_produce(|call| match call.number {
         7 | 40 => Verdict::AppendAndHangUp,
@@ -147,7 +147,7 @@ async fn batches_behind_a_refused_one_wait_for_it() {
 }
 
 #[tokio::test]
-async fn what_comes_late_on_a_lost_connection_is_refused_after_the_next_epoch_began() {
+async fn a_late_batch_from_a_lost_connection_is_fenced_by_the_next_epoch() {
     let timeout = std::time::Duration::from_millis(300);
     let (broker, producer) = start_with(1, |p| p.batch_records(1).delivery_timeout(timeout)).await;
     // The second batch is lost with its connection and given up. It arrives after the third.

@@ -45,7 +45,7 @@ async fn records_without_a_key_that_are_sent_one_by_one_spread_too() {
 }
 
 #[tokio::test]
-async fn fewer_partitions_after_a_topic_was_made_anew_are_noticed() {
+async fn the_producer_adapts_to_a_topic_recreated_with_fewer_partitions() {
     let (broker, producer) = start_producer(6).await;
     send(&producer, record("x")).await;
     broker.topic("t", 2);
@@ -82,7 +82,7 @@ impl Partitioner for Last {
 }
 
 #[tokio::test]
-async fn a_partitioner_of_ones_own_decides() {
+async fn a_custom_partitioner_chooses_the_partition() {
     let (_broker, producer) = start_with(5, |p| p.partitioner(Last)).await;
     let ack = send(&producer, record("x")).await;
     assert_eq!(ack.partition.get(), 4);

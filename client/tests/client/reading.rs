@@ -51,7 +51,7 @@ fn numbers(range: std::ops::Range<u32>) -> Vec<u32> {
 }
 
 #[tokio::test]
-async fn starts_and_ends_are_where_they_were_asked_for() {
+async fn a_reader_returns_exactly_the_records_between_start_and_until() {
     let (_broker, client) = filled(1000, 64).await;
     let from = |n| Start::Offset(Offset::new(n));
     let to = |n| Until::Offset(Offset::new(n));
@@ -239,7 +239,7 @@ async fn an_offset_out_of_range_is_reported_unless_told_otherwise() {
 }
 
 #[tokio::test]
-async fn a_damaged_batch_is_reported_and_nothing_behind_it_is_handed_out() {
+async fn a_damaged_batch_is_reported_and_the_position_does_not_advance() {
     let (broker, client) = filled(100, 100).await;
     broker.corrupt_fetches(true);
     let mut reader = reader_to_end(&client).await;
@@ -364,7 +364,7 @@ async fn reading_goes_on_after_the_connection_was_lost() {
 }
 
 #[tokio::test]
-async fn a_broker_that_stays_away_is_reported_after_the_retry_timeout() {
+async fn an_unreachable_broker_is_reported_after_the_retry_timeout() {
     let (mut broker, client) = filled(5, 5).await;
     let builder = client.reader("t").retry_timeout(Duration::from_millis(150));
     let mut reader = build_reader(builder).await;
@@ -387,7 +387,7 @@ async fn a_broker_that_stays_away_is_reported_after_the_retry_timeout() {
 }
 
 #[tokio::test]
-async fn a_deleted_topic_ends_the_reader_even_if_it_is_made_anew() {
+async fn a_reader_fails_on_a_deleted_topic_even_if_the_topic_is_recreated() {
     let (broker, client) = filled(5, 5).await;
     let mut reader = build_reader(client.reader("t")).await;
     for _ in 0..5 {
@@ -400,7 +400,7 @@ async fn a_deleted_topic_ends_the_reader_even_if_it_is_made_anew() {
 }
 
 #[tokio::test]
-async fn unknown_topics_and_partitions_are_told_when_building() {
+async fn building_a_reader_fails_for_unknown_topics_and_partitions() {
     let (_broker, client) = filled(1, 1).await;
     let error = soon(client.reader("nope").build()).await.unwrap_err();
     assert_matches!(error, ReadError::UnknownTopic { was_there, .. } if !*was_there);

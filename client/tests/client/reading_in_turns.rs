@@ -47,7 +47,7 @@ async fn a_fetch_names_few_of_many_partitions_with_a_backlog_and_each_gets_its_t
 
 /// With one turn for all brokers, each fetch began with the first partition of its broker.
 #[tokio::test]
-async fn the_fetches_from_one_broker_do_not_take_the_turns_at_another() {
+async fn fetches_rotate_through_partitions_separately_for_each_broker() {
     let brokers = FakeBroker::cluster(2).await;
     brokers[0].topic("t", 8);
     for partition in 0..8 {
@@ -65,7 +65,7 @@ async fn the_fetches_from_one_broker_do_not_take_the_turns_at_another() {
 
 /// A broker gives the room that the first partition leaves to the second, which is no turn.
 #[tokio::test]
-async fn a_partition_that_gets_only_the_rest_of_a_response_comes_first_next_time() {
+async fn a_partition_that_gets_only_leftover_response_space_is_fetched_first_next_time() {
     let broker = FakeBroker::with_topic(2).await;
     let order = order(reader(&broker, 2, 100, 1000).await).await;
     let second = order[..100].iter().filter(|one| **one == 1).count();

@@ -73,7 +73,7 @@ async fn produce(socket: &mut TcpStream, topic_id: TopicId, records: Bytes) -> E
 }
 
 #[tokio::test]
-async fn a_broker_refuses_each_with_the_error_that_it_names() {
+async fn a_broker_refuses_each_invalid_vector_with_the_expected_error_code() {
     let broker = soon(EmbeddedBroker::start()).await.unwrap();
     let address = broker.address().to_string();
     let client = soon(Client::connect(address.clone())).await.unwrap();

@@ -48,7 +48,7 @@ async fn not_leader_refreshes_the_metadata_first() {
 }
 
 #[tokio::test]
-async fn a_topic_made_anew_is_found_under_its_new_id() {
+async fn a_recreated_topic_is_found_under_its_new_id() {
     let (broker, producer) = start_producer(1).await;
     send(&producer, record("x")).await;
     broker.topic("t", 1);
@@ -78,7 +78,7 @@ async fn an_unknown_topic_fails_and_can_be_used_once_it_exists() {
 }
 
 #[tokio::test]
-async fn the_delivery_timeout_ends_the_retries_and_tells_what_the_last_one_met() {
+async fn the_delivery_timeout_ends_retries_and_reports_the_last_error() {
     let (broker, producer) = impatient(300).await;
     broker.on_produce(|_| Verdict::Refuse(ErrorCode::DiskFull));
     let begun = Instant::now();
@@ -101,7 +101,7 @@ async fn the_delivery_timeout_ends_the_retries_and_tells_what_the_last_one_met()
 }
 
 #[tokio::test]
-async fn an_unanswered_request_is_given_up_in_time_and_leaves_doubt() {
+async fn a_request_without_a_response_fails_as_possibly_committed() {
     let (broker, producer) = impatient(300).await;
     broker.on_produce(|_| Verdict::AppendAndForget);
     let error = send_error(&producer, record("x")).await;
@@ -147,7 +147,7 @@ async fn a_broker_of_another_cluster_fails_records_at_once() {
 }
 
 #[tokio::test]
-async fn a_producer_id_is_asked_for_until_there_is_one() {
+async fn init_producer_id_is_retried_until_it_succeeds() {
     let (broker, producer) = start_producer(1).await;
     broker.refuse_producer_ids(ErrorCode::NotController, 3);
     send(&producer, record("x")).await;
@@ -172,7 +172,7 @@ async fn a_cluster_without_producer_ids_fails_the_records() {
 }
 
 #[tokio::test]
-async fn a_broker_that_forgot_the_producer_is_no_obstacle() {
+async fn sends_succeed_after_the_broker_has_lost_the_producer_state() {
     let (broker, producer) = start_producer(1).await;
     send(&producer, record("x")).await;
     broker.forget_producers();
@@ -184,7 +184,7 @@ async fn a_broker_that_forgot_the_producer_is_no_obstacle() {
 /// Another client has used the producer's sequence numbers and later ones. The broker can no longer tell which client
 /// wrote those records.
 #[tokio::test]
-async fn numbers_that_were_used_long_ago_are_no_proof_of_success() {
+async fn duplicate_sequence_fails_the_record_as_possibly_committed() {
     let (broker, producer) = start_producer(1).await;
     broker.on_first_produces(vec![Verdict::Refuse(ErrorCode::DuplicateSequence)]);
     let error = send_error(&producer, record("x")).await;

@@ -37,12 +37,12 @@ async fn many_tasks_share_one_producer() {
 }
 
 #[tokio::test(flavor = "current_thread")]
-async fn on_one_thread() {
+async fn many_tasks_share_one_producer_on_a_single_threaded_runtime() {
     many_tasks_share_one_producer().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn on_several_threads() {
+async fn many_tasks_share_one_producer_on_a_multi_threaded_runtime() {
     many_tasks_share_one_producer().await;
 }
 

@@ -57,7 +57,7 @@ async fn commit(producer: &mut TransactionalProducer, partitions: u32, value: &s
 }
 
 #[tokio::test]
-async fn a_transaction_counts_in_all_partitions_or_in_none() {
+async fn a_transaction_is_atomic_across_partitions() {
     let (_broker, client, mut producer) = with_producer(3).await;
     let plain = client.producer().build();
     for round in 0..4_usize {
@@ -95,7 +95,7 @@ async fn a_transaction_without_records_needs_no_coordinator() {
 }
 
 #[tokio::test]
-async fn the_last_producer_to_start_is_the_only_one() {
+async fn a_new_producer_fences_the_old_one_with_the_same_transactional_id() {
     let (_broker, client) = start(1).await;
     let mut first = producer(&client).await;
     let transaction = begin_with(&mut first, "first").await;
@@ -160,7 +160,7 @@ async fn batches_are_retried_without_duplicates() {
 }
 
 #[tokio::test]
-async fn the_result_is_found_out_although_responses_are_lost() {
+async fn commit_and_abort_are_retried_after_a_disconnect_or_coordinator_loading() {
     let loading = GroupVerdict::Refuse(ErrorCode::CoordinatorLoading);
     for lost in [GroupVerdict::HangUp, loading] {
         let (broker, client, mut producer) = with_producer(2).await;
@@ -183,7 +183,7 @@ async fn the_result_is_found_out_although_responses_are_lost() {
 }
 
 #[tokio::test]
-async fn a_commit_that_nobody_waits_for_has_a_result() {
+async fn a_commit_completes_although_its_future_is_dropped() {
     let (broker, client, mut producer) = with_producer(1).await;
     for value in ["a", "b"] {
         let transaction = begin_with(&mut producer, value).await;
@@ -261,7 +261,7 @@ async fn a_transaction_that_is_open_for_too_long_is_aborted() {
 }
 
 #[tokio::test]
-async fn an_unreachable_coordinator_leaves_the_result_open() {
+async fn a_commit_is_in_doubt_until_the_coordinator_is_available_again() {
     let (broker, _) = start(1).await;
     let builder = quick(&broker).request_timeout(Duration::from_millis(300));
     let client = soon(builder.connect()).await.unwrap();
@@ -306,7 +306,7 @@ async fn copy(
 }
 
 #[tokio::test]
-async fn what_was_read_is_processed_exactly_once() {
+async fn consume_transform_produce_processes_each_record_exactly_once() {
     let (broker, client) = start(1).await;
     broker.topic("in", 1);
     let mut consumer = consumer(&client).await;

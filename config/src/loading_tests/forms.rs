@@ -64,7 +64,7 @@ fn a_typical_mistake_is_one_fault_with_its_line_and_cause() {
 }
 
 #[test]
-fn a_file_that_is_something_else_gets_a_short_answer_without_its_content() {
+fn a_file_that_is_not_a_configuration_gives_few_errors_and_is_not_quoted() {
     let errors = faults(&"hunter2\n".repeat(500));
     assert!(errors.len() <= 20, "{errors:?}");
     let many: String = (0..2000)
@@ -137,7 +137,7 @@ fn an_empty_variable_empties_a_list_with_a_warning() {
 }
 
 #[test]
-fn what_an_env_file_leaves_around_a_value_is_dropped() {
+fn quotes_and_carriage_returns_around_a_variable_value_are_stripped() {
     for value in ["/a b\r", "\"/a b\"", "'/a b'\r", "“/a b”"] {
         let variables = [("HIGHWATER_DATA_DIR", value), ("HIGHWATER_RACK", value)];
         let config = load_environment(&variables).unwrap().config;

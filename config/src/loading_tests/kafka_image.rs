@@ -54,7 +54,7 @@ fn faults(changes: &[(&str, &str)]) -> String {
 }
 
 #[test]
-fn the_voters_become_the_seeds_and_the_listeners_open_the_broker() {
+fn voters_become_seeds_and_plaintext_listeners_turn_security_off() {
     let Loaded {
         config, warnings, ..
     } = load(&[]);
@@ -238,7 +238,7 @@ fn the_variables_of_an_application_do_not_describe_a_broker() {
 }
 
 #[test]
-fn kafkas_variables_do_not_open_a_broker_that_its_own_settings_close() {
+fn kafka_variables_do_not_override_highwater_security_settings() {
     assert!(faults(&[("HIGHWATER_SECURITY_MODE", "on")]).contains("the mode on needs"));
     assert!(
         faults(&[("HIGHWATER_TLS_CERTIFICATE_FILE", "a.pem")]).contains("there is a certificate")

@@ -13,7 +13,7 @@ use highwater_protocol::limits::BATCH_BYTES_MAX_DEFAULT;
 use super::*;
 
 #[test]
-fn nothing_said_is_the_defaults() {
+fn loading_without_any_settings_gives_the_defaults() {
     let loaded = load(&LoadOptions::default()).unwrap();
     assert_eq!(loaded.config, BrokerConfig::default());
     for (_, _, origin) in loaded.values() {
@@ -37,7 +37,7 @@ fn nothing_said_is_the_defaults() {
 }
 
 #[test]
-fn each_layer_overrides_those_before_it_and_says_so() {
+fn each_layer_overrides_earlier_layers_and_is_reported_as_the_origin() {
     let mut toml = tempfile::NamedTempFile::new().unwrap();
     let text = "segment.bytes = '1GiB'\nlisten = 'a:1'\n\n[retention]\nms = '1d'\nbytes = '1GiB'\n";
     toml.write_all(text.as_bytes()).unwrap();
@@ -106,7 +106,7 @@ fn tables_dots_and_quotes_are_the_same_name() {
 }
 
 #[test]
-fn values_of_other_products_are_understood() {
+fn kafka_setting_names_and_values_are_accepted() {
     let loaded = file(
         "log.dirs = '/srv/hw'\nlisteners = 'PLAINTEXT://127.0.0.1:9092'\nbroker.id = 3\n\
          log.retention.ms = -1\nretention.bytes = -1\nlog.segment.bytes = 1073741824\n\
@@ -127,7 +127,7 @@ fn values_of_other_products_are_understood() {
 }
 
 #[test]
-fn a_cluster_of_another_product_is_understood() {
+fn kafka_cluster_and_replication_settings_are_accepted() {
     let loaded = file(
         "broker.heartbeat.interval.ms = 2000\nbroker.session.timeout.ms = 9000\n\
          controller.quorum.election.timeout.ms = 1000\nreplica.lag.time.max.ms = 30000\n\
@@ -152,7 +152,7 @@ fn a_cluster_of_another_product_is_understood() {
 
 /// What depends on how many brokers there are is decided where that is known, unless it is said.
 #[test]
-fn what_is_left_to_the_cluster_is_none() {
+fn cluster_settings_load_auto_never_off_and_unlimited_as_none() {
     let auto = load_sets(&[
         "default.replication.factor=auto",
         "min.insync.replicas=Auto",
@@ -185,7 +185,7 @@ fn what_is_left_to_the_cluster_is_none() {
 }
 
 #[test]
-fn words_for_no_value_and_words_of_choices_ignore_case() {
+fn keywords_and_enum_values_are_case_insensitive() {
     let loaded = load_sets(&[
         "admin.listen=OFF",
         "node.id=auto",
@@ -205,7 +205,7 @@ fn words_for_no_value_and_words_of_choices_ignore_case() {
 }
 
 #[test]
-fn what_is_probably_not_meant_is_said() {
+fn risky_settings_cause_warnings() {
     let warned = |set| warnings(&[set]);
     assert!(warned("listen=0.0.0.0:7171").contains("no authentication"));
     assert!(warned("admin.listen=[::]:7180").contains("delete topics"));

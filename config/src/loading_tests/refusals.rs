@@ -219,7 +219,7 @@ fn values_must_fit_together() {
 }
 
 #[test]
-fn an_address_beyond_loopback_needs_a_mode() {
+fn a_non_loopback_address_needs_an_explicit_security_mode() {
     for open in [
         "listen=0.0.0.0:7171",
         "admin.listen=[::]:7180",
@@ -307,7 +307,7 @@ fn values_of_the_wrong_kind_are_refused() {
 }
 
 #[test]
-fn what_came_from_outside_is_shown_without_harm() {
+fn errors_truncate_long_input_and_contain_no_control_characters() {
     let long = "x".repeat(100_000);
     let refusal = |set: &str| load_sets(&[set]).unwrap_err().to_string();
     for set in [
@@ -325,7 +325,7 @@ fn what_came_from_outside_is_shown_without_harm() {
 }
 
 #[test]
-fn variables_that_are_not_text_are_refused_if_they_are_ours() {
+fn non_utf8_variables_are_refused_only_with_the_highwater_prefix() {
     use std::os::unix::ffi::OsStringExt;
     let bad = || std::ffi::OsString::from_vec(vec![0xff]);
     let load_one = |name: &str| {
@@ -354,7 +354,7 @@ fn a_configuration_made_in_code_is_checked_as_well() {
 }
 
 #[test]
-fn a_listener_whose_name_promises_tls_or_a_login_needs_a_closed_broker() {
+fn a_listener_whose_name_implies_tls_or_sasl_needs_security_on() {
     let check = |name: &str, mode: &str| {
         let listeners = format!("listeners=inside://127.0.0.1:9092,{name}://127.0.0.1:9093");
         let mode = format!("security.mode={mode}");

@@ -46,7 +46,7 @@ fn properties(text: &str) -> Result<Loaded, ConfigErrors> {
 }
 
 #[test]
-fn the_shipped_file_for_zookeeper_is_read_and_the_rest_is_listed_once() {
+fn kafkas_sample_zookeeper_file_loads_with_one_warning_for_ignored_settings() {
     let text = format!("{ZOOKEEPER}{SHIPPED}");
     let loaded = properties(&text).unwrap();
     loaded.config.check_mode_is_chosen().unwrap();
@@ -184,7 +184,7 @@ fn the_last_of_two_assignments_counts_and_both_lines_are_named() {
 }
 
 #[test]
-fn what_protects_data_is_refused_and_never_ignored() {
+fn settings_that_are_unsafe_to_ignore_are_refused_with_line_and_reason() {
     for (text, reason) in [
         ("ssl.keystore.password=hunter2", "--secure"),
         (
@@ -227,7 +227,7 @@ fn what_protects_data_is_refused_and_never_ignored() {
 }
 
 #[test]
-fn a_listener_with_a_secure_protocol_needs_a_closed_broker() {
+fn a_listener_with_a_secure_protocol_needs_security_on() {
     for (name, protocol) in [
         ("SSL", "SSL"),
         ("outside", "SASL_SSL"),

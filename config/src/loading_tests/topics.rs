@@ -13,7 +13,7 @@ fn refused(pairs: &[(&str, &str)]) -> Vec<String> {
 }
 
 #[test]
-fn a_topic_overrides_what_it_names() {
+fn topic_overrides_replace_only_the_settings_that_they_name() {
     let overrides = TopicOverrides::parse([
         ("retention.ms", "unlimited"),
         ("log.segment.bytes", "16MiB"),
@@ -69,7 +69,7 @@ fn a_suggestion_for_a_topic_is_a_setting_of_topics() {
 }
 
 #[test]
-fn values_that_do_not_fit_the_defaults_are_refused_but_can_be_lived_with() {
+fn overrides_that_conflict_with_the_defaults_fail_resolve_but_not_apply() {
     let overrides = TopicOverrides::parse([("segment.bytes", "1MiB")]).unwrap();
     let defaults = TopicConfig::default();
     let error = overrides.resolve(&defaults, FRAME).unwrap_err();
@@ -91,7 +91,7 @@ fn the_largest_batch_of_a_topic_fits_into_a_frame() {
 }
 
 #[test]
-fn values_change_one_by_one() {
+fn a_single_override_can_be_set_replaced_and_removed() {
     let mut overrides = TopicOverrides::default();
     assert!(overrides.is_empty());
     overrides.change("retention.ms", Some("1h")).unwrap();

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_batches_have_their_checksum_too() {
+    fn checksums_combine_correctly_up_to_the_maximum_batch_length() {
         for bytes in [0, 1, 100, (1 << LENGTH_BITS) - 1] {
             let zeros = vec![0; bytes];
             let whole = crc32c::crc32c_append(crc32c::crc32c(b"head"), &zeros);

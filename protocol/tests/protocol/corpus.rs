@@ -137,37 +137,37 @@ fn target(name: &str) -> &'static Target {
 }
 
 #[test]
-fn frame() {
+fn the_frame_fuzz_target_passes_on_its_corpus() {
     run_all(target("frame"));
 }
 
 #[test]
-fn request() {
+fn the_request_fuzz_target_passes_on_its_corpus() {
     run_all(target("request"));
 }
 
 #[test]
-fn response() {
+fn the_response_fuzz_target_passes_on_its_corpus() {
     run_all(target("response"));
 }
 
 #[test]
-fn metadata_record() {
+fn the_metadata_record_fuzz_target_passes_on_its_corpus() {
     run_all(target("metadata_record"));
 }
 
 #[test]
-fn group_record() {
+fn the_group_record_fuzz_target_passes_on_its_corpus() {
     run_all(target("group_record"));
 }
 
 #[test]
-fn transaction_record() {
+fn the_transaction_record_fuzz_target_passes_on_its_corpus() {
     run_all(target("transaction_record"));
 }
 
 #[test]
-fn schema_record() {
+fn the_schema_record_fuzz_target_passes_on_its_corpus() {
     for name in ["schema", "version", "settings"] {
         let file = std::fs::read(fuzz().join("corpus/schema_record").join(name)).unwrap();
         let (key, value) = file[2..].split_at(file[1].into());
@@ -177,17 +177,17 @@ fn schema_record() {
 }
 
 #[test]
-fn record_batch() {
+fn the_record_batch_fuzz_target_passes_on_its_corpus() {
     run_all(target("record_batch"));
 }
 
 #[test]
-fn control_batch() {
+fn the_control_batch_fuzz_target_passes_on_its_corpus() {
     run_all(target("control_batch"));
 }
 
 #[test]
-fn decompress() {
+fn the_decompress_fuzz_target_passes_on_its_corpus() {
     run_all(target("decompress"));
 }
 
@@ -199,7 +199,7 @@ fn every_vector_is_input_of_one_target() {
 }
 
 #[test]
-fn every_target_is_wired_up_and_run_here() {
+fn every_fuzz_target_has_a_binary_a_wrapper_and_a_corpus_test() {
     let here = include_str!("corpus.rs");
     let manifest = std::fs::read_to_string(fuzz().join("Cargo.toml")).unwrap();
     for (name, _) in TARGETS {

@@ -14,7 +14,7 @@ fn with(key: &str, value: &str) -> Result<QueueSettings, QueueSettingError> {
 }
 
 #[test]
-fn the_defaults_depend_on_the_kind() {
+fn default_settings_depend_on_the_queue_kind() {
     let of = |kind| {
         let it = QueueDefinition::new(kind).parse().unwrap();
         assert_eq!((it.lease_ms, it.attempts, it.leased_max), (30_000, 5, 2000));
@@ -51,7 +51,7 @@ fn every_form_of_a_value_is_read() {
 }
 
 #[test]
-fn a_value_beyond_its_limit_is_refused_by_name() {
+fn a_value_beyond_its_limit_gets_an_error_that_names_the_setting() {
     for (key, last, beyond) in [
         ("lease", "100ms", "99ms"),
         ("lease", "12h", "13h"),
@@ -73,7 +73,7 @@ fn a_value_beyond_its_limit_is_refused_by_name() {
 }
 
 #[test]
-fn nonsense_gets_a_short_error() {
+fn an_invalid_key_or_value_gets_an_error_of_bounded_length() {
     let (digits, letters) = ("9".repeat(9999), "ü".repeat(9999));
     for (key, _) in QueueDefinition::new(QueueKind::Created).values() {
         for value in ["", "a b", "..", &digits, &letters] {

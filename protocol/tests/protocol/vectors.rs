@@ -70,7 +70,7 @@ fn snake_case(name: &str) -> String {
 }
 
 #[test]
-fn there_is_a_vector_for_everything_and_a_test_for_every_vector() {
+fn the_vector_files_cover_exactly_all_apis_metadata_records_errors_and_batches() {
     let mut expected: BTreeSet<String> = BTreeSet::new();
     for api in ApiKey::ALL {
         let (lowest, highest) = api.versions();

@@ -48,7 +48,7 @@ fn with(claims: &Value, name: &str, value: Value) -> Value {
 }
 
 #[test]
-fn a_key_without_alg_takes_every_algorithm_of_its_type_and_one_with_alg_only_that() {
+fn a_key_accepts_only_its_alg_or_any_algorithm_of_its_type_if_alg_is_absent() {
     let vectors = include_str!("../../vectors/algorithms.json");
     let vectors: Value = serde_json::from_str(vectors).unwrap();
     let accepted = |keys: &Value| -> Vec<bool> {

@@ -170,7 +170,7 @@ fn groups_are_read_completely_or_the_token_is_refused() {
 }
 
 #[test]
-fn every_key_for_signatures_counts_and_no_other() {
+fn the_last_key_of_a_large_key_set_is_used_and_an_encryption_key_is_ignored() {
     let key = |seed: u8| {
         let operation = if seed == 1 { "encrypt" } else { "verify" };
         let x = encode(pair(seed).public_key());

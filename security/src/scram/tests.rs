@@ -63,7 +63,7 @@ fn proved(keys: PasswordKeys, password: &str) -> (Masked, ServerChallenged, Clie
 }
 
 #[test]
-fn a_recorded_proof_is_of_no_use_in_another_login() {
+fn a_proof_replayed_in_another_login_is_refused() {
     let keys = pencil(ScramHash::Sha256).keys();
     let (first, server, _, second) = proved(keys.clone(), "pencil");
     server.verify(second.expose()).unwrap();
@@ -125,7 +125,7 @@ fn a_client_refuses_weak_expensive_and_foreign_challenges() {
 }
 
 #[test]
-fn a_first_message_has_no_other_identity_no_binding_and_no_mandatory_extension() {
+fn client_first_refuses_another_authzid_channel_binding_and_mandatory_extensions() {
     for good in ["y,,n=a,r=b", "n,a=a,n=a,r=b", "n,,n=a,r=b,tokenauth=false"] {
         assert!(ServerStart::read(good.as_bytes()).is_ok(), "{good}");
     }

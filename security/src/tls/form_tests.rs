@@ -139,7 +139,7 @@ fn a_chain_in_any_order_is_sorted() {
 }
 
 #[test]
-fn trust_settings_and_lists_in_der_are_read() {
+fn trusted_certificate_pem_sections_and_der_crls_are_parsed() {
     let parse = |bytes: &[u8]| Pem::parse(Path::new("file"), bytes).unwrap();
     for name in ["trusted", "root"] {
         let parsed = parse(pem("TRUSTED CERTIFICATE", name).as_bytes());
@@ -228,7 +228,7 @@ fn a_huge_file_is_refused_with_the_limit() {
 }
 
 #[test]
-fn the_errors_of_rustls_are_sentences() {
+fn rustls_errors_are_explained_in_plain_words() {
     let trusted = roots(Path::new("file"), &[der("root").into()]).unwrap();
     let lists = [CertificateRevocationListDer::from(der("list-version-1"))];
     let builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(&trusted), provider());

@@ -101,7 +101,7 @@ fn is_revoked(tls: &BrokerTls, chain: &[&CertificateDer<'static>]) -> bool {
 }
 
 #[test]
-fn a_byte_order_mark_hides_no_list() {
+fn a_crl_file_with_a_byte_order_mark_is_enforced() {
     let (node, two) = (Node::new(), Holder::Node(NodeId::new(2)));
     node.pki.issue(&two, &[], end_of(&two, YEAR)).unwrap();
     node.pki.revoke(&two).unwrap();
@@ -115,7 +115,7 @@ fn a_byte_order_mark_hides_no_list() {
 }
 
 #[test]
-fn the_newest_list_of_an_issuer_counts_in_any_order() {
+fn the_newest_crl_of_an_issuer_applies_regardless_of_file_order() {
     let (node, ca) = (Node::new(), authority("users", 1, None));
     let users = [5, 6].map(|serial| user(serial, &ca));
     let first = list(&ca, 2, 2, &[5]);
@@ -135,7 +135,7 @@ fn the_newest_list_of_an_issuer_counts_in_any_order() {
 }
 
 #[test]
-fn all_parts_of_a_partitioned_list_count() {
+fn all_parts_of_a_partitioned_crl_are_enforced() {
     let (node, ca) = (Node::new(), authority("users", 1, None));
     let parts = [5, 6].map(|serial| {
         let mut params = list_params(serial, 1, &[serial]);
@@ -170,7 +170,7 @@ fn a_revoked_authority_is_not_trusted_although_the_trust_file_has_it() {
 }
 
 #[test]
-fn lists_count_if_outdated_of_an_intermediate_authority_or_in_a_trust_file() {
+fn outdated_crls_intermediate_ca_crls_and_crls_in_the_trust_file_are_enforced() {
     let (node, root) = (Node::new(), authority("root", 1, None));
     let middle = authority("middle", 2, Some(&root));
     let trust = [root.pem(), list(&root, 1, 1, &[6])].concat();
@@ -185,7 +185,7 @@ fn lists_count_if_outdated_of_an_intermediate_authority_or_in_a_trust_file() {
 }
 
 #[test]
-fn a_certificate_among_the_lists_is_refused_unless_it_is_an_authority() {
+fn a_non_ca_certificate_in_the_crl_file_is_refused() {
     let (node, ca) = (Node::new(), authority("users", 1, None));
     let (trust, empty) = (ca.pem(), list(&ca, 1, 1, &[]));
     node.load(&trust, &[&trust, &empty]).unwrap();
@@ -194,7 +194,7 @@ fn a_certificate_among_the_lists_is_refused_unless_it_is_an_authority() {
 }
 
 #[test]
-fn a_new_set_lifts_a_revocation_only_with_a_newer_list() {
+fn a_reload_lifts_a_revocation_only_with_a_newer_crl() {
     let node = Node::new();
     let [ca, other] = ["users", "other"].map(|name| authority(name, 1, None));
     let (trust, others) = ([ca.pem(), other.pem()].concat(), list(&other, 1, 1, &[]));
@@ -212,7 +212,7 @@ fn a_new_set_lifts_a_revocation_only_with_a_newer_list() {
 }
 
 #[test]
-fn the_lists_of_replaced_authorities_may_go() {
+fn ca_rotation_may_drop_the_crls_of_the_replaced_cas() {
     let (node, alice) = (Node::new(), Holder::User("alice".to_owned()));
     node.pki.issue(&alice, &[], end_of(&alice, YEAR)).unwrap();
     node.pki.revoke(&alice).unwrap();

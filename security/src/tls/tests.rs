@@ -42,7 +42,7 @@ fn why<T: std::fmt::Debug>(result: Result<T, rustls::Error>) -> String {
 }
 
 #[test]
-fn a_user_is_no_node_and_a_node_no_user() {
+fn user_and_node_certificates_are_not_interchangeable() {
     let (_dir, pki) = pki();
     let tls = load(&pki);
     assert_eq!(tls.name.to_string(), "highwater://shop/node/1");
@@ -79,7 +79,7 @@ fn revoking_covers_earlier_certificates_and_is_not_undone_by_renewing() {
 }
 
 #[test]
-fn each_step_of_a_new_authority_works_with_the_step_before() {
+fn each_ca_rotation_step_is_compatible_with_the_previous_step() {
     let (_dir, pki) = pki();
     assert!(pki.rotate(Rotation::Use, YEAR).is_err());
     let (first, first_user) = (chain(&pki, &TWO), chain(&pki, &alice()));
@@ -96,14 +96,14 @@ fn each_step_of_a_new_authority_works_with_the_step_before() {
 }
 
 #[test]
-fn the_certificates_of_nodes_end_a_week_apart() {
+fn node_certificates_expire_at_least_a_week_apart() {
     let (_dir, pki) = pki();
     let end = |holder| Facts::of(&chain(&pki, holder)[0]).unwrap().not_after;
     assert!(end(&TWO) - end(&Holder::Node(ONE)) >= 7 * 24 * 3600);
 }
 
 #[test]
-fn a_broken_set_is_refused_with_its_file() {
+fn invalid_tls_files_are_refused_with_the_reason() {
     let (dir, pki) = pki();
     let (_other_dir, other) = self::pki();
     let good = pki.broker_files(ONE);
@@ -142,7 +142,7 @@ fn a_broken_set_is_refused_with_its_file() {
 }
 
 #[test]
-fn an_authority_of_users_below_that_of_nodes_makes_no_node() {
+fn a_user_ca_signed_by_the_node_ca_cannot_issue_node_certificates() {
     let authority = |name: &str| {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);

@@ -226,7 +226,7 @@ mod tests {
     use crate::testing::{self, create, partition};
 
     #[test]
-    fn a_cold_read_waits_briefly_and_only_for_a_brief_backlog() {
+    fn a_cold_read_yields_briefly_to_pending_flushes_unless_the_backlog_is_old() {
         let engine = testing::start(&SimDisk::new());
         let queue = FlushQueue::default();
         queue.request(create(&engine, partition(0)));
@@ -241,7 +241,7 @@ mod tests {
 
     /// A request over very many partitions must not hold up the sync of a single record.
     #[test]
-    fn in_a_rush_one_thread_takes_the_newest_log_and_more_threads_help() {
+    fn with_a_long_flush_queue_one_thread_takes_the_newest_log_and_extra_threads_help() {
         let engine = testing::start(&SimDisk::new());
         let metas = (0..).take(RUSH + 3).map(partition);
         let logs: Vec<_> = metas.map(|meta| create(&engine, meta)).collect();

@@ -264,7 +264,7 @@ mod tests {
     const DAY: i64 = 24 * 3600 * 1000;
 
     #[test]
-    fn tombstones_wait_for_the_time_and_for_all_replicas() {
+    fn tombstones_stay_until_their_retention_ends_and_all_replicas_have_compacted() {
         let mut cleaned = Cleaned::default();
         cleaned.on_pass(Offset::new(100), ms(0), DAY);
         cleaned.on_pass(Offset::new(200), ms(1000), DAY);
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_settled_pass_is_known_however_slow_the_others_are() {
+    fn settled_at_returns_the_time_of_the_last_pass_that_all_replicas_have_reached() {
         let mut cleaned = Cleaned::default();
         assert_eq!(cleaned.settled_at(), None);
         for n in 1..=20 {
@@ -299,7 +299,7 @@ mod tests {
 
     /// K-8522: the time of a tombstone must not begin anew with every pass.
     #[test]
-    fn any_number_of_passes_keeps_tombstones_for_little_longer() {
+    fn frequent_compaction_passes_extend_tombstone_retention_by_at_most_a_tenth() {
         let mut cleaned = Cleaned::default();
         cleaned.settle(Offset::MAX);
         let every = DAY / 1000;

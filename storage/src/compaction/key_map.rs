@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_knows_the_newest_offset_of_each_key_until_it_is_full() {
+    fn the_key_map_returns_the_newest_offset_of_each_key_when_full() {
         let start = Offset::new(1 << 40);
         let mut map = KeyMap::new(start, 3000, 64 << 10);
         assert_eq!(map.entries.len(), 4096);
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn its_memory_is_bounded_except_for_a_single_batch() {
+    fn the_key_map_exceeds_its_memory_limit_only_to_fit_a_single_batch() {
         let mut map = KeyMap::new(Offset::ZERO, u64::MAX, 100_000);
         assert_eq!(map.entries.len() * ENTRY_BYTES, 64 << 10);
         let mut small = KeyMap::new(Offset::ZERO, 1000, 64 << 20);

@@ -245,7 +245,7 @@ mod tests {
 
     /// The seal of a larger segment could not be read, and the segment would have replaced its sources.
     #[test]
-    fn a_copy_does_not_grow_beyond_32_bits() {
+    fn a_compacted_segment_cannot_grow_beyond_4_gib() {
         let dir = tempfile::tempdir().unwrap();
         let created = NewSegment::create(&FsDisk, &dir.path().into(), Offset::ZERO.into(), 4096);
         let mut copy = created.unwrap();

@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_has_its_layout() {
+    fn a_block_encodes_to_the_expected_bytes() {
         let mut entries = vec![1u8; 16];
         entries.extend_from_slice(&[2, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, 2, 0, 0, 0]);
         entries.extend_from_slice(b"ab");
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_counts_only_for_its_journal_and_in_its_place() {
+    fn a_block_header_is_valid_only_with_the_right_journal_id_and_position() {
         let header = Header::decode(&block_of(&[])).unwrap();
         assert!(header.counts(&ID, RING, 4096));
         assert!(!header.counts(&[8; 16], RING, 4096));

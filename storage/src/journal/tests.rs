@@ -52,7 +52,7 @@ fn a_journal_begins_on_demand_and_within_the_spare_space() {
 }
 
 #[test]
-fn a_fence_has_its_layout() {
+fn a_fence_encodes_to_the_expected_bytes_and_round_trips() {
     let fence = Fence {
         id: [7; 16],
         position: 0x1000,
@@ -155,7 +155,7 @@ fn a_nearly_full_ring_takes_an_empty_block_only_if_that_gains_room() {
 }
 
 #[test]
-fn a_journal_without_permission_is_removed_after_its_logs_are_synced() {
+fn a_disabled_journal_is_removed_after_its_logs_are_synced() {
     let disk = SimDisk::new();
     let engine = testing::start(&disk);
     let log = begin(&engine);
@@ -187,7 +187,7 @@ fn a_log_that_is_created_before_the_replay_gets_no_entries_of_its_predecessor() 
 }
 
 #[test]
-fn only_the_outermost_gathering_of_a_thread_counts() {
+fn a_nested_gather_guard_has_no_effect() {
     let engine = testing::start(&SimDisk::new());
     let (outer, inner) = (engine.gather(), engine.gather());
     drop(inner);
@@ -199,7 +199,7 @@ fn only_the_outermost_gathering_of_a_thread_counts() {
 }
 
 #[test]
-fn a_gathering_commits_only_while_the_journal_is_quick_and_free() {
+fn a_gather_guard_commits_inline_only_if_the_journal_is_fast_and_idle() {
     let engine = testing::start(&SimDisk::new());
     let log = begin(&engine);
     let commits = || {

@@ -171,7 +171,7 @@ proptest! {
     })]
 
     #[test]
-    fn any_run_fits_the_model(ops in prop::collection::vec(op(), 1..78)) {
+    fn any_sequence_of_log_operations_matches_the_model(ops in prop::collection::vec(op(), 1..78)) {
         run(&ops);
     }
 }

@@ -180,7 +180,7 @@ impl Keyed {
 
 /// Its marker is behind the segments of the pass, so the pass must look further to know.
 #[test]
-fn an_aborted_record_replaces_nothing() {
+fn an_aborted_record_does_not_replace_an_earlier_value_of_its_key() {
     let mut keyed = Keyed::new();
     keyed.append(&[vec![1, 2, 3]]).unwrap();
     keyed.write(0, &[1, 3, 2]).unwrap();
@@ -195,7 +195,7 @@ fn an_aborted_record_replaces_nothing() {
 }
 
 #[test]
-fn aborted_records_go_and_their_markers_later() {
+fn compaction_removes_aborted_records_first_and_their_marker_later() {
     let mut keyed = Keyed::new();
     for commits in [false, true] {
         keyed.write(0, &[1, 2, 3]).unwrap();
@@ -243,7 +243,7 @@ fn a_marker_stays_as_long_as_a_batch_of_its_transaction() {
 
 /// Another replica may still have the batch, and a new one may get it there.
 #[test]
-fn a_marker_waits_until_no_replica_has_its_transaction() {
+fn a_marker_is_kept_until_all_replicas_have_compacted_its_transaction_away() {
     let mut keyed = Keyed::new();
     keyed.write(0, &[1, 2, 3]).unwrap();
     keyed.end(0, true).unwrap();

@@ -66,7 +66,7 @@ fn assert_cut_is_refused(keyed: &Keyed, to: u64) {
 
 /// A replica dropped a value because of a newer one. If an unclean election cuts that off, the replica has neither.
 #[test]
-fn a_log_is_never_cut_below_the_records_that_replaced_others() {
+fn truncation_below_the_clean_end_of_a_compacted_log_is_refused() {
     let mut keyed = Keyed::new();
     for _ in 0..5 {
         keyed.append(&[vec![1, 2, 3], vec![3, 2, 1]]).unwrap();
@@ -87,7 +87,7 @@ fn a_log_is_never_cut_below_the_records_that_replaced_others() {
 
 /// The clean end of a log that is filled anew would justify the removal of tombstones whose values are still there.
 #[test]
-fn a_log_that_restarts_vouches_for_nothing() {
+fn restart_at_resets_the_clean_end_and_the_settled_end() {
     let mut keyed = Keyed::new();
     go_on(&mut keyed, &[1, 1, 1, 1, 2]);
     assert!(keyed.log().clean_end() > Offset::ZERO && keyed.log().settled_end() > Offset::ZERO);
@@ -105,7 +105,7 @@ fn a_log_that_restarts_vouches_for_nothing() {
 /// A replica that is being filled knows how far the others have compacted. That says nothing about records that it gets
 /// from somebody else.
 #[test]
-fn a_settled_end_beyond_the_log_ends_with_the_next_leader() {
+fn a_new_leader_epoch_clamps_the_settled_end_to_the_log_end() {
     let mut keyed = Keyed::new();
     keyed.append(&[vec![1], vec![2], vec![3]]).unwrap();
     keyed.flush().unwrap();
@@ -121,7 +121,7 @@ fn a_settled_end_beyond_the_log_ends_with_the_next_leader() {
 
 /// Whatever happens to the segments between two steps of a pass stays as it is.
 #[test]
-fn a_pass_undoes_nothing_that_happens_beside_it() {
+fn compaction_does_not_undo_a_concurrent_trim_truncation_or_log_reset() {
     for interrupt_at in 0..60 {
         for what in 0..3 {
             let context = format!("{what} at step {interrupt_at}");
@@ -163,7 +163,7 @@ fn a_pass_undoes_nothing_that_happens_beside_it() {
 /// Retention removes some of the segments that are being copied. What a kill leaves of the copy must not pass for a
 /// segment that replaces the others.
 #[test]
-fn a_kill_during_a_copy_of_trimmed_segments_costs_nothing() {
+fn a_kill_during_compaction_of_trimmed_segments_loses_no_records() {
     let mut unfinished = 0;
     for interrupt_at in 0..20 {
         for trim_to in [12, 20, 25, 33] {
@@ -315,7 +315,7 @@ fn a_log_with_many_keys_takes_several_passes() {
 }
 
 #[test]
-fn a_full_disk_ends_a_pass_and_nothing_else() {
+fn a_full_disk_fails_compaction_with_a_transient_error_and_loses_no_records() {
     let mut keyed = Keyed::new();
     for round in 1..4 {
         let keys = |n: u64| vec![n % 7, n % 5, round * 100 + n];
@@ -343,7 +343,7 @@ fn a_full_disk_ends_a_pass_and_nothing_else() {
 
 /// The seal of a compacted segment is lost. Its sources are gone, so the batches count.
 #[test]
-fn a_compacted_segment_outlives_its_seal() {
+fn a_compacted_segment_is_recovered_without_its_seal_file() {
     let mut keyed = Keyed::new();
     go_on(&mut keyed, &[1, 2, 1, 2, 1, 3]);
     go_on(&mut keyed, &[1, 2, 1, 2, 1, 3]);
@@ -366,7 +366,7 @@ fn a_compacted_segment_outlives_its_seal() {
 
 /// Older builds must refuse the directory instead of taking healthy logs for damaged ones.
 #[test]
-fn nothing_is_compacted_before_the_directory_says_so() {
+fn compaction_starts_only_after_the_data_directory_format_is_upgraded() {
     let mut harness = Harness::new();
     let compact = |harness: &Harness| {
         let mut options = options();
@@ -401,7 +401,7 @@ proptest! {
 
     /// One flipped byte in any file of a compacted log: the log opens with all of its records, or is refused.
     #[test]
-    fn one_bad_byte_never_costs_a_compacted_log_a_record(
+    fn a_compacted_log_recovers_from_a_corrupt_byte_in_any_auxiliary_file(
         file in any::<u32>(), place in any::<u32>(), flip in 1u8..,
     ) {
         let mut keyed = Keyed::new();

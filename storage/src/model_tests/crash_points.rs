@@ -149,7 +149,7 @@ fn a_truncation_into_a_sealed_segment_that_a_crash_cuts_off_keeps_every_epoch() 
 /// A segment that gets no space must not leave its name in the directory. A power loss could bring the name back, and
 /// the log would end there, before acknowledged records.
 #[test]
-fn a_segment_that_finds_no_space_hides_no_records() {
+fn a_crash_after_a_failed_segment_roll_on_a_full_disk_loses_no_synced_records() {
     let prepare = || {
         let harness = Harness::with_flushed(2, 2, 1000);
         harness.leave_free(0);

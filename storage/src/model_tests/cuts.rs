@@ -20,7 +20,7 @@ fn two_epochs(harness: &mut Harness) -> [Position; 2] {
 /// A follower that combined the old log end with the new epoch would claim to have the records of an epoch up to an
 /// offset where only an obsolete epoch had any.
 #[test]
-fn a_cut_is_seen_whole_or_not_at_all() {
+fn truncation_changes_log_end_and_epoch_atomically_for_readers() {
     let mut harness = Harness::new();
     for round in 0..200 {
         let [kept, cut] = two_epochs(&mut harness);
@@ -53,7 +53,7 @@ fn a_cut_is_seen_whole_or_not_at_all() {
 /// The follower of a new leader meets a full disk when it truncates records that were never committed. It lacks no
 /// records, and continues when there is space.
 #[test]
-fn a_cut_for_which_the_disk_has_no_room_changes_nothing() {
+fn a_truncation_that_fails_on_a_full_disk_leaves_the_log_unchanged() {
     let mut harness = Harness::new();
     let [kept, cut] = two_epochs(&mut harness);
     harness.flush().unwrap();
@@ -83,7 +83,7 @@ fn a_cut_for_which_the_disk_has_no_room_changes_nothing() {
 /// A replaced leader truncates records of its last epoch, but keeps the first ones. The epoch file does not change
 /// then, and the seal is the first file that needs space.
 #[test]
-fn a_cut_within_an_epoch_needs_its_space_before_it_begins() {
+fn a_truncation_within_an_epoch_reserves_its_disk_space_first() {
     let mut harness = Harness::new();
     harness.model.epoch += 1;
     harness.append(2, 1, 100).unwrap();
@@ -128,7 +128,7 @@ fn a_full_disk_is_not_noted_as_a_disk_that_failed() {
 /// A trim to the log end removes an empty segment, and a concurrent append begins one of the same name. The trim must
 /// not remove the new file.
 #[test]
-fn an_append_beside_a_trim_to_the_end_keeps_its_file() {
+fn a_trim_to_the_log_end_does_not_delete_the_segment_of_a_concurrent_append() {
     let mut harness = Harness::new();
     harness.append(1, 1, 100).unwrap();
     harness.log().roll().unwrap();
@@ -151,7 +151,7 @@ fn an_append_beside_a_trim_to_the_end_keeps_its_file() {
 
 /// The reader would get SIGBUS.
 #[test]
-fn a_cut_does_not_shorten_a_file_whose_evicted_map_has_a_reader() {
+fn truncation_does_not_shorten_a_file_whose_evicted_map_has_a_reader() {
     for is_held in [false, true] {
         let mut harness = Harness::with_flushed(4, 1, 100);
         // A segment keeps its map while it is being written.

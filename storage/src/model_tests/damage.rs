@@ -77,7 +77,7 @@ fn in_epoch_field(model: &Model, end: u64, position: u64) -> bool {
 }
 
 #[test]
-fn a_torn_tail_is_cut_and_what_had_been_synced_stays() {
+fn recovery_truncates_a_torn_tail_and_keeps_synced_records() {
     for seed in 0..60 {
         let mut harness = mixed_log();
         let durable = harness.log().durable_end().get();
@@ -106,7 +106,7 @@ fn a_torn_tail_is_cut_and_what_had_been_synced_stays() {
 /// cover the epoch. If it were accepted, the later epochs would be dropped, by which followers find where their logs
 /// diverge from this one.
 #[test]
-fn a_batch_of_an_earlier_epoch_is_not_taken_behind_one_of_a_later() {
+fn recovery_refuses_a_batch_whose_leader_epoch_goes_backwards() {
     for synced in [false, true] {
         let mut harness = Harness::new();
         harness.model.epoch = 2;
@@ -149,7 +149,7 @@ proptest! {
     /// One flipped byte anywhere: the log opens with everything that was synced, or is refused. Damage to a file that
     /// is a cache or a hint changes nothing.
     #[test]
-    fn one_bad_byte_never_loses_what_had_been_synced(file in any::<u32>(), place in any::<u32>(), flip in 1u8..) {
+    fn one_corrupt_byte_never_makes_recovery_truncate_synced_records(file in any::<u32>(), place in any::<u32>(), flip in 1u8..) {
         let mut harness = mixed_log();
         harness.kill();
         let name = corrupt_any_file(&harness.disk, file, place, flip);

@@ -86,7 +86,7 @@ fn an_only_copy_refuses_its_damaged_batch_and_serves_the_others() {
 }
 
 #[test]
-fn bytes_are_verified_once_and_new_ones_never() {
+fn bytes_from_disk_are_verified_once_and_fresh_appends_need_no_verification() {
     let (mut harness, _) = closed();
     harness.open().unwrap();
     harness.append_flushed(1, 1, 100);
@@ -103,7 +103,7 @@ fn bytes_are_verified_once_and_new_ones_never() {
 }
 
 #[test]
-fn a_changed_header_misleads_no_look_up() {
+fn a_lookup_that_meets_a_corrupt_batch_header_fails_and_takes_the_log_offline() {
     type LookUp = fn(&Log) -> Result<(), ReadError>;
     let by_time: LookUp = |log| log.offset_at_time(ms(4), log.end()).map(drop);
     let by_offset: LookUp = |log| log.first_batch_from(Offset::new(3), log.end()).map(drop);
@@ -202,7 +202,7 @@ fn damaged_or_missing_indexes_and_seals_are_written_again() {
 }
 
 #[test]
-fn the_scrubber_has_an_index_repaired_that_nobody_reads() {
+fn scrubbing_triggers_the_repair_of_a_corrupt_index() {
     let (mut harness, _) = closed();
     let path = segment_path(&dir(), Offset::ZERO, SegmentFileKind::Index);
     let before = harness.disk.content(&path).unwrap();

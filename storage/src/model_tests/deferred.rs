@@ -110,7 +110,7 @@ fn open_with_lost_epoch(harness: &mut Harness, mut epochs: EpochCache) -> Option
 }
 
 #[test]
-fn a_start_does_not_defer_files_that_would_mislead_the_next_one() {
+fn startup_rewrites_a_stale_epoch_file_and_an_unsynced_checkpoint_at_once() {
     let mut harness = Harness::with_flushed(1, 2, 100);
     let epochs = harness.log().epochs.read().clone();
     harness.crash(&mut Dice::new(1));
@@ -135,7 +135,7 @@ fn a_start_replaces_lost_epochs_even_in_a_log_without_segments() {
 }
 
 #[test]
-fn a_start_keeps_a_little_allocated_space() {
+fn startup_keeps_a_small_preallocation_of_the_active_segment() {
     let mut harness = Harness::with_flushed(1, 2, 100);
     let path = first_segment(&dir());
     let allocated = harness.disk.content(&path).unwrap().len();
@@ -225,7 +225,7 @@ fn an_emptied_first_segment_is_damage() {
 
 /// The restart removes the file that the log was created with.
 #[test]
-fn a_new_log_that_restarts_takes_records() {
+fn a_new_log_accepts_appends_after_restart_at_and_survives_a_crash_at_any_step() {
     for at in [0, 7] {
         crash_at_every_operation(|harness| {
             harness.restart_at(at)?;

@@ -44,7 +44,7 @@ fn a_record_without_a_timestamp_counts_from_its_append() {
 }
 
 #[test]
-fn a_segment_that_has_lost_its_time_is_not_deleted_early() {
+fn a_segment_without_its_time_file_is_not_deleted_early() {
     for is_sealed in [false, true] {
         let mut world = World::new(deleting());
         world.append(&[(1, true, LONG_AGO)]);
@@ -67,7 +67,7 @@ fn a_segment_that_has_lost_its_time_is_not_deleted_early() {
 }
 
 #[test]
-fn an_owner_that_plans_retention_learns_which_ages_are_not_checked() {
+fn a_segment_without_its_time_file_reports_its_true_age_or_an_unchecked_one() {
     let mut world = World::new(deleting());
     world.append(&[(1, true, LONG_AGO)]);
     world.append(&[(2, true, NONE)]);
@@ -123,7 +123,7 @@ fn offsets_stay_valid_when_compaction_removes_their_records() {
 
 /// The records that are left are old, and those that were removed are not.
 #[test]
-fn a_segment_is_as_young_as_the_records_that_it_has_lost() {
+fn compacting_away_its_newest_records_does_not_make_a_segment_expire_earlier() {
     let mut world = World::new(compacting(0, deleting()));
     world.append(&[(1, true, LONG_AGO), (2, true, world.now)]);
     world.wait(TICK);
@@ -134,7 +134,7 @@ fn a_segment_is_as_young_as_the_records_that_it_has_lost() {
 }
 
 #[test]
-fn a_quiet_log_expires_as_a_whole_and_goes_on() {
+fn an_idle_log_expires_completely_and_keeps_its_end_offset_and_epoch() {
     let mut world = World::new(keep_all());
     world.append(&[(1, true, world.now), (2, true, world.now)]);
     world.wait(2 * RETENTION_MS);
@@ -148,7 +148,7 @@ fn a_quiet_log_expires_as_a_whole_and_goes_on() {
 }
 
 #[test]
-fn an_expired_segment_that_a_crash_brings_back_goes_again() {
+fn an_expired_segment_that_reappears_after_a_crash_is_deleted_again() {
     let mut came_back = false;
     for seed in 0..20 {
         let mut world = World::new(deleting());
@@ -163,7 +163,7 @@ fn an_expired_segment_that_a_crash_brings_back_goes_again() {
 }
 
 #[test]
-fn a_trickle_of_records_does_not_keep_old_ones() {
+fn occasional_appends_do_not_keep_old_records_from_expiring() {
     for settings in [deleting(), compacting(0, deleting())] {
         let mut world = World::new(settings);
         // Each round has about as many bytes as all earlier ones, so that compaction would merge them.
@@ -206,7 +206,7 @@ fn the_tombstones_of_a_quiet_log_expire_in_one_pass() {
 }
 
 #[test]
-fn the_compaction_lags_count_from_the_append_if_the_timestamp_is_of_no_use() {
+fn compaction_lag_uses_the_append_time_for_missing_or_far_future_timestamps() {
     for timestamp in [NONE, FAR_AHEAD] {
         for restarts in [false, true] {
             let mut world = World::new(compacting(100, keep_all()));
@@ -223,7 +223,7 @@ fn the_compaction_lags_count_from_the_append_if_the_timestamp_is_of_no_use() {
 }
 
 #[test]
-fn a_lower_size_frees_the_space_of_one_large_segment() {
+fn lowering_retention_bytes_frees_space_within_one_large_segment() {
     let mut world = World::new(keep_all());
     for key in 0..200 {
         world.append(&[(key, true, world.now); 4]);
@@ -333,7 +333,7 @@ fn an_open_transaction_outlives_the_expiry_of_the_whole_log() {
 
 /// A marker has no key, and an aborted record must replace nothing, also in the last batch.
 #[test]
-fn a_transaction_at_the_end_of_a_pass_counts_by_its_result() {
+fn a_transaction_at_the_end_of_a_compaction_pass_replaces_values_only_if_committed() {
     for (commits, is_marker_last) in [(true, true), (true, false), (false, true), (false, false)] {
         let mut keyed = Keyed::new();
         keyed.append(&[vec![1]]).unwrap();

@@ -48,7 +48,7 @@ fn failed_sync(fail: fn(&SimDisk)) {
 }
 
 #[test]
-fn a_full_disk_refuses_appends_and_nothing_else() {
+fn a_full_disk_refuses_appends_but_reads_and_flushes_still_work() {
     let mut harness = Harness::with_flushed(3, 2, 300);
     harness.leave_free(20_000);
     let mut refused = 0;
@@ -120,7 +120,7 @@ fn a_segment_that_a_truncation_removed_can_begin_again() {
 /// The disk has space for the records of a new epoch, but not for the epoch file. If a trim moved the recovery point
 /// past the start of the epoch, the next start would assign its records to the previous one.
 #[test]
-fn a_trim_passes_no_epoch_that_is_not_on_the_disk() {
+fn a_trim_does_not_move_the_recovery_point_past_an_unpersisted_epoch() {
     let mut harness = Harness::with_flushed(3, 2, 300);
     harness.log().roll().unwrap();
     harness.append(1, 2, 300).unwrap();

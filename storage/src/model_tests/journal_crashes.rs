@@ -76,7 +76,7 @@ fn a_journal_begins_and_ends_without_a_loss_at_any_step() {
 }
 
 #[test]
-fn acknowledged_records_survive_at_any_step_of_three_laps() {
+fn acknowledged_records_survive_a_crash_at_any_step_of_three_journal_wraparounds() {
     let prepare = || on_posix(3);
     let stats = interrupt_everywhere(prepare, 2, |machine| {
         (0..27).try_for_each(|round| machine.write(&[round % 3], 200))
@@ -121,7 +121,7 @@ fn a_block_overwrites_only_what_a_synced_block_has_freed() {
 }
 
 #[test]
-fn an_entry_follows_no_hole_and_needs_no_new_space_or_name() {
+fn journaled_records_survive_a_crash_after_unsynced_appends_file_growth_and_rolls() {
     let prepare = || on_posix(2);
     interrupt_everywhere(prepare, 4, |machine| {
         // Nobody waits for this one.
@@ -170,7 +170,7 @@ fn a_log_that_restarts_at_its_base_is_the_whole_old_one_or_the_new_one() {
 }
 
 #[test]
-fn a_trim_passes_no_record_that_only_the_journal_has() {
+fn a_crash_during_a_trim_of_records_that_only_the_journal_has_is_recoverable() {
     let prepare = || on_posix(2);
     let stats = interrupt_everywhere(prepare, 2, |machine| {
         machine.write(&[0], 200)?;
@@ -290,7 +290,7 @@ fn a_record_cannot_imitate_a_block() {
 }
 
 #[test]
-fn a_new_start_number_keeps_what_is_known_of_the_journal() {
+fn raising_the_start_number_preserves_the_journal_state() {
     let raise = |machine: &Machine| {
         let raised = machine.engine().take_start_after(StartNumber::new(9));
         raised.unwrap();

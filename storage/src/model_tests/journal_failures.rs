@@ -13,7 +13,7 @@ const LIFE: BrokerEpoch = BrokerEpoch::new(7);
 // ---- failing syncs ----
 
 #[test]
-fn a_failed_commit_stops_the_journal_and_no_log() {
+fn a_failed_commit_stops_the_journal_but_the_logs_stay_online() {
     let mut machine = Machine::new(2);
     machine.disk.fail_sync_after(0);
     machine.write(&[0, 1], 200).unwrap();
@@ -144,7 +144,7 @@ fn with_refused_log() -> Machine {
 }
 
 #[test]
-fn a_journal_that_is_kept_for_one_log_counts_for_no_other() {
+fn a_journal_kept_for_one_failed_log_is_not_replayed_into_other_logs() {
     let mut machine = with_refused_log();
     machine.logs[1].truncate(0).unwrap();
     machine.refill(1).unwrap();
@@ -200,7 +200,7 @@ fn a_journal_without_space_does_not_begin() {
 }
 
 #[test]
-fn without_space_for_a_fence_a_log_stays_as_it_is() {
+fn truncation_fails_without_effect_if_the_disk_has_no_space_for_a_journal_fence() {
     let mut machine = Machine::new(2);
     machine.disk.refuse_files(layout::JOURNAL_FENCE);
     let log = Arc::clone(machine.log(0));

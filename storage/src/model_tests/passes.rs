@@ -17,7 +17,7 @@ fn fill(keyed: &mut Keyed, batches: u64) {
 /// Only the last producer snapshots are kept. If all of them are newer than the end of the pass, it reads the headers from
 /// the start of the log on: that must not be one long step, which a shutdown waits for.
 #[test]
-fn a_step_is_short_although_no_producer_snapshot_is_old_enough() {
+fn a_compaction_step_reads_bounded_bytes_without_a_usable_producer_snapshot() {
     let mut keyed = Keyed::new();
     fill(&mut keyed, 600);
     let end = keyed.log().end();
@@ -140,7 +140,7 @@ fn an_unfinished_copy_of_deleted_records_is_no_part_of_the_log() {
 
 /// While a pass is under way, readers still get values that it has not reached yet.
 #[test]
-fn the_time_of_a_tombstone_begins_when_the_pass_is_complete() {
+fn tombstone_retention_starts_when_the_compaction_pass_completes() {
     let mut keyed = Keyed::new();
     // The second record of the first batch deletes the first one.
     keyed.append(&[vec![5, 5, 7]]).unwrap();

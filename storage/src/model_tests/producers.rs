@@ -121,7 +121,7 @@ fn a_start_reads_the_headers_behind_the_newest_snapshot_and_no_others() {
 }
 
 #[test]
-fn damaged_and_lost_snapshots_cost_reading_and_nothing_else() {
+fn producer_state_is_rebuilt_from_the_log_if_snapshots_are_corrupt_or_missing() {
     let mut harness = filled(12, 3, 500);
     let state = harness.state();
     let mut scanned = 0;
@@ -168,7 +168,7 @@ fn producers_outlive_the_deletion_of_their_batches() {
 }
 
 #[test]
-fn a_truncation_takes_the_producers_back() {
+fn truncation_rolls_back_the_producer_state() {
     for whole in [false, true] {
         let mut harness = filled(9, 3, 500);
         let cut = if whole { 0 } else { harness.model.end() - 7 };
@@ -250,7 +250,7 @@ fn replicated_batches_are_recorded_like_appended_ones() {
 /// Snapshots do not require space: on a full disk syncs succeed nevertheless, and the number of waiting copies is
 /// bounded.
 #[test]
-fn copies_that_cannot_be_written_wait_and_are_bounded() {
+fn producer_snapshots_wait_in_a_bounded_queue_while_the_disk_is_full() {
     let mut harness = Harness::with_flushed(3, 2, 500);
     for _ in 0..30 {
         harness.append(3, 2, 500).unwrap();

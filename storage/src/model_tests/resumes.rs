@@ -44,7 +44,7 @@ fn check_before(harness: &Harness, batch: usize) -> u64 {
 }
 
 #[test]
-fn the_producers_at_the_end_of_the_tier_cost_few_reads() {
+fn producer_state_at_the_tier_end_is_rebuilt_with_few_reads() {
     let mut harness = long_log(true);
     let saved = |harness: &Harness| {
         producer_snapshot::list(&harness.disk, &dir())
@@ -181,7 +181,7 @@ fn a_resume_on_a_full_disk_changes_nothing() {
 }
 
 #[test]
-fn sizes_from_an_offset_are_close_and_eviction_ends_with_a_segment() {
+fn bytes_from_is_nearly_exact_and_eviction_stops_at_a_segment_boundary() {
     let harness = long_log(true);
     harness.engine().run_pending();
     let (log, from) = (harness.log(), base_of(&harness, 25));

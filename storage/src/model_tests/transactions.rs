@@ -386,7 +386,7 @@ fn a_marker_of_an_earlier_coordinator_is_refused() {
 /// Another client may use the producer's id with the last epoch before the transaction begins here. If the marker were
 /// refused, the producer could neither go on nor start again.
 #[test]
-fn a_marker_with_nothing_to_end_is_not_refused() {
+fn a_marker_without_an_open_transaction_is_accepted_but_not_appended() {
     let mut harness = Harness::with_newest_format();
     let batch = transactional(7, 3, 0, 1);
     let guard = harness.unverified(&batch, None);
@@ -399,7 +399,7 @@ fn a_marker_with_nothing_to_end_is_not_refused() {
 
 /// A plain batch with the producer's id and the last epoch must not lock the producer out of the partition.
 #[test]
-fn an_invented_epoch_keeps_no_transaction_from_beginning() {
+fn a_plain_batch_with_a_forged_producer_epoch_does_not_block_a_transaction() {
     let mut harness = Harness::with_newest_format();
     let invent = |harness: &mut Harness| {
         let batch = plain(7, 32_767, 0);
@@ -484,7 +484,7 @@ fn records_are_stable_when_the_marker_is_committed() {
 
 /// An older build would take their records for committed ones.
 #[test]
-fn nothing_is_transactional_before_the_directory_says_so() {
+fn transactional_appends_are_refused_until_the_data_directory_format_is_upgraded() {
     let mut harness = Harness::new();
     let refused = harness.send_in_transaction(7, 0, 0, 1);
     let refused = refused.unwrap_err();
@@ -514,7 +514,7 @@ fn a_marker_of_version_one_is_written_although_no_transaction_is_open() {
 /// Otherwise the leader calls the transaction ended below a high watermark that does not include its marker, and a follower
 /// that is being filled starts again each time it reaches that offset.
 #[test]
-fn a_log_stores_the_high_watermark_for_which_it_has_forgotten_a_transaction() {
+fn last_stable_stores_the_high_watermark_when_it_drops_an_ended_transaction() {
     let mut harness = with_open_transaction();
     harness.end(7, 1, ABORT).unwrap();
     let end = harness.log().end();

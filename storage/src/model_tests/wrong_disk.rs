@@ -37,7 +37,7 @@ fn with_entry_after_synced_batch() -> (Machine, usize) {
 }
 
 #[test]
-fn an_invalid_batch_before_an_entry_makes_its_log_incomplete() {
+fn an_invalid_batch_before_a_journal_entry_marks_the_log_incomplete() {
     for is_reported in [false, true] {
         let (mut machine, at) = with_entry_after_synced_batch();
         machine.disk.corrupt(&first_segment(&dir()), at, 1).unwrap();
@@ -65,7 +65,7 @@ fn an_invalid_batch_before_an_entry_makes_its_log_incomplete() {
 }
 
 #[test]
-fn an_entry_beyond_the_end_of_its_file_makes_its_log_incomplete() {
+fn a_journal_entry_beyond_the_end_of_its_segment_marks_the_log_incomplete() {
     let (mut machine, at) = with_entry_after_synced_batch();
     let path = first_segment(&dir());
     let content = machine.disk.content(&path).unwrap();
@@ -122,7 +122,7 @@ fn closed_with_older_log() -> SimDisk {
 }
 
 #[test]
-fn a_log_that_is_older_than_its_close_is_incomplete() {
+fn a_log_that_is_shorter_than_at_its_clean_shutdown_is_marked_incomplete() {
     let mut harness = Harness::stopped(closed_with_older_log());
     assert!(!harness.open().unwrap().clean);
     assert_eq!(harness.log().end().get(), 2);
@@ -138,7 +138,7 @@ fn a_log_that_is_older_than_its_close_is_incomplete() {
 }
 
 #[test]
-fn no_crash_makes_a_start_forget_that_a_log_is_older_than_its_close() {
+fn a_log_shorter_than_at_shutdown_stays_incomplete_after_a_crash_during_startup() {
     for step in 0.. {
         let mut harness = Harness::stopped(closed_with_older_log());
         let last = harness.disk.operations() + step;
@@ -166,7 +166,7 @@ fn two_segments() -> Harness {
 }
 
 #[test]
-fn a_start_that_no_checkpoint_proves_makes_a_log_suspect() {
+fn a_nonzero_log_start_offset_without_a_checkpoint_marks_the_log_suspect() {
     let mut harness = two_segments();
     harness.kill();
     harness.disk.lose_file(&dir().join(layout::CHECKPOINT));
@@ -187,7 +187,7 @@ fn a_start_that_no_checkpoint_proves_makes_a_log_suspect() {
 }
 
 #[test]
-fn the_marker_of_a_close_proves_a_start_and_the_checkpoint_is_written_again() {
+fn a_lost_checkpoint_is_rebuilt_from_the_clean_shutdown_marker() {
     let mut harness = two_segments();
     harness.trim(3).unwrap();
     harness.engine().close().unwrap();
@@ -199,7 +199,7 @@ fn the_marker_of_a_close_proves_a_start_and_the_checkpoint_is_written_again() {
 }
 
 #[test]
-fn an_older_file_of_epochs_is_not_believed() {
+fn a_stale_leader_epoch_file_is_overridden_and_marks_the_log_suspect() {
     let mut harness = Harness::with_flushed(2, 1, 100);
     let path = dir().join(layout::LEADER_EPOCHS);
     let older = harness.disk.content(&path).unwrap();

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_fresh_only_if_they_were_appended_after_a_recent_mark() {
+    fn the_fresh_mark_moves_to_the_current_position_when_it_expires() {
         let start = Instant::now();
         let mark = FreshMark(Mutex::new((start, 10)));
         assert_eq!(mark.position(start + FRESH_FOR / 2, 50), 10);

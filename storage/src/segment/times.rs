@@ -337,7 +337,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn version_1_has_its_layout() {
+    fn a_version_1_time_file_encodes_to_the_expected_bytes_and_round_trips() {
         let saved = SavedTime {
             end: Offset::new(7),
             floor_ms: 0x0102,

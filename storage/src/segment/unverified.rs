@@ -116,7 +116,7 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn the_last_change_of_a_byte_says_whether_it_is_unverified(
+        fn a_byte_is_unverified_only_if_its_last_operation_was_an_insert(
             changes in prop::collection::vec((any::<bool>(), 0u64..60, 0u64..12), 0..12),
         ) {
             let unverified = Unverified::new(0);

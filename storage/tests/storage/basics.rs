@@ -53,7 +53,7 @@ fn fill(log: &Log, batches: u64) {
 }
 
 #[test]
-fn what_was_appended_is_read_back_before_and_after_a_restart() {
+fn appended_records_are_read_back_before_and_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let expected: Vec<_> = (0..300u64).map(|n| (n * 3, n * 3 + 3)).collect();
     let options = small_segments();
@@ -107,7 +107,7 @@ fn a_read_starts_with_the_batch_that_holds_the_offset_and_ends_at_the_bound() {
 }
 
 #[test]
-fn a_flush_request_moves_the_durable_end_and_tells() {
+fn a_flush_request_advances_the_durable_end_and_calls_the_listener() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     let (told, hear) = std::sync::mpsc::channel();
@@ -188,7 +188,7 @@ fn the_first_batch_from_an_offset_is_found() {
 }
 
 #[test]
-fn a_second_engine_is_kept_out() {
+fn a_second_engine_cannot_open_a_locked_data_directory() {
     let dir = tempfile::tempdir().unwrap();
     let first = open(dir.path());
     let error = Engine::open(dir.path(), EngineOptions::default()).unwrap_err();
@@ -198,7 +198,7 @@ fn a_second_engine_is_kept_out() {
 }
 
 #[test]
-fn a_deleted_log_is_gone_and_its_readers_keep_what_they_have() {
+fn a_deleted_log_refuses_requests_but_slices_already_read_stay_valid() {
     let (_dir, engine, log) = new_log(small_segments());
     fill(&log, 100);
     let slice = log.read(at(0), log.end(), 1 << 20).unwrap();
@@ -213,7 +213,7 @@ fn a_deleted_log_is_gone_and_its_readers_keep_what_they_have() {
 }
 
 #[test]
-fn readers_keep_what_truncation_and_trimming_take_away() {
+fn slices_already_read_stay_valid_after_truncation_and_trimming() {
     let (dir, engine, log) = new_log(small_segments());
     fill(&log, 100);
     let tail = log.read(at(270), log.end(), 1 << 20).unwrap();
@@ -282,7 +282,7 @@ fn many_idle_logs_take_no_space_and_open_quickly() {
 }
 
 #[test]
-fn few_sealed_segments_stay_mapped_and_readers_keep_theirs() {
+fn mapped_segments_are_limited_and_slices_stay_valid_after_eviction() {
     let (dir, engine, log) = new_log(small_segments());
     fill(&log, 600);
     engine.close().unwrap();
@@ -354,7 +354,7 @@ fn an_old_segment_is_finished_by_the_next_append() {
 }
 
 #[test]
-fn a_follower_takes_what_fits_behind_its_end_and_nothing_else() {
+fn a_follower_appends_only_contiguous_batches_whose_epoch_does_not_go_back() {
     use highwater_protocol::record_batch::stamp;
     use highwater_storage::AppendError;
     let (_dir, _engine, log) = new_log(small_segments());
@@ -405,7 +405,7 @@ fn a_slice_is_never_sent_from_another_file_of_the_same_name() {
 }
 
 #[test]
-fn a_truncation_leaves_the_pages_that_sockets_may_refer_to() {
+fn truncation_does_not_shorten_a_file_that_was_opened_for_sending() {
     for is_sent in [false, true] {
         let (_dir, _engine, log) = new_log(small_segments());
         fill(&log, 100);

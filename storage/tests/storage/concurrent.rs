@@ -30,7 +30,7 @@ fn follow(log: &Log, seen: &AtomicU64, bytes_max: usize) {
 }
 
 #[test]
-fn readers_see_whole_batches_in_order_while_everything_else_goes_on() {
+fn readers_see_whole_batches_in_order_during_appends_flushes_and_trims() {
     for durability in [Durability::Synced, Durability::Replicated] {
         let dir = tempfile::tempdir().unwrap();
         let options = EngineOptions {

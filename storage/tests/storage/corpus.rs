@@ -72,7 +72,7 @@ fn run_all(target: &Target) {
 }
 
 #[test]
-fn every_target_holds_over_its_corpus_and_mutations() {
+fn every_fuzz_target_passes_on_its_corpus() {
     if std::env::var_os("HIGHWATER_TEST_BLESS").is_some() {
         write_corpus();
         write_journal_corpus();

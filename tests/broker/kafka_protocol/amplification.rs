@@ -91,7 +91,7 @@ async fn repeated_entries_do_not_multiply_the_work() {
 /// Responses count for a turn even if they are not ready at once, or a few KB of requests could hold the thread for
 /// seconds.
 #[test]
-fn large_responses_end_the_turn_of_their_connection() {
+fn large_responses_on_one_connection_do_not_starve_another() {
     const REQUESTS: usize = 600;
     let (_dir, broker, address) = start_process(&["network.threads=1"]);
     RawClient::hello(broker.address()).create_topic_with(TOPIC, 1500, &[]);
@@ -123,7 +123,7 @@ fn large_responses_end_the_turn_of_their_connection() {
 }
 
 #[tokio::test]
-async fn many_coordinators_are_refused_without_a_message_for_each() {
+async fn find_coordinator_does_not_repeat_its_error_message_for_every_key() {
     let (broker, mut client) = connected().await;
     let response = client.ask(&find_request(9, "", 10_000), 4);
     let refused = response.coordinators.iter();

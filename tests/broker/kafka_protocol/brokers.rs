@@ -113,7 +113,7 @@ async fn a_broker_shows_its_values_under_the_names_of_kafka() {
 }
 
 #[tokio::test]
-async fn throttles_read_back_and_nothing_else_can_be_set() {
+async fn throttles_are_the_only_broker_settings_that_can_be_altered() {
     let (broker, mut client) = connected().await;
     let id = only_broker(&mut client);
     assert_eq!(alter(&mut client, &id, &CLEAR), NONE);

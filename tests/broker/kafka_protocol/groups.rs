@@ -116,7 +116,7 @@ async fn an_unknown_topic_has_no_offset_and_no_error() {
 
 /// Java's consumer tells the application what is wrong with its pattern only if it gets this code.
 #[tokio::test]
-async fn a_pattern_that_is_none_has_its_own_error() {
+async fn a_malformed_subscription_regex_gets_invalid_regular_expression() {
     let (broker, mut client) = connected().await;
     let mut join = |pattern: &str| {
         let mut request = first_heartbeat(GROUP, "a", 10_000);

@@ -35,7 +35,7 @@ async fn topics_are_created_and_deleted() {
 
 /// Burrow asks for the ends of partitions in this way.
 #[tokio::test]
-async fn offsets_come_in_a_list() {
+async fn list_offsets_v0_returns_old_style_offsets() {
     let (broker, mut client, id) = with_topic().await;
     client.ask(&produce(id, 9, -1, &batch(&["a", "b", "c"])), 9);
     for (timestamp, count, code, offsets) in [
@@ -63,7 +63,7 @@ async fn offsets_come_in_a_list() {
 }
 
 #[tokio::test]
-async fn epochs_have_an_end_and_replicas_a_directory() {
+async fn offset_for_leader_epoch_and_describe_log_dirs_work_in_old_versions() {
     let (broker, mut client, id) = with_topic().await;
     client.ask(&produce(id, 9, -1, &batch(&["a", "b", "c"])), 9);
     let leader_epoch = client.ask(&super::metadata(), 12).topics[0].partitions[0].leader_epoch;

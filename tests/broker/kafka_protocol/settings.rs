@@ -82,7 +82,7 @@ async fn records_can_have_the_time_of_their_append() {
 
 /// Clients tell the application about these records alone that they are at fault (KIP-467).
 #[tokio::test]
-async fn records_without_a_key_are_named() {
+async fn a_compacted_topic_refuses_keyless_records_and_returns_their_indexes() {
     let (broker, mut client, id) = with_setting("cleanup.policy", "compact").await;
     let mut builder = BatchBuilder::new(Compression::Zstd, None);
     for key in [Some("a"), None, Some(""), None] {

@@ -174,7 +174,7 @@ async fn every_setting_of_kafka_reads_back_as_it_was_set() {
 }
 
 #[tokio::test]
-async fn other_notations_read_back_in_kafkas() {
+async fn settings_with_units_or_aliases_read_back_in_kafkas_notation() {
     let (broker, mut client, _) = with_topic().await;
     let unlimited_lag = format!("max.compaction.lag.ms={LONG_MAX}");
     for (name, text, expected) in [
@@ -265,7 +265,7 @@ async fn a_batch_may_be_larger_than_a_segment() {
 }
 
 #[tokio::test]
-async fn no_text_is_stored_below_metadata_version_4() {
+async fn the_original_text_of_a_setting_is_not_stored_below_metadata_version_4() {
     let broker = start_old_broker(MetadataVersion::new(3)).await;
     let mut client = KafkaConnection::open(broker.kafka_address());
     let configs = [("retention.ms", LONG_MAX), ("compression.type", "lz4")];

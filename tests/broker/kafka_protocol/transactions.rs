@@ -127,7 +127,7 @@ async fn a_producer_whose_transaction_has_timed_out_is_fenced() {
 
 /// Kafka Streams shuts down at the abortable error that Highwater's own clients get.
 #[tokio::test]
-async fn a_timeout_ends_the_epoch_of_a_producer_of_the_second_protocol() {
+async fn a_timeout_fences_a_producer_of_transaction_protocol_v2() {
     let (broker, mut client, _) = with_topic().await;
     let producer = init_with_timeout(&mut client, "copy", 1);
     let is_over = || commit_offset(&mut client, producer, 5) == INVALID_PRODUCER_EPOCH;
@@ -182,7 +182,7 @@ async fn a_transaction_is_committed_by_every_version_of_the_request() {
 }
 
 #[tokio::test]
-async fn a_foreign_producer_id_has_its_own_error() {
+async fn a_wrong_producer_id_gets_invalid_producer_id_mapping() {
     let (broker, mut client, _) = with_topic().await;
     let replaced = init_transactions(&mut client, "copy");
     let (id, epoch) = init_transactions(&mut client, "copy");
@@ -217,7 +217,7 @@ async fn a_foreign_producer_id_has_its_own_error() {
 
 /// The log of the coordinators takes no markers, so the transaction would never end, and block its id.
 #[tokio::test]
-async fn a_transaction_with_the_log_of_the_coordinators_is_refused() {
+async fn the_transaction_state_topic_cannot_be_added_to_a_transaction() {
     let (broker, mut client, _) = with_topic().await;
     for version in ApiKey::AddPartitionsToTxn.versions() {
         let producer = init_transactions(&mut client, "copy");
@@ -237,7 +237,7 @@ async fn a_transaction_with_the_log_of_the_coordinators_is_refused() {
 
 /// A first attempt of a commit that arrives during the next transaction must not commit half of it.
 #[tokio::test]
-async fn an_end_on_a_connection_that_its_producer_has_given_up_is_refused() {
+async fn a_late_end_txn_on_the_previous_connection_of_a_producer_is_refused() {
     let (broker, mut given_up, _) = with_topic().await;
     let producer = init_transactions(&mut given_up, "copy");
     assert_eq!(add_partition(&mut given_up, producer, 3), NONE);
@@ -267,7 +267,7 @@ async fn offsets_in_a_transaction_create_the_coordinators_of_groups() {
 }
 
 #[tokio::test]
-async fn readers_of_committed_records_find_no_time_in_an_open_transaction() {
+async fn a_read_committed_timestamp_lookup_ignores_records_of_an_open_transaction() {
     let (broker, mut client, _) = with_topic().await;
     let mut find = |isolation_level| {
         let mut request = latest(0);

@@ -54,7 +54,7 @@ async fn a_refused_queue_leaves_nothing_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_start_counts_from_the_creation_and_added_partitions_begin_at_zero() {
+async fn the_start_position_is_fixed_at_creation_and_added_partitions_begin_at_zero() {
     let (_broker, scene) = start(&[]).await;
     let earlier = Timestamp::from_millis(highwater_client::moment::now().millis() - 1_800_000);
     scene.send([record("old").timestamp(earlier)]).await;

@@ -25,7 +25,7 @@ pub(super) async fn assert_redrives(scene: &Scene, options: Redrive, counts: [u6
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn letters_wait_for_their_topic_and_say_what_they_omit() {
+async fn dead_letters_wait_for_a_missing_topic_and_omit_oversized_values() {
     let (_broker, scene) = start(&[]).await;
     scene.admin.delete_topic(DEAD).await.unwrap();
     let large = "x".repeat(40_000);
@@ -124,7 +124,7 @@ async fn a_redrive_stops_before_an_expired_original_and_continues_there() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn in_a_topic_with_a_new_id_only_the_same_record_is_the_original() {
+async fn a_redrive_into_a_recreated_topic_skips_offsets_whose_record_differs() {
     let (_broker, scene) = start(&[("heartbeat.interval", "100ms")]).await;
     let time = highwater_client::moment::now();
     let dated = |value| record(value).timestamp(time);

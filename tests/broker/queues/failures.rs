@@ -41,7 +41,7 @@ async fn lease(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_records_of_a_lost_connection_get_their_last_attempts_alone() {
+async fn last_attempts_after_a_lost_connection_are_delivered_one_at_a_time() {
     let (broker, scene) = start(&[("lease", "1h"), ("attempts", "2")]).await;
     scene.admin.add_partitions(TOPIC, 2).await.unwrap();
     scene
@@ -133,7 +133,7 @@ async fn verdicts_and_attempts_survive_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_broker_leases_end_and_verdicts_are_in_doubt() {
+async fn when_the_broker_is_killed_leases_expire_and_an_accept_gets_outcome_unknown() {
     let (mut broker, scene) = start(&[("lease", "1s")]).await;
     scene.write(&["a", "b"]).await;
     let client = Client::builder().seed(broker.address().to_string());
@@ -193,7 +193,7 @@ async fn a_worker_serves_all_leaders_and_outlives_the_coordinator() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_suspect_neither_runs_nor_is_held_beside_other_jobs() {
+async fn a_record_suspected_of_crashing_a_worker_is_not_leased_with_other_jobs() {
     let (broker, scene) = start(&[("lease", "1h"), ("attempts", "2")]).await;
     scene.admin.add_partitions(TOPIC, 2).await.unwrap();
     let to = |value, at| [record(value).partition(PartitionId::new(at))];
@@ -224,7 +224,7 @@ async fn a_lease_has_at_most_8_mib_whatever_the_worker_asks_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_state_that_is_larger_than_the_frames_of_clients_is_stored() {
+async fn queue_state_larger_than_the_client_frame_limit_is_stored() {
     let cluster = start_quick_cluster(2, |config| {
         config.coordinators.group_partitions = 1;
         config.topic_defaults.max_message_bytes = 16 << 10;

@@ -102,7 +102,7 @@ async fn deleted_records_count_as_expired() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn evicted_records_are_leased_buried_and_redriven() {
+async fn records_evicted_to_the_tier_are_leased_dead_lettered_and_redriven() {
     let dir = tempfile::tempdir().unwrap();
     let store = Some(format!("file://{}/store", dir.path().display()));
     let topic = [

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use super::{accept, assert_idle, header_of, next, record, soon, start, take};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_verdict_has_its_effect_until_the_attempts_are_used_up() {
+async fn a_record_is_redelivered_until_accepted_rejected_or_out_of_attempts() {
     let (_broker, scene) = start(&[("attempts", "3")]).await;
     scene.write(&["a", "b", "c"]).await;
     let jobs = &mut scene.worker(1).await;
@@ -31,7 +31,7 @@ async fn each_verdict_has_its_effect_until_the_attempts_are_used_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn living_and_buffered_jobs_are_renewed_and_closing_returns_only_the_buffered() {
+async fn a_worker_renews_all_its_leases_and_releases_only_buffered_jobs_on_close() {
     let (_broker, scene) = start(&[("lease", "1500ms")]).await;
     scene.write(&["a", "b", "c"]).await;
     let mut first = scene.worker(2).await;

@@ -89,7 +89,7 @@ impl Attempt<'_> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_credentials_of_a_client_invent_a_node_or_depose_the_controller() {
+async fn client_credentials_cannot_register_a_node_or_depose_the_controller() {
     let secured = Secured::default();
     let closed = |_, config: &mut BrokerConfig| {
         secured.configure(config, SecurityMode::On);

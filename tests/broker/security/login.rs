@@ -121,7 +121,7 @@ async fn a_password_file_that_is_needed_and_missing_stops_the_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stranger_gets_small_frames_and_little_time() {
+async fn an_unauthenticated_connection_has_a_small_frame_limit_and_times_out() {
     let files = Files::new();
     let broker = EmbeddedBroker::start_with(|config| {
         files.0.configure(config, SecurityMode::On);
@@ -143,7 +143,7 @@ async fn a_stranger_gets_small_frames_and_little_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_brokers_know_a_user_hide_an_unknown_one_and_close_when_it_is_deleted() {
+async fn every_broker_hides_which_users_exist_and_disconnects_a_deleted_user() {
     let files = Files::new();
     let cluster = EmbeddedCluster::start_with(3, |_, config| {
         files.0.configure(config, SecurityMode::Permissive);
@@ -184,7 +184,7 @@ async fn all_brokers_know_a_user_hide_an_unknown_one_and_close_when_it_is_delete
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_and_false_brokers_are_in_the_audit_log() {
+async fn unauthenticated_requests_and_broker_impersonation_are_audited() {
     let files = Files::new();
     let audit = files.0.dir().join("audit");
     let broker = EmbeddedBroker::start_with(|config| {

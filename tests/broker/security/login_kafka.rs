@@ -44,7 +44,7 @@ fn log_in(kafka: &mut KafkaConnection, version: i16, password: &str) -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_framings_log_in_and_nothing_else_is_answered_before() {
+async fn sasl_handshake_v0_and_v1_log_in_and_other_apis_need_a_login() {
     let files = Files::new();
     let broker = files.broker(SecurityMode::On).await;
     let open = || KafkaConnection::open(broker.kafka_address()).with_tls(&files.0.trust());

@@ -130,7 +130,7 @@ async fn new_files_are_noticed_without_a_signal_and_broken_ones_are_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_running_cluster_is_closed_and_opened_again() {
+async fn rolling_restarts_turn_security_on_and_off_under_load() {
     let secured = Secured::default();
     let mut cluster = EmbeddedCluster::start_with(3, quick).await.unwrap();
     let seeds = cluster.addresses().to_vec();

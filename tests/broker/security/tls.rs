@@ -89,7 +89,7 @@ async fn records_of_every_size_come_back_unchanged() {
 }
 
 #[tokio::test]
-async fn a_client_is_told_what_does_not_fit() {
+async fn a_tls_mismatch_gives_the_client_an_error_that_names_the_cause() {
     let demanded =
         |config: &mut BrokerConfig| config.tls.client_certificates = ClientCertificates::Demanded;
     let (secured, broker) = start(SecurityMode::On, demanded).await;
@@ -187,7 +187,7 @@ async fn slow_handshakes_are_ended_and_keep_nobody_else_out() {
 }
 
 #[tokio::test]
-async fn records_that_carry_next_to_nothing_end_the_connection() {
+async fn a_flood_of_tls_key_updates_closes_the_connection() {
     let patient =
         |config: &mut BrokerConfig| config.network.handshake_timeout = Duration::from_secs(600);
     let (secured, broker) = start(SecurityMode::On, patient).await;
@@ -207,7 +207,7 @@ async fn records_that_carry_next_to_nothing_end_the_connection() {
 }
 
 #[tokio::test]
-async fn a_broker_beyond_loopback_starts_only_with_a_mode() {
+async fn a_non_loopback_listener_requires_an_explicit_security_mode() {
     let start = |mode| {
         EmbeddedBroker::start_with(move |config| {
             config.listen = "0.0.0.0:0".to_owned();

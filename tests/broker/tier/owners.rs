@@ -47,7 +47,7 @@ async fn a_second_cluster_leaves_the_store_alone_while_the_first_renews_its_cata
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_without_claims_is_used_only_if_it_has_the_records() {
+async fn a_store_without_an_owner_is_used_only_if_it_has_the_uploaded_records() {
     let (dir, mut broker, client) = start(&[]).await;
     let (admin, other) = (client.admin(), dir.path().join("other"));
     write(&client, 0..10).await;

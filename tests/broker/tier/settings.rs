@@ -45,7 +45,7 @@ async fn state(broker: &EmbeddedBroker, topic: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kafkas_name_counts_only_when_it_is_set_with_a_store() {
+async fn remote_storage_enable_takes_effect_only_if_set_while_a_store_is_configured() {
     let remote = [
         ("remote.storage.enable", "true"),
         ("local.retention.ms", "0"),
@@ -108,7 +108,7 @@ async fn the_default_of_a_broker_applies_to_new_topics_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stored_records_are_not_given_up_by_a_setting() {
+async fn a_setting_change_that_would_drop_tiered_records_is_refused() {
     let (_dir, broker, client) = start(&[]).await;
     let admin = client.admin();
     write(&client, 0..10).await;

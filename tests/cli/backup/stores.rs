@@ -10,7 +10,7 @@ use crate::output::{Outcome as _, Text as _};
 use crate::shell::{Cli as _, Shell};
 
 #[test]
-fn a_store_has_the_files_of_a_directory() {
+fn a_backup_to_a_store_url_has_the_same_layout_as_one_to_a_directory() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     let path = dir.path().join("b");

@@ -151,7 +151,7 @@ async fn transactions_that_never_pause_are_whole_or_there_is_a_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_compacted_topic_that_is_read_further_divides_no_transaction() {
+async fn a_transaction_committed_during_the_backup_of_a_compacted_topic_stays_whole() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     let compacts = "-c cleanup.policy=compact -c min.cleanable.dirty.ratio=0";

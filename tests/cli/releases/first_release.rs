@@ -79,7 +79,7 @@ fn old_metadata_outlasts_a_new_snapshot() {
 }
 
 #[test]
-fn a_directory_stays_open_to_its_network_until_it_was_closed() {
+fn an_old_data_directory_needs_no_security_mode_until_it_has_been_secured() {
     let fixture = fixture("bounds");
     let work = &fixture.work;
     let open = work.launch("node-1", "0.0.0.0:0");

@@ -262,7 +262,7 @@ fn every_fixture_opens_whole_and_takes_new_records() {
 }
 
 #[test]
-fn a_comparison_allows_new_fields_and_nothing_else() {
+fn the_fixture_comparison_allows_added_fields_but_no_changed_or_missing_ones() {
     let expected = json!([{"name": "a", "end": 1}, {"name": "b"}]);
     let is_same = |found: Value| is_within(&expected, &found);
     assert!(is_same(

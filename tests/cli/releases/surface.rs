@@ -81,7 +81,7 @@ fn exceptions(release: &Path) -> Vec<String> {
 }
 
 #[test]
-fn the_list_of_exceptions_is_closed() {
+fn no_compatibility_exception_has_been_added() {
     const REMEDY: &str = "no exception is added: keep what the release offered";
     let of_the_first_release = [
         "api Discover: v1 response",
@@ -130,7 +130,7 @@ fn nothing_that_a_release_offered_is_gone() {
 }
 
 #[test]
-fn a_missing_part_or_fact_and_another_type_are_losses() {
+fn the_surface_comparison_reports_removed_entries_and_changed_types() {
     let surface = |json: &str| serde_json::from_str::<Surface>(json).unwrap();
     let release =
         surface(r#"{"a": [], "b": ["-x", ".c number", ".d null", ".e string", ".f null"]}"#);

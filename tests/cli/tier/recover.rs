@@ -160,7 +160,7 @@ fn throttled() -> (TempDir, Broker) {
 }
 
 #[test]
-fn a_recovery_takes_no_vanished_mount_for_lost_keys() {
+fn a_recovery_fails_if_the_store_vanishes_and_completes_when_it_is_back() {
     let (dir, new) = throttled();
     let (store, away) = (dir.path().join("store"), dir.path().join("away"));
     let mut command = new.command("tier recover --force");
@@ -195,7 +195,7 @@ fn an_interrupted_recovery_is_continued() {
 }
 
 #[test]
-fn an_owner_that_has_not_recovered_the_topics_does_not_hide_them() {
+fn topics_stay_recoverable_after_another_cluster_has_started_on_their_store() {
     let dir = tempfile::tempdir().unwrap();
     let old = empty(dir.path(), "old");
     old.ok(CREATE);
@@ -225,7 +225,7 @@ fn an_owner_that_has_not_recovered_the_topics_does_not_hide_them() {
 }
 
 #[test]
-fn a_recovered_quorum_goes_on_with_its_store() {
+fn a_cluster_keeps_using_its_store_after_quorum_recovery() {
     let dir = tempfile::tempdir().unwrap();
     let old = empty(dir.path(), "data");
     old.ok(CREATE);
@@ -256,7 +256,7 @@ fn a_recovered_quorum_goes_on_with_its_store() {
 }
 
 #[test]
-fn a_recovery_does_not_give_up_a_copy_that_is_out_of_reach() {
+fn recovering_a_compacted_topic_with_missing_objects_requires_the_give_up_flag() {
     let dir = tempfile::tempdir().unwrap();
     let old = empty(dir.path(), "old");
     old.ok(&format!("{CREATE} -c cleanup.policy=compact"));

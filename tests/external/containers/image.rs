@@ -130,7 +130,7 @@ fn a_broker_that_does_not_answer_is_unhealthy() {
 }
 
 #[test]
-fn the_broker_is_nobody_special() {
+fn the_broker_runs_unprivileged_on_a_read_only_file_system() {
     let container = Container::start();
     assert_eq!(container.inspect("{{.Config.User}}"), "7171:7171");
     let status = docker(&["exec", &container.name, "cat", "/proc/1/status"]).ok();

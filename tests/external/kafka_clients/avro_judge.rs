@@ -46,7 +46,7 @@ fn records() -> Vec<[String; 2]> {
 }
 
 #[tokio::test]
-async fn confluent_judges_avro_schemas_as_we_do() {
+async fn avro_compatibility_and_encoding_match_confluents_library() {
     let random = (0..).map(|seed| {
         [seed % 2, 1 - seed % 2].map(|variant| generator::schema(seed, variant).to_string())
     });

@@ -17,7 +17,7 @@ fn index(node: NodeId) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_fails_and_is_started_again() {
+async fn doctor_reports_a_dead_broker_and_its_partitions_until_it_restarts() {
     let (mut cluster, patient) = Patient::cluster(3, |_, _| {}).await;
     let operator = &patient.operator;
     patient.create_with("orders", 5, 3).await;
@@ -56,7 +56,7 @@ async fn a_broker_fails_and_is_started_again() {
 
 /// Two brokers fail together, and only one comes back, without a proof that its disk is whole.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_partition_waits_for_a_broker_until_that_starts_or_an_operator_ends_the_wait() {
+async fn doctor_reports_a_waiting_partition_until_a_broker_restart_or_unclean_election() {
     let (mut cluster, patient) = Patient::cluster(2, |_, _| {}).await;
     let operator = &patient.operator;
     patient.create_with("orders", 1, 2).await;
@@ -84,7 +84,7 @@ async fn a_partition_waits_for_a_broker_until_that_starts_or_an_operator_ends_th
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wait_runs_out_and_the_operator_learns_of_the_election() {
+async fn doctor_reports_a_leader_elected_without_comparing_all_replica_logs() {
     let (mut cluster, patient) = Patient::cluster(2, |_, _| {}).await;
     patient.create_with("orders", 1, 2).await;
     patient.write("orders", 10).await;
@@ -103,7 +103,7 @@ async fn a_wait_runs_out_and_the_operator_learns_of_the_election() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_majority_fails_and_is_started_again() {
+async fn doctor_reports_no_controller_until_the_failed_majority_restarts() {
     let (mut cluster, patient) = Patient::cluster(3, |_, _| {}).await;
     let operator = &patient.operator;
     patient.create_with("orders", 1, 3).await;
@@ -138,7 +138,7 @@ async fn the_majority_fails_and_is_started_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_fails_before_the_controller_notices() {
+async fn doctor_reports_a_dead_broker_as_unreachable_before_it_is_fenced() {
     let (mut cluster, patient) = Patient::cluster(2, |_, config| {
         config.cluster.session_timeout = 2 * DEADLINE;
     })
@@ -156,7 +156,7 @@ async fn a_broker_fails_before_the_controller_notices() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn brokers_without_their_votes_are_not_a_healthy_cluster() {
+async fn doctor_reports_a_forming_cluster_until_new_brokers_become_voters() {
     // A node must keep up for an election timeout before it votes.
     let (first, patient) =
         Patient::start(|config| config.cluster.election_timeout = Duration::from_secs(8)).await;
@@ -173,7 +173,7 @@ async fn brokers_without_their_votes_are_not_a_healthy_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_brokers_are_set_up_carelessly() {
+async fn doctor_reports_clock_skew_a_single_replica_a_missing_rack_and_a_single_voter() {
     let (mut cluster, patient) = Patient::cluster(2, |index, config| {
         config.rack = (index == 0).then(|| "a".to_owned());
     })
@@ -211,7 +211,7 @@ async fn two_brokers_are_set_up_carelessly() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_advertises_addresses_at_which_nothing_listens() {
+async fn doctor_reports_unreachable_advertised_addresses() {
     let unused = free_loopback_addresses(2).unwrap();
     let (mut broker, patient) = Patient::start(|config| {
         config.advertised_listen = Some(unused[0].to_string());
@@ -236,7 +236,7 @@ async fn a_broker_advertises_addresses_at_which_nothing_listens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_keeps_restarting() {
+async fn doctor_reports_an_unstable_isr_when_a_follower_keeps_restarting() {
     const PARTITIONS: u32 = 12;
     let (mut cluster, patient) = Patient::cluster(3, |_, _| {}).await;
     patient.create_with("orders", PARTITIONS, 3).await;
@@ -274,7 +274,7 @@ fn only_partition(survey: &Survey) -> Option<&PartitionDescription> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_replica_that_is_behind_is_left() {
+async fn doctor_offers_an_unclean_election_when_only_an_out_of_sync_replica_is_left() {
     let (mut cluster, patient) = Patient::cluster(3, |_, _| {}).await;
     patient.create(NewTopic::new("orders").replicas(2)).await;
     let survey = patient.is_well().await;

@@ -9,7 +9,7 @@ use highwater_tests::rot::{dir_of_topic, files};
 use super::Patient;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgrade_stops_after_one_broker() {
+async fn doctor_reports_mixed_versions_until_the_rolling_upgrade_finishes() {
     let old = MetadataVersions::KNOWN.highest.get();
     let new = MetadataVersion::new(old + 1);
     let (mut cluster, patient) = Patient::cluster(3, |_, _| {}).await;
@@ -38,7 +38,7 @@ fn make_unreadable(log: &mut [u8], group: &[u8]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_replica_has_a_record_that_its_coordinator_cannot_read() {
+async fn doctor_reports_a_coordinator_with_an_unreadable_record_until_another_replica_leads() {
     let (mut cluster, patient) =
         Patient::cluster(3, |_, config| config.coordinators.group_partitions = 1).await;
     let operator = &patient.operator;

@@ -5,7 +5,7 @@ use highwater_client::{MoveThrottle, NodeId, PartitionId, ReplicaMove, ThrottleK
 use super::{PAUSE, Patient};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_throttle_is_below_the_rate_of_the_producers() {
+async fn doctor_reports_a_replica_that_falls_behind_until_the_throttle_is_removed() {
     let (_cluster, patient) = Patient::cluster(2, |_, _| {}).await;
     let (admin, operator) = (patient.client.admin(), &patient.operator);
     patient.create_with("orders", 1, 1).await;

@@ -28,7 +28,7 @@ fn one_coordinator(config: &mut BrokerConfig) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_opens_too_many_connections() {
+async fn doctor_reports_refused_connections_when_a_client_opens_too_many() {
     let (broker, patient) =
         Patient::start(|config| config.network.connections_per_ip_max = 16).await;
     patient.is_well().await;
@@ -43,7 +43,7 @@ async fn a_client_opens_too_many_connections() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_producer_sends_every_record_alone() {
+async fn doctor_reports_tiny_batches_when_a_producer_sends_one_record_per_batch() {
     let (broker, patient) = Patient::start(|_| {}).await;
     let orders = NewTopic::new("orders").partitions(8);
     let orders = orders.config("durability", "replicated");
@@ -102,7 +102,7 @@ async fn catch_up((mut member, mut batch): (Consumer, ReadBatch)) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn groups_stand_still() {
+async fn doctor_reports_stuck_lagging_out_of_range_and_abandoned_groups() {
     let (broker, patient) = Patient::start(one_coordinator).await;
     let (admin, operator) = (patient.client.admin(), &patient.operator);
     patient.create(NewTopic::new("orders")).await;
@@ -151,7 +151,7 @@ async fn groups_stand_still() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_join_and_fall_silent() {
+async fn doctor_reports_group_members_whose_sessions_keep_expiring() {
     let (broker, patient) = Patient::start(one_coordinator).await;
     patient.create(NewTopic::new("orders")).await;
     // A group whose last member expires does not rebalance.
@@ -211,7 +211,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transactions_stay_open() {
+async fn doctor_reports_stuck_and_hanging_transactions_until_they_are_aborted() {
     let (mut broker, patient) = Patient::start(|config| {
         one_coordinator(config);
         config.storage.retention_check_interval = Duration::from_millis(100);

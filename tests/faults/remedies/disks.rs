@@ -59,7 +59,7 @@ async fn write_one_by_one(producer: &Producer, records: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_takes_a_second_for_a_sync() {
+async fn doctor_reports_slow_syncs_until_the_disk_is_repaired() {
     let dir = tempfile::tempdir().unwrap();
     let (broker, patient) = start(&launch(dir.path())).await;
     let operator = &patient.operator;
@@ -85,7 +85,7 @@ async fn a_disk_takes_a_second_for_a_sync() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_cannot_read_the_log_of_a_coordinator() {
+async fn doctor_reports_a_loading_coordinator_while_its_log_has_io_errors() {
     let dir = tempfile::tempdir().unwrap();
     let launch = launch(dir.path());
     let (broker, patient) = start(&launch).await;
@@ -122,7 +122,7 @@ async fn a_disk_cannot_read_the_log_of_a_coordinator() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_disk_of_the_only_broker_hangs() {
+async fn doctor_reports_the_hung_disk_of_a_single_broker_and_its_recovery() {
     let dir = tempfile::tempdir().unwrap();
     // The disk is then held for 20 seconds, which `doctor` does not miss.
     let launch = launch(dir.path()).settings(["cluster.session.timeout=24s"]);
@@ -146,7 +146,7 @@ async fn the_disk_of_the_only_broker_hangs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_disk_of_one_of_three_brokers_hangs() {
+async fn doctor_reports_the_hung_disk_of_one_broker_from_any_bootstrap_broker() {
     let cluster = ClusterProcess::start(3, &["groups.partitions=1"]);
     let patient = Patient::at(cluster.address(0)).await;
     patient.create_with("orders", 3, 3).await;

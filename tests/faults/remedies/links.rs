@@ -54,7 +54,7 @@ async fn console_shows(broker: SocketAddr, text: &'static str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_packets_of_one_broker_to_another_are_lost() {
+async fn doctor_reports_a_link_between_brokers_that_is_cut_in_one_direction() {
     let (cluster, patient) = start().await;
     cluster.network().set_path(1, 2, Link::Cut);
     let evidence = "Broker 2 gets no answer to its calls to broker 3";

@@ -29,7 +29,7 @@ fn upload(source: IpAddr, broker: SocketAddr, frame: &[u8]) -> io::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn large_requests_arrive_over_slow_links() {
+async fn doctor_reports_overload_when_slow_large_requests_exhaust_request_memory() {
     let (mut broker, patient) = Patient::start(|config| {
         config.network.frame_bytes_max = MEMORY_BYTES;
         config.network.connection_in_flight_bytes_max = MEMORY_BYTES.into();

@@ -29,7 +29,7 @@ async fn place(patient: &Patient, topic: &str, partitions: u32, nodes: &[u32]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replicas_and_leaders_are_badly_placed() {
+async fn doctor_offers_fixes_for_leader_skew_single_rack_placement_and_uneven_replicas() {
     let (_cluster, patient) = Patient::cluster(3, |index, config| {
         config.rack = Some(["a", "a", "b"][index].to_owned());
         config.healing.balance_on_add = Switch::Off;
@@ -75,7 +75,7 @@ async fn replicas_and_leaders_are_badly_placed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn brokers_never_come_back() {
+async fn doctor_offers_fixes_for_permanently_lost_brokers() {
     let heal_soon = |config: &mut BrokerConfig| {
         attentive(config);
         config.healing.after = Some(Duration::from_secs(4));

@@ -25,7 +25,7 @@ async fn next(jobs: &mut Jobs) -> Job {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_fills_a_queue_whose_dead_letter_topic_is_gone() {
+async fn doctor_reports_a_queue_filled_by_one_key_and_a_missing_dead_letter_topic() {
     let (broker, patient) = start().await;
     let (client, operator) = (&patient.client, &patient.operator);
     let producer = client.producer().build();
@@ -66,7 +66,7 @@ async fn a_key_fills_a_queue_whose_dead_letter_topic_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_grow_old_in_a_queue_without_workers() {
+async fn doctor_reports_a_queue_without_workers_and_its_expiring_and_deleted_records() {
     let (broker, patient) = start().await;
     let (client, operator) = (&patient.client, &patient.operator);
     patient.write("orders", 10).await;

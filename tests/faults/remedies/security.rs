@@ -38,7 +38,7 @@ fn administrator(address: &str, pki: &Pki, password: Option<&Path>) -> Operator 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_broker_has_a_low_limit_of_files() {
+async fn doctor_reports_a_low_open_file_limit_and_disabled_security() {
     let dir = tempfile::tempdir().unwrap();
     let launch = |mode: &str| {
         let mode = format!("security.mode={mode}");
@@ -101,7 +101,7 @@ async fn closed_broker(secured: &Secured, audit: Option<&Path>) -> (EmbeddedBrok
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_expire_and_are_unusable() {
+async fn doctor_reports_expiring_certificates_and_a_failed_certificate_reload() {
     let secured = Secured::default();
     let (broker, patient) = closed_broker(&secured, None).await;
     let (operator, dir) = (&patient.operator, quote(&text(secured.dir())));
@@ -129,7 +129,7 @@ async fn certificates_expire_and_are_unusable() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_audit_log_is_full_and_a_password_is_wrong() {
+async fn doctor_reports_an_unwritable_audit_log_and_failing_logins() {
     let secured = Secured::default();
     let audit = secured.dir().join("audit.log");
     std::os::unix::fs::symlink("/dev/full", &audit).unwrap();
@@ -171,7 +171,7 @@ async fn the_audit_log_is_full_and_a_password_is_wrong() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_keys_of_the_identity_provider_are_missing() {
+async fn doctor_reports_missing_oidc_keys_until_they_are_readable() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("keys.json");
     let (mut broker, patient) = Patient::start(|config| {

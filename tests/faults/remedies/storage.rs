@@ -47,7 +47,7 @@ fn free_bytes(survey: &Survey) -> Option<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_fills_up() {
+async fn doctor_reports_a_filling_disk_and_low_disk_space_until_space_is_freed() {
     const RESERVE: u64 = 64 * MIB;
     let dir = tempfile::tempdir().unwrap();
     let Some(_disk) = SmallDisk::mount(dir.path(), 160) else {
@@ -99,7 +99,7 @@ async fn damage_prices(patient: &Patient, broker: &EmbeddedBroker) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_only_replica_is_damaged() {
+async fn doctor_reports_a_damaged_sole_replica_until_the_damage_is_trimmed() {
     let often = Some(Duration::from_secs(1));
     let (mut broker, patient) =
         Patient::start(|config| config.storage.scrub_interval = often).await;
@@ -124,7 +124,7 @@ async fn the_only_replica_is_damaged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn compaction_meets_a_damaged_segment() {
+async fn doctor_reports_compaction_that_fails_on_a_damaged_segment() {
     let (broker, patient) = Patient::start(|config| config.storage.scrub_interval = None).await;
     let operator = &patient.operator;
     damage_prices(&patient, &broker).await;
@@ -141,7 +141,7 @@ async fn compaction_meets_a_damaged_segment() {
 
 /// A pass that ends before a batch that does not fit reports all of its memory as used.
 #[tokio::test(flavor = "multi_thread")]
-async fn compaction_has_more_keys_than_memory() {
+async fn doctor_reports_too_little_compaction_memory_until_it_is_raised() {
     // Enough for 52,428 keys.
     let (mut broker, patient) = Patient::start(|config| config.compaction.memory_bytes = MIB).await;
     let operator = &patient.operator;

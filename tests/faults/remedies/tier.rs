@@ -60,7 +60,7 @@ async fn upload(patient: &Patient, end: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_store_goes_away_and_comes_back() {
+async fn doctor_reports_an_unavailable_object_store_until_it_is_back() {
     let (dir, _broker, patient) = start().await;
     patient.is_well().await;
     toggle_store(dir.path());
@@ -76,7 +76,7 @@ async fn the_store_goes_away_and_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_clusters_are_given_one_store() {
+async fn doctor_reports_an_object_store_that_another_cluster_owns() {
     let (dir, _owner, _) = start().await;
     let (store, own) = (dir.path().join("store"), dir.path().join("own"));
     let (mut broker, patient) = Patient::start(|config| use_store(config, &own)).await;
@@ -95,7 +95,7 @@ async fn two_clusters_are_given_one_store() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_recovery_has_left_a_topic_locked() {
+async fn doctor_reports_a_topic_that_a_recovery_left_locked() {
     let (_broker, patient) = Patient::start(|_| {}).await;
     let operator = &patient.operator;
     let locked = orders().config(RESTORE_ID, RECOVERY_ID.to_string());
@@ -108,7 +108,7 @@ async fn a_recovery_has_left_a_topic_locked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_holds_the_uploads_back() {
+async fn doctor_reports_uploads_blocked_by_an_open_transaction() {
     let (_dir, broker, patient) = start().await;
     let operator = &patient.operator;
     let producer = patient
@@ -132,7 +132,7 @@ async fn a_transaction_holds_the_uploads_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_only_copy_of_a_record_is_deleted_from_the_store() {
+async fn doctor_reports_records_lost_from_the_object_store_until_repair_and_trim() {
     let (dir, mut broker, patient) = start().await;
     let operator = &patient.operator;
     operator
@@ -187,7 +187,7 @@ async fn records_after_a_conflict(remedy: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restored_directory_is_older_than_the_store() {
+async fn tier_repair_or_drop_resolves_a_restored_directory_that_is_older_than_the_store() {
     let records = tokio::join!(
         records_after_a_conflict("highwater tier repair TOPIC --use-store"),
         records_after_a_conflict("highwater tier drop TOPIC"),

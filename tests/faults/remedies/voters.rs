@@ -17,7 +17,7 @@ fn voters(survey: &Survey) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_vote_that_is_taken_away_is_missed_and_returns() {
+async fn doctor_reports_a_removed_voter_until_it_is_added_again() {
     // With such sessions, the vote does not return by itself during the test.
     let (mut cluster, patient) = Patient::cluster(3, |_, config| {
         config.cluster.session_timeout = DEADLINE / 2;
@@ -54,7 +54,7 @@ async fn a_vote_that_is_taken_away_is_missed_and_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_vote_moves_to_a_third_rack_and_the_cluster_outlives_the_first() {
+async fn a_broker_in_a_third_rack_becomes_a_voter_so_the_cluster_survives_a_rack_failure() {
     let (mut cluster, patient) = Patient::cluster(3, |index, config| {
         config.rack = Some(["a", "a", "b"][index].to_owned());
     })

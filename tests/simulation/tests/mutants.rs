@@ -127,7 +127,7 @@ const OF_QUEUES: [(QueueMutant, u64); 8] = [
 ];
 
 #[test]
-fn every_broken_rule_is_noticed_within_200_seeds() {
+fn the_simulation_catches_every_mutant_within_200_seeds() {
     // Here, because a mutant is on for the whole process.
     a_marker_at_a_former_leader_is_lost_only_without_both_rules();
     let mut unnoticed = Vec::new();

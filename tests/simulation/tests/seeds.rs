@@ -72,7 +72,7 @@ fn run_all(seeds: Range<u64>, plan_of: fn(u64) -> Plan, flags: &str) -> Vec<Outc
 }
 
 #[test]
-fn no_seed_of_a_whole_cluster_breaks_a_rule() {
+fn a_simulated_cluster_violates_no_invariant_for_any_seed() {
     let outcomes = run_all(seeds(), Plan::of, "");
     let count = outcomes.len() as u64;
     // If nothing worked in the simulation, it would not find any violation.
@@ -129,7 +129,7 @@ fn no_broker_that_is_fenced_early_has_a_lease() {
 }
 
 #[test]
-fn a_lone_fault_moves_only_a_dead_leader_and_does_so_quickly() {
+fn a_single_fault_causes_a_quick_failover_only_if_the_leader_is_dead() {
     let plan_of = |seed| Plan::with(seed, Focus::LoneFaults);
     assert_early_fencings(plan_of, " --focus lone-faults");
 }
@@ -154,7 +154,7 @@ fn a_healthy_core_takes_writes_whatever_the_other_brokers_do() {
 }
 
 #[test]
-fn no_seed_with_tiered_storage_breaks_a_rule() {
+fn simulated_tiered_storage_violates_no_invariant_for_any_seed() {
     let seeds = seeds();
     let count = ((seeds.end - seeds.start) / SEEDS_PER_TIERED).max(10);
     let plan_of = |seed| Plan::with(seed, Focus::Tiers);
@@ -181,7 +181,7 @@ fn no_seed_with_tiered_storage_breaks_a_rule() {
 }
 
 #[test]
-fn no_seed_with_a_queue_breaks_a_rule() {
+fn a_simulated_queue_violates_no_invariant_for_any_seed() {
     let seeds = seeds();
     let count = ((seeds.end - seeds.start) / SEEDS_PER_QUEUED).max(8);
     let plan_of = |seed| Plan::with(seed, Focus::Queues);
@@ -207,7 +207,7 @@ fn no_seed_with_a_queue_breaks_a_rule() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_run() {
+fn the_same_seed_produces_the_same_trace() {
     let seeds = seeds();
     for seed in 0..(seeds.end - seeds.start).div_ceil(10).min(SEEDS_TWICE_MAX) {
         let (one, other) = (run(seed, false), run(seed, false));

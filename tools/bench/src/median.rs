@@ -25,7 +25,7 @@ mod tests {
     use super::median;
 
     #[test]
-    fn median_of_odd_even_and_nothing() {
+    fn median_handles_odd_and_even_counts_and_ignores_nan() {
         assert_eq!(median([3.0, 1.0, 2.0].into_iter()), Some(2.0));
         assert_eq!(median([4.0, 1.0, 2.0, 3.0].into_iter()), Some(2.5));
         assert_eq!(median([f64::NAN].into_iter()), None);

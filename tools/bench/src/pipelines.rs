@@ -249,7 +249,7 @@ mod tests {
     use super::{Method, Pipeline};
 
     #[test]
-    fn the_faster_method_is_the_limit_and_the_usual_winner_is_named() {
+    fn the_faster_pipeline_and_the_most_frequent_method_are_selected() {
         let (slow, fast) = (Pipeline::new(Write, 1.0), Pipeline::new(Splice, 2.0));
         assert_eq!((slow.faster(fast), fast.faster(slow)), (fast, fast));
         assert_eq!(

@@ -208,7 +208,7 @@ mod tests {
     use super::Share;
 
     #[test]
-    fn records_are_dealt_out_in_turn() {
+    fn record_numbers_convert_between_global_and_per_producer_numbering() {
         for index in 0..3 {
             let share = Share {
                 index,

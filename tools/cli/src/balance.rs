@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn moves_and_what_keeps_them_are_shown() {
+    fn the_status_shows_moves_the_pause_reason_and_absent_nodes() {
         assert_eq!(
             to_text(&sample(), UNDER_WAY),
             "\
@@ -344,7 +344,7 @@ orders/3   1,2,3  1,2,4  heal     71%  580.0 MiB  2.0 MiB/s  1m24s
     }
 
     #[test]
-    fn throttles_are_shown_with_their_remedy() {
+    fn throttles_are_shown_with_the_command_that_removes_them() {
         assert_eq!(throttles_text(&[]), "");
         let throttle = |node_id, kind| MoveThrottle {
             node_id,
@@ -367,7 +367,7 @@ all   sending    2.0 MiB/s
     }
 
     #[test]
-    fn moves_without_room_are_left_to_make() {
+    fn a_plan_with_only_waiting_moves_does_not_count_as_balanced() {
         let mut plan = sample();
         plan.moves.clear();
         assert!(expect_balanced(&plan).is_err());
@@ -376,7 +376,7 @@ all   sending    2.0 MiB/s
     }
 
     #[test]
-    fn nothing_to_do_is_one_line() {
+    fn an_empty_plan_is_printed_as_one_line() {
         let nothing = BalanceResponse {
             moves: Vec::new(),
             waiting: 0,

@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_sentence_says_the_essence() {
+    fn first_sentence_ends_at_a_full_stop_but_not_at_a_decimal_point() {
         assert_eq!(first_sentence("One. Two."), "One");
         assert_eq!(first_sentence("Only 1.5 of it."), "Only 1.5 of it");
     }

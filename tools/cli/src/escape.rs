@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_escape_is_refused() {
+    fn invalid_escape_sequences_are_refused() {
         assert_eq!(unescape("\\"), Err(EscapeError::Unfinished));
         assert_eq!(unescape("\\q"), Err(EscapeError::Unknown('q')));
         for bad in ["\\x", "\\x1", "\\x1g", "\\xä"] {

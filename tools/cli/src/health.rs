@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wildcard_is_asked_on_the_loopback() {
+    fn a_wildcard_address_is_replaced_by_loopback() {
         assert_eq!(reachable("0.0.0.0:7180"), "127.0.0.1:7180");
         assert_eq!(reachable("[::]:7180"), "[::1]:7180");
         assert_eq!(reachable("10.0.0.1:7180"), "10.0.0.1:7180");

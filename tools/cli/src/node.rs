@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_state_is_the_most_telling_word() {
+    fn the_shown_state_ranks_shutdown_over_fenced_over_draining() {
         let mut broker = sample(1);
         assert_eq!(state(&broker), "online");
         broker.draining = true;

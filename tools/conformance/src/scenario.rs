@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn the_instructions_say_what_is_judged() {
+    fn task_instructions_mention_the_names_and_ranges_that_the_judge_expects() {
         let says = |task: Task, words: &[&str]| {
             for word in words {
                 let word = format!("`{word}`");

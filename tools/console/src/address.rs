@@ -89,7 +89,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_name_is_one_segment_and_comes_back(name in "[.~%+/?#a ä]{0,4}") {
+        fn any_name_round_trips_through_one_url_path_segment(name in "[.~%+/?#a ä]{0,4}") {
             let segment = segment(&name);
             prop_assert!(!segment.contains(['/', '?', '#']) && !matches!(&*segment, "" | "." | ".."));
             prop_assert_eq!(name_of(&segment), Some(name));

@@ -233,7 +233,7 @@ mod tests {
     use super::{lifetime, without_dashed_name};
 
     #[test]
-    fn responses_about_more_partitions_are_used_for_longer() {
+    fn responses_about_more_partitions_are_cached_for_longer() {
         let seconds = [0, 500, 2_000, 5_000, 50_000].map(|number| lifetime(number).as_secs());
         assert_eq!(seconds, [1, 1, 4, 10, 10]);
     }

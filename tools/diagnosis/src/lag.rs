@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pace_follows_the_last_half_minute_and_starts_over_after_a_reset() {
+    fn group_rates_cover_the_last_30_seconds_and_restart_after_an_offset_reset() {
         let (mut paces, start) = (Paces::default(), Instant::now());
         let mut add = |seconds, read, written| {
             let sample = Sample {

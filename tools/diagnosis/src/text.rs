@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_and_counts() {
+    fn sizes_get_binary_units_and_counts_get_plurals() {
         assert_eq!(bytes(0), "0 B");
         assert_eq!(bytes(1023), "1023 B");
         assert_eq!(bytes(1536), "1.5 KiB");
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_does_not_become_a_name() {
+    fn the_bootstrap_option_is_inserted_before_the_end_of_options_marker() {
         let command = with_broker("highwater node describe 3", "h:1");
         assert_eq!(command, "highwater node describe 3 -b h:1");
         for name in ["-y", "a -- b"].map(argument) {

@@ -24,7 +24,7 @@ async fn an_endless_chain_of_references_is_refused() {
 }
 
 #[tokio::test]
-async fn a_registry_reports_memory_and_faults_in_its_own_terms() {
+async fn a_fetched_schema_reports_its_memory_size_and_a_redirect_gives_a_url_hint() {
     let (address, _heads) = mock(|path| match path {
         "/int" => json!({ "schema": "\"int\"" }),
         _ => json!(302),
@@ -68,7 +68,7 @@ async fn a_connection_that_closed_while_the_thread_was_blocked_is_not_reused() {
 }
 
 #[test]
-fn layout_differences_and_conditions() {
+fn json_is_pretty_printed_lines_are_diffed_and_where_conditions_match_fields() {
     let text = pretty(r#"{"z":[ ],"a":["\\",",{\" "]}"#);
     assert_eq!(
         text,

@@ -362,7 +362,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_broker_comes_with_advice() {
+    fn a_refused_connection_gives_a_hint_to_start_a_broker() {
         let refused = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
         let failure = Failure::from(ConnectError::Io {
             address: Arc::from("127.0.0.1:7171"),

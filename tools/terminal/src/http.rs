@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_are_taken_apart_and_nonsense_is_refused() {
+    async fn http_responses_are_parsed_and_malformed_ones_are_refused() {
         for (body, kept) in [("{}", "{}"), ("123456", "1234")] {
             let text = format!("HTTP/1.1 503 Service Unavailable\r\na: b\r\n\r\n{body}");
             let answer = get_from_server_that_says(&text).await;

@@ -99,14 +99,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_templates_are_right() {
+    fn the_progress_bar_templates_parse() {
         for template in [OF_A_TOTAL, WITHOUT_END, MESSAGE] {
             ProgressStyle::with_template(template).unwrap();
         }
     }
 
     #[test]
-    fn a_hidden_line_costs_nothing_and_never_fails() {
+    fn a_hidden_progress_bar_advances_and_finishes_without_a_panic() {
         let progress = Progress::hidden();
         progress.advance(10, 1);
         progress.finish();

@@ -42,7 +42,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_set(offsets in proptest::collection::vec(0u64..40, 0..60)) {
+        fn offset_ranges_contain_exactly_the_inserted_offsets_and_merge_when_adjacent(offsets in proptest::collection::vec(0u64..40, 0..60)) {
             let mut ranges = OffsetRanges::default();
             for offset in &offsets {
                 ranges.insert(*offset);

@@ -207,7 +207,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn values_and_their_texts_come_back(
+        fn value_ids_round_trip_through_bytes_and_text(
             producer in 0..ValueId::PRODUCERS_MAX, number in 0u64..1 << NUMBER_BITS, bytes in 0usize..300,
         ) {
             let id = ValueId::new(producer, number).unwrap();
@@ -221,7 +221,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_judged(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
+        fn random_bytes_decode_as_a_damaged_value(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
             prop_assert!(matches!(Seen::decode(&bytes), Seen::Damaged(_)));
         }
     }

@@ -196,7 +196,7 @@ fn a_heartbeat_of_a_stale_incarnation_changes_nothing() {
 }
 
 #[test]
-fn nothing_is_decided_on_an_image_that_may_lack_a_change() {
+fn the_controller_decides_nothing_on_a_possibly_stale_image() {
     let mut bed = Bed::running();
     bed.alive.remove(&3);
     bed.now_ms += 2 * SESSION;
@@ -223,7 +223,7 @@ fn nothing_is_decided_on_an_image_that_may_lack_a_change() {
 }
 
 #[test]
-fn a_broker_that_is_being_fenced_gets_no_answer_before_that_is_done() {
+fn a_heartbeat_gets_no_response_while_its_broker_is_being_fenced() {
     let mut bed = Bed::running();
     bed.alive.remove(&3);
     bed.pass(SESSION - TICK);
@@ -243,7 +243,7 @@ fn a_broker_that_is_being_fenced_gets_no_answer_before_that_is_done() {
 
 /// Broker 2 is fenced in term 1, comes back under another controller, and is fenced again there.
 #[test]
-fn a_new_term_does_not_take_an_old_fencing_for_the_last_one() {
+fn in_a_new_term_a_broker_stays_fenced_until_it_applies_its_latest_fencing() {
     let mut bed = Bed::running();
     bed.cluster.fence(2);
     let behind = BrokerHeartbeatRequest {
@@ -297,7 +297,7 @@ fn silent_brokers_are_fenced_together_before_safe_mode_stops_all_moves() {
 }
 
 #[test]
-fn healing_comes_before_balancing_and_takes_its_turns() {
+fn healing_goes_before_balancing_and_shares_its_move_limit() {
     let mut settings = settings();
     settings.healing.after_ms = Some(2 * SESSION);
     let mut bed = Bed::new(5, settings);
@@ -356,7 +356,7 @@ fn a_drained_broker_gives_its_leaderships_away_before_its_replicas() {
 }
 
 #[test]
-fn a_controller_that_was_suspended_fences_nobody_for_it() {
+fn a_suspended_controller_fences_no_broker_when_it_resumes() {
     let mut bed = Bed::running();
     bed.now_ms += 5 * SESSION;
     let gap_ms = 5 * SESSION;
@@ -373,7 +373,7 @@ fn a_controller_that_was_suspended_fences_nobody_for_it() {
 
 /// While a change is in doubt, heartbeats are refused. After that, all brokers seem silent.
 #[test]
-fn a_controller_that_decides_again_in_the_same_term_gives_everybody_a_full_session() {
+fn a_controller_reactivated_in_the_same_term_gives_every_broker_a_full_session() {
     let mut bed = Bed::running();
     bed.now_ms += 3 * SESSION;
     bed.idle_since_ms = None;
@@ -387,7 +387,7 @@ fn a_controller_that_decides_again_in_the_same_term_gives_everybody_a_full_sessi
 }
 
 #[test]
-fn a_leaving_broker_waits_until_the_others_know_its_successors() {
+fn a_stopping_broker_waits_until_the_others_know_the_new_leaders() {
     let mut bed = Bed::new(3, settings());
     bed.cluster.topic("t", &[2, 1, 3], 2);
     bed.pass(TICK);
@@ -413,7 +413,7 @@ fn a_leaving_broker_waits_until_the_others_know_its_successors() {
 }
 
 #[test]
-fn a_newcomer_that_stores_nothing_makes_room_after_a_session() {
+fn a_joining_node_that_stores_no_metadata_can_be_evicted_after_a_session() {
     let mut bed = Bed::new(1, settings());
     for id in 100..116 {
         let request = crate::controller::test_cluster::join(id, Some(id));
@@ -438,7 +438,7 @@ fn a_newcomer_that_stores_nothing_makes_room_after_a_session() {
 }
 
 #[test]
-fn only_a_heartbeat_without_news_waits_for_its_confirmation_and_only_while_the_lease_is_fresh() {
+fn only_a_punctual_unchanged_heartbeat_may_have_its_confirmation_delayed() {
     let mut bed = Bed::new(3, settings());
     let patience = |bed: &mut Bed, request| bed.ask(|policy, now| policy.patience_ms(now, request));
     let routine = bed.heartbeat(2);

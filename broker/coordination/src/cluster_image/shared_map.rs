@@ -147,7 +147,7 @@ mod tests {
 
     /// Fills the map and empties it again, in a scattered order.
     #[test]
-    fn a_change_has_the_effect_of_one_in_a_plain_map_and_leaves_the_other_chunks_shared() {
+    fn a_shared_map_behaves_like_a_btree_map_and_copies_only_changed_chunks() {
         const KEYS: u32 = 601;
         let mut map = SharedMap::<u32, u32>::default();
         let mut model = BTreeMap::<u32, u32>::new();

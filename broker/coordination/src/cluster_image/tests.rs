@@ -142,7 +142,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn totals_and_changes_are_those_of_a_full_pass(
+    fn incremental_totals_and_changes_match_a_full_scan_of_the_image(
         steps in proptest::collection::vec(proptest::collection::vec(any_record(), 1..8), 1..16),
     ) {
         let mut image = ClusterImage::default();

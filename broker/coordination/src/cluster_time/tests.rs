@@ -161,13 +161,13 @@ fn one_wrong_clock_of_three_or_more_is_outvoted_in_every_role_and_direction() {
 }
 
 #[test]
-fn a_clock_that_is_nearly_right_stamps_by_itself() {
+fn a_broker_with_a_small_skew_uses_its_own_clock_for_timestamps() {
     let world = World::settled(&[0, 1500, 0]);
     assert_eq!(world.errors(1), (1500, 0, Some(0)));
 }
 
 #[test]
-fn of_two_clocks_the_earlier_deletes_and_the_later_stamps() {
+fn with_two_clocks_expiry_uses_the_earlier_and_timestamps_use_the_later() {
     for skews in [[FAR, 0], [0, FAR]] {
         World::settled(&skews).assert_all((FAR, 0, Some(0)));
     }
@@ -177,7 +177,7 @@ fn of_two_clocks_the_earlier_deletes_and_the_later_stamps() {
 }
 
 #[test]
-fn of_two_clocks_that_had_agreed_the_one_that_was_set_is_not_used() {
+fn a_clock_that_jumps_away_from_the_only_other_clock_is_not_used() {
     for count in [2, 3] {
         for wrong in [0, 1] {
             for (skew_ms, expected) in [(FAR, RIGHT), (-FAR, SUSPENDED)] {
@@ -228,7 +228,7 @@ fn without_a_controller_stamps_stay_right_and_nothing_expires_after_the_lease() 
 }
 
 #[test]
-fn an_only_clock_counts_once_the_other_brokers_have_been_away_for_long() {
+fn a_lone_clock_is_trusted_once_the_other_brokers_are_absent_for_heal_after() {
     let mut world = World::settled(&[0, 0]);
     world.stop(1);
     world.brokers[0].skew_ms = FAR;
@@ -241,7 +241,7 @@ fn an_only_clock_counts_once_the_other_brokers_have_been_away_for_long() {
 }
 
 #[test]
-fn an_only_clock_never_counts_if_brokers_are_never_given_up() {
+fn a_lone_clock_is_never_trusted_for_expiry_if_healing_is_off() {
     let mut world = World::new(&[0, 0]);
     world.heard = HeardClocks::new(SESSION_MS, None);
     world.stop(1);
@@ -250,7 +250,7 @@ fn an_only_clock_never_counts_if_brokers_are_never_given_up() {
 }
 
 #[test]
-fn a_single_broker_follows_its_clock_but_deletes_nothing_for_a_while_after_a_step() {
+fn a_single_broker_follows_a_jump_of_its_clock_but_pauses_expiry() {
     let mut world = World::new(&[0]);
     world.assert_all(SUSPENDED);
     world.beat(0);
@@ -273,7 +273,7 @@ fn a_single_broker_follows_its_clock_but_deletes_nothing_for_a_while_after_a_ste
 }
 
 #[test]
-fn time_that_has_passed_in_a_suspended_machine_is_no_step() {
+fn a_machine_suspension_does_not_count_as_a_clock_jump() {
     let mut world = World::settled(&[0]);
     world.elapsed_ms += 30 * DAY as u64;
     assert_eq!(world.beat(0), None);
@@ -307,7 +307,7 @@ fn brokers_of_an_older_build_stop_no_expiry() {
 }
 
 #[test]
-fn under_an_older_controller_a_broker_is_on_its_own_after_a_pause() {
+fn under_an_older_controller_a_skewed_broker_uses_its_own_clock_and_pauses_expiry() {
     let mut world = World::settled(&[0, 0, FAR]);
     world.brokers[1].is_older = true;
     (world.controller, world.term) = (1, 2);
@@ -317,7 +317,7 @@ fn under_an_older_controller_a_broker_is_on_its_own_after_a_pause() {
 }
 
 #[test]
-fn a_slow_answer_does_not_set_the_stamps_back() {
+fn a_slow_heartbeat_response_does_not_set_timestamps_back() {
     let mut world = World::settled(&[0, 0, 0]);
     world.beat_slowly(1, 4000);
     assert_eq!(world.errors(1), (0, -4000, Some(-4000)));
@@ -327,7 +327,7 @@ fn a_slow_answer_does_not_set_the_stamps_back() {
 }
 
 #[test]
-fn a_coordinator_has_a_time_of_grace_from_its_first_tick() {
+fn the_grace_period_of_a_coordinator_starts_at_its_first_tick() {
     let (mut grace, first) = (Grace::default(), Moment::from_millis(77));
     assert!(!grace.is_over(first));
     assert!(!grace.is_over(first.plus_millis(PAUSE_MS - 1)));

@@ -12,7 +12,7 @@ fn code<R: std::fmt::Debug>(result: Result<Decision<R>, ControllerError>) -> Err
 }
 
 #[test]
-fn the_same_incarnation_gets_the_same_answer_and_another_waits_for_the_session() {
+fn registration_is_idempotent_and_refuses_a_new_incarnation_during_a_live_session() {
     let mut cluster = TestCluster::of(1);
     let request = cluster.register_request(1, Clean, &[]);
     let epoch = cluster.new_epoch();
@@ -58,7 +58,7 @@ fn a_registration_of_an_earlier_start_changes_nothing() {
 
 /// A node can always register again with the next number, whatever number was registered in its name.
 #[test]
-fn no_start_number_locks_a_node_out() {
+fn a_node_can_register_again_after_any_forged_start_number() {
     let mut cluster = TestCluster::of(1);
     let half = u64::MAX / 2;
     for ahead in [half, half, half, 1, half] {
@@ -84,7 +84,7 @@ fn no_start_number_locks_a_node_out() {
 }
 
 #[test]
-fn who_does_not_belong_is_refused_with_the_remedy() {
+fn registration_refuses_unknown_nodes_removed_nodes_and_wrong_directories() {
     let mut cluster = TestCluster::of(2);
     let epoch = cluster.new_epoch();
     let good = cluster.register_request(2, Clean, &[]);
@@ -106,7 +106,7 @@ fn who_does_not_belong_is_refused_with_the_remedy() {
 }
 
 #[test]
-fn a_new_life_begins_fenced_and_out_of_everything() {
+fn a_new_incarnation_starts_fenced_and_outside_every_isr() {
     let mut cluster = TestCluster::of(3);
     cluster.topic("synced", &[1, 2, 3], 2);
     cluster.topic("fast", &[1, 2], 2);
@@ -123,7 +123,7 @@ fn a_new_life_begins_fenced_and_out_of_everything() {
 /// A start was killed between its registration and its first answer. The next start could only prove how an earlier
 /// incarnation had ended, not the registered one, so the replica lost its eligibility.
 #[test]
-fn a_start_that_never_served_takes_no_eligibility_away() {
+fn a_replica_stays_in_the_elr_after_a_start_that_was_killed_before_serving() {
     let mut cluster = TestCluster::of(2).with_topic("fast", &[1, 2], 2);
     let registered = Some(cluster.epoch(1));
     let killed = cluster.register_request(1, ProcessCrash, &[]);
@@ -144,7 +144,7 @@ fn a_start_that_never_served_takes_no_eligibility_away() {
 /// How each end of an incarnation affects eligibility. With fewer in-sync replicas than
 /// `min.insync.replicas`, a replica can only be elected as a member of the ELR.
 #[test]
-fn only_a_proven_end_or_a_synced_topic_keeps_eligibility() {
+fn a_restarted_replica_stays_in_the_elr_only_if_it_cannot_have_lost_writes() {
     let kept = |topic: &str, end: SessionEnd, other_epoch: Option<u64>, is_damaged: bool| {
         let mut cluster = TestCluster::of(2).with_topic(topic, &[1, 2], 2);
         let damaged: &[(&str, u32)] = if is_damaged { &[(topic, 0)] } else { &[] };
@@ -267,7 +267,7 @@ fn the_last_in_sync_replica_comes_back_as_leader_in_a_new_epoch() {
 }
 
 #[test]
-fn the_only_copy_comes_back_after_any_end_unless_it_is_damaged() {
+fn a_sole_replica_leads_again_after_any_shutdown_unless_it_is_damaged() {
     let mut cluster = TestCluster::of(2).with_topic("fast", &[1], 1);
     for end in [Unclean, ProcessCrash, Clean] {
         let before = cluster.partition("fast").leader_epoch;
@@ -316,7 +316,7 @@ fn an_incomplete_replica_that_has_a_peer_does_not_lead_by_itself() {
 }
 
 #[test]
-fn replicas_that_a_move_still_fills_are_no_other_copy() {
+fn a_sole_replica_leads_after_an_unclean_shutdown_while_added_replicas_catch_up() {
     let mut cluster = TestCluster::of(3).with_topic("fast", &[1], 1);
     cluster.move_to("fast", &[2, 3]);
     cluster.start(1, Unclean);
@@ -348,7 +348,7 @@ fn a_replica_that_a_move_has_filled_is_a_better_copy_than_one_that_may_have_lost
 }
 
 #[test]
-fn a_heartbeat_unfences_only_who_is_ready_and_has_its_registration() {
+fn a_heartbeat_unfences_only_a_ready_broker_that_has_applied_its_registration() {
     let mut cluster = TestCluster::of(2).with_topic("synced", &[1], 1);
     cluster.register(1, Clean, &[]);
     let mut beat = cluster.beat(1);
@@ -382,7 +382,7 @@ fn a_heartbeat_unfences_only_who_is_ready_and_has_its_registration() {
 }
 
 #[test]
-fn fencing_moves_leaderships_and_the_same_life_comes_back() {
+fn fencing_moves_leaderships_and_unfencing_keeps_the_broker_epoch() {
     let mut cluster = TestCluster::of(3).with_topic("synced", &[1, 2, 3], 2);
     let epoch = cluster.epoch(1);
     cluster.fence(1);
@@ -408,7 +408,7 @@ fn fencing_moves_leaderships_and_the_same_life_comes_back() {
 }
 
 #[test]
-fn a_shutdown_hands_over_and_waits_for_an_heir() {
+fn a_controlled_shutdown_waits_until_its_partitions_have_new_leaders() {
     let mut cluster = TestCluster::of(3);
     cluster.topic("synced-a", &[1, 2], 1);
     cluster.topic("synced-b", &[2, 1], 1);
@@ -442,7 +442,7 @@ fn a_shutdown_hands_over_and_waits_for_an_heir() {
 }
 
 #[test]
-fn a_broker_that_is_alone_may_stop_and_leads_to_the_end() {
+fn the_last_active_broker_may_shut_down_while_it_still_leads() {
     let mut cluster = TestCluster::of(2).with_topic("synced", &[1, 2], 2);
     cluster.fence(2);
     let mut beat = cluster.beat(1);
@@ -473,7 +473,7 @@ fn the_last_in_sync_replica_stops_when_an_eligible_one_has_joined_it() {
 }
 
 #[test]
-fn before_comparisons_the_first_eligible_replica_leads_and_none_is_unproven() {
+fn in_a_metadata_version_without_log_comparison_the_first_eligible_replica_leads() {
     let mut cluster = TestCluster::of(2)
         .before_comparisons()
         .with_topic("synced", &[1, 2], 2);
@@ -536,7 +536,7 @@ fn a_damaged_log_leaves_isr_elr_and_leadership() {
 }
 
 #[test]
-fn a_replica_that_is_to_be_begun_anew_begins_one_leader_epoch_in_sync_or_not() {
+fn a_replica_rebuild_bumps_the_leader_epoch_once_even_outside_the_isr() {
     for isr in [&[1, 2, 3][..], &[1, 2]] {
         let mut cluster = TestCluster::of(3);
         let topic_id = cluster.topic("synced-a", &[1, 2, 3], 2);
@@ -565,7 +565,7 @@ fn a_replica_that_is_to_be_begun_anew_begins_one_leader_epoch_in_sync_or_not() {
 }
 
 #[test]
-fn a_node_that_joined_and_never_started_is_no_obstacle() {
+fn a_joined_node_has_its_heartbeats_refused_until_it_registers() {
     let mut cluster = TestCluster::of(1);
     cluster.apply(join_cluster(&cluster.image, &join(2, None)));
     check_image(&cluster.image).unwrap();

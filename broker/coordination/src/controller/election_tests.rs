@@ -68,7 +68,7 @@ fn a_named_node_leads_if_it_is_in_sync() {
 }
 
 #[test]
-fn an_unclean_election_needs_names_a_winner_and_nobody_complete() {
+fn an_unclean_election_needs_a_named_leaderless_partition_and_an_active_candidate() {
     let mut cluster = TestCluster::of(3);
     let id = cluster.topic("a", &[1, 2, 3], 1);
     let key = (id, PartitionId::ZERO);

@@ -433,7 +433,7 @@ proptest! {
     /// Every decision can be applied, and applied twice; every rule holds after every step; a replay and a
     /// snapshot give the same image, and so does any part of a snapshot on top of it.
     #[test]
-    fn every_history_keeps_the_rules(
+    fn random_operations_keep_the_invariants_and_replay_to_the_same_image(
         brokers in 3..7u32,
         topics in proptest::collection::vec((1..4u16, 1..4u16), TOPICS.len()),
         steps in proptest::collection::vec((step(), any::<bool>()), 0..120),

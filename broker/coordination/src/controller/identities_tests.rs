@@ -59,7 +59,7 @@ fn token(image: &mut ClusterImage, name: &str, user: &str, digest: u8) -> Result
 }
 
 #[test]
-fn a_change_keeps_what_it_does_not_name() {
+fn altering_a_user_keeps_the_fields_that_the_request_omits() {
     let image = &mut cluster();
     let [short, long] = ScramHash::ALL.map(|hash| keys(hash, 1));
     alter(image, "a", |r| r.set = vec![long.clone()]).unwrap();
@@ -76,7 +76,7 @@ fn a_change_keeps_what_it_does_not_name() {
 }
 
 #[test]
-fn a_creation_can_be_repeated_and_replaces_nobody() {
+fn creating_a_user_is_idempotent_and_never_overwrites_an_existing_one() {
     let image = &mut cluster();
     let mut create = |set: Vec<PasswordKeys>| {
         alter(image, "a", |r| {

@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_of_the_first_broker_grows_with_the_cluster() {
+    fn an_internal_topic_created_on_one_broker_gains_replicas_as_brokers_join() {
         let mut cluster = TestCluster::of(1);
         cluster.apply(create_internal_topic(&cluster.image, &new_offsets()));
         assert_eq!((grow(&mut cluster), shape(&cluster)), (0, (1, 1)));
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_users_topic_with_the_name_of_the_registry_holds_back_only_its_version() {
+    fn a_user_topic_named_like_the_schemas_topic_blocks_metadata_version_7_but_not_6() {
         let name = InternalTopic::Schemas.name();
         let image = replay(&[created(name, 9)]);
         assert!(check_names_are_free(&image, MetadataVersion::new(6)).is_ok());

@@ -63,7 +63,7 @@ fn an_internal_topic_shrinks_with_each_drain_and_grows_when_a_drain_ends() {
 }
 
 #[test]
-fn it_keeps_its_replicas_while_a_users_topic_needs_the_node() {
+fn an_internal_topic_does_not_shrink_while_a_user_topic_needs_the_drained_node() {
     let mut cluster = cluster_of(3).with_topic("t", &[1, 2, 3], 2);
     cluster.drain(3, true);
     assert_eq!(resize(&mut cluster), (3, 2));
@@ -76,7 +76,7 @@ fn it_keeps_its_replicas_while_a_users_topic_needs_the_node() {
 }
 
 #[test]
-fn it_keeps_its_replicas_until_all_brokers_that_stay_are_in_sync() {
+fn an_internal_topic_does_not_shrink_until_all_remaining_brokers_are_in_sync() {
     let mut cluster = cluster_of(3);
     cluster.fence(2);
     cluster.drain(3, true);
@@ -88,7 +88,7 @@ fn it_keeps_its_replicas_until_all_brokers_that_stay_are_in_sync() {
 }
 
 #[test]
-fn a_broker_that_is_down_is_still_a_place_for_a_replica() {
+fn an_internal_topic_does_not_shrink_if_a_fenced_broker_could_take_the_replica() {
     let mut cluster = cluster_of(4);
     cluster.fence(4);
     cluster.drain(3, true);

@@ -14,7 +14,7 @@ fn change(
 }
 
 #[test]
-fn a_proposal_on_the_present_state_is_taken_and_answered_with_the_state_after_it() {
+fn a_current_isr_proposal_is_accepted_and_the_response_has_the_new_state() {
     let mut cluster = TestCluster::of(3).with_topic("a", &[1, 2, 3], 2);
     let proposal = cluster.proposal("a", &[3, 1]);
     let answer = cluster.send(&proposal);
@@ -40,7 +40,7 @@ fn a_proposal_on_the_present_state_is_taken_and_answered_with_the_state_after_it
 }
 
 #[test]
-fn the_checks_come_in_their_order() {
+fn each_invalid_isr_proposal_is_refused_with_its_error_code() {
     let mut cluster = TestCluster::of(4).with_topic("a", &[1, 2, 3], 1);
     cluster.fence(3);
     cluster.unfence(3);
@@ -110,7 +110,7 @@ fn the_checks_come_in_their_order() {
 }
 
 #[test]
-fn a_replica_that_began_a_new_life_is_not_taken_in_on_the_proof_of_the_old_one() {
+fn a_restarted_replica_cannot_join_the_isr_under_its_old_broker_epoch() {
     let mut cluster = TestCluster::of(2).with_topic("a", &[1, 2], 1);
     cluster.alter("a", &[1]);
     let proposal = cluster.proposal("a", &[1, 2]);
@@ -120,7 +120,7 @@ fn a_replica_that_began_a_new_life_is_not_taken_in_on_the_proof_of_the_old_one()
 }
 
 #[test]
-fn a_batch_is_one_decision_and_a_partition_named_twice_is_stale_the_second_time() {
+fn a_partition_named_twice_in_one_request_is_stale_the_second_time() {
     let mut cluster = TestCluster::of(2);
     cluster.topic("a", &[1, 2], 1);
     cluster.topic("b", &[1, 2], 1);
@@ -165,7 +165,7 @@ fn the_proposal_that_completes_a_move_ends_it() {
 }
 
 #[test]
-fn while_it_recovers_a_partition_is_led_alone_until_its_leader_says_otherwise() {
+fn after_an_unclean_election_the_isr_grows_only_once_the_leader_reports_recovery() {
     let mut cluster = TestCluster::of(2).with_topic("fast", &[1, 2], 1);
     cluster.alter("fast", &[1]);
     cluster.fence(1);

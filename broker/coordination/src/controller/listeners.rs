@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_has_a_few_usable_listeners_and_one_for_clients() {
+    fn listeners_must_be_valid_unique_within_the_limit_and_include_one_for_clients() {
         let named = |name: &str| Listener {
             name: name.to_owned(),
             ..Listener::for_clients("host", 7171)

@@ -63,7 +63,7 @@ fn a_move_that_only_removes_waits_until_enough_of_the_rest_is_in_sync() {
 }
 
 #[test]
-fn a_move_is_given_up_unless_its_replicas_are_needed() {
+fn a_move_can_be_cancelled_unless_min_isr_needs_its_added_replicas() {
     let mut cluster = TestCluster::of(4);
     let id = cluster.topic("a", &[1, 2], 2);
     let nothing = cancel_move(&cluster.image, id, ZERO).unwrap_err();
@@ -112,7 +112,7 @@ fn a_move_is_not_cancelled_while_its_new_replica_may_be_the_best_one() {
 }
 
 #[test]
-fn a_move_that_never_got_anywhere_is_given_up_even_below_the_minimum() {
+fn a_move_whose_new_replicas_never_caught_up_can_be_cancelled_below_min_isr() {
     let mut cluster = TestCluster::of(4);
     let id = cluster.topic("a", &[1, 2], 2);
     cluster.move_to("a", &[3, 4]);
@@ -123,7 +123,7 @@ fn a_move_that_never_got_anywhere_is_given_up_even_below_the_minimum() {
 }
 
 #[test]
-fn another_target_takes_over_what_it_shares_with_the_old_one() {
+fn retargeting_a_move_keeps_the_replicas_that_both_targets_share() {
     let mut cluster = TestCluster::of(4).with_topic("a", &[1, 2], 1);
     cluster.move_to("a", &[3, 4]);
     cluster.alter("a", &[1, 2, 4]);
@@ -145,7 +145,7 @@ fn another_target_takes_over_what_it_shares_with_the_old_one() {
 }
 
 #[test]
-fn targets_that_make_no_sense_are_refused_one_by_one() {
+fn an_invalid_move_is_refused_without_failing_the_others_in_the_request() {
     let mut cluster = TestCluster::of(3);
     cluster.topic("a", &[1, 2], 2);
     cluster.topic("b", &[1], 1);

@@ -62,7 +62,7 @@ fn a_node_that_never_registered_may_join_again_and_its_id_stays_free() {
 }
 
 #[test]
-fn a_directory_keeps_its_id_and_an_id_its_directory() {
+fn a_node_id_and_its_data_directory_stay_bound_to_each_other() {
     let mut cluster = TestCluster::of(2);
     let joined = cluster.apply(join_cluster(&cluster.image, &join(5, None)));
     assert_eq!(joined.node_id, node(3));
@@ -88,7 +88,7 @@ fn a_directory_keeps_its_id_and_an_id_its_directory() {
 }
 
 #[test]
-fn a_drain_is_a_mark_and_tells_what_is_left() {
+fn draining_a_node_sets_a_lasting_flag_and_reports_its_remaining_replicas() {
     let mut cluster = TestCluster::of(2);
     cluster.topic("a", &[1, 2], 1);
     cluster.topic("b", &[2], 1);
@@ -108,7 +108,7 @@ fn a_drain_is_a_mark_and_tells_what_is_left() {
 }
 
 #[test]
-fn a_node_is_removed_only_when_it_is_gone_and_empty() {
+fn a_node_is_removed_only_when_it_is_stopped_and_has_no_replicas() {
     let mut cluster = TestCluster::of(3).with_topic("a", &[1, 2], 1);
     let refused = |cluster: &TestCluster, request, is_alive| {
         let error = remove_node(&cluster.image, &request, is_alive).unwrap_err();
@@ -147,7 +147,7 @@ fn a_node_that_shuts_down_is_removed_at_once_only_if_it_is_empty() {
 }
 
 #[test]
-fn by_force_it_loses_its_replicas_where_others_hold_them() {
+fn a_forced_removal_drops_the_replicas_of_the_node_except_sole_copies() {
     let mut cluster = TestCluster::of(3);
     cluster.topic("a", &[3, 1, 2], 2);
     cluster.topic("b", &[3], 1);

@@ -124,7 +124,7 @@ mod tests {
     use crate::partition_change::check_image;
 
     #[test]
-    fn no_replica_leads_or_is_complete_and_all_numbers_are_new() {
+    fn recovery_clears_leaders_isr_and_elr_and_advances_epochs_and_ids() {
         let mut cluster = TestCluster::of(3);
         cluster.topic("many", &[1, 2, 3], 2);
         cluster.topic("single", &[1], 1);
@@ -162,7 +162,7 @@ mod tests {
 
     /// A follower tells the logs of two leaders apart only by their epochs.
     #[test]
-    fn two_independent_recoveries_use_different_numbers() {
+    fn two_independent_recoveries_use_different_epochs_and_producer_ids() {
         let cluster = TestCluster::of(1).with_topic("t", &[1], 1);
         let recovered = |random| {
             let generation = QuorumGeneration::ZERO.next(random);

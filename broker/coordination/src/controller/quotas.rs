@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_has_its_own_values_and_otherwise_the_defaults() {
+    fn the_quota_of_a_named_entity_overrides_the_default_quota() {
         let mut cluster = TestCluster::of(1);
         let wanted = [
             quota(User, None, Requests, 10),
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_stays_full_while_a_broker_does_not_answer() {
+    fn a_topic_prefix_stays_over_its_storage_quota_while_usage_reports_are_incomplete() {
         let mut cluster = TestCluster::of(1);
         let storage = quota(TopicPrefix, Some("a."), StorageBytes, 100);
         cluster.apply(alter_quotas(&cluster.image, &[storage]));

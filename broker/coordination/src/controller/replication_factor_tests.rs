@@ -113,7 +113,7 @@ fn set_minimum(cluster: &TestCluster, isr_min: u16) -> Result<Decision<TopicId>,
 }
 
 #[test]
-fn healing_raises_a_topic_at_its_pace_and_the_minimum_follows_last() {
+fn raising_the_factor_adds_replicas_in_waves_and_raises_min_isr_last() {
     let mut cluster = with_topic(4, 5, 1);
     let answer = set(&mut cluster, 3);
     assert_eq!((answer.before, answer.partitions), (1, 5));
@@ -201,7 +201,7 @@ fn replicas_are_spread_over_racks_in_both_directions() {
 }
 
 #[test]
-fn the_old_number_undoes_a_change_under_way() {
+fn setting_the_old_factor_again_undoes_a_change_in_progress() {
     let mut cluster = with_topic(3, 5, 1);
     set(&mut cluster, 3);
     keep_up(&mut cluster);
@@ -213,7 +213,7 @@ fn the_old_number_undoes_a_change_under_way() {
 }
 
 #[test]
-fn a_bad_number_is_refused_with_its_cause() {
+fn an_invalid_replication_factor_is_refused_with_the_reason() {
     let mut cluster = with_topic(4, 1, 3);
     cluster.fence(4);
     let refused = |cluster: &TestCluster, name: &str, replicas, default| {
@@ -250,7 +250,7 @@ fn a_bad_number_is_refused_with_its_cause() {
 }
 
 #[test]
-fn a_completed_move_sets_the_number_for_settings_new_partitions_and_healing() {
+fn a_completed_move_sets_the_factor_used_by_settings_new_partitions_and_healing() {
     let mut cluster = with_topic(4, 1, 1);
     reassign(&mut cluster, 0, Some(&[1, 2, 3]));
     keep_up(&mut cluster);
@@ -269,7 +269,7 @@ fn a_completed_move_sets_the_number_for_settings_new_partitions_and_healing() {
 }
 
 #[test]
-fn the_minimum_rises_neither_above_auto_nor_against_a_setting() {
+fn a_move_raises_min_isr_neither_above_auto_nor_above_a_configured_value() {
     let minimum = |default, own: Option<u16>| {
         let mut cluster = with_topic(3, 1, 1);
         if let Some(own) = own {
@@ -286,7 +286,7 @@ fn the_minimum_rises_neither_above_auto_nor_against_a_setting() {
 }
 
 #[test]
-fn a_minimum_that_the_topic_sets_to_auto_follows_the_number() {
+fn min_isr_set_to_auto_on_a_topic_follows_the_replication_factor() {
     let mut cluster = with_topic(3, 1, 1);
     cluster.apply(cluster.config_change("t", 1, &[("min.insync.replicas", "Auto")]));
     reassign(&mut cluster, 0, Some(&[1, 2, 3]));
@@ -299,7 +299,7 @@ fn a_minimum_that_the_topic_sets_to_auto_follows_the_number() {
 }
 
 #[test]
-fn every_partition_keeps_its_own_number_after_a_partial_reassignment() {
+fn every_partition_keeps_its_own_replica_count_after_a_partial_reassignment() {
     let mut cluster = with_topic(4, 3, 2);
     reassign(&mut cluster, 0, Some(&[1, 2, 3]));
     reassign(&mut cluster, 1, Some(&[4]));
@@ -315,7 +315,7 @@ fn every_partition_keeps_its_own_number_after_a_partial_reassignment() {
 }
 
 #[test]
-fn a_cancelled_lowering_brings_back_the_number_and_the_minimum() {
+fn cancelling_a_move_to_fewer_replicas_restores_the_factor_and_min_isr() {
     let mut cluster = TestCluster::of(4);
     let id = cluster.topic("t", &[1, 2, 3], 2);
     reassign(&mut cluster, 0, Some(&[4]));
@@ -325,7 +325,7 @@ fn a_cancelled_lowering_brings_back_the_number_and_the_minimum() {
 }
 
 #[test]
-fn moving_a_partition_that_lacks_a_replica_does_not_lower_the_number() {
+fn moving_a_partition_that_lacks_a_replica_does_not_lower_the_factor() {
     let mut cluster = with_topic(3, 1, 3);
     remove(&mut cluster, 3);
     assert_eq!(under_replicated(&cluster), 1);
@@ -336,7 +336,7 @@ fn moving_a_partition_that_lacks_a_replica_does_not_lower_the_number() {
 }
 
 #[test]
-fn a_move_that_loses_a_node_does_not_raise_the_number() {
+fn a_move_that_loses_a_node_does_not_raise_the_replication_factor() {
     let mut cluster = TestCluster::of(6).with_topic("t", &[1, 2, 3], 2);
     reassign(&mut cluster, 0, Some(&[4, 5, 6]));
     cluster.alter("t", &[1, 4]);
@@ -347,7 +347,7 @@ fn a_move_that_loses_a_node_does_not_raise_the_number() {
 }
 
 #[test]
-fn an_internal_topic_is_not_lowered_by_a_move() {
+fn a_move_cannot_lower_the_replication_factor_of_an_internal_topic() {
     let mut cluster = TestCluster::of(3);
     let kind = CoordinatorKind::Group;
     let command = CreateInternalTopic {
@@ -364,7 +364,7 @@ fn an_internal_topic_is_not_lowered_by_a_move() {
 }
 
 #[test]
-fn the_first_metadata_version_keeps_a_raised_topic_without_storing_the_number() {
+fn in_the_first_metadata_version_healing_keeps_added_replicas_without_storing_the_factor() {
     let mut cluster = with_topic(4, 1, 1);
     cluster.image = cluster.image_in_first_version();
     let refused = set_replication_factor(&cluster.image, "t", 3, None, &[]).unwrap_err();

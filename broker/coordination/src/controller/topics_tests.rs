@@ -18,7 +18,7 @@ fn new_topic(id: u8, name: &str, partitions: u32, replicas: u16) -> CreateTopic<
 }
 
 #[test]
-fn a_created_topic_is_led_and_can_be_deleted_and_created_again_under_another_id() {
+fn a_topic_can_be_created_deleted_and_created_again_under_another_id() {
     let mut cluster = TestCluster::of(3);
     cluster.apply(create_topic(&cluster.image, &new_topic(7, "orders", 6, 2)));
     let topic = cluster.image.topic("orders").unwrap();
@@ -42,7 +42,7 @@ fn a_created_topic_is_led_and_can_be_deleted_and_created_again_under_another_id(
 }
 
 #[test]
-fn what_cannot_be_is_refused_with_its_code() {
+fn invalid_topic_requests_are_refused_with_their_error_codes() {
     let mut cluster = TestCluster::of(1);
     let code = |cluster: &TestCluster, topic: CreateTopic<'_>| {
         create_topic(&cluster.image, &topic).unwrap_err().code()
@@ -102,7 +102,7 @@ fn new_replicas_go_to_brokers_that_are_active_and_not_drained() {
 }
 
 #[test]
-fn named_replicas_have_to_be_possible() {
+fn a_manual_replica_assignment_is_applied_only_if_it_is_valid() {
     let mut cluster = TestCluster::of(5);
     cluster.fence(4);
     cluster.drain(5, true);
@@ -141,7 +141,7 @@ fn named_replicas_have_to_be_possible() {
 }
 
 #[test]
-fn more_partitions_keep_the_old_ones() {
+fn adding_partitions_leaves_the_existing_ones_unchanged() {
     let mut cluster = TestCluster::of(2);
     cluster.apply(create_topic(&cluster.image, &new_topic(1, "a", 2, 2)));
     cluster.fence(2);
@@ -156,7 +156,7 @@ fn more_partitions_keep_the_old_ones() {
 
 /// After a recovery of the metadata quorum, a broker may have a log of such a partition from before.
 #[test]
-fn more_partitions_begin_in_an_epoch_that_no_lost_partition_had() {
+fn partitions_added_after_a_quorum_recovery_start_in_an_unused_leader_epoch() {
     let mut cluster = TestCluster::of(2);
     cluster.apply(create_topic(&cluster.image, &new_topic(1, "a", 2, 1)));
     cluster.image = recovered_image(&cluster.image, QuorumGeneration::ZERO.next(3)).unwrap();
@@ -172,7 +172,7 @@ fn more_partitions_begin_in_an_epoch_that_no_lost_partition_had() {
 }
 
 #[test]
-fn settings_change_and_the_minimum_takes_the_elr_along_in_one_decision() {
+fn lowering_min_isr_to_the_isr_size_clears_the_elr_in_the_same_change() {
     let mut cluster = TestCluster::of(3).with_topic("a", &[1, 2, 3], 2);
     cluster.alter("a", &[1]);
     assert_eq!(cluster.partition("a").elr, nodes(&[2, 3]));
@@ -196,7 +196,7 @@ fn settings_change_and_the_minimum_takes_the_elr_along_in_one_decision() {
 }
 
 #[test]
-fn a_partition_that_waits_for_an_eligible_replica_still_finds_it_after_another_minimum() {
+fn a_leaderless_partition_keeps_its_elr_when_min_isr_is_lowered() {
     let mut cluster = TestCluster::of(2).with_topic("a", &[1, 2], 2);
     cluster.fence(1);
     cluster.fence(2);

@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_whole_name_has_to_match() {
+    fn a_pattern_must_match_the_whole_topic_name() {
         let cases: &[(&str, &[&str], &[&str])] = &[
             ("orders", &["orders"], &["orders2", "my-orders", ""]),
             ("orders-.*", &["orders-", "orders-eu"], &["orders"]),

@@ -151,7 +151,7 @@ const fn at(ms: u64) -> Moment {
 }
 
 #[test]
-fn every_broker_learns_of_a_cut_and_its_direction() {
+fn every_broker_learns_of_a_failed_link_and_its_direction() {
     let mut world = World::of(3);
     world.link_ms = |from, to, _| if (from, to) == (1, 2) { NEVER } else { 2 };
     world.pass(1900);
@@ -219,7 +219,7 @@ fn each_relapse_doubles_the_hold_until_the_link_has_worked_for_long() {
 }
 
 #[test]
-fn a_broker_that_is_restarted_is_not_held() {
+fn links_to_a_restarted_broker_count_as_healthy_at_once() {
     let mut world = World::of(3);
     world.paused.insert(3);
     world.pass(4000);
@@ -309,7 +309,7 @@ fn a_link_that_is_slower_than_any_distance_explains_is_found_from_the_start() {
 }
 
 #[test]
-fn a_disk_that_hangs_or_crawls_is_found() {
+fn a_hung_or_slow_disk_is_detected() {
     let mut world = World::of(3);
     world.disk_ms = |id| if id == 2 { 300 } else { 2 };
     world.pass(6000);
@@ -327,7 +327,7 @@ fn a_disk_that_hangs_or_crawls_is_found() {
 }
 
 #[test]
-fn a_disk_that_crawls_from_the_start_is_found_too() {
+fn a_disk_that_is_slow_from_the_start_is_detected() {
     let crawls: fn(u32) -> u64 = |id| if id == 2 { 300 } else { 2 };
     let is_bearable: fn(u32) -> u64 = |id| if id == 2 { 200 } else { 2 };
     for (disk_ms, verdict) in [(crawls, Slow), (is_bearable, Sound)] {
@@ -341,7 +341,7 @@ fn a_disk_that_crawls_from_the_start_is_found_too() {
 }
 
 #[test]
-fn a_hung_disk_and_a_cut_of_the_same_broker_do_not_hide_each_other() {
+fn a_hung_disk_and_a_failed_link_of_the_same_broker_are_both_detected() {
     for lead_ms in [0, 10_000] {
         let mut world = World::of(3);
         world.link_ms = |from, to, _| if (from, to) == (1, 2) { NEVER } else { 2 };
@@ -354,7 +354,7 @@ fn a_hung_disk_and_a_cut_of_the_same_broker_do_not_hide_each_other() {
 }
 
 #[test]
-fn a_cut_in_one_direction_does_not_hide_a_disk_that_crawls() {
+fn a_one_way_link_failure_does_not_hide_a_slow_disk() {
     let mut world = World::of(3);
     world.link_ms = |from, to, _| if (from, to) == (1, 2) { NEVER } else { 2 };
     world.disk_ms = |id| if id == 1 { 1000 } else { 2 };
@@ -363,7 +363,7 @@ fn a_cut_in_one_direction_does_not_hide_a_disk_that_crawls() {
 }
 
 #[test]
-fn what_becomes_equally_slow_everywhere_and_quick_again_is_never_accused() {
+fn disks_or_links_that_all_slow_down_equally_are_not_reported_as_faulty() {
     let disks: [fn(u32) -> u64; 4] = [|_| 150, |_| 900, |_| 3000, |_| 8000];
     for (disk_ms, brokers) in disks.into_iter().flat_map(|ms| [(ms, 2), (ms, 3), (ms, 5)]) {
         let mut world = World::of(brokers);
@@ -382,7 +382,7 @@ fn what_becomes_equally_slow_everywhere_and_quick_again_is_never_accused() {
 }
 
 #[test]
-fn a_short_pause_is_no_fault_and_a_broker_that_stood_still_accuses_nobody() {
+fn a_short_broker_pause_or_a_cluster_wide_pause_is_not_reported_as_a_fault() {
     let mut world = World::of(3);
     for _ in 0..5 {
         world.paused.insert(2);
@@ -489,7 +489,7 @@ impl Behind {
 }
 
 #[test]
-fn a_broker_that_is_behind_falls_silent_until_it_has_caught_up() {
+fn a_broker_with_stale_metadata_stops_heartbeats_and_pings_until_it_catches_up() {
     let (healthy, ill) = (outlook(2, &[]), outlook(2, &[(1, 2)]));
     let mut broker = Behind::new(false);
     assert_eq!(broker.does(&healthy, 7, 1999), [true; 3]);
@@ -512,7 +512,7 @@ fn a_broker_that_is_behind_falls_silent_until_it_has_caught_up() {
 }
 
 #[test]
-fn a_broker_that_applies_each_position_late_never_guides_clients() {
+fn a_broker_that_always_applies_metadata_late_does_not_serve_it_to_clients() {
     let ill = outlook(2, &[(1, 2)]);
     let mut broker = Behind::new(false);
     for (applied, round) in (8..12).zip(1..) {
@@ -526,7 +526,7 @@ fn a_broker_that_applies_each_position_late_never_guides_clients() {
 }
 
 #[test]
-fn a_broker_that_was_cut_off_guides_clients_only_with_what_it_has_missed() {
+fn a_broker_that_was_cut_off_serves_metadata_only_after_catching_up() {
     let healthy = outlook(2, &[]);
     let mut broker = Behind::new(false);
     assert!(broker.does(&healthy, 8, 100)[2]);
@@ -537,7 +537,7 @@ fn a_broker_that_was_cut_off_guides_clients_only_with_what_it_has_missed() {
 }
 
 #[test]
-fn a_broker_without_answers_goes_on_with_its_heartbeats() {
+fn a_broker_keeps_sending_heartbeats_when_it_gets_no_responses() {
     let (healthy, deaf) = (outlook(1, &[]), outlook(1, &[(2, 1), (3, 1)]));
     let mut broker = Behind::new(false);
     assert_eq!(broker.does(&healthy, 8, 4999), [true; 3]);
@@ -547,7 +547,7 @@ fn a_broker_without_answers_goes_on_with_its_heartbeats() {
 }
 
 #[test]
-fn a_broker_that_cannot_call_the_controller_stops_its_pings_unless_that_is_deaf() {
+fn a_broker_that_cannot_reach_the_controller_stops_pinging_unless_no_broker_can() {
     let (shut_out, deaf) = (outlook(2, &[(2, 1)]), outlook(2, &[(2, 1), (3, 1)]));
     let mut broker = Behind::new(false);
     assert_eq!(broker.does(&shut_out, 8, 2999), [true; 3]);
@@ -556,7 +556,7 @@ fn a_broker_that_cannot_call_the_controller_stops_its_pings_unless_that_is_deaf(
 }
 
 #[test]
-fn a_broker_that_hears_no_controller_is_shut_out_only_by_a_voter_that_works() {
+fn without_a_controller_a_broker_is_shut_out_only_if_it_cannot_reach_a_live_voter() {
     let is_shut_out = |cuts: &[(u32, u32)]| {
         let (view, voters) = (outlook(2, cuts).view, [1, 2, 3].map(node).into());
         Outlook::of(view, node(2), None, &voters).is_shut_out

@@ -92,7 +92,7 @@ fn one_voter_becomes_three_in_one_step_and_never_two() {
 }
 
 #[test]
-fn a_node_learns_before_it_votes() {
+fn a_node_becomes_a_learner_before_it_becomes_a_voter() {
     let plan = plan(&image(&[1, 2, 3], &[], &[]), &members(&[1], &[2]), &[]);
     assert_eq!(plan.learn, [NodeId::new(3)]);
     assert_eq!(plan.voters, None);
@@ -112,7 +112,7 @@ fn a_node_that_does_not_store_the_log_gets_no_vote() {
 }
 
 #[test]
-fn a_lost_voter_gives_its_vote_to_a_node_that_is_there() {
+fn a_lost_voter_is_replaced_by_an_active_learner() {
     let present = image(&[1, 2, 4], &[3], &[]);
     let fenced = plan(&present, &members(&[1, 2, 3], &[4]), &[]);
     assert_eq!(fenced.voters, None, "it may come back");
@@ -133,7 +133,7 @@ fn a_removed_voter_is_replaced_and_then_removed() {
 }
 
 #[test]
-fn new_votes_go_to_the_racks_with_the_fewest() {
+fn new_voters_come_from_the_racks_with_the_fewest_voters() {
     assert_eq!(next_of_three(&in_racks("aabbc"), &[1]), set(&[1, 3, 5]));
     let mut image = in_racks("abcac");
     set_fenced(&mut image, 3, true);

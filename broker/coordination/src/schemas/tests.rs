@@ -268,7 +268,7 @@ impl History {
 }
 
 #[test]
-fn the_schema_registry_keeps_its_invariants() {
+fn the_schema_registry_keeps_its_invariants_under_random_operations() {
     let mut events = Vec::new();
     for seed in 0..100 {
         println!("seed {seed}");

@@ -462,13 +462,13 @@ fn run(seeds: std::ops::Range<u64>, version: TransactionVersion) -> usize {
 }
 
 #[test]
-fn transactions_are_whole_and_end_whatever_happens() {
+fn transactions_are_atomic_and_complete_under_random_faults() {
     let finished = run(0..300, TransactionVersion::Two);
     assert!(finished > 500, "only {finished} transactions");
 }
 
 #[test]
-fn transactions_of_version_one_are_whole_if_messages_arrive_in_order() {
+fn transactions_of_version_one_are_atomic_if_messages_arrive_in_order() {
     let finished = run(0..300, TransactionVersion::One);
     assert!(finished > 500, "only {finished} transactions");
 }

@@ -141,7 +141,7 @@ fn the_result_of_a_replaced_producer_cannot_be_asked_for() {
 }
 
 #[test]
-fn a_producer_goes_on_after_a_timeout() {
+fn a_producer_can_abort_and_continue_after_a_transaction_timeout() {
     let (mut coordinator, producer) = Coordinator::with_transaction();
     coordinator.tick(0);
     coordinator.tick(59_999);
@@ -173,7 +173,7 @@ fn a_transaction_survives_a_change_of_the_coordinator_for_the_rest_of_its_time()
 }
 
 #[test]
-fn an_end_that_the_log_refuses_is_still_due() {
+fn an_abort_by_fencing_or_timeout_is_retried_after_a_refused_append() {
     let (mut coordinator, producer) = Coordinator::with_transaction();
     coordinator.tick(0);
     // A fence that is refused has changed nothing (KAFKA-9666), and its request is still held.
@@ -349,7 +349,7 @@ fn version_one_tells_a_foreign_producer_id_from_an_old_epoch() {
 }
 
 #[test]
-fn what_cannot_be_right_is_refused() {
+fn invalid_transaction_requests_are_refused_with_their_error_codes() {
     let mut coordinator = Coordinator::new();
     for id in [String::new(), "x".repeat(256)] {
         let ticket = coordinator.send(&id, start(1));
@@ -382,7 +382,7 @@ fn what_cannot_be_right_is_refused() {
 }
 
 #[test]
-fn held_requests_are_bounded_and_can_be_given_up() {
+fn held_requests_are_bounded_and_can_be_cancelled() {
     let (mut coordinator, producer) = Coordinator::with_transaction();
     coordinator.commit(producer).unwrap();
     let request = || start(1);
@@ -450,7 +450,7 @@ fn a_jump_of_the_wall_clock_does_not_remove_transactional_ids_at_once() {
 
 /// Clients that invent ids must not lock out all others until these ids expire.
 #[test]
-fn a_full_coordinator_gives_up_invented_ids_first() {
+fn a_full_coordinator_first_evicts_ids_that_never_had_a_transaction() {
     let (mut coordinator, producer) = Coordinator::with_transaction();
     coordinator.commit(producer).unwrap();
     coordinator.write_markers();
@@ -597,7 +597,7 @@ fn transactions_are_listed_page_by_page() {
 
 /// The sender of markers may still wait for a response to what it sent before the pause.
 #[test]
-fn a_transaction_keeps_its_number_over_a_pause() {
+fn pending_markers_keep_their_number_across_a_pause_but_not_a_failover() {
     let mut coordinator = Coordinator::new();
     coordinator.fail_over();
     let identity = coordinator.initialize(None);

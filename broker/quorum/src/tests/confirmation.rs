@@ -17,7 +17,7 @@ async fn confirmed_leader(cluster: &Cluster) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_responses_after_the_question_confirm_a_leader() {
+async fn confirming_leadership_needs_new_responses_from_a_majority_of_voters() {
     let mut cluster = Cluster::of(3).await;
     // A learner goes on responding, and does not count.
     cluster.join(4).await;

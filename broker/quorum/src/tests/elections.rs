@@ -14,7 +14,7 @@ use super::members::copy_dir;
 use crate::{ProposeError, floor_path, write_floor};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_single_node_leads_decides_and_remembers() {
+async fn a_single_node_commits_changes_and_keeps_them_across_a_restart() {
     let mut cluster = Cluster::of(1).await;
     let (_, first) = cluster.propose(1).await;
     let confirmed = cluster.quorum(1).confirm_leadership(Duration::ZERO).await;
@@ -52,7 +52,7 @@ async fn a_lost_leader_is_replaced_and_catches_up_when_it_is_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_nodes_survive_two() {
+async fn five_voters_keep_committing_after_two_leaders_stop() {
     let mut cluster = Cluster::of(5).await;
     for number in 1..=2 {
         let (leader, _) = cluster.propose(number).await;
@@ -159,7 +159,7 @@ async fn candidates_are_given_time() -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_cut_off_stops_deciding_and_its_entry_does_not_count() {
+async fn an_isolated_leader_steps_down_and_its_uncommitted_entry_is_discarded() {
     let cluster = Cluster::of(3).await;
     let (leader, term) = cluster.leader().await;
     cluster.cut_off(leader);
@@ -185,7 +185,7 @@ async fn a_leader_that_is_cut_off_stops_deciding_and_its_entry_does_not_count() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_decided_in_another_term_do_not_count() {
+async fn records_decided_in_another_term_are_not_applied() {
     let cluster = Cluster::of(1).await;
     let quorum = cluster.quorum(1);
     let (_, term) = cluster.leader().await;
@@ -357,7 +357,7 @@ async fn a_voter_with_a_shortened_log_does_not_help_to_undo_an_entry() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_ends_the_wait_by_deleting_its_file() {
+async fn deleting_the_unproven_cut_file_lets_a_waiting_voter_take_part_again() {
     let mut cluster = Cluster::of(3).await;
     let [_, wrong, lagging] = shortened_log(&mut cluster).await;
     let awaited = awaited_by(&cluster, [wrong, lagging]).await;
@@ -368,7 +368,7 @@ async fn an_operator_ends_the_wait_by_deleting_its_file() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_of_three_voters_come_back_by_themselves_after_a_short_wait() {
+async fn two_of_three_restarted_voters_elect_a_leader_after_a_short_wait() {
     let mut cluster = Cluster::of(3).await;
     cluster.replicate(1..=3, 1).await;
     for id in 1..=3 {

@@ -130,7 +130,7 @@ async fn any_three_of_five_voters_that_can_call_each_other_get_a_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deaf_leader_with_a_longer_log_is_replaced_and_learns_of_it() {
+async fn a_leader_that_receives_no_requests_is_replaced_despite_its_longer_log() {
     let cluster = Cluster::with_timeout(3, TIMEOUT).await;
     let leader = settle(&cluster, 3).await;
     let (deaf, others) = (cluster.quorum(leader), followers(leader));
@@ -147,7 +147,7 @@ async fn a_deaf_leader_with_a_longer_log_is_replaced_and_learns_of_it() {
 
 /// The voter that still hears the leader is needed for a majority. No voter has a verdict.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_without_a_majority_releases_the_voter_that_it_reaches() {
+async fn a_leader_without_a_majority_lets_its_last_follower_elect_a_new_leader() {
     let cluster = Cluster::with_timeout(5, TIMEOUT).await;
     let leader = settle(&cluster, 5).await;
     let [reached, one, other, lost] = [0, 1, 2, 3].map(|step| (leader + step) % 5 + 1);

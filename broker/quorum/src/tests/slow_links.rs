@@ -96,7 +96,7 @@ async fn confirmed_leader(cluster: &Cluster) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn voters_on_slow_links_decide_confirm_and_elect() {
+async fn voters_on_slow_links_commit_entries_and_elect_and_confirm_a_leader() {
     let mut cluster = Cluster::new();
     cluster.shape = Some(SLOW);
     cluster.form().await;

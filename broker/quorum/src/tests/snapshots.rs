@@ -80,7 +80,7 @@ fn a_snapshot_restores_its_image() {
 }
 
 #[test]
-fn files_of_others_are_neither_read_nor_removed_as_snapshots() {
+fn unrelated_files_are_neither_listed_nor_removed_as_snapshots() {
     let (dir, path) = written(&image(1));
     for name in ["._17-3.snapshot", "17-3 copy.snapshot", "backup.snapshot"] {
         std::fs::write(dir.path().join(name), b"other").unwrap();

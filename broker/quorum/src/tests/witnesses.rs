@@ -68,7 +68,7 @@ async fn commit(cluster: &Cluster, states: [(u32, Broker); 3]) {
 }
 
 #[test]
-fn a_voter_has_lost_entries_if_it_was_active_and_lacks_the_departure_of_this_node() {
+fn an_active_voter_has_lost_entries_if_its_log_ends_before_this_nodes_shutdown() {
     let has_lost = |states: &[Broker], last_index| {
         let image = Arc::new(image(states));
         has_lost_entries(&Applied { index: 9, image }, node(1), 2, last_index)
@@ -157,7 +157,7 @@ async fn a_proven_start_or_an_active_supporter_keeps_the_short_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_that_was_outvoted_after_an_operator_ended_the_wait_names_the_remedy() {
+async fn a_voter_whose_log_diverged_after_a_forced_election_advises_quorum_rejoin() {
     let mut cluster = Cluster::of(3).await;
     let [leader, restored, lagging] = restored_copy(&mut cluster, Fenced, Trust::Unproven).await;
     awaited_by(&cluster, [restored, lagging]).await;
@@ -176,7 +176,7 @@ async fn a_voter_that_was_outvoted_after_an_operator_ended_the_wait_names_the_re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_that_stopped_in_order_waits_if_an_active_one_lacks_its_departure() {
+async fn a_cleanly_stopped_voter_waits_if_an_active_voter_lacks_its_shutdown_record() {
     let mut cluster = Cluster::of(3).await;
     cluster.replicate(1..=3, 1).await;
     let (leader, _) = cluster.leader().await;

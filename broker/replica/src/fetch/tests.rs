@@ -218,7 +218,7 @@ fn a_backlog_shrinks_at_the_rate_however_fast_producers_write() {
 }
 
 #[test]
-fn a_throttled_move_gets_no_credit_but_sees_its_gap_grow() {
+fn a_fully_throttled_move_fetches_no_records_but_detects_its_growing_lag() {
     let [leader, follower] = Replica::pair(&[1], 1);
     let mut pair = Pair::of(leader, follower, Standing::Added);
     for _ in 0..2 {
@@ -377,7 +377,7 @@ fn fetchers_wait_for_the_disk_only_if_every_followed_topic_is_synced() {
 
 /// From time to time the leader looks at all partitions of a session, with what the last request said of each.
 #[test]
-fn a_session_does_not_take_a_report_back() {
+fn an_incremental_fetch_does_not_revert_the_reported_clean_end() {
     let mut pair = Pair::new(Durability::Replicated);
     for replica in [&pair.leader, &pair.follower] {
         replica.set_policy(CleanupPolicy::Compact);
@@ -406,7 +406,7 @@ fn a_session_does_not_take_a_report_back() {
 }
 
 #[test]
-fn a_session_begins_once_and_ends_with_a_lost_answer() {
+fn a_duplicate_first_fetch_is_refused_and_a_lost_response_starts_a_new_session() {
     let mut pair = Pair::new(Durability::Replicated);
     let (request, sent) = pair.plan();
     let first = pair.answer(request.clone()).unwrap();
@@ -422,7 +422,7 @@ fn a_session_begins_once_and_ends_with_a_lost_answer() {
 }
 
 #[test]
-fn a_session_begins_once_although_an_earlier_one_begins_late() {
+fn a_duplicate_first_fetch_is_refused_after_a_late_fetch_of_an_older_session() {
     let mut pair = Pair::new(Durability::Replicated);
     let (late, lost) = pair.plan();
     drop(lost);
@@ -452,7 +452,7 @@ fn a_broker_without_a_session_cannot_continue_one() {
 /// While its disk is full a follower only sends reports, and the leader ignores a report of a shorter log than it
 /// knows. If it did so for a replica that was recreated empty, that replica would count as complete.
 #[test]
-fn on_a_full_disk_an_empty_replica_does_not_pass_for_the_one_that_it_replaces() {
+fn a_recreated_replica_on_a_full_disk_is_known_to_be_empty_and_stays_out_of_the_isr() {
     const REBUILT_IN: u32 = 2;
     let mut pair = Pair::new(Durability::Replicated);
     pair.leader.append(3, "x", Acks::All).unwrap();

@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fence_needs_a_known_coordinator_and_all_partitions() {
+    fn a_fenced_marker_request_needs_a_known_coordinator_and_all_its_partitions() {
         let arrivals = Arrivals::default();
         let unknown = written(&fenced(1), &ClusterImage::default(), &arrivals);
         assert_eq!(unknown, Err(ErrorCode::NotCoordinator));

@@ -185,7 +185,7 @@ fn a_tombstone_waits_for_a_replica_that_is_away() {
 }
 
 #[test]
-fn a_follower_comes_back_in_the_middle_of_a_filler() {
+fn a_follower_whose_log_ends_inside_a_filler_batch_catches_up_without_truncation() {
     let [a, b, c] = three_with_c_away();
     put(&a, "k", Some("0"));
     put(&a, "k", Some("1"));
@@ -206,7 +206,7 @@ fn a_follower_comes_back_in_the_middle_of_a_filler() {
 
 /// The partition was moved away from a broker that was down, and back. In the meantime all others removed a tombstone.
 #[test]
-fn a_replica_that_did_not_count_is_filled_anew() {
+fn a_replica_that_was_moved_away_and_missed_a_tombstone_is_rebuilt() {
     // The tombstone is missing whatever the policy is when the replica comes back.
     for policy in [CleanupPolicy::Compact, CleanupPolicy::Delete] {
         a_replica_that_did_not_count_comes_back(policy);

@@ -56,7 +56,7 @@ fn a_duplicate_is_acknowledged_no_sooner_than_its_first_attempt() {
 }
 
 #[test]
-fn a_duplicate_whose_offset_is_forgotten_waits_for_all_that_is_there() {
+fn a_duplicate_whose_offset_is_forgotten_waits_for_the_log_end_to_be_committed() {
     let leader = leader();
     let append = |sequence| leader.write(&batch(sequence), Acks::All, NOW);
     for n in 0..8 {

@@ -31,7 +31,7 @@ fn three_in_sync(isr_min: usize) -> [Replica; 3] {
 }
 
 #[test]
-fn followers_have_what_the_leader_has_and_learn_what_is_committed() {
+fn followers_copy_the_leaders_log_and_learn_its_high_watermark() {
     let [a, b, c] = three_in_sync(2);
     let appended = a.append(3, "x", Acks::All).unwrap();
     assert_eq!(appended.ack, AckWhen::Committed(at(3)));
@@ -60,7 +60,7 @@ fn only_a_synced_topic_makes_its_leader_sync_for_an_acknowledgement() {
 }
 
 #[test]
-fn alone_everything_is_as_quick_as_before() {
+fn a_sole_replica_acknowledges_acks_all_immediately() {
     let a = Replica::new(1, Durability::Replicated);
     a.lead_among(1, &[1], &[1]);
     let appended = a.append(2, "x", Acks::All).unwrap();
@@ -69,7 +69,7 @@ fn alone_everything_is_as_quick_as_before() {
 }
 
 #[test]
-fn after_a_failover_the_old_leader_cuts_what_was_never_committed() {
+fn after_a_failover_the_old_leader_truncates_its_uncommitted_records() {
     let [a, b, c] = three_in_sync(2);
     a.append(2, "kept", Acks::Leader).unwrap();
     b.catch_up(&a);
@@ -93,7 +93,7 @@ fn after_a_failover_the_old_leader_cuts_what_was_never_committed() {
 }
 
 #[test]
-fn two_quick_failovers_are_survived_as_well() {
+fn replicas_converge_after_two_quick_failovers() {
     let [a, b, c] = three_in_sync(1);
     a.append(1, "both", Acks::Leader).unwrap();
     b.catch_up(&a);
@@ -113,7 +113,7 @@ fn two_quick_failovers_are_survived_as_well() {
 }
 
 #[test]
-fn what_was_committed_is_not_cut_unless_the_election_was_unclean() {
+fn committed_records_are_truncated_only_after_an_unclean_election() {
     let [a, b] = Replica::two();
     a.lead(1, &[1], 1);
     a.append(2, "committed alone", Acks::All).unwrap();
@@ -137,7 +137,7 @@ fn what_was_committed_is_not_cut_unless_the_election_was_unclean() {
 }
 
 #[test]
-fn a_leader_of_an_earlier_time_is_not_followed() {
+fn a_follower_is_quarantined_if_its_log_has_a_newer_epoch_than_the_leaders() {
     let [a, b] = Replica::two();
     a.lead(9, &[1], 1);
     a.append(1, "later", Acks::Leader).unwrap();
@@ -163,7 +163,7 @@ fn in_synced_mode_an_acknowledgement_waits_for_the_followers_disk() {
 }
 
 #[test]
-fn whoever_waits_learns_that_another_leads_even_if_the_same_broker_leads_again() {
+fn a_pending_ack_fails_after_a_leader_change_even_if_the_broker_leads_again() {
     let [a, b] = Replica::two();
     a.lead(1, &[1, 2], 2);
     let appended = a.append(1, "mine", Acks::All).unwrap();
@@ -206,7 +206,7 @@ fn a_former_leader_acknowledges_only_what_it_had_committed() {
 }
 
 #[test]
-fn an_epoch_that_is_over_changes_nothing() {
+fn role_changes_and_fetch_responses_of_a_stale_leader_epoch_are_ignored() {
     let [a, b] = Replica::two();
     a.lead(5, &[1, 2], 1);
     a.follow(&b, 4, false);
@@ -280,7 +280,7 @@ fn a_follower_begins_where_the_leaders_log_begins_and_trims_with_it() {
 }
 
 #[test]
-fn a_new_leader_does_not_tell_the_end_before_it_knows_it() {
+fn a_new_leaders_high_watermark_is_unknown_until_its_followers_catch_up() {
     let [a, b, c] = three_in_sync(2);
     a.append(4, "x", Acks::Leader).unwrap();
     assert!(matches!(b.pull(&a), Followed::Took));
@@ -301,7 +301,7 @@ fn a_new_leader_does_not_tell_the_end_before_it_knows_it() {
 /// The logs diverge at the start of the follower's log or behind it, within its first batch: after an unclean
 /// election none of its records remain.
 #[test]
-fn a_follower_that_is_cut_at_its_start_within_a_batch_goes_on() {
+fn a_follower_that_diverges_inside_its_first_batch_catches_up() {
     for start in [3, 5] {
         let [a, b] = Replica::two();
         a.lead(1, &[1], 1);
@@ -319,7 +319,7 @@ fn a_follower_that_is_cut_at_its_start_within_a_batch_goes_on() {
 /// Retention deleted up to the middle of a batch on the leader. The follower's log ends exactly there, with
 /// records that no other replica has. The leader can only send the whole batch.
 #[test]
-fn a_follower_that_ends_where_its_leader_starts_within_a_batch_goes_on() {
+fn a_follower_whose_log_ends_at_the_leaders_mid_batch_log_start_catches_up() {
     let [a, b] = Replica::two();
     a.lead(1, &[1, 2, 3], 2);
     a.append(5, "never committed", Acks::Leader).unwrap();
@@ -384,7 +384,7 @@ async fn inherited_records_wake_a_long_poll_for_many_bytes() {
 }
 
 #[test]
-fn a_deleted_log_acknowledges_nothing_for_its_successor() {
+fn a_sync_of_a_deleted_log_does_not_commit_records_of_the_recreated_log() {
     let mut a = Replica::manual(1, Durability::Synced);
     a.lead(1, &[1], 1);
     a.append(150, "old", Acks::All).unwrap();

@@ -175,7 +175,7 @@ fn consume(
 }
 
 #[test]
-fn only_what_is_stored_verified_and_old_is_evicted() {
+fn only_uploaded_verified_and_old_segments_are_evicted() {
     let [a, _] = pair();
     let held = &a.partition;
     fill(&a, 4);
@@ -234,7 +234,7 @@ fn a_growing_last_segment_is_finished_when_it_is_old_or_the_disk_is_low() {
 }
 
 #[test]
-fn only_the_pointer_deletes_records_of_a_tiered_partition() {
+fn a_tiered_log_is_trimmed_by_the_tier_pointer_and_not_by_local_retention() {
     let [a, b] = pair();
     fill(&a, 3);
     b.catch_up(&a);
@@ -383,7 +383,7 @@ fn with_a_paused_tier_a_new_replica_copies_all_local_records() {
 }
 
 #[test]
-fn a_log_that_was_compacted_earlier_resumes_once() {
+fn a_follower_of_a_formerly_compacted_log_restarts_at_the_tier_end_only_once() {
     let [a, b] = pair();
     assert!(!is_duplicate(&a));
     fill(&a, 3);
@@ -422,7 +422,7 @@ fn a_new_leader_restarts_its_log_only_if_it_does_not_continue_the_tier() {
 }
 
 #[test]
-fn offers_count_against_the_answer_and_reports_get_none() {
+fn offers_to_resume_from_the_tier_respect_the_fetch_size_and_are_validated() {
     let [a, b] = pair();
     fill(&a, 1);
     point(&[&a], 0, 2, 1);

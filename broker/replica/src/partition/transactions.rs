@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_bounds_the_open_transactions_and_a_follower_takes_what_comes() {
+    fn a_leader_limits_open_transactions_and_a_follower_replicates_all_of_them() {
         let [a, b] = Replica::pair(&[1], 1);
         let begin = |id| {
             a.begin(&transactional(id, 0, 1));

@@ -187,7 +187,7 @@ fn a_decision_never_lands_on_a_log_that_it_was_not_computed_from() {
 }
 
 #[test]
-fn a_refused_append_changes_nothing_and_the_machine_learns_of_it() {
+fn a_refused_append_changes_no_state_and_is_reported_to_the_state_machine() {
     let leader = Replica::alone();
     let has_room = Arc::new(AtomicBool::new(true));
     let room = Arc::clone(&has_room);
@@ -248,7 +248,7 @@ fn a_change_that_cannot_be_committed_is_in_doubt() {
 }
 
 #[test]
-fn held_requests_end_with_a_change_their_time_their_sender_or_the_lease() {
+fn held_requests_end_on_a_change_a_timeout_a_cancellation_or_a_lost_lease() {
     let leader = Replica::alone();
     let shard = loaded(&leader, 1);
     let held = || shard.look(Counters::held).unwrap();
@@ -291,7 +291,7 @@ fn a_load_that_panics_begins_again() {
 }
 
 #[test]
-fn time_never_goes_back() {
+fn a_stale_clock_reading_does_not_shorten_the_timeout_of_a_held_request() {
     let leader = Replica::alone();
     let shard = loaded(&leader, 1);
     shard.tick(&at(900));
@@ -304,7 +304,7 @@ fn time_never_goes_back() {
 }
 
 #[test]
-fn too_many_responses_in_the_way_of_the_log_are_refused() {
+fn requests_are_refused_as_busy_when_too_many_responses_wait_for_a_commit() {
     let (leader, follower) = pair();
     let shard = loaded(&leader, 5);
     let first = add(&shard, 1);
@@ -317,7 +317,7 @@ fn too_many_responses_in_the_way_of_the_log_are_refused() {
 }
 
 #[test]
-fn what_this_build_cannot_read_makes_the_shard_unavailable_and_not_the_partition() {
+fn an_unknown_record_kind_makes_the_shard_unavailable_but_not_the_partition() {
     let leader = Replica::alone();
     let shard = loaded(&leader, 1);
     assert_eq!(count(&mut add(&shard, 1)), Some(Ok(1)));
@@ -341,7 +341,7 @@ fn what_this_build_cannot_read_makes_the_shard_unavailable_and_not_the_partition
 }
 
 #[test]
-fn a_load_takes_steps_and_begins_again_when_the_log_cannot_be_read() {
+fn a_shard_loads_in_steps_and_stays_loading_after_a_read_error() {
     let leader = Replica::alone();
     let shard = loaded(&leader, 1);
     for change in 1..=20 {

@@ -94,7 +94,7 @@ fn the_stored_text_is_compact() {
 }
 
 #[test]
-fn schemas_are_accepted_as_at_confluent() {
+fn schemas_are_accepted_or_refused_as_in_confluents_registry() {
     let cases = include_str!("validity_tests.txt").lines().skip(1);
     for (verdict, text) in cases.map(|line| line.split_once(" | ").unwrap()) {
         let json = serde_json::from_str(text).unwrap();
@@ -115,7 +115,7 @@ fn references_may_be_indirect_and_repeated() {
 }
 
 #[test]
-fn resolution_names_the_path_and_the_remedy() {
+fn an_incompatibility_message_names_the_path_and_the_remedy() {
     let one = |field| record("R", [field]);
     let (a, b) = (|| field("a", "int"), || field("b", "int"));
     let twins = json!([record("x.R", [a()]), record("y.R", [b()])]);
@@ -170,7 +170,7 @@ fn resolution_names_the_path_and_the_remedy() {
 }
 
 #[test]
-fn records_and_their_json() {
+fn records_convert_between_avro_binary_and_json() {
     let cases: &[(Value, &[u8], &str)] = &[
         (
             json!("long"),
@@ -210,7 +210,7 @@ fn records_and_their_json() {
 }
 
 #[test]
-fn decimals_of_any_length_come_back() {
+fn decimals_of_any_length_round_trip() {
     let (schema, mut random) = (parse(&decimal(200, 5)), Random::new(1));
     // -2^128
     let bytes = [&[34, 0xff][..], &[0; 16]].concat();
@@ -344,7 +344,7 @@ fn the_encoder_neither_searches_nor_expands_exponentially() {
 }
 
 #[test]
-fn the_largest_and_deepest_schemas_are_quick() {
+fn schemas_at_the_size_and_depth_limits_are_parsed_and_compared_in_time() {
     let names = |count| (0..count).map(|at| format!("n{at}"));
     let wide = record("R", names(17_000).map(|name| field(&name, "int")));
     let link = |at: usize| {
@@ -376,7 +376,7 @@ fn the_largest_and_deepest_schemas_are_quick() {
 }
 
 #[test]
-fn random_records_come_back_and_damage_does_no_harm() {
+fn random_records_round_trip_and_corrupt_ones_do_not_panic() {
     for seed in 0..600 {
         let (schema, mut random) = (generator::schema(seed, 0), Random::new(seed));
         let (ours, (mut bytes, json)) = (parse(&schema), generator::record(&schema, seed));

@@ -34,7 +34,7 @@ fn rows<const N: usize>(table: &str) -> impl Iterator<Item = [&str; N]> {
 }
 
 #[test]
-fn a_wider_schema_reads_a_narrower_one_and_the_reverse_names_the_place() {
+fn widening_a_schema_is_compatible_and_narrowing_is_refused_with_the_reason() {
     let table = "
 {'type':'number'} | {'type':'integer'} | /: only the writer allows the type number
 {'type':['string','null']} | {'type':'string'} | type null
@@ -195,7 +195,7 @@ fn decoding_removes_only_white_space() {
 }
 
 #[test]
-fn long_chains_end_and_shared_parts_are_compared_once() {
+fn long_ref_chains_are_too_complex_and_shared_subschemas_are_compared_once() {
     let chain = |link: &str, links: usize, end: u32| {
         let links =
             (1..=links).map(|at| link.replace('@', &format!("{{'$ref':'#/x/{at}'}}")) + ",");

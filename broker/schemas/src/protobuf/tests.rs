@@ -327,7 +327,7 @@ fn schemas_at_the_limits_fit_the_stack() {
 }
 
 #[test]
-fn compatibility_follows_the_wire() {
+fn compatibility_is_judged_by_the_wire_format() {
     // Writer | reader | what the refusal says.
     let cases = "int32 a = 1; bool gone = 2; | uint64 renamed = 1; bool new = 3; |
         string a = 1; | repeated bytes a = 1; |
@@ -372,7 +372,7 @@ fn compatibility_follows_the_wire() {
 }
 
 #[test]
-fn indexes_and_names_choose_the_message() {
+fn the_message_type_is_selected_by_its_indexes_or_its_name() {
     let file = schema(EVENT);
     let named = |name| Message {
         name: Some(name),
@@ -410,7 +410,7 @@ fn indexes_and_names_choose_the_message() {
 }
 
 #[test]
-fn records_are_bounded() {
+fn records_over_the_size_or_depth_limit_are_refused() {
     let file = schema(EVENT);
     let nested = |levels| (1..levels).fold(vec![], |inner, _| field(1, &inner));
     let url = field(1, b"type.googleapis.com/google.protobuf.Any");
@@ -453,7 +453,7 @@ fn mutate(random: &mut Random, mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-fn records_return_and_their_mutants_are_json_or_refused() {
+fn random_records_round_trip_and_mutated_ones_decode_or_are_refused() {
     let (file, mut random, mut refused) = (schema(EVENT), Random::new(1), 0);
     for _ in 0..300 {
         let json = random_event(&mut random, 0);
@@ -465,7 +465,7 @@ fn records_return_and_their_mutants_are_json_or_refused() {
 }
 
 #[test]
-fn a_mutated_schema_is_refused_or_stored_as_itself() {
+fn a_mutated_schema_is_refused_or_round_trips_through_its_stored_text() {
     let (bytes, mut random, mut taken) =
         (descriptor(&schema(RICH)).encode_to_vec(), Random::new(2), 0);
     for _ in 0..50 {
@@ -508,7 +508,7 @@ fn indexes_count_the_messages_that_the_stored_text_declares() {
 }
 
 #[test]
-fn an_unknown_any_is_bytes_and_no_field_overruns_its_message() {
+fn an_any_of_unknown_type_decodes_as_bytes_and_malformed_fields_are_refused() {
     let file = schema(EVENT);
     let any = field(2, &[field(1, b"x/Nope"), field(2, &[255])].concat());
     assert_eq!(

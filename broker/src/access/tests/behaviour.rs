@@ -91,7 +91,7 @@ async fn lists_have_only_what_the_caller_may_see() {
 }
 
 #[tokio::test]
-async fn the_parts_that_are_allowed_are_carried_out_and_no_rule_denies_an_administrator() {
+async fn topics_of_a_request_are_authorized_separately_and_administrators_bypass_deny_rules() {
     let allowed = Acl::allow("User:alice", Create, Cluster, "*");
     let forbidden = Acl::allow("User:*", All, Topic, "b").prefixed().denying();
     let world = World::with_rules(vec![allowed, forbidden]).await;
@@ -120,7 +120,7 @@ async fn the_parts_that_are_allowed_are_carried_out_and_no_rule_denies_an_admini
 }
 
 #[tokio::test]
-async fn a_fetch_that_has_waited_looks_again() {
+async fn a_long_poll_fetch_is_authorized_again_after_its_wait() {
     let rule = |user| Acl::allow(user, Read, Topic, PRESENT.topic);
     let world = World::with_rules(vec![rule("User:stays"), rule("User:leaves")]).await;
     let [stays, leaves] = ["stays", "leaves"].map(|name| {
@@ -229,7 +229,7 @@ async fn a_forwarded_request_has_the_rights_of_its_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_controller_learns_whose_request_it_is() {
+async fn the_controller_audits_a_forwarded_request_under_its_original_caller() {
     let (_certificates, pki) = authority();
     let (cluster, controller) = super::nodes::closed_pair(&pki).await;
     let relay = cluster.broker(1 - controller).running().shared();
@@ -256,7 +256,7 @@ async fn the_controller_learns_whose_request_it_is() {
 }
 
 #[tokio::test]
-async fn permissive_refuses_nothing_and_counts_who_would_be_refused() {
+async fn permissive_mode_refuses_nothing_and_counts_would_be_refusals_by_principal() {
     let world = World::start(SecurityMode::Permissive, |_| {}).await;
     world.allow("User:alice", Write, Topic, "*").await;
     for caller in [user("alice"), user("b\"ob"), Caller::default()] {

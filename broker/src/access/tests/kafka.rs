@@ -500,7 +500,7 @@ fn one<T: Default>() -> Vec<T> {
 }
 
 #[tokio::test]
-async fn topics_are_created_by_use_only_with_create_and_ids_tell_no_names() {
+async fn auto_creation_needs_the_create_right_and_topic_ids_do_not_leak_names() {
     let allow = |user, operation| Acl::allow(user, operation, Topic, "new").prefixed();
     let world = World::with_rules(vec![
         allow("User:writer", Write),

@@ -227,7 +227,7 @@ async fn all_operations_are_authorized_where_nothing_is_refused() {
 }
 
 #[tokio::test]
-async fn authorized_operations_follow_the_rules_and_are_no_refusals() {
+async fn authorized_operations_follow_the_acls_and_do_not_count_as_refusals() {
     let world = with_member(SecurityMode::On).await;
     world
         .add(vec![
@@ -254,7 +254,7 @@ async fn authorized_operations_follow_the_rules_and_are_no_refusals() {
 }
 
 #[tokio::test]
-async fn an_open_broker_says_that_security_is_disabled() {
+async fn acl_apis_return_security_disabled_when_security_is_off() {
     for (mode, code) in [(SecurityMode::Off, 54), (SecurityMode::Permissive, 0)] {
         let world = World::start(mode, |_| {}).await;
         let creations = vec![k::create_acls::AclCreation {

@@ -50,7 +50,7 @@ fn close(config: &mut BrokerConfig, mode: SecurityMode, pki: &Pki) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_joins_only_with_its_own_certificate_also_through_an_open_broker() {
+async fn a_join_needs_the_nodes_own_certificate_even_through_a_permissive_broker() {
     let (_certificates, pki) = authority();
     let (mut cluster, controller) = closed_pair(&pki).await;
     let relay = 1 - controller;
@@ -89,7 +89,7 @@ async fn a_node_joins_only_with_its_own_certificate_also_through_an_open_broker(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closed_broker_waits_for_open_members_but_not_after_a_stop_of_all() {
+async fn a_secured_broker_waits_for_unsecured_members_except_after_a_full_cluster_restart() {
     let (_certificates, pki) = authority();
     let mut cluster = EmbeddedCluster::start(2).await.unwrap();
     let shared = Arc::clone(cluster.broker(0).running().shared());

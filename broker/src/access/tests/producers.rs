@@ -105,7 +105,7 @@ async fn a_producer_id_belongs_to_its_user_also_after_a_restart() {
 }
 
 #[tokio::test]
-async fn open_brokers_refuse_no_producer_id() {
+async fn producer_id_ownership_is_not_enforced_with_security_off_or_permissive() {
     for mode in [SecurityMode::Off, SecurityMode::Permissive] {
         let world = World::start(mode, |_| {}).await;
         let producer = new_producer(&world, user("alice")).await;

@@ -191,7 +191,7 @@ async fn every_route_needs_a_valid_token_and_exactly_its_rule() {
 }
 
 #[tokio::test]
-async fn strangers_get_one_word_and_users_see_only_their_own() {
+async fn callers_without_rights_see_no_readiness_details_topics_or_groups() {
     let world = World::start(SecurityMode::On, |config| {
         config.admin.opens_metrics = Switch::On;
     });
@@ -219,7 +219,7 @@ async fn strangers_get_one_word_and_users_see_only_their_own() {
 }
 
 #[tokio::test]
-async fn the_load_has_the_requested_parts_and_only_topics_that_the_caller_may_see() {
+async fn the_load_route_returns_the_requested_details_and_only_authorized_topics() {
     let world = World::start(SecurityMode::On, |_| {}).await;
     let local = local_token(&world.broker);
     let local = Some(local.as_str());
@@ -245,7 +245,7 @@ async fn the_load_has_the_requested_parts_and_only_topics_that_the_caller_may_se
 }
 
 #[tokio::test]
-async fn the_tier_has_only_topics_that_the_caller_may_see() {
+async fn the_tier_route_lists_only_authorized_topics() {
     let world = World::start(SecurityMode::On, |config| {
         config.topic_defaults.tiered = highwater_config::Tiered::On;
     });

@@ -14,7 +14,7 @@ async fn assert_alive(served: &Served) {
 }
 
 #[tokio::test]
-async fn garbage_is_answered_or_closed() {
+async fn invalid_http_gets_an_error_status_or_a_closed_connection() {
     let served = Served::start().await;
     let hello: &[u8] =
         b"\x00\x00\x00\x20\x00\x00\x00\x01\x00\x00\x00\x00HWP1 a frame of the other port";
@@ -62,7 +62,7 @@ async fn requests_that_could_be_read_two_ways_are_refused() {
 }
 
 #[tokio::test]
-async fn heads_without_end_are_cut_off() {
+async fn oversized_request_lines_and_headers_are_refused() {
     let served = Served::start().await;
     let long_path = format!("GET /{} HTTP/1.1\r\n\r\n", "a".repeat(1 << 20));
     let with = |headers: String| format!("GET /healthz HTTP/1.1\r\n{headers}\r\n");
@@ -99,7 +99,7 @@ async fn bodies_over_the_limit_are_refused() {
 }
 
 #[tokio::test]
-async fn web_pages_make_no_changes() {
+async fn cross_origin_requests_and_form_posts_cannot_change_topics() {
     let served = Served::start().await;
     served.create(&json!({"name": "precious"})).await;
     let origin = "Origin: http://evil.example\r\nContent-Type: application/json\r\n";
@@ -219,7 +219,7 @@ async fn a_burst_of_health_checks_is_answered() {
 
 /// A page that makes its own name lead to this machine reads nothing; probes may use any name.
 #[tokio::test]
-async fn names_of_others_are_refused() {
+async fn an_unknown_host_header_is_refused_except_on_health_checks() {
     let served = Served::start_with(|config| config.hosts = vec!["hw.example".to_owned()]).await;
     let get = async |path: &str, host: &str| {
         let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
@@ -239,7 +239,7 @@ async fn names_of_others_are_refused() {
 }
 
 #[tokio::test]
-async fn very_many_connections_come_and_go() {
+async fn the_server_still_responds_after_many_short_lived_connections() {
     let served = Served::start_with(|config| config.connections_max = 16).await;
     for _ in 0..20 {
         let mut open = Vec::new();
@@ -252,7 +252,7 @@ async fn very_many_connections_come_and_go() {
 }
 
 #[tokio::test]
-async fn a_client_that_goes_away_does_not_stop_what_it_asked_for() {
+async fn a_topic_creation_completes_after_its_client_disconnects() {
     let served = Served::start().await;
     let gate = served.backend.hold_creations();
     drop(served.begin_creation(r#"{"name": "a"}"#).await);
@@ -275,7 +275,7 @@ async fn a_half_closed_request_is_answered() {
 }
 
 #[tokio::test]
-async fn text_of_a_request_is_shown_without_harm() {
+async fn a_long_path_with_script_tags_gets_a_short_json_error() {
     let served = Served::start().await;
     let path = format!("/{}", "%3Cscript%3E".repeat(500));
     let answer = served.get(&path).await;

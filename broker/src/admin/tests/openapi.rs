@@ -23,7 +23,7 @@ fn operations(document: &Value) -> Vec<(String, String, &Value)> {
 }
 
 #[test]
-fn it_names_exactly_the_routes() {
+fn the_document_lists_exactly_the_routes_of_the_server() {
     let document = document();
     let described = operations(&document).into_iter();
     let described: BTreeSet<_> = described.map(|(method, path, _)| (method, path)).collect();
@@ -34,7 +34,7 @@ fn it_names_exactly_the_routes() {
 }
 
 #[test]
-fn operations_are_complete_and_references_lead_somewhere() {
+fn operations_are_fully_described_and_schema_references_resolve() {
     let document = document();
     let mut ids = BTreeSet::new();
     for (method, path, operation) in operations(&document) {
@@ -66,13 +66,13 @@ fn references(value: &Value, found: &mut BTreeSet<String>) {
 }
 
 #[tokio::test]
-async fn it_is_served() {
+async fn the_document_is_served_at_openapi_json() {
     let served = Served::start().await;
     assert_eq!(served.get("/openapi.json").await.json(), document());
 }
 
 #[tokio::test]
-async fn answers_are_what_it_says() {
+async fn responses_conform_to_the_documented_schemas() {
     let served = Served::start().await;
     let new = json!({"name": "a", "partitions": 2, "configs": {"segment.ms": "1d"}});
     let created = served.create(&new).await;

@@ -78,7 +78,7 @@ async fn allow_shop(world: &World) {
 }
 
 #[tokio::test]
-async fn web_pages_change_nothing_and_all_requests_are_counted() {
+async fn cross_origin_changes_are_refused_and_requests_are_counted_by_status() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let at = address(&broker);
     assert_eq!(register(&broker, &basic("open:broker")).await, 200);
@@ -119,7 +119,7 @@ async fn web_pages_change_nothing_and_all_requests_are_counted() {
 }
 
 #[tokio::test]
-async fn bodies_are_limited_one_by_one_and_together() {
+async fn body_size_is_limited_per_request_and_across_requests() {
     const LIMIT: usize = 4 << 20;
     let broker = EmbeddedBroker::start().await.unwrap();
     let at = address(&broker);

@@ -138,7 +138,7 @@ async fn set_password(broker: &EmbeddedBroker, user: &str, password: &str) {
 }
 
 #[tokio::test]
-async fn a_closed_broker_answers_a_stranger_nothing_but_hello_and_authenticate() {
+async fn a_secured_broker_accepts_only_hello_and_authenticate_before_a_login() {
     let broker = Closed::start().await.broker;
     let others = ApiKey::ALL.iter();
     for api in others.filter(|api| !matches!(api, ApiKey::Hello | ApiKey::Authenticate)) {
@@ -394,7 +394,7 @@ async fn new_keys_replace_the_old_ones_and_a_broken_file_does_not() {
 }
 
 #[tokio::test]
-async fn a_set_without_keys_withdraws_the_previous_ones() {
+async fn an_empty_key_set_revokes_the_previous_signing_keys() {
     let (broker, keys) = with_provider().await;
     assert!(accepts(&broker, 1).await);
     std::fs::write(&keys, r#"{"keys": []}"#).unwrap();

@@ -157,7 +157,7 @@ async fn versions_are_registered_found_and_deleted_in_two_steps() {
 }
 
 #[tokio::test]
-async fn each_level_compares_its_versions_in_its_directions() {
+async fn each_compatibility_level_checks_the_right_versions_in_the_right_direction() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let at = At::of(&broker);
     at.send("PUT /config", json!({ "compatibility": "NONE" }))
@@ -207,7 +207,7 @@ async fn each_level_compares_its_versions_in_its_directions() {
 }
 
 #[tokio::test]
-async fn the_configured_level_and_the_parameters_shape_the_answers() {
+async fn responses_honour_the_configured_compatibility_level_and_query_parameters() {
     let broker = EmbeddedBroker::start_with(|config| config.schemas.compatibility = Level::Forward);
     let broker = broker.await.unwrap();
     let at = At::of(&broker);
@@ -240,7 +240,7 @@ async fn the_configured_level_and_the_parameters_shape_the_answers() {
 }
 
 #[tokio::test]
-async fn limits_and_modes_refuse_and_change_nothing() {
+async fn a_registration_refused_by_a_limit_or_a_mode_changes_no_state() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let at = At::of(&broker);
     at.add("s", record(&[])).await;

@@ -99,7 +99,7 @@ async fn pair(
 }
 
 #[tokio::test]
-async fn answers_reach_their_requests_in_any_order_over_one_connection() {
+async fn out_of_order_responses_on_one_connection_are_matched_to_their_requests() {
     let gate = Arc::new(Semaphore::new(0));
     let arrived = AtomicUsize::new(0);
     let (broker, peers) = pair(move |header, input| {
@@ -125,7 +125,7 @@ async fn answers_reach_their_requests_in_any_order_over_one_connection() {
 /// Requests that wait for the end of a transaction may take all places of a connection. Its markers must still get
 /// through.
 #[tokio::test]
-async fn markers_do_not_wait_behind_those_who_wait_for_them() {
+async fn write_markers_is_not_blocked_by_pending_transaction_verifications() {
     /// As [`TestBroker`] says in its Hello.
     const PLACES: usize = 256;
     let waiting = Arc::new(AtomicUsize::new(0));
@@ -169,7 +169,7 @@ async fn markers_do_not_wait_behind_those_who_wait_for_them() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_not_the_wanted_one_gets_nothing_but_hello() {
+async fn a_peer_with_the_wrong_node_or_cluster_id_is_sent_only_hello() {
     let cluster = ClusterId::random();
     let asked = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&asked);
@@ -193,7 +193,7 @@ async fn a_node_that_is_not_the_wanted_one_gets_nothing_but_hello() {
 }
 
 #[tokio::test]
-async fn a_late_answer_is_not_taken_for_another_ones() {
+async fn a_late_response_is_not_matched_to_another_request() {
     let release = Arc::new(Notify::new());
     let gate = Arc::clone(&release);
     let late_is_sent = Arc::new(Notify::new());
@@ -261,7 +261,7 @@ async fn a_lost_connection_fails_its_calls_and_is_opened_again() {
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_answer_end_the_connection() {
+async fn an_invalid_response_frame_closes_the_connection() {
     let garbage: [&'static [u8]; 3] = [
         // A frame of 4 GiB, a frame without room for a header, and an error about bytes that were not a request.
         &[0xff, 0xff, 0xff, 0xff, 1, 2, 3],
@@ -276,7 +276,7 @@ async fn bytes_that_are_no_answer_end_the_connection() {
 }
 
 #[tokio::test]
-async fn an_answer_of_another_shape_is_an_error_of_its_call_only() {
+async fn a_malformed_response_body_fails_only_its_own_call() {
     let (broker, peers) = pair(|header, input| {
         Box::pin(async move {
             let request: RaftProbeRequest = decode_body(input, header.version).expect("a probe");
@@ -302,7 +302,7 @@ async fn an_answer_of_another_shape_is_an_error_of_its_call_only() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_down_fails_at_once_and_is_not_stormed() {
+async fn calls_to_a_node_that_is_down_fail_and_reconnects_back_off() {
     let cluster = ClusterId::random();
     // The broker accepts connections, and closes each before it answers Hello.
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback");
@@ -375,7 +375,7 @@ fn calls_may_come_from_any_runtime() {
 }
 
 #[tokio::test]
-async fn one_question_to_whoever_is_there() {
+async fn call_at_sends_one_request_to_an_address() {
     let broker = echoing(ClusterId::random()).await;
     let (dialing, address) = (Dialing::default(), broker.address.to_string());
     let response = dialing.call_at(&address, &probe(5), PATIENCE).await;

@@ -105,7 +105,7 @@ async fn a_client_that_ignores_its_quota_is_slowed_down() {
 }
 
 #[tokio::test]
-async fn a_client_learns_its_delay_holds_up_nobody_else_and_goes_on_when_its_quota_is_raised() {
+async fn a_throttled_client_blocks_no_others_and_resumes_when_its_quota_is_removed() {
     let world = World::start(SecurityMode::Off, |_| {}).await;
     let (produce, fetch) = (world.produce(None), world.fetch(0, 0));
     let mut greedy = Wire::open(&world, "greedy").await;
@@ -150,7 +150,7 @@ async fn connections_and_new_partitions_are_limited() {
 }
 
 #[tokio::test]
-async fn each_user_has_an_account_and_brokers_and_administrators_have_none() {
+async fn connection_quotas_apply_per_user_and_exempt_brokers_and_administrators() {
     let world = World::start(SecurityMode::Off, |_| {}).await;
     set(&world, USERS, QuotaLimit::Connections, Some(1)).await;
     let mut open = Vec::new();
@@ -204,7 +204,7 @@ async fn topics_that_have_used_up_their_storage_take_no_more_until_there_is_room
 }
 
 #[tokio::test]
-async fn a_user_cannot_escape_its_quota_or_use_up_that_of_another_and_pays_only_for_what_is_done() {
+async fn produce_quotas_apply_per_user_across_connections_and_do_not_charge_held_requests() {
     let world = World::start(SecurityMode::Off, |_| {}).await;
     let produce = frame(&world.produce(None));
     let passes = |mut peer: Peer, frame: Bytes| {

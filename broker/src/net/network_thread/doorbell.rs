@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn another_thread_rings_once_for_many_tasks() {
+    fn many_wake_ups_from_another_thread_wake_the_network_thread_only_once() {
         let doorbell = Doorbell::new();
         let (rings, tasks) = (Arc::<Count>::default(), Arc::<Count>::default());
         let mut answer = pin!(Arc::clone(&doorbell).answer());

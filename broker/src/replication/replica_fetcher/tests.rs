@@ -154,7 +154,7 @@ fn an_acknowledgement_waits_for_one_sync_and_not_for_the_long_poll() {
 }
 
 #[test]
-fn a_failover_is_followed_and_what_was_only_on_the_old_leader_goes() {
+fn after_a_failover_replicas_follow_the_new_leader_and_drop_uncommitted_records() {
     let (network, [a, b, c]) = replicas(Durability::Replicated);
     a.lead(1, &[1, 2, 3], 2);
     let [of_a, of_b, of_c] = [&a, &b, &c].map(|replica| Follower::start(replica, &network));
@@ -184,7 +184,7 @@ fn a_failover_is_followed_and_what_was_only_on_the_old_leader_goes() {
 }
 
 #[test]
-fn a_leader_that_does_not_know_it_yet_is_asked_again_and_not_stormed() {
+fn a_follower_retries_fetches_until_the_leader_stops_refusing_them() {
     let (network, [a, b, _c]) = replicas(Durability::Replicated);
     a.lead(1, &[1, 2], 1);
     a.append(1, "x", Acks::Leader).unwrap();
@@ -201,7 +201,7 @@ fn a_leader_that_does_not_know_it_yet_is_asked_again_and_not_stormed() {
 }
 
 #[test]
-fn what_is_not_followed_any_more_is_not_fetched() {
+fn no_records_are_fetched_after_unfollow_and_shutdown() {
     let (network, [a, b, _c]) = replicas(Durability::Replicated);
     a.lead(1, &[1, 2], 1);
     let follower = Follower::start(&b, &network);

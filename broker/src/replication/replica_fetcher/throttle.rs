@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn as_much_as_the_rate_allows_and_a_large_batch_is_paid_for_later() {
+    async fn the_allowance_follows_the_rate_and_an_oversized_batch_delays_later_fetches() {
         let throttle = Throttle::new(Some(1000));
         assert_eq!(throttle.allowance(), (500, 0));
         throttle.used(1500);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_rate_there_is_no_bound() {
+    fn a_throttle_without_a_rate_allows_unlimited_bytes() {
         let throttle = Throttle::new(None);
         throttle.used(usize::MAX);
         assert_eq!(throttle.allowance(), (u64::MAX, 0));

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_user_holds_its_quota_or_one_larger_request_and_delays_no_other_user() {
+    async fn a_user_may_reserve_its_quota_or_one_larger_request_without_delaying_others() {
         let budgets = Budgets::new(16 << 20);
         let budget = &budgets.clients;
         let [mut first, mut second, mut third, mut other] =

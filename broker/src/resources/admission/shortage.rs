@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shortage_lasts_if_there_is_no_long_gap() {
+    fn a_memory_shortage_continues_across_short_breaks_and_resets_after_a_long_one() {
         let begin = Instant::now();
         let at = |ms| begin + Duration::from_millis(ms);
         let shortage = Shortage::default();

@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn an_urgent_commit_takes_those_of_other_partitions_along() {
+    async fn an_urgent_commit_is_batched_with_pending_commits_of_other_partitions() {
         let (commits, topic_id) = (
             Commits::new(Arc::default(), Arc::default()),
             TopicId::random(),

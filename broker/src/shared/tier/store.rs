@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn uploads_keep_the_rate_and_save_nothing_up() {
+    async fn uploads_are_rate_limited_and_idle_time_allows_no_burst() {
         let pace = Pace::new(Some(100));
         tokio::time::sleep(Duration::from_secs(60)).await;
         let began = Instant::now();

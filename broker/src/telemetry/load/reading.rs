@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_are_those_of_the_operations_in_between() {
+    fn latency_quantiles_cover_only_the_operations_between_two_readings() {
         let of = |now: [u64; 4], earlier: [u64; 4]| {
             let latency = latency(&[100, 200, 400], &now, &earlier);
             (latency.count, latency.p50_us, latency.p99_us)

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bucket_holds_what_is_at_most_its_bound() {
+    fn the_upper_bound_of_a_bucket_is_inclusive() {
         for (nanos, expected) in [
             (0, 0),
             (1, 0),

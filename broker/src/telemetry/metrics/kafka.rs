@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_cannot_invent_labels_without_end() {
+    fn the_number_of_client_software_labels_is_limited() {
         let metrics = KafkaMetrics::new();
         metrics.connected("librdkafka");
         for number in 0..1000 {

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_name_may_contain_anything() {
+    fn proc_stat_is_parsed_with_parentheses_and_spaces_in_the_program_name() {
         let text = "7 (a) b) 9) S 1 7 7 0 -1 4194560 1 2 3 4 150 50 0 0 20 0 13 0 4200 8192 99 18446744073709551615";
         let expected = Stat {
             cpu_seconds: 2.0,
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_and_limits_are_found() {
+    fn memory_file_limit_and_boot_time_are_parsed_from_proc_files() {
         let status = parse_status("Name:\tx\nVmRSS:\t    2048 kB\nRssAnon:\t1024 kB\nRssFile: x\n");
         assert_eq!(status.resident_bytes, Some(2 << 20));
         assert_eq!(status.resident_anonymous_bytes, Some(1 << 20));
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_is_there() {
+    fn open_files_and_threads_of_the_running_process_are_read_from_proc() {
         assert!(open_fds().is_some_and(|count| count > 2));
         let text = fs::read_to_string("/proc/self/stat").unwrap();
         assert!(parse_stat(&text).is_some_and(|stat| stat.threads > 0));

@@ -15,7 +15,7 @@ fn line<'a>(text: &'a str, start: &str) -> Option<&'a str> {
 }
 
 #[test]
-fn what_was_observed_is_rendered() {
+fn recorded_events_appear_in_the_rendered_metrics() {
     let metrics = Metrics::new();
     metrics.request_answered(ApiKey::Produce, Duration::from_micros(3));
     metrics.request_answered(ApiKey::Produce, Duration::from_secs(100));
@@ -120,7 +120,7 @@ fn what_was_observed_is_rendered() {
 }
 
 #[test]
-fn the_state_of_the_moment_is_rendered() {
+fn the_broker_state_of_a_scrape_appears_in_the_rendered_metrics() {
     let scrape = Scrape {
         is_brief: false,
         topics: 1,
@@ -318,7 +318,7 @@ fn the_state_of_the_moment_is_rendered() {
 
 /// Two brokers in one process have separate metrics.
 #[test]
-fn nothing_is_global() {
+fn two_metrics_instances_do_not_share_counters() {
     let (one, two) = (Metrics::new(), Metrics::new());
     one.bytes_in(1);
     let text = two.render(Scrape::default());
@@ -341,7 +341,7 @@ fn health_with_a_slow_link() -> HealthScrape {
 
 /// Each family is described once, directly followed by its samples, as parsers require.
 #[test]
-fn the_text_is_well_formed() {
+fn each_metric_family_is_declared_once_and_followed_by_its_samples() {
     let metrics = Metrics::new();
     metrics.request_failed(ApiKey::Hello, ErrorCode::Busy);
     let text = metrics.render(Scrape {

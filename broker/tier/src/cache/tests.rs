@@ -99,7 +99,7 @@ fn more_readers_than_blocks_all_get_their_records() {
 }
 
 #[test]
-fn a_damaged_block_spoils_no_other() {
+fn a_damaged_block_does_not_fail_reads_of_other_blocks() {
     let (it, cache) = evicted(1 << 20);
     let object = it.manifest().entries[5].object().unwrap();
     let name = names::name(it.partition().key(), object);

@@ -33,7 +33,7 @@ fn a_stale_pointer_is_replaced_if_the_log_agrees() {
 }
 
 #[test]
-fn a_restored_directory_changes_nothing_until_the_operator_decides() {
+fn a_log_that_conflicts_with_the_store_changes_nothing_until_the_operator_decides() {
     for (rounds, batches) in [(1, 10), (3, 10), (3, 50)] {
         let (lost, old) = ahead(rounds);
         let (it, names) = (lost.successor(), lost.names());

@@ -35,7 +35,7 @@ fn compact(it: &Fixture) {
 }
 
 #[test]
-fn a_copy_is_replaced_when_it_may_have_missed_a_tombstone() {
+fn a_compacted_copy_is_replaced_when_it_may_have_missed_a_tombstone() {
     let it = compacted(Fixture::new(), 200);
     it.upload();
     let first = it.piece(0);
@@ -54,7 +54,7 @@ fn a_copy_is_replaced_when_it_may_have_missed_a_tombstone() {
 }
 
 #[test]
-fn what_compaction_removes_leaves_the_copy_within_a_day() {
+fn records_removed_by_compaction_leave_the_stored_copy_after_a_day_at_most() {
     for (repeats, wait) in [(2, 24 * HOUR), (60, HOUR)] {
         let it = compacted(Fixture::new(), 10);
         (0..repeats).for_each(|_| it.write("same", Some(b"value")));
@@ -70,7 +70,7 @@ fn what_compaction_removes_leaves_the_copy_within_a_day() {
 }
 
 #[test]
-fn a_copy_is_replaced_from_another_log_but_not_while_that_is_filled() {
+fn a_new_log_replaces_the_stored_copy_only_after_its_restore_has_ended() {
     let lost = compacted(Fixture::new(), 20);
     lost.upload();
     let it = lost.successor();

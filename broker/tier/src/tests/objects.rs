@@ -12,7 +12,7 @@ use crate::fuzzing::{self, KEY, OBJECT};
 use crate::{Manifest, load_index};
 
 #[test]
-fn every_changed_or_missing_byte_is_noticed() {
+fn a_changed_byte_or_a_truncation_of_an_object_is_detected() {
     let it = Fixture::uploaded(4);
     let (name, pointer) = (it.head(), it.pointer());
     let whole = it.host.world().objects[&name].clone();
@@ -40,7 +40,7 @@ fn every_changed_or_missing_byte_is_noticed() {
 }
 
 #[test]
-fn bytes_that_change_on_the_way_are_no_damage() {
+fn bytes_corrupted_in_transit_do_not_count_as_damage_in_the_store() {
     let it = Fixture::uploaded(4);
     it.host.world().flips = 2;
     it.assert_stores_log();

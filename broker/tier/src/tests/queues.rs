@@ -84,13 +84,13 @@ fn outline(queue: &SavedQueue) -> Vec<(u64, usize)> {
 }
 
 #[test]
-fn beyond_the_limit_a_partition_begins_at_its_first_unfinished_record() {
+fn a_queue_state_over_the_size_limit_keeps_only_the_first_unfinished_offset() {
     assert_eq!(outline(&saved(2, 9, 100)), [(9, 1); 3]);
     assert_eq!(outline(&saved(2, 9, 20)), [(9, 1), (2, 0), (2, 0)]);
 }
 
 #[test]
-fn an_older_state_undoes_neither_a_reset_nor_a_new_order() {
+fn rewinding_a_queue_undoes_neither_an_offset_reset_nor_a_changed_order_setting() {
     let mut reset = saved(1, 3, 100);
     assert!(reset.rewind(&saved(4, 9, 100)));
     assert_eq!(outline(&reset), [(1, 0); 3]);

@@ -92,7 +92,7 @@ fn unread_blocks_and_those_in_responses_keep_their_memory() {
 }
 
 #[test]
-fn connections_take_turns_at_loading() {
+fn a_connection_with_many_pending_loads_does_not_starve_another() {
     let it = Reading::of(Fixture::uploaded(110), AMPLE);
     (0..10).for_each(|piece| drop(it.ask(1, 10 * piece)));
     assert!(it.read(2, 100, 5).is_some());

@@ -76,7 +76,7 @@ fn found(it: &Fixture, catalog: &Catalog) -> Found {
 }
 
 #[test]
-fn a_recovery_has_the_last_round_and_the_last_deletion() {
+fn recovery_finds_the_latest_upload_and_the_latest_trim() {
     let it = Fixture::uploaded(10);
     let old = catalog(&it);
     it.append(30);
@@ -112,7 +112,7 @@ fn a_recovery_has_the_last_round_and_the_last_deletion() {
 }
 
 #[test]
-fn a_copy_comes_back_without_aborted_records() {
+fn a_compacted_copy_is_restored_without_aborted_records() {
     let it = Fixture::new();
     it.append(3);
     for (producer, result) in [(8, Abort), (9, Commit)] {
@@ -145,7 +145,7 @@ fn a_copy_comes_back_without_aborted_records() {
 }
 
 #[test]
-fn groups_go_back_to_a_time_whose_records_are_all_stored() {
+fn group_offsets_are_rewound_to_a_catalog_whose_records_are_all_stored() {
     let it = Fixture::uploaded(10);
     let older = catalog(&it);
     it.append(8);
@@ -162,7 +162,7 @@ fn groups_go_back_to_a_time_whose_records_are_all_stored() {
 }
 
 #[test]
-fn queues_go_back_with_their_newest_settings_and_deleted_ones_stay_deleted() {
+fn rewound_queues_keep_their_newest_settings_and_deleted_queues_stay_deleted() {
     let it = Fixture::uploaded(10);
     let mut older = catalog(&it);
     it.append(8);
@@ -185,7 +185,7 @@ fn queues_go_back_with_their_newest_settings_and_deleted_ones_stay_deleted() {
 }
 
 #[test]
-fn a_head_that_failed_its_read_back_is_passed_over() {
+fn recovery_skips_a_damaged_head_object_that_was_never_committed() {
     let it = Fixture::uploaded(10);
     it.host.world().holds_commits = true;
     it.append(1);

@@ -22,7 +22,7 @@ fn lost_pieces_are_kept_locally_until_they_are_repaired() {
 }
 
 #[test]
-fn only_the_operator_gives_up_records() {
+fn lost_records_become_a_gap_only_with_the_give_up_action() {
     let it = Fixture::uploaded(60);
     it.replica.log().trim_prefix(Offset::new(25)).unwrap();
     it.lose(&it.piece(2));

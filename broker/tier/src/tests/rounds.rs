@@ -14,7 +14,7 @@ use super::*;
 use crate::{Limits, load_index};
 
 #[test]
-fn the_store_alone_has_the_log_and_its_pointer() {
+fn the_log_and_its_pointer_can_be_read_back_from_the_store_alone() {
     let it = Fixture::new();
     for batches in [1, 1, 1, 12, 3, 200, 1, 47] {
         it.append(batches);
@@ -85,7 +85,7 @@ fn ten_thousand_slow_partitions_stay_under_half_a_million_puts_a_day() {
 }
 
 #[test]
-fn small_pieces_are_absorbed_while_they_are_local() {
+fn small_pieces_are_merged_only_while_their_records_are_still_local() {
     let it = Fixture::with(Arc::default(), Limits::default());
     for _ in 0..20 {
         it.append(1);
@@ -121,7 +121,7 @@ fn a_round_ends_before_open_transactions_and_unsynced_records() {
 }
 
 #[test]
-fn a_late_commit_finds_its_objects_unchanged() {
+fn the_objects_of_a_delayed_commit_are_neither_overwritten_nor_deleted() {
     let mut it = Fixture::uploaded(10);
     it.host.world().holds_commits = true;
     for _ in 0..2 {
@@ -152,7 +152,7 @@ fn deleted_records_leave_the_store_of_an_idle_partition() {
 }
 
 #[test]
-fn uploads_go_on_after_a_start_within_a_later_batch() {
+fn uploads_continue_after_a_trim_into_a_batch_that_is_not_yet_uploaded() {
     let it = Fixture::uploaded(10);
     it.replica.append(5, "wide", Acks::All).unwrap();
     it.trim(12);
@@ -180,7 +180,7 @@ fn retention_counts_both_tiers_once_and_needs_no_store() {
 }
 
 #[test]
-fn retention_does_not_trim_a_segment_early_that_has_lost_its_time() {
+fn retention_does_not_trim_a_segment_early_if_its_time_file_is_lost() {
     let it = Fixture::new();
     let long_ago = it.host.stamp();
     it.append(1);

@@ -24,7 +24,7 @@ fn an_owner_keeps_its_three_newest_registries_and_those_of_others() {
 }
 
 #[test]
-fn a_changed_registry_is_passed_over_but_an_outage_is_not() {
+fn a_damaged_registry_falls_back_to_the_older_one_but_a_store_outage_is_an_error() {
     let host = Memory::default();
     run(add(&host, OWN, 1, "old".into())).unwrap();
     run(add(&host, OWN, 2, "new".into())).unwrap();

@@ -30,7 +30,7 @@ fn verdicts(batch: &[u8]) -> Vec<Option<Verdict>> {
 }
 
 #[test]
-fn only_a_gap_in_a_readable_batch_is_accepted_unseen() {
+fn offsets_removed_by_compaction_are_accepted_and_unreadable_ones_are_retried() {
     let mut builder = BatchBuilder::new(Compression::None, None);
     for _ in 0..3 {
         builder.push(Timestamp::from_millis(1), None, Some(b"value"), &[]);

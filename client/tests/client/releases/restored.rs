@@ -38,14 +38,14 @@ async fn next(reader: &mut Reader) -> String {
 }
 
 #[test]
-fn a_record_is_built_from_its_topic() {
+fn producer_record_to_builds_the_same_records_as_new_and_tombstone() {
     let record = ProducerRecord::to("t").key("k");
     assert_eq!(record, ProducerRecord::tombstone("t", "k"));
     assert_eq!(record.value("v"), ProducerRecord::new("t", "v").key("k"));
 }
 
 #[tokio::test]
-async fn a_number_names_a_partition_of_the_readers_first_topic() {
+async fn a_bare_partition_id_refers_to_the_first_topic_of_the_reader() {
     let (_broker, client) = broker_with(&["orders", "bills"]).await;
     let producer = client.producer().build();
     for (topic, partition) in [("orders", P0), ("orders", P1), ("bills", P1)] {
@@ -85,7 +85,7 @@ async fn a_number_names_a_partition_of_the_readers_first_topic() {
 }
 
 #[tokio::test]
-async fn descriptions_have_both_names() {
+async fn admin_descriptions_have_both_the_old_and_the_new_field_names() {
     let (_broker, client) = broker_with(&["orders"]).await;
     let admin = client.admin();
     let measured = async {
@@ -141,7 +141,7 @@ async fn descriptions_have_both_names() {
 }
 
 #[test]
-fn the_time_until_healing_is_a_duration_too() {
+fn balance_status_also_gives_heals_in_ms_as_a_duration() {
     let message = m::BalanceResponse {
         moves: Vec::new(),
         waiting: 0,

@@ -39,7 +39,7 @@ async fn describe_cluster(broker: &EmbeddedBroker, version: &str, correlation: u
 }
 
 #[tokio::test]
-async fn the_client_of_07874dc_gets_its_layout() {
+async fn the_client_of_07874dc_gets_the_old_describe_cluster_layout() {
     let broker = soon(EmbeddedBroker::start()).await.unwrap();
     let body = &mut soon(describe_cluster(&broker, "0.1.0", 0)).await;
     let _cluster_id = (take::<u64>(body), take::<u64>(body));
@@ -62,7 +62,7 @@ async fn the_client_of_07874dc_gets_its_layout() {
 }
 
 #[tokio::test]
-async fn all_other_clients_get_the_present_layout() {
+async fn newer_clients_get_the_current_describe_cluster_layout() {
     let broker = soon(EmbeddedBroker::start()).await.unwrap();
     for (version, correlation) in [("0.1.0", 1), ("0.2.0", 1), ("1.2.3", 0)] {
         let body = soon(describe_cluster(&broker, version, correlation)).await;

@@ -15,7 +15,7 @@ fn acl() -> Acl {
 }
 
 #[test]
-fn acls() {
+fn acl_messages_and_metadata_records_match_their_vectors() {
     let filter = AclFilter {
         principal: Some("User:alice".into()),
         operation: Some(AclOperation::Read),
@@ -39,7 +39,7 @@ fn acls() {
 }
 
 #[test]
-fn forward() {
+fn forward_request_and_response_match_their_vectors() {
     let request = ForwardRequest {
         principal: "User:alice".into(),
         groups: vec!["ops".into()],
@@ -53,7 +53,7 @@ fn forward() {
 }
 
 #[test]
-fn quotas() {
+fn quota_messages_and_metadata_records_match_their_vectors() {
     let prefix = || "team.".to_owned();
     let quota = || Quota {
         entity: QuotaEntity::TopicPrefix,
@@ -83,7 +83,7 @@ fn quotas() {
 }
 
 #[test]
-fn throttles() {
+fn throttle_messages_and_metadata_records_match_their_vectors() {
     let throttle = MoveThrottle {
         node_id: Some(NodeId::new(2)),
         kind: ThrottleKind::Follower,

@@ -65,7 +65,7 @@ fn every_batch_is_valid() {
 }
 
 #[test]
-fn plain_and_stamped() {
+fn a_batch_matches_its_vectors_before_and_after_offset_and_epoch_are_assigned() {
     let file = vector("batch_plain");
     let mut builder = BatchBuilder::new(Compression::None, None);
     let headers: &[(&str, Option<&[u8]>)] = &[("trace", Some(b"abc")), ("empty", None)];
@@ -87,7 +87,7 @@ fn plain_and_stamped() {
 }
 
 #[test]
-fn edges() {
+fn a_batch_with_null_and_empty_fields_and_unordered_timestamps_matches_its_vector() {
     let file = vector("batch_edges");
     let mut builder = BatchBuilder::new(Compression::None, None);
     builder.push(at(0), None, None, &[]);
@@ -101,7 +101,7 @@ fn edges() {
 }
 
 #[test]
-fn producer_id() {
+fn a_batch_with_a_producer_id_matches_its_vector() {
     let file = vector("batch_producer_id");
     let producer = ProducerStamp {
         id: ProducerId::new(4000),
@@ -118,7 +118,7 @@ fn producer_id() {
 }
 
 #[test]
-fn compacted() {
+fn a_compacted_batch_with_offset_gaps_is_readable_but_refused_from_a_producer() {
     let file = vector("batch_compacted");
     let header = verify_batch(&file).unwrap();
     assert_eq!(header.base_offset.get(), 100);
@@ -130,14 +130,14 @@ fn compacted() {
 }
 
 #[test]
-fn filler() {
+fn a_filler_batch_matches_its_vector() {
     let (first, end) = (Offset::new(100), Offset::new(105));
     let filler = compacted_batch::filler(first, end, LeaderEpoch::new(1));
     assert_eq!(vector("batch_filler"), filler[..]);
 }
 
 #[test]
-fn commit_marker() {
+fn a_commit_marker_matches_its_vector() {
     let marker = Marker {
         producer: ProducerId::new(4000),
         epoch: ProducerEpoch::new(7),
@@ -150,7 +150,7 @@ fn commit_marker() {
 }
 
 #[test]
-fn log_append() {
+fn all_records_of_a_log_append_time_batch_have_the_batch_timestamp() {
     let file = vector("batch_log_append");
     let header = verify_batch(&file).unwrap();
     assert_eq!(header.timestamp_type, TimestampType::LogAppend);
@@ -160,7 +160,7 @@ fn log_append() {
 }
 
 #[test]
-fn compressed() {
+fn the_vectors_of_all_compression_codecs_decode_to_the_same_records() {
     let value = "highwater rises, highwater falls; ".repeat(4);
     for (name, codec) in [
         ("batch_gzip", Compression::Gzip),

@@ -44,7 +44,7 @@ pub(crate) fn partitions(partitions: &[u32]) -> Vec<PartitionsOfTopic> {
 }
 
 #[test]
-fn describe_cluster() {
+fn describe_cluster_request_and_response_match_their_vectors() {
     let request = DescribeClusterRequest {
         include_fenced: true,
     };
@@ -101,7 +101,7 @@ fn describe_cluster() {
 }
 
 #[test]
-fn init_producer_id() {
+fn init_producer_id_request_and_response_match_their_vectors() {
     let request = InitProducerIdRequest { reserved: false };
     let response = InitProducerIdResponse {
         producer_id: ProducerId::new(4000),
@@ -111,7 +111,7 @@ fn init_producer_id() {
 }
 
 #[test]
-fn discover() {
+fn discover_request_and_response_match_their_vectors() {
     let request = DiscoverRequest {
         incarnation: incarnation(),
     };
@@ -127,7 +127,7 @@ fn discover() {
 }
 
 #[test]
-fn join_cluster() {
+fn join_cluster_request_and_response_match_their_vectors() {
     let request = JoinClusterRequest {
         directory: directory(),
         node_id: None,
@@ -142,7 +142,7 @@ fn join_cluster() {
 }
 
 #[test]
-fn register_broker() {
+fn register_broker_request_and_response_match_their_vectors() {
     let request = RegisterBrokerRequest {
         node_id: node(3),
         directory: directory(),
@@ -166,7 +166,7 @@ fn register_broker() {
 }
 
 #[test]
-fn broker_heartbeat() {
+fn broker_heartbeat_request_and_response_match_their_vectors() {
     let request = BrokerHeartbeatRequest {
         node_id: node(3),
         broker_epoch: BrokerEpoch::new(230),
@@ -205,7 +205,7 @@ fn broker_heartbeat() {
 }
 
 #[test]
-fn alter_partition() {
+fn alter_partition_request_and_response_match_their_vectors() {
     let member = |id, epoch| IsrMember {
         node_id: node(id),
         broker_epoch: BrokerEpoch::new(epoch),
@@ -251,7 +251,7 @@ fn alter_partition() {
 }
 
 #[test]
-fn allocate_producer_ids() {
+fn allocate_producer_ids_request_and_response_match_their_vectors() {
     let request = AllocateProducerIdsRequest {
         node_id: node(3),
         broker_epoch: BrokerEpoch::new(230),
@@ -264,7 +264,7 @@ fn allocate_producer_ids() {
 }
 
 #[test]
-fn report_death() {
+fn report_death_request_and_response_match_their_vectors() {
     let request = ReportDeathRequest {
         node_id: node(3),
         directory: directory(),
@@ -277,7 +277,7 @@ fn report_death() {
 }
 
 #[test]
-fn raft_resign() {
+fn raft_resign_request_and_response_match_their_vectors() {
     let request = RaftResignRequest {
         target: node(2),
         from: node(1),
@@ -290,7 +290,7 @@ fn raft_resign() {
 }
 
 #[test]
-fn witness() {
+fn witness_request_and_response_match_their_vectors() {
     let request = WitnessRequest {
         from: node(1),
         subject: node(3),
@@ -360,7 +360,7 @@ fn body(value: &impl Wire) -> Bytes {
 }
 
 #[test]
-fn raft_append() {
+fn raft_append_request_and_response_match_their_vectors() {
     let cluster_id = cluster_id();
     let encoded = |record: MetadataRecord| record.encode(MetadataVersion::FIRST).unwrap();
     let records = RaftRecords {
@@ -401,7 +401,7 @@ fn raft_append() {
 }
 
 #[test]
-fn raft_vote() {
+fn raft_vote_request_and_response_match_their_vectors() {
     let request = RaftVoteRequest {
         target: node(3),
         ballot: ballot(6, 2, false),
@@ -416,7 +416,7 @@ fn raft_vote() {
 }
 
 #[test]
-fn raft_snapshot() {
+fn raft_snapshot_request_and_response_match_their_vectors() {
     let request = RaftSnapshotRequest {
         target: node(4),
         ballot: ballot(5, 1, true),
@@ -438,7 +438,7 @@ fn raft_snapshot() {
 }
 
 #[test]
-fn raft_probe() {
+fn raft_probe_request_and_response_match_their_vectors() {
     let request = RaftProbeRequest {
         target: node(1),
         from: node(2),
@@ -457,7 +457,7 @@ fn raft_probe() {
 }
 
 #[test]
-fn replica_logs() {
+fn replica_logs_request_and_response_match_their_vectors() {
     let request = ReplicaLogsRequest {
         topics: partitions(&[0, 1]),
     };
@@ -501,7 +501,7 @@ fn replica_logs() {
 }
 
 #[test]
-fn describe_quorum() {
+fn describe_quorum_request_and_response_match_their_vectors() {
     let member = |id, port, voter, matched_index| QuorumMember {
         node_id: node(id),
         host: format!("10.0.0.{id}"),
@@ -525,7 +525,7 @@ fn describe_quorum() {
 }
 
 #[test]
-fn alter_voters() {
+fn alter_voters_request_and_response_match_their_vectors() {
     let request = AlterVotersRequest {
         add: nodes(&[4]),
         remove: nodes(&[2, 3]),
@@ -537,7 +537,7 @@ fn alter_voters() {
 }
 
 #[test]
-fn drain_node() {
+fn drain_node_request_and_response_match_their_vectors() {
     let request = DrainNodeRequest {
         node_id: node(2),
         drain: true,
@@ -546,7 +546,7 @@ fn drain_node() {
 }
 
 #[test]
-fn remove_node() {
+fn remove_node_request_and_response_match_their_vectors() {
     let request = RemoveNodeRequest {
         node_id: node(2),
         force: false,
@@ -555,7 +555,7 @@ fn remove_node() {
 }
 
 #[test]
-fn move_replicas() {
+fn move_replicas_request_and_response_match_their_vectors() {
     let to = |partition, replicas| ReplicaMove {
         topic: text("orders"),
         partition: PartitionId::new(partition),
@@ -575,7 +575,7 @@ fn move_replicas() {
 }
 
 #[test]
-fn set_replicas() {
+fn set_replicas_request_and_response_match_their_vectors() {
     let request = SetReplicasRequest {
         topic: text("orders"),
         replicas: 3,
@@ -591,7 +591,7 @@ fn set_replicas() {
 }
 
 #[test]
-fn elect_leaders() {
+fn elect_leaders_request_and_response_match_their_vectors() {
     let request = ElectLeadersRequest {
         kind: ElectionKind::Node,
         node_id: Some(node(3)),
@@ -608,7 +608,7 @@ fn elect_leaders() {
 }
 
 #[test]
-fn balance() {
+fn balance_request_and_response_match_their_vectors() {
     let request = BalanceRequest {
         action: BalanceAction::Status,
     };
@@ -634,7 +634,7 @@ fn balance() {
 }
 
 #[test]
-fn reload_certificates() {
+fn reload_certificates_request_and_response_match_their_vectors() {
     let request = ReloadCertificatesRequest { reserved: false };
     let response = ReloadCertificatesResponse {
         changed: true,
@@ -644,7 +644,7 @@ fn reload_certificates() {
 }
 
 #[test]
-fn raise_metadata_version() {
+fn raise_metadata_version_request_and_response_match_their_vectors() {
     let request = RaiseMetadataVersionRequest { version: None };
     let response = RaiseMetadataVersionResponse {
         before: MetadataVersion::FIRST,

@@ -27,7 +27,7 @@ pub(crate) fn result(
 }
 
 #[test]
-fn find_coordinator() {
+fn find_coordinator_request_and_response_match_their_vectors() {
     let request = FindCoordinatorRequest {
         kind: CoordinatorKind::Group,
         ids: vec![text("billing"), text("shipping")],
@@ -54,7 +54,7 @@ fn find_coordinator() {
 }
 
 #[test]
-fn group_heartbeat() {
+fn group_heartbeat_request_and_response_match_their_vectors() {
     let request = GroupHeartbeatRequest {
         group_id: text("billing"),
         member_id: text("m-1"),
@@ -82,7 +82,7 @@ fn group_heartbeat() {
 }
 
 #[test]
-fn offset_commit() {
+fn offset_commit_request_and_response_match_their_vectors() {
     let commit = |partition, offset, leader_epoch: Option<u32>, metadata| OffsetCommitPartition {
         partition: PartitionId::new(partition),
         offset: Offset::new(offset),
@@ -123,7 +123,7 @@ fn offset_commit() {
 }
 
 #[test]
-fn offset_fetch() {
+fn offset_fetch_request_and_response_match_their_vectors() {
     let group = |id, topics| OffsetFetchGroup {
         group_id: text(id),
         topics,
@@ -170,7 +170,7 @@ fn offset_fetch() {
 }
 
 #[test]
-fn describe_groups() {
+fn describe_groups_request_and_response_match_their_vectors() {
     let request = DescribeGroupsRequest {
         groups: vec![text("billing")],
     };
@@ -206,7 +206,7 @@ fn describe_groups() {
 }
 
 #[test]
-fn list_groups() {
+fn list_groups_request_and_response_match_their_vectors() {
     let request = ListGroupsRequest {
         states: vec![GroupState::Reconciling, GroupState::Stable],
     };
@@ -226,7 +226,7 @@ fn list_groups() {
 }
 
 #[test]
-fn delete_groups() {
+fn delete_groups_request_and_response_match_their_vectors() {
     let request = DeleteGroupsRequest {
         groups: vec![text("billing"), text("shipping")],
     };
@@ -246,7 +246,7 @@ fn delete_groups() {
 }
 
 #[test]
-fn offset_delete() {
+fn offset_delete_request_and_response_match_their_vectors() {
     let request = OffsetDeleteRequest {
         group_id: text("billing"),
         topics: partitions(&[1]),
@@ -262,7 +262,7 @@ fn offset_delete() {
 }
 
 #[test]
-fn create_internal_topic() {
+fn create_internal_topic_request_and_response_match_their_vectors() {
     let request = CreateInternalTopicRequest {
         kind: CoordinatorKind::Group,
     };

@@ -22,7 +22,7 @@ fn keys() -> Vec<PasswordKeys> {
 }
 
 #[test]
-fn authenticate() {
+fn authenticate_request_and_response_match_their_vectors() {
     let request = AuthenticateRequest {
         mechanism: text("OAUTHBEARER"),
         bytes: Masked::new("n,,\x01auth=Bearer a.b.c\x01\x01"),
@@ -36,7 +36,7 @@ fn authenticate() {
 }
 
 #[test]
-fn users() {
+fn user_management_messages_match_their_vectors() {
     let user = UserDescription {
         name: text("alice"),
         administrator: true,
@@ -63,7 +63,7 @@ fn users() {
 }
 
 #[test]
-fn tokens() {
+fn token_management_messages_match_their_vectors() {
     let token = || TokenDescription {
         name: text("ci"),
         user: text("alice"),
@@ -85,7 +85,7 @@ fn tokens() {
 }
 
 #[test]
-fn records() {
+fn user_token_and_login_secret_records_match_their_vectors() {
     let changed = MetadataRecord::UserChanged {
         name: text("alice"),
         administrator: true,

@@ -35,7 +35,7 @@ fn period(duration_ms: u64) -> LoadPeriod {
 }
 
 #[test]
-fn describe_load() {
+fn describe_load_request_and_response_match_their_vectors() {
     let request = DescribeLoadRequest {
         history_steps: 1,
         recent_minutes: 5,
@@ -116,7 +116,7 @@ fn describe_load() {
 }
 
 #[test]
-fn describe_settings() {
+fn describe_settings_request_and_response_match_their_vectors() {
     let request = DescribeSettingsRequest { reserved: false };
     let response = DescribeSettingsResponse {
         settings: vec![BrokerSetting {
@@ -132,7 +132,7 @@ fn describe_settings() {
 }
 
 #[test]
-fn dump_diagnostics() {
+fn dump_diagnostics_request_and_response_match_their_vectors() {
     let request = DumpDiagnosticsRequest { reserved: false };
     let response = DumpDiagnosticsResponse {
         log: "INFO stopped\n".into(),
@@ -142,7 +142,7 @@ fn dump_diagnostics() {
 }
 
 #[test]
-fn balance_with_progress() {
+fn balance_v2_messages_with_move_progress_match_their_vectors() {
     let request = BalanceRequest {
         action: BalanceAction::Status,
     };

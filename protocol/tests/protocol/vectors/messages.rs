@@ -110,7 +110,7 @@ pub(crate) fn check_in<R: Request>(
 }
 
 #[test]
-fn errors() {
+fn error_responses_match_their_vectors() {
     for (name, error, message, correlation) in ERRORS {
         let correlation = CorrelationId::new(*correlation);
         let file = vector(name);
@@ -122,7 +122,7 @@ fn errors() {
 }
 
 #[test]
-fn hello() {
+fn hello_request_and_response_match_their_vectors() {
     let request = HelloRequest {
         magic: HELLO_MAGIC,
         client_name: text("example"),
@@ -149,7 +149,7 @@ fn hello() {
 }
 
 #[test]
-fn metadata() {
+fn metadata_request_and_response_match_their_vectors() {
     let request = MetadataRequest {
         topics: Some(vec![text("orders"), text("nope")]),
     };
@@ -194,7 +194,7 @@ fn metadata() {
 }
 
 #[test]
-fn produce() {
+fn produce_request_and_response_match_their_vectors() {
     let request = ProduceRequest {
         transactional_id: None,
         acks: Acks::Leader,
@@ -272,7 +272,7 @@ fn fetched(end: u64, batch: &str) -> FetchResponse {
 }
 
 #[test]
-fn fetch() {
+fn fetch_request_and_response_match_their_vectors() {
     let partition = FetchPartition {
         partition: PartitionId::new(0),
         leader_epoch: None,
@@ -288,7 +288,7 @@ fn fetch() {
 }
 
 #[test]
-fn fetch_v2() {
+fn fetch_v2_request_and_response_match_their_vectors() {
     let (end, epoch) = (Offset::new(102), Some(LeaderEpoch::new(1)));
     let replica = FetchReplica {
         node_id: NodeId::new(2),
@@ -337,7 +337,7 @@ fn found(partition: u32, offset: u64, timestamp: Option<i64>) -> ListOffsetsPart
 }
 
 #[test]
-fn list_offsets() {
+fn list_offsets_request_and_response_match_their_vectors() {
     let time = Timestamp::from_millis(1_700_000_000_000);
     let request = ListOffsetsRequest {
         topics: vec![ListOffsetsTopic {
@@ -371,7 +371,7 @@ fn list_offsets() {
 }
 
 #[test]
-fn list_offsets_v2() {
+fn list_offsets_v2_request_and_response_match_their_vectors() {
     let request = ListOffsetsRequest {
         topics: vec![ListOffsetsTopic {
             topic_id: topic_id(),
@@ -403,7 +403,7 @@ fn not_created(name: &str, error: ErrorCode, why: &str) -> NewTopicResult {
 }
 
 #[test]
-fn create_topics() {
+fn create_topics_request_and_response_match_their_vectors() {
     let request = CreateTopicsRequest {
         topics: vec![NewTopic {
             name: text("orders"),
@@ -432,7 +432,7 @@ fn create_topics() {
 }
 
 #[test]
-fn create_topics_on_these_nodes() {
+fn create_topics_messages_with_replica_assignments_match_their_vectors() {
     let request = CreateTopicsRequest {
         topics: vec![NewTopic {
             name: text("orders"),
@@ -459,7 +459,7 @@ pub(crate) fn topic_result(name: &str, error: ErrorCode, message: Option<String>
 }
 
 #[test]
-fn delete_topics() {
+fn delete_topics_request_and_response_match_their_vectors() {
     let request = DeleteTopicsRequest {
         topics: vec![text("orders"), text("nope")],
         ids: Vec::new(),
@@ -478,7 +478,7 @@ fn delete_topics() {
 }
 
 #[test]
-fn create_partitions() {
+fn create_partitions_request_and_response_match_their_vectors() {
     let request = CreatePartitionsRequest {
         topics: vec![MorePartitions {
             name: text("orders"),
@@ -498,7 +498,7 @@ fn create_partitions() {
 }
 
 #[test]
-fn create_partitions_on_these_nodes() {
+fn create_partitions_messages_with_replica_assignments_match_their_vectors() {
     let request = CreatePartitionsRequest {
         topics: vec![MorePartitions {
             name: text("orders"),
@@ -514,7 +514,7 @@ fn create_partitions_on_these_nodes() {
 }
 
 #[test]
-fn delete_records() {
+fn delete_records_request_and_response_match_their_vectors() {
     let trim = |partition, before: Option<u64>| DeleteRecordsPartition {
         partition: PartitionId::new(partition),
         before: before.map(Offset::new),
@@ -545,7 +545,7 @@ fn delete_records() {
 }
 
 #[test]
-fn describe_configs() {
+fn describe_configs_request_and_response_match_their_vectors() {
     let request = DescribeConfigsRequest {
         topics: vec![text("orders")],
         keys: Some(vec![text("retention.ms")]),
@@ -587,7 +587,7 @@ pub(crate) fn config_changes() -> Vec<ConfigChange> {
 }
 
 #[test]
-fn alter_configs() {
+fn alter_configs_request_and_response_match_their_vectors() {
     let request = AlterConfigsRequest {
         topics: vec![TopicConfigChanges {
             name: text("orders"),
@@ -603,7 +603,7 @@ fn alter_configs() {
 }
 
 #[test]
-fn restore_batches() {
+fn restore_batches_request_and_response_match_their_vectors() {
     let (first, end) = (Offset::ZERO, Offset::new(1000));
     let filler = highwater_protocol::compacted_batch::filler(first, end, LeaderEpoch::ZERO);
     let request = RestoreBatchesRequest {
@@ -620,7 +620,7 @@ fn restore_batches() {
 }
 
 #[test]
-fn end_of_epoch() {
+fn end_of_epoch_request_and_response_match_their_vectors() {
     let request = EndOfEpochRequest {
         topics: vec![EndOfEpochTopic {
             topic_id: topic_id(),

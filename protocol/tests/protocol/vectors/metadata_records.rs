@@ -25,7 +25,7 @@ pub(crate) fn check_since(since: MetadataVersion, record: &MetadataRecord) {
 }
 
 #[test]
-fn metadata_records() {
+fn metadata_records_match_their_vectors() {
     let (id, cluster_id) = (topic_id(), cluster_id());
     check(&MetadataRecord::TopicCreated {
         id,

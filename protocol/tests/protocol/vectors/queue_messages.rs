@@ -87,7 +87,7 @@ fn progress() -> QueueProgress {
 }
 
 #[test]
-fn alter_queue() {
+fn alter_queue_request_and_response_match_their_vectors() {
     let request = AlterQueueRequest {
         queue: "mail".into(),
         action: QueueAction::Create,
@@ -114,7 +114,7 @@ fn alter_queue() {
 }
 
 #[test]
-fn describe_queue() {
+fn describe_queue_request_and_response_match_their_vectors() {
     let request = DescribeQueueRequest {
         queue: "mail".into(),
         pages_of: vec![at()],
@@ -146,7 +146,7 @@ fn describe_queue() {
 }
 
 #[test]
-fn list_queues() {
+fn list_queues_request_and_response_match_their_vectors() {
     let request = ListQueuesRequest {
         with_reserved: true,
     };
@@ -162,7 +162,7 @@ fn list_queues() {
 }
 
 #[test]
-fn queue_heartbeat() {
+fn queue_heartbeat_request_and_response_match_their_vectors() {
     let request = QueueHeartbeatRequest {
         queue: "mail".into(),
         member_id: "w1".into(),
@@ -181,7 +181,7 @@ fn queue_heartbeat() {
 }
 
 #[test]
-fn lease_records() {
+fn lease_request_and_response_match_their_vectors() {
     let request = LeaseRequest {
         queue: "mail".into(),
         member_id: "w1".into(),
@@ -208,7 +208,7 @@ fn lease_records() {
 }
 
 #[test]
-fn settle() {
+fn settle_request_and_response_match_their_vectors() {
     let request = SettleRequest {
         queue: "mail".into(),
         member_id: "w1".into(),
@@ -240,7 +240,7 @@ fn settle() {
 }
 
 #[test]
-fn load_queue() {
+fn load_queue_request_and_response_match_their_vectors() {
     let request = LoadQueueRequest {
         queue: "mail".into(),
         at: at(),
@@ -262,7 +262,7 @@ fn load_queue() {
 }
 
 #[test]
-fn store_queue() {
+fn store_queue_request_and_response_match_their_vectors() {
     let request = StoreQueueRequest {
         queue: "mail".into(),
         partitions: vec![QueueWrite {
@@ -287,7 +287,7 @@ fn store_queue() {
 }
 
 #[test]
-fn append_dead_letters() {
+fn append_dead_letters_request_and_response_match_their_vectors() {
     let request = AppendDeadLettersRequest {
         at: at(),
         records: vec![9, 9].into(),
@@ -313,7 +313,7 @@ fn check_record(name: &str, record: QueueRecord) {
 }
 
 #[test]
-fn records() {
+fn queue_state_records_match_their_stored_bytes() {
     let value = QueueValue {
         definition: definition(),
         topics: vec![QueueTopic {

@@ -10,7 +10,7 @@ use super::messages::check;
 use super::metadata_records::check_since;
 
 #[test]
-fn call_registry() {
+fn call_registry_request_and_response_match_their_vectors() {
     let request = CallRegistryRequest {
         method: "GET".into(),
         target: "/schemas/ids/7".into(),
@@ -26,7 +26,7 @@ fn call_registry() {
 }
 
 #[test]
-fn allocate_schema_ids() {
+fn allocate_schema_ids_request_and_response_match_their_vectors() {
     let request = AllocateSchemaIdsRequest {
         lowest: 8,
         count: 100,

@@ -32,7 +32,7 @@ fn pointer() -> TierPointer {
 }
 
 #[test]
-fn commit_tier() {
+fn commit_tier_request_and_response_match_their_vectors() {
     let request = CommitTierRequest {
         node_id: NodeId::new(1),
         broker_epoch: BrokerEpoch::new(2),
@@ -56,7 +56,7 @@ fn commit_tier() {
 }
 
 #[test]
-fn drop_tier() {
+fn drop_tier_request_and_response_match_their_vectors() {
     let request = DropTierRequest {
         topic_id: TopicId::from_bytes([7; 16]),
         partitions: vec![DropTierPartition {
@@ -70,7 +70,7 @@ fn drop_tier() {
 }
 
 #[test]
-fn describe_tier() {
+fn describe_tier_request_and_response_match_their_vectors() {
     let request = DescribeTierRequest {
         topic_id: Some(TopicId::from_bytes([7; 16])),
     };
@@ -107,7 +107,7 @@ fn describe_tier() {
 }
 
 #[test]
-fn check_tier() {
+fn check_tier_request_and_response_match_their_vectors() {
     let request = CheckTierRequest {
         topic_id: TopicId::from_bytes([7; 16]),
         partition: PartitionId::new(2),
@@ -131,7 +131,7 @@ fn check_tier() {
 }
 
 #[test]
-fn recover_tier() {
+fn recover_tier_request_and_response_match_their_vectors() {
     let request = RecoverTierRequest {
         step: RecoveryStep::Read,
         name: "name".into(),
@@ -149,7 +149,7 @@ fn recover_tier() {
 }
 
 #[test]
-fn recover_topic() {
+fn recover_topic_request_and_response_match_their_vectors() {
     let request = RecoverTopicRequest {
         topic_id: TopicId::from_bytes([7; 16]),
         topic: NewTopic {
@@ -175,7 +175,7 @@ fn recover_topic() {
 }
 
 #[test]
-fn records() {
+fn tier_metadata_records_match_their_vectors() {
     let record = MetadataRecord::TierChanged {
         topic_id: TopicId::from_bytes([7; 16]),
         partition: PartitionId::new(2),

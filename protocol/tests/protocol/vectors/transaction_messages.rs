@@ -30,7 +30,7 @@ fn topics() -> Vec<TransactionTopic> {
 }
 
 #[test]
-fn init_transactions() {
+fn init_transactions_request_and_response_match_their_vectors() {
     let request = InitTransactionsRequest {
         transactional_id: text("billing-7"),
         timeout_ms: 60_000,
@@ -43,7 +43,7 @@ fn init_transactions() {
 }
 
 #[test]
-fn end_transaction() {
+fn end_transaction_request_and_response_match_their_vectors() {
     let request = EndTransactionRequest {
         transactional_id: text("billing-7"),
         identity: identity(3),
@@ -56,7 +56,7 @@ fn end_transaction() {
 }
 
 #[test]
-fn describe_transactions() {
+fn describe_transactions_request_and_response_match_their_vectors() {
     let request = DescribeTransactionsRequest {
         transactional_ids: vec![text("billing-7")],
     };
@@ -76,7 +76,7 @@ fn describe_transactions() {
 }
 
 #[test]
-fn list_transactions() {
+fn list_transactions_request_and_response_match_their_vectors() {
     let request = ListTransactionsRequest {
         producer_id: None,
         open_ms_min: Some(60_000),
@@ -102,7 +102,7 @@ fn list_transactions() {
 }
 
 #[test]
-fn abort_transaction() {
+fn abort_transaction_request_and_response_match_their_vectors() {
     let request = AbortTransactionRequest {
         transactional_id: text("billing-7"),
         identity: identity(3),
@@ -112,7 +112,7 @@ fn abort_transaction() {
 }
 
 #[test]
-fn open_transactions() {
+fn open_transactions_request_and_response_match_their_vectors() {
     let request = OpenTransactionsRequest {
         topics: partitions(&[2]),
     };
@@ -135,7 +135,7 @@ fn open_transactions() {
 }
 
 #[test]
-fn abort_hanging_transaction() {
+fn abort_hanging_transaction_request_and_response_match_their_vectors() {
     let request = AbortHangingTransactionRequest {
         topic_id: topic_id(),
         partition: PartitionId::new(2),
@@ -148,7 +148,7 @@ fn abort_hanging_transaction() {
 }
 
 #[test]
-fn write_markers() {
+fn write_markers_request_and_response_match_their_vectors() {
     let request = WriteMarkersRequest {
         coordinator: PartitionId::new(9),
         markers: vec![TransactionMarker {
@@ -193,7 +193,7 @@ fn write_markers() {
 }
 
 #[test]
-fn verify_transaction() {
+fn verify_transaction_request_and_response_match_their_vectors() {
     let request = VerifyTransactionRequest {
         transactional_id: text("billing-7"),
         identity: identity(3),
@@ -241,7 +241,7 @@ fn produce_refusal(error: ErrorCode, rejected: &[u32]) -> ProduceResponse {
 }
 
 #[test]
-fn produce_in_a_transaction() {
+fn transactional_produce_request_and_response_match_their_vectors() {
     let request = produce_request(message("billing-7"));
     let response = produce_refusal(ErrorCode::InvalidBatch, &[]);
     check_in(ApiVersion(2), 99, &request, &response);

@@ -68,7 +68,7 @@ async fn a_write_that_never_reads_back_fails() {
 }
 
 #[tokio::test]
-async fn cuts_overload_and_stalls_are_retried() {
+async fn dropped_connections_503_responses_and_stalls_are_retried() {
     let script = [
         Reply::Cut(String::new()),
         Reply::Cut(unfinished()),
@@ -81,7 +81,7 @@ async fn cuts_overload_and_stalls_are_retried() {
 }
 
 #[tokio::test]
-async fn a_request_ends_without_progress_but_not_for_being_slow() {
+async fn a_stalled_request_times_out_but_a_slow_one_succeeds() {
     for sent in [String::new(), unfinished()] {
         let store = impatient(200, &[Reply::Send(sent)]).await;
         assert_says(&store.get("x", 5).await.unwrap_err(), "no progress");
@@ -91,7 +91,7 @@ async fn a_request_ends_without_progress_but_not_for_being_slow() {
 }
 
 #[tokio::test]
-async fn huge_answers_are_not_read() {
+async fn oversized_and_endless_responses_are_refused() {
     let announced = format!("HTTP/1.1 200 X\r\ncontent-length: {}\r\n\r\n", 1_u64 << 60);
     for reply in [Reply::Send(announced), Reply::Endless(200)] {
         let store = answering(&[reply]).await;
@@ -123,7 +123,7 @@ async fn only_the_range_that_was_asked_for_is_accepted() {
 }
 
 #[tokio::test]
-async fn a_listing_is_sorted_and_ends() {
+async fn a_listing_is_sorted_and_endless_or_invalid_pages_are_refused() {
     let pages = [
         page(&["p/", "p/c", "q/x"], "t"),
         page(&[], "u"),
@@ -149,7 +149,7 @@ async fn a_listing_is_sorted_and_ends() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_named_but_not_quoted() {
+async fn an_error_gives_the_reason_without_echoing_secrets_from_the_response() {
     for (reply, reason) in [
         (refusal(403, "ExpiredToken"), "403 (ExpiredToken)"),
         (refusal(400, "s3cret-token"), "400 (Bad Request)"),
@@ -186,7 +186,7 @@ async fn https_trusts_only_the_trust_file() {
 }
 
 #[tokio::test]
-async fn parts_are_one_object_and_a_folder_is_listed_with_sizes() {
+async fn put_parts_writes_one_object_and_list_below_returns_sizes() {
     let large = "x".repeat(300_000);
     let store = answering(&[
         ok(""),

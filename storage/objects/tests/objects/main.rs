@@ -35,7 +35,7 @@ fn assert_says(error: &Error, part: &str) {
 }
 
 #[test]
-fn bad_urls_and_credentials_are_refused_and_not_repeated() {
+fn bad_urls_and_credentials_are_refused_without_echoing_secrets() {
     for (url, credentials, reason) in [
         ("s3://id:s3cret/x@b/p", KEYS, "credentials belong"),
         ("az://b/p?sig=s3cret", KEYS, "credentials belong"),
@@ -70,7 +70,7 @@ fn bad_urls_and_credentials_are_refused_and_not_repeated() {
 }
 
 #[test]
-fn a_secret_in_the_place_of_its_file_is_not_repeated() {
+fn a_secret_given_as_the_credentials_path_is_not_echoed() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options(dir.path(), KEYS);
     options.credentials = Credentials::File("id:s3cret".into());
@@ -101,7 +101,7 @@ fn plain_http_needs_loopback_or_permission() {
 }
 
 #[tokio::test]
-async fn a_directory_is_a_store() {
+async fn a_local_directory_store_supports_put_get_list_and_delete() {
     let dir = tempfile::tempdir().unwrap();
     let url = format!("file://{}/new/store", dir.path().display());
     let store = Store::open(&url, &options(dir.path(), KEYS)).unwrap();

@@ -217,7 +217,7 @@ async fn records_are_released_with_their_session_or_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_broker_takes_settings_and_names_the_leader() {
+async fn any_broker_alters_share_group_settings_and_non_leaders_name_the_leader() {
     let cluster = start_cluster(3, |_, _| {}).await.unwrap();
     let mut clients = [0, 1, 2].map(|at| KafkaConnection::open(cluster.broker(at).kafka_address()));
     let id = create(&mut clients[0]);

@@ -73,7 +73,7 @@ fn the_index_lists_every_page() {
 }
 
 #[test]
-fn the_client_example_is_the_one_that_compiles() {
+fn the_example_in_the_client_guide_matches_the_compiled_example() {
     let page = read("docs/guides/CLIENT.md");
     let example = read("client/examples/first_steps.rs");
     let (_, code) = example.split_once("\n\n").unwrap();
@@ -84,7 +84,7 @@ fn the_client_example_is_the_one_that_compiles() {
 
 /// The README and the map are where readers begin, so their paths start at the root or at the sources of a main crate.
 #[test]
-fn its_links_lead_somewhere() {
+fn links_and_source_paths_in_the_readme_and_the_code_map_resolve() {
     let folders = [
         "",
         "broker/src",

@@ -35,7 +35,7 @@ fn features(selection: &[&str]) -> BTreeMap<Unit, String> {
 }
 
 #[test]
-fn the_tests_of_one_crate_compile_nothing_again() {
+fn testing_one_crate_resolves_the_same_features_as_testing_the_workspace() {
     let of_workspace = features(&["--workspace"]);
     assert!(of_workspace.len() > 100, "{of_workspace:?}");
     let mut missing = Vec::new();

@@ -147,13 +147,13 @@ fn find_circle(sources: &[Source]) -> Option<Vec<String>> {
 }
 
 #[test]
-fn the_broker_has_few_rooms() {
+fn the_broker_has_few_top_level_modules() {
     let rooms = rooms();
     assert!((2..=ROOMS_MAX).contains(&rooms.len()), "{rooms:?}");
 }
 
 #[test]
-fn rooms_do_not_import_each_other_in_a_circle() {
+fn top_level_broker_modules_have_no_import_cycle() {
     let (sources, rooms) = (sources(), rooms());
     for source in &sources {
         for path in source.imports() {
@@ -171,7 +171,7 @@ fn rooms_do_not_import_each_other_in_a_circle() {
 }
 
 #[test]
-fn rooms_import_only_from_those_above_them_in_the_table() {
+fn top_level_broker_modules_import_only_from_those_listed_earlier_in_lib_rs() {
     let root = read(Path::new(SOURCES).join("lib.rs"));
     let rows = root.lines().filter_map(|line| line.strip_prefix("//! | `"));
     let table: Vec<&str> = rows.filter_map(|row| words(row).next()).collect();
@@ -190,7 +190,7 @@ fn rooms_import_only_from_those_above_them_in_the_table() {
 
 /// Otherwise each of these types could reach all others.
 #[test]
-fn no_type_that_shared_holds_imports_shared() {
+fn files_that_define_field_types_of_struct_shared_do_not_import_it() {
     let sources = sources();
     let shared = sources.iter().find(|one| one.path == "shared.rs").unwrap();
     let (_, fields) = shared.code.split_once("struct Shared {").unwrap();
@@ -213,7 +213,7 @@ fn no_type_that_shared_holds_imports_shared() {
 }
 
 #[test]
-fn a_circle_is_found_through_groups_and_super() {
+fn import_cycles_are_found_through_grouped_imports_and_super_paths() {
     let of_tests = "// crate::a::A\n#[cfg(test)]\nmod tests {\n    use crate::a::A;\n}\n";
     let grouped = "use crate::{\n    d::{self, D as E},\n    b::B,\n};";
     let mut sources = vec![

@@ -168,7 +168,7 @@ fn no_suite_has_tests_that_do_not_run() {
 }
 
 #[test]
-fn files_have_one_purpose_and_fit_on_a_few_screens() {
+fn no_source_file_exceeds_the_line_limit() {
     let sources = source_files().into_iter();
     let lengths = sources.map(|(path, text)| (path, text.lines().count()));
     let long: Vec<_> = lengths.filter(|(_, lines)| *lines > LINES_MAX).collect();
@@ -176,7 +176,7 @@ fn files_have_one_purpose_and_fit_on_a_few_screens() {
 }
 
 #[test]
-fn no_file_is_named_for_everything_and_nothing() {
+fn no_source_file_has_a_vague_name_such_as_utils() {
     let vague = [
         "utils", "util", "common", "helpers", "helper", "manager", "misc",
     ];
@@ -214,7 +214,7 @@ fn the_broker_reads_the_wall_clock_in_one_place() {
 }
 
 #[test]
-fn crates_depend_only_as_the_map_says() {
+fn crates_have_only_their_allowed_dependencies() {
     let metadata = metadata();
     let mut checked = 0;
     for package in our_packages(&metadata) {
@@ -320,7 +320,7 @@ fn the_dependency_tree_has_only_allowed_licences_and_crates() {
 }
 
 #[test]
-fn nothing_unfinished_is_left() {
+fn sources_contain_no_todo_unimplemented_or_fixme() {
     // Concatenated, so that this file does not match itself.
     for halves in [["todo", "!("], ["unimplemented", "!("], ["FIX", "ME"]] {
         let mark = halves.concat();

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_named_workload_runs_or_is_refused() {
+    fn a_named_workload_is_chosen_unless_the_cluster_has_too_few_brokers() {
         let chosen = choose(&[MANY_TOPICS.to_owned()], Some(1)).unwrap();
         assert_eq!((chosen.len(), chosen[0].name), (1, MANY_TOPICS));
         let refused = choose(&["lone-r3".to_owned()], Some(1)).unwrap_err();

@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn members_show_their_role_and_how_far_they_are() {
+    fn quorum_members_are_listed_with_their_role_and_lag() {
         assert_eq!(
             to_text(&sample()),
             "\

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_paused_controller_is_not_finished() {
+    fn balancing_is_unfinished_while_moves_wait_or_are_paused() {
         let mut status = BalanceStatus::from(BalanceResponse {
             moves: Vec::new(),
             waiting: 0,

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn every_verb_prints_its_part() {
+    fn every_format_specifier_prints_its_record_field() {
         let text = r"%t %p %o %k %v %h %d %T %K %S %%\n\t\x41ä";
         assert_eq!(
             String::from_utf8(render(text, &record())).unwrap(),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_and_empty_differ_in_their_length() {
+    fn the_printed_length_is_minus_one_for_null_and_zero_for_empty() {
         let tombstone = RecordView {
             key: Some(b""),
             value: None,
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn invalid_format_strings_are_refused() {
         assert_eq!(Format::parse("%q"), Err(FormatError::UnknownVerb('q')));
         assert_eq!(Format::parse("100%"), Err(FormatError::LonePercent));
         assert_eq!(

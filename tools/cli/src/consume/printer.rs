@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn each_style_ends_its_records() {
+    fn records_end_with_a_newline_except_in_a_custom_format() {
         assert_eq!(print(Style::Value, Some(b"x")), b"x\n");
         assert_eq!(print(Style::Value, None), b"\n");
         let offset = Style::Format(Format::parse("%o;").unwrap());

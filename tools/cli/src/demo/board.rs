@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn news_from_a_broker_that_lags_behind_are_none() {
+    fn the_board_ignores_metadata_with_an_older_epoch_or_term() {
         let board = board();
         board.take_topic(&topic(3, 2, &[1, 3]));
         board.take_topic(&topic(2, 1, &[1, 2, 3]));

@@ -145,7 +145,7 @@ mod tests {
     use super::{FileSet, PUBLIC_TREES, generated};
 
     #[test]
-    fn text_is_found_at_any_depth_and_the_rest_is_left() {
+    fn text_files_are_found_recursively_without_binary_empty_or_build_files() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir_all(dir.path().join("a/b")).unwrap();
         fs::create_dir_all(dir.path().join("target")).unwrap();

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_plan_says_what_will_happen() {
+    fn the_reset_plan_counts_the_records_to_be_reread_or_skipped() {
         for (before, to, expected) in [
             (None, 10, "first offset"),
             (Some(20), 20, "unchanged"),
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_those_of_consume() {
+    fn a_reset_target_is_parsed_as_one_position_and_ranges_are_refused() {
         assert_eq!(parse_place("start"), Ok(Place::Start));
         assert_eq!(parse_place("-5"), Ok(Place::BeforeEnd(5)));
         assert_eq!(parse_place("17"), Ok(Place::Exact(Offset::new(17))));

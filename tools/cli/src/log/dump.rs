@@ -273,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_shown_without_harm() {
+    fn dumped_bytes_are_escaped_and_truncated() {
         assert_eq!(shown(None), "null");
         assert_eq!(shown(Some(b"a\"\x1b\xff")), "\"a\\\"\\x1b\\xff\"");
         assert!(shown(Some(&[b'x'; 500])).ends_with("… (500 B)"));

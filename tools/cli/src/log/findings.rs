@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_damage_has_its_name() {
+    fn each_kind_of_log_damage_is_reported_with_its_own_code() {
         let mut flipped = batch(0, 1, 3);
         *flipped.last_mut().unwrap() ^= 1;
         assert_eq!(verify(&[(0, flipped)]).0, ["damaged"]);

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_link_is_skipped() {
+    fn symlinks_are_followed_and_cyclic_or_dangling_ones_are_errors() {
         let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (name, link) = (format!("{:020}.log", 0), dir.path().join("partition"));
         std::fs::write(other.path().join(&name), "").unwrap();

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_and_then_reserved_space() {
+    fn batches_are_read_and_trailing_zeros_are_ignored() {
         let (one, two) = (batch(b"one"), batch(b"two"));
         for zeros in [0, 5, 61, 5000] {
             let bytes = [&one[..], &two, &vec![0; zeros]].concat();
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_no_batch_ends_the_reading() {
+    fn garbage_or_a_truncated_batch_is_reported_and_ends_the_read() {
         let one = batch(b"one");
         let (almost, start) = (&one[..one.len() - 1], &one[..30]);
         for tail in [&b"garbage"[..], &[0xff; 100], almost, start] {

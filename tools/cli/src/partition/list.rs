@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_tell_all_there_is_to_know() {
+    fn each_row_shows_leader_epoch_replicas_isr_elr_move_and_condition() {
         let topics = topics();
         let lines = select(&topics, &IsrMins::default(), None);
         assert_eq!(

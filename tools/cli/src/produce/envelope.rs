@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn invalid_json_records_are_refused_with_the_reason() {
         for (line, reason) in [
             ("hello", "not a JSON object"),
             ("[]", "not a JSON object"),

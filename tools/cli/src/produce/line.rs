@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_separator_divides() {
+    fn a_line_is_split_into_key_and_value_at_the_first_separator() {
         let format = separated_by(":");
         assert_eq!(format.split(b"k:v:w"), Ok(both("k", "v:w")));
         assert_eq!(format.split(b":v"), Ok(both("", "v")));
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_null_text_stands_for_nothing() {
+    fn the_null_marker_gives_a_null_key_or_value() {
         let mut format = separated_by("\t");
         format.null = Some(b"NULL".to_vec());
         assert_eq!(format.split(b"k\tNULL"), Ok((Some(&b"k"[..]), None)));
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn separators_and_headers_as_typed() {
+    fn separator_and_header_arguments_are_parsed() {
         assert_eq!(parse_separator("\\t"), Ok(b"\t".to_vec()));
         assert_eq!(parse_separator(""), Err(SeparatorError::Empty));
         let header: HeaderArg = "a=b=c".parse().unwrap();

@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_as_typed() {
+    fn rates_are_parsed_with_their_units_and_invalid_ones_are_refused() {
         assert_eq!(rate("100"), 100.0);
         assert_eq!(rate("100/s"), 100.0);
         assert_eq!(rate("600/m"), 10.0);

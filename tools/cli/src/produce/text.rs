@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn appended_utf16_is_told_from_other_bytes() {
+    fn starts_utf16_distinguishes_utf16_lines_from_other_bytes() {
         for line in [
             &b"\xff\xfek\0:\0v\0"[..],
             b"\xfe\xff\0k\0:\0v\0",
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_stored_as_garbage_is_refused() {
+    fn compressed_input_and_cr_only_line_endings_are_refused() {
         for input in encoded("\u{feff}a\rb\r") {
             let refused = open(&input[..]).err();
             assert!(matches!(refused, Some(BlockError::CarriageReturns)));

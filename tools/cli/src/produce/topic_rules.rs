@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_record_that_is_too_large_escapes_the_estimate() {
+    fn the_size_estimate_flags_every_oversized_record() {
         let rules = TopicRules {
             batch_bytes_max: Some(1024),
             needs_keys: false,

@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn every_page_fits_every_screen_and_no_name_controls_it() {
+    fn every_page_fits_every_screen_size_and_has_no_control_characters() {
         let frame = crowded();
         let mut view = View::overview(Order::Rate);
         for _ in 0..4 {
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn bars_tell_little_from_nothing() {
+    fn a_sparkline_distinguishes_small_values_from_zero() {
         assert_eq!(sparkline(&[0, 1, 500, 1000]), "▁▂▅█");
         assert_eq!(sparkline(&[0, 0]), "▁▁");
         assert_eq!(sparkline(&[u64::MAX]), "█");

@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_as_typed() {
+    fn offset_specs_are_parsed_from_names_and_timestamps() {
         assert_eq!(parse_spec("earliest"), Ok(OffsetSpec::Earliest));
         assert_eq!(parse_spec("beginning"), Ok(OffsetSpec::Earliest));
         assert_eq!(parse_spec("latest"), Ok(OffsetSpec::Latest));

@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_as_typed() {
+    fn the_before_option_accepts_a_named_position_an_offset_or_a_time() {
         assert_eq!(parse_before("end"), Ok(Before::End));
         assert_eq!(parse_before("latest"), Ok(Before::End));
         assert_eq!(parse_before("earliest"), Ok(Before::Offset(Offset::ZERO)));

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_and_spans_are_short_and_exact_enough() {
+    fn numbers_durations_and_latencies_are_formatted_for_display() {
         let numbers = [0, 999, 1_000, 123_456].map(number);
         assert_eq!(numbers, ["0", "999", "1,000", "123,456"]);
         assert_eq!(number(u64::MAX), "18,446,744,073,709,551,615");

@@ -108,14 +108,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_order_is_that_of_integers((left, a) in any_number(), (right, b) in any_number()) {
+        fn decimals_compare_like_their_scaled_integer_values((left, a) in any_number(), (right, b) in any_number()) {
             prop_assert_eq!(compare(&left, &right), a.cmp(&b));
             prop_assert_eq!(compare(&left, &format!("{a}e-12")), Ordering::Equal);
         }
     }
 
     #[test]
-    fn numbers_that_one_double_stands_for_differ() {
+    fn decimals_are_compared_exactly_beyond_f64_precision() {
         assert!(compare("9223372036854775807", "9223372036854775806").is_gt());
         assert!(compare("0.1", "0.10000000000000000001").is_lt());
         assert!(compare("-0", "0.0e7").is_eq());

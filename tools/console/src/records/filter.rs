@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_counts_as_not_json_only_if_that_decides() {
+    fn the_verdict_is_not_json_only_if_the_result_depends_on_a_json_condition() {
         for (filter, expected) in [
             ("$.a = 1 or plain", Verdict::Hit),
             ("$.a = 1 or other", Verdict::NotJson),

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_value_gets_the_view_that_suits_it() {
+    fn a_value_is_shown_as_json_text_or_hex_depending_on_its_content() {
         let best = |value: &[u8]| {
             let shown = show(value, None, "");
             (shown.view, shown.text)

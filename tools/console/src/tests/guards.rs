@@ -75,7 +75,7 @@ async fn other_sites_can_only_link_to_pages() {
 }
 
 #[tokio::test]
-async fn a_flood_of_slow_connections_closes_its_own() {
+async fn the_oldest_slow_connections_are_closed_at_the_connection_limit() {
     let mut options = options();
     options.connections_max = 4;
     let console = Console::start(options).unwrap();
@@ -112,7 +112,7 @@ async fn a_form_that_is_too_large_is_not_read() {
 }
 
 #[tokio::test]
-async fn beyond_loopback_plain_text_is_a_choice_and_shows_only_state() {
+async fn plain_http_beyond_loopback_needs_an_opt_in_and_allows_only_the_overview() {
     let everywhere = || Options::new(SocketAddr::from(([0, 0, 0, 0], 0)));
     let started = Console::start(everywhere());
     assert!(matches!(started, Err(StartError::NotEncrypted(_))));

@@ -209,7 +209,7 @@ async fn remote_login(
 }
 
 #[tokio::test]
-async fn one_guesser_does_not_keep_others_out() {
+async fn password_guessing_is_throttled_without_locking_out_other_addresses() {
     let closed = Closed::start().await;
     let console = closed.console();
     let bob = UserChange::new("bob").password("right");

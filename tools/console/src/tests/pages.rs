@@ -172,7 +172,7 @@ async fn topics_groups_and_transactions_are_shown_and_changed() {
 }
 
 #[tokio::test]
-async fn a_level_removes_the_links_and_refuses_the_routes_above_it() {
+async fn an_access_level_hides_links_and_refuses_routes_that_need_a_higher_level() {
     let (broker, client) = one_broker().await;
     create(&client, NewTopic::new("x")).await;
     for level in [Allow::Overview, Allow::Records] {

@@ -57,7 +57,7 @@ async fn gets_room(pool: &Pool, user: &str, amount: usize) {
 }
 
 #[tokio::test]
-async fn unread_downloads_take_one_share_and_end_with_the_session() {
+async fn unread_downloads_are_limited_per_user_and_end_at_logout() {
     let (_closed, console, admin) = start().await;
     let pools = &console.state.pools;
     for value in ["a".repeat(3 << 19), "small".to_owned()] {
@@ -95,7 +95,7 @@ async fn unread_downloads_take_one_share_and_end_with_the_session() {
 }
 
 #[tokio::test]
-async fn a_response_that_repeats_a_large_form_keeps_its_place() {
+async fn an_unread_response_that_echoes_a_large_form_counts_against_the_user_quota() {
     let (_closed, console, admin) = start().await;
     let large_forms = &console.state.pools.large_forms;
     let form = format!("partition=x&value={}", "\"".repeat(100_000));

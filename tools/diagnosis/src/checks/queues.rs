@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cause_is_the_largest_state_and_below_the_limit_also_memory() {
+    fn a_full_queue_is_attributed_to_its_most_common_record_state_or_to_memory() {
         for (waiting, dead, delay, end) in [
             (99_000, 1000, "1h", "records are backing off"),
             (99_000, 1000, "header", "delayed or backing off"),

@@ -70,7 +70,7 @@ async fn metrics_of_the_broker_become_findings() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_disk_is_slow_or_fills_up() {
+async fn slow_syncs_and_a_filling_disk_are_reported_only_if_sustained() {
     let healthy = healthy().await;
     let sync = |count, p50_us, p99_us| {
         after(&healthy, "slow-sync", |survey| {
@@ -106,7 +106,7 @@ async fn the_disk_is_slow_or_fills_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_controller_reports_trouble_and_a_slow_response_is_no_skew() {
+async fn mixed_versions_and_paused_healing_are_reported_and_latency_is_not_clock_skew() {
     let healthy = healthy().await;
     let versions = after(&healthy, "mixed-versions", |survey| {
         let brokers = &mut survey.cluster.as_mut().unwrap().brokers;
@@ -143,7 +143,7 @@ fn set_clocks(survey: &mut Survey, hours: &[i64]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_broker_with_the_wrong_clock_is_named_with_what_follows_from_it() {
+async fn the_clock_skew_finding_names_the_broker_and_the_consequence() {
     let healthy = healthy().await;
     let with = |hours: &[i64]| after(&healthy, "clock-skew", |survey| set_clocks(survey, hours));
     assert_eq!(with(&[0, 0, 0]), "");
@@ -170,7 +170,7 @@ async fn the_broker_with_the_wrong_clock_is_named_with_what_follows_from_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_clock_does_not_change_the_age_of_what_its_broker_has_stamped() {
+async fn clock_skew_of_one_broker_does_not_change_the_age_of_its_timestamps() {
     let mut survey = healthy().await;
     let stamped = Timestamp::from_millis(survey.at.millis() - 7000);
     for hours in [5, -5] {

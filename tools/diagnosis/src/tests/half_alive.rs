@@ -54,7 +54,7 @@ fn evidence(survey: &Survey, code: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_slow_or_down_degrades_the_cluster_and_what_is_held_does_not() {
+async fn slow_or_failed_links_and_disks_degrade_the_cluster_but_recovered_ones_do_not() {
     let healthy = healthy().await;
     let link = |value| (2, "link_condition", TWO_TO_THREE, value);
     let disk = |value| (3, "disk_condition", THIRD, value);
@@ -82,7 +82,7 @@ async fn what_is_slow_or_down_degrades_the_cluster_and_what_is_held_does_not() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn verdicts_that_are_outdated_or_about_a_dead_broker_do_not_count() {
+async fn link_and_disk_faults_are_ignored_if_outdated_or_caused_by_a_dead_broker() {
     let healthy = healthy().await;
     let relayed = [(1, "disk_condition", THIRD, 3)];
     assert_eq!(evidence(&three(&healthy, 3, &relayed), "disk-down"), "");
@@ -98,7 +98,7 @@ async fn verdicts_that_are_outdated_or_about_a_dead_broker_do_not_count() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cut_in_both_directions_is_named_although_one_end_takes_the_other_for_dead() {
+async fn a_two_way_link_failure_is_reported_even_if_one_broker_considers_the_other_dead() {
     let healthy = healthy().await;
     let down = (2, "link_condition", TWO_TO_THREE, 3);
     for (is_heard, links) in [(1, 1), (0, 2)] {

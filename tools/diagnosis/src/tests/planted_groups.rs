@@ -10,7 +10,7 @@ use crate::Subject;
 const MINUTE_MS: i64 = 60_000;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_consumer_ends_and_records_pile_up() {
+async fn a_lagging_group_without_members_is_reported_as_abandoned() {
     let (broker, patient) = Patient::start(|config| config.coordinators.group_partitions = 1).await;
     let admin = patient.client.admin();
     patient.create(NewTopic::new("orders")).await;
@@ -59,7 +59,7 @@ async fn a_consumer_ends_and_records_pile_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_pile_up_in_a_partition_without_a_commit() {
+async fn the_lag_of_an_abandoned_group_includes_partitions_without_a_committed_offset() {
     let (broker, patient) = Patient::start(|config| config.coordinators.group_partitions = 1).await;
     patient.create(NewTopic::new("orders").partitions(4)).await;
     let offsets = BTreeMap::from([(partition("orders", 0), Offset::ZERO)]);

@@ -50,7 +50,7 @@ fn requests(survey: &Survey) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_cluster_is_well_and_many_groups_take_few_requests() {
+async fn a_survey_measures_the_lag_of_many_groups_with_few_requests() {
     const GROUPS: u64 = 40;
     let cluster =
         EmbeddedCluster::start_with(3, |_, config| config.coordinators.group_partitions = 3);
@@ -99,7 +99,7 @@ async fn a_new_cluster_is_well_and_many_groups_take_few_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_that_is_gone_is_unknown_and_passes_nothing() {
+async fn an_unreachable_cluster_has_an_unknown_state_and_passes_no_check() {
     let mut broker = EmbeddedBroker::start().await.unwrap();
     let patient = Patient::at(broker.address()).await;
     broker.kill().await.unwrap();

@@ -335,7 +335,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_path_next_to_a_backup_leads_to_it() {
+    async fn opening_the_parent_or_the_manifest_of_a_backup_suggests_the_backup_directory() {
         let outer = tempfile::tempdir().unwrap();
         let backup = outer.path().join("b");
         std::fs::create_dir(&backup).unwrap();

@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_is_taken_only_up_to_the_end() {
+    fn fetched_batches_beyond_the_target_offset_are_not_captured() {
         let mut capture = up_to_offset(1);
         let batches = [record(0, 0), record(1, 1), commit(2, 1)];
         assert_eq!(feed(&mut capture, 3, &batches), Next::Done);
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_moves_on_until_compaction_has_removed_nothing_more() {
+    fn the_target_offset_is_extended_while_compaction_keeps_removing_records() {
         let mut capture = up_to_offset(3);
         assert_eq!(feed(&mut capture, 3, &[record(0, 0)]), fetch(1));
         // Compaction has replaced offsets 0 to 2 by records beyond the target.

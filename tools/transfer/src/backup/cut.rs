@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn with_a_shared_epoch_only_records_before_a_marker_can_belong_to_it() {
+    fn a_commit_marker_with_a_shared_producer_epoch_covers_only_earlier_records() {
         let (epoch, time) = (ProducerEpoch::ZERO, Timestamp::from_millis);
         let open = |epoch, newest| Open {
             first: 0,

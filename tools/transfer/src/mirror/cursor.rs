@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn fillers_cover_what_is_not_copied() {
+    fn empty_batches_replace_aborted_records_and_offset_gaps() {
         let mut cursor = Cursor::new(&Tail::default(), 0, true);
         let batches = [
             batch(0, b"a"),

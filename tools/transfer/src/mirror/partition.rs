@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_that_always_lags_is_as_current_as_the_last_end_that_it_has_passed() {
+    fn a_lagging_mirror_is_current_as_of_the_last_source_end_offset_it_reached() {
         let at = Timestamp::from_millis;
         let mut standing = Standing::new(Some(Checkpoint {
             offset: 0,

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_copy_at_the_high_watermark_has_no_obstacle() {
+    fn a_copy_below_the_high_watermark_waits_for_records_or_an_open_transaction() {
         let obstacle = |reached, stable, high_watermark| {
             let ends = Ends {
                 stable,
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn another_obstacle_begins_another_stall() {
+    fn the_stall_duration_restarts_when_the_cause_changes() {
         let (mut stall, second) = (Stall::default(), Duration::from_secs(1));
         stall.add(Some(Obstacle::OpenTransaction), second);
         assert_eq!(

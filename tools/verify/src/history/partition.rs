@@ -347,7 +347,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_and_polls_take_as_little_as_is_said() {
+    fn history_entry_types_stay_within_their_size_limits() {
         assert!(size_of::<Write>() <= 48);
         assert!(size_of::<Sighting>() + size_of::<u64>() <= 48);
         assert!(size_of::<Poll>() <= 120);

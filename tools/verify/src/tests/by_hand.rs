@@ -20,7 +20,7 @@ fn two_values_at_one_offset_are_refused() {
 }
 
 #[test]
-fn a_value_at_two_offsets_is_refused_unless_nobody_promised_otherwise() {
+fn a_value_at_two_offsets_is_refused_only_with_idempotence() {
     let mut story = Story::first_acked().read(100, &[(0, "0:0"), (1, "0:0")]);
     assert_eq!(story.found(), ["H2"]);
     story.header.rules.idempotent = false;
@@ -50,7 +50,7 @@ fn an_acknowledged_record_that_is_gone_is_refused() {
 }
 
 #[test]
-fn one_whose_offset_is_not_known_may_be_anywhere_but_must_be_there() {
+fn a_record_acknowledged_without_an_offset_must_be_somewhere_in_the_log() {
     let story = Story::first_acked().sent((30, 40), Kind::Ok, "0:1", None);
     assert_eq!(story.clone().read(100, &[(0, "0:0")]).found(), ["H3"]);
     story.read(100, &[(0, "0:0"), (1, "0:1")]).accepted();
@@ -69,7 +69,7 @@ fn a_record_that_was_read_must_stay() {
 }
 
 #[test]
-fn an_acknowledged_record_that_readers_skipped_is_missed_before_the_last_reading() {
+fn a_skipped_acknowledged_record_is_reported_as_lost_without_a_final_read() {
     let story = Story::first_acked()
         .acked((12, 22), "1:0", 1)
         .acked((14, 24), "2:0", 2)
@@ -78,7 +78,7 @@ fn an_acknowledged_record_that_readers_skipped_is_missed_before_the_last_reading
 }
 
 #[test]
-fn what_nobody_sent_is_refused() {
+fn a_record_that_was_never_sent_was_rejected_or_is_in_the_wrong_partition_is_detected() {
     let story = Story::first_acked();
     for foreign in ["9:9", "!ff00"] {
         let read = story.clone().read(100, &[(0, "0:0"), (1, foreign)]);
@@ -125,7 +125,7 @@ fn a_producers_records_are_in_its_order() {
 }
 
 #[test]
-fn an_end_before_what_was_acknowledged_is_refused() {
+fn an_end_offset_that_excludes_an_acknowledged_record_is_refused() {
     let story = |asked, end| {
         Story::first_acked()
             .acked((12, 30), "1:0", 1)
@@ -160,14 +160,14 @@ fn a_reader_that_skips_or_goes_back_is_refused() {
 }
 
 #[test]
-fn a_last_reading_that_ends_early_is_refused() {
+fn a_final_read_that_stops_before_the_end_offset_is_refused() {
     let mut story = Story::first_acked().read(100, &[(0, "0:0")]);
     story.final_ends().for_each(|end| *end = 2);
     assert_eq!(story.found(), ["H10"]);
 }
 
 #[test]
-fn ends_and_epochs_that_go_back_are_refused() {
+fn listed_offsets_and_leader_epochs_that_decrease_are_refused() {
     let story = |bound, first: (u64, u32), second: (u64, u32)| {
         Story::first_acked()
             .listed((30, 31), bound, first.0, first.1)

@@ -31,7 +31,7 @@ fn too_few_records_are_insufficient() {
 }
 
 #[test]
-fn more_doubt_than_certainty_is_insufficient() {
+fn a_history_with_more_in_doubt_than_acknowledged_writes_is_insufficient() {
     let story = Story::first_acked().in_doubt((10, 20), "1:0");
     story.clone().read(100, &[(0, "0:0")]).accepted();
     let story = story.in_doubt((10, 20), "2:0").read(100, &[(0, "0:0")]);
@@ -69,7 +69,7 @@ fn a_fault_that_never_happened_is_insufficient() {
 }
 
 #[test]
-fn what_is_wrong_outweighs_what_is_missing() {
+fn a_violation_makes_a_history_invalid_even_if_coverage_is_insufficient() {
     let story = Story::first_acked().acked((10, 20), "1:0", 0);
     let verdict = story.verdict();
     assert!(!verdict.insufficient.is_empty());

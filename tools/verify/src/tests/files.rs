@@ -36,7 +36,7 @@ fn story() -> Story {
 }
 
 #[test]
-fn a_history_comes_back_from_disk() {
+fn a_history_round_trips_through_a_file() {
     let story = story();
     let (_dir, path) = written(&story);
     let read = read_history(&path).unwrap();
@@ -70,7 +70,7 @@ fn a_history_that_is_cut_anywhere_never_passes() {
 }
 
 #[test]
-fn what_is_no_history_is_refused_with_the_line() {
+fn a_malformed_history_file_is_refused_with_the_line_number_or_reason() {
     let (_dir, path) = written(&story());
     let text = std::fs::read_to_string(&path).unwrap();
     let refusals = [

@@ -52,7 +52,7 @@ proptest! {
     }
 
     #[test]
-    fn a_log_that_lost_its_end(mut story in model::history()) {
+    fn a_lost_last_record_is_detected(mut story in model::history()) {
         let last = last_offset(&story);
         prop_assume!(is_known(&story, last));
         story.events.retain(|event| {
@@ -63,7 +63,7 @@ proptest! {
     }
 
     #[test]
-    fn a_record_left_out_of_the_last_reading(mut story in model::history(), index: Index) {
+    fn a_record_missing_from_the_final_read_is_detected(mut story in model::history(), index: Index) {
         let event = pick(&mut story, index, |event| is_poll(event, Purpose::Final));
         let Op::Poll { records, position, .. } = &mut event.op else { unreachable!() };
         let at = *position;
@@ -74,7 +74,7 @@ proptest! {
     }
 
     #[test]
-    fn a_record_that_is_there_twice(mut story in model::history(), index: Index) {
+    fn a_duplicated_record_is_detected(mut story in model::history(), index: Index) {
         let again = pick(&mut story, index, |event| is_poll(event, Purpose::Final)).clone();
         let end = last_offset(&story) + 1;
         let at = story.events.iter().position(|e| matches!(e.op, Op::FinalRead { .. })).unwrap();
@@ -87,7 +87,7 @@ proptest! {
     }
 
     #[test]
-    fn two_acknowledgements_exchanged(mut story in model::history(), one: Index, other: Index) {
+    fn swapped_offsets_in_two_acknowledgements_are_detected(mut story in model::history(), one: Index, other: Index) {
         let acked: Vec<usize> = (0..story.events.len()).filter(|at| is_acked(&story.events[*at])).collect();
         let (one, other) = (acked[one.index(acked.len())], acked[other.index(acked.len())]);
         prop_assume!(one != other);
@@ -105,7 +105,7 @@ proptest! {
     }
 
     #[test]
-    fn two_records_exchanged_for_everybody(mut story in model::history(), one: Index, other: Index) {
+    fn records_stored_out_of_real_time_order_are_detected(mut story in model::history(), one: Index, other: Index) {
         let acked: Vec<Event> = story.events.iter().filter(|event| is_acked(event)).cloned().collect();
         let (one, other) = (&acked[one.index(acked.len())], &acked[other.index(acked.len())]);
         // Only where time tells which was first.
@@ -130,7 +130,7 @@ proptest! {
     }
 
     #[test]
-    fn a_value_altered_on_its_way(mut story in model::history(), index: Index, damaged: bool) {
+    fn an_altered_value_is_detected(mut story in model::history(), index: Index, damaged: bool) {
         let event = pick(&mut story, index, |event| {
             is_poll(event, Purpose::Final) || is_poll(event, Purpose::Follow)
         });
@@ -145,7 +145,7 @@ proptest! {
     }
 
     #[test]
-    fn an_end_that_is_outdated(mut story in model::history(), index: Index) {
+    fn a_stale_end_offset_is_detected(mut story in model::history(), index: Index) {
         let event = pick(&mut story, index, |event| {
             matches!(event.op, Op::ListOffsets { bound: Bound::Latest, .. })
         });
@@ -162,7 +162,7 @@ proptest! {
     }
 
     #[test]
-    fn a_reader_that_skips(mut story in model::history(), index: Index) {
+    fn a_reader_that_skips_a_record_is_detected(mut story in model::history(), index: Index) {
         let event = pick(&mut story, index, |event| is_poll(event, Purpose::Follow));
         let Op::Poll { records, .. } = &mut event.op else { unreachable!() };
         records.remove(index.index(records.len()));
@@ -170,7 +170,7 @@ proptest! {
     }
 
     #[test]
-    fn a_start_that_goes_back(mut story in model::history(), index: Index) {
+    fn a_decreasing_start_offset_is_detected(mut story in model::history(), index: Index) {
         let first = story.events.iter_mut().find(|event| {
             matches!(event.op, Op::ListOffsets { bound: Bound::Earliest, .. })
         });
@@ -181,7 +181,7 @@ proptest! {
     }
 
     #[test]
-    fn an_epoch_that_goes_back(mut story in model::history(), index: Index) {
+    fn a_decreasing_leader_epoch_is_detected(mut story in model::history(), index: Index) {
         let last = last_offset(&story);
         prop_assume!(last > 0);
         let below = 1 + index.index(last as usize) as u64;

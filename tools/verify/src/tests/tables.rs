@@ -56,7 +56,7 @@ fn a_deleted_key_never_comes_back() {
 }
 
 #[test]
-fn what_was_read_once_is_not_replaced_by_something_older() {
+fn a_key_must_not_revert_to_an_older_value_after_a_newer_one_was_read() {
     let (key, deleted) = (1, false);
     let op = || send(0, "1:0", Some(Row { key, deleted }), None);
     let set = || table().set(0, 1);
@@ -78,7 +78,7 @@ fn a_reader_of_a_table_skips_offsets_but_does_not_go_back() {
 }
 
 #[test]
-fn a_read_before_the_last_change_proves_too_little() {
+fn a_final_read_before_the_last_write_is_insufficient() {
     let story = table().set(0, 1).read(7, &[(0, "0:0")]);
     story.accepted();
     let changed = story.set(1, 2);

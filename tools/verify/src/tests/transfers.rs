@@ -33,7 +33,7 @@ fn polled(story: Story, partition: u32, purpose: Purpose, at: u64, found: &[(u64
 }
 
 #[test]
-fn a_transaction_counts_as_a_whole() {
+fn a_lost_or_partly_visible_transaction_is_detected() {
     let (debit, credit) = ([(0, "5:0")], [(0, "5:1")]);
     transfer(Kind::Ok, &debit, &credit).accepted();
     transfer(Kind::Fail, &[], &[]).accepted();

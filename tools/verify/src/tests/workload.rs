@@ -37,7 +37,7 @@ async fn queues(client: &Client) -> QueuesPlan {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sound_broker_passes_and_the_file_says_the_same() {
+async fn a_healthy_broker_passes_and_the_saved_history_gives_the_same_verdict() {
     let (_broker, _client, seeds) = broker(3).await;
     let dir = tempfile::tempdir().unwrap();
     let mut plan = Plan::new("t", 3);
@@ -67,7 +67,7 @@ async fn a_sound_broker_passes_and_the_file_says_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_come_and_go_while_a_table_changes_and_transactions_copy_and_transfer() {
+async fn a_workload_with_groups_tables_transactions_and_queues_passes_every_check() {
     let (_broker, client, seeds) = broker(3).await;
     let table = NewTopic::new("rows").partitions(2);
     let table = table.config("cleanup.policy", "compact");
@@ -125,7 +125,7 @@ async fn members_come_and_go_while_a_table_changes_and_transactions_copy_and_tra
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn weaker_producers_are_held_to_what_they_asked_for() {
+async fn producers_with_weaker_acks_or_no_idempotence_pass_the_applicable_checks() {
     for (acks, idempotent) in [
         (AckLevel::None, false),
         (AckLevel::Leader, false),
@@ -144,7 +144,7 @@ async fn weaker_producers_are_held_to_what_they_asked_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_somebody_else_writes_and_deletes_is_found() {
+async fn a_foreign_record_and_records_lost_by_topic_deletion_are_detected() {
     let (_broker, client, seeds) = broker(1).await;
     let load = Workload::start(&seeds, "t", 1, 1).await.unwrap();
     load.progress(100, DEADLINE).await.unwrap();
@@ -165,7 +165,7 @@ async fn what_somebody_else_writes_and_deletes_is_found() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rate_is_kept() {
+async fn the_workload_is_throttled_by_the_configured_rate() {
     let (_broker, _client, seeds) = broker(2).await;
     let mut plan = Plan::new("t", 2);
     (plan.rate, plan.rules.acked_min) = (Some(100), 1);

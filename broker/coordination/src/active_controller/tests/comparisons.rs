@@ -130,7 +130,7 @@ impl Bed {
 }
 
 #[test]
-fn a_short_log_does_not_lead_however_its_broker_ended() {
+fn a_shorter_log_is_not_elected_after_a_clean_or_unclean_shutdown() {
     let (short, whole) = (outline(0, &[(0, 9)]), outline(0, &[(0, 10)]));
     for end in [
         SessionEnd::Clean,
@@ -150,7 +150,7 @@ fn a_short_log_does_not_lead_however_its_broker_ended() {
 }
 
 #[test]
-fn an_open_question_holds_up_only_the_elections_that_its_answer_could_change() {
+fn a_pending_log_request_delays_only_elections_that_its_response_could_change() {
     let mut bed = Bed::after_outage(Some(HEAL_AFTER));
     for id in 2..=4 {
         bed.bring_back(id, SessionEnd::Unclean);
@@ -186,7 +186,7 @@ fn a_proven_candidate_waits_for_one_session() {
 }
 
 #[test]
-fn a_wait_begins_anew_after_its_only_active_candidate_was_gone() {
+fn the_election_wait_restarts_when_the_only_active_candidate_leaves_and_returns() {
     let mut bed = Bed::after_outage(None);
     let log = outline(0, &[(0, 10)]);
     bed.bring_back(2, SessionEnd::ProcessCrash);
@@ -202,7 +202,7 @@ fn a_wait_begins_anew_after_its_only_active_candidate_was_gone() {
 }
 
 #[test]
-fn a_proven_candidate_waits_longer_for_one_that_is_back_and_has_not_answered() {
+fn a_proven_candidate_waits_longer_for_a_restarted_peer_to_report_its_log() {
     let mut bed = Bed::after_outage(None);
     let log = outline(0, &[(0, 10)]);
     bed.bring_back(2, SessionEnd::ProcessCrash);
@@ -240,7 +240,7 @@ fn a_candidate_that_was_fenced_early_is_back_only_after_another_heartbeat() {
 }
 
 #[test]
-fn a_broker_whose_starts_keep_failing_is_awaited_for_a_time_from_its_first_report() {
+fn repeated_failed_starts_of_a_broker_do_not_extend_the_election_wait() {
     let mut bed = Bed::after_outage(None);
     let log = outline(0, &[(0, 10)]);
     bed.bring_back(2, SessionEnd::ProcessCrash);
@@ -285,7 +285,7 @@ fn without_healing_only_an_unclean_election_ends_the_wait() {
 }
 
 #[test]
-fn logs_that_diverge_wait_for_the_third_and_then_the_longest_leads() {
+fn of_two_diverging_logs_the_later_epoch_wins_once_the_third_is_ruled_out() {
     let mut bed = Bed::after_outage(None);
     let (older, newer) = (outline(0, &[(0, 12)]), outline(0, &[(0, 10), (2, 11)]));
     bed.bring_back(2, SessionEnd::Unclean);
@@ -305,7 +305,7 @@ fn logs_that_diverge_wait_for_the_third_and_then_the_longest_leads() {
 }
 
 #[test]
-fn a_log_with_a_leader_epoch_that_has_not_begun_is_not_believed() {
+fn a_log_that_reports_a_future_leader_epoch_is_not_elected() {
     let mut bed = Bed::after_outage(None);
     let (flipped, right) = (outline(0, &[(0, 10), (64, 11)]), outline(0, &[(0, 10)]));
     for id in [2, 3] {
@@ -316,7 +316,7 @@ fn a_log_with_a_leader_epoch_that_has_not_begun_is_not_believed() {
 }
 
 #[test]
-fn an_answer_holds_for_one_broker_epoch_and_one_leader_epoch() {
+fn a_log_report_is_valid_for_one_broker_epoch_and_one_leader_epoch() {
     let log = outline(0, &[(0, 10)]);
     let logs = [(2, &log), (3, &log)];
     let mut bed = Bed::after_outage(None);
@@ -357,7 +357,7 @@ fn brokers_whose_sessions_end_one_after_the_other_all_stay_eligible() {
 }
 
 #[test]
-fn a_new_controller_defers_a_death_until_the_others_are_heard_or_dead() {
+fn a_new_controller_defers_fencing_a_dead_broker_until_the_others_heartbeat_or_die() {
     for are_dead in [false, true] {
         let mut bed = Bed::with_partition(None);
         bed.term = Some(2);
@@ -383,7 +383,7 @@ fn a_new_controller_defers_a_death_until_the_others_are_heard_or_dead() {
 }
 
 #[test]
-fn a_brief_round_goes_past_the_sessions_only_when_no_fencing_is_deferred() {
+fn a_brief_tick_checks_only_sessions_while_a_fencing_is_deferred() {
     let mut bed = Bed::with_partition(None);
     bed.term = Some(2);
     bed.report_death_of(2);

@@ -70,7 +70,7 @@ fn a_report_about_another_incarnation_or_directory_changes_nothing() {
 
 /// The report about a controller arrives just when its successor begins, maybe before its first tick.
 #[test]
-fn neither_a_late_heartbeat_nor_the_first_tick_revives_the_dead() {
+fn a_broker_reported_dead_stays_fenced_after_a_late_heartbeat_and_the_first_tick() {
     let mut bed = Bed::new(3, settings());
     let report = bed.death_of(2);
     assert!(bed.report(&report));

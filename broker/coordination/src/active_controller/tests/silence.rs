@@ -56,7 +56,7 @@ impl Bed {
 }
 
 #[test]
-fn a_silent_leader_is_replaced_when_all_witnesses_have_given_it_up() {
+fn a_silent_leader_is_replaced_when_all_witnesses_confirm_its_silence() {
     let mut bed = Bed::with_silent_leader(4);
     let suspicion = bed.suspicion();
     assert_eq!(suspicion.subject, (node(2), bed.cluster.epoch(2)));
@@ -70,7 +70,7 @@ fn a_silent_leader_is_replaced_when_all_witnesses_have_given_it_up() {
 }
 
 #[test]
-fn a_suspect_is_silent_for_the_timeout_and_is_not_the_controller() {
+fn brokers_other_than_the_controller_become_suspects_after_the_silence_timeout() {
     let mut bed = Bed::running();
     bed.alive = BTreeSet::from([3]);
     bed.pass(TIMEOUT - TICK);
@@ -97,7 +97,7 @@ fn a_single_witness_is_not_enough() {
 }
 
 #[test]
-fn a_heartbeat_after_the_question_prevents_the_fencing() {
+fn a_heartbeat_after_the_witnesses_were_asked_prevents_the_fencing() {
     let mut bed = Bed::with_silent_leader(3);
     let suspicion = bed.suspicion();
     assert!(!bed.beat(&bed.heartbeat(2)).fenced);
@@ -106,7 +106,7 @@ fn a_heartbeat_after_the_question_prevents_the_fencing() {
 }
 
 #[test]
-fn a_broker_that_is_being_fenced_early_gets_no_lease_before_it_has_applied_that() {
+fn a_broker_fenced_early_gets_no_lease_until_it_has_applied_its_fencing() {
     let mut bed = Bed::with_silent_leader(3);
     let (suspicion, late) = (bed.suspicion(), bed.heartbeat(2));
     let answers = [(suspicion.clone(), suspicion.witnesses)];
@@ -119,7 +119,7 @@ fn a_broker_that_is_being_fenced_early_gets_no_lease_before_it_has_applied_that(
 }
 
 #[test]
-fn an_answer_counts_only_for_the_incarnations_that_it_was_about() {
+fn witness_responses_do_not_count_after_the_suspect_or_a_witness_restarts() {
     for restarted in [2, 3] {
         let mut bed = Bed::with_silent_leader(3);
         let suspicion = bed.suspicion();
@@ -129,7 +129,7 @@ fn an_answer_counts_only_for_the_incarnations_that_it_was_about() {
 }
 
 #[test]
-fn a_broker_that_has_become_active_since_the_question_must_agree_too() {
+fn a_broker_unfenced_after_the_witnesses_were_asked_must_also_confirm_the_silence() {
     let mut bed = Bed::new(4, settings());
     bed.alive.remove(&4);
     bed.pass(3 * SESSION);
@@ -206,7 +206,7 @@ fn brokers_that_fall_silent_together_do_not_leave_an_isr_one_by_one() {
 }
 
 #[test]
-fn every_witness_must_give_up_a_broker_whose_build_needs_only_one_vouch() {
+fn fencing_a_broker_of_an_older_build_early_needs_every_witness() {
     let mut bed = Bed::new(5, settings());
     bed.cluster = TestCluster::of(5).before_comparisons();
     let mut request = bed.cluster.register_request(2, SessionEnd::Clean, &[]);
@@ -231,7 +231,7 @@ fn a_broker_that_is_back_is_a_witness_again_at_once() {
 }
 
 #[test]
-fn a_broker_that_has_stopped_in_order_is_fenced_early() {
+fn a_broker_that_falls_silent_in_a_controlled_shutdown_is_fenced_early() {
     let mut bed = Bed::with_silent_leader(3);
     let stops = shut_down_broker(&bed.cluster.image, node(2), bed.cluster.epoch(2));
     bed.cluster.apply(stops);

@@ -30,7 +30,7 @@ const CUT_FROM_FOLLOWERS: [(u32, u32, Condition); 2] =
     [(2, 3, Condition::Down), (4, 2, Condition::Down)];
 
 #[test]
-fn a_leader_is_replaced_exactly_if_another_replica_has_a_better_team() {
+fn a_leader_is_replaced_exactly_if_another_would_have_healthier_disks_and_links() {
     use Condition::{Down, Held, Slow};
     type Troubles<'a> = &'a [(u32, u32, Condition)];
     let cases: [(Troubles<'_>, u32); 11] = [
@@ -67,7 +67,7 @@ fn a_new_controller_gives_no_leadership_to_a_broker_that_it_has_not_heard() {
 }
 
 #[test]
-fn a_verdict_that_passes_at_once_moves_no_leader() {
+fn a_brief_link_failure_moves_no_leader() {
     let mut bed = Bed::with_partition(None);
     let before: PartitionImage = bed.orders().clone();
     for _ in 0..5 {
@@ -80,7 +80,7 @@ fn a_verdict_that_passes_at_once_moves_no_leader() {
 }
 
 #[test]
-fn a_successor_that_is_held_itself_waits_for_the_whole_patience() {
+fn a_leader_change_waits_the_full_delay_if_the_successor_has_only_just_recovered() {
     let mut bed = Bed::with_partition(None);
     bed.sees(&[
         (2, 1, Condition::Down),
@@ -151,7 +151,7 @@ fn a_replaced_leader_is_remembered_while_the_verdicts_change() {
 }
 
 #[test]
-fn a_replaced_leader_that_may_work_is_kept_rather_than_a_follower_that_does_not() {
+fn the_isr_keeps_a_replaced_leader_rather_than_a_follower_that_is_cut_off() {
     let mut bed = Bed::with_partition(None);
     bed.sees(&[(1, 2, Condition::Down)]);
     while bed.leader() == Some(2) {

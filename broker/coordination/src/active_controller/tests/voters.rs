@@ -258,7 +258,7 @@ fn the_controller_does_not_remove_itself() {
 }
 
 #[test]
-fn late_heartbeats_and_a_new_start_let_no_running_node_be_removed() {
+fn a_restarted_node_cannot_be_removed_because_of_a_late_shutdown_heartbeat() {
     let may_remove = |bed: &mut Bed| bed.may_remove(4, &[1, 2, 3], &[1, 2, 3]);
     let mut bed = Bed::voting(4);
     let ready = bed.heartbeat(4);

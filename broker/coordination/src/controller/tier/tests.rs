@@ -84,7 +84,7 @@ fn stored(cluster: &TestCluster) -> (u64, u64, u64) {
 }
 
 #[test]
-fn one_attempt_of_a_round_wins_and_a_former_leader_is_refused() {
+fn only_one_tier_commit_per_round_is_accepted_and_none_from_a_former_leader() {
     let mut cluster = tiered();
     assert!(commit(
         &mut cluster,
@@ -106,7 +106,7 @@ fn one_attempt_of_a_round_wins_and_a_former_leader_is_refused() {
 }
 
 #[test]
-fn a_trim_outlasts_the_round_that_it_overtakes() {
+fn a_late_tier_commit_does_not_undo_a_trim() {
     let mut cluster = tiered();
     assert!(commit(&mut cluster, &[(Trim, 0, 4, 0), (Round, 1, 0, 10)]));
     assert_eq!(stored(&cluster), (1, 4, 10));
@@ -121,7 +121,7 @@ fn a_trim_outlasts_the_round_that_it_overtakes() {
 }
 
 #[test]
-fn only_a_drop_gives_stored_records_up() {
+fn tiered_records_are_discarded_by_drop_tier_but_not_by_a_config_change() {
     let mut cluster = tiered();
     assert!(commit(&mut cluster, &[(Round, 1, 0, 10)]));
     assert!(!set(&mut cluster, TIERED, "off") && !set(&mut cluster, "cleanup.policy", "compact"));
@@ -155,7 +155,7 @@ fn only_a_drop_gives_stored_records_up() {
 }
 
 #[test]
-fn an_override_begins_an_unclean_epoch_that_no_log_has() {
+fn a_tier_override_starts_an_unclean_leader_epoch_far_above_earlier_ones() {
     let mut cluster = tiered();
     assert!(commit(&mut cluster, &[(Override, 5, 0, 10)]));
     let now = cluster.partition("t");

@@ -310,7 +310,7 @@ fn a_member_that_waited_for_a_dead_leader_has_time_to_join_again() {
 }
 
 #[test]
-fn a_generation_that_cannot_be_written_costs_no_member_that_had_joined() {
+fn a_rejoined_member_stays_in_the_group_if_writing_the_generation_fails() {
     let mut host = two_members();
     let x = host.join(again("x"));
     host.refuses = true;
@@ -346,7 +346,7 @@ fn a_static_member_can_restart_in_a_full_group() {
 }
 
 #[test]
-fn new_members_come_back_with_their_id() {
+fn a_new_member_must_join_again_with_the_member_id_it_was_given() {
     let mut host = Host::new(&[]);
     let first = ClassicJoin {
         joins_twice: true,
@@ -622,7 +622,7 @@ impl World {
 }
 
 #[test]
-fn every_generation_has_one_assignment_whatever_happens() {
+fn every_generation_has_one_assignment_under_random_faults() {
     for seed in seeds(150) {
         let mut world = World {
             host: Host::new(&[]),
@@ -662,7 +662,7 @@ fn every_generation_has_one_assignment_whatever_happens() {
 }
 
 #[test]
-fn an_invited_member_leaves_without_a_rebalance() {
+fn a_pending_member_leaves_without_a_rebalance() {
     let mut host = two_members();
     host.join(ClassicJoin {
         joins_twice: true,

@@ -126,7 +126,7 @@ fn two_members() -> Host {
 
 /// Kafka's clients name only what has changed, so a member keeps its assignor when its topics change.
 #[test]
-fn members_of_kafka_change_a_part_of_their_subscription() {
+fn a_kafka_heartbeat_changes_only_the_subscription_fields_that_it_sends() {
     let mut host = Host::new(&[("a", 1), ("b", 1)]);
     let mut heartbeat = |request, changes| {
         let reply = host.ask_now(GroupRequest::HeartbeatWithChanges {
@@ -173,7 +173,7 @@ fn members_of_kafka_change_a_part_of_their_subscription() {
 }
 
 #[test]
-fn partitions_are_handed_over_one_owner_after_the_other() {
+fn the_partitions_of_a_leaving_member_go_to_the_remaining_member() {
     let mut host = two_members();
     let x = host.beat(stay("x", 2));
     assert_eq!(host.beat_now(leave("y")), (0, None));
@@ -190,7 +190,7 @@ fn partitions_are_handed_over_one_owner_after_the_other() {
 /// A request that waits for its response is older than the assignment that its sender has received since: it must not
 /// release partitions.
 #[test]
-fn only_arriving_reports_release_partitions() {
+fn a_heartbeat_releases_partitions_on_arrival_but_not_while_it_is_held() {
     let mut host = Host::new(&[("a", 2)]);
     host.beat_now(join("x"));
     let y = host.beat(join("y"));
@@ -293,7 +293,7 @@ fn silent_members_lose_their_partitions() {
 }
 
 #[test]
-fn revoked_partitions_are_free_when_the_time_is_over() {
+fn revoked_partitions_are_reassigned_after_the_rebalance_timeout() {
     let mut host = Host::new(&[("a", 2)]);
     host.beat_now(join("x"));
     let mut y = host.beat(join("y"));
@@ -354,7 +354,7 @@ fn a_static_member_comes_back_without_a_rebalance() {
 
 /// A member that takes over an instance id gives up its own place: the partitions of both need a new assignment.
 #[test]
-fn a_member_in_the_place_of_two_leaves_no_partition_behind() {
+fn a_member_that_takes_over_an_instance_id_leaves_no_partition_unassigned() {
     let mut host = two_members();
     host.beat(fixed(join("y")));
     host.pass(200);
@@ -367,7 +367,7 @@ fn a_member_in_the_place_of_two_leaves_no_partition_behind() {
 
 /// What a decision was to bring about is still due when it could not be written.
 #[test]
-fn refused_appends_only_delay() {
+fn session_expiry_and_reassignment_are_retried_after_a_refused_append() {
     let mut host = two_members();
     host.refuses = true;
     let z = host.beat(join("z"));
@@ -444,7 +444,7 @@ fn a_group_has_room_for_thousands_of_members() {
 }
 
 #[test]
-fn invalid_heartbeats_are_refused_and_cost_nothing() {
+fn invalid_heartbeats_are_refused_and_leave_no_state() {
     use ErrorCode::{InvalidGroupId, InvalidRequest, InvalidSessionTimeout};
 
     let mut host = Host::new(&[("a", 1)]);
@@ -478,7 +478,7 @@ fn invalid_heartbeats_are_refused_and_cost_nothing() {
 
 /// Waiting requests are answered in time, replaced by later ones, and forgotten with their connections.
 #[test]
-fn held_heartbeats_end() {
+fn a_held_heartbeat_ends_on_timeout_replacement_or_disconnect() {
     let mut host = two_members();
     let first = host.beat(stay("x", 2));
     let second = host.beat(stay("x", 2));
@@ -498,7 +498,7 @@ fn held_heartbeats_end() {
 }
 
 #[test]
-fn only_the_owner_commits() {
+fn only_the_owner_of_a_partition_can_commit_its_offset() {
     let mut host = two_members();
     // x has had its partitions since epoch 1, and y since epoch 2.
     assert_eq!(host.commit_by("x", 1, 3, 0), ErrorCode::None);
@@ -529,7 +529,7 @@ fn commit_of_kafka(host: &mut Host, id: &str, epoch: u32, at: TopicPartition) ->
 
 /// librdkafka repeats a commit for as long as its epoch is said to be stale.
 #[test]
-fn a_member_of_kafka_in_its_present_epoch_is_never_stale() {
+fn a_kafka_commit_in_the_current_epoch_never_gets_stale_member_epoch() {
     let mut host = two_members();
     host.create_topic("b", 1);
     for (epoch, at, expected) in [

@@ -24,7 +24,7 @@ const DAY: u64 = 24 * 60 * 60 * 1000;
 
 /// Repeating a partition in a small request must not multiply its metadata in the response.
 #[test]
-fn a_partition_that_is_named_often_is_answered_once() {
+fn a_partition_repeated_in_an_offset_fetch_appears_once_in_the_response() {
     let mut host = Host::new(&[("a", 1)]);
     host.commit_offsets(commit(at("a", 0), 5, None));
     let mut topics = by_topic([at("a", 0)].into_iter());
@@ -267,7 +267,7 @@ fn offsets_of_a_transaction_count_when_it_commits() {
 /// With the first version of the protocol, the next transaction has the same epoch. A marker that an earlier
 /// coordinator has sent for the last one must not end it.
 #[test]
-fn a_late_marker_of_an_earlier_coordinator_ends_no_offsets() {
+fn a_late_marker_of_an_earlier_coordinator_does_not_commit_pending_offsets() {
     let mut host = Host::new(&[("a", 1)]);
     let marker = |coordinator| {
         GroupRequest::EndTransaction(TransactionEnd {
@@ -363,7 +363,7 @@ fn a_late_marker_does_not_undo_a_later_transaction() {
 
 /// Such a commit must not replace the offset in the transaction.
 #[test]
-fn a_commit_that_is_later_than_one_in_a_transaction_is_refused() {
+fn a_commit_that_was_overtaken_by_a_transactional_commit_is_refused() {
     let mut host = Host::new(&[("a", 1)]);
     join(&mut host, &["a"]);
     send(&mut host, 7, 3, 9, Some(2));
@@ -417,7 +417,7 @@ fn offsets_that_arrive_after_their_marker_are_refused() {
 }
 
 #[test]
-fn a_transaction_cannot_collect_more_than_its_marker_can_commit() {
+fn pending_offsets_of_a_transaction_are_limited_to_what_its_marker_can_commit() {
     let mut host = Host::new(&[("a", 4000)]);
     let mut accepted = 0;
     for partition in 0..4000 {
@@ -546,7 +546,7 @@ fn large_groups_are_deleted_in_steps() {
 
 /// A coordinator that was replaced lacks the offsets of the transaction. It can commit nothing, so its answer never leaves.
 #[test]
-fn a_marker_without_offsets_waits_for_a_commit() {
+fn a_transaction_marker_appends_to_the_log_even_without_pending_offsets() {
     let mut host = Host::new(&[("a", 1)]);
     let marker = GroupRequest::EndTransaction(end(3, true));
     assert_eq!(host.ask_now(marker), GroupReply::EndTransaction);

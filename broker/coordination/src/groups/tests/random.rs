@@ -264,7 +264,7 @@ fn run(seed: u64) {
 
 /// More seeds: `HIGHWATER_SEEDS=1000..2000`.
 #[test]
-fn partitions_have_one_reader_whatever_happens() {
+fn no_partition_has_two_readers_under_random_faults() {
     for seed in seeds(200) {
         let result = std::panic::catch_unwind(|| run(seed));
         assert!(result.is_ok(), "seed {seed}");

@@ -70,7 +70,7 @@ fn beat(
 
 /// The memory of groups is limited, not only their number: a few large ones could use all of it.
 #[test]
-fn a_full_coordinator_accepts_no_growth_and_its_groups_go_on() {
+fn a_coordinator_at_its_memory_limit_refuses_growth_but_serves_existing_groups() {
     let mut host = host(&[("a", 20)]);
     let mut epoch = 0;
     assert_eq!(beat(&mut host, "m", &mut epoch, &["a"]), Ok(Some(20)));

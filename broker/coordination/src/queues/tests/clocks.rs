@@ -32,7 +32,7 @@ fn assert_on_time(coordinator: &mut Coordinator, attempt: u16) {
 }
 
 #[test]
-fn the_time_of_a_header_survives_stores_and_loads() {
+fn a_delivery_time_from_a_header_survives_reloads_under_clock_skew() {
     for expiry in [clocks(-SKEW_MS, 0), clocks(0, SKEW_MS)] {
         let mut coordinator = Coordinator::new("delay=header");
         coordinator.time.expiry = expiry;

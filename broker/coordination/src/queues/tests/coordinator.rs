@@ -6,7 +6,7 @@ use highwater_protocol::random::Random;
 use super::*;
 
 #[test]
-fn a_write_on_a_base_that_the_coordinator_has_lost_is_refused() {
+fn a_write_based_on_state_that_the_coordinator_has_lost_is_fenced() {
     let mut coordinator = Coordinator::new("");
     let mut leader = coordinator.load();
     let before = coordinator.log.clone();
@@ -45,7 +45,7 @@ fn a_queue_that_is_created_again_refuses_the_old_leader_and_its_leases() {
 }
 
 #[test]
-fn a_queue_stays_within_the_coordinators_budget_and_goes_on() {
+fn a_queue_stops_admitting_at_its_memory_budget_and_resumes_after_acks() {
     let mut coordinator = Coordinator::new("");
     coordinator.budget = 100_000;
     coordinator.fail_over();
@@ -80,7 +80,7 @@ fn a_queue_stays_within_the_coordinators_budget_and_goes_on() {
 }
 
 #[test]
-fn settings_that_would_loop_or_break_the_order_change_nothing() {
+fn invalid_queue_settings_are_refused_and_change_nothing() {
     let mut coordinator = Coordinator::new("");
     let mut leader = coordinator.load();
     coordinator.admit(&mut leader, 1);
@@ -103,7 +103,7 @@ fn settings_that_would_loop_or_break_the_order_change_nothing() {
 }
 
 #[test]
-fn any_page_is_refused_or_can_be_served() {
+fn a_random_state_page_is_either_refused_or_can_be_loaded_and_served() {
     let (mut coordinator, mut random, mut served) =
         (Coordinator::new("dead.letters=dead"), Random::new(1), 0);
     for _ in 0..3000 {
@@ -205,7 +205,7 @@ fn the_workers_of_each_subscription_cover_its_partitions() {
 }
 
 #[test]
-fn given_pages_are_refused_if_they_are_larger_than_a_leader_stores() {
+fn alter_queue_refuses_state_pages_above_the_size_that_a_leader_stores() {
     let mut coordinator = Coordinator::new("dead.letters=dead");
     // 1,000 dead records, each with a reason of 512 bytes.
     let runs = Bytes::from([&[0x20, 2, 0][..], &[b'x'; 512]].concat().repeat(1000));

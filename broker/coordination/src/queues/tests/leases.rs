@@ -65,7 +65,7 @@ fn offsets_that_an_unclean_election_reuses_are_delivered() {
 }
 
 #[test]
-fn verdicts_without_a_token_count_all_or_none() {
+fn acknowledgements_without_a_token_all_fail_if_one_record_is_not_leased() {
     let mut coordinator = Coordinator::new("");
     let mut leader = coordinator.load();
     coordinator.admit(&mut leader, 4);
@@ -84,7 +84,7 @@ fn verdicts_without_a_token_count_all_or_none() {
 }
 
 #[test]
-fn a_record_that_is_gone_frees_its_key_only_in_its_turn() {
+fn a_deleted_record_unblocks_its_key_only_after_earlier_records_are_settled() {
     let mut coordinator = Coordinator::new("order=key");
     let (mut leader, now) = (coordinator.load(), coordinator.time.now);
     let records = (0..4).map(|offset| Seen {

@@ -336,7 +336,7 @@ impl History {
 }
 
 #[test]
-fn a_queue_does_what_its_model_does() {
+fn a_queue_matches_its_reference_model_under_random_operations() {
     let mut done = 0;
     for seed in 0..150 {
         println!("seed {seed}");

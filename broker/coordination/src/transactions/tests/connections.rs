@@ -26,7 +26,7 @@ fn end(identity: Identity, result: TransactionResult) -> ProducerRequest {
 
 /// A first attempt of a commit that arrives during the next transaction must not commit half of it (KAFKA-17754).
 #[test]
-fn a_late_end_does_not_end_the_next_transaction() {
+fn a_late_end_txn_on_an_old_connection_does_not_end_the_next_transaction() {
     let (mut coordinator, producer) = Coordinator::with_producer();
     let ended = Some(Reply::Identity(producer));
     assert_eq!(send(&mut coordinator, 1, add(producer)), Some(Reply::Done));
@@ -45,7 +45,7 @@ fn a_late_end_does_not_end_the_next_transaction() {
 }
 
 #[test]
-fn a_new_coordinator_asks_for_the_end_again() {
+fn a_new_coordinator_makes_the_producer_retry_its_first_end_txn() {
     let (mut coordinator, producer) = Coordinator::with_producer();
     send(&mut coordinator, 9, add(producer));
     coordinator.fail_over();
@@ -64,7 +64,7 @@ fn a_new_coordinator_asks_for_the_end_again() {
 
 /// Its identity belongs to no other transaction, so the request cannot be late.
 #[test]
-fn the_end_of_a_transaction_of_version_two_counts_on_an_unknown_connection() {
+fn a_transaction_of_version_two_can_be_ended_on_an_unknown_connection() {
     let (mut coordinator, producer) = Coordinator::with_transaction();
     coordinator.fail_over();
     let ended = Some(Reply::Identity(after(producer, 1)));
@@ -73,7 +73,7 @@ fn the_end_of_a_transaction_of_version_two_counts_on_an_unknown_connection() {
 }
 
 #[test]
-fn connections_of_a_replaced_producer_do_not_count() {
+fn connections_of_a_replaced_producer_do_not_block_its_successor() {
     let (mut coordinator, replaced) = Coordinator::with_producer();
     send(&mut coordinator, 5, add(replaced));
     send(&mut coordinator, 5, end(replaced, COMMIT));

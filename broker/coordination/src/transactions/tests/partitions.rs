@@ -107,7 +107,7 @@ fn a_topic_is_not_added_while_it_is_being_restored() {
 }
 
 #[test]
-fn a_mirror_is_not_added() {
+fn a_mirror_topic_cannot_be_added_to_a_transaction() {
     let mirror = MetadataRecord::TopicConfigChanged {
         id: topic(0),
         isr_min: 1,

@@ -7,7 +7,7 @@ use super::coordinator::Coordinator;
 use super::{ABORT, COMMIT, ONE, TWO, after, first_of};
 
 #[test]
-fn an_end_of_version_one_ends_a_transaction_of_version_two() {
+fn end_txn_of_version_one_ends_a_transaction_of_version_two() {
     for (result, other) in [(COMMIT, ABORT), (ABORT, COMMIT)] {
         let (mut coordinator, stored) = Coordinator::with_transaction();
         let next = after(stored, 1);
@@ -45,7 +45,7 @@ fn a_resumed_commit_can_be_repeated_until_another_producer_starts() {
 }
 
 #[test]
-fn an_end_of_version_two_ends_a_transaction_of_version_one() {
+fn end_txn_of_version_two_ends_a_transaction_of_version_one() {
     let (mut coordinator, stored) = Coordinator::with_producer();
     coordinator.add(stored, ONE, 0).unwrap();
     let next = after(stored, 1);

@@ -68,7 +68,7 @@ fn a_new_node_gets_its_share_of_replicas_and_leaders() {
 }
 
 #[test]
-fn another_order_is_enough_where_only_leaders_are_uneven() {
+fn uneven_leaders_are_balanced_by_reordering_replicas_without_copying() {
     let mut cluster = Cluster::without_racks(3);
     let sets = [[1, 2, 3]; 9].map(|set| nodes(&set));
     cluster.topic("a", &sets);
@@ -95,7 +95,7 @@ fn replicas_leave_a_crowded_rack() {
 }
 
 #[test]
-fn where_racks_forbid_the_direct_way_replicas_go_over_another_node() {
+fn balancing_uses_an_intermediate_node_if_racks_forbid_a_direct_move() {
     let mut cluster = Cluster::of(&["a", "b", "c", "c"].map(Some));
     cluster.topic("two", &[nodes(&[1, 3]), nodes(&[1, 3]), nodes(&[1, 4])]);
     cluster.topic("one", &[nodes(&[2]), nodes(&[2])]);
@@ -108,7 +108,7 @@ fn where_racks_forbid_the_direct_way_replicas_go_over_another_node() {
 }
 
 #[test]
-fn bytes_decide_who_of_equals_gives_and_who_takes() {
+fn stored_bytes_break_ties_between_nodes_with_equal_replica_counts() {
     let mut cluster = Cluster::without_racks(4).with_topic("a", &[&[1], &[1], &[2], &[2]]);
     cluster.load(1).log_bytes = 10;
     cluster.load(2).log_bytes = 1000;
@@ -126,7 +126,7 @@ fn bytes_decide_who_of_equals_gives_and_who_takes() {
 }
 
 #[test]
-fn no_disk_is_overfilled_and_what_is_not_settled_stays() {
+fn balancing_overfills_no_disk_and_skips_leaderless_or_moving_partitions() {
     let mut cluster = Cluster::without_racks(2);
     assert!(cluster.placed_topic("a", 12, 1));
     cluster.load(1).log_bytes = 600;
@@ -163,7 +163,7 @@ fn no_disk_is_overfilled_and_what_is_not_settled_stays() {
 }
 
 #[test]
-fn a_plan_drops_what_has_become_impossible() {
+fn a_plan_drops_moves_that_have_become_impossible() {
     let mut cluster = Cluster::without_racks(1);
     assert!(cluster.placed_topic("a", 8, 1));
     cluster.join(2, None);

@@ -78,7 +78,7 @@ fn a_node_is_replaced_when_it_is_absent_for_long_enough_and_not_before() {
 }
 
 #[test]
-fn nothing_happens_while_it_is_held() {
+fn healing_plans_nothing_while_safe_mode_pauses_it() {
     let mut cluster = one_partition(4);
     cluster.topic("b", &[nodes(&[3, 2])]);
     cluster.lose(1, 0);
@@ -104,7 +104,7 @@ fn an_outage_pauses_healing_only_if_a_partition_waits() {
 }
 
 #[test]
-fn many_lost_nodes_are_an_outage() {
+fn healing_pauses_when_many_nodes_or_a_whole_rack_are_lost() {
     let mut cluster = one_lost(5);
     assert_eq!(plan(&cluster, &SETTINGS, AFTER_MS).begin.len(), 1);
     cluster.lose(2, 0);
@@ -149,7 +149,7 @@ fn a_partition_without_a_leader_waits() {
 }
 
 #[test]
-fn without_another_node_it_is_said_why_nothing_happens() {
+fn healing_reports_why_no_node_can_take_a_replica() {
     let cluster = one_lost(3);
     let none = plan(&cluster, &SETTINGS, AFTER_MS);
     assert_eq!((none.begin.len(), none.waiting), (0, 1));
@@ -184,7 +184,7 @@ fn a_disk_that_is_not_reported_is_not_called_full() {
 }
 
 #[test]
-fn no_disk_is_filled_by_what_comes_together() {
+fn concurrent_moves_together_do_not_overfill_a_disk() {
     let mut cluster = Cluster::without_racks(3).with_topic("a", &[&[1, 2][..]; 10]);
     cluster.lose(1, 0);
     // Each replica of the leader has 100 bytes, and the disk of node 3 takes 350 more.
@@ -231,7 +231,7 @@ fn a_tiered_replica_needs_room_for_its_tail_alone() {
 }
 
 #[test]
-fn the_fewest_copies_come_first_and_a_wave_has_its_limit() {
+fn partitions_with_the_fewest_replicas_heal_first_within_the_move_limit() {
     let mut cluster =
         Cluster::without_racks(5).with_topic("a", &[&[2, 3, 4], &[1, 3, 4], &[1, 3, 4]]);
     cluster.topic("b", &[nodes(&[1, 2])]);
@@ -336,7 +336,7 @@ fn replicas_of_a_removed_node_are_rebuilt_at_once() {
 }
 
 #[test]
-fn what_is_missing_is_added_as_far_as_there_are_nodes() {
+fn healing_adds_as_many_missing_replicas_as_the_nodes_allow() {
     let mut cluster = one_partition(4);
     for id in [1, 2] {
         cluster.lose(id, 0);
@@ -392,7 +392,7 @@ fn a_drained_node_that_stops_is_still_emptied() {
 proptest! {
     /// Some nodes are lost, drained or full. Waves of moves begin and end until nothing is left to do.
     #[test]
-    fn healing_ends_and_every_wave_is_safe(
+    fn healing_terminates_and_plans_only_valid_moves_in_random_clusters(
         racks in any_racks(),
         topics in any_topics(),
         seeds in proptest::collection::vec(any::<u32>(), 1..20),
@@ -484,7 +484,7 @@ proptest! {
 
     /// A partition that is spread over racks stays spread when a lost node is replaced.
     #[test]
-    fn healing_keeps_the_rule_about_racks(
+    fn healing_keeps_replicas_spread_over_racks(
         racks in any_racks(),
         topics in any_topics(),
         lost in 1..=9u32,

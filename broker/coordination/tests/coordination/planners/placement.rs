@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::cluster::*;
 
 #[test]
-fn too_few_candidates_or_no_replicas_is_no_placement() {
+fn placement_fails_with_too_few_candidates_or_zero_replicas() {
     let cluster = Cluster::without_racks(2);
     let (image, loads) = (&cluster.image, &cluster.loads);
     let place = |candidates: &[u32], replicas| place(image, loads, &nodes(candidates), 1, replicas);
@@ -29,7 +29,7 @@ fn only_active_brokers_that_are_not_drained_are_candidates() {
 }
 
 #[test]
-fn one_partition_after_another_goes_round() {
+fn successive_single_partition_topics_go_to_different_brokers() {
     let mut cluster = Cluster::without_racks(3);
     for topic in ["a", "b", "c"] {
         assert!(cluster.placed_topic(topic, 1, 1));
@@ -38,7 +38,7 @@ fn one_partition_after_another_goes_round() {
 }
 
 #[test]
-fn bytes_decide_between_equals() {
+fn ties_go_to_the_broker_that_stores_the_fewest_bytes() {
     let mut cluster = Cluster::without_racks(3);
     cluster.load(1).log_bytes = 2000;
     cluster.load(2).log_bytes = 1000;
@@ -49,7 +49,7 @@ fn bytes_decide_between_equals() {
 }
 
 #[test]
-fn a_rack_that_holds_less_comes_first() {
+fn placement_prefers_the_rack_with_fewer_replicas() {
     let mut cluster = Cluster::of(&["a", "c", "a", "c", "b", "b"].map(Some));
     cluster.topic("old", &[nodes(&[1]), nodes(&[2])]);
     assert!(cluster.placed_topic("new", 2, 2));

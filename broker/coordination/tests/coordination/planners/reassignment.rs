@@ -35,7 +35,7 @@ fn moving() -> Cluster {
 }
 
 #[test]
-fn a_wish_is_checked() {
+fn invalid_reassignment_targets_are_refused_with_their_error_codes() {
     let mut cluster = four_nodes();
     let target = check(&cluster, &[3, 2], Factor::MayGrow).unwrap();
     assert_eq!(target.replicas, nodes(&[3, 2]));
@@ -82,7 +82,7 @@ fn a_wish_is_checked() {
 }
 
 #[test]
-fn replicas_may_stay_where_they_are_whatever_the_node_is_like() {
+fn a_reassignment_may_keep_replicas_on_fenced_or_draining_nodes() {
     let mut cluster = four_nodes();
     cluster.lose(1, 0);
     cluster.set(2, DRAINING);
@@ -91,7 +91,7 @@ fn replicas_may_stay_where_they_are_whatever_the_node_is_like() {
 }
 
 #[test]
-fn a_replica_that_a_move_adds_is_not_there_yet() {
+fn a_replica_still_being_added_does_not_count_as_existing_for_a_new_target() {
     let mut cluster = moving();
     cluster.lose(3, 0);
     // Only the two replicas of the target count, although three nodes hold the partition during the move.
@@ -103,7 +103,7 @@ fn a_replica_that_a_move_adds_is_not_there_yet() {
 }
 
 #[test]
-fn progress_is_told_until_the_move_ends() {
+fn the_progress_of_a_move_is_reported_until_it_ends() {
     let mut cluster = four_nodes();
     let key = (cluster.image.topic("a").unwrap().id, PartitionId::ZERO);
     let mut begun = MovesBegun::from([(key, MoveReason::Balance)]);

@@ -57,7 +57,7 @@ fn a_broker_that_is_not_there_is_waited_for_until_it_is_absent_for_a_session() {
 }
 
 #[test]
-fn more_than_a_third_fenced_at_once_is_safe_mode_and_a_third_is_not() {
+fn safe_mode_begins_only_if_more_than_a_third_of_the_brokers_are_fenced_at_once() {
     let (mut cluster, mut mode) = settled(6);
     for id in [1, 2] {
         cluster.lose(id, 20_000);
@@ -84,7 +84,7 @@ fn more_than_a_third_fenced_at_once_is_safe_mode_and_a_third_is_not() {
 }
 
 #[test]
-fn brokers_that_stop_in_order_are_no_outage() {
+fn controlled_shutdowns_do_not_trigger_safe_mode() {
     let (mut cluster, mut mode) = settled(3);
     for id in 1..=3 {
         cluster.set(id, STOPPING);

@@ -153,7 +153,7 @@ fn longest_decisions() -> [Duration; 5] {
 
 #[test]
 #[ignore = "measures time"]
-fn a_decision_is_short_with_very_many_partitions() {
+fn a_controller_decision_is_fast_with_very_many_partitions() {
     let rounds: Vec<_> = (0..7).map(|_| longest_decisions()).collect();
     let events = [
         "quiet",

@@ -138,7 +138,7 @@ fn two_logs(history: &[(bool, u8, u8)]) -> (ModelLog, ModelLog) {
 
 proptest! {
     #[test]
-    fn logs_agree_after_as_many_rounds_as_epochs_and_keep_what_they_share(
+    fn a_follower_truncates_to_the_common_prefix_in_at_most_one_fetch_per_epoch(
         history in proptest::collection::vec((any::<bool>(), 0..4u8, 0..4u8), 0..12),
         committed in 0..100usize,
     ) {
@@ -154,7 +154,7 @@ proptest! {
     }
 
     #[test]
-    fn a_log_that_is_committed_past_the_common_part_is_put_aside_and_not_cut(
+    fn a_log_with_diverging_committed_records_is_quarantined_instead_of_truncated(
         history in proptest::collection::vec((any::<bool>(), 1..4u8, 0..4u8), 1..12),
     ) {
         let (mut leader_log, mut log) = two_logs(&history);
@@ -174,7 +174,7 @@ proptest! {
 }
 
 #[test]
-fn a_follower_of_a_later_time_than_its_leader_is_put_aside() {
+fn a_follower_log_with_a_later_epoch_than_its_leader_is_quarantined() {
     let mut leader_log = ModelLog::default();
     leader_log.assign(3);
     let mut log = one_record(7);
@@ -187,7 +187,7 @@ fn a_follower_of_a_later_time_than_its_leader_is_put_aside() {
 }
 
 #[test]
-fn an_own_epoch_without_records_is_forgotten() {
+fn a_follower_drops_an_empty_epoch_that_its_leader_does_not_have() {
     let mut leader_log = one_record(1);
     let mut log = leader_log.clone();
     log.assign(2);
@@ -201,7 +201,7 @@ fn an_own_epoch_without_records_is_forgotten() {
 }
 
 #[test]
-fn the_high_watermark_is_believed_only_from_an_answer_that_agrees_and_never_past_the_log() {
+fn a_follower_ignores_a_diverging_high_watermark_and_caps_others_at_its_log_end() {
     let mut log = ModelLog::default();
     for value in 0..4 {
         log.append(Record { epoch: 1, value });
@@ -234,7 +234,7 @@ fn the_high_watermark_is_believed_only_from_an_answer_that_agrees_and_never_past
 }
 
 #[test]
-fn an_answer_to_an_earlier_question_is_dropped() {
+fn a_response_to_an_outdated_fetch_is_dropped() {
     let mut log = one_record(1);
     let mut follower = PartitionFollower::new(LEADER, LeaderEpoch::new(4), false, Offset::ZERO);
     let ask = follower.ask(log.position());
@@ -251,7 +251,7 @@ fn an_answer_to_an_earlier_question_is_dropped() {
 }
 
 #[test]
-fn a_log_that_the_leader_has_trimmed_away_begins_anew() {
+fn a_follower_behind_the_leaders_log_start_restarts_its_log_there() {
     let log = one_record(1);
     let mut follower = PartitionFollower::new(LEADER, LeaderEpoch::new(4), false, Offset::new(1));
     let ask = follower.ask(log.position());
@@ -265,7 +265,7 @@ fn a_log_that_the_leader_has_trimmed_away_begins_anew() {
 
 /// Retention deletes up to the middle of a batch, where no log can be truncated.
 #[test]
-fn a_cut_at_the_start_of_the_log_leaves_nothing_and_begins_anew() {
+fn a_follower_that_diverges_at_its_log_start_restarts_with_an_empty_log() {
     let start = Offset::new(50);
     let mut follower = PartitionFollower::new(LEADER, LeaderEpoch::new(4), true, Offset::new(55));
     let log = LogPosition {

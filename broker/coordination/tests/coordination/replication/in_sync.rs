@@ -98,7 +98,7 @@ fn a_follower_that_is_fenced_or_registered_anew_does_not_join() {
 }
 
 #[test]
-fn a_replica_that_left_and_came_back_in_the_same_epoch_has_proved_nothing() {
+fn a_replica_removed_and_added_in_one_epoch_must_fetch_again_to_join_the_isr() {
     let mut leader = leader(WrittenMeans::Appended, 1, &[1, 2], 2);
     fetched(&mut leader, 2, 10, 1);
     leader.on_image(&view(6, &[1], 1), at(2));
@@ -109,7 +109,7 @@ fn a_replica_that_left_and_came_back_in_the_same_epoch_has_proved_nothing() {
 }
 
 #[test]
-fn who_lags_is_put_out_and_still_counts_until_that_is_decided() {
+fn a_lagging_follower_holds_the_high_watermark_until_its_removal_is_confirmed() {
     let mut leader = leader(WrittenMeans::Appended, 1, &[1, 2, 3], 3);
     fetched(&mut leader, 2, 10, 1);
     fetched(&mut leader, 3, 10, 1);
@@ -162,7 +162,7 @@ fn a_follower_that_keeps_up_with_a_slow_disk_stays() {
 
 /// Reports and fetches of a follower travel beside each other, and either may overtake the other.
 #[test]
-fn a_report_or_a_fetch_that_was_overtaken_is_no_log_that_was_begun_anew() {
+fn a_reordered_report_or_fetch_is_not_mistaken_for_a_reset_follower_log() {
     let report = |end, durable| FollowerFetch {
         is_report: true,
         ..fetch(2, end, durable)
@@ -191,7 +191,7 @@ fn a_report_or_a_fetch_that_was_overtaken_is_no_log_that_was_begun_anew() {
 }
 
 #[test]
-fn a_leader_that_was_stopped_puts_nobody_out_when_it_goes_on() {
+fn a_leader_that_resumes_after_a_pause_does_not_shrink_the_isr_at_once() {
     let mut leader = leader(WrittenMeans::Appended, 1, &[1, 2, 3], 3);
     leader.on_appended(Offset::new(20), Acks::Leader);
     leader.on_tick(at(LAG_MS / 4));
@@ -207,7 +207,7 @@ fn a_leader_that_was_stopped_puts_nobody_out_when_it_goes_on() {
 }
 
 #[test]
-fn an_outcome_that_nobody_knows_changes_nothing_and_the_same_is_asked_again() {
+fn an_isr_proposal_with_an_unknown_outcome_is_retried_unchanged() {
     let mut leader = leader(WrittenMeans::Appended, 2, &[1, 2], 3);
     fetched(&mut leader, 2, 10, 1);
     fetched(&mut leader, 3, 10, 2);
@@ -229,7 +229,7 @@ fn an_outcome_that_nobody_knows_changes_nothing_and_the_same_is_asked_again() {
 }
 
 #[test]
-fn metadata_and_answer_may_come_in_either_order() {
+fn metadata_and_the_alter_partition_response_may_arrive_in_either_order() {
     let (mut leader, proposal) = proposing();
     leader.on_image(&view(6, &[1, 2], 2), at(2));
     assert_eq!(leader.isr().len(), 2);
@@ -245,7 +245,7 @@ fn metadata_and_answer_may_come_in_either_order() {
 }
 
 #[test]
-fn a_definite_no_is_rolled_back_and_not_repeated_at_once() {
+fn a_refused_isr_proposal_is_rolled_back_and_not_retried_at_once() {
     let (mut leader, proposal) = proposing();
     leader.on_alter_outcome(&proposal, AlterOutcome::Ineligible, at(2));
     assert_eq!(maximal(&leader), [node(1)]);
@@ -256,7 +256,7 @@ fn a_definite_no_is_rolled_back_and_not_repeated_at_once() {
 }
 
 #[test]
-fn a_no_to_what_may_still_be_under_way_is_made_sure_of() {
+fn after_a_refused_retry_the_leader_proposes_its_isr_to_fence_the_first_attempt() {
     let (mut leader, proposal) = proposing();
     leader.on_alter_outcome(&proposal, AlterOutcome::Unknown, at(2));
     let (again, _) = proposed(&mut leader).unwrap();
@@ -270,7 +270,7 @@ fn a_no_to_what_may_still_be_under_way_is_made_sure_of() {
 }
 
 #[test]
-fn what_the_controller_answers_is_told_apart() {
+fn alter_partition_error_codes_map_to_their_outcomes() {
     let of = |error| {
         AlterOutcome::of(&IsrDecision {
             partition: PartitionId::new(0),
@@ -297,7 +297,7 @@ fn what_the_controller_answers_is_told_apart() {
 /// The controller removed a replica whose log had gone offline. Its leader proposed it again because of its
 /// last fetch, and so on thousands of times, while nothing could commit.
 #[test]
-fn who_was_put_out_joins_again_only_with_a_new_fetch() {
+fn a_follower_removed_from_the_isr_rejoins_only_after_a_new_fetch() {
     let mut leader = leader(WrittenMeans::Appended, 2, &[1, 2, 3], 3);
     fetched(&mut leader, 2, 10, 1);
     fetched(&mut leader, 3, 10, 2);

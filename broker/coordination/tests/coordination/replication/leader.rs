@@ -178,7 +178,7 @@ fn another_durability_commits_only_with_the_in_sync_replicas_decided_under_it() 
 }
 
 #[test]
-fn of_whom_nothing_was_heard_in_this_epoch_nothing_is_known() {
+fn the_high_watermark_waits_for_followers_that_have_not_fetched_in_this_epoch() {
     let mut leader = leader(WrittenMeans::Appended, 2, &[1, 2, 3], 3);
     fetched(&mut leader, 2, 10, 1);
     assert_eq!(leader.high_watermark(), Offset::new(4), "3 is unknown");
@@ -224,7 +224,7 @@ fn a_follower_that_is_about_to_join_is_waited_for() {
 }
 
 #[test]
-fn too_few_after_the_append_is_told_and_what_was_committed_stays_so() {
+fn falling_below_min_isr_after_an_append_fails_only_uncommitted_writes() {
     let mut leader = leader(WrittenMeans::Appended, 2, &[1, 2], 2);
     fetched(&mut leader, 2, 10, 1);
     leader.on_appended(Offset::new(12), Acks::All);
@@ -281,7 +281,7 @@ fn fetches_are_checked_in_the_order_of_the_protocol() {
 }
 
 #[test]
-fn a_later_life_of_a_follower_fences_its_earlier_one_before_metadata_tells_of_it() {
+fn a_fetch_with_a_newer_broker_epoch_fences_the_old_one_before_metadata_arrives() {
     let mut leader = leader(WrittenMeans::Appended, 1, &[1], 2);
     let reborn = FollowerFetch {
         broker_epoch: BrokerEpoch::new(77),

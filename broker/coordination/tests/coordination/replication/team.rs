@@ -27,7 +27,7 @@ fn proposed(leader: &mut PartitionLeader) -> Option<Vec<u32>> {
 }
 
 #[test]
-fn a_leader_keeps_and_takes_the_best_followers_that_it_needs() {
+fn a_leader_picks_the_healthiest_followers_that_it_needs_for_min_isr() {
     type Case<'a> = (&'a [u32], &'a [(u32, Condition)], Option<&'a [u32]>);
     let cases: [Case<'_>; 10] = [
         (&[1, 2, 3], &[(3, Down)], Some(&[1, 2])),
@@ -65,7 +65,7 @@ fn a_follower_that_may_not_join_does_not_hold_the_high_watermark() {
 }
 
 #[test]
-fn a_follower_is_not_dropped_while_it_may_still_lead_or_the_leader_is_ill() {
+fn a_follower_is_not_dropped_while_it_may_still_lead_or_the_leader_is_unhealthy() {
     let mut leader = PartitionLeader::new(TakeOver {
         session_ms: 500,
         ..take_over(with_min(2, view(5, &[1, 2, 3], 3)))

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_is_down_only_if_the_broker_at_its_end_may_be_running() {
+    fn links_to_a_dead_broker_are_not_reported_as_down() {
         assert!(reported(&[1, 2], true, false).is_empty(), "it is dead");
         assert_eq!(reported(&[1, 2], true, true), [(1, 3), (2, 3)]);
         assert_eq!(reported(&[1, 2], false, false), [(1, 3), (2, 3)]);
