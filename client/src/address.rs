@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scheme_with_tls_never_gives_plain_text() {
+    fn an_address_with_a_tls_scheme_is_refused_if_tls_is_not_configured() {
         for list in ["SSL://h:1", "sasl_ssl://h:1", "https://h:1", "tls://h:1"] {
             assert_eq!(parse_list(list, 7171, true).unwrap(), ["h:1"]);
             let error = ConnectError::from(parse_list(list, 7171, false).unwrap_err());
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn the_error_for_a_disconnect_on_a_typical_kafka_port_mentions_kafka() {
+    fn a_connect_error_on_a_port_such_as_9092_hints_that_it_may_be_a_kafka_listener() {
         for (address, is_kafka) in [("h:9092", true), ("[::1]:29093", true), ("h:7171", false)] {
             let error = explain(ConnectError::Io {
                 address: address.into(),

@@ -362,7 +362,7 @@ mod tests {
 
     /// Two brokers without a newer leader do not keep a client from asking others.
     #[test]
-    fn a_broker_without_newer_metadata_is_queried_again_only_after_all_others() {
+    fn metadata_refresh_tries_other_brokers_before_retrying_one_that_returned_nothing_new() {
         let [a, b, c] = [1, 2, 3].map(NodeId::new);
         let mut asked = WithoutNews::default();
         asked.note(a, false);
@@ -380,7 +380,7 @@ mod tests {
 
     /// The only connection was open when `any` listed the addresses, so it listed none.
     #[tokio::test]
-    async fn the_seeds_are_tried_if_the_only_connection_has_just_ended() {
+    async fn the_client_falls_back_to_bootstrap_addresses_when_its_only_connection_closes() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let seed: Arc<str> = silent.local_addr().unwrap().to_string().into();
         let dialer = Dialer {

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn dates_are_read() {
+    fn iso_8601_dates_are_parsed_to_unix_milliseconds() {
         assert_eq!(absolute("1970-01-01"), 0);
         assert_eq!(absolute("2000-02-29"), 951_782_400_000);
         assert_eq!(absolute("2026-01-01T00:00Z"), 1_767_225_600_000);
@@ -196,14 +196,14 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_seconds_or_milliseconds_by_their_length() {
+    fn unix_timestamps_are_parsed_as_seconds_or_milliseconds_by_digit_count() {
         assert_eq!(absolute("1767225600"), 1_767_225_600_000);
         assert_eq!(absolute("1767225600123"), 1_767_225_600_123);
         assert_eq!(absolute("999999999"), 999_999_999_000);
     }
 
     #[test]
-    fn durations_are_relative() {
+    fn durations_are_parsed_as_offsets_from_a_base_time() {
         assert_eq!(Moment::parse("-1h"), Ok(Moment::Relative(-3_600_000)));
         assert_eq!(Moment::parse("-1hr"), Ok(Moment::Relative(-3_600_000)));
         assert_eq!(Moment::parse("1m3ms"), Ok(Moment::Relative(60_003)));

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_system_has_its_configuration_directory() {
+    fn the_config_directory_follows_the_convention_of_each_operating_system() {
         for (system, usual) in [
             ("linux", "HOME/.config/highwater"),
             ("macos", "HOME/Library/Application Support/highwater"),

@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn start_and_end_have_aliases_such_as_earliest_and_latest() {
+    fn offset_ranges_accept_aliases_such_as_earliest_and_latest() {
         for name in ["earliest", "beginning", "oldest", "smallest", "EARLIEST"] {
             assert_eq!(parse(name), (Place::Start, None), "{name}");
             assert_eq!(parse(&format!("{name}:9")), (Place::Start, Some(exact(9))));
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_and_backwards_ranges_are_refused() {
+    fn malformed_and_reversed_offset_ranges_are_refused() {
         for bad in [
             "",
             ":",
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn place_parses_a_single_position_but_not_a_range() {
+    fn the_position_parser_accepts_one_offset_or_time_but_not_a_range() {
         assert_eq!(Place::parse("-50", NOW), Some(Place::BeforeEnd(50)));
         assert_eq!(Place::parse("@-1h", NOW), Some(ago(1)));
         assert_eq!(Place::parse("@2025-12-31T22:00", NOW), Some(ago(2)));
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_lists_the_timestamps_that_need_an_offset_lookup() {
+    fn an_offset_range_given_as_times_returns_the_timestamps_to_look_up() {
         let range = OffsetRange::parse("@-2h:-1h", NOW).unwrap();
         let times: Vec<i64> = range.times().map(Timestamp::millis).collect();
         assert_eq!(times, [NOW.millis() - 2 * HOUR, NOW.millis() - HOUR]);

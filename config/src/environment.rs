@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_setting_has_a_variable_of_its_own() {
+    fn every_setting_has_a_unique_environment_variable() {
         let mut seen = std::collections::BTreeSet::new();
         for entry in SETTINGS {
             let name = variable(entry);
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn service_link_and_tool_variables_are_not_treated_as_settings() {
+    fn env_vars_set_by_kubernetes_or_meant_for_tools_are_not_treated_as_broker_settings() {
         for name in [
             "HIGHWATER_SERVICE_HOST",
             "HIGHWATER_SERVICE_PORT_ADMIN",

@@ -410,7 +410,7 @@ mod tests {
 
     /// MirrorMaker may copy defaults, too.
     #[test]
-    fn every_default_is_valid_in_kafka() {
+    fn every_default_of_a_topic_setting_is_a_valid_value_in_kafka() {
         let defaults = TopicConfig::default();
         for setting in SETTINGS {
             let name = setting.name;
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn a_local_retention_of_kafka_takes_effect_and_needs_no_upgrade() {
+    fn kafkas_local_retention_ms_takes_effect_without_a_metadata_version_upgrade() {
         use highwater_protocol::metadata_version::KAFKA_SETTINGS;
         let name = "local.retention.ms";
         for (text, value) in [
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn tiering_follows_only_explicit_changes_of_kafkas_remote_storage_settings() {
+    fn tiering_is_toggled_only_by_explicit_changes_to_kafkas_remote_storage_settings() {
         use Tiered::{Off, On, Paused};
         let (yes, no) = (Some("true"), Some("false"));
         for (now, name, before, after, replaces, expected) in [
@@ -477,7 +477,8 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_kafka_value_is_hidden_if_it_contradicts_the_effective_value() {
+    fn the_original_kafka_value_of_a_topic_config_is_shown_only_while_it_matches_the_effective_one()
+    {
         let own = BTreeMap::from_iter(to_native("retention.ms", "0").unwrap());
         let setting = find("retention.ms").unwrap();
         assert_eq!(setting.text(&own, Some("1ms")), Some("0"));

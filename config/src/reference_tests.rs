@@ -25,7 +25,7 @@ fn the_generated_reference_files_match_the_settings_table() {
 
 /// Clients read and write these settings, and their authors read only the description of the protocol.
 #[test]
-fn the_protocol_lists_the_settings_of_topics() {
+fn the_topic_settings_table_in_the_protocol_docs_is_up_to_date() {
     const MESSAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/MESSAGES.md");
     const HEAD: &str = "| setting | default | values |\n|---|---|---|\n";
     let rows = topic_settings().map(|setting| {
@@ -47,7 +47,7 @@ fn the_protocol_lists_the_settings_of_topics() {
 }
 
 #[test]
-fn the_reference_file_loads_and_equals_the_defaults() {
+fn the_shipped_highwater_toml_lists_every_setting_with_its_default_value() {
     let text = std::fs::read_to_string(FILE).unwrap();
     let loaded = load_text(Path::new("highwater.toml"), &text).unwrap();
     assert_eq!(loaded.config, BrokerConfig::default());
@@ -60,7 +60,7 @@ fn the_reference_file_loads_and_equals_the_defaults() {
 }
 
 #[test]
-fn every_setting_in_the_file_has_a_comment_right_above() {
+fn every_setting_in_the_reference_file_is_preceded_by_a_comment() {
     let text = std::fs::read_to_string(FILE).unwrap();
     let lines: Vec<&str> = text.lines().collect();
     for setting in SETTINGS {
@@ -73,7 +73,7 @@ fn every_setting_in_the_file_has_a_comment_right_above() {
 }
 
 #[test]
-fn every_default_round_trips_through_its_text_and_its_field() {
+fn every_default_value_round_trips_through_text_and_the_config_struct() {
     let mut config = BrokerConfig::default();
     for setting in SETTINGS {
         let value = setting.parse(setting.key, setting.default).unwrap();
@@ -88,7 +88,7 @@ fn every_default_round_trips_through_its_text_and_its_field() {
 
 /// A field that two settings share, or whose type cannot hold the bounds of its setting.
 #[test]
-fn every_setting_has_a_field_of_its_own_that_holds_its_bounds() {
+fn assigning_a_value_to_one_setting_changes_no_other_setting() {
     use crate::setting::{Kind, Value};
     for setting in SETTINGS {
         let bounds: Vec<Value> = match setting.kind {
@@ -129,7 +129,7 @@ fn every_setting_has_a_field_of_its_own_that_holds_its_bounds() {
 }
 
 #[test]
-fn names_are_words_joined_by_dots_and_none_begins_another() {
+fn setting_names_are_unique_lowercase_and_never_a_dotted_prefix_of_each_other() {
     let mut names = std::collections::BTreeSet::new();
     for setting in SETTINGS {
         let Setting { key, doc, .. } = setting;
@@ -147,7 +147,7 @@ fn names_are_words_joined_by_dots_and_none_begins_another() {
 }
 
 #[test]
-fn explain_knows_names_aliases_and_variables() {
+fn the_documentation_of_a_setting_is_found_by_name_alias_or_environment_variable() {
     for setting in SETTINGS {
         for name in setting.names() {
             assert_eq!(explain(name).unwrap().key, setting.key);

@@ -180,7 +180,7 @@ mod tests {
     use crate::table::{SETTINGS, find};
 
     #[test]
-    fn no_supported_setting_is_on_the_refused_list() {
+    fn no_supported_setting_is_also_listed_as_unsupported() {
         for setting in SETTINGS {
             for name in setting.names() {
                 assert_eq!(reason(name), None, "{name}");
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_prefix_matches_only_at_a_dot() {
+    fn unsupported_settings_are_recognized_by_whole_name_segments_not_by_substrings() {
         assert!(reason("ssl.keystore.location").is_some());
         assert!(reason("sslx").is_none());
         assert!(reason("flush.messages.more").is_none());

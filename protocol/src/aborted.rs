@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_left_out_from_its_first_offset_to_its_abort_marker() {
+    fn an_aborted_transaction_is_filtered_out_from_its_first_offset_to_its_abort_marker() {
         use TransactionResult::{Abort, Commit};
         // Producer 1 aborts, commits and aborts; producer 2 commits; both at the same time.
         let log = [
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_abort_marker_ends_a_transaction() {
+    fn filtering_of_an_aborted_transaction_ends_at_an_abort_marker_not_a_commit_marker() {
         // Compaction can leave the first batch empty, so that its offsets are those of a larger one.
         let mut aborted = aborted(&[(1, 5)]);
         let mut is_aborted = |offset, ends| {

@@ -36,7 +36,7 @@ fn the_memory_of_a_dropped_batch_is_used_again() {
 }
 
 #[test]
-fn small_batches_share_one_chunk() {
+fn consecutive_small_batches_share_one_allocation() {
     let mut builder = BatchBuilder::with_chunk_bytes(Compression::None, None, 64 << 10);
     let batches: Vec<_> = (0..100)
         .map(|_| {
@@ -81,7 +81,7 @@ fn a_batch_stays_uncompressed_if_compression_does_not_shrink_it() {
 }
 
 #[test]
-fn cleared_records_are_gone() {
+fn clear_discards_the_records_pushed_so_far() {
     let mut builder = BatchBuilder::new(Compression::None, None);
     builder.push(Timestamp::from_millis(99), None, Some(b"dropped"), &[]);
     builder.clear();

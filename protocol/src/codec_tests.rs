@@ -79,7 +79,7 @@ proptest! {
     }
 
     #[test]
-    fn strings_are_cut_at_a_character(text in "[aäœ🦀]{0,40}", repeat in 1_usize..3000) {
+    fn an_overlong_string_is_truncated_at_a_character_boundary(text in "[aäœ🦀]{0,40}", repeat in 1_usize..3000) {
         let text = text.repeat(repeat);
         let back: String = decoded(&encoded(&text)).unwrap();
         prop_assert!(text.starts_with(&back));
@@ -88,7 +88,7 @@ proptest! {
 }
 
 #[test]
-fn each_type_is_laid_out_as_documented() {
+fn basic_wire_types_encode_to_the_documented_bytes() {
     assert_eq!(&encoded(&0x1234_u16)[..], [0x12, 0x34]);
     let minus_two = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xfe];
     assert_eq!(&encoded(&-2_i64)[..], minus_two);
@@ -106,7 +106,7 @@ fn each_type_is_laid_out_as_documented() {
 }
 
 #[test]
-fn large_byte_strings_are_shared_and_come_back_as_slices() {
+fn large_byte_strings_are_encoded_and_decoded_without_copying() {
     let large = Bytes::from(vec![7_u8; 100_000]);
     let mut out = Encoder::new();
     vec![large.clone(), Bytes::from_static(b"small"), large.clone()].encode(&mut out, V1);
@@ -141,7 +141,7 @@ fn each_kind_of_invalid_value_has_its_own_decode_error() {
 }
 
 #[test]
-fn a_hostile_count_is_refused_before_anything_is_reserved() {
+fn an_array_length_larger_than_the_input_is_refused_as_truncated() {
     let mut body = u32::MAX.to_be_bytes().to_vec();
     body.extend([0; 1000]);
     for error in [
@@ -157,7 +157,7 @@ fn a_hostile_count_is_refused_before_anything_is_reserved() {
 /// An element of an array must not be much larger in memory than the bytes that can stand for it:
 /// a frame would otherwise unfold to many times its size.
 #[test]
-fn elements_in_memory_stay_a_small_multiple_of_the_wire() {
+fn decoded_array_elements_take_at_most_16_times_their_wire_size() {
     fn ratio<T: Wire>() -> usize {
         size_of::<T>().div_ceil(T::SIZE_MIN)
     }
@@ -204,7 +204,7 @@ mod versions {
     }
 
     #[test]
-    fn a_field_exists_from_its_version_on() {
+    fn a_field_is_omitted_in_api_versions_older_than_the_one_that_added_it() {
         let value = Grown {
             old: 7,
             new: Some(9),
@@ -231,7 +231,7 @@ mod versions {
 }
 
 #[test]
-fn a_released_struct_and_its_extension_read_each_other_in_every_version() {
+fn adding_fields_to_a_response_keeps_its_older_versions_wire_compatible() {
     use crate::messages::{ExtendedReplicaLogsResponse, ReplicaLogsResponse};
     use crate::sample::Sample;
 

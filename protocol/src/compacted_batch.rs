@@ -197,7 +197,7 @@ mod tests {
 
     /// With a narrower window, a batch that loses a record could grow more than tenfold.
     #[test]
-    fn a_batch_that_was_compressed_with_a_wide_window_does_not_grow() {
+    fn compaction_does_not_enlarge_a_batch_compressed_with_a_large_zstd_window() {
         let noise = (0..20_000_u32)
             .flat_map(|n| crate::partitioner::murmur2(&n.to_le_bytes()).to_le_bytes());
         let mut value: Vec<u8> = noise.collect();
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_batches_cover_their_offsets() {
+    fn a_batch_emptied_by_compaction_keeps_its_offset_range() {
         let whole = batch(Compression::Zstd, 9);
         let before = verify_batch(&whole).unwrap();
         let after = verify_batch(&emptied(&whole)).unwrap();
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_keeps_its_meaning_and_its_time_with_a_delete_horizon() {
+    fn setting_a_delete_horizon_preserves_a_transaction_marker_and_its_timestamp() {
         let marker = Marker {
             producer: ProducerId::new(7),
             epoch: ProducerEpoch::new(2),

@@ -49,7 +49,7 @@ fn every_codec_round_trips_and_enforces_the_exact_size_limit() {
 }
 
 #[test]
-fn every_level_works() {
+fn every_codec_round_trips_at_any_compression_level() {
     let plain = sample(10_000);
     for codec in Compression::ALL {
         for level in [i32::MIN, -7, -1, 0, 1, 3, 9, 19, i32::MAX] {
@@ -77,7 +77,7 @@ fn decompression_bombs_fail_at_the_size_limit() {
 }
 
 #[test]
-fn snappy_reads_plain_blocks_and_joined_streams() {
+fn snappy_decompresses_raw_blocks_and_concatenated_streams() {
     let plain = sample(200_000);
     let raw = snap::raw::Encoder::new().compress_vec(&plain).unwrap();
     let back = decompress(Compression::Snappy, &raw, plain.len()).unwrap();
@@ -91,7 +91,7 @@ fn snappy_reads_plain_blocks_and_joined_streams() {
 }
 
 #[test]
-fn a_snappy_block_cannot_claim_more_than_it_holds() {
+fn a_snappy_block_that_declares_an_impossible_length_is_refused_as_corrupt() {
     // A block of five bytes that claims to be 4 GiB minus one.
     let block = [0xff, 0xff, 0xff, 0xff, 0x0f];
     let error = decompress(Compression::Snappy, &block, usize::MAX).unwrap_err();
@@ -99,7 +99,7 @@ fn a_snappy_block_cannot_claim_more_than_it_holds() {
 }
 
 #[test]
-fn gzip_members_and_lz4_and_zstd_frames_may_be_joined() {
+fn concatenated_gzip_lz4_and_zstd_streams_are_fully_decompressed() {
     for codec in [Compression::Gzip, Compression::Lz4, Compression::Zstd] {
         let mut joined = compress(codec, b"one ");
         joined.extend(compress(codec, b"two"));
@@ -165,7 +165,7 @@ proptest! {
     }
 
     #[test]
-    fn garbage_never_panics(
+    fn decompressing_arbitrary_bytes_never_panics(
         code in 0_u8..5,
         garbage in proptest::collection::vec(any::<u8>(), 0..300),
         at in any::<proptest::sample::Index>(),

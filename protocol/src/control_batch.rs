@@ -129,7 +129,7 @@ mod tests {
     use crate::record_batch::{verify_batch, verify_producer_batch};
 
     #[test]
-    fn a_marker_is_read_back_and_no_producer_can_send_one() {
+    fn a_transaction_marker_round_trips_but_is_refused_from_a_producer() {
         for result in [TransactionResult::Abort, TransactionResult::Commit] {
             let marker = Marker {
                 producer: ProducerId::new(4000),
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn other_control_records_are_told_apart_from_damage() {
+    fn an_unknown_control_record_type_parses_but_a_malformed_marker_fails() {
         let control = |key: &[u8], value: Option<&[u8]>, stamped: bool| {
             let mut builder = BatchBuilder::new(Compression::None, None);
             builder.set_producer(stamped.then_some(ProducerStamp {

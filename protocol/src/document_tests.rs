@@ -44,7 +44,7 @@ fn table<'a>(document: &'a str, start: &str) -> Vec<Vec<&'a str>> {
 }
 
 #[test]
-fn source_schema_and_document_have_the_same_number_of_message_structs() {
+fn the_code_the_schema_and_the_docs_have_the_same_number_of_message_structs() {
     // `PartitionRef` is declared with the records of groups.
     let mut declared = 1;
     for entry in std::fs::read_dir(protocol().join("src/messages")).unwrap() {
@@ -129,7 +129,7 @@ fn the_values_of_enums_are_documented() {
 }
 
 #[test]
-fn the_page_has_a_title_for_each_metadata_record_and_no_other() {
+fn the_docs_list_as_many_metadata_record_kinds_as_the_code_defines() {
     let document = document();
     let found = document.lines().filter(|line| line.contains("** (kind "));
     let kinds = MetadataRecord::LAYOUTS.len();
@@ -137,7 +137,7 @@ fn the_page_has_a_title_for_each_metadata_record_and_no_other() {
 }
 
 #[test]
-fn the_examples_are_the_test_vectors() {
+fn the_documented_examples_match_the_test_vectors() {
     let document = document();
     let mut found = 0;
     for entry in std::fs::read_dir(protocol().join("vectors")).unwrap() {
@@ -157,7 +157,7 @@ fn the_examples_are_the_test_vectors() {
 }
 
 #[test]
-fn the_hashes_of_the_partitioner_are_right() {
+fn the_documented_partitioner_hashes_match_murmur2() {
     let document = document();
     let rows = table(&document, "## 9. Which partition a record goes to");
     assert!(!rows.is_empty());

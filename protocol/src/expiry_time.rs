@@ -85,13 +85,13 @@ mod tests {
     }
 
     #[test]
-    fn timestamps_have_no_age_while_expiry_is_suspended() {
+    fn a_timestamp_has_no_age_while_time_based_deletion_is_suspended() {
         assert_eq!(ExpiryTime::exact(ms(70)).age_ms(ms(20)), Some(50));
         assert!(ExpiryTime::suspended(ms(70)).age_ms(ms(20)) < Some(i64::MIN));
     }
 
     #[test]
-    fn a_new_timestamp_has_age_zero_when_the_clocks_disagree() {
+    fn a_timestamp_taken_now_has_age_zero_even_if_broker_clocks_disagree() {
         let time = ExpiryTime::new(ms(10), ms(500), Some(ms(500)));
         assert_eq!((time.due(), time.age_ms(time.stamp())), (ms(10), Some(0)));
     }

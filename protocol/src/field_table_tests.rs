@@ -159,7 +159,7 @@ fn small_schema() -> Value {
 }
 
 #[test]
-fn generating_the_rows_keeps_the_prose_and_the_meanings_of_records() {
+fn regenerating_field_tables_preserves_prose_and_record_field_descriptions() {
     let page = |reply: &str, joined: &str| {
         format!(
             "**Reply**\n\n{HEAD}\n{reply}\n\nA rule.\n\n\
@@ -177,6 +177,6 @@ fn generating_the_rows_keeps_the_prose_and_the_meanings_of_records() {
 
 #[test]
 #[should_panic(expected = r#""**Reply**"], and should not have the tables ["**Gone**"]"#)]
-fn a_missing_table_and_a_surplus_table_are_named() {
+fn generating_field_tables_panics_with_the_names_of_missing_and_extra_tables() {
     with_generated_tables(&format!("**Gone**\n\n{HEAD}"), &small_schema());
 }

@@ -62,7 +62,7 @@ fn behind_header(bytes: Vec<u8>, correlation: u32, error: ErrorCode) -> Decoder 
 }
 
 #[test]
-fn a_response_is_a_body_or_an_error() {
+fn success_and_error_responses_round_trip_through_a_frame() {
     let body = m::CreatePartitionsResponse { topics: vec![] };
     let bytes = encode_response(&body, V1, CorrelationId::new(5)).concat();
     assert_eq!(bytes, [0, 0, 0, 10, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0]);
@@ -76,7 +76,7 @@ fn a_response_is_a_body_or_an_error() {
 }
 
 #[test]
-fn a_length_above_the_limit_is_refused_at_once() {
+fn an_oversized_frame_is_refused_as_soon_as_its_length_prefix_is_read() {
     let too_large = |length, bytes_max| Err(FrameError::TooLarge { length, bytes_max });
     let mut reader = FrameReader::new(100);
     let mut buffer = BytesMut::from(&[0, 0, 0][..]);
@@ -92,7 +92,7 @@ fn a_length_above_the_limit_is_refused_at_once() {
 }
 
 #[test]
-fn a_reader_reserves_nothing_for_an_announced_frame() {
+fn the_frame_reader_does_not_preallocate_the_declared_frame_length() {
     let mut reader = FrameReader::new(1 << 30);
     let mut buffer = BytesMut::with_capacity(64);
     buffer.put_u32(1 << 30);
@@ -104,7 +104,7 @@ fn a_reader_reserves_nothing_for_an_announced_frame() {
 
 proptest! {
     #[test]
-    fn frames_survive_any_split(
+    fn frames_are_reassembled_from_arbitrarily_split_input(
         sizes in proptest::collection::vec(0_usize..50, 0..10),
         splits in proptest::collection::vec(1_usize..40, 1..50),
     ) {

@@ -56,7 +56,7 @@ fn samples(seed: u64) -> [GroupRecord; 5] {
 }
 
 #[test]
-fn every_field_is_read_back() {
+fn group_records_round_trip() {
     for record in (0..200).flat_map(samples) {
         let read = GroupRecord::decode(&record.key(), record.value().as_ref());
         assert_eq!(read, Ok(record));
@@ -64,7 +64,7 @@ fn every_field_is_read_back() {
 }
 
 #[test]
-fn records_of_newer_builds_are_told_from_damaged_ones() {
+fn decoding_distinguishes_unknown_kinds_and_versions_from_corrupt_records() {
     let newer = |bytes: &Bytes| Bytes::from([&[0, 9], &bytes[2..]].concat());
     for record in (0..50).flat_map(samples) {
         let key = record.key();
@@ -93,7 +93,7 @@ fn records_of_newer_builds_are_told_from_damaged_ones() {
 
 /// Every change of a single byte: what can still be read is encoded to the same bytes.
 #[test]
-fn any_bytes_are_a_record_or_an_error() {
+fn a_record_with_a_changed_byte_fails_to_decode_or_reencodes_to_the_same_bytes() {
     for record in (0..30).flat_map(samples) {
         let (key, value) = (record.key(), record.value().unwrap_or_default());
         for at in 0..key.len() + value.len().min(400) {
@@ -147,7 +147,7 @@ fn the_encoding_of_an_offset_key_is_stable() {
 
 /// Older builds have to read every offset that is not negative.
 #[test]
-fn only_negative_offsets_have_the_second_version() {
+fn offset_records_use_format_version_2_only_for_negative_offsets() {
     let source = &mut Random::new(1);
     for (number, version) in [
         (0_i64, 1_u8),

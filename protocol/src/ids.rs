@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_start_number_follows_the_previous_one_across_wraparound() {
+    fn broker_start_counters_compare_correctly_across_wraparound() {
         for number in [0, 1, u64::MAX / 2, u64::MAX / 2 + 1, u64::MAX].map(StartNumber::new) {
             assert!(number.next().follows(number));
             assert!(!number.follows(number.next()) && !number.follows(number));
@@ -458,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_stop_at_the_signed_limit() {
+    fn adding_to_an_offset_returns_none_beyond_i64_max() {
         assert_eq!(Offset::MAX.checked_add(0), Some(Offset::MAX));
         assert_eq!(Offset::MAX.checked_add(1), None);
         assert_eq!(Offset::new(u64::MAX).checked_add(1), None);

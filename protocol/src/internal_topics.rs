@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_two_names_are_internal() {
+    fn only_the_exact_names_of_coordinator_topics_count_as_internal() {
         for kind in CoordinatorKind::ALL {
             assert_eq!(CoordinatorKind::of_topic(kind.topic()), Some(kind));
         }

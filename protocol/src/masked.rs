@@ -68,7 +68,7 @@ mod tests {
     use crate::metadata_record::MetadataRecord;
 
     #[test]
-    fn a_printed_record_does_not_show_its_keys() {
+    fn secrets_are_masked_in_debug_and_json_output() {
         let secret = Masked::new("hunter2");
         assert_eq!(serde_json::to_string(&secret).unwrap(), "\"***\"");
         let record = MetadataRecord::LoginSecretChosen { secret };

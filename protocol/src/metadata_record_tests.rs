@@ -7,7 +7,7 @@ use crate::random::Random;
 
 proptest! {
     #[test]
-    fn every_kind_round_trips(seed: u64) {
+    fn every_kind_of_record_round_trips(seed: u64) {
         let mut source = Random::new(seed);
         for (kind, name) in MetadataRecord::KINDS {
             let record = MetadataRecord::sample(*kind, &mut source);
@@ -69,7 +69,7 @@ fn records_are_encoded_for_the_active_metadata_version() {
 
 /// Whatever a new build writes while the first version is in force, the first build reads.
 #[test]
-fn every_kind_begins_with_a_version_that_exists() {
+fn every_record_kind_encodes_at_the_newest_metadata_version_but_not_at_zero() {
     for (kind, name) in MetadataRecord::KINDS {
         let record = MetadataRecord::sample(*kind, &mut Random::new(1));
         let newest = record.encode(MetadataVersions::KNOWN.highest);
@@ -80,7 +80,7 @@ fn every_kind_begins_with_a_version_that_exists() {
 }
 
 #[test]
-fn records_of_a_newer_build_are_told_apart_from_damage() {
+fn decoding_distinguishes_unknown_kinds_and_versions_from_corrupt_records() {
     let decode = |bytes: &'static [u8]| MetadataRecord::decode(Bytes::from_static(bytes));
     let unknown = MetadataRecordError::UnknownKind { kind: 256 };
     assert_eq!(decode(&[1, 0, 0, 1]), Err(unknown));

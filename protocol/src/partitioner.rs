@@ -50,7 +50,7 @@ mod tests {
 
     /// From Kafka's own `UtilsTest.testMurmur2`.
     #[test]
-    fn hashes_as_kafka_does() {
+    fn murmur2_gives_the_same_hashes_as_kafka() {
         let noise = "lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8";
         let cases: &[(&str, i32)] = &[
             ("21", -973_932_308),
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_in_range() {
+    fn a_key_always_maps_to_a_partition_below_the_partition_count() {
         assert_eq!(partition_for_key(b"foobar", 1), PartitionId::ZERO);
         let positive = ((-973_932_308_i32) & 0x7fff_ffff) as u32;
         assert_eq!(partition_for_key(b"21", 6).get(), positive % 6);

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_belongs_to_one_owner_also_after_a_recovery_of_the_quorum() {
+    fn a_producer_id_issued_to_one_user_is_not_valid_for_another_user() {
         let long = User("spiffe://example.com/alice");
         let owners = [User("alice"), User("alicf"), long, TransactionalId];
         let serials = (0..1000).chain([SERIAL_MASK, (3 << SERIAL_BITS) + 12_345]);
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn the_layout_and_the_hash_are_fixed() {
+    fn the_bits_of_a_producer_id_that_identify_its_user_or_mark_it_transactional_are_stable() {
         let id = |owner| ProducerId::new(7).owned_by(owner).get();
         assert_eq!(id(TransactionalId), 0x0010_0000_0000_0007);
         assert_eq!(id(User("alice")), 0x7213_5200_0000_0007);

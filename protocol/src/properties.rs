@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn assignments_are_read_as_java_reads_them() {
+    fn key_value_lines_are_parsed_as_in_java_properties_files() {
         for (text, key, value) in [
             ("a=b", "a", "b"),
             (" \ta = b \n", "a", "b "),
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_and_continued_lines_are_counted() {
+    fn line_numbers_account_for_comments_and_continuation_lines() {
         let properties = parse("# c \\\na=1\\\n 2\n\n  ! c\na=3\\\n\nb=4").unwrap();
         let found: Vec<_> = (properties.iter())
             .map(|property| (property.line, property.value.as_str()))

@@ -45,7 +45,7 @@ pub(crate) const fn mix(mut state: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_sequence_is_that_of_splitmix64() {
+    fn the_random_generator_matches_the_splitmix64_reference_values() {
         let mut random = super::Random::new(0);
         assert_eq!(random.bits(), 0xe220_a839_7b1d_cdaf);
         assert_eq!(random.bits(), 0x6e78_9e6a_a1b9_65f4);

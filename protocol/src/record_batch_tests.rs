@@ -31,7 +31,7 @@ fn recount(batch: &mut [u8], records: u32) {
 }
 
 #[test]
-fn a_built_batch_has_the_header_of_a_producer() {
+fn a_newly_built_batch_passes_produce_validation_with_the_expected_header() {
     let batch = batch();
     let header = verify_producer_batch(&batch, 1000).unwrap();
     let expected = BatchHeader {
@@ -55,7 +55,7 @@ fn a_built_batch_has_the_header_of_a_producer() {
 }
 
 #[test]
-fn stamping_keeps_the_checksum_right() {
+fn setting_the_base_offset_and_leader_epoch_keeps_the_crc_valid() {
     let mut batch = batch();
     stamp(&mut batch, Offset::new(1 << 40), LeaderEpoch::new(7));
     let header = verify_batch(&batch).unwrap();
@@ -130,7 +130,7 @@ fn each_kind_of_malformed_batch_has_its_own_error() {
 }
 
 #[test]
-fn compacted_batches_are_valid_but_not_from_a_producer() {
+fn compacted_batches_pass_verification_but_are_refused_from_a_producer() {
     let gap = changed(LAST_OFFSET_DELTA_AT, &9_i32.to_be_bytes());
     let header = verify_batch(&gap).unwrap();
     assert!(!header.has_every_offset());
@@ -148,7 +148,7 @@ fn compacted_batches_are_valid_but_not_from_a_producer() {
 }
 
 #[test]
-fn a_producer_batch_counts_no_more_records_than_its_bytes_can_hold() {
+fn a_produced_batch_is_refused_if_its_record_count_is_too_large_for_its_size() {
     let counting = |attributes: u16, records: u32| {
         let mut bad = changed(ATTRIBUTES_AT, &attributes.to_be_bytes());
         recount(&mut bad, records);
@@ -228,7 +228,7 @@ fn a_producer_id_requires_an_epoch_and_a_sequence_number() {
 }
 
 #[test]
-fn a_producer_stamp_round_trips() {
+fn producer_id_epoch_and_sequence_round_trip_through_the_batch_header() {
     let stamp = ProducerStamp {
         id: ProducerId::new(i64::MAX as u64),
         epoch: ProducerEpoch::new(i16::MAX as u16),
@@ -349,7 +349,7 @@ fn records_that_contradict_their_header_are_refused() {
 }
 
 #[test]
-fn compressed_records_are_validated_by_open_but_not_by_verify() {
+fn invalid_compressed_records_are_detected_only_when_the_batch_is_decompressed() {
     for &codec in &Compression::ALL[1..] {
         let mut builder = BatchBuilder::new(codec, None);
         for n in 0..50 {

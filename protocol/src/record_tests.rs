@@ -83,7 +83,7 @@ fn fault(record: &[u8]) -> String {
 }
 
 #[test]
-fn each_invalid_field_is_named() {
+fn the_error_for_a_malformed_record_names_the_invalid_field() {
     // attributes, timestamp delta, offset delta, key, value, header count
     let good = [0, 0, 0, 1, 1, 0];
     let batch = raw_batch(1, 0, &[&[12], &good[..]].concat());
@@ -104,7 +104,7 @@ fn each_invalid_field_is_named() {
 }
 
 #[test]
-fn offsets_must_rise() {
+fn non_increasing_or_out_of_range_offset_deltas_are_refused() {
     let record = |delta: u8| [12, 0, 0, delta * 2, 1, 1, 0];
     let offsets = |deltas: [u8; 2]| {
         let batch = raw_batch(2, 9, &deltas.map(record).concat());
@@ -121,7 +121,7 @@ fn offsets_must_rise() {
 }
 
 #[test]
-fn counts_that_do_not_fit_the_bytes_are_refused() {
+fn a_record_count_that_does_not_match_the_batch_size_is_refused() {
     let record = [12, 0, 0, 0, 1, 1, 0];
     let hostile = raw_batch(0x7fff_ffff, 0x7fff_fffe, &record);
     let error = records_ref(&hostile).unwrap_err();
@@ -141,7 +141,7 @@ fn counts_that_do_not_fit_the_bytes_are_refused() {
 }
 
 #[test]
-fn log_append_time_is_the_time_of_all_records() {
+fn with_log_append_time_a_record_takes_the_max_timestamp_of_its_batch() {
     let record = [12, 0, 20, 0, 1, 1, 0];
     let mut batch = raw_batch(1, 0, &record).to_vec();
     batch[22] |= 1 << 3;
@@ -151,7 +151,7 @@ fn log_append_time_is_the_time_of_all_records() {
 }
 
 #[test]
-fn compressed_batches_are_not_read_in_place_and_their_limit_holds() {
+fn reading_a_compressed_batch_fails_without_decompression_or_above_the_size_limit() {
     let mut builder = BatchBuilder::new(Compression::Lz4, None);
     for _ in 0..1000 {
         builder.push(Timestamp::default(), None, Some(&[0; 100]), &[]);
@@ -169,7 +169,7 @@ fn compressed_batches_are_not_read_in_place_and_their_limit_holds() {
 }
 
 #[test]
-fn owned_records_share_the_memory_of_the_batch() {
+fn decoding_a_batch_does_not_copy_record_keys_and_values() {
     let mut builder = BatchBuilder::new(Compression::None, None);
     let headers: &[(&str, Option<&[u8]>)] = &[("k", Some(b"1")), ("k", Some(b"2"))];
     builder.push(Timestamp::default(), Some(b"key"), Some(b"value"), headers);

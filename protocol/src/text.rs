@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn every_encoding_and_line_end_gives_the_same_text() {
+    fn text_decodes_the_same_regardless_of_encoding_and_line_endings() {
         for clean in ["", "x", "pw\n", "a = \"Müller 日本 🌊\"\n\nb = 2"] {
             for mark in ["", "\u{FEFF}", "\u{FEFF}\u{FEFF}"] {
                 for end in ["\n", "\r\n", "\r"] {
@@ -253,13 +253,13 @@ mod tests {
     }
 
     #[test]
-    fn the_marks_of_joined_files_are_dropped() {
+    fn byte_order_marks_of_concatenated_files_are_stripped() {
         let joined = "\u{FEFF}a\r\n\u{FEFF}b\u{FEFF}c";
         assert_eq!(decode(joined.as_bytes()).unwrap(), "a\nb\u{FEFF}c");
     }
 
     #[test]
-    fn invalid_text_is_refused_with_line_and_cause() {
+    fn a_text_decoding_error_names_the_line_number_and_the_cause() {
         let cases: [(&[u8], &str); 6] = [
             (b"a\r\nM\xFCller", "line 2: it is not UTF-8 text"),
             (b"a\rb\nc\0", "line 3: it has a NUL character"),
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn reading_stops_one_byte_past_the_limit() {
+    fn oversized_input_is_refused_after_reading_one_byte_past_the_size_limit() {
         assert_eq!(read(&b"1234"[..], 4).unwrap(), "1234");
         assert_eq!(read_bytes(&b"\0\r"[..], u64::MAX).unwrap(), b"\0\r");
         let mut input = io::repeat(0).take(5000);

@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field_is_read_back() {
+    fn transaction_records_and_tombstones_round_trip() {
         for seed in 0..200 {
             let mut transaction = Transaction::sample(&mut Random::new(seed));
             transaction.topics.clear();
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_newer_builds_and_damaged_ones_are_told_apart() {
+    fn decoding_distinguishes_unknown_kinds_and_versions_from_corrupt_records() {
         let record = record(Some(Transaction::sample(&mut Random::new(1))));
         let (key, value) = (record.key(), record.value().unwrap());
         let newer = |bytes: &Bytes| [&[0, 9], &bytes[2..]].concat().into();

@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_read() {
+    fn valid_durations_are_parsed_and_malformed_ones_are_refused() {
         assert_eq!(parse_duration("7d"), ms(604_800_000));
         assert_eq!(parse_duration("1h30m"), ms(5_400_000));
         assert_eq!(parse_duration(" 1 h 30 min "), ms(5_400_000));
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn ratios_are_read_and_written() {
+    fn ratios_are_parsed_and_formatted_as_decimal_numbers() {
         for (text, millionths, written) in [
             ("0", 0, "0"),
             ("0.5", 500_000, "0.5"),
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_read() {
+    fn valid_byte_sizes_are_parsed_and_malformed_ones_are_refused() {
         assert_eq!(parse_size("4096"), Ok(4096));
         assert_eq!(parse_size("64KiB"), Ok(65_536));
         assert_eq!(parse_size("1.5 GiB"), Ok(1_610_612_736));

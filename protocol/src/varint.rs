@@ -205,7 +205,7 @@ mod tests {
         }
 
         #[test]
-        fn varint_in_register_gives_the_same_bytes_as_write_varint(bits in 0_u32..28, value: i64) {
+        fn the_fast_path_for_small_varints_produces_the_same_bytes_as_the_general_encoder(bits in 0_u32..28, value: i64) {
             let value = value >> (63 - bits);
             prop_assume!(zigzag(value) < 1 << 28);
             let mut out = [0; 8];

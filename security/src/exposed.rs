@@ -70,7 +70,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_key_on_a_read_only_mount_is_accepted_with_one_warning() {
+    fn a_world_readable_key_on_a_read_only_mount_is_accepted_with_one_warning() {
         let path = Path::new("/run/secrets/tls.key");
         let warnings = warnings_of(path, || {
             for _ in 0..2 {
@@ -82,7 +82,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_remedy_for_a_file_of_another_user_keeps_it_readable() {
+    fn the_error_for_a_world_readable_key_owned_by_another_user_suggests_chown() {
         let error = check(Path::new("/etc/a.key"), Exposure::Foreign(999)).unwrap_err();
         let remedy = "`sudo chown 999 /etc/a.key && sudo chmod o-rwx /etc/a.key`";
         assert!(error.to_string().ends_with(remedy), "{error}");

@@ -37,7 +37,7 @@ pub fn login(data: &[u8]) {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn no_prefix_and_no_changed_byte_of_a_login_panics() {
+    fn truncated_or_corrupted_sasl_messages_do_not_cause_a_panic() {
         let token = include_str!("../vectors/tokens.txt").lines().next();
         let bearer = format!("n,a=alice,\x01auth=Bearer {}\x01\x01", token.unwrap());
         for seed in [

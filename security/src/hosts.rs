@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_own_host_names_and_ip_addresses_are_allowed_as_host() {
+    fn the_host_header_must_be_an_ip_address_or_a_name_of_this_broker() {
         let mut names = AllowedHosts {
             names: vec!["broker1".to_owned(), "hw.example".to_owned()],
             is_loopback: true,

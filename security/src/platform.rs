@@ -103,7 +103,7 @@ mod tests {
     use crate::Secret;
 
     #[test]
-    fn a_file_that_everybody_can_read_is_refused_with_a_remedy_that_works() {
+    fn a_world_readable_secret_file_is_refused_until_the_suggested_chmod_is_run() {
         let dir = tempfile::tempdir().unwrap();
         for name in ["password", "Bob's password (1).txt"] {
             let path = dir.path().join(name);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_is_refused_for_its_size_and_not_for_its_mode() {
+    fn a_device_given_as_a_secret_file_gets_a_size_error_not_a_permissions_error() {
         for device in ["/dev/null", "/dev/zero"] {
             let error = Secret::read(std::path::Path::new(device))
                 .unwrap_err()

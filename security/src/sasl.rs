@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bearer_message_of_rfc_7628_is_read() {
+    fn the_oauthbearer_example_of_rfc_7628_is_parsed() {
         let message = b"n,a=user@example.com,\x01host=server.example.com\x01port=143\x01auth=Bearer vF9d==\x01\x01";
         let expected = (Some("user@example.com".to_owned()), "vF9d==");
         assert_eq!(read_bearer(message), Ok(expected));
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn escaped_names_round_trip_and_invalid_escapes_are_refused() {
+    fn sasl_usernames_with_commas_and_equals_signs_round_trip_through_escaping() {
         for name in ["a", "a,b=c", "=2C", "=3D2C"] {
             assert_eq!(unescape(&escape(name)).as_deref(), Ok(name));
         }

@@ -334,7 +334,7 @@ pub(crate) mod tests {
 
     /// 3,000 batches are more pieces than one system call takes. The sync of the small appends unmaps their pages.
     #[test]
-    fn small_and_large_appends_put_the_same_bytes_into_file_and_map() {
+    fn the_segment_content_is_the_same_whether_batches_are_appended_singly_or_in_bulk() {
         let (batch, epoch) = (testing::one_record(1, None, None), LeaderEpoch::new(7));
         let mut expected = batch.repeat(3000);
         for (copy, offset) in expected.chunks_mut(batch.len()).zip(0..) {

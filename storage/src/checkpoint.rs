@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newer_slot_is_read_and_the_older_one_if_the_newer_is_corrupt() {
+    fn read_falls_back_to_the_older_checkpoint_copy_if_the_newer_is_corrupt() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("checkpoint");
         assert_eq!(read(&FsDisk, &path).unwrap(), None);
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn write_both_replaces_the_recovery_point_in_both_slots() {
+    fn a_lowered_recovery_point_can_be_written_to_both_copies_of_the_checkpoint() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("checkpoint");
         write(&FsDisk, &path, &checkpoint(7)).unwrap();
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_contradict_each_other_are_refused() {
+    fn a_checkpoint_with_inconsistent_offsets_fails_to_decode() {
         let (mut late_segment, mut late_start) = (checkpoint(1), checkpoint(1));
         late_segment.recovery_point.segment = Offset::new(1000);
         late_start.log_start = Offset::new(1000);

@@ -559,7 +559,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_of_its_descriptor_does_not_keep_a_lock() {
+    fn dropping_a_locked_file_unlocks_it_even_if_its_descriptor_was_duplicated() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let locked = LockedFile(file.reopen().unwrap());
         locked.0.try_lock().unwrap();

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn content_round_trips_and_a_wrong_kind_version_or_size_is_refused() {
+    fn a_durable_file_is_read_back_only_if_its_type_and_format_version_are_accepted() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("vote");
         assert_eq!(read(&FsDisk, &path, KIND, 1).unwrap(), None);

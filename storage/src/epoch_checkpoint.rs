@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn end_offset_for_handles_the_latest_future_too_old_and_earlier_epochs() {
+    fn a_leader_epoch_ends_at_the_start_of_the_next_epoch_or_at_the_log_end() {
         let cache = cache(&[(2, 0), (4, 10), (7, 25)]);
         let ask = |epoch| cache.end_offset_for(LeaderEpoch::new(epoch), Offset::new(40));
         assert_eq!(ask(7), end(7, 40), "the latest ends at the end");
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn truncation_forgets_an_empty_epoch_too() {
+    fn truncation_removes_a_leader_epoch_that_starts_at_the_new_log_end() {
         let mut epochs = cache(&[(1, 0), (3, 10), (5, 20)]);
         assert!(epochs.truncate_suffix(Offset::new(20)));
         assert_eq!(epochs, cache(&[(1, 0), (3, 10)]));

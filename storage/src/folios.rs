@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zeroing_for_a_mapped_write_stays_between_the_records_and_the_end_of_the_file() {
+    fn preparing_pages_for_an_mmap_write_neither_overwrites_records_nor_grows_the_file() {
         let (at, end) = (BUSY_BYTES_MIN, BUSY_BYTES_MIN + MAPPED_FOLIO_BYTES);
         assert_eq!(zeros_for_store(&(0..9), 0, end), 0..4096);
         assert_eq!(zeros_for_store(&(at - 9..at + 1), at, 2 * end), at..end);
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_append_to_an_allocated_folio_is_padded() {
+    fn only_the_first_append_to_a_page_cache_folio_is_padded_with_zeros() {
         let at = BUSY_BYTES_MIN + FOLIO_BYTES;
         let end = at + FOLIO_BYTES;
         assert_eq!(padding(&(at - 9..at + 1), end), FOLIO_BYTES - 1);

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_marker_removes_the_guards_of_its_transaction_only() {
+    fn a_transaction_marker_removes_only_the_verification_guards_of_its_transaction() {
         let (producer, epoch) = (ProducerId::new(7), ProducerEpoch::new);
         let mut guards = Guards::default();
         let guard = guards.take(producer, epoch(3));

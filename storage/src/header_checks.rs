@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_header_check_budget_runs_out_and_refills_in_the_next_period() {
+    fn batch_header_checks_on_reads_are_rate_limited() {
         let start = Instant::now();
         let checks = HeaderChecks(Mutex::new((start, 0)));
         checks.spend(ALLOWANCE - 1);
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_check_is_charged_at_most_one_page_fault_per_batch() {
+    fn checking_a_batch_header_is_budgeted_at_most_one_page_fault_regardless_of_batch_size() {
         assert_eq!(cost_of(&(100..200)), 1);
         assert_eq!(cost_of(&(100..16 * FAULT_BYTES)), 1 + FAULT_COST);
     }

@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_has_version_3_only_while_it_names_a_journal() {
+    fn the_identity_file_uses_format_version_3_only_if_it_references_a_journal() {
         let identity = Identity {
             dir: DirId::from_bytes([1; 16]),
             session: [2; 16],
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_identity_is_not_replaced() {
+    fn startup_fails_on_a_corrupt_identity_file() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join(layout::IDENTITY), b"something else").unwrap();
         let error = begin(dir.path()).unwrap_err();
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clean_shutdown_marker_is_accepted_with_an_identity_without_a_start_number() {
+    fn a_clean_shutdown_marker_is_accepted_with_a_version_1_identity_file() {
         let dir = tempfile::tempdir().unwrap();
         let bytes = small_file::wrap(IDENTITY_KIND, 1, &[[7u8; 16], [8; 16]].concat());
         let old = Identity::decode(&bytes).unwrap();
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_identity_is_refused_with_its_version() {
+    fn an_identity_file_of_unknown_format_gets_an_error_that_states_its_version() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(layout::IDENTITY);
         for (version, length, expected) in [

@@ -209,7 +209,7 @@ mod tests {
     /// The power fails at every step of the creation of a log. Whatever survives, the log never counts as one that has
     /// never existed once it could receive appends, or while its directory exists.
     #[test]
-    fn a_log_that_was_created_is_known_whenever_the_power_fails() {
+    fn a_created_log_stays_in_the_list_of_known_logs_after_a_power_loss_at_any_step() {
         let create = |engine: &Engine, n| engine.create_log(partition(n), LogOptions::default());
         let (mut known, mut unknown) = (0, 0);
         for step in 0..40 {
@@ -242,7 +242,7 @@ mod tests {
     /// The list from before some starts reappears, because a build that does not know it ran in the meantime, or
     /// because it was restored.
     #[test]
-    fn a_stale_list_of_known_logs_is_not_trusted() {
+    fn an_outdated_list_of_created_logs_is_not_used_to_conclude_that_a_log_never_existed() {
         let disk = SimDisk::new();
         let engine = start(&disk);
         let is_known = never_had(&engine, 0);

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn the_data_directory_may_be_a_link_while_its_disk_is_mounted() {
+    fn a_symlinked_data_directory_is_accepted_unless_the_target_is_missing() {
         let dirs = Dirs::new();
         dirs.move_and_link(&dirs.data);
         check(&dirs.data, OTHER_TOPIC).unwrap();
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn of_all_logs_only_that_of_the_metadata_may_be_a_link() {
+    fn a_symlinked_log_directory_is_refused_except_for_the_metadata_log() {
         let dirs = Dirs::new();
         dirs.move_and_link(&dirs.log);
         dirs.assert_names(&check(&dirs.data, OTHER_TOPIC).unwrap_err(), &dirs.log);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dangling_link_is_never_taken_for_a_missing_file() {
+    fn a_dangling_symlink_is_an_error_instead_of_counting_as_a_missing_file() {
         let dirs = Dirs::new();
         for name in ["raft", "raft-1-abcd", "identity"] {
             let link = dirs.data.join(name);
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn stray_files_are_ignored_and_os_litter_is_deleted_with_its_log() {
+    fn stray_files_from_the_os_do_not_prevent_opening_or_deleting_a_log() {
         let dirs = Dirs::new();
         for dir in [&dirs.data, &dirs.log] {
             for name in LITTER {
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn deleting_a_log_keeps_foreign_files_and_symlink_targets() {
+    fn deleting_a_log_keeps_unrecognized_files_and_symlink_targets() {
         let dirs = Dirs::new();
         fs::write(dirs.log.join("notes.txt"), "kept").unwrap();
         fs::create_dir(dirs.log.join("lost+found")).unwrap();
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn deleting_a_linked_log_removes_only_the_link() {
+    fn deleting_a_symlinked_log_directory_keeps_the_files_of_the_link_target() {
         let dirs = Dirs::new();
         dirs.move_and_link(&dirs.log);
         let before = names(&dirs.elsewhere);

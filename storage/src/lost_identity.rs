@@ -94,7 +94,7 @@ mod tests {
     use crate::{Engine, EngineOptions};
 
     #[test]
-    fn a_lost_identity_is_written_again_with_the_same_id() {
+    fn repairing_a_corrupt_identity_file_restores_the_same_directory_id() {
         let dir = tempfile::tempdir().unwrap();
         let open = || Engine::open(dir.path(), EngineOptions::default()).unwrap();
         let read = || DirectoryIdentity::read(dir.path()).unwrap();

@@ -609,7 +609,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_threads_inherit_the_time_slice_and_the_priority_stays() {
+    fn new_threads_inherit_the_requested_scheduler_time_slice_and_keep_the_nice_value() {
         let on_own_thread = std::thread::spawn(|| {
             // SAFETY: the call has no preconditions, and affects only this thread.
             let nice = unsafe { libc::nice(1) };
@@ -624,7 +624,7 @@ mod tests {
     }
 
     #[test]
-    fn slices_of_published_bytes_stay_valid_after_the_map_is_dropped() {
+    fn slices_of_an_mmap_stay_valid_after_its_handle_is_dropped() {
         let map = Map::anonymous(1 << 20, b"abc").unwrap();
         let before = map.slice(0..3);
         map.set_writable(4096);
@@ -643,7 +643,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "is published")]
-    fn unpublished_bytes_cannot_be_read() {
+    fn reading_an_mmap_beyond_the_length_published_by_the_writer_panics() {
         let map = Map::anonymous(4096, b"abc").unwrap();
         map.set_writable(4096);
         let mut writer = MapWriter::claim(&map).unwrap();
@@ -660,7 +660,7 @@ mod tests {
     }
 
     #[test]
-    fn a_finished_map_has_no_writer() {
+    fn the_mmap_of_a_completely_written_file_is_read_only() {
         let mut file = tempfile::tempfile().unwrap();
         std::io::Write::write_all(&mut file, &[7; 5000]).unwrap();
         let map = Map::of_finished_file(&file, 5000).unwrap();
@@ -671,7 +671,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_outside_the_range_of_a_mapped_write_is_not_diverted() {
+    fn the_sigbus_handler_ignores_a_fault_outside_the_current_mmap_write() {
         let takes_stores = AtomicBool::new(true);
         let store = Store {
             base: std::ptr::null_mut(),
@@ -685,7 +685,7 @@ mod tests {
     }
 
     #[test]
-    fn a_diverted_mapped_write_changes_neither_the_file_nor_published_bytes() {
+    fn an_mmap_write_that_faults_changes_neither_the_file_nor_what_readers_see() {
         let file = tempfile::tempfile().unwrap();
         file.set_len(8192).unwrap();
         let map = Map::of_file(&file, 1 << 20, 0).unwrap();

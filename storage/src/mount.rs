@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mount_is_found_by_its_whole_id() {
+    fn mountinfo_lookup_matches_the_exact_mount_id() {
         let table = "\
             51 32 0:44 / /a\\040-\\040b rw shared:1 master:2 - btrfs /dev/mapper/data rw,subvol=/\n\
             5 32 0:45 / /c rw - overlay overlay rw,lowerdir=/l,upperdir=/u,workdir=/w\n";
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn the_proc_file_system_has_no_mount_number() {
+    fn looking_up_the_mount_identifier_of_procfs_returns_none() {
         assert_eq!(number_of(Path::new("/proc")), None);
     }
 }

@@ -36,7 +36,7 @@ mod tests {
     const PAGE_SIZES: [usize; 3] = [4 << 10, 16 << 10, 64 << 10];
 
     #[test]
-    fn a_range_is_extended_to_the_start_of_its_page() {
+    fn the_start_of_a_byte_range_is_rounded_down_to_a_page_boundary() {
         let extended = PAGE_SIZES.map(|page| from_page_start(&(86_017..86_020), page));
         assert_eq!(extended, [86_016..86_020, 81_920..86_020, 65_536..86_020]);
         for page in PAGE_SIZES {
@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_split_into_page_aligned_pieces_with_their_page_counts() {
+    fn a_byte_range_is_split_into_chunks_that_start_at_memory_page_boundaries() {
         for page in PAGE_SIZES {
             let found: Vec<_> = pieces(page + 1..7 * page + 1, 4, page).collect();
             assert_eq!(found, [(page..5 * page, 4), (5 * page..7 * page + 1, 3)]);

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn for_each_returns_the_last_result_last_with_any_thread_count() {
+    fn for_each_returns_results_in_input_order_with_any_thread_count() {
         let items: Vec<_> = (0..100).collect();
         let doubled: Vec<_> = (0..200).step_by(2).collect();
         for threads in [0, 1, 3, 200] {

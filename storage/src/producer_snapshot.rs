@@ -330,7 +330,7 @@ mod tests {
 
     /// Earlier builds can read the snapshots of logs without transactions.
     #[test]
-    fn a_snapshot_without_transactions_has_the_old_layout() {
+    fn a_producer_snapshot_without_transactions_is_encoded_in_format_version_1() {
         let mut snapshot = snapshot();
         let with = snapshot.encode();
         snapshot.transactions = None;
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_without_checksums_of_the_records_is_read() {
+    fn a_version_1_snapshot_without_record_checksums_can_be_decoded() {
         let long = |n: u64| n.to_le_bytes().to_vec();
         let short = |n: u32| n.to_le_bytes().to_vec();
         let mut fields = vec![long(20), long(0), long(900), short(1)];

@@ -213,7 +213,7 @@ proptest! {
 
     /// The bound is never exceeded, and the producer with the oldest last batch is removed first.
     #[test]
-    fn the_longest_silent_producer_is_forgotten_first(
+    fn the_least_recently_active_producer_is_evicted_first(
         max in 1usize..6,
         ids in prop::collection::vec(0u64..12, 1..80),
     ) {
@@ -252,7 +252,7 @@ fn replicated_batches_are_recorded_despite_sequence_gaps_or_older_epochs() {
 }
 
 #[test]
-fn a_marker_moves_the_epoch_and_other_control_batches_change_nothing() {
+fn only_transaction_markers_among_control_batches_bump_the_producer_epoch() {
     let mut producers = Producers::default();
     producers.record(&header(1, 5, ZERO, 10, 0), None);
     let mut control = header(1, 6, ZERO, 1, 10);
@@ -276,7 +276,7 @@ fn a_marker_moves_the_epoch_and_other_control_batches_change_nothing() {
 }
 
 #[test]
-fn producers_are_forgotten_after_a_day_of_silence_by_a_steady_clock() {
+fn producers_expire_after_one_idle_day_regardless_of_clock_jumps() {
     const HOUR: i64 = 3600 * 1000;
     let mut producers = Producers::default();
     producers.record(&header(1, 0, ZERO, 1, 0), None);
@@ -345,7 +345,7 @@ fn known(producers: &Producers) -> Vec<u64> {
 /// A request with ten thousand invented ids must not displace an honest producer, whose retry would be appended a
 /// second time.
 #[test]
-fn unallocated_producer_ids_are_evicted_before_allocated_ones() {
+fn a_flood_of_forged_producer_ids_does_not_evict_the_state_of_real_producers() {
     let budget = Arc::new(ProducerBudget::new(1600));
     budget.on_allocated(ProducerId::new(1000));
     let mut producers = Producers::with_max(50).paid_from(&budget);
@@ -371,7 +371,7 @@ fn unallocated_producer_ids_are_evicted_before_allocated_ones() {
 
 /// Otherwise the first batch of a transaction would be reported as written, and be lost.
 #[test]
-fn plain_batches_of_others_are_not_taken_for_those_of_a_transaction() {
+fn a_transactional_batch_is_not_a_duplicate_of_a_non_transactional_one() {
     let transactional = |sequence: u64, offset: u64| {
         let mut batch = header(7, 1, sequence, 1, offset);
         batch.is_transactional = true;
@@ -396,7 +396,7 @@ fn plain_batches_of_others_are_not_taken_for_those_of_a_transaction() {
 /// Producers with open transactions cannot be removed. The others must not displace each other for that, or their
 /// retries are appended twice.
 #[test]
-fn open_transactions_leave_room_for_other_producers() {
+fn producers_with_open_transactions_do_not_count_toward_the_producer_limit() {
     let mut producers = Producers::with_max(50);
     for id in 0..50 {
         let mut batch = header(id, 0, ZERO, 1, id);
@@ -413,7 +413,7 @@ fn open_transactions_leave_room_for_other_producers() {
 
 /// Producers in many partitions share one bound, and a partition with few producers keeps them.
 #[test]
-fn all_partitions_together_remember_a_bounded_number_of_producers() {
+fn the_number_of_tracked_producers_is_bounded_across_all_partitions() {
     let budget = Arc::new(ProducerBudget::new(1000));
     let mut logs = partitions(10, &budget);
     let few = 5;
@@ -447,7 +447,7 @@ fn all_partitions_together_remember_a_bounded_number_of_producers() {
 /// 10,000 partitions with 8 ordinary producers each, whose last responses are lost: each producer sends its last batch
 /// again. Also with a bound that is smaller than their number.
 #[test]
-fn producers_that_write_to_many_partitions_are_all_remembered() {
+fn retries_are_deduplicated_for_producers_that_write_to_ten_thousand_partitions() {
     for max in [crate::EngineOptions::default().producers_max, 1 << 16] {
         let budget = Arc::new(ProducerBudget::new(max));
         budget.on_allocated(ProducerId::new(1000));
@@ -475,7 +475,7 @@ fn producers_that_write_to_many_partitions_are_all_remembered() {
 
 /// Above the bound, producers are removed in this order: ids that were never allocated, silent producers, active ones.
 #[test]
-fn an_active_producer_is_forgotten_last() {
+fn a_full_producer_state_table_evicts_idle_producers_before_active_ones() {
     let budget = Arc::new(ProducerBudget::new(100));
     budget.on_allocated(ProducerId::new(1000));
     let mut log = Producers::default().paid_from(&budget);

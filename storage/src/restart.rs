@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_reset_to_any_offset_accepts_an_earlier_epoch_and_survives_reopening() {
+    fn resetting_a_log_to_a_new_start_offset_discards_its_records_and_leader_epochs() {
         let dir = tempfile::tempdir().unwrap();
         let begun = start_in(dir.path());
         let log = create(&begun, partition(3));

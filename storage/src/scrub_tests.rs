@@ -23,7 +23,7 @@ fn sealed(partition: u32, base: u64, bytes: u64) -> SealedSegment {
 }
 
 #[test]
-fn a_round_is_spread_over_its_interval_by_bytes() {
+fn scrubbing_is_paced_over_the_interval_in_proportion_to_segment_size() {
     let segments = [sealed(0, 0, 100), sealed(0, 9, 300), sealed(2, 0, 600)];
     let mut round = ScrubRound::begin(ms(5000));
     let mut next = |now| round.next(&segments, ms(now), 1000);
@@ -127,7 +127,7 @@ fn damage_of(step: &ScrubStep) -> &crate::Damage {
 }
 
 #[test]
-fn healthy_segments_are_read_whole_and_nothing_is_found() {
+fn scrubbing_reads_healthy_segments_fully_and_reports_no_corruption() {
     let (_, engine, log) = old_log();
     let segments = engine.sealed_segments();
     assert_eq!(segments.len(), 3, "the growing one is not among them");
@@ -162,7 +162,7 @@ fn scrubbing_reports_a_flipped_bit_with_its_batch_position_and_offset() {
 /// The broker is restarted before the replica is rebuilt. Recovery does not read sealed segments, so without a record
 /// of the damage, the damaged log would be used again.
 #[test]
-fn damage_that_was_found_is_known_to_later_starts() {
+fn a_log_found_corrupt_by_scrubbing_fails_to_open_after_a_restart() {
     for is_closed in [false, true] {
         let (disk, engine, log) = old_log();
         disk.corrupt(&first_segment(log.dir()), 700, 0x04).unwrap();
@@ -204,7 +204,7 @@ fn scrubbing_detects_a_corrupt_leader_epoch() {
 }
 
 #[test]
-fn a_segment_that_goes_away_meanwhile_is_not_damaged() {
+fn a_segment_deleted_during_scrubbing_is_not_reported_as_corrupt() {
     let (disk, _engine, log) = old_log();
     let path = layout::segment_path(log.dir(), Offset::new(5), SegmentFileKind::Log);
     // Even if the bytes that were read are wrong.
@@ -223,7 +223,7 @@ fn a_segment_that_goes_away_meanwhile_is_not_damaged() {
 }
 
 #[test]
-fn a_missing_file_is_found() {
+fn scrubbing_takes_the_log_offline_if_a_segment_file_is_missing() {
     let (disk, _engine, log) = old_log();
     disk.lose_file(&first_segment(log.dir()));
     assert!(log.begin_scrub(Offset::ZERO).unwrap().is_none());
@@ -231,7 +231,7 @@ fn a_missing_file_is_found() {
 }
 
 #[test]
-fn a_round_goes_on_after_a_restart() {
+fn scrub_progress_survives_a_restart() {
     let (disk, engine, log) = old_log();
     let mut round = engine.scrub_round(ms(70));
     assert_eq!(round, ScrubRound::begin(ms(70)));

@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seals_of_both_versions_are_read_back() {
+    fn segment_metadata_round_trips_in_both_format_versions() {
         let seal = Seal {
             base_offset: Offset::new(5),
             end_offset: Offset::new(9),
@@ -276,7 +276,7 @@ mod tests {
 
     /// The bytes that builds before metadata.version 2 write and read.
     #[test]
-    fn version_1_has_its_old_layout() {
+    fn version_1_segment_metadata_encodes_to_the_expected_bytes() {
         let seal = Seal {
             base_offset: Offset::new(1),
             end_offset: Offset::new(2),

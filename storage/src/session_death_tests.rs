@@ -21,7 +21,7 @@ fn live(engine: Arc<Engine>) -> Arc<Engine> {
 }
 
 #[test]
-fn a_start_in_the_same_boot_and_directory_proves_that_the_previous_process_ended() {
+fn startup_knows_that_the_previous_broker_process_exited_if_the_machine_was_not_rebooted() {
     let disk = SimDisk::new();
     let first = start(&disk);
     assert_eq!(first.ended_incarnation(), None);
@@ -33,7 +33,7 @@ fn a_start_in_the_same_boot_and_directory_proves_that_the_previous_process_ended
 }
 
 #[test]
-fn a_copied_directory_or_another_boot_does_not_prove_that_the_process_ended() {
+fn starting_on_a_copied_data_directory_does_not_report_the_original_process_as_dead() {
     let disk = SimDisk::new();
     let _running = live(start(&disk));
     let (beside, cloned) = (disk.copy(), disk.copy());
@@ -51,7 +51,7 @@ fn a_copied_directory_or_another_boot_does_not_prove_that_the_process_ended() {
 }
 
 #[test]
-fn on_a_real_disk_only_the_original_directory_proves_that_the_process_ended() {
+fn startup_reports_the_previous_broker_process_as_dead_unless_the_data_directory_is_a_copy() {
     let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let running = live(start_in(dir.path()).unwrap());
     for name in [layout::LOCK, layout::IDENTITY, layout::BROKER_EPOCH] {
@@ -73,7 +73,7 @@ fn removing_the_lock_file_lets_no_second_process_in() {
 }
 
 #[test]
-fn an_older_build_whose_lock_file_was_removed_is_not_taken_for_dead() {
+fn startup_does_not_assume_that_an_older_broker_process_exited_if_its_lock_file_was_deleted() {
     let dir = tempfile::tempdir().unwrap();
     drop(live(start_in(dir.path()).unwrap()));
     let lock = dir.path().join(layout::LOCK);
@@ -87,7 +87,7 @@ fn an_older_build_whose_lock_file_was_removed_is_not_taken_for_dead() {
 
 /// The metadata log is opened like this, so the report does not wait for the directories of the partitions.
 #[test]
-fn opening_one_log_costs_the_same_beside_any_number_of_others() {
+fn the_io_to_open_one_log_does_not_grow_with_the_number_of_logs() {
     let options = LogOptions::default();
     let operations_with = |logs| {
         let disk = SimDisk::new();
@@ -108,7 +108,7 @@ fn opening_one_log_costs_the_same_beside_any_number_of_others() {
 }
 
 #[test]
-fn a_lack_of_descriptors_does_not_hide_that_the_page_cache_was_kept() {
+fn detecting_that_the_page_cache_survived_a_restart_needs_no_free_file_descriptor() {
     let disk = SimDisk::new();
     drop(live(start(&disk)));
     let engine = start(&disk);
@@ -117,7 +117,7 @@ fn a_lack_of_descriptors_does_not_hide_that_the_page_cache_was_kept() {
 }
 
 #[test]
-fn a_log_whose_name_cannot_be_read_is_not_taken_for_missing() {
+fn open_log_returns_a_transient_error_when_out_of_file_descriptors() {
     let (disk, options) = (SimDisk::new(), LogOptions::default());
     let engine = live(start(&disk));
     engine.create_log(partition(0), options.clone()).unwrap();

@@ -121,7 +121,7 @@ fn a_restored_directory_reports_an_unclean_shutdown_and_no_broker_epoch() {
 }
 
 #[test]
-fn the_first_start_reports_an_unclean_shutdown_and_no_broker_epoch() {
+fn a_new_data_directory_is_treated_like_one_after_an_unclean_shutdown() {
     let disk = SimDisk::new();
     let engine = start(&disk);
     let doubt = engine.session_evidence().doubt;
@@ -133,7 +133,7 @@ fn the_first_start_reports_an_unclean_shutdown_and_no_broker_epoch() {
 }
 
 #[test]
-fn an_orderly_close_is_clean() {
+fn closing_the_engine_is_reported_as_a_clean_shutdown_at_the_next_start() {
     let disk = left_closed();
     disk.crash(&mut Dice::new(1));
     let evidence = start_and_look(&disk);
@@ -143,7 +143,7 @@ fn an_orderly_close_is_clean() {
 }
 
 #[test]
-fn a_kill_is_reported_as_a_process_crash_after_its_records_are_synced() {
+fn startup_after_a_kill_syncs_the_log_and_reports_a_process_crash() {
     let disk = killed();
     let engine = start(&disk);
     let (evidence, log) = look(&engine);
@@ -174,7 +174,7 @@ fn shorten_record(disk: &SimDisk) {
 }
 
 #[test]
-fn a_broker_epoch_file_of_the_first_release_gives_the_same_shutdown_kind() {
+fn startup_distinguishes_clean_and_unclean_shutdowns_with_an_old_format_broker_epoch_file() {
     for end in [Clean, ProcessCrash, Unclean] {
         let clean = end == Clean;
         let disk = if clean { left_closed() } else { left_open() };
@@ -190,7 +190,7 @@ fn a_broker_epoch_file_of_the_first_release_gives_the_same_shutdown_kind() {
 }
 
 #[test]
-fn a_power_loss_is_unclean() {
+fn a_power_loss_is_reported_as_an_unclean_shutdown() {
     for seed in 0..20 {
         let evidence = start_and_look(&crashed(seed));
         assert_eq!(evidence.end, Unclean);
@@ -200,7 +200,7 @@ fn a_power_loss_is_unclean() {
 }
 
 #[test]
-fn a_remount_is_reported_as_an_unclean_shutdown_even_after_interrupted_starts() {
+fn an_unclean_shutdown_with_a_disk_remount_is_still_reported_after_crashes_during_startup() {
     let ended = || {
         let disk = left_open();
         disk.remount(&mut Dice::new(5));
@@ -215,7 +215,7 @@ fn a_remount_is_reported_as_an_unclean_shutdown_even_after_interrupted_starts() 
 }
 
 #[test]
-fn a_remount_after_an_orderly_close_loses_nothing() {
+fn a_clean_shutdown_is_still_reported_as_clean_after_a_remount() {
     let disk = left_closed();
     disk.remount(&mut Dice::new(5));
     assert_eq!(start_and_look(&disk).end, Clean);
@@ -223,7 +223,7 @@ fn a_remount_after_an_orderly_close_loses_nothing() {
 
 /// Earlier builds write no mount, and read only the first envelope.
 #[test]
-fn a_missing_mount_record_is_accepted_and_a_damaged_one_counts_as_a_remount() {
+fn startup_assumes_the_disk_was_remounted_if_the_saved_mount_id_is_corrupt_but_not_if_absent() {
     let path = data().join(layout::BROKER_EPOCH);
     for (kept, doubt) in [(0, None), (20, Some(Doubt::OtherMount))] {
         let disk = killed();
@@ -263,7 +263,7 @@ fn a_stale_clean_shutdown_marker_does_not_hide_a_later_unclean_shutdown() {
 /// Starts that end before `begin_life`: what was proved stays proved, and what was not cannot be proved by trying
 /// again.
 #[test]
-fn an_abandoned_start_does_not_change_whether_the_last_shutdown_was_unclean() {
+fn an_interrupted_startup_does_not_change_whether_the_last_shutdown_was_unclean() {
     for clean in [true, false] {
         let disk = if clean { left_closed() } else { left_open() };
         let first = restart_and_look(&disk).end;
@@ -324,7 +324,7 @@ fn kill_two_starts(
 
 /// A process that is killed again while it recovers, by an impatient health check, loses no evidence.
 #[test]
-fn kills_during_startup_do_not_make_the_last_shutdown_unclean() {
+fn being_killed_during_startup_does_not_count_as_an_unclean_shutdown() {
     let rebooted = || {
         let disk = left_closed();
         disk.crash(&mut Dice::new(1));
@@ -342,7 +342,7 @@ fn kills_during_startup_do_not_make_the_last_shutdown_unclean() {
 /// The record of the last incarnation keeps the boot id of that incarnation. Otherwise a replica that lost its tail in
 /// a power loss would pass for complete at the second attempt.
 #[test]
-fn starts_that_are_killed_do_not_turn_a_power_loss_into_a_process_crash() {
+fn a_power_loss_is_still_detected_after_the_broker_is_killed_twice_during_startup() {
     kill_two_starts(&|| crashed(5), &|evidence, _, context| {
         assert_eq!(evidence.end, Unclean, "{context}");
         assert_eq!(evidence.doubt, Some(Doubt::OtherBoot), "{context}");
@@ -351,7 +351,7 @@ fn starts_that_are_killed_do_not_turn_a_power_loss_into_a_process_crash() {
 
 /// Recovery truncates evidence against the last incarnation. If it is killed then, the next start must still know.
 #[test]
-fn a_shutdown_stays_unclean_if_recovery_is_killed_after_truncating_the_log() {
+fn an_unclean_shutdown_is_still_reported_after_a_second_crash_during_log_recovery() {
     let ended = || {
         let disk = killed_with_tail(&batch(3).repeat(2));
         disk.restart();
@@ -365,7 +365,7 @@ fn a_shutdown_stays_unclean_if_recovery_is_killed_after_truncating_the_log() {
 /// The controller knows the registration of a start that was killed before `begin_life`, and must learn that nothing
 /// was appended under it.
 #[test]
-fn abandoned_starts_are_reported_up_to_a_limit() {
+fn startup_reports_the_incarnation_ids_of_recent_starts_that_did_not_complete() {
     let disk = left_open();
     let mut registered = Vec::new();
     for _ in 0..ABANDONED_STARTS_MAX + 3 {
@@ -390,7 +390,7 @@ fn abandoned_starts_are_reported_up_to_a_limit() {
 }
 
 #[test]
-fn a_failed_sync_makes_the_shutdown_unclean_until_the_next_broker_epoch_begins() {
+fn a_failed_fsync_is_reported_as_an_unclean_shutdown_at_the_next_start() {
     let disk = SimDisk::new();
     let (engine, log) = lived(&disk);
     assert!(!engine.has_failed());
@@ -411,7 +411,7 @@ fn a_failed_sync_makes_the_shutdown_unclean_until_the_next_broker_epoch_begins()
 }
 
 #[test]
-fn a_failed_sync_that_cannot_be_recorded_still_makes_the_shutdown_unclean() {
+fn a_failed_fsync_makes_the_shutdown_unclean_even_if_the_failure_cannot_be_saved_to_disk() {
     for is_dying in [false, true] {
         let disk = SimDisk::new();
         let (engine, log) = lived(&disk);
@@ -437,7 +437,7 @@ fn a_failed_sync_that_cannot_be_recorded_still_makes_the_shutdown_unclean() {
 
 /// Tails of a log that a kill may leave, and tails that no kill leaves.
 #[test]
-fn a_torn_tail_counts_as_a_process_crash_only_if_it_is_one_unfinished_batch() {
+fn recovery_attributes_a_damaged_log_tail_to_a_process_crash_only_if_it_is_one_partial_write() {
     let unstamped = batch(3);
     let whole = unstamped.len();
     let after_hole = [&[0; 100][..], &unstamped].concat();
@@ -482,7 +482,7 @@ fn a_missing_or_unopenable_log_makes_the_shutdown_unclean() {
 
 /// Boot id and the directory's own number: a copy of a directory proves nothing.
 #[test]
-fn on_a_real_disk_a_kill_is_a_process_crash_and_a_copied_directory_is_unclean() {
+fn on_a_real_disk_startup_treats_a_copied_data_directory_as_an_unclean_shutdown() {
     let parent = tempfile::tempdir().unwrap();
     let (real, copy) = (parent.path().join("real"), parent.path().join("copy"));
     assert!(FsDisk.boot().is_some(), "the kernel says which boot it is");
@@ -541,7 +541,7 @@ fn a_restored_backup_without_its_broker_epoch_file_reports_an_unclean_shutdown()
 /// Producers or other programs have filled the disk to its last byte, and then the broker is restarted: only a running
 /// broker can delete records.
 #[test]
-fn a_start_needs_no_free_space() {
+fn the_engine_starts_on_a_completely_full_disk() {
     let disk = left_open();
     for life in 8..12 {
         disk.restart();

@@ -188,7 +188,7 @@ mod tests {
 
     /// A disk that fails again after each rebuild: the copy with records, which people may need, is kept.
     #[test]
-    fn a_kept_log_is_never_removed_for_one_that_has_fewer_records() {
+    fn the_saved_copy_of_a_corrupt_log_is_not_replaced_by_a_later_copy_with_fewer_records() {
         let disk = SimDisk::new();
         let engine = start(&disk);
         let kept = |engine: &Engine| {

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_shrinks_in_aligned_steps_after_its_last_reader() {
+    fn a_deleted_file_shrinks_in_aligned_steps_once_it_has_no_readers() {
         let Some((named, mut deleted)) = large_file() else {
             return;
         };
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trimmed_segment_is_unlinked_at_once_and_shrunk_in_the_background() {
+    fn a_deleted_segment_is_unlinked_at_once_and_its_space_is_freed_in_the_background() {
         if !large_file().is_some_and(|(_, deleted)| deleted.has_room()) {
             return;
         }
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn shrinking_speeds_up_as_deleted_files_age_or_accumulate() {
+    fn disk_space_of_deleted_segments_is_freed_faster_as_they_age_or_accumulate() {
         let pace = |age, files| {
             let slack = Slack::of(age, files);
             let pause = slack.pause_after(Duration::from_millis(4));
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_with_another_name_is_not_shrunk() {
+    fn a_file_that_still_has_a_hard_link_is_not_shrunk() {
         let Some((named, deleted)) = large_file() else {
             return;
         };

@@ -716,7 +716,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "SIGBUS")]
-    fn cutting_a_file_under_its_map_is_noticed() {
+    fn the_simulated_disk_panics_if_mapped_bytes_are_truncated() {
         let disk = SimDisk::new();
         disk.create_dir_all(Path::new("/d")).unwrap();
         let file = disk.create(Path::new("/d/f")).unwrap();

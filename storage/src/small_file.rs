@@ -273,7 +273,7 @@ mod tests {
     const KIND: Kind = *b"test";
 
     #[test]
-    fn every_flipped_bit_and_every_missing_byte_is_noticed() {
+    fn decoding_fails_for_any_flipped_bit_or_truncation() {
         let whole = wrap(KIND, 1, b"some payload");
         assert_eq!(unwrap(KIND, 1, &whole), Ok(&b"some payload"[..]));
         for bit in 0..whole.len() * 8 {
@@ -287,13 +287,13 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_version_is_refused_with_its_version_number() {
+    fn a_file_with_a_newer_format_version_is_refused_with_that_version_in_the_error() {
         let newer = wrap(KIND, 2, b"");
         assert_eq!(unwrap(KIND, 1, &newer), Err(SmallFileError::Version(2)));
     }
 
     #[test]
-    fn a_file_is_replaced_and_no_leftover_stays() {
+    fn replace_overwrites_the_file_and_leaves_no_temporary_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         assert_eq!(read_all(&FsDisk, &path).unwrap(), None);

@@ -361,7 +361,7 @@ mod tests {
     use crate::testing;
 
     #[test]
-    fn pages_are_prefaulted_only_if_the_sizes_ask_for_it() {
+    fn pages_of_the_active_segment_are_prefaulted_only_if_prefaulting_is_enabled() {
         let dir = tempfile::tempdir().unwrap();
         for prefault_ahead in [0, 8192] {
             let (path, disk) = (dir.path().join("tail"), crate::disk::FsDisk);
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_log_that_grows_fast_allocates_far_ahead() {
+    fn the_preallocation_step_increases_only_while_the_log_grows_fast() {
         let disk = SimDisk::new();
         let sizes = testing::start(&disk).shared.sizes();
         let (most, now) = (sizes.allocation_max, Instant::now());

@@ -150,12 +150,12 @@ async fn retention_follows_the_true_time(scene: Scene, settings: Settings<'_>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_clock_deletes_no_fresh_record_and_keeps_no_old_one() {
+async fn a_skewed_broker_clock_does_not_affect_time_based_retention() {
     retention_follows_the_true_time(Scene::start(|_| {}).await, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_clock_does_not_change_the_retention_of_the_tier() {
+async fn a_skewed_broker_clock_does_not_affect_retention_in_tiered_storage() {
     let dir = tempfile::tempdir().unwrap();
     let store = format!("file://{}/store", dir.path().display());
     let scene = Scene::start(|config| config.tier.store = Some(store.clone())).await;
@@ -237,7 +237,7 @@ async fn a_skewed_broker_clock_does_not_affect_job_delays_or_dead_letter_timesta
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_clock_removes_no_fresh_tombstone() {
+async fn a_skewed_broker_clock_does_not_make_compaction_remove_tombstones_early() {
     let scene = Scene::start(|_| {}).await;
     let client = &scene.client;
     let eager = [
@@ -270,7 +270,7 @@ async fn a_wrong_clock_removes_no_fresh_tombstone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_jump_a_single_broker_deletes_by_size_but_not_by_age() {
+async fn after_a_clock_jump_a_single_broker_applies_size_but_not_time_retention() {
     let broker = start_broker(attentive).await.unwrap();
     let client = client_of(&broker).await;
     let admin = client.admin();

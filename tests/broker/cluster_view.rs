@@ -142,7 +142,7 @@ async fn without_a_majority_a_broker_is_not_ready_and_says_why() {
 
 /// The readiness probe of the Kubernetes manifest. If it passed too early, a drain could stop a second broker.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_on_a_new_volume_serves_at_once_but_is_in_sync_only_after_catching_up() {
+async fn a_broker_on_a_new_volume_passes_the_kubernetes_readiness_probe_only_after_catching_up() {
     let manifest = include_str!("../../packaging/kubernetes/highwater.yaml");
     let probe = "/readyz?in_sync=true";
     assert!(manifest.contains(probe));

@@ -184,7 +184,7 @@ async fn killing_the_broker_during_compaction_keeps_the_latest_value_of_each_key
 
 /// The remedies for a full disk, on a partition that is one segment and gets no more records.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lower_retention_frees_the_newest_segment_on_every_replica() {
+async fn lowering_retention_deletes_records_of_the_active_segment_on_every_replica() {
     let cluster = start_quick_cluster(3, |config| {
         config.storage.retention_check_interval = Duration::from_millis(100);
     })

@@ -103,7 +103,7 @@ async fn a_request_of_too_many_elements_is_refused_and_the_connection_lives() {
 }
 
 #[tokio::test]
-async fn a_large_frame_before_hello_is_rejected() {
+async fn a_large_frame_before_the_handshake_is_rejected() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let mut client = RawClient::connect(broker.address()).unwrap();
     let length = (1u32 << 20).to_be_bytes();
@@ -137,7 +137,7 @@ async fn a_wildcard_listener_advertises_the_address_that_the_client_connected_to
 /// With `durability = synced` records become readable when they are on disk, even without a waiting
 /// producer.
 #[tokio::test]
-async fn records_without_acknowledgement_become_readable_without_the_background_flush() {
+async fn acks_0_records_become_readable_without_waiting_for_the_background_flush() {
     let (broker, mut client) = connected().await;
     let settings = [("durability", "synced"), ("flush.max.delay", "1h")];
     let topic = client.create_topic_with("t", 1, &settings);
@@ -177,7 +177,7 @@ async fn a_fetch_response_is_capped_and_does_not_wait_for_min_bytes_when_full() 
 }
 
 #[tokio::test]
-async fn one_partition_many_times_in_a_request_is_appended_to_in_order() {
+async fn batches_for_a_partition_repeated_in_a_produce_request_are_appended_in_order() {
     let (broker, mut client, topic) = with_topic().await;
     let request = produce_request(topic, Acks::All, 1000, b"a");
     let results = client.call(&request).unwrap().topics.remove(0).partitions;
@@ -225,7 +225,7 @@ async fn partial_frames_that_together_exceed_the_memory_budget_do_not_deadlock()
 /// Clients use all connections, and hundreds of further connections send nothing. Another broker must still be able to
 /// connect. It may have to try again: while many older connections are being closed, new ones are closed, too.
 #[tokio::test]
-async fn clients_cannot_lock_other_brokers_out() {
+async fn other_brokers_can_connect_when_clients_have_reached_the_connection_limit() {
     let broker = EmbeddedBroker::start_with(|config| {
         config.network.connections_max = 4;
         config.network.connections_per_ip_max = 4;
@@ -287,7 +287,7 @@ async fn appends_are_acknowledged_while_partial_frames_hold_the_memory_budget() 
 /// A client with a hundred consumers on one connection. The broker must not answer any of them at once without records,
 /// because they would ask again at once.
 #[tokio::test]
-async fn long_polls_over_the_limit_of_a_connection_do_not_return_immediately() {
+async fn fetches_beyond_the_per_connection_long_poll_limit_still_wait_before_returning() {
     let (broker, mut client, topic) = with_topic().await;
     let began = Instant::now();
     for _ in 0..100 {
@@ -309,7 +309,7 @@ async fn long_polls_over_the_limit_of_a_connection_do_not_return_immediately() {
 
 /// A kilobyte can decompress to many megabytes, and the network thread that verifies it serves nobody else meanwhile.
 #[tokio::test]
-async fn the_batches_of_a_request_decompress_to_a_limited_size() {
+async fn the_total_decompressed_size_of_a_produce_request_is_limited() {
     let (broker, mut client) = connected().await;
     let topic_id = client.create_topic_with("t", 2, &[("verify.compressed.batches", "on")]);
     let zeros = vec![0; 20 << 20];

@@ -295,7 +295,7 @@ async fn a_static_member_comes_back_without_a_rebalance() {
 }
 
 #[tokio::test]
-async fn a_pattern_finds_topics_that_are_created_later() {
+async fn a_pattern_subscription_picks_up_topics_created_later() {
     let (broker, client) = broker(1, 1).await;
     let all = client.consumer("billing").pattern("orders.*");
     let mut all = all.start(Start::Beginning).build().await.unwrap();
@@ -309,7 +309,7 @@ async fn a_pattern_finds_topics_that_are_created_later() {
 
 /// An application that blocks its runtime sends no heartbeats either.
 #[tokio::test]
-async fn a_former_owner_cannot_commit() {
+async fn a_consumer_cannot_commit_after_its_partition_was_reassigned() {
     let (broker, client) = broker(1, 3).await;
     let address = broker.address().to_string();
     let (blocks, is_blocked) = oneshot::channel();
@@ -358,7 +358,7 @@ async fn killed_in_second_batch(broker: &EmbeddedBroker, commit: Commit) {
 }
 
 #[tokio::test]
-async fn records_are_handled_at_least_once_or_at_most_once() {
+async fn the_commit_mode_determines_whether_a_batch_is_redelivered_after_a_consumer_crash() {
     // The second batch was being handled. It comes again, or not.
     for (commit, next_offset) in [(Commit::Handled, 10), (Commit::BeforeHandling, 20)] {
         let (broker, client) = broker(1, 3).await;

@@ -112,7 +112,7 @@ fn sleeps_per_second(broker: &BrokerProcess) -> u64 {
 }
 
 #[test]
-fn idle_coordinators_tick_less_often_until_a_request_arrives() {
+fn coordinator_threads_wake_less_often_while_no_requests_arrive() {
     // Each tick wakes two threads. There are ten ticks a second, and two at rest.
     const BUSY: u64 = 15;
     let (_dir, broker, mut client) = start_connected(&[]);

@@ -63,7 +63,7 @@ fn killed_with_everything_synced(dir: &Path) -> TopicId {
 }
 
 #[test]
-fn damage_below_the_recovery_point_takes_one_partition_offline_and_is_never_cut() {
+fn corruption_below_the_recovery_point_takes_the_partition_offline_without_truncation() {
     let dir = tempfile::tempdir().unwrap();
     let topic = killed_with_everything_synced(dir.path());
     let path = log_file(dir.path(), topic, HURT);
@@ -99,7 +99,7 @@ fn damage_below_the_recovery_point_takes_one_partition_offline_and_is_never_cut(
 }
 
 #[test]
-fn a_torn_tail_is_cut_and_appends_go_on_behind_it() {
+fn recovery_truncates_a_partially_written_batch_and_appends_resume() {
     let dir = tempfile::tempdir().unwrap();
     let topic = killed_with_everything_synced(dir.path());
     let path = log_file(dir.path(), topic, HURT);
@@ -121,7 +121,7 @@ fn a_torn_tail_is_cut_and_appends_go_on_behind_it() {
 }
 
 #[test]
-fn a_second_broker_is_kept_out_of_the_directory() {
+fn a_second_broker_cannot_start_on_a_data_directory_in_use() {
     let (dir, broker) = start_fresh(&[]);
     let mut second = command("broker --listen 127.0.0.1:0 --admin 127.0.0.1:0 --data-dir");
     // Variables such as HIGHWATER_SEEDS are for tests, and a broker refuses them.

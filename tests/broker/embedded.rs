@@ -53,7 +53,7 @@ fn append(client: &mut RawClient, topic: TopicId, values: &[&str]) {
 }
 
 #[tokio::test]
-async fn a_log_stays_near_its_retention_size_between_two_checks() {
+async fn size_retention_is_enforced_without_waiting_for_the_periodic_check() {
     let (_broker, mut client) = connected().await;
     let settings = [("segment.bytes", "2MiB"), ("retention.bytes", "1MiB")];
     let topic = client.create_topic_with("t", 1, &settings);
@@ -69,7 +69,7 @@ async fn a_log_stays_near_its_retention_size_between_two_checks() {
 }
 
 #[tokio::test]
-async fn records_outlive_orderly_stops_and_kills() {
+async fn records_survive_a_kill_and_a_clean_restart() {
     let (mut broker, mut client, topic) = with_topic().await;
     let address = broker.address();
     append(&mut client, topic, &["a", "b"]);
@@ -93,7 +93,7 @@ async fn records_outlive_orderly_stops_and_kills() {
 /// for a late message of a dead process and responds with the start number that it knows; the broker then continues
 /// after that number.
 #[tokio::test]
-async fn a_broker_on_a_restored_identity_registers_again() {
+async fn a_broker_registers_after_its_identity_file_is_restored_from_a_backup() {
     let mut broker = EmbeddedBroker::start().await.unwrap();
     let identity = broker.data_dir().join("data-dir");
     let old = std::fs::read(&identity).unwrap();
@@ -171,7 +171,7 @@ async fn creating_a_topic_with_invalid_settings_or_too_many_replicas_is_refused(
 }
 
 #[tokio::test]
-async fn a_trim_added_partitions_and_a_changed_setting_survive_a_kill() {
+async fn record_deletion_partition_creation_and_topic_config_changes_survive_a_broker_kill() {
     let (mut broker, mut client, topic) = with_topic().await;
     append(&mut client, topic, &["a", "b", "c", "d"]);
 
@@ -240,7 +240,7 @@ async fn a_long_poll_does_not_block_its_connection() {
 
 /// A pending long poll does not delay a clean shutdown.
 #[tokio::test]
-async fn stopping_answers_long_polls() {
+async fn shutdown_responds_to_pending_long_polls_without_waiting() {
     let (broker, mut client, topic) = with_topic().await;
     client.long_poll(topic, ZERO, 200_000);
     let stopped = tokio::time::timeout(Duration::from_secs(20), broker.shutdown()).await;

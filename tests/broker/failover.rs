@@ -73,12 +73,12 @@ async fn kill_the_leader_again_and_again(durability: &str, orderly: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killed_leaders_lose_nothing_when_synced() {
+async fn killing_leaders_loses_no_records_with_synced_durability() {
     kill_the_leader_again_and_again("synced", false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killed_leaders_lose_nothing_when_replicated() {
+async fn killing_leaders_loses_no_records_with_replicated_durability() {
     kill_the_leader_again_and_again("replicated", false).await;
 }
 
@@ -89,7 +89,7 @@ async fn clean_shutdowns_of_leaders_lose_no_records() {
 
 /// It cannot hand over its leaderships, and no controller will come.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_last_broker_of_a_cluster_does_not_wait_for_a_controller() {
+async fn the_last_live_broker_shuts_down_without_waiting_for_a_controller() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
     cluster.stop(0).await.unwrap();
     cluster.broker_mut(0).configure(|config| {

@@ -128,7 +128,7 @@ fn segments(broker: &EmbeddedBroker, topic: TopicId) -> usize {
 }
 
 #[tokio::test]
-async fn a_retry_is_answered_like_the_first_attempt_and_appends_nothing() {
+async fn a_retried_idempotent_batch_gets_its_original_offset_and_is_not_appended_again() {
     let (broker, mut client, producer) = set_up().await;
     producer.send_all(&mut client, 0..8);
     // The broker remembers the offsets of the last five batches, in whatever order they are retried.
@@ -151,7 +151,7 @@ async fn a_retry_is_answered_like_the_first_attempt_and_appends_nothing() {
 }
 
 #[tokio::test]
-async fn gaps_and_old_epochs_are_refused() {
+async fn sequence_gaps_and_stale_producer_epochs_are_refused() {
     let (broker, mut client, mut producer) = set_up().await;
     producer.send_all(&mut client, 0..2);
     producer.assert_refused(&mut client, 3, ErrorCode::OutOfOrderSequence);
@@ -203,7 +203,7 @@ async fn a_batch_with_a_producer_id_but_no_sequence_is_refused() {
 }
 
 #[tokio::test]
-async fn retries_are_recognized_after_kills_and_orderly_restarts() {
+async fn retried_batches_are_deduplicated_after_clean_and_unclean_broker_restarts() {
     for kill in [true, false] {
         let (mut broker, mut client, producer) = set_up().await;
         let address = broker.address();
@@ -249,7 +249,7 @@ async fn a_different_batch_with_the_same_sequence_is_refused_not_deduplicated() 
 
 /// Directly after a roll, only the previous segment has information about the producer.
 #[tokio::test]
-async fn retries_are_recognized_after_a_roll_and_a_restart() {
+async fn retried_batches_are_deduplicated_after_a_segment_roll_and_a_broker_restart() {
     let (mut broker, mut client, producer) = set_up().await;
     let address = broker.address();
     let mut sent = 0;
@@ -294,7 +294,7 @@ fn quick(index: usize, config: &mut BrokerConfig) {
 /// After every change of leader, the new leader recognizes the same retries as the old one, whether it has replicated
 /// the batches or recovered them from its own disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn retries_are_recognized_by_every_next_leader() {
+async fn retries_are_deduplicated_after_each_leader_failover() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
     let client = client(&cluster).await;
     let configs = [("segment.bytes", "64KiB"), ("max.message.bytes", "32KiB")];

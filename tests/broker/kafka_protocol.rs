@@ -263,7 +263,7 @@ fn init_with_timeout(client: &mut KafkaConnection, id: &str, timeout_ms: i32) ->
 }
 
 #[tokio::test]
-async fn records_pass_unchanged_in_every_version() {
+async fn records_round_trip_in_every_produce_and_fetch_version() {
     let (broker, mut client, id) = with_topic().await;
     let mut end = 0;
     for version in ApiKey::Produce.versions() {
@@ -307,7 +307,7 @@ async fn records_pass_unchanged_in_every_version() {
 
 /// kafka-go sends -1 as its session id.
 #[tokio::test]
-async fn a_full_fetch_may_have_any_session_id() {
+async fn a_full_fetch_request_is_accepted_with_any_session_id() {
     let (broker, mut client, id) = with_topic().await;
     client.ask(&produce(id, 9, -1, &batch(&["a"])), 9);
     for version in ApiKey::Fetch.versions().filter(|version| *version >= 7) {
@@ -333,7 +333,7 @@ async fn a_full_fetch_may_have_any_session_id() {
 }
 
 #[tokio::test]
-async fn a_connection_has_one_fetch_session_in_every_version() {
+async fn a_new_fetch_session_replaces_the_previous_one_on_the_same_connection() {
     let (broker, mut client, id) = with_topic().await;
     let versions = ApiKey::Fetch.versions().filter(|version| *version >= 7);
     for (end, version) in (0..).zip(versions) {
@@ -366,7 +366,7 @@ async fn a_connection_has_one_fetch_session_in_every_version() {
 
 /// After CORRUPT_MESSAGE, producers would send it again until their time is over.
 #[tokio::test]
-async fn a_batch_that_decompresses_beyond_the_limit_is_too_large() {
+async fn a_batch_that_decompresses_beyond_the_limit_gets_message_too_large() {
     for (message_bytes_max, compression, bytes, limit) in [
         ("65536", Compression::Gzip, 2 << 20, "16 times"),
         // Compaction and readers could not open it.
@@ -392,7 +392,7 @@ async fn a_batch_that_decompresses_beyond_the_limit_is_too_large() {
 
 /// sarama before 1.45.1 leaves the largest timestamp out. Its batches are accepted, even if they compress well.
 #[tokio::test]
-async fn batches_without_a_largest_timestamp_get_one() {
+async fn the_broker_fills_in_a_missing_max_timestamp_of_a_batch() {
     let (broker, mut client, id) = with_topic().await;
     let time = 1_700_000_000_000;
     for value in [b"short".to_vec(), vec![b'x'; 1 << 20]] {
@@ -412,7 +412,7 @@ async fn batches_without_a_largest_timestamp_get_one() {
 }
 
 #[tokio::test]
-async fn responses_and_effects_have_the_order_of_the_requests() {
+async fn pipelined_requests_are_processed_and_responded_to_in_order() {
     let (broker, mut client, id) = with_topic().await;
     let records = batch(&["a"]);
     for round in 0..50 {
@@ -438,7 +438,7 @@ async fn responses_and_effects_have_the_order_of_the_requests() {
 }
 
 #[tokio::test]
-async fn a_newer_client_learns_the_versions() {
+async fn a_too_new_api_versions_request_gets_the_supported_version_range() {
     let (broker, mut client) = connected().await;
     // ApiVersions 99 with a body of an unknown layout.
     let request = [&[0, 0, 0, 12, 0, 18, 0, 99, 0, 0, 0, 5][..], &[0xff; 4]].concat();

@@ -9,7 +9,7 @@ use highwater_tests::waiting::retry_async;
 
 /// With another id, such as that of its empty metadata, the broker would look like a second cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_without_metadata_or_a_controller_names_the_cluster_that_it_has_joined() {
+async fn a_joining_broker_reports_the_cluster_id_before_it_receives_metadata() {
     let mut founder = start_broker(|_| {}).await.unwrap();
     let cluster_id = founder.running().cluster_id();
     let seed = founder.address().to_string();

@@ -148,12 +148,12 @@ fn kill_in_a_loop(durability: &str) {
 }
 
 #[test]
-fn synced_keeps_what_it_acknowledged_over_kill_9() {
+fn acknowledged_records_survive_kill_9_with_synced_durability() {
     kill_in_a_loop("synced");
 }
 
 #[test]
-fn replicated_keeps_what_it_acknowledged_over_kill_9() {
+fn acknowledged_records_survive_kill_9_with_replicated_durability() {
     kill_in_a_loop("replicated");
 }
 

@@ -24,7 +24,7 @@ async fn a_cluster_that_was_stopped_may_come_back_at_other_addresses() {
 
 /// The leader tries to reach the broker at its old address, and the broker knows no leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_broker_may_move_while_the_others_run() {
+async fn a_broker_can_rejoin_a_running_cluster_at_a_new_address() {
     let mut cluster = start_cluster(3, |_, _| {}).await.unwrap();
     let health = Health::of(cluster.addresses(), DEADLINE).await;
     health.create("t", 1, &[]).await;

@@ -36,7 +36,7 @@ fn ends_with_batch(records: &[u8], batch: &[u8]) -> bool {
 }
 
 #[test]
-fn a_consumer_gets_large_batches_from_the_file() {
+fn large_batches_are_sent_to_a_consumer_with_sendfile() {
     let (_dir, broker, mut client) = start_connected(&[]);
     let (topic, large) = fill(&mut client);
     let before = bytes_read(&broker);
@@ -50,7 +50,7 @@ fn a_consumer_gets_large_batches_from_the_file() {
 }
 
 #[test]
-fn a_slow_consumer_gets_the_rest_from_the_map_when_the_file_is_gone() {
+fn pending_fetch_responses_reach_a_slow_consumer_after_the_topic_is_deleted() {
     const FETCHES: usize = 8;
     let (_dir, broker, mut client) = start_connected(&[]);
     let (topic, large) = fill(&mut client);

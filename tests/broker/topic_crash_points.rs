@@ -34,7 +34,7 @@ fn copy_dir(from: &Path, to: &Path) {
 }
 
 #[tokio::test]
-async fn a_partition_that_lost_its_directory_is_offline_and_never_begins_anew() {
+async fn a_partition_that_lost_its_directory_goes_offline_instead_of_starting_empty() {
     let (mut broker, mut client) = connected().await;
     let lost = client.create_topic("lost", 1);
     let whole = client.create_topic("whole", 1);
@@ -77,7 +77,8 @@ async fn startup_removes_the_leftover_directory_of_a_deleted_topic() {
 }
 
 #[tokio::test]
-async fn startup_removes_the_directory_of_an_unknown_topic_only_if_it_has_no_records() {
+async fn startup_deletes_a_partition_directory_missing_from_the_metadata_only_if_it_has_no_records()
+{
     let (mut broker, mut client) = connected().await;
     let topic = client.create_topic("t", 1);
     client.append_value(topic, b"a");
@@ -106,7 +107,7 @@ async fn startup_removes_the_directory_of_an_unknown_topic_only_if_it_has_no_rec
 }
 
 #[tokio::test]
-async fn a_data_directory_without_its_metadata_is_refused() {
+async fn a_broker_refuses_to_start_if_its_metadata_log_is_missing() {
     let (mut broker, mut client) = connected().await;
     client.create_topic("t", 1);
     broker.stop().await.unwrap();

@@ -133,7 +133,7 @@ async fn the_coordinator_assigns_producer_epochs_and_aborts_transactions() {
 }
 
 #[tokio::test]
-async fn a_transaction_ends_in_all_of_its_partitions() {
+async fn ending_a_transaction_takes_effect_in_all_of_its_partitions() {
     let (broker, mut client, orders, brokers) = alone(3).await;
     let mut producer = RawProducer::start(&brokers, "billing", 60_000).unwrap();
     // The first request waits for the coordinator, and the next ones wait for the first.

@@ -70,7 +70,7 @@ async fn raising_the_metadata_version_needs_all_brokers_upgraded_and_bars_old_bu
 
 /// A single broker has no other broker to learn the version from. It finds the version in its own metadata log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_is_alone_does_not_start_with_a_build_that_is_too_old() {
+async fn a_single_broker_refuses_to_start_with_a_build_too_old_for_its_metadata_version() {
     let mut broker = EmbeddedBroker::start().await.unwrap();
     broker.install_build(NEW);
     broker.restart().await.unwrap();
@@ -90,7 +90,7 @@ async fn a_broker_that_is_alone_does_not_start_with_a_build_that_is_too_old() {
 
 /// An older build could not read the data of a cluster with transactions, so the brokers wait for the command.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transactions_are_refused_before_the_upgrade_of_the_cluster() {
+async fn transactions_are_refused_until_the_metadata_version_is_raised() {
     let old = EmbeddedBroker::start_build(MetadataVersion::FIRST);
     let mut broker = old.await.unwrap();
     let client = client_of(&broker).await;

@@ -7,7 +7,7 @@ use crate::output::len;
 use crate::shell::Cli as _;
 
 #[test]
-fn rules_are_added_listed_and_deleted() {
+fn the_acl_command_adds_lists_and_deletes_acls() {
     let broker = Broker::start();
     broker.ok("acl allow alice read,describe-configs --topic orders.* --group billing");
     broker.ok("acl deny * all --topic orders.secret");

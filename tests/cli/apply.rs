@@ -37,7 +37,7 @@ fn write_password(dir: &Path, user: &str, password: &str) {
 }
 
 #[test]
-fn a_cluster_converges_on_its_file_and_loses_nothing_without_prune() {
+fn apply_makes_the_cluster_match_the_file_and_deletes_only_with_prune() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     let write = |text: &str| fs::write(dir.path().join("f"), text).unwrap();
@@ -99,7 +99,7 @@ fn a_cluster_converges_on_its_file_and_loses_nothing_without_prune() {
 }
 
 #[test]
-fn an_impossible_change_is_reported_before_any_other_is_made() {
+fn apply_changes_nothing_if_any_requested_change_is_invalid() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     sh.ok("topic create b c -p 3");

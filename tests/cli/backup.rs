@@ -98,7 +98,7 @@ fn timed(timestamps: &[i64]) -> String {
 }
 
 #[test]
-fn another_cluster_gets_the_same_records_offsets_settings_and_positions() {
+fn a_restore_to_another_cluster_preserves_records_settings_and_group_offsets() {
     let dir = tempfile::tempdir().unwrap();
     let source = Broker::start_in(&dir.path().join("old"), &["--set", "retention.ms=30d"]);
     let target = Broker::start();
@@ -174,7 +174,7 @@ fn a_partition_that_needs_several_files_is_restored_whole() {
 }
 
 #[test]
-fn the_until_flag_selects_the_same_records_in_create_and_restore() {
+fn the_until_flag_selects_the_same_records_when_creating_and_when_restoring_a_backup() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     sh.ok("topic create events payments");
@@ -264,7 +264,7 @@ fn records_without_a_timestamp_are_restored_without_overriding_retention() {
 }
 
 #[test]
-fn the_documented_rights_suffice_on_a_secured_cluster() {
+fn the_documented_acls_suffice_for_backup_and_restore_on_a_secured_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::start_in(dir.path(), &["--secure"]);
     let sh = Shell::new(&dir, &broker.address);

@@ -65,7 +65,7 @@ const WORKLOAD_FIELDS: [&str; 12] = [
 ];
 
 #[test]
-fn the_tls_flag_applies_to_both_the_workload_and_its_baseline() {
+fn bench_produce_and_bench_consume_work_over_tls() {
     let report = bench("consume --tls --records 2000");
     has_numbers(&report, &WORKLOAD_FIELDS);
     assert_eq!(report["tls"], true);
@@ -77,7 +77,7 @@ fn the_tls_flag_applies_to_both_the_workload_and_its_baseline() {
 }
 
 #[test]
-fn an_ordinary_user_is_compared_with_the_administrator() {
+fn the_bench_compare_command_can_pass_extra_options_to_the_new_build_only() {
     let dir = tempfile::tempdir().unwrap();
     let line = "bench compare --pairs 1 --warm=false --new-with=--acls=100 -o json -- produce --tls --records 2000 --data-dir";
     let mut args: Vec<_> = line.split(' ').collect();
@@ -93,7 +93,7 @@ fn an_ordinary_user_is_compared_with_the_administrator() {
 }
 
 #[test]
-fn produce_reports_what_was_acknowledged() {
+fn bench_produce_reports_the_number_of_acknowledged_records() {
     let report = bench("produce --records 20000 --size 100 --partitions 3");
     assert_eq!(report["workload"], "produce");
     assert_eq!(report["limit"], "sink");
@@ -104,7 +104,7 @@ fn produce_reports_what_was_acknowledged() {
 }
 
 #[test]
-fn produce_counts_records_that_retention_deletes_during_the_run() {
+fn the_produce_benchmark_total_includes_records_already_deleted_by_retention() {
     let line = "produce --records 2000 --rate 2000 --batch 16KiB --set segment.bytes=64KiB --set max.message.bytes=64KiB \
                 --set retention.bytes=0 --set storage.retention.check.interval=100ms";
     let report = bench(line);
@@ -112,7 +112,7 @@ fn produce_counts_records_that_retention_deletes_during_the_run() {
 }
 
 #[test]
-fn produce_with_one_in_flight_is_compared_with_an_echo_baseline() {
+fn the_produce_benchmark_compares_single_request_latency_with_an_echo_server() {
     let report = bench("produce --records 300 --in-flight 1");
     assert_eq!(report["limit"], "echo");
     has_numbers(&report["latency_ratio"], &["/p50", "/p99"]);
@@ -120,7 +120,7 @@ fn produce_with_one_in_flight_is_compared_with_an_echo_baseline() {
 }
 
 #[test]
-fn the_echo_baseline_carries_one_record_for_each_producer() {
+fn the_network_baseline_of_the_produce_benchmark_has_one_record_in_flight_per_producer() {
     let line = "produce --records 300 --in-flight 1 --producers 16 --size 1000";
     let report = bench(line);
     assert_eq!(report["limit"], "echo");
@@ -130,7 +130,7 @@ fn the_echo_baseline_carries_one_record_for_each_producer() {
 }
 
 #[test]
-fn limits_are_measured_without_a_broker() {
+fn the_bench_limits_command_measures_raw_network_and_disk_performance() {
     let report = bench("limits --records 1 --duration 10ms");
     let fields = ["/sink", "/source", "/relay", "/relay_cpu_s_per_gb"];
     has_numbers(&report, &fields);
@@ -138,7 +138,7 @@ fn limits_are_measured_without_a_broker() {
 }
 
 #[test]
-fn produce_at_a_rate_with_several_producers() {
+fn the_bench_produce_command_applies_its_rate_limit_to_all_producers_together() {
     let report = bench("produce --records 2000 --rate 4000 --producers 3 --acks all");
     assert_eq!(report["records"], 2000);
     let rate = report["records_per_s"].as_f64().unwrap();
@@ -147,7 +147,7 @@ fn produce_at_a_rate_with_several_producers() {
 
 /// Each repetition starts another single broker for comparison.
 #[test]
-fn repeated_runs_with_three_replicas_are_compared_with_a_single_broker() {
+fn bench_produce_with_replication_uses_a_single_broker_as_its_baseline() {
     let report = bench("produce --records 300 --replicas 3 --acks all --repeat 2");
     assert_eq!(report["limit"], "alone");
     assert_eq!(report["runs"], 2);
@@ -155,13 +155,13 @@ fn repeated_runs_with_three_replicas_are_compared_with_a_single_broker() {
 }
 
 #[test]
-fn unacknowledged_records_are_waited_for() {
+fn bench_produce_counts_all_records_with_acks_0() {
     let report = bench("produce --records 5000 --acks 0 -z lz4");
     assert_eq!(report["records"], 5000);
 }
 
 #[test]
-fn consume_reads_everything_back() {
+fn bench_consume_reads_all_produced_records() {
     let report = bench("consume --records 20000 --partitions 2");
     assert_eq!(report["workload"], "consume");
     assert_eq!(report["limit"], "source");
@@ -173,7 +173,7 @@ fn consume_reads_everything_back() {
 }
 
 #[test]
-fn e2e_measures_every_record_from_when_it_was_due() {
+fn the_bench_e2e_command_reports_results_for_the_requested_number_of_records() {
     let line = "e2e --records 500 --rate 1000 --size 64 --partitions 3";
     let report = bench(line);
     assert_eq!(report["workload"], "e2e");
@@ -183,7 +183,7 @@ fn e2e_measures_every_record_from_when_it_was_due() {
 }
 
 #[test]
-fn produce_refuses_a_record_size_too_large_for_the_number_of_partitions() {
+fn the_produce_benchmark_refuses_a_record_size_too_large_for_the_number_of_partitions() {
     let line = "bench produce --warm=false --records 1 --size 16MiB --partitions 129";
     run(line).fails_with(1, "lower --size");
 }
@@ -204,7 +204,7 @@ fn conflicting_or_invalid_arguments_are_usage_errors() {
 }
 
 #[test]
-fn compaction_reports_each_size_of_records() {
+fn bench_compaction_reports_throughput_for_each_record_size() {
     let report = bench("compaction --size 8MiB --record 1KiB,100");
     for log in [&report["logs"][0], &report["logs"][1]] {
         has_numbers(log, &["/bytes_per_s", "/limit_bytes_per_s"]);
@@ -214,7 +214,7 @@ fn compaction_reports_each_size_of_records() {
 }
 
 #[test]
-fn groups_report_commits_or_rebalances() {
+fn the_bench_groups_command_reports_offset_commit_rates_or_rebalance_times() {
     let report = bench("groups --consumers 3 --duration 1s");
     assert_eq!(len(&report["loads"]), 2, "{report}");
     let load = &report["loads"][1];
@@ -225,7 +225,7 @@ fn groups_report_commits_or_rebalances() {
 }
 
 #[test]
-fn transactions_are_compared_with_plain_producers() {
+fn bench_transactions_reports_a_non_transactional_baseline() {
     let report = bench("transactions --producers 3 --duration 1s");
     for load in [&report["loads"][0], &report["loads"][1]] {
         has_numbers(load, &["/per_s", "/limit_records_per_s"]);
@@ -261,14 +261,14 @@ fn the_schema_benchmark_reports_a_baseline_for_each_measurement() {
 }
 
 #[test]
-fn a_producer_is_measured_during_compaction_and_after_it() {
+fn bench_compaction_reports_produce_latency_during_and_after_compaction() {
     let report = bench("compaction --latency --size 8MiB");
     let fields = ["/latency_us/p99", "/limit_latency_us/p99", "/p99_ratio"];
     has_numbers(&report, &fields);
 }
 
 #[test]
-fn kafka_s_protocol_is_compared_with_our_own() {
+fn bench_kafka_compares_the_kafka_protocol_with_the_native_protocol() {
     let report = bench("kafka --size 4MiB --duration 100ms --warm=false --repeat 2");
     let loads = report["loads"].as_array().unwrap();
     assert_eq!(loads.len(), 7, "{report}");
@@ -278,7 +278,7 @@ fn kafka_s_protocol_is_compared_with_our_own() {
 }
 
 #[test]
-fn an_idle_kafka_consumer_is_measured_with_and_without_a_session() {
+fn bench_kafka_reports_idle_cpu_use_with_and_without_a_fetch_session() {
     let report = bench("kafka --idle 20 --duration 100ms");
     assert_eq!(report["partitions"], 20);
     has_numbers(&report, &["/no_consumer_cpu_ms_per_s"]);
@@ -291,7 +291,7 @@ fn an_idle_kafka_consumer_is_measured_with_and_without_a_session() {
 }
 
 #[test]
-fn a_mirror_is_compared_with_a_reader_and_a_producer() {
+fn bench_mirror_reports_throughput_relative_to_a_plain_reader_and_producer() {
     let report = bench("mirror --size 4MiB --warm=false --repeat 2");
     // One more record creates the segment before the measurement starts.
     assert_eq!(report["records"], 4097);
@@ -341,7 +341,7 @@ fn forward(listener: TcpListener, broker: String, cut: usize) -> Arc<AtomicUsize
 }
 
 #[test]
-fn the_suite_measures_a_given_broker_survives_a_lost_connection_and_leaves_no_topic() {
+fn the_bench_suite_command_completes_against_an_existing_broker_despite_a_lost_connection() {
     // After the first batches of `small-batches`, and before the end of its shortest run.
     const CUT: usize = 128 << 10;
     let dir = tempfile::tempdir().unwrap();
@@ -388,7 +388,7 @@ fn the_suite_measures_a_given_broker_survives_a_lost_connection_and_leaves_no_to
 }
 
 #[test]
-fn the_suite_starts_its_own_brokers_and_reports_their_costs() {
+fn bench_suite_starts_its_own_brokers_and_reports_their_cpu_and_memory_use() {
     let line = "suite lone-r3 many-topics --topics 10 --duration 100ms --binary";
     let report = bench(&format!("{line} {}", binary().display()));
     let (lone, topics) = (&report["workloads"][0], &report["workloads"][1]);
@@ -402,7 +402,7 @@ fn the_suite_starts_its_own_brokers_and_reports_their_costs() {
 }
 
 #[test]
-fn the_tier_is_compared_with_plain_topics_and_bare_streams() {
+fn the_bench_tier_command_reports_its_results_as_ratios_to_a_baseline() {
     let report = bench("tier produce transfer --size 2MiB --warm=false");
     assert_eq!(len(&report["figures"]), 10);
     for at in 0..9 {

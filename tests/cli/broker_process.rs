@@ -8,7 +8,7 @@ use crate::output::{Outcome as _, Text as _, len};
 use crate::shell::Cli as _;
 
 #[test]
-fn the_ready_line_names_all_addresses() {
+fn the_broker_prints_all_listener_addresses_when_it_is_ready() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("server.properties");
     let text = "process.roles=broker,controller\r\ncontroller.listener.names=CONTROLLER\r\n\
@@ -36,7 +36,7 @@ fn the_ready_line_names_all_addresses() {
 }
 
 #[test]
-fn what_was_acknowledged_is_there_after_a_restart() {
+fn acknowledged_records_survive_a_clean_restart_and_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     {
         let mut broker = Broker::start_in(dir.path(), &[]);
@@ -73,7 +73,7 @@ fn all_configuration_errors_are_reported_together() {
 }
 
 #[test]
-fn an_empty_config_variable_is_ignored_and_a_wrong_path_is_reported() {
+fn the_environment_variable_for_the_config_file_is_ignored_if_blank() {
     let check = |value: &str| {
         let mut command = command("config check");
         run_command(
@@ -126,7 +126,7 @@ fn a_terminal_gets_no_routine_log_lines_unless_a_level_is_set() {
 }
 
 #[test]
-fn an_address_in_use_is_named() {
+fn the_startup_error_names_a_listen_address_that_is_already_in_use() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     let dir = tempfile::tempdir().unwrap();

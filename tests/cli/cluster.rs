@@ -27,7 +27,7 @@ fn a_new_cluster_is_healthy_only_with_all_its_brokers_and_voters() {
 }
 
 #[test]
-fn one_broker_with_all_its_partitions_is_healthy() {
+fn cluster_health_reports_a_single_broker_cluster_as_healthy() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::start_in(dir.path(), &["--set", PATIENT_WITH_DISK]);
     broker.ok("topic create orders -p 3");
@@ -46,7 +46,7 @@ fn waiting_for_a_cluster_that_is_not_there_times_out() {
 }
 
 #[test]
-fn a_node_is_listed_and_described() {
+fn node_list_and_node_describe_show_a_broker_and_its_partitions() {
     let broker = with_topic("orders -p 2");
     let nodes = broker.json("node list -o json");
     assert_eq!(len(&nodes), 1);
@@ -59,7 +59,7 @@ fn a_node_is_listed_and_described() {
 }
 
 #[test]
-fn partitions_are_listed_by_condition() {
+fn partition_list_filters_by_topic_and_by_health_condition() {
     let broker = with_topic("a b -p 2");
     let all = broker.json("partition list -o json");
     assert_eq!(len(&all), 4);

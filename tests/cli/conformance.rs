@@ -67,7 +67,7 @@ fn judge_all(
 }
 
 #[test]
-fn our_client_passes_every_scenario() {
+fn the_native_client_passes_every_conformance_scenario() {
     let failed = judge_all(&TASKS, 0, "50s", |task, addresses| {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_all().build().unwrap();
@@ -89,7 +89,7 @@ fn our_client_passes_every_scenario() {
 }
 
 #[test]
-fn a_naive_client_fails_every_scenario() {
+fn an_incorrectly_implemented_client_fails_every_conformance_scenario() {
     let tasks = ["connect", "produce", "consume"];
     let passed = judge_all(&tasks, 2, "8s", |task, addresses| match task {
         "connect" => naive_client::connect(&addresses),
@@ -102,7 +102,7 @@ fn a_naive_client_fails_every_scenario() {
 
 /// The clients of this test and the next differ in nothing but the rule that they break.
 #[test]
-fn group_and_transaction_scenarios_detect_each_injected_client_bug() {
+fn the_conformance_suite_detects_bugs_injected_into_group_and_transaction_clients() {
     use group_client::Fault as Group;
     use transaction_client::Fault as Txn;
     let groups = [
@@ -172,7 +172,7 @@ fn check(scenario: &str, fault: &str, found: Option<&str>, client: impl FnOnce(V
 }
 
 #[test]
-fn a_client_that_believes_outdated_metadata_fails() {
+fn the_conformance_suite_fails_a_client_that_follows_stale_metadata_to_the_old_leader() {
     let judge = |compares_epochs| {
         judge("moved-leader", "50s", |addresses| {
             naive_client::produce_in_rotation(&addresses, compares_epochs);
@@ -190,7 +190,7 @@ fn a_client_that_believes_outdated_metadata_fails() {
 
 /// Our command line tools as the client under test, which `conformance run` starts.
 #[test]
-fn a_command_is_started_for_each_scenario() {
+fn conformance_run_starts_the_given_client_command_and_reports_pass_or_fail() {
     let script = r#"
         test "$HIGHWATER_TASK" = consume || exit 1
         "$0" consume numbers -p 0 -o 2 -n 8 | "$0" produce report -p 0
@@ -205,7 +205,7 @@ fn a_command_is_started_for_each_scenario() {
 }
 
 #[test]
-fn an_unknown_scenario_is_wrong_usage() {
+fn an_unknown_scenario_name_is_a_usage_error() {
     run("conformance run nonsense").fails_with(64, "highwater conformance list");
 }
 

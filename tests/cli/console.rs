@@ -115,7 +115,7 @@ fn the_console_of_a_secured_broker_requires_a_login() {
 }
 
 #[test]
-fn an_unusable_address_of_the_console_is_named() {
+fn the_console_refuses_a_listen_address_that_is_in_use_or_public_without_security() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     let dir = tempfile::tempdir().unwrap();

@@ -109,7 +109,7 @@ fn a_mistyped_topic_gets_a_did_you_mean_hint() {
 }
 
 #[test]
-fn new_records_are_followed() {
+fn consume_keeps_printing_new_records_until_ctrl_c() {
     let broker = broker();
     let mut child = broker.start_printing("consume t -o 9");
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -132,7 +132,7 @@ fn consume_waits_for_a_start_offset_beyond_the_log_end() {
 }
 
 #[test]
-fn a_reader_may_close_the_pipe_early() {
+fn consume_exits_cleanly_if_its_stdout_pipe_is_closed_early() {
     let broker = with_records(200_000);
     let mut command = broker.command("consume t");
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -146,7 +146,7 @@ fn a_reader_may_close_the_pipe_early() {
 }
 
 #[test]
-fn a_closed_pipe_ends_the_wait_for_new_records() {
+fn the_consume_command_exits_when_its_stdout_pipe_closes_even_if_no_records_arrive() {
     let broker = broker();
     for line in ["consume t", "consume t -g g"] {
         let mut child = broker.start_printing(line);

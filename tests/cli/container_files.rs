@@ -92,7 +92,7 @@ fn environments(env_file: &str) -> BTreeMap<String, Vec<(String, String)>> {
 }
 
 #[test]
-fn every_variable_of_the_services_is_a_setting_with_a_good_value() {
+fn the_environment_variables_of_the_compose_services_are_valid_broker_settings() {
     check_services("");
     check_services(&read("packaging/tiered.env"));
 }
@@ -139,7 +139,7 @@ fn check_services(env_file: &str) {
 }
 
 #[test]
-fn the_chart_has_the_version_the_settings_and_the_alert_rules_of_the_binary() {
+fn the_chart_has_the_same_version_settings_and_alert_rules_as_the_binary() {
     let chart = workspace_root().join("packaging/kubernetes/chart");
     let version = env!("CARGO_PKG_VERSION");
     let versions = format!("\nversion: {version}\nappVersion: {version}\n");

@@ -54,7 +54,7 @@ fn the_demo_kills_its_broker_and_a_consumer_and_loses_no_records() {
 }
 
 #[test]
-fn a_cluster_survives_the_death_of_a_leader() {
+fn the_cluster_demo_kills_a_leader_and_loses_no_records() {
     let (files, temporary) = (files(), tempfile::tempdir().unwrap());
     let mut command = command("demo --nodes 3 --duration 4s --files");
     command.arg(files.path()).env("TMPDIR", temporary.path());
@@ -82,7 +82,7 @@ fn a_cluster_survives_the_death_of_a_leader() {
 }
 
 #[test]
-fn a_cluster_that_is_interrupted_leaves_nothing_behind() {
+fn the_cluster_demo_removes_its_temporary_files_on_ctrl_c() {
     let (files, temporary) = (files(), tempfile::tempdir().unwrap());
     let mut command = command("demo --nodes 3 --duration 10m --files");
     command.arg(files.path()).env("TMPDIR", temporary.path());
@@ -99,7 +99,7 @@ fn a_cluster_that_is_interrupted_leaves_nothing_behind() {
 }
 
 #[test]
-fn the_kept_directories_of_a_cluster_can_be_verified() {
+fn data_directories_kept_by_the_cluster_demo_pass_log_verify() {
     let (files, temporary) = (files(), tempfile::tempdir().unwrap());
     let mut command = command("demo --nodes 3 --duration 2s --keep --files");
     command.arg(files.path()).env("TMPDIR", temporary.path());
@@ -116,7 +116,7 @@ fn the_kept_directories_of_a_cluster_can_be_verified() {
 }
 
 #[test]
-fn a_kept_directory_can_be_verified() {
+fn the_data_directory_kept_by_the_single_broker_demo_passes_log_verify() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("a.txt"), "text\n".repeat(100)).unwrap();
     let files = dir.path().to_str().unwrap();

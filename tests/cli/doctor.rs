@@ -33,7 +33,7 @@ fn finds(code: &str, doctor: impl Fn() -> Run) -> (Value, Value) {
 }
 
 #[test]
-fn a_low_limit_of_files_is_reported_with_its_remedy() {
+fn doctor_reports_a_low_open_file_limit_and_how_to_raise_it() {
     let dir = tempfile::tempdir().unwrap();
     let limited = ["sh", "-c", "ulimit -n 512 && exec \"$0\" \"$@\""].map(str::to_owned);
     let launch = Launch::new(binary(), "127.0.0.1:0", dir.path())
@@ -63,7 +63,7 @@ fn a_low_limit_of_files_is_reported_with_its_remedy() {
 }
 
 #[test]
-fn doctor_reports_audit_failures_and_checks_that_the_user_may_not_run() {
+fn the_doctor_command_reports_failed_audit_log_writes_to_an_administrator() {
     let dir = tempfile::tempdir().unwrap();
     let audit = "audit.file=/dev/full";
     let flags = ["--secure", "--set", audit, "--set", PATIENT_WITH_DISK];
@@ -124,7 +124,7 @@ impl Drop for Starting {
 }
 
 #[test]
-fn an_election_that_waits_names_the_missing_voter() {
+fn doctor_names_the_missing_voter_that_blocks_a_controller_election() {
     let mut cluster = ClusterProcess::start(3, QUICK);
     let seeds = cluster.seeds().to_vec();
     let ask = |seed: &str, line: &str| run_command(&mut command_at(seed, line), b"");

@@ -54,7 +54,7 @@ fn a_server_that_never_responds_gives_a_timeout_with_a_hint() {
 }
 
 #[test]
-fn usage_errors_have_their_own_status() {
+fn usage_errors_exit_with_status_64() {
     for line in [
         "nonsense",
         "topic",
@@ -72,7 +72,7 @@ fn usage_errors_have_their_own_status() {
 }
 
 #[test]
-fn without_arguments_the_last_lines_are_what_to_try_first() {
+fn running_without_arguments_prints_help_that_ends_with_suggested_commands() {
     let help = run("").fails(64);
     let last: Vec<&str> = help.trim_end().lines().rev().take(3).collect();
     assert!(last[2].ends_with("Try first:"), "{help}");
@@ -96,7 +96,7 @@ fn every_form_of_help_has_examples() {
 }
 
 #[test]
-fn manual_pages_keep_the_lines_of_examples() {
+fn man_pages_preserve_line_breaks_in_examples() {
     let dir = tempfile::tempdir().unwrap();
     let pages = dir.path().join("man1");
     run_args(&["manual", pages.to_str().unwrap()]).ok();
@@ -108,7 +108,7 @@ fn manual_pages_keep_the_lines_of_examples() {
 }
 
 #[test]
-fn completions_name_the_verbs() {
+fn shell_completion_scripts_include_the_subcommands() {
     for shell in ["bash", "zsh", "fish"] {
         let script = run(&format!("completion {shell}")).ok();
         for verb in ["produce", "consume", "add-partitions"] {
@@ -118,7 +118,7 @@ fn completions_name_the_verbs() {
 }
 
 #[test]
-fn several_addresses_are_tried_in_turn() {
+fn the_cli_tries_each_bootstrap_address_in_turn() {
     let broker = highwater_tests::command_line::Broker::start();
     let closed = closed_port();
     run_args(&["topic", "list", "-b", &closed, "-b", &broker.address]).ok();

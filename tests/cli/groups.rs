@@ -129,7 +129,7 @@ fn a_group_is_created_by_consuming_then_described_listed_and_deleted() {
 }
 
 #[test]
-fn offsets_are_reset_and_forgotten() {
+fn the_group_command_resets_and_deletes_committed_offsets() {
     let broker = broker();
     assert_eq!(read(&broker, ""), "abcd");
     let reset = |more: &str| broker.run(&format!("group reset billing --topic orders {more}"));
@@ -163,7 +163,7 @@ fn offsets_are_reset_and_forgotten() {
 }
 
 #[test]
-fn a_group_with_members_is_shown_and_protected() {
+fn a_group_with_active_members_can_be_described_but_not_reset_or_deleted() {
     let broker = broker();
     let mut member = Member::join(&broker, "orders");
     let mut read: Vec<String> = (0..4).map(|_| member.next()).collect();
@@ -206,7 +206,7 @@ fn consuming_to_the_end_exits_if_the_member_gets_no_partitions() {
 }
 
 #[test]
-fn a_part_of_a_batch_is_committed() {
+fn consume_commits_only_the_printed_records_when_it_stops_mid_batch() {
     let broker = broker();
     let first = read(&broker, "--commit each -n 1 -o start");
     assert_eq!(first.len(), 1);
@@ -217,7 +217,7 @@ fn a_part_of_a_batch_is_committed() {
 }
 
 #[test]
-fn a_group_is_watched_until_ctrl_c() {
+fn watching_a_group_keeps_printing_until_ctrl_c() {
     let broker = broker();
     assert_eq!(read(&broker, ""), "abcd");
     let mut child = broker.start_printing("group describe billing --watch");
@@ -261,7 +261,7 @@ fn without_times(mut group: Value) -> Value {
 }
 
 #[test]
-fn the_admin_endpoint_and_the_metrics_have_the_same_numbers() {
+fn the_admin_api_and_the_metrics_report_the_same_group_state_as_the_cli() {
     let broker = broker();
     let get = |path: &str| {
         let (status, body) = broker.http("GET", path, "");
@@ -332,7 +332,7 @@ fn the_admin_endpoint_and_the_metrics_have_the_same_numbers() {
 }
 
 #[test]
-fn the_log_of_the_coordinators_can_be_read() {
+fn log_dump_decodes_committed_group_offsets() {
     let mut broker = broker();
     assert_eq!(read(&broker, ""), "abcd");
     broker.stop();
@@ -348,7 +348,7 @@ fn the_log_of_the_coordinators_can_be_read() {
 
 /// Without a commit the lag is not 0, and a reset to the end skips records.
 #[test]
-fn describe_and_reset_report_partitions_without_a_committed_offset() {
+fn the_group_describe_and_reset_commands_report_partitions_without_a_committed_offset() {
     let broker = broker();
     let reset = "group reset g --topic orders --to end";
     broker.ok(&format!("{reset} -p 1 -y"));

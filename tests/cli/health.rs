@@ -8,14 +8,14 @@ use highwater_tests::command_line::{Broker, highwater, run, run_command};
 use crate::output::Outcome as _;
 
 #[test]
-fn a_broker_that_serves_is_ready() {
+fn the_health_command_succeeds_against_a_running_broker() {
     let broker = Broker::start();
     let url = format!("http://{}/readyz", broker.admin);
     run(&format!("health --url {url}")).ok_with("serving");
 }
 
 #[test]
-fn without_a_url_health_uses_the_configured_admin_listener() {
+fn the_health_command_defaults_to_the_configured_admin_listener() {
     let broker = Broker::start();
     let (_, port) = broker.admin.rsplit_once(':').unwrap();
     let mut health = highwater();

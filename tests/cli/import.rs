@@ -30,7 +30,7 @@ fn records(printed: &str) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_has_every_committed_record_once() {
+async fn import_copies_every_committed_record_exactly_once() {
     let kafka = EmbeddedBroker::start().await.unwrap();
     let from = kafka.kafka_address().to_string();
     let source = At(kafka.address().to_string());
@@ -95,7 +95,7 @@ async fn a_copy_has_every_committed_record_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_the_source_has_accepted_is_copied() {
+async fn import_copies_records_with_future_timestamps_or_large_uncompressed_sizes() {
     let kafka = EmbeddedBroker::start().await.unwrap();
     let source = At(kafka.address().to_string());
     let name = "n".repeat(249);
@@ -122,7 +122,7 @@ async fn whatever_the_source_has_accepted_is_copied() {
 
 /// A copy reads its position only after it has fenced the earlier one, which goes on until then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_takes_over_from_one_that_still_runs() {
+async fn a_new_import_fences_a_running_import_without_losing_or_duplicating_records() {
     let kafka = EmbeddedBroker::start().await.unwrap();
     let source = Client::connect(kafka.address().to_string()).await.unwrap();
     let topic = NewTopic::new("t").partitions(1);
@@ -162,7 +162,7 @@ async fn a_copy_takes_over_from_one_that_still_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_secured_source_needs_tls_and_a_login_or_a_certificate() {
+async fn import_authenticates_to_a_tls_source_with_a_password_or_a_client_certificate() {
     let dir = tempfile::tempdir().unwrap();
     let pki = Pki::create(dir.path(), None).unwrap();
     let (node, admin) = (NodeId::new(1), Holder::User("admin".to_owned()));

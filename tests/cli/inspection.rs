@@ -29,7 +29,7 @@ fn unpacked(path: &Path) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn without_a_terminal_top_prints_one_frame() {
+fn the_top_command_prints_once_and_exits_if_stdout_is_not_a_terminal() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::start_in(dir.path(), &["--set", PATIENT_WITH_DISK]);
     broker.ok("topic create idle orders -p 1");
@@ -49,7 +49,7 @@ fn without_a_terminal_top_prints_one_frame() {
 }
 
 #[test]
-fn top_restores_the_terminal_after_a_key_and_after_a_signal() {
+fn the_top_command_restores_the_terminal_on_quit_and_on_sigterm() {
     let broker = Broker::start();
     for signal in [None, Some(Signal::TERM)] {
         // `script` provides the terminal; `stty -g` prints its modes.
@@ -99,7 +99,7 @@ fn top_restores_the_terminal_after_a_key_and_after_a_signal() {
 }
 
 #[test]
-fn a_bundle_has_no_credentials_of_a_failing_store() {
+fn a_support_bundle_omits_the_credentials_of_a_failing_object_store() {
     let dir = tempfile::tempdir().unwrap();
     let (keys, path) = (dir.path().join("keys"), dir.path().join("bundle.tar.gz"));
     let text = "AWS_ACCESS_KEY_ID=planted-id\nAWS_SECRET_ACCESS_KEY=planted-key\n";
@@ -126,7 +126,7 @@ fn a_bundle_has_no_credentials_of_a_failing_store() {
 }
 
 #[test]
-fn a_bundle_has_no_secret_and_no_record() {
+fn a_support_bundle_contains_no_secrets_and_no_record_data() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     // The most talkative log is the most likely to leak.
@@ -203,7 +203,7 @@ fn a_bundle_has_no_secret_and_no_record() {
 }
 
 #[test]
-fn brokers_that_differ_come_first_and_one_that_is_down_is_noted() {
+fn the_cluster_settings_command_first_lists_the_settings_that_differ_between_brokers() {
     let dir = tempfile::tempdir().unwrap();
     let mut launches = launches(dir.path(), 3, &[]);
     launches[1] = launches[1]

@@ -7,7 +7,7 @@ use crate::output::{Outcome as _, Text as _};
 use crate::shell::Cli as _;
 
 #[test]
-fn a_journal_begins_on_demand_survives_a_kill_and_ends_with_a_clean_stop() {
+fn the_journal_file_survives_a_kill_and_is_removed_by_a_clean_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     let (root, file) = (dir.path().to_str().unwrap(), dir.path().join("journal"));
     let log = |verb: &str| run_args(&["log", verb, root]);
@@ -45,7 +45,7 @@ fn a_journal_begins_on_demand_survives_a_kill_and_ends_with_a_clean_stop() {
 }
 
 #[test]
-fn only_a_data_directory_is_replayed() {
+fn log_replay_refuses_a_path_that_is_not_a_data_directory() {
     run("log replay /nowhere").fails(5);
     let dir = tempfile::tempdir().unwrap();
     run_args(&["log", "replay", dir.path().to_str().unwrap()]).fails_with(1, "data-dir");

@@ -290,7 +290,7 @@ fn print_logs(dir: &Path) {
 }
 
 #[test]
-fn every_page_with_shell_blocks_is_run() {
+fn every_manual_page_with_shell_examples_has_a_test() {
     for folder in FOLDERS {
         for entry in fs::read_dir(workspace_root().join(folder)).unwrap() {
             let path = format!("{folder}/{}", entry.unwrap().file_name().display());
@@ -303,12 +303,12 @@ fn every_page_with_shell_blocks_is_run() {
 
 #[test]
 #[should_panic(expected = "a command has failed")]
-fn a_failed_command_fails_the_page() {
+fn a_manual_page_test_fails_if_one_of_its_commands_fails() {
     Page::of_text("```sh\nfalse | cat\necho later\n```\n").finish();
 }
 
 #[test]
 #[should_panic(expected = "the page does not show")]
-fn output_that_the_page_does_not_show_fails_the_page() {
+fn the_runner_of_documentation_examples_fails_if_a_command_prints_undocumented_output() {
     Page::of_text("```sh\necho one\necho two\n```\n\n```text\none\n```\n").finish();
 }

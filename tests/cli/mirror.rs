@@ -106,7 +106,7 @@ async fn plant(address: &str, gap: u64, value: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn committed_records_keep_their_offsets_and_their_compression() {
+async fn a_mirror_preserves_the_offsets_and_compression_of_committed_records() {
     let stage = Stage::new("t -p 2").await;
     let (source, to) = (&stage.source, &stage.to);
     source.feed("produce t -p 0 -z zstd", "x".repeat(3 << 20) + "\n");
@@ -159,7 +159,7 @@ async fn committed_records_keep_their_offsets_and_their_compression() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn gaps_are_kept_unless_they_may_hide_a_tombstone() {
+async fn mirroring_a_compacted_topic_fails_if_a_tombstone_may_have_expired_before_it_was_copied() {
     let stage = Stage::new("t -p 1 -c mirror.id=7 -c cleanup.policy=compact").await;
     for (gap, value) in [(5, "a"), (1000, "b")] {
         plant(&stage.source.0, gap, value).await;
@@ -189,7 +189,7 @@ async fn gaps_are_kept_unless_they_may_hide_a_tombstone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_topics_partitions_and_settings_are_followed_until_the_promotion() {
+async fn a_running_mirror_copies_new_topics_partitions_and_config_changes_from_the_source() {
     let stage = Stage::new("a1 other -p 1 -c segment.ms=2h -c min.insync.replicas=1").await;
     let (source, to) = (&stage.source, &stage.to);
     let admin = Client::connect(to.address.clone()).await.unwrap().admin();
@@ -236,7 +236,7 @@ async fn new_topics_partitions_and_settings_are_followed_until_the_promotion() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_offsets_of_groups_only_move_forward() {
+async fn a_mirror_never_moves_consumer_group_offsets_backwards() {
     let stage = Stage::new("t -p 1").await;
     stage.source.feed("produce t", "a\nb\nc\nd\n");
     let admin = Client::connect(stage.to.address.clone())
@@ -284,7 +284,7 @@ async fn the_offsets_of_groups_only_move_forward() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_after_an_open_transaction_keep_a_mirror_from_being_promoted() {
+async fn mirror_promote_fails_while_an_open_source_transaction_blocks_later_records() {
     let stage = Stage::new("t -p 1").await;
     stage.copy("t");
     let client = Client::connect(stage.source.0.clone()).await.unwrap();
@@ -354,7 +354,7 @@ async fn a_source_that_is_truncated_recreated_or_gone_stops_the_mirror() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn deletions_are_followed_only_on_request() {
+async fn a_mirror_applies_source_record_deletions_only_with_the_follow_deletions_flag() {
     let stage = Stage::new("t -p 1").await;
     let (source, to) = (&stage.source, &stage.to);
     source.feed("produce t", "a\nb\nc\n");
@@ -383,7 +383,7 @@ async fn deletions_are_followed_only_on_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn schemas_keep_their_ids_and_are_followed() {
+async fn a_mirror_copies_schema_registry_changes_and_preserves_schema_ids() {
     let stage = Stage::new("t -p 1").await;
     let (source, to) = (&stage.source, &stage.to);
     let arguments = format!("t --from-registry {}", stage.kafka.schemas_url());

@@ -27,7 +27,7 @@ fn config_check_accepts_a_valid_file_and_lists_the_errors_of_an_invalid_one() {
 }
 
 #[test]
-fn settings_are_explained() {
+fn config_explain_shows_the_default_value_and_origin_of_a_setting() {
     let text = run("config explain retention.ms").ok();
     text.assert_has_all(&["HIGHWATER_RETENTION_MS", "default"]);
     let json = run("config explain retention.ms -o json").json();
@@ -78,7 +78,7 @@ fn segment_with_records(segments: &[PathBuf]) -> &PathBuf {
 }
 
 #[test]
-fn batches_and_records_are_dumped() {
+fn log_dump_prints_the_batches_and_records_of_a_segment() {
     let (_dir, segments) = stopped_broker();
     let segment = segment_with_records(&segments).to_str().unwrap().to_owned();
     run_args(&["log", "dump", &segment]).ok_with("BASE");
@@ -90,7 +90,7 @@ fn batches_and_records_are_dumped() {
 }
 
 #[test]
-fn damage_is_found_and_nothing_is_changed() {
+fn log_verify_reports_a_corrupt_segment_without_modifying_it() {
     let (dir, segments) = stopped_broker();
     let root = dir.path().to_str().unwrap();
     run_args(&["log", "verify", root]).ok();
@@ -109,7 +109,7 @@ fn damage_is_found_and_nothing_is_changed() {
 }
 
 #[test]
-fn seals_and_indexes_are_checked() {
+fn log_verify_detects_corrupt_segment_metadata_and_index_files() {
     let dir = tempfile::tempdir().unwrap();
     let mut broker = Broker::start_in(dir.path(), &[]);
     broker.ok("topic create t -p 1 -c segment.bytes=1MiB -c max.message.bytes=64KiB");

@@ -85,7 +85,7 @@ fn files_are_produced_in_order_with_every_codec() {
 }
 
 #[test]
-fn a_large_input_arrives_whole_and_in_order() {
+fn the_produce_command_delivers_every_line_of_a_large_input_in_order() {
     let broker = with_topic("t -p 1");
     let input: String = (0..300_000)
         .map(|n| format!("record number {n} of many\n"))
@@ -204,7 +204,7 @@ fn input_with_crlf_a_bom_or_utf16_gives_the_same_records_as_plain_utf8() {
 }
 
 #[test]
-fn nothing_after_a_bad_line_is_stored() {
+fn produce_stores_no_records_after_an_invalid_input_line() {
     let broker = with_topic("t -p 1 -c max.message.bytes=1KiB");
     let dir = tempfile::tempdir().unwrap();
     let sh = Shell::new(&dir, &broker.address);
@@ -250,7 +250,7 @@ fn produce_fails_on_a_missing_topic_partition_or_file_or_an_oversized_record() {
 }
 
 #[test]
-fn a_typed_line_does_not_wait_for_the_end_of_the_input() {
+fn produce_sends_each_line_without_waiting_for_the_end_of_stdin() {
     let broker = with_topic("t -p 1");
     let mut child = broker.start_reading("produce t");
     let mut stdin = child.stdin.take().unwrap();
@@ -263,7 +263,7 @@ fn a_typed_line_does_not_wait_for_the_end_of_the_input() {
 }
 
 #[test]
-fn ctrl_c_delivers_what_was_read() {
+fn produce_exits_with_130_on_ctrl_c_and_earlier_lines_stay_stored() {
     let broker = with_topic("t -p 1");
     let mut child = broker.start_reading("produce t");
     let mut stdin = child.stdin.take().unwrap();

@@ -26,7 +26,7 @@ fn declined(home: &Path, line: &str) -> Run {
 }
 
 #[test]
-fn a_kafka_properties_file_logs_in_to_a_secured_cluster_and_becomes_a_profile() {
+fn the_cli_can_log_in_with_a_kafka_properties_file_and_save_it_as_a_profile() {
     let dir = tempfile::tempdir().unwrap();
     let home = dir.path();
     let run = |line: &str| run_command(&mut at_home(home, line), b"");
@@ -79,7 +79,7 @@ fn a_kafka_properties_file_logs_in_to_a_secured_cluster_and_becomes_a_profile() 
 }
 
 #[test]
-fn profiles_are_added_chosen_and_removed() {
+fn the_profile_command_adds_selects_and_removes_connection_profiles() {
     let dir = tempfile::tempdir().unwrap();
     let run = |line: &str| run_command(&mut at_home(dir.path(), line), b"");
     run("profile add a -b h:1").ok();

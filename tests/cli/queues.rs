@@ -44,7 +44,7 @@ fn has_ended(id: &str) -> bool {
 }
 
 #[test]
-fn the_exit_status_settles_a_job_and_redrive_redelivers_dead_letters() {
+fn the_queue_work_command_accepts_retries_or_dead_letters_a_job_by_the_scripts_exit_status() {
     let broker = with_queue("--attempts 2 --backoff none", "a:0\nb:65\nc:3\n");
     let script = "status=$(cat)
         echo $HIGHWATER_JOB_TOPIC/$HIGHWATER_JOB_PARTITION/$HIGHWATER_JOB_OFFSET $HIGHWATER_JOB_KEY $HIGHWATER_JOB_ATTEMPT
@@ -70,7 +70,7 @@ fn the_exit_status_settles_a_job_and_redrive_redelivers_dead_letters() {
 }
 
 #[test]
-fn a_job_that_hangs_times_out_and_an_expired_original_stops_a_redrive() {
+fn redriving_a_dead_letter_needs_the_republish_flag_if_the_original_record_was_deleted() {
     let broker = with_queue("--attempts 1 -c dead.letters=failed", "a:1\n");
     work(&broker, "-n 1 --job-timeout 50ms", "sleep 120").ok();
     broker.prints("consume failed -n 1 -f %h", "killed after --job-timeout");
@@ -81,7 +81,7 @@ fn a_job_that_hangs_times_out_and_an_expired_original_stops_a_redrive() {
 }
 
 #[test]
-fn a_program_that_cannot_run_does_not_use_up_the_queue() {
+fn the_queue_work_command_exits_if_the_program_for_its_jobs_cannot_be_started() {
     let broker = with_queue("--attempts 1", "a:1\nb:2\nc\0:3\n");
     broker.refuses("queue work mail -j 3 -- /nowhere", 1, "cannot run /nowhere");
     // The shell has run, so this costs one attempt.
@@ -94,7 +94,7 @@ fn a_program_that_cannot_run_does_not_use_up_the_queue() {
 }
 
 #[test]
-fn parallel_jobs_finish_after_ctrl_c() {
+fn queue_work_lets_running_jobs_finish_after_ctrl_c() {
     let (broker, dir) = (with_queue("", "a:1\nb:2\n"), tempfile::tempdir().unwrap());
     let script = "echo started; while [ -d $PWD -a ! -e go ]; do sleep 0.02; done";
     let mut command = worker(&broker, "-j 2", script);
@@ -112,7 +112,7 @@ fn parallel_jobs_finish_after_ctrl_c() {
 }
 
 #[test]
-fn a_lost_lease_and_a_second_signal_kill_the_program_with_its_children() {
+fn queue_work_kills_the_job_processes_on_a_lost_lease_or_a_second_signal() {
     let broker = with_queue("-c lease=2s", "a:1\n");
     let (mut child, id) = hanging_worker(&broker, "-n 1");
     broker.ok("queue reset mail --to start");
@@ -127,7 +127,7 @@ fn a_lost_lease_and_a_second_signal_kill_the_program_with_its_children() {
 }
 
 #[test]
-fn a_queue_is_configured_paused_reset_and_deleted() {
+fn the_queue_command_configures_pauses_resets_and_deletes_a_queue() {
     let broker = with_queue("--order key", "a:1\nb:2\n");
     let describe = || broker.json("queue describe mail -o json");
     broker.ok("topic create more -p 1");
@@ -177,7 +177,7 @@ fn a_queue_is_configured_paused_reset_and_deleted() {
 }
 
 #[test]
-fn queues_converge_on_their_file_and_lose_progress_only_when_confirmed() {
+fn the_apply_command_updates_queues_but_deletes_them_only_with_the_delete_queues_flag() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
@@ -207,7 +207,7 @@ fn queues_converge_on_their_file_and_lose_progress_only_when_confirmed() {
 }
 
 #[test]
-fn the_documented_rights_are_enough() {
+fn the_documented_acls_suffice_to_create_and_describe_a_queue() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::start_in(dir.path(), &["--secure"]);
     let sh = Shell::new(&dir, &broker.address);

@@ -84,7 +84,7 @@ fn rejoin(line: &str) -> String {
 }
 
 #[test]
-fn the_printed_command_brings_a_broker_back_with_its_replicas() {
+fn the_suggested_rejoin_command_restores_a_broker_with_corrupt_metadata_files() {
     let mut cluster = filled_cluster();
     let dir = cluster.data_dir(HURT).to_owned();
     let log = dir_of_topic(&dir, "__metadata");
@@ -113,7 +113,7 @@ fn the_printed_command_brings_a_broker_back_with_its_replicas() {
 }
 
 #[test]
-fn without_a_healthy_quorum_the_command_changes_nothing() {
+fn quorum_rejoin_fails_and_changes_no_files_without_a_healthy_quorum() {
     let mut cluster = filled_cluster();
     let dir = cluster.data_dir(HURT).to_owned();
     let line = format!("quorum rejoin --data-dir {}", dir.display());
@@ -126,7 +126,7 @@ fn without_a_healthy_quorum_the_command_changes_nothing() {
 }
 
 #[test]
-fn lost_files_of_the_identity_are_written_again() {
+fn a_broker_restarts_despite_a_missing_identity_file_or_a_corrupt_epoch_file() {
     let mut cluster = filled_cluster();
     let dir = cluster.data_dir(HURT).to_owned();
     let damages: [&dyn Fn(); 4] = [
@@ -143,7 +143,7 @@ fn lost_files_of_the_identity_are_written_again() {
 }
 
 #[test]
-fn an_identity_that_names_another_node_is_refused() {
+fn a_broker_refuses_to_start_if_its_identity_file_has_another_node_id() {
     let mut cluster = filled_cluster();
     cluster.terminate(HURT);
     let path = cluster.data_dir(HURT).join("identity");

@@ -76,7 +76,7 @@ impl Three {
 }
 
 #[test]
-fn adding_replicas_survives_a_controller_kill_and_a_lost_replica_is_reported() {
+fn raising_the_replication_factor_completes_even_if_the_controller_is_killed() {
     let mut three = Three::start();
     let health = three.json("cluster health --wait healthy --timeout 55s -o json");
     let controller = health["controller_id"].as_u64().unwrap() as usize - 1;
@@ -105,7 +105,7 @@ fn adding_replicas_survives_a_controller_kill_and_a_lost_replica_is_reported() {
 }
 
 #[test]
-fn set_replicas_apply_and_the_admin_endpoint_change_the_replication_factor() {
+fn the_replication_factor_can_be_changed_through_the_cli_and_the_http_admin_api() {
     let three = Three::start();
     let raised = three.run("topic set-replicas t --to 2");
     raised.stderr.assert_has("of 4 partitions done");
@@ -134,7 +134,7 @@ fn set_replicas_apply_and_the_admin_endpoint_change_the_replication_factor() {
 }
 
 #[test]
-fn an_impossible_number_of_replicas_changes_nothing() {
+fn set_replicas_rejects_an_invalid_replication_factor_or_topic() {
     let broker = with_topic("t");
     for (topic, replicas, status, cause, http) in [
         ("t", "0", 64, "--to", 400),

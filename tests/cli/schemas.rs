@@ -99,7 +99,7 @@ fn a_subject_is_registered_evolved_configured_and_deleted() {
 }
 
 #[test]
-fn records_of_every_format_return_as_the_same_json() {
+fn avro_protobuf_and_json_schema_records_round_trip_through_produce_and_consume() {
     let (broker, dir) = (with_topic("t -p 1"), files());
     let shell = Shell::new(&dir, &broker.address);
     shell.refuses("produce t --schema latest", 5, "t-value");
@@ -126,7 +126,7 @@ fn records_of_every_format_return_as_the_same_json() {
 
 /// Other threads decode these batches, except with a limit or a group.
 #[test]
-fn large_batches_are_decoded_whole_and_in_order() {
+fn the_consume_command_decodes_all_records_of_large_batches_in_order() {
     let (broker, dir) = (with_topic("t -p 1"), files());
     let shell = Shell::new(&dir, &broker.address);
     let line = |a| format!("{{\"a\":{a},\"b\":\"{:200}\"}}\n", "");
@@ -235,7 +235,7 @@ fn lookups_in_an_external_registry_are_cached_and_pause_while_it_is_down() {
 }
 
 #[test]
-fn import_keeps_ids_and_versions() {
+fn the_schema_import_command_preserves_schema_ids_and_versions() {
     let (address, _heads) = mock(|path| match path {
         "/subjects" => json!(["s"]),
         "/subjects/s/versions" => json!([3]),

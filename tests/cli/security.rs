@@ -10,7 +10,7 @@ use crate::output::{Outcome as _, Text as _};
 use crate::shell::Cli as _;
 
 #[test]
-fn a_secure_broker_needs_one_flag_and_its_clients_one_variable() {
+fn the_secure_flag_enables_tls_and_generates_a_working_admin_client_config() {
     let dir = tempfile::tempdir().unwrap();
     let mut broker = Broker::start_in(dir.path(), &["--secure", "--set", "tls.reload.interval=1d"]);
     let pki = dir.path().join("security");
@@ -93,7 +93,7 @@ fn security_check_reports_an_unsecured_broker() {
 }
 
 #[test]
-fn a_user_may_do_what_the_commands_have_allowed_until_it_is_deleted() {
+fn a_created_user_has_only_the_granted_acls_and_cannot_log_in_once_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::start_in(dir.path(), &["--secure"]);
     let admin = dir.path().join("security/user-admin");
@@ -138,7 +138,7 @@ fn a_user_may_do_what_the_commands_have_allowed_until_it_is_deleted() {
 }
 
 #[test]
-fn a_broker_does_not_start_with_a_protection_that_it_would_ignore() {
+fn a_broker_refuses_to_start_with_a_security_setting_that_would_have_no_effect() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     let refusal = |args: &[&str]| {

@@ -66,7 +66,7 @@ impl Drop for Service {
 }
 
 #[test]
-fn a_broker_reports_its_start_a_reload_and_its_shutdown() {
+fn a_broker_notifies_systemd_of_readiness_reload_and_shutdown() {
     let mut service = Service::start(false, &["--set", "shutdown.timeout=10m"]);
     let mut reports = std::iter::repeat_with(|| service.report());
     let ready = reports.find(|report| !report.starts_with("EXTEND_TIMEOUT_USEC="));
@@ -87,7 +87,7 @@ fn a_broker_reports_its_start_a_reload_and_its_shutdown() {
 }
 
 #[test]
-fn a_long_start_extends_its_time_limit_and_is_not_ready() {
+fn a_slow_startup_extends_the_systemd_timeout_without_reporting_ready() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let seed = silent.local_addr().unwrap().to_string();
     let service = Service::start(true, &["--seed", &seed]);

@@ -133,7 +133,7 @@ impl Hostile {
 }
 
 #[test]
-fn listing_commands_escape_names_and_fail_if_stdout_is_a_full_disk() {
+fn commands_that_list_resources_escape_control_characters_in_names() {
     let hostile = Hostile::start();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let member = runtime.block_on(async {
@@ -203,7 +203,7 @@ fn consume_replaces_control_characters_only_on_a_terminal() {
 }
 
 #[test]
-fn a_broker_escapes_its_log_and_outlives_the_reader() {
+fn a_broker_escapes_its_log_output_and_keeps_running_if_stderr_is_unwritable() {
     let dir = tempfile::tempdir().unwrap();
     let serve = |format: &str, log: Stdio| {
         let mut broker = command("broker --listen 127.0.0.1:0 --admin off --console off");
@@ -232,7 +232,7 @@ fn a_broker_escapes_its_log_and_outlives_the_reader() {
 
 /// `highwater_terminal::output` escapes what it prints, and never panics.
 #[test]
-fn verbs_print_only_through_the_output_module() {
+fn subcommands_print_only_through_the_output_module() {
     /// They write records, a screen or a log, and escape these themselves.
     const EXCEPTIONS: [&str; 6] = [
         "backup/sink.rs",

@@ -67,7 +67,7 @@ fn newest(objects: &Path) -> PathBuf {
 }
 
 #[test]
-fn the_status_shows_both_tiers_and_a_drop_keeps_the_local_one() {
+fn the_tier_drop_command_discards_remote_records_and_keeps_local_ones() {
     let (dir, mut broker, objects) = uploaded();
     broker.ok("topic create plain");
     broker.refuses("tier status plain", 1, "tiered=on");
@@ -126,7 +126,7 @@ fn the_status_shows_both_tiers_and_a_drop_keeps_the_local_one() {
 }
 
 #[test]
-fn repair_restores_objects_from_the_local_log_or_requires_the_give_up_flag() {
+fn the_tier_repair_command_reuploads_damaged_objects_unless_the_local_records_are_gone() {
     let (dir, broker, objects) = uploaded();
     broker.prints("tier check --deep", "1 partition: 0 faults");
     fs::write(objects.join("notes.txt"), "not ours").unwrap();
@@ -157,7 +157,7 @@ fn repair_restores_objects_from_the_local_log_or_requires_the_give_up_flag() {
 }
 
 #[test]
-fn repair_and_drop_consider_every_replica() {
+fn the_tier_repair_and_drop_commands_check_which_records_each_replica_has_locally() {
     let dir = tempfile::tempdir().unwrap();
     let mut all = launches(
         dir.path(),
@@ -208,7 +208,7 @@ fn repair_and_drop_consider_every_replica() {
 }
 
 #[test]
-fn a_store_that_would_stop_the_start_fails_the_check_of_the_settings() {
+fn config_check_rejects_an_invalid_object_store_url() {
     let run = run_args(&[
         "config",
         "check",

@@ -52,7 +52,7 @@ fn a_topic_is_created_listed_described_expanded_and_deleted() {
 }
 
 #[test]
-fn creating_twice_is_an_error_unless_asked_otherwise() {
+fn creating_an_existing_topic_fails_without_the_if_not_exists_flag() {
     let broker = with_topic("a b");
     let error = broker.fails("topic create b c", 1);
     error.assert_has_all(&["b", "--if-not-exists"]);
@@ -63,7 +63,7 @@ fn creating_twice_is_an_error_unless_asked_otherwise() {
 }
 
 #[test]
-fn a_dry_run_creates_nothing() {
+fn the_topic_create_command_creates_no_topic_in_a_dry_run() {
     let broker = Broker::start();
     let text = broker.ok("topic create a -p 2 --dry-run");
     text.assert_has("would be created: 2 partitions");
@@ -73,7 +73,7 @@ fn a_dry_run_creates_nothing() {
 }
 
 #[test]
-fn more_than_one_replica_is_refused_clearly() {
+fn topic_create_rejects_a_replication_factor_above_the_broker_count_with_a_hint() {
     let broker = Broker::start();
     let error = broker.fails("topic create a -r 2", 1);
     assert!(error.starts_with("error: "), "{error}");
@@ -111,7 +111,7 @@ fn topic_config_gets_sets_and_unsets_settings() {
 }
 
 #[test]
-fn trimming_deletes_the_oldest_records() {
+fn the_topic_trim_command_deletes_the_records_before_the_given_offset() {
     let broker = with_topic("a -p 1");
     broker.feed("produce a", "0\n1\n2\n3\n4\n");
     let dry = broker.json("topic trim a --before 2 --dry-run -o json");
@@ -146,7 +146,7 @@ fn topic_offsets_looks_up_offsets_by_timestamp() {
 }
 
 #[test]
-fn the_cluster_shows_its_broker() {
+fn cluster_info_shows_the_broker_address_and_the_topic_and_partition_counts() {
     let broker = with_topic("a -p 4");
     let info = broker.json("cluster info -o json");
     assert_eq!(info["topics"], 1);

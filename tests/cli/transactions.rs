@@ -43,7 +43,7 @@ fn a_transactional_produce_commits_all_records_or_none() {
 }
 
 #[test]
-fn an_open_transaction_is_shown_and_aborted() {
+fn the_txn_command_lists_describes_and_aborts_an_open_transaction() {
     let broker = with_topic("t -p 1");
     let mut producing = broker.command("produce t --transaction import");
     producing.stdin(Stdio::piped()).stderr(Stdio::piped());
@@ -154,7 +154,7 @@ fn a_hanging_transaction_is_found_and_aborted() {
 }
 
 #[test]
-fn the_log_of_the_coordinators_can_be_read() {
+fn log_dump_decodes_transaction_state_records() {
     let mut broker = with_topic("t -p 1");
     broker.feed("produce t --transaction import", "a\n");
     broker.stop();
@@ -170,7 +170,7 @@ fn the_log_of_the_coordinators_can_be_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transactions_need_an_upgrade_of_the_cluster() {
+async fn transactions_fail_on_an_old_metadata_version_until_cluster_upgrade_is_run() {
     let old = EmbeddedBroker::start_build(MetadataVersion::FIRST);
     let mut broker = old.await.unwrap();
     broker.install_build(TRANSACTIONS);

@@ -48,7 +48,7 @@ fn fails_with(mut child: Child, reason: &str) {
 }
 
 #[test]
-fn output_that_cannot_be_written_is_an_error_and_is_not_committed() {
+fn commands_fail_and_commit_no_offsets_if_stdout_cannot_be_written() {
     let broker = Broker::start();
     let at = At(broker.address.clone());
     at.ok("topic create t -p 1");
@@ -82,7 +82,7 @@ fn output_that_cannot_be_written_is_an_error_and_is_not_committed() {
 }
 
 #[test]
-fn describe_and_export_fail_if_missing_permissions_make_them_incomplete() {
+fn topic_describe_and_apply_export_exit_nonzero_if_acls_hide_part_of_their_output() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::start_in(dir.path(), &["--secure"]);
     let sh = Shell::new(&dir, &broker.address);
@@ -168,7 +168,7 @@ async fn commands_exit_nonzero_if_a_dead_broker_makes_their_results_incomplete()
 }
 
 #[test]
-fn a_wait_for_moves_fails_if_they_are_cancelled() {
+fn commands_waiting_for_a_partition_reassignment_fail_if_it_is_cancelled() {
     let dir = tempfile::tempdir().unwrap();
     let slow = ["replication.catchup.rate=64KiB", "balance.on.node.add=off"];
     let slow = slow.map(|setting| ["--set", setting]).concat();
@@ -198,7 +198,7 @@ fn a_wait_for_moves_fails_if_they_are_cancelled() {
 }
 
 #[test]
-fn a_drain_that_cannot_go_on_says_why() {
+fn a_blocked_node_drain_prints_what_it_is_waiting_for() {
     let broker = Broker::start();
     let at = At(broker.address.clone());
     at.ok("topic create t -p 1");
@@ -212,7 +212,7 @@ fn a_drain_that_cannot_go_on_says_why() {
 }
 
 #[test]
-fn a_broker_is_removed_right_after_its_shutdown() {
+fn the_node_remove_command_succeeds_right_after_a_drained_broker_shuts_down() {
     let dir = tempfile::tempdir().unwrap();
     let first = Broker::start_in(&dir.path().join("1"), &[]);
     let mut second = Broker::start_in(&dir.path().join("2"), &["--seed", first.address.as_str()]);
@@ -223,7 +223,7 @@ fn a_broker_is_removed_right_after_its_shutdown() {
 }
 
 #[test]
-fn a_broker_is_removed_right_after_it_was_killed() {
+fn node_remove_with_force_succeeds_right_after_the_broker_is_killed() {
     let dir = tempfile::tempdir().unwrap();
     let first = Broker::start_in(&dir.path().join("1"), &[]);
     let second = Broker::start_in(&dir.path().join("2"), &["--seed", first.address.as_str()]);
@@ -234,7 +234,7 @@ fn a_broker_is_removed_right_after_it_was_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upgrade_that_an_old_broker_prevents_is_not_complete() {
+async fn cluster_upgrade_fails_and_names_the_broker_that_still_runs_an_old_build() {
     let old = EmbeddedBroker::start_build(MetadataVersion::FIRST)
         .await
         .unwrap();

@@ -45,7 +45,7 @@ fn found(verdict: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn a_run_with_kills_and_pauses_is_valid_and_a_falsified_history_is_not() {
+fn verify_passes_a_run_with_kills_and_pauses_and_rejects_a_tampered_history() {
     let dir = tempfile::tempdir().unwrap();
     let history = dir.path().join("history");
     let mut command = command("verify run --spawn 3 --faults kill,pause --duration 10s --seed 3");
@@ -108,7 +108,7 @@ fn a_run_with_kills_and_pauses_is_valid_and_a_falsified_history_is_not() {
 }
 
 #[test]
-fn a_run_on_an_existing_cluster_deletes_its_topics_unless_told_to_keep_them() {
+fn the_verify_command_deletes_the_topics_it_created_unless_told_to_keep_them() {
     let broker = Broker::start();
     let address = broker.address.as_str();
     let run = verify(&format!("run -b {address} -d 2s -p 2 --rate 400"));
@@ -128,7 +128,7 @@ fn a_run_on_an_existing_cluster_deletes_its_topics_unless_told_to_keep_them() {
 }
 
 #[test]
-fn a_run_in_which_too_little_happened_does_not_pass() {
+fn verify_does_not_pass_a_run_with_too_few_operations_or_injected_faults() {
     let broker = Broker::start();
     let address = broker.address.as_str();
     let few = verify(&format!(

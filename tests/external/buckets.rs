@@ -14,7 +14,7 @@ use self::proxy::{Fault, Proxy, Way};
 use self::servers::{KEY_ID, REGION, SECRET, Server};
 
 #[test]
-fn backups_and_tiered_topics_work_with_garage() {
+fn backups_and_tiered_topics_work_with_the_garage_s3_server() {
     check(&Server::garage());
 }
 

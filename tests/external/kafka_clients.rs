@@ -131,7 +131,7 @@ async fn librdkafka_passes_the_client_scenario() {
 
 /// What aiokafka has committed and aborted, librdkafka and the native client see in the same way.
 #[tokio::test(flavor = "multi_thread")]
-async fn aiokafka_transactions_read_the_same_in_kcat_and_the_native_client() {
+async fn kcat_and_the_native_client_read_only_the_transactions_that_aiokafka_committed() {
     for runtime in [Runtime::Python, Runtime::OldPython] {
         let cluster = start().await;
         finish(scenario(runtime, "aio.py", &cluster)).await;
@@ -172,7 +172,7 @@ async fn java_4_passes_the_client_scenario_with_transaction_protocol_v2() {
 
 /// With the first protocol of transactions.
 #[tokio::test(flavor = "multi_thread")]
-async fn java_3_passes_the_client_scenario_with_transaction_protocol_v1() {
+async fn the_kafka_3_java_client_works_with_transaction_protocol_v1() {
     assert_eq!(run(Runtime::Java3, "Jvm.java").await, [4].into());
 }
 
@@ -182,7 +182,7 @@ async fn kafka_connect_runs_connectors_against_the_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn groups_change_their_protocol_by_rolling_restarts() {
+async fn consumer_groups_migrate_to_kip_848_and_back_by_rolling_restarts() {
     run(Runtime::Python, "migration.py").await;
 }
 

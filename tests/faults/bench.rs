@@ -37,7 +37,7 @@ fn commits() -> Option<usize> {
 }
 
 #[test]
-fn the_benchmark_of_failovers_reports_both_rows_of_a_fault_and_loses_no_record() {
+fn bench_failover_reports_downtime_for_controller_and_non_controller_faults() {
     let fault = chosen_fault();
     println!("HIGHWATER_TEST_FAULT={fault}");
     let dir = tempfile::tempdir().unwrap();

@@ -72,7 +72,7 @@ async fn write(client: &Client, partition: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_get_past_a_leader_that_is_cut_off() {
+async fn clients_switch_to_the_new_leader_when_the_old_one_is_isolated_from_other_brokers() {
     let cluster = ClusterProcess::start_in_namespaces(3, &quick_but(&KAFKA));
     let health = Health::of(cluster.seeds(), DEADLINE).await;
     health.create(TOPIC, 3, &[]).await;
@@ -117,7 +117,7 @@ async fn clients_get_past_a_leader_that_is_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_quorum_a_topic_is_described_with_its_last_replicas() {
+async fn describe_topic_returns_the_last_known_replicas_when_the_quorum_is_lost() {
     let mut cluster = ClusterProcess::start(3, QUICK);
     let health = Health::of(&cluster.seeds()[..1], DEADLINE).await;
     health.create(TOPIC, 3, &[]).await;

@@ -116,12 +116,12 @@ fn full_disk(durability: &str) {
 }
 
 #[test]
-fn synced_topics_live_through_a_full_disk() {
+fn a_topic_with_synced_durability_survives_a_full_disk() {
     full_disk("synced");
 }
 
 #[test]
-fn replicated_topics_live_through_a_full_disk() {
+fn a_topic_with_replicated_durability_survives_a_full_disk() {
     full_disk("replicated");
 }
 
@@ -157,7 +157,7 @@ fn a_broker_starts_on_a_full_disk() {
 /// `storage.min.free.bytes` stops appends before the disk is full, so that there is space for
 /// metadata and indexes.
 #[test]
-fn appends_stop_before_the_last_bytes_are_gone() {
+fn produce_is_refused_when_free_disk_space_is_below_the_configured_minimum() {
     let (_dir, broker, mut client) = start_connected(&["storage.min.free.bytes=1000TiB"]);
     let topic = client.create_topic("t", 1);
     let Refused { code, message } = retry("the check of free space runs", || {

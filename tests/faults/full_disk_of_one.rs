@@ -112,7 +112,7 @@ fn goes_on_without(topic: &TopicDescription, broker: usize) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_of_one_broker_stops_nobody_else() {
+async fn a_full_disk_on_one_broker_does_not_block_partitions_led_by_other_brokers() {
     let mut disks = Vec::new();
     let plan = Plan {
         partitions: 3,

@@ -108,7 +108,7 @@ async fn produce(client: &Client, group: &Group) -> Ends {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commits_hold_while_members_join_and_leave_all_the_time() {
+async fn committed_offsets_stay_consistent_while_members_constantly_join_and_leave() {
     let cluster = start_quick_cluster(3, |config| {
         config.coordinators.group_partitions = 1;
         config.coordinators.assignment_interval = Duration::from_millis(50);

@@ -193,7 +193,8 @@ async fn a_peer_with_a_wrong_cluster_id_or_another_nodes_id_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stale_broker_epoch_an_unknown_node_or_a_wrong_directory_id_is_refused() {
+async fn broker_heartbeats_and_registrations_with_a_wrong_epoch_node_id_or_directory_id_are_refused()
+ {
     let target = Target::start().await;
     let two = NodeId::new(2);
     let (topic, leader, ..) = target.topic("t", 3);
@@ -222,7 +223,7 @@ async fn a_stale_broker_epoch_an_unknown_node_or_a_wrong_directory_id_is_refused
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_proposal_that_is_late_or_comes_twice_changes_nothing() {
+async fn a_stale_or_duplicate_alter_partition_request_does_not_change_the_isr() {
     let target = Target::start().await;
     let (topic, leader, leader_epoch, replicas) = target.topic("t", 3);
     let propose = |of: NodeId, epoch: BrokerEpoch, change: &dyn Fn(&mut IsrProposal)| {
@@ -353,7 +354,7 @@ async fn invalid_replica_fetches_are_refused_and_do_not_move_the_high_watermark(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn settings_that_contradict_each_other_are_refused_with_the_remedy() {
+async fn an_impossible_replication_factor_or_min_isr_is_refused_with_the_reason() {
     let target = Target::start().await;
     let mut client = target.client();
     let (code, message) = create(&mut client, "none", Some(0), &[]);
@@ -380,7 +381,7 @@ async fn settings_that_contradict_each_other_are_refused_with_the_remedy() {
 
 /// Invalid request bodies with wrong counts, for every API between brokers.
 #[test]
-fn garbage_between_brokers_gets_an_error_and_costs_bounded_memory() {
+fn malformed_inter_broker_requests_get_a_response_and_use_bounded_memory() {
     let (_dir, broker) = start_fresh(&[]);
     let id = broker.client().describe_cluster().cluster_id;
     let mut peer = RawClient::hello_as(broker.address(), NodeId::new(7), Some(id)).unwrap();

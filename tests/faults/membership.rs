@@ -12,7 +12,7 @@ use highwater_tests::workload::Workload;
 /// A node with the id of another one, or of a node whose disk was lost, is rejected with the
 /// reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_taken_id_and_an_empty_disk_are_refused_with_the_remedy() {
+async fn a_new_broker_with_an_already_registered_node_id_is_refused_with_a_hint() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
     cluster.kill(2).await.unwrap();
     let seeds = cluster.addresses().to_vec();
@@ -28,7 +28,7 @@ async fn a_taken_id_and_an_empty_disk_are_refused_with_the_remedy() {
 
 /// A node with the data directory of one cluster cannot join another cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn seeds_of_two_clusters_are_refused() {
+async fn a_broker_refuses_to_start_if_its_seeds_belong_to_two_different_clusters() {
     let one = start_cluster(1, quick).await.unwrap();
     let other = start_cluster(1, quick).await.unwrap();
     let seeds = [one.addresses(), other.addresses()].concat();
@@ -43,7 +43,7 @@ async fn seeds_of_two_clusters_are_refused() {
 
 /// A broker with the data of one cluster does not start with the seeds of another cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_data_of_another_cluster_is_refused() {
+async fn a_broker_with_the_data_directory_of_another_cluster_is_refused() {
     let cluster = start_cluster(1, quick).await.unwrap();
     let seeds = cluster.addresses().to_vec();
     let other = start_broker(|config| quick(0, config)).await.unwrap();
@@ -66,7 +66,7 @@ async fn the_data_of_another_cluster_is_refused() {
 /// A fourth broker joins with nothing but its seeds, and gets an id and its share of the replicas. It can be drained
 /// and removed again while producers are running.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_is_added_gets_its_share_is_drained_and_removed() {
+async fn an_added_broker_receives_replicas_and_can_be_drained_and_removed() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
     create_replicated(&client(&cluster).await, "t", 8).await;
     let load = Workload::start(cluster.addresses(), "t", 8, 2).await;
@@ -108,7 +108,7 @@ async fn a_broker_is_added_gets_its_share_is_drained_and_removed() {
 
 /// Three nodes become voters as soon as there are three. A fourth one becomes a learner.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_quorum_grows_to_three_voters_and_can_be_changed() {
+async fn an_admin_can_swap_a_raft_voter_for_a_learner_in_a_four_node_cluster() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
     let added = add_broker(&mut cluster, |config| quick(3, config));
     added.await.unwrap();

@@ -80,7 +80,7 @@ async fn term(scene: &Scene, broker: usize) -> u64 {
 /// Leader and follower cannot reach each other, but both reach the controller. Each keeps its leaderships without the
 /// other, no broker is fenced, and there is no election.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_heartbeats_and_cannot_replicate_goes_on_without_that_follower() {
+async fn a_cut_link_between_leader_and_follower_shrinks_the_isr_without_an_election() {
     let scene = set_up(&[PATIENT_QUORUM, PATIENT_SESSION]).await;
     for _ in 0..rounds() {
         let (controller, leader, follower) = roles(&scene).await;
@@ -118,7 +118,7 @@ async fn a_leader_that_heartbeats_and_cannot_replicate_goes_on_without_that_foll
 /// A leader can replicate, but its path to the controller, the path back, or both are cut. It is fenced and other
 /// brokers take over its partitions. The controller stays the same.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_replicates_and_cannot_heartbeat_is_fenced() {
+async fn a_leader_that_reaches_a_follower_but_not_the_controller_is_fenced() {
     let scene = set_up(&[PATIENT_QUORUM]).await;
     for _ in 0..rounds() {
         let (controller, leader, _) = roles(&scene).await;
@@ -141,7 +141,7 @@ async fn a_leader_that_replicates_and_cannot_heartbeat_is_fenced() {
 
 /// A controller whose messages reach no broker, or that receives none, is replaced.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_controller_that_is_not_heard_or_hears_nobody_is_replaced() {
+async fn a_controller_that_can_only_send_or_only_receive_is_replaced() {
     let scene = set_up(&[]).await;
     for _ in 0..rounds() {
         for is_heard in [false, true] {
@@ -166,7 +166,7 @@ async fn a_controller_that_is_not_heard_or_hears_nobody_is_replaced() {
 /// Two of five brokers, one of them the controller, are cut off from the other three. Partitions with two replicas on
 /// the larger side continue there. No other partition acknowledges anything, on either side.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_five_brokers_the_majority_goes_on_and_the_minority_acknowledges_nothing() {
+async fn in_a_network_split_of_five_brokers_only_the_majority_side_acknowledges_writes() {
     let settings = quick_but(&["cluster.voters=5"]);
     let cluster = ClusterProcess::start_in_namespaces(5, &settings);
     let mut plan = PLAN;

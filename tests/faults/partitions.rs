@@ -122,7 +122,7 @@ async fn wind_up(scene: Scene) {
 /// Clients reach the old leader, but it reaches no other broker. It must not acknowledge records, nor return stale
 /// reads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_only_clients_reach_acknowledges_nothing() {
+async fn a_leader_isolated_from_other_brokers_refuses_produce_and_fetch_requests() {
     // Six election timeouts, as by default: heartbeats are then confirmed by Raft's own rounds.
     let scene = set_up(&quick_but(&["cluster.session.timeout=3s"])).await;
     for _ in 0..2 {
@@ -180,7 +180,7 @@ async fn an_isolated_follower_neither_blocks_producers_nor_causes_a_controller_e
 /// Each broker is cut off once, from the other brokers alone or from everybody. Each leads coordinators, and one is the
 /// controller.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn groups_tables_and_transactions_survive_partitions() {
+async fn groups_tables_and_transactions_survive_network_partitions() {
     let scene = set_up_with_groups().await;
     for (victim, with_clients) in [true, false, true].into_iter().enumerate() {
         go_on_without(&scene, victim, with_clients, 1000).await;

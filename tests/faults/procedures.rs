@@ -66,7 +66,7 @@ fn follow(chain: &[Step], mode: Mode) {
 }
 
 #[test]
-fn documented_steps_form_and_change_an_unsecured_cluster() {
+fn the_documented_procedures_for_creating_and_changing_a_cluster_work_with_security_off() {
     follow(CHANGES, Mode::Open);
 }
 
@@ -81,7 +81,7 @@ fn documented_steps_grow_an_unsecured_broker_into_a_cluster_and_upgrade_it() {
 }
 
 #[test]
-fn documented_steps_grow_a_secured_broker_into_a_cluster_and_upgrade_it() {
+fn the_documented_steps_for_growing_one_broker_into_a_cluster_work_with_security_on() {
     follow(GROWTH, Mode::Closed);
 }
 

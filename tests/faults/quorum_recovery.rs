@@ -137,7 +137,7 @@ async fn disaster(recovered: &[usize]) -> EmbeddedCluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_remaining_node_serves_again_and_an_old_voter_joins_without_harm() {
+async fn after_quorum_recovery_a_former_voter_rejoins_without_bringing_back_discarded_records() {
     let mut cluster = disaster(&[0]).await;
     cluster.restart(0).await.unwrap();
     let first = [cluster.addresses()[0].clone()];
@@ -158,7 +158,7 @@ async fn a_remaining_node_serves_again_and_an_old_voter_joins_without_harm() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn recovery_keeps_the_longest_log_even_if_it_is_not_on_the_recovered_node() {
+async fn recovering_a_lost_quorum_keeps_records_that_only_another_surviving_broker_has() {
     let mut cluster = disaster(&[0]).await;
     cluster.restart(0).await.unwrap();
     cluster.restart(1).await.unwrap();
@@ -166,7 +166,7 @@ async fn recovery_keeps_the_longest_log_even_if_it_is_not_on_the_recovered_node(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_recovered_quorums_reject_each_other_until_one_node_is_recovered_again() {
+async fn a_broker_refuses_to_start_if_the_lost_quorum_was_recovered_separately_on_two_nodes() {
     let mut cluster = disaster(&[0, 1]).await;
     cluster.restart(1).await.unwrap();
     assert_fails(cluster.restart(0).await, &["recovered on two nodes"]);
@@ -181,7 +181,8 @@ async fn two_recovered_quorums_reject_each_other_until_one_node_is_recovered_aga
 /// The recovery of the first node was interrupted before its last step, or undone. What it left must not make the
 /// node a second quorum when it joins that of another node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_recovery_was_undone_joins_the_recovered_quorum_of_another_node() {
+async fn a_node_that_abandoned_its_own_quorum_recovery_joins_the_quorum_recovered_by_another_node()
+{
     let mut cluster = disaster(&[]).await;
     let identity = cluster.broker(0).data_dir().join("identity");
     let before = std::fs::read(&identity).unwrap();
@@ -202,7 +203,7 @@ async fn a_node_whose_recovery_was_undone_joins_the_recovered_quorum_of_another_
 /// Two nodes were recovered and wrote at the same offsets. When they see each other they stop, and when one has
 /// joined the other, all replicas have the same records.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replicas_converge_after_two_recovered_quorums_both_accepted_writes() {
+async fn replicas_converge_after_a_split_brain_caused_by_recovering_the_quorum_on_two_nodes() {
     let mut cluster = disaster(&[0, 1]).await;
     seeds_of(&mut cluster, 1, &[1]);
     cluster.restart(0).await.unwrap();
@@ -238,7 +239,7 @@ async fn replicas_converge_after_two_recovered_quorums_both_accepted_writes() {
 
 /// An operator recovers a node of a healthy cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_healthy_quorum_is_replaced_only_by_force_and_then_permanently() {
+async fn forcing_quorum_recovery_on_a_healthy_cluster_permanently_stops_the_old_quorum() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
     let client = client_at(cluster.addresses()).await;
     create_replicated(&client, TOPIC, PARTITIONS).await;

@@ -44,7 +44,7 @@ fn resolving_to(addresses: &[SocketAddr], path: &Path) -> Vec<String> {
 }
 
 #[test]
-fn three_brokers_with_one_name_as_their_seed_form_one_healthy_cluster() {
+fn three_brokers_seeded_with_a_single_dns_name_form_one_healthy_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let addresses = retry("one port is free three times", addresses_with_one_port);
     let plan = ClusterPlan {

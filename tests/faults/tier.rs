@@ -15,7 +15,7 @@ const PLAN: Plan<'_> = Plan::new(
 );
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn evicted_records_outlast_kills_and_pauses() {
+async fn records_only_in_the_object_store_survive_broker_kills_and_pauses() {
     let store = tempfile::tempdir().unwrap();
     let url = format!("tier.store=file://{}", store.path().display());
     let settings = [QUICK, &[&url, "tier.sweep.delay=1s"]].concat();

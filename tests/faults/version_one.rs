@@ -24,7 +24,7 @@ const WITHIN: Duration = Duration::from_secs(180);
 
 /// Readers of committed records wait for the marker.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_marker_for_a_killed_leader_is_retried_at_once() {
+async fn the_coordinator_promptly_resends_a_transaction_marker_if_the_partition_leader_is_killed() {
     lose_a_response(|cluster, leader| {
         cluster.kill(leader);
         cluster.restart(leader);
@@ -33,7 +33,7 @@ async fn a_transaction_marker_for_a_killed_leader_is_retried_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_marker_for_a_paused_leader_goes_to_its_successor() {
+async fn a_transaction_marker_for_a_paused_leader_is_sent_to_the_new_leader() {
     lose_a_response(|_, _| {}).await;
 }
 

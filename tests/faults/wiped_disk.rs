@@ -41,7 +41,7 @@ async fn replace(scene: &mut Scene, gone: usize) {
 
 /// The broker is the first seed, which once formed the cluster. It must not form another one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_empty_disk_is_refused_and_a_new_node_takes_its_place() {
+async fn a_broker_with_a_wiped_disk_is_refused_and_can_be_replaced_by_a_new_node() {
     let mut scene = Scene::set_up(ClusterProcess::start(3, QUICK), PLAN).await;
     let wiped = 0;
     scene.kill(wiped);
@@ -58,13 +58,13 @@ async fn an_empty_disk_is_refused_and_a_new_node_takes_its_place() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_of_a_running_broker_is_refused_for_good() {
+async fn a_broker_started_from_a_copied_data_directory_is_permanently_refused() {
     check_copy(|controller| (controller + 1) % 3).await;
 }
 
 /// The controller that must refuse the copy has the copy's own node id.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_of_the_controller_is_refused_for_good() {
+async fn a_broker_started_from_a_copy_of_the_controllers_directory_is_permanently_refused() {
     check_copy(|controller| controller).await;
 }
 

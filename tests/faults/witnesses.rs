@@ -64,7 +64,7 @@ pub(crate) async fn until_fenced_early(cluster: &ClusterProcess, broker: usize, 
 
 /// Its connections stay open without responses, as those of a machine that has vanished. The load probes for stale ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_suspended_leader_is_fenced_early_and_serves_nothing_stale() {
+async fn a_paused_leader_is_fenced_before_its_session_timeout_and_serves_no_stale_reads() {
     let scene = Scene::set_up(ClusterProcess::start(3, SETTINGS), Plan::new(3, &[])).await;
     for is_controller in [false, true] {
         let victim = scene.health.controller_or_other(is_controller).await;
@@ -86,7 +86,7 @@ async fn a_suspended_leader_is_fenced_early_and_serves_nothing_stale() {
 
 /// Its session would let it serve for seconds after the others have taken over. Every broker leads coordinators, too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_only_clients_reach_stops_before_it_is_fenced_early() {
+async fn a_leader_isolated_from_other_brokers_stops_serving_before_it_is_fenced() {
     let cluster = ClusterProcess::start_in_namespaces(3, SETTINGS);
     let health = Health::of(cluster.seeds(), DEADLINE).await;
     health.create(TOPIC, 3, &[]).await;
@@ -160,7 +160,7 @@ async fn outlasts_a_stall(
 
 /// A producer without idempotence would repeat a refused record, although the leader keeps it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stalls_of_one_broker_or_of_all_fence_nobody_and_refuse_no_appended_record() {
+async fn short_pauses_of_one_or_all_brokers_cause_no_fencing_or_leader_change() {
     let cluster = ClusterProcess::start(3, SETTINGS);
     let health = Health::of(cluster.seeds(), DEADLINE).await;
     health.create(TOPIC, 3, &[]).await;
@@ -198,7 +198,7 @@ async fn stalls_of_one_broker_or_of_all_fence_nobody_and_refuse_no_appended_reco
 
 /// An older build would not answer them, so its peers would lose their leases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_ping_is_sent_before_the_cluster_is_upgraded() {
+async fn brokers_ping_each_other_only_after_the_metadata_version_is_raised() {
     let old = MetadataVersion::new(WITNESSES.get() - 1);
     let mut first = EmbeddedBroker::start_build(old).await.unwrap();
     first.install_build(WITNESSES);

@@ -210,7 +210,7 @@ impl Drop for Overlay {
 }
 
 #[test]
-fn a_remount_changes_the_mount_id_and_an_overlay_does_not() {
+fn the_mount_id_changes_on_a_remount_but_is_the_same_through_overlayfs() {
     let _shared = MOUNTS.blocking_read();
     for kind in ["ext4", "xfs", "btrfs"] {
         let dir = tempfile::tempdir().unwrap();
@@ -225,7 +225,7 @@ fn a_remount_changes_the_mount_id_and_an_overlay_does_not() {
 }
 
 #[test]
-fn a_kill_in_a_container_is_a_process_crash() {
+fn a_kill_in_a_container_is_detected_as_a_process_crash_not_a_power_loss() {
     let _alone = MOUNTS.blocking_write();
     let mut disk = None;
     let mut cluster = ClusterProcess::start_prepared(1, &NO_LIMITS, |_, dir| {
@@ -373,7 +373,7 @@ fn a_full_btrfs_under_an_overlay_refuses_appends() {
 }
 
 #[test]
-fn a_broker_lives_through_a_full_btrfs() {
+fn a_broker_on_a_full_btrfs_accepts_records_again_once_space_is_freed() {
     let _shared = MOUNTS.blocking_read();
     let dir = tempfile::tempdir().unwrap();
     let disk = DiskImage::mount("btrfs", dir.path());

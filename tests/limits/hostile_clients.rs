@@ -137,7 +137,7 @@ fn a_large_frame_length_allocates_no_memory_before_the_bytes_arrive() {
 }
 
 #[test]
-fn a_client_that_never_says_hello_is_dropped() {
+fn a_client_that_sends_nothing_is_disconnected_after_the_handshake_timeout() {
     let (_dir, broker) = start_fresh(&["network.handshake.timeout=1s"]);
     let mut silent = RawClient::connect(broker.address()).unwrap();
     let mut other = broker.client();
@@ -205,7 +205,7 @@ fn damaged_and_oversized_batches_are_refused_with_specific_error_codes() {
 
 /// A malformed batch with a correct checksum must not stop the broker, damage its partition, or stop its consumers.
 #[test]
-fn batches_that_nobody_could_read_are_refused() {
+fn malformed_batches_with_a_valid_checksum_are_refused() {
     let (dir, broker) = start_fresh(&[]);
     let bystander = Bystander::start(&broker, "bystander", 100);
     let mut client = broker.client();

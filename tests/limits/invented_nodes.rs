@@ -67,7 +67,7 @@ impl Invented {
 
 /// One broker is the whole quorum, so two more votes would be the majority.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_do_not_exist_get_neither_votes_nor_replicas() {
+async fn fake_nodes_that_request_to_join_do_not_become_voters_or_get_replicas() {
     let mut cluster = EmbeddedCluster::start_with(1, quick).await.unwrap();
     let client = Client::connect(&cluster.addresses()[0]).await.unwrap();
     let admin = client.admin();
@@ -131,7 +131,7 @@ async fn nodes_that_do_not_exist_get_neither_votes_nor_replicas() {
 
 /// A real node that stores no metadata after it has joined has to make room, too. It joins again under its id.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_real_node_evicted_by_fake_joins_rejoins_with_the_same_id() {
+async fn a_joining_broker_evicted_by_a_flood_of_fake_join_requests_can_rejoin_with_its_node_id() {
     let cluster = EmbeddedCluster::start_with(1, quick).await.unwrap();
     let address = cluster.broker(0).address();
     let seeds = format!("cluster.seeds={address}");

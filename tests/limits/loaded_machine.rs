@@ -31,7 +31,7 @@ fn load_until(end: Instant) -> Vec<thread::JoinHandle<()>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_loaded_machine_moves_no_leader() {
+async fn heavy_machine_load_causes_no_leader_change() {
     let cluster = ClusterProcess::start(3, &["leader.balance.interval=7d"]);
     let scene = Scene::set_up(cluster, Plan::new(3, &[("durability", "synced")])).await;
     let before = scene.health.whole_now(TOPIC).await;

@@ -48,7 +48,7 @@ fn registrations(scene: &Scene) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_leader_is_replaced_before_it_has_recovered() {
+async fn a_restarted_leader_is_replaced_before_its_log_recovery_finishes() {
     let settings = quick_but(&["cluster.session.timeout=10m", PATIENT_QUORUM]);
     let plan = Plan::new(3, &[("durability", "replicated")]);
     let mut scene = Scene::set_up(ClusterProcess::start(3, &settings), plan).await;

@@ -131,7 +131,7 @@ fn incomplete_frames_do_not_starve_other_clients() {
 /// Clients at several addresses send their requests byte by byte. They hold the whole budget, and the overdraft as well.
 /// As soon as a producer has waited for their memory for some seconds, they are closed.
 #[test]
-fn producers_that_send_byte_by_byte_do_not_hold_the_memory_of_others() {
+fn clients_that_send_byte_by_byte_do_not_starve_others_of_request_memory() {
     let (dir, broker) = start_fresh(&LITTLE_MEMORY);
     let before = broker.anonymous_bytes();
     let mut slow: Vec<_> = (0..32).map(|n| begin_frame(1 + n % 4, &broker)).collect();

@@ -23,7 +23,7 @@ const ATTACKER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 /// More connections than file descriptors. The log still gets new segments, and other clients are
 /// served.
 #[test]
-fn connections_leave_descriptors_for_the_log() {
+fn a_connection_flood_leaves_enough_file_descriptors_for_log_segments() {
     const DESCRIPTORS: usize = 512;
     let settings = ["segment.bytes=2MiB"];
     let dir = tempfile::tempdir().unwrap();
@@ -46,7 +46,7 @@ fn connections_leave_descriptors_for_the_log() {
 /// The logs of a new topic cannot be created for lack of file descriptors. They are created
 /// automatically when there are enough.
 #[test]
-fn a_topic_created_without_descriptors_comes_online_later() {
+fn a_topic_created_while_file_descriptors_are_exhausted_comes_online_later() {
     const PARTITIONS: u32 = 64;
     let (dir, broker, mut client) = start_connected(&[]);
     // Enough for the metadata log, and for a few of the threads that create logs.
@@ -161,7 +161,7 @@ fn a_flood_of_offset_look_ups_does_not_delay_other_requests() {
 /// Tens of thousands of long polls that wait for more bytes than will ever arrive. An append must
 /// not wake them all.
 #[test]
-fn an_append_does_not_wake_long_polls_that_wait_for_more() {
+fn an_append_does_not_wake_fetches_whose_min_bytes_is_not_reached() {
     const CONNECTIONS: usize = 40;
     const POLLS: usize = 1000;
     let (_dir, broker, mut client) = start_connected(&[]);

@@ -6,35 +6,47 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
     use Mutant::*;
     match mutant {
         FormerLeaderStaysUnseen => &[
-            "a_replaced_leader_whose_verdicts_do_not_arrive_leaves_the_isr_once",
-            "a_replaced_leader_is_remembered_while_the_verdicts_change",
+            "a_former_leader_that_rejoins_the_isr_stays_in_it_even_if_the_controller_cannot_reach_it",
+            "an_unreachable_former_leader_leaves_the_isr_even_if_its_link_flaps",
         ],
         NoWayForEligibleReplicas => {
-            &["a_leader_makes_way_for_eligible_replicas_whose_logs_are_then_compared"]
+            &["a_leader_cut_off_from_its_followers_is_replaced_by_an_elr_replica"]
         }
-        BalancerIgnoresTeams => &["a_leadership_returns_only_to_a_broker_that_is_trusted_again"],
+        BalancerIgnoresTeams => &[
+            "the_preferred_leader_is_restored_only_after_its_network_connectivity_is_stable_again",
+        ],
         FirstVerdictMovesLeaders => &["a_brief_link_failure_moves_no_leader"],
         UnheardBrokerLeads => {
-            &["a_new_controller_gives_no_leadership_to_a_broker_that_it_has_not_heard"]
+            &["a_new_controller_moves_leadership_only_to_brokers_that_have_sent_it_a_heartbeat"]
         }
         CutOffBrokerPings => &["a_broker_keeps_sending_heartbeats_when_it_gets_no_responses"],
-        ShutOutBrokerPings => {
-            &["a_broker_that_cannot_reach_the_controller_stops_pinging_unless_no_broker_can"]
-        }
+        ShutOutBrokerPings => &[
+            "a_broker_cut_off_from_the_controller_stops_pinging_its_peers_unless_they_are_cut_off_too",
+        ],
         OldPositionGuidesClients => {
             &["a_broker_that_was_cut_off_serves_metadata_only_after_catching_up"]
         }
-        ProbesAreSmall => &["a_link_that_loses_only_jumbo_frames_stays_down"],
+        ProbesAreSmall => {
+            &["a_link_that_drops_only_large_messages_is_reported_as_down_without_flapping"]
+        }
         BusyBrokerIsAccused => {
-            &["a_broker_with_slow_links_is_found_but_not_one_that_is_distant_or_only_busy"]
+            &["a_rise_in_link_latency_is_reported_but_a_distant_or_busy_broker_is_not"]
         }
-        SilenceIsRecovery => &["a_hung_disk_stays_down_when_the_other_brokers_fall_silent"],
-        StallingPartRecovers => &["a_slow_disk_stays_slow_while_another_one_stalls_for_a_moment"],
-        RelapseIsForgiven => &["each_relapse_doubles_the_hold_until_the_link_has_worked_for_long"],
-        TeamOutranksDeletion => &["a_better_rank_does_not_bring_deleted_records_back"],
+        SilenceIsRecovery => &["a_hung_disk_stays_marked_down_when_its_broker_is_isolated"],
+        StallingPartRecovers => {
+            &["a_slow_disk_is_still_reported_while_another_brokers_disk_is_briefly_just_as_slow"]
+        }
+        RelapseIsForgiven => {
+            &["the_hold_down_time_of_a_flapping_link_doubles_with_each_failure_up_to_a_limit"]
+        }
+        TeamOutranksDeletion => {
+            &["leader_election_avoids_a_preferred_replica_that_would_bring_back_deleted_records"]
+        }
         AwaitedReplicaThrottled => {
-            &["a_replica_for_which_the_high_watermark_waits_is_not_throttled"]
+            &["the_catch_up_throttle_exempts_a_replica_that_holds_back_the_high_watermark"]
         }
-        GrowthEarnsNoCredit => &["only_bytes_beyond_the_growth_of_the_partition_are_throttled"],
+        GrowthEarnsNoCredit => {
+            &["the_replication_throttle_applies_to_the_backlog_but_not_to_newly_produced_bytes"]
+        }
     }
 }

@@ -13,8 +13,14 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
         | DoneBeforeDeadLetter
         | LateVerdictCounts
         | SuspectNotAlone => &["a_queue_matches_its_reference_model_under_random_operations"],
-        BaseNotChecked => &["a_write_based_on_state_that_the_coordinator_has_lost_is_fenced"],
-        NextSurvivesTruncation => &["offsets_that_an_unclean_election_reuses_are_delivered"],
-        RoomIgnored => &["a_queue_stops_admitting_at_its_memory_budget_and_resumes_after_acks"],
+        BaseNotChecked => {
+            &["a_leaders_queue_state_update_is_fenced_if_the_coordinator_lost_the_previous_update"]
+        }
+        NextSurvivesTruncation => {
+            &["a_queue_delivers_new_records_at_offsets_reused_after_an_unclean_election"]
+        }
+        RoomIgnored => {
+            &["a_queue_at_its_memory_limit_takes_no_new_jobs_until_some_are_acknowledged"]
+        }
     }
 }

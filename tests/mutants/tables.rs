@@ -10,50 +10,63 @@ use highwater_replica::mutant::Mutant as ReplicaMutant;
 use highwater_storage::mutant::Mutant as StorageMutant;
 
 /// The model of retention and compaction, with random runs.
-const LIFETIMES: &str = "records_can_be_read_for_as_long_as_the_settings_say";
+const LIFETIMES: &str =
+    "records_stay_readable_as_long_as_retention_and_compaction_settings_require";
 
 /// The tests that must detect a mutant of the storage engine.
 pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
     use StorageMutant::*;
     match mutant {
         MarkerNotRepeated => {
-            &["a_marker_of_version_one_is_written_although_no_transaction_is_open"]
+            &["with_transaction_version_1_a_marker_is_appended_even_without_an_open_transaction"]
         }
-        DirectoryNotSynced => &["a_crash_at_every_operation_of_a_run_is_recovered_from"],
-        CheckpointBeforeEpochs => &["epochs_are_durable_before_the_recovery_point_passes_them"],
-        TrimBeforeEpochs => &["trimming_leaves_no_outdated_epochs"],
-        NewLogNotSynced => &["a_first_record_survives_a_crash_at_any_step_from_the_creation_on"],
-        FailedSyncRepeated => &["a_failed_sync_poisons_the_log_for_good"],
+        DirectoryNotSynced => &["the_log_recovers_from_a_crash_at_any_disk_operation"],
+        CheckpointBeforeEpochs => {
+            &["leader_epochs_below_the_recovery_point_survive_a_crash_at_any_step"]
+        }
+        TrimBeforeEpochs => &["a_crash_while_advancing_the_log_start_leaves_no_stale_leader_epoch"],
+        NewLogNotSynced => {
+            &["a_crash_at_any_step_of_log_creation_or_the_first_append_loses_no_synced_record"]
+        }
+        FailedSyncRepeated => {
+            &["a_failed_sync_takes_the_log_offline_and_a_restart_discards_unsynced_records"]
+        }
         DamageCut => &[
-            "damage_below_the_recovery_point_is_reported_and_never_cut",
-            "a_missing_segment_is_damage",
+            "recovery_reports_corruption_below_the_recovery_point_instead_of_truncating",
+            "opening_a_log_with_a_missing_segment_fails_with_a_corruption_error",
         ],
         EpochMayFall => &["recovery_refuses_a_batch_whose_leader_epoch_goes_backwards"],
         EpochFileBelieved => {
-            &["a_truncation_into_a_sealed_segment_that_a_crash_cuts_off_keeps_every_epoch"]
+            &["leader_epochs_stay_correct_after_a_crash_while_truncating_a_rolled_segment"]
         }
-        SnapshotKeepsOneBatch => &["producers_outlive_the_deletion_of_their_batches"],
+        SnapshotKeepsOneBatch => {
+            &["producer_state_is_kept_after_all_batches_of_the_producer_are_deleted"]
+        }
         RecordsNotCompared => {
             &["a_batch_with_the_same_sequences_but_other_records_is_not_a_duplicate"]
         }
-        BootOfTheStart => &["starts_that_are_killed_do_not_turn_a_power_loss_into_a_process_crash"],
-        PaddingBeyondAllocation => &["only_the_first_append_to_an_allocated_folio_is_padded"],
+        BootOfTheStart => {
+            &["a_power_loss_is_still_detected_after_the_broker_is_killed_twice_during_startup"]
+        }
+        PaddingBeyondAllocation => {
+            &["only_the_first_append_to_a_page_cache_folio_is_padded_with_zeros"]
+        }
         ZerosOverRecords => {
-            &["zeroing_for_a_mapped_write_stays_between_the_records_and_the_end_of_the_file"]
+            &["preparing_pages_for_an_mmap_write_neither_overwrites_records_nor_grows_the_file"]
         }
-        WriteBackInBursts => &["logs_that_are_pinned_together_are_synced_one_by_one"],
-        ColdReadsStarve => {
-            &["a_cold_read_yields_briefly_to_pending_flushes_unless_the_backlog_is_old"]
+        WriteBackInBursts => {
+            &["logs_written_at_the_same_time_fsync_their_segments_at_different_times"]
         }
+        ColdReadsStarve => &["queued_flushes_delay_a_disk_read_only_for_a_bounded_time"],
         LeftoverStays => &["leftover_bytes_of_a_failed_append_are_zeroed_by_the_next_append"],
-        RemountIgnored => {
-            &["a_remount_is_reported_as_an_unclean_shutdown_even_after_interrupted_starts"]
-        }
+        RemountIgnored => &[
+            "an_unclean_shutdown_with_a_disk_remount_is_still_reported_after_crashes_during_startup",
+        ],
         CopyProvesDeath => {
-            &["a_copied_directory_or_another_boot_does_not_prove_that_the_process_ended"]
+            &["starting_on_a_copied_data_directory_does_not_report_the_original_process_as_dead"]
         }
         DoubtForgotten => {
-            &["a_shutdown_stays_unclean_if_recovery_is_killed_after_truncating_the_log"]
+            &["an_unclean_shutdown_is_still_reported_after_a_second_crash_during_log_recovery"]
         }
         MarkerByExistence => &[
             "a_clean_shutdown_marker_is_valid_only_for_the_next_start",
@@ -62,22 +75,27 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         SegmentNamedEarly => {
             &["a_crash_after_a_failed_segment_roll_on_a_full_disk_loses_no_synced_records"]
         }
-        DamageForgotten => &["damage_that_was_found_is_known_to_later_starts"],
-        TombstonesNotSettled => &["tombstones_wait_for_the_slowest_replica"],
+        DamageForgotten => &["a_log_found_corrupt_by_scrubbing_fails_to_open_after_a_restart"],
+        TombstonesNotSettled => &["a_tombstone_is_kept_until_all_replicas_have_compacted_past_it"],
         SourcesNotCompared => {
-            &["compaction_does_not_undo_a_concurrent_trim_truncation_or_log_reset"]
+            &["compaction_does_not_restore_records_that_are_deleted_or_truncated_while_it_runs"]
         }
-        UnfinishedCopyCounts => &["a_kill_during_compaction_of_trimmed_segments_loses_no_records"],
-        SealBeforeSync => &["a_crash_at_every_operation_of_a_pass_is_recovered_from"],
-        FillerOverEpochs => &["a_filler_covers_one_leader_epoch"],
-        LastBatchClean => &["a_value_beside_its_tombstone_stays_deleted"],
-        LastRecordGoes => &["the_last_batch_replaces_and_deletes_values", LIFETIMES],
+        UnfinishedCopyCounts => {
+            &["a_crash_loses_no_retained_records_if_retention_deleted_segments_during_compaction"]
+        }
+        SealBeforeSync => &["the_log_recovers_from_a_crash_at_any_step_of_compaction"],
+        FillerOverEpochs => &["compaction_preserves_leader_epoch_boundaries"],
+        LastBatchClean => &["compaction_removes_a_value_whose_tombstone_is_in_the_same_batch"],
+        LastRecordGoes => &[
+            "compaction_applies_tombstones_from_the_last_batch_of_the_log",
+            LIFETIMES,
+        ],
         UntimedIsAncient | FloorNotSynced => {
-            &["a_record_without_a_timestamp_counts_from_its_append"]
+            &["retention_uses_the_append_time_for_a_record_without_a_timestamp"]
         }
-        FloorNotUpdated => &["a_start_does_not_extend_the_retention"],
+        FloorNotUpdated => &["restarts_do_not_extend_the_retention_of_records_without_timestamps"],
         CompactionForgetsTime | CopiedGapIsAncient => {
-            &["offsets_stay_valid_when_compaction_removes_their_records"]
+            &["compacting_away_the_oldest_records_does_not_advance_the_log_start_offset"]
         }
         LastSegmentStays => &[
             "an_idle_log_expires_completely_and_keeps_its_end_offset_and_epoch",
@@ -93,91 +111,135 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
             &["compaction_lag_uses_the_append_time_for_missing_or_far_future_timestamps"]
         }
         TombstonesAwaitRecords => &[
-            "the_tombstones_of_a_quiet_log_expire_in_one_pass",
+            "compaction_removes_expired_tombstones_from_an_idle_log",
             LIFETIMES,
         ],
         TrimmedSegmentStays => {
             &["an_expired_segment_that_reappears_after_a_crash_is_deleted_again"]
         }
-        ReclaimForgetsProducers => &["producers_outlive_the_copy_of_a_trimmed_segment"],
-        CleanEndOutlivesRestart => &["restart_at_resets_the_clean_end_and_the_settled_end"],
-        CutBelowCleanEnd => &["truncation_below_the_clean_end_of_a_compacted_log_is_refused"],
-        SettledBeyondEnd => &["a_new_leader_epoch_clamps_the_settled_end_to_the_log_end"],
-        EpochOfTransactionIgnored => &["the_next_transaction_waits_for_the_marker_of_the_last"],
-        PlainBatchesCompared => {
-            &["plain_batches_of_others_are_not_taken_for_those_of_a_transaction"]
+        ReclaimForgetsProducers => {
+            &["producer_state_survives_the_rewrite_of_a_partly_deleted_segment"]
         }
-        LateMarkerAccepted => &["the_next_transaction_waits_for_the_marker_of_the_last"],
+        CleanEndOutlivesRestart => &["resetting_a_log_durably_resets_its_compaction_progress"],
+        CutBelowCleanEnd => &["truncation_into_the_compacted_part_of_a_log_is_refused"],
+        SettledBeyondEnd => &[
+            "a_replica_that_becomes_leader_does_not_treat_offsets_beyond_its_log_end_as_compacted",
+        ],
+        EpochOfTransactionIgnored => {
+            &["a_producer_cannot_append_to_a_new_transaction_until_its_previous_one_has_a_marker"]
+        }
+        PlainBatchesCompared => {
+            &["a_transactional_batch_is_not_a_duplicate_of_a_non_transactional_one"]
+        }
+        LateMarkerAccepted => {
+            &["a_producer_cannot_append_to_a_new_transaction_until_its_previous_one_has_a_marker"]
+        }
         GuardNotCompared => &["a_batch_that_comes_after_the_end_of_its_transaction_is_refused"],
-        DecidedIsStable => &["records_are_stable_when_the_marker_is_committed"],
+        DecidedIsStable => {
+            &["the_last_stable_offset_advances_once_the_high_watermark_passes_the_marker"]
+        }
         AbortedKeyCounts => &["an_aborted_record_does_not_replace_an_earlier_value_of_its_key"],
-        MarkerGoesFirst => &["a_marker_stays_as_long_as_a_batch_of_its_transaction"],
+        MarkerGoesFirst => {
+            &["compaction_keeps_a_commit_marker_while_records_of_its_transaction_remain"]
+        }
         MarkerNotSettled => {
             &["a_marker_is_kept_until_all_replicas_have_compacted_its_transaction_away"]
         }
         EntryOutlivesMarker => &["compaction_removes_aborted_records_first_and_their_marker_later"],
-        SealForgetsAborted => &["aborted_transactions_outlive_a_crash_between_roll_and_seal"],
-        JournalNotSynced | JournalNotReplayed => &["a_block_that_wraps_is_whole_or_ignored"],
-        RoomFromUnsyncedTail => &["a_block_overwrites_only_what_a_synced_block_has_freed"],
-        JournalSkipsGap | JournalBeyondSyncedRoom => {
-            &["journaled_records_survive_a_crash_after_unsynced_appends_file_growth_and_rolls"]
+        SealForgetsAborted => {
+            &["the_list_of_aborted_transactions_survives_a_crash_right_after_a_segment_roll"]
         }
-        TruncationNotFenced => &["replay_brings_no_truncated_record_back"],
+        JournalNotSynced | JournalNotReplayed => {
+            &["a_block_that_wraps_around_the_journal_end_is_replayed_fully_or_not_at_all"]
+        }
+        RoomFromUnsyncedTail => {
+            &["a_crash_while_the_journal_wraps_around_loses_no_durable_records"]
+        }
+        JournalSkipsGap | JournalBeyondSyncedRoom => {
+            &["records_synced_through_the_journal_survive_a_crash_at_any_step_of_a_mixed_workload"]
+        }
+        TruncationNotFenced => &["journal_replay_does_not_restore_truncated_records"],
         RestartNotFenced | FenceBeforeSync => {
-            &["a_log_that_restarts_at_its_base_is_the_whole_old_one_or_the_new_one"]
+            &["emptying_a_log_that_has_journal_entries_is_crash_safe"]
         }
         TrimByDurableEnd => {
-            &["a_crash_during_a_trim_of_records_that_only_the_journal_has_is_recoverable"]
+            &["deleting_records_that_are_durable_only_in_the_write_ahead_journal_is_crash_safe"]
         }
-        NewLogNotFenced => &["a_new_log_gets_no_entries_of_its_predecessor"],
-        JournalEndedBeforeSync => &["a_crash_at_every_operation_of_a_replay_is_recovered_from"],
-        JournalIdIgnored => &["a_record_cannot_imitate_a_block"],
-        ZerosOverBlock => &["zeros_ahead_of_the_head_overwrite_no_block"],
-        CheckpointAtEveryTimer => &["the_timer_writes_the_checkpoint_once_a_log_has_no_new_bytes"],
-        TimerPostponedForEver => &["the_timer_counts_from_the_start_of_the_last_sync"],
+        NewLogNotFenced => {
+            &["journal_entries_of_a_removed_log_are_not_replayed_into_a_recreated_log"]
+        }
+        JournalEndedBeforeSync => &["logs_recover_from_a_crash_at_any_step_of_journal_replay"],
+        JournalIdIgnored => &["replay_ignores_a_forged_journal_block_header_inside_a_record_value"],
+        ZerosOverBlock => {
+            &["records_survive_a_crash_while_the_journal_file_is_being_preallocated_with_zeros"]
+        }
+        CheckpointAtEveryTimer => {
+            &["the_periodic_flush_checkpoints_the_recovery_point_only_once_the_log_is_idle"]
+        }
+        TimerPostponedForEver => {
+            &["the_flush_interval_is_measured_from_the_start_of_the_last_sync"]
+        }
         SlowCommitBlocksCaller => {
-            &["a_gather_guard_commits_inline_only_if_the_journal_is_fast_and_idle"]
+            &["the_appending_thread_fsyncs_the_journal_itself_unless_the_journal_is_slow_or_busy"]
         }
-        FreeingFallsBehind => &["shrinking_speeds_up_as_deleted_files_age_or_accumulate"],
-        SlowLogAllocatesFar => &["only_a_log_that_grows_fast_allocates_far_ahead"],
+        FreeingFallsBehind => {
+            &["disk_space_of_deleted_segments_is_freed_faster_as_they_age_or_accumulate"]
+        }
+        SlowLogAllocatesFar => &["the_preallocation_step_increases_only_while_the_log_grows_fast"],
         MappedFileShrunk => &["a_mapped_file_is_not_shrunk"],
-        LinkedFileShrunk => &["a_file_with_another_name_is_not_shrunk"],
+        LinkedFileShrunk => &["a_file_that_still_has_a_hard_link_is_not_shrunk"],
         CommitNotAwaited => {
-            &["truncation_restart_and_deletion_wait_for_a_commit_and_its_callbacks"]
+            &["truncating_resetting_or_deleting_a_log_waits_for_a_running_journal_commit"]
         }
-        FailedCommitRepeated => &["a_failed_commit_stops_the_journal_but_the_logs_stay_online"],
-        HeadAfterWrite => &["a_fence_covers_the_block_of_a_failed_commit"],
+        FailedCommitRepeated => {
+            &["partition_logs_stay_online_after_an_fsync_of_the_write_ahead_journal_fails"]
+        }
+        HeadAfterWrite => {
+            &["truncated_records_do_not_reappear_on_restart_after_a_failed_journal_fsync"]
+        }
         PinReleasedAtSyncBegin | TailIgnoresPins | ReplaySkipsEqualBytes => {
             &["the_journal_keeps_the_records_of_a_log_whose_sync_has_failed"]
         }
-        UnpinnedBeforeRename => &["a_deletion_that_is_not_durable_keeps_the_entries_of_its_log"],
+        UnpinnedBeforeRename => {
+            &["journal_entries_of_a_deleted_log_are_kept_until_the_deletion_is_durable"]
+        }
         KeptJournalCountsForAll => {
-            &["a_journal_kept_for_one_failed_log_is_not_replayed_into_other_logs"]
+            &["keeping_the_journal_to_recover_one_log_does_not_undo_later_changes_to_other_logs"]
         }
         JournalDamageCut | JournalDamageKeepsRecord => {
-            &["damage_to_a_needed_block_is_reported_and_the_start_goes_on"]
+            &["startup_reports_a_corrupt_journal_block_needed_for_replay_and_continues"]
         }
-        JournalEndedBeforeDoubt => &["no_crash_makes_a_start_forget_that_the_journal_was_damaged"],
-        EntriesForgottenAtTail => &["damage_to_the_newest_header_brings_no_truncated_record_back"],
-        StartLacksProducers => &["a_tiered_log_knows_the_producers_at_its_start"],
-        TierSnapshotsRemoved => &["producer_state_at_the_tier_end_is_rebuilt_with_few_reads"],
+        JournalEndedBeforeDoubt => {
+            &["recovery_still_detects_journal_corruption_after_a_crash_during_startup"]
+        }
+        EntriesForgottenAtTail => &[
+            "truncated_records_do_not_reappear_after_a_crash_that_corrupts_the_last_journal_write",
+        ],
+        StartLacksProducers => {
+            &["a_tiered_log_can_rebuild_producer_state_after_its_oldest_local_records_are_deleted"]
+        }
+        TierSnapshotsRemoved => {
+            &["rebuilding_producer_state_at_the_last_uploaded_offset_reads_little_of_the_log"]
+        }
         RestartLacksProducers => {
-            &["a_crash_leaves_the_old_log_or_the_resumed_one_with_its_producers"]
+            &["resetting_a_tiered_log_to_a_new_start_offset_and_producer_state_is_crash_atomic"]
         }
-        HoleBeforeEntryIgnored => {
-            &["an_invalid_batch_before_a_journal_entry_marks_the_log_incomplete"]
-        }
-        CutBeforeMarker => &["no_crash_makes_a_start_forget_a_hole_before_an_entry"],
-        CloseForgotten => {
-            &["a_log_shorter_than_at_shutdown_stays_incomplete_after_a_crash_during_startup"]
-        }
-        StartWithoutCheckpoint => {
-            &["a_nonzero_log_start_offset_without_a_checkpoint_marks_the_log_suspect"]
-        }
+        HoleBeforeEntryIgnored => &[
+            "recovery_reports_data_loss_if_an_fsynced_batch_preceding_journaled_records_is_corrupt",
+        ],
+        CutBeforeMarker => &[
+            "recovery_still_reports_data_loss_from_a_corrupt_batch_after_a_power_loss_during_startup",
+        ],
+        CloseForgotten => &["recovery_still_reports_lost_records_after_a_crash_during_startup"],
+        StartWithoutCheckpoint => &[
+            "a_log_that_lost_its_checkpoint_and_first_segment_still_reports_data_loss_after_a_reboot",
+        ],
         ReadsUnverified | ReadDamageIgnored => {
-            &["no_changed_bit_is_served_and_each_takes_the_log_offline"]
+            &["a_bit_flip_takes_a_replicated_log_offline_before_corrupt_data_is_served"]
         }
-        ReplayMakesHole => &["replay_does_not_hide_that_a_segment_is_too_short"],
+        ReplayMakesHole => {
+            &["a_segment_that_lost_fsynced_data_is_reported_as_corrupt_despite_journal_replay"]
+        }
     }
 }
 
@@ -188,35 +250,51 @@ pub(crate) fn of_groups(mutant: GroupMutant) -> &'static [&'static str] {
         OwnerLostWhenReassigned | HeldReportReleases => {
             &["no_partition_has_two_readers_under_random_faults"]
         }
-        AdvancedUnheard => &["a_member_that_misses_assignments_is_not_fenced"],
-        EmptyMarkerNotWritten => {
-            &["a_transaction_marker_appends_to_the_log_even_without_pending_offsets"]
-        }
-        CommitAfterMarker => &["offsets_that_arrive_after_their_marker_are_refused"],
-        EarlierOffsetReturns => &[
-            "the_end_of_a_transaction_does_not_undo_a_later_commit",
-            "a_late_marker_does_not_undo_a_later_transaction",
+        AdvancedUnheard => &[
+            "a_group_member_is_not_fenced_when_heartbeat_responses_with_its_new_assignment_are_lost",
         ],
-        LateHeartbeatCounts => &["a_late_heartbeat_changes_nothing"],
-        OldAssignmentIsStable => &["a_new_coordinator_knows_that_an_assignment_is_missing"],
-        PendingOffsetReplaced => &["offsets_of_a_transaction_count_when_it_commits"],
+        EmptyMarkerNotWritten => &[
+            "the_group_coordinator_logs_the_end_of_a_transaction_even_if_it_has_no_pending_offsets",
+        ],
+        CommitAfterMarker => {
+            &["a_transactional_offset_commit_that_arrives_after_its_transaction_ended_is_refused"]
+        }
+        EarlierOffsetReturns => &[
+            "committing_a_transaction_does_not_overwrite_a_newer_non_transactional_offset_commit",
+            "a_late_commit_marker_does_not_overwrite_the_offset_of_a_later_transaction",
+        ],
+        LateHeartbeatCounts => {
+            &["an_out_of_order_group_heartbeat_is_refused_and_causes_no_rebalance"]
+        }
+        OldAssignmentIsStable => {
+            &["after_a_coordinator_failover_sync_group_still_waits_for_the_leaders_assignment"]
+        }
+        PendingOffsetReplaced => {
+            &["transactional_offsets_become_visible_when_the_transaction_commits"]
+        }
         PresentEpochIsStale => {
-            &["a_kafka_commit_in_the_current_epoch_never_gets_stale_member_epoch"]
+            &["a_kafka_offset_commit_with_the_current_member_epoch_is_never_refused_as_stale"]
         }
         UnreadableSubscriptionIgnored => {
             &["offsets_are_deleted_only_in_topics_that_no_member_reads"]
         }
-        UpgradeFreesRevoked => &["an_upgrade_waits_for_partitions_that_are_being_revoked"],
-        ClassicReportIgnored => {
-            &["a_cooperative_member_keeps_partitions_until_it_reports_them_gone"]
+        UpgradeFreesRevoked => &[
+            "a_group_upgraded_from_the_classic_protocol_reassigns_partitions_only_after_their_release",
+        ],
+        ClassicReportIgnored => &[
+            "partitions_of_a_cooperative_consumer_are_reassigned_only_after_it_rejoins_without_them",
+        ],
+        UnknownPartitionsAreFree => &[
+            "migrating_a_group_to_kip_848_returns_coordinator_loading_until_topic_metadata_arrives",
+        ],
+        ClassicCommitUnchecked => &[
+            "classic_and_kip_848_members_of_one_group_commit_offsets_only_for_their_own_partitions",
+        ],
+        DowngradeBeforeStable => {
+            &["a_group_with_only_classic_members_left_is_downgraded_after_they_rejoin"]
         }
-        UnknownPartitionsAreFree => {
-            &["a_coordinator_waits_until_it_knows_the_partitions_of_members"]
-        }
-        ClassicCommitUnchecked => &["members_of_both_protocols_commit_only_what_they_own"],
-        DowngradeBeforeStable => &["a_group_is_downgraded_once_its_classic_members_have_settled"],
         LateCommitCounts => &["only_the_owner_of_a_partition_can_commit_its_offset"],
-        AdvanceRewinds => &["a_commit_with_an_empty_member_id_only_advances"],
+        AdvanceRewinds => &["a_commit_with_an_empty_member_id_never_moves_the_offset_backwards"],
     }
 }
 
@@ -224,85 +302,117 @@ pub(crate) fn of_groups(mutant: GroupMutant) -> &'static [&'static str] {
 pub(crate) fn of_replica(mutant: ReplicaMutant) -> &'static [&'static str] {
     use ReplicaMutant::*;
     match mutant {
-        DuplicateNotAwaited => &["a_duplicate_is_acknowledged_no_sooner_than_its_first_attempt"],
-        LaterMarkerTakenForLost => &["a_new_replica_waits_for_a_marker_after_the_settled_end"],
+        DuplicateNotAwaited => &["a_retried_batch_is_not_acknowledged_before_the_original_batch"],
+        LaterMarkerTakenForLost => {
+            &["a_new_replica_is_not_rebuilt_when_a_commit_marker_is_above_the_high_watermark"]
+        }
         InSyncReplicaThrottled => &["only_a_new_replica_that_is_not_in_sync_is_throttled"],
         NeededReplicaThrottled => &["only_a_new_replica_that_is_not_in_sync_is_throttled"],
         CaughtUpReplicaThrottled => &["a_replica_is_not_throttled_while_it_is_caught_up"],
         DeletedTopicLed => &["the_leadership_of_a_deleted_topic_is_given_up"],
-        OfflineLeaderAnswers => &["a_leader_whose_log_is_offline_answers_nothing"],
-        DecidedChangeRefused => {
-            &["a_change_in_flight_is_answered_when_the_former_coordinator_is_gone"]
+        OfflineLeaderAnswers => {
+            &["a_coordinator_whose_log_is_offline_responds_with_not_coordinator"]
         }
-        SessionsCountBesideRival => &["timeouts_begin_when_no_former_coordinator_can_answer"],
-        FullDiskIsDamage => &["a_full_disk_at_a_change_of_leaders_costs_no_replica"],
+        DecidedChangeRefused => {
+            &["a_write_to_a_new_coordinator_succeeds_once_the_former_leader_has_replicated_it"]
+        }
+        SessionsCountBesideRival => &[
+            "a_new_coordinator_enforces_timeouts_only_once_the_old_coordinator_has_stopped_serving",
+        ],
+        FullDiskIsDamage => {
+            &["a_replica_with_a_full_disk_stays_online_when_the_leader_epoch_changes"]
+        }
         MissingLogIsNew => &[
             "a_missing_log_is_recreated_only_if_the_replica_is_outside_the_isr",
-            "a_restored_directory_does_not_know_which_logs_have_existed",
+            "a_broker_restored_from_backup_does_not_recreate_a_missing_log_as_empty",
         ],
         GrowthNotFetched | ProgressNotFetched => {
-            &["in_a_session_records_arrive_and_progress_is_reported"]
+            &["incremental_fetches_replicate_records_and_advance_the_high_watermark"]
         }
         ReplicatedWaitsForDisk => {
-            &["fetchers_wait_for_the_disk_only_if_every_followed_topic_is_synced"]
+            &["fetchers_wait_for_fsync_only_if_every_followed_topic_has_synced_durability"]
         }
-        AckAcrossOtherLeader => {
-            &["an_append_is_acknowledged_in_a_later_epoch_only_if_its_leader_stayed"]
-        }
+        AckAcrossOtherLeader => &[
+            "a_pending_acks_all_write_succeeds_in_a_new_leader_epoch_only_if_no_epoch_was_skipped",
+        ],
         ReplicatedReportedAtOnce => {
-            &["a_sync_of_a_replicated_topic_is_reported_with_the_next_fetch"]
+            &["a_follower_sends_no_extra_request_to_report_an_fsync_if_acks_do_not_require_fsync"]
         }
         FormerLeaderAcknowledgesAll => &["a_former_leader_acknowledges_only_what_it_had_committed"],
-        DueReportDropped => &["a_fetch_of_a_session_replaces_a_report_that_is_due"],
-        LostReportForgotten => &["the_next_fetch_of_a_session_makes_up_for_a_lost_report"],
-        OpenTransactionReadable => {
-            &["readers_of_committed_records_get_ended_transactions_and_learn_which_were_aborted"]
+        DueReportDropped => {
+            &["a_follower_does_not_report_its_fsynced_offset_separately_if_a_fetch_already_sent_it"]
         }
+        LostReportForgotten => {
+            &["the_next_fetch_carries_the_followers_fsynced_offset_if_a_progress_report_was_lost"]
+        }
+        OpenTransactionReadable => &[
+            "a_read_committed_fetch_stops_at_the_last_stable_offset_and_lists_aborted_transactions",
+        ],
         SettingsOfLastLife => &["settings_that_changed_while_a_broker_was_down_reach_its_logs"],
-        KafkaTextKept => {
-            &["a_change_through_the_native_api_removes_the_stored_kafka_form_of_the_value"]
+        KafkaTextKept => &[
+            "changing_a_topic_setting_via_the_native_api_removes_the_value_saved_for_kafka_clients",
+        ],
+        DecisionInAnyEpoch => {
+            &["a_coordinator_from_an_old_leader_epoch_cannot_append_when_its_broker_leads_again"]
         }
-        DecisionInAnyEpoch => &["a_decision_never_lands_on_a_log_that_it_was_not_computed_from"],
-        ReadNotParked => &["reads_wait_for_loaded_records_to_be_committed"],
+        ReadNotParked => {
+            &["a_new_coordinator_delays_reads_until_the_records_it_loaded_are_committed"]
+        }
         AnsweredBeforeWatermark | AnsweredWithoutLease => {
-            &["changes_and_reads_are_answered_when_they_are_committed"]
+            &["a_coordinator_responds_to_writes_and_reads_only_after_its_records_are_committed"]
         }
-        DecisionInParts => &["a_shard_loads_in_steps_and_stays_loading_after_a_read_error"],
+        DecisionInParts => {
+            &["a_coordinator_loads_its_log_in_steps_and_stays_loading_after_a_read_error"]
+        }
         MarkerRepeatedAtOnce => {
-            &["a_marker_of_version_one_is_not_repeated_while_the_first_may_be_on_its_way"]
+            &["a_v1_transaction_marker_is_not_resent_while_the_first_attempt_may_be_in_flight"]
         }
-        OvertakenMarkerWritten | MarkerInAnyEpoch => {
-            &["a_marker_that_arrives_after_its_repetition_is_refused"]
+        OvertakenMarkerWritten | MarkerInAnyEpoch => &[
+            "a_delayed_request_to_write_transaction_markers_is_refused_if_its_retry_arrived_first",
+        ],
+        FinishedMarkerRepeated => &[
+            "a_transaction_marker_is_not_sent_twice_if_a_stale_coordinator_response_still_lists_it",
+        ],
+        MarkerOfFormerCoordinator => {
+            &["a_transaction_marker_with_a_stale_or_future_coordinator_epoch_is_refused"]
         }
-        FinishedMarkerRepeated => {
-            &["a_stale_coordinator_response_does_not_resend_a_written_marker"]
-        }
-        MarkerOfFormerCoordinator => &["markers_of_former_and_invented_coordinators_are_refused"],
         StaleLogContinued => &["a_replica_that_was_moved_away_and_missed_a_tombstone_is_rebuilt"],
-        FillsMixed => &["a_new_replica_that_two_leaders_fill_gets_no_value_without_its_tombstone"],
+        FillsMixed => &[
+            "a_new_replica_does_not_resurrect_a_deleted_key_if_leaders_change_while_it_catches_up",
+        ],
         TrimHidesDivergence => {
-            &["a_transaction_that_diverged_before_the_leaders_log_start_is_forgotten"]
+            &["a_diverged_follower_drops_its_open_transaction_below_the_leaders_log_start_offset"]
         }
-        LostMarkerAwaited => &["a_new_replica_does_not_wait_for_a_marker_that_is_gone"],
+        LostMarkerAwaited => {
+            &["a_new_replica_is_rebuilt_if_the_leader_compacted_away_a_commit_marker_it_needs"]
+        }
         FormerLogReports => {
             &["a_sync_of_a_deleted_log_does_not_commit_records_of_the_recreated_log"]
         }
         EvictedBeforeCommit => &["only_uploaded_verified_and_old_segments_are_evicted"],
-        EvictedBeforeAgreement => &["a_follower_evicts_nothing_before_its_leader_agrees"],
+        EvictedBeforeAgreement => {
+            &["a_follower_evicts_no_segments_until_a_fetch_shows_its_log_matches_the_leaders"]
+        }
         ResumedWithoutProducers => {
-            &["a_new_replica_copies_the_tail_and_knows_earlier_producers_and_transactions"]
+            &["a_new_replica_skips_uploaded_records_but_gets_their_producer_and_transaction_state"]
         }
-        ResumedUnverified => &["a_follower_gives_up_records_only_after_it_has_read_the_manifest"],
-        PausedFollowerResumes => &["with_a_paused_tier_a_new_replica_copies_all_local_records"],
+        ResumedUnverified => {
+            &["a_lagging_follower_discards_its_log_only_after_reading_the_remote_manifest"]
+        }
+        PausedFollowerResumes => {
+            &["a_new_replica_copies_the_leaders_whole_local_log_while_tiered_storage_is_paused"]
+        }
         UnconfirmedFollowerContinued => {
-            &["a_follower_that_ends_at_the_local_start_goes_on_only_if_it_is_confirmed"]
+            &["a_follower_at_the_leaders_local_log_start_keeps_its_log_unless_it_has_diverged"]
         }
-        CutForgetsProducers => &["a_follower_that_is_cut_back_to_its_start_keeps_its_producers"],
+        CutForgetsProducers => {
+            &["a_follower_truncated_to_its_local_log_start_keeps_its_producer_state"]
+        }
         TakeOverIgnoresTier => {
-            &["a_new_leader_restarts_its_log_only_if_it_does_not_continue_the_tier"]
+            &["a_new_leader_discards_its_local_log_only_if_it_lags_or_diverges_from_tiered_storage"]
         }
         TieredLogExpiresAlone => {
-            &["a_tiered_log_is_trimmed_by_the_tier_pointer_and_not_by_local_retention"]
+            &["a_tiered_log_is_trimmed_to_the_remote_log_start_and_not_by_local_retention"]
         }
         StrayDeleted => &["a_log_that_is_missing_from_the_metadata_is_kept_on_disk"],
     }
@@ -320,81 +430,131 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
             &["only_listeners_named_sasl_plaintext_accept_connections_without_tls"]
         }
         LoginNeverEnds => &[
-            "a_login_ends_with_its_password_and_belongs_to_one_user",
-            "a_login_ends_with_its_token_unless_it_is_renewed",
+            "a_scram_session_ends_when_the_password_changes_or_the_user_is_deleted",
+            "a_session_ends_when_its_token_expires_unless_the_client_reauthenticates",
         ],
-        SchemaReadUnconfirmed => &["a_coordinator_without_a_lease_serves_only_cached_schemas"],
-        RoutesOpen | TokensNeverExpire => &["every_route_needs_a_valid_token_and_exactly_its_rule"],
-        MandateNotChecked => &["a_request_in_flight_does_not_undo_the_reset_of_a_password"],
-        GuessesNotLimited => &["guesses_are_limited_even_if_their_logins_began_together"],
+        SchemaReadUnconfirmed => {
+            &["a_schema_registry_cut_off_from_the_controller_serves_only_cached_schemas"]
+        }
+        RoutesOpen | TokensNeverExpire => {
+            &["every_protected_route_requires_a_valid_token_and_exactly_the_expected_acls"]
+        }
+        MandateNotChecked => {
+            &["a_password_reset_ends_the_users_session_despite_a_concurrent_password_change"]
+        }
+        GuessesNotLimited => {
+            &["concurrent_scram_attempts_do_not_bypass_the_failed_login_rate_limit"]
+        }
         KeylessAccepted => &["records_without_a_key_are_refused"],
         MirrorTakesProducers | MirrorTakesMarkers => {
-            &["a_mirror_is_readable_and_takes_only_restored_batches"]
+            &["a_mirror_topic_can_be_fetched_but_refuses_produce_requests_and_transaction_markers"]
         }
-        MirrorTrimmedByKafkaClients => &["only_native_clients_trim_a_mirror_and_only_to_its_end"],
-        LiveTopicRestored => &["a_topic_is_either_restored_or_live"],
+        MirrorTrimmedByKafkaClients => &[
+            "delete_records_on_a_mirrored_topic_is_allowed_for_native_clients_but_not_for_kafka_clients",
+        ],
+        LiveTopicRestored => {
+            &["a_topic_refuses_produce_and_fetch_until_its_restore_from_backup_ends"]
+        }
         RefusedBatchOvertaken => {
-            &["later_batches_are_held_back_until_the_producer_resends_the_refused_one"]
+            &["later_batches_cannot_overtake_a_rejected_batch_of_an_idempotent_producer"]
         }
-        AllowedWithoutRule => &["access::tests::native::every_api_needs_exactly_its_rule"],
+        AllowedWithoutRule => {
+            &["access::tests::native::every_native_api_requires_exactly_the_expected_acls"]
+        }
         ForwardedAsNode => &["a_forwarded_request_has_the_rights_of_its_client"],
         CallerNotForwarded => {
             &["the_controller_audits_a_forwarded_request_under_its_original_caller"]
         }
-        AnyNodeAccepted => &["access::tests::native::every_api_needs_exactly_its_rule"],
-        TransactionalIdNotChecked => &["access::tests::native::every_api_needs_exactly_its_rule"],
+        AnyNodeAccepted => {
+            &["access::tests::native::every_native_api_requires_exactly_the_expected_acls"]
+        }
+        TransactionalIdNotChecked => {
+            &["access::tests::native::every_native_api_requires_exactly_the_expected_acls"]
+        }
         WaitingFetchKeepsRight => &["a_long_poll_fetch_is_authorized_again_after_its_wait"],
         FetchSessionsShared | FetchSessionEpochIgnored => {
-            &["a_fetch_session_takes_only_the_next_request_of_its_owner"]
+            &["a_fetch_session_rejects_a_wrong_epoch_or_a_different_principal"]
         }
         FetchSessionsUnbounded => &["fetch_sessions_are_limited_in_memory_and_number"],
-        FetchSessionKeepsRight => &["a_fetch_session_loses_a_right_that_is_withdrawn"],
+        FetchSessionKeepsRight => {
+            &["an_open_fetch_session_is_denied_after_its_read_acl_is_deleted"]
+        }
         FetchSessionMissesRecords => {
             &["a_fetch_session_returns_only_partitions_with_records_changes_or_errors"]
         }
         VanishedMountWritten | VanishedMountClaimed => {
-            &["a_mount_that_has_vanished_is_neither_claimed_nor_written_to"]
+            &["uploads_fail_instead_of_recreating_a_missing_tiered_storage_directory"]
         }
-        FormerOwnerHidesCatalog => &["a_former_owner_writes_no_catalog_during_its_recovery"],
-        PurgeMissesLateUploads => &["an_upload_that_lands_after_the_deletion_is_purged_too"],
+        FormerOwnerHidesCatalog => {
+            &["a_cluster_may_not_upload_metadata_to_an_object_store_that_another_cluster_took_over"]
+        }
+        PurgeMissesLateUploads => {
+            &["an_object_uploaded_after_its_topic_was_deleted_is_also_purged"]
+        }
         KafkaTiersToDataDirectory => {
             &["remote_storage_enable_does_not_turn_on_tiering_into_the_data_directory"]
         }
-        FetchSessionSkipsLoad => &["a_load_wakes_a_fetch_session"],
-        ThreadsInStrictTurns => &["the_second_connections_of_clients_are_spread_over_all_threads"],
-        FetchSkipsLoad => &["a_fetch_without_a_wait_waits_for_the_store"],
-        QuotaIgnoresStore | DeletionSparesStore => {
-            &["offsets_quotas_and_deletions_cover_both_tiers"]
+        FetchSessionSkipsLoad => &["a_completed_remote_read_wakes_a_waiting_fetch_session"],
+        ThreadsInStrictTurns => {
+            &["network_threads_get_equal_load_when_idle_and_busy_connections_arrive_alternately"]
         }
-        FetchSessionStarves => &["the_partitions_of_a_fetch_session_take_turns"],
-        ListsShowAll | LoadShowsAll => &["lists_have_only_what_the_caller_may_see"],
-        ClassicGroupsOpen => &["access::tests::kafka::every_api_needs_exactly_its_rule"],
-        PlanNotChecked => &["access::tests::kafka::every_api_needs_exactly_its_rule"],
-        ChangeNotAudited => &["changes_wait_for_an_audit_log_that_is_required"],
+        FetchSkipsLoad => &["a_fetch_with_zero_max_wait_still_waits_for_a_remote_read"],
+        QuotaIgnoresStore | DeletionSparesStore => {
+            &["list_offsets_follows_record_deletion_across_remote_and_local_segments"]
+        }
+        FetchSessionStarves => {
+            &["a_fetch_session_serves_partitions_round_robin_when_max_bytes_is_small"]
+        }
+        ListsShowAll | LoadShowsAll => {
+            &["list_and_describe_responses_omit_resources_the_caller_may_not_describe"]
+        }
+        ClassicGroupsOpen => {
+            &["access::tests::kafka::every_kafka_api_requires_exactly_the_expected_acls"]
+        }
+        PlanNotChecked => {
+            &["access::tests::kafka::every_kafka_api_requires_exactly_the_expected_acls"]
+        }
+        ChangeNotAudited => &["acl_changes_return_busy_while_a_required_audit_log_is_unwritable"],
         MemoryNotLimited => &["incomplete_frames_hold_no_more_memory_than_the_quota"],
         ProducerIdsShared => &["a_producer_id_belongs_to_its_user_also_after_a_restart"],
         OpenTransactionsShared => {
-            &["a_transaction_takes_batches_only_from_holders_of_its_transactional_id"]
+            &["transactional_produce_requires_the_transactional_id_that_owns_the_producer_id"]
         }
-        NodesAdminister => &["a_node_may_describe_and_nothing_else"],
+        NodesAdminister => {
+            &["a_broker_principal_is_allowed_only_describe_operations_on_client_apis"]
+        }
         JoinRelayedAsNode => {
-            &["a_join_needs_the_nodes_own_certificate_even_through_a_permissive_broker"]
+            &["a_relayed_request_to_join_the_cluster_still_requires_the_joining_nodes_certificate"]
         }
-        QueuedRequestKeepsRight => &["a_queued_request_loses_a_right_that_is_withdrawn"],
-        SpinsForPacedProducer => &["a_thread_stays_awake_only_for_a_single_producer_in_lockstep"],
-        LaggingImageConfirms => &["a_lagging_broker_catches_up_before_it_answers_a_change"],
+        QueuedRequestKeepsRight => {
+            &["a_queued_request_is_denied_if_its_acl_is_deleted_before_it_runs"]
+        }
+        SpinsForPacedProducer => {
+            &["a_network_thread_busy_polls_only_for_a_single_fast_synchronous_producer"]
+        }
+        LaggingImageConfirms => {
+            &["a_broker_with_stale_metadata_catches_up_before_responding_to_delete_topics"]
+        }
         TrimmedByLeaderAlone => {
             &["records_are_deleted_on_all_in_sync_replicas_before_the_response"]
         }
         QuotaOnlyAnnounced => &["a_client_that_ignores_its_quota_is_slowed_down"],
-        SenderNotChecked => &["false_claims_in_a_follower_fetch_do_not_corrupt_the_high_watermark"],
+        SenderNotChecked => {
+            &["a_follower_fetch_with_a_false_node_id_or_offset_does_not_corrupt_the_high_watermark"]
+        }
         BrokerByItsWord => &["anonymous_clients_and_users_cannot_act_as_brokers"],
         NodeNameNotChecked => &["a_node_certificate_is_valid_only_for_its_own_node_id"],
         RemovedNodeHeard => &["a_removed_node_is_refused_with_its_valid_certificate"],
         RevocationsForgotten => &["reloading_an_older_revocation_list_is_refused"],
-        SilentBrokerKept => &["a_lowering_drops_the_replicas_of_a_broker_that_has_just_failed"],
-        WithdrawnKeysKept => &["an_empty_key_set_revokes_the_previous_signing_keys"],
-        CertificateCheckedOnce => &["a_connection_ends_with_its_certificate"],
+        SilentBrokerKept => {
+            &["lowering_the_replication_factor_drops_the_replicas_on_a_just_failed_broker"]
+        }
+        WithdrawnKeysKept => {
+            &["tokens_are_refused_after_the_identity_provider_publishes_an_empty_jwks"]
+        }
+        CertificateCheckedOnce => {
+            &["a_connection_is_closed_when_its_certificate_expires_or_is_revoked"]
+        }
     }
 }
 
@@ -404,19 +564,23 @@ pub(crate) fn of_transactions(mutant: TransactionMutant) -> &'static [&'static s
     use TransactionMutant::*;
     match mutant {
         MirrorAdded => &["a_mirror_topic_cannot_be_added_to_a_transaction"],
-        LockedTopicAdded => &["a_topic_is_not_added_while_it_is_being_restored"],
+        LockedTopicAdded => &[
+            "a_partition_cannot_be_added_to_a_transaction_while_its_topic_is_being_restored_from_a_backup",
+        ],
         OutdatedConnectionCounts => {
             &["a_late_end_txn_on_an_old_connection_does_not_end_the_next_transaction"]
         }
         UnknownConnectionCounts => {
-            &["a_new_coordinator_makes_the_producer_retry_its_first_end_txn"]
+            &["after_coordinator_failover_a_possibly_stale_end_txn_request_gets_a_retriable_error"]
         }
-        TimeoutDoesNotFence => &["a_timeout_fences_a_producer_of_version_one"],
-        ForeignIdIsFenced => &["version_one_tells_a_foreign_producer_id_from_an_old_epoch"],
+        TimeoutDoesNotFence => &["a_timeout_fences_the_producer_in_transaction_protocol_v1"],
+        ForeignIdIsFenced => {
+            &["transaction_protocol_v1_has_distinct_errors_for_wrong_producer_id_and_stale_epoch"]
+        }
         ResumedEndKeepsEpoch | ResumedEndNotRepeated => {
-            &["end_txn_of_version_one_ends_a_transaction_of_version_two"]
+            &["a_transaction_begun_with_protocol_v2_can_be_ended_with_protocol_v1"]
         }
-        EmptyAbortKeepsEpoch => &["an_abort_without_a_transaction_begins_another_epoch"],
+        EmptyAbortKeepsEpoch => &["an_abort_without_an_open_transaction_bumps_the_producer_epoch"],
         _ => &["transactions_are_atomic_and_complete_under_random_faults"],
     }
 }
@@ -432,14 +596,22 @@ pub(crate) fn of_quorum(mutant: QuorumMutant) -> &'static [&'static str] {
         EarlierRoundConfirms => {
             &["confirming_leadership_needs_new_responses_from_a_majority_of_voters"]
         }
-        VotesForTheAsking => &["a_node_that_does_not_store_the_log_gets_no_vote"],
-        UnsentEntriesAcknowledged => &["the_response_to_a_part_acknowledges_only_that_part"],
-        UnprovenVoterCounts => &["a_voter_with_a_shortened_log_does_not_help_to_undo_an_entry"],
-        FencedVoterIsWitness => &["an_unproven_voter_and_a_fenced_one_wait_for_the_third"],
-        FloorIgnored => &["a_node_that_rejoins_supports_no_log_below_its_floor"],
+        VotesForTheAsking => &["a_learner_that_has_not_replicated_the_log_cannot_become_a_voter"],
+        UnsentEntriesAcknowledged => {
+            &["a_split_append_entries_request_reports_partial_success_when_one_part_is_stored"]
+        }
+        UnprovenVoterCounts => {
+            &["a_voter_that_lost_a_committed_entry_does_not_help_elect_a_leader_that_lacks_it"]
+        }
+        FencedVoterIsWitness => &[
+            "no_leader_is_elected_while_the_only_running_voters_are_fenced_or_restored_from_backup",
+        ],
+        FloorIgnored => &[
+            "a_node_whose_disk_was_wiped_does_not_vote_for_a_candidate_that_lacks_committed_entries",
+        ],
         UnfitLeaderGoesOn => &["any_two_of_three_voters_that_can_call_each_other_get_a_leader"],
         CutOffLeaderGoesOn => {
-            &["a_leader_without_a_majority_lets_its_last_follower_elect_a_new_leader"]
+            &["a_new_leader_is_elected_if_the_old_leader_reaches_only_one_of_four_followers"]
         }
     }
 }
@@ -448,10 +620,12 @@ pub(crate) fn of_quorum(mutant: QuorumMutant) -> &'static [&'static str] {
 pub(crate) fn of_config(mutant: ConfigMutant) -> &'static [&'static str] {
     use ConfigMutant::*;
     match mutant {
-        AnyContainerIsKafkas => &["the_variables_of_an_application_do_not_describe_a_broker"],
-        SecureListenerRunsOpen | ProtectionIsIgnored => {
-            &["variables_for_tls_sasl_and_authorizers_are_refused_by_name"]
+        AnyContainerIsKafkas => {
+            &["kafka_client_env_vars_are_not_mistaken_for_a_broker_configuration"]
         }
+        SecureListenerRunsOpen | ProtectionIsIgnored => &[
+            "kafka_environment_variables_for_tls_sasl_or_acls_cause_an_error_that_names_the_variable",
+        ],
         KafkaOverridesMode => &["kafka_variables_do_not_override_highwater_security_settings"],
     }
 }

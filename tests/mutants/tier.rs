@@ -7,59 +7,77 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
     use Mutant::*;
     match mutant {
         UploadBeyondStable | UploadBeyondDurable => {
-            &["a_round_ends_before_open_transactions_and_unsynced_records"]
+            &["an_upload_stops_before_open_transactions_and_unsynced_records"]
         }
         NamesRepeat | SweepRunningRound => {
-            &["the_objects_of_a_delayed_commit_are_neither_overwritten_nor_deleted"]
+            &["uploaded_objects_are_kept_intact_while_their_metadata_commit_is_delayed"]
         }
-        VerifiedWithoutReading => &["a_follower_evicts_only_after_it_has_read_the_manifest"],
+        VerifiedWithoutReading => &[
+            "a_follower_deletes_local_segments_only_after_verifying_that_they_are_in_tiered_storage",
+        ],
         SweepWithoutDelay | TrimMakesNoRound => {
-            &["deleted_records_leave_the_store_of_an_idle_partition"]
+            &["deleted_records_are_removed_from_the_store_even_if_the_partition_is_idle"]
         }
         CopyAppendedPastSettled => {
-            &["a_compacted_copy_is_replaced_when_it_may_have_missed_a_tombstone"]
+            &["a_compacted_log_is_uploaded_again_if_the_remote_copy_may_lack_a_tombstone"]
         }
         CopyAppendedToOtherLog | CopyReplacedWhileLocked => {
-            &["a_new_log_replaces_the_stored_copy_only_after_its_restore_has_ended"]
+            &["a_compacted_log_is_not_uploaded_to_remote_storage_while_it_is_being_restored"]
         }
         StalePointerTrusted | AdoptedWithoutAgreement => {
-            &["a_log_that_conflicts_with_the_store_changes_nothing_until_the_operator_decides"]
+            &["a_conflict_between_local_and_remote_log_halts_tiering_until_an_operator_resolves_it"]
         }
         SlowPartitionsHurry => {
-            &["ten_thousand_slow_partitions_stay_under_half_a_million_puts_a_day"]
+            &["a_low_traffic_partition_makes_at_most_fifty_object_store_puts_a_day"]
         }
-        RetentionCountsTwice => &["retention_counts_both_tiers_once_and_needs_no_store"],
+        RetentionCountsTwice => {
+            &["retention_advances_the_log_start_offset_during_an_object_store_outage"]
+        }
         WrongBytesAreDamage => &["bytes_corrupted_in_transit_do_not_count_as_damage_in_the_store"],
         BlockNotVerified => &["a_changed_byte_or_a_truncation_of_an_object_is_detected"],
-        ForeignObjectAccepted => &["an_envelope_is_bound_to_its_name_and_version"],
-        TiedClaimOwns => &["only_the_highest_claim_without_a_rival_owns_the_store"],
-        LiveQuorumSucceeded => {
-            &["a_recovered_quorum_takes_over_only_if_the_old_one_writes_no_more_catalogs"]
-        }
+        ForeignObjectAccepted => &[
+            "a_remote_manifest_fails_to_decode_if_it_was_renamed_or_has_an_unknown_format_version",
+        ],
+        TiedClaimOwns => &["a_remote_store_belongs_to_the_cluster_that_took_it_over_last"],
+        LiveQuorumSucceeded => &[
+            "after_quorum_recovery_the_object_store_is_taken_over_only_if_the_old_quorum_stopped_writing",
+        ],
         CatalogSortedByClaimAlone => {
-            &["the_newest_catalog_sorts_last_after_the_claims_were_deleted"]
+            &["metadata_backups_are_listed_in_write_order_even_if_the_writers_epoch_goes_backwards"]
         }
         TwinUnnoticed => {
-            &["a_concurrent_catalog_writer_suspends_the_claim_but_a_controller_change_does_not"]
+            &["a_cluster_gives_up_its_object_store_when_it_detects_a_concurrent_writer"]
         }
-        FooterUnchecked => &["a_damaged_footer_costs_no_record"],
-        FormerOwnersCatalogPruned => &["a_day_of_catalogs_is_kept_and_the_last_of_each_owner"],
-        RecoveryForgetsDeletions => &["recovery_finds_the_latest_upload_and_the_latest_trim"],
-        RecoveryKeepsAborted => &["a_compacted_copy_is_restored_without_aborted_records"],
-        RecoverySkipsWork => {
-            &["group_offsets_are_rewound_to_a_catalog_whose_records_are_all_stored"]
+        FooterUnchecked => &["a_corrupt_object_footer_is_repaired_without_losing_records"],
+        FormerOwnersCatalogPruned => {
+            &["remote_metadata_backups_expire_after_a_day_except_the_newest_from_each_cluster"]
         }
+        RecoveryForgetsDeletions => {
+            &["recovery_from_remote_storage_finds_the_latest_start_and_end_offsets_of_a_partition"]
+        }
+        RecoveryKeepsAborted => &["restoring_a_compacted_log_from_the_store_omits_aborted_records"],
+        RecoverySkipsWork => &[
+            "recovery_from_tiered_storage_rewinds_group_offsets_that_are_past_the_uploaded_records",
+        ],
         CacheForgetsResponses | CacheDropsUnread => {
-            &["unread_blocks_and_those_in_responses_keep_their_memory"]
+            &["the_cache_does_not_evict_blocks_that_are_unread_or_used_by_a_response"]
         }
-        LoadsNotInTurns => &["a_connection_with_many_pending_loads_does_not_starve_another"],
-        ReadersWaitForEver => &["readers_get_an_error_while_the_store_hangs"],
-        TierHidesAborted => &["stored_records_come_with_their_aborted_transactions"],
-        LookupBelowStart => &["a_lookup_finds_no_deleted_record"],
+        LoadsNotInTurns => {
+            &["a_connection_with_many_pending_remote_reads_does_not_starve_another_connection"]
+        }
+        ReadersWaitForEver => {
+            &["a_remote_read_fails_as_unavailable_if_the_object_store_does_not_respond"]
+        }
+        TierHidesAborted => {
+            &["a_read_from_tiered_storage_also_returns_the_list_of_aborted_transactions"]
+        }
+        LookupBelowStart => &["a_timestamp_lookup_skips_records_before_the_log_start_offset"],
         DamagedOrphanPreferred => {
-            &["recovery_skips_a_damaged_head_object_that_was_never_committed"]
+            &["recovery_from_object_storage_skips_a_corrupt_manifest_that_was_never_committed"]
         }
-        LostPieceEvicted => &["lost_pieces_are_kept_locally_until_they_are_repaired"],
+        LostPieceEvicted => {
+            &["local_records_are_not_evicted_until_their_damaged_remote_objects_are_repaired"]
+        }
     }
 }
 
@@ -67,15 +85,19 @@ pub(crate) fn of_pointers(mutant: PointerMutant) -> &'static [&'static str] {
     use PointerMutant::*;
     match mutant {
         RoundSkipped | StoredEndGoesBack => {
-            &["only_one_tier_commit_per_round_is_accepted_and_none_from_a_former_leader"]
+            &["the_controller_refuses_to_record_conflicting_out_of_order_or_former_leader_uploads"]
         }
-        RoundUndoesTrim => &["a_late_tier_commit_does_not_undo_a_trim"],
+        RoundUndoesTrim => {
+            &["committing_a_late_upload_does_not_move_the_remote_log_start_offset_backward"]
+        }
         SettingDropsRecords | CommitAfterDrop => {
-            &["tiered_records_are_discarded_by_drop_tier_but_not_by_a_config_change"]
+            &["a_topic_config_change_that_would_discard_records_in_remote_storage_is_refused"]
         }
-        OverrideKeepsLogs => {
-            &["a_tier_override_starts_an_unclean_leader_epoch_far_above_earlier_ones"]
+        OverrideKeepsLogs => &[
+            "discarding_local_logs_for_a_newer_remote_log_bumps_the_leader_epoch_and_shrinks_the_isr",
+        ],
+        DroppedDuringRecovery => {
+            &["tiering_cannot_be_disabled_while_a_topic_is_being_recovered_from_remote_storage"]
         }
-        DroppedDuringRecovery => &["a_topic_keeps_its_tier_while_it_is_recovered"],
     }
 }

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_from_one_address_closes_its_own_connections() {
+    fn a_connection_flood_evicts_only_connections_from_the_flooding_address() {
         let all = PendingConnections::new(4);
         let honest = all.register(address(1)).unwrap();
         let mut flood = Vec::new();
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn kept_connections_are_not_closed() {
+    fn a_protected_connection_is_not_evicted_at_the_connection_limit() {
         let all = PendingConnections::new(2);
         let first = all.register(address(1)).unwrap();
         let second = all.register(address(1)).unwrap();

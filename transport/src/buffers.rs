@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn free_buffers_do_not_outlive_the_flow_of_large_frames() {
+    fn idle_receive_buffers_are_freed_once_large_frames_stop_arriving() {
         let mut buffers = ReceiveBuffers::default();
         let read = frame(&mut buffers);
         drop(frame(&mut buffers));
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pool_is_bounded() {
+    fn the_receive_buffer_pool_has_a_size_limit() {
         let mut buffers = ReceiveBuffers::default();
         let frames: Vec<Bytes> = (0..20).map(|_| frame(&mut buffers)).collect();
         assert_eq!(buffers.lent.len(), BUFFERS_MAX);

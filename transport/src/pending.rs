@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_wakes_the_read_task_only_if_it_needs_an_earlier_deadline_check() {
+    fn a_new_request_wakes_the_read_task_only_if_the_timeout_timer_must_fire_earlier() {
         let (pending, start) = (PendingRequests::default(), Instant::now());
         let at = |ms| start + Duration::from_millis(ms);
         let insert = |timeout_ms, may_expire_late| {

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frames_of_any_size_come_whole_and_in_order() {
+    async fn frames_of_any_size_are_reassembled_in_order_from_a_fragmented_stream() {
         let large = LARGE_FRAME_BYTES;
         let sizes = [0, 1, 100, large - 1, large, 300_000, 5, 1 << 20, 17];
         let frames: Vec<Vec<u8>> = sizes.iter().zip(0u8..).map(|(n, i)| vec![i; *n]).collect();
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn memory_grows_with_what_arrives() {
+    async fn the_receive_buffer_grows_with_received_bytes_not_the_declared_frame_length() {
         let announced = 1 << 30;
         let mut start = Vec::new();
         start.put_u32(announced);
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_length_above_the_limit_is_refused_before_anything_is_reserved() {
+    async fn an_oversized_frame_is_refused_before_memory_is_allocated() {
         let mut input: &[u8] = &[0xff; 4];
         let mut receiver = Receiver::new(1 << 20);
         let got = receiver.next_frame(&mut input, |_| ()).await;
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cut_frame_is_told_from_an_orderly_end() {
+    async fn eof_in_the_middle_of_a_frame_is_reported_as_truncation() {
         let mut input: &[u8] = &[0, 0, 0, 9, 1, 2];
         let mut receiver = Receiver::new(1 << 20);
         let end = receiver.next_frame(&mut input, |_| ()).await;

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_broker_is_probed_then_reported_then_disconnected() {
+    fn an_unresponsive_broker_is_sent_a_probe_before_its_connection_is_closed() {
         let mut watched = Watched::new();
         let expected = [
             (1_000, Verdict::Ask),
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sign_of_life_ends_the_silence() {
+    fn activity_from_a_silent_broker_marks_it_alive_and_resets_the_probe_timer() {
         let mut watched = Watched::new();
         watched.look_until(4_000, Some(3_000));
         watched.last_sign = 4_050;
@@ -198,26 +198,27 @@ mod tests {
     }
 
     #[test]
-    fn one_expired_request_alone_does_not_close_the_connection() {
+    fn a_single_request_timeout_does_not_close_the_connection() {
         assert_eq!(Watched::new().look(100, true), Verdict::Wait);
     }
 
     #[test]
-    fn a_response_from_before_an_expired_request_does_not_keep_the_connection_open() {
+    fn a_request_timeout_closes_the_connection_if_nothing_was_received_since_the_request_was_sent()
+    {
         let mut watched = Watched::new();
         (watched.last_sign, watched.pending_since) = (5, 10);
         assert_eq!(watched.look(6_010, true), Verdict::GiveUp);
     }
 
     #[test]
-    fn time_without_pending_requests_does_not_count_as_broker_silence() {
+    fn the_timeout_for_an_unresponsive_broker_runs_only_while_requests_are_pending() {
         let mut watched = Watched::new();
         (watched.last_sign, watched.pending_since) = (10, 950);
         assert_eq!(watched.look_until(2_000, None), [(1_950, Verdict::Ask)]);
     }
 
     #[test]
-    fn long_polls_that_are_answered_cost_one_check_a_second() {
+    fn a_connection_that_keeps_getting_responses_is_checked_for_liveness_only_once_a_second() {
         let mut watched = Watched::new();
         for answered in (0..10_000).step_by(100) {
             (watched.last_sign, watched.pending_since) = (answered, answered);
@@ -227,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_with_short_time_limits_keep_no_dead_connection_alive() {
+    fn an_unresponsive_connection_is_closed_even_if_each_request_times_out_quickly() {
         let mut watched = Watched::new();
         let given_up = (0..20_000).step_by(200).find(|sent| {
             watched.silence.withdraw_report();

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_slow_if_its_page_offset_is_just_above_that_of_the_record() {
+    fn a_copy_destination_is_detected_as_slow_if_its_page_offset_is_just_past_the_tls_buffers() {
         let mut buffer = vec![0; 5 + BUFFER_BYTES];
         let mut feed = Feed::of(&b"rest"[..]);
         assert_eq!(feed.read(&mut buffer[9000..]).unwrap(), 4);

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn spinning_backs_off_at_a_low_hit_rate_and_resumes_at_a_high_one() {
+    fn busy_polling_backs_off_while_it_too_often_finds_no_message() {
         let mut backoff = Backoff::default();
         let period = 1 << BACKOFF_MAX;
         assert_eq!(spins(&mut backoff, 100, HITS_PER_MISS), 100);
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_spin_finds_work_only_if_activity_occurs_within_its_window() {
+    async fn busy_polling_returns_true_on_activity_and_false_on_timeout() {
         let activity = Activity::default();
         let window = Duration::from_micros(50);
         assert!(!activity.finds_work(window).await);
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_spin_outlasts_its_window_only_while_activity_is_expected() {
+    async fn busy_polling_continues_past_its_time_limit_only_while_activity_is_expected() {
         let (activity, delay) = (Activity::default(), Duration::from_millis(5));
         activity.expect_until(Instant::now() + Duration::from_secs(60));
         let late_turn = async {

@@ -116,7 +116,7 @@ fn ask(connection: &Arc<Connection>) -> JoinHandle<Result<RaftProbeResponse, Req
 }
 
 #[tokio::test]
-async fn calls_wait_while_as_much_is_in_flight_as_the_broker_allows() {
+async fn a_request_waits_while_the_in_flight_limit_of_the_broker_is_reached() {
     let (connection, mut broker) = connect(&dialer()).await;
     let _answered = ask(&connection);
     let (first, _) = broker.request().await;
@@ -146,7 +146,7 @@ async fn calls_wait_while_as_much_is_in_flight_as_the_broker_allows() {
 }
 
 #[tokio::test]
-async fn a_silent_broker_is_probed_then_reported_then_disconnected() {
+async fn a_connection_closes_if_the_broker_responds_to_neither_a_request_nor_a_liveness_probe() {
     let reports = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&reports);
     let mut dialer = dialer();
@@ -175,7 +175,7 @@ async fn a_silent_broker_is_probed_then_reported_then_disconnected() {
 }
 
 #[tokio::test]
-async fn write_progress_of_a_large_request_counts_as_a_sign_of_life() {
+async fn a_connection_counts_as_alive_while_sending_a_large_request_makes_progress() {
     let (connection, mut broker) = connect(&dialer()).await;
     let records = Bytes::from(vec![7; 48 << 20]);
     let large = ProduceRequest {
@@ -200,7 +200,7 @@ async fn write_progress_of_a_large_request_counts_as_a_sign_of_life() {
 }
 
 #[tokio::test]
-async fn an_error_response_with_correlation_id_zero_closes_the_connection_with_its_message() {
+async fn an_error_response_with_correlation_id_zero_fails_pending_and_later_requests() {
     let (connection, mut broker) = connect(&dialer()).await;
     let call = ask(&connection);
     broker.request().await;

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_reader_gets_everything() {
+    async fn a_write_does_not_time_out_while_a_slow_reader_makes_progress() {
         let (near, mut far) = duplex(8);
         let mut near = TimedStream::new(near, Duration::from_secs(5));
         let reader = tokio::spawn(async move {

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_for_which_the_high_watermark_waits_is_not_throttled() {
+    fn the_catch_up_throttle_exempts_a_replica_that_holds_back_the_high_watermark() {
         // Producers write 100 records a second, and the replica keeps its distance. Then the high watermark stops.
         let is_free = |seconds_behind: u64| {
             let mut backlog = Backlog::default();
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn only_bytes_beyond_the_growth_of_the_partition_are_throttled() {
+    fn the_replication_throttle_applies_to_the_backlog_but_not_to_newly_produced_bytes() {
         let mut follower = Follower::default();
         assert_eq!(follower.gets(0, 1000, 10), 100);
         assert_eq!(follower.gets(100, 1007, 10), 30);
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn growth_across_a_new_leader_epoch_or_a_long_fetch_gap_earns_no_throttle_credit() {
+    fn catch_up_fetches_are_fully_throttled_after_a_leader_epoch_change_or_a_long_pause() {
         let mut follower = Follower::default();
         follower.gets(0, 1000, 10);
         follower.epoch += 1;
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_credit_that_is_not_used_lapses() {
+    fn unused_replication_throttle_credit_expires() {
         let mut follower = Follower::default();
         follower.gets(0, 1000, 10);
         follower.gets(1, 2000, 0);
@@ -329,7 +329,8 @@ mod tests {
     }
 
     #[test]
-    fn partition_growth_repays_overdrawn_throttle_credit_first() {
+    fn a_follower_that_fetched_too_many_unthrottled_bytes_gets_no_more_until_the_log_grows_enough()
+    {
         let mut follower = Follower::default();
         follower.gets(0, 1000, 0);
         follower.gets(1, 1001, 0);
@@ -342,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn records_that_the_replica_already_has_earn_no_throttle_credit() {
+    fn already_replicated_records_do_not_exempt_later_fetches_from_the_catchup_throttle() {
         let mut follower = Follower::default();
         follower.gets(0, 0, 100);
         follower.gets(1, 100, 0);
@@ -350,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_grows_only_while_the_replica_gets_less_than_producers_write() {
+    fn replica_lag_is_reported_as_growing_only_while_fetching_is_slower_than_producing() {
         let mut follower = Follower::default();
         let mut seconds = 0..;
         // Producers write 100 records a second, and the replica gets its records every fourth second.

@@ -60,7 +60,7 @@ fn a_disk_that_is_not_measured_yet_is_unknown_rather_than_full() {
 }
 
 #[test]
-fn a_new_controller_gives_everybody_a_full_session() {
+fn a_new_controller_gives_every_broker_a_full_session_timeout() {
     let image = image(&[1, 2, 3]);
     let mut registry = active(&image, 100_000);
     assert!(expired(&registry, &image, 100_000 + SESSION - 1).is_empty());
@@ -82,7 +82,7 @@ fn a_new_controller_gives_everybody_a_full_session() {
 }
 
 #[test]
-fn only_unfenced_brokers_expire() {
+fn session_expiry_skips_brokers_that_are_already_fenced() {
     let mut image = image(&[1, 2]);
     let registry = active(&image, 0);
     set_fenced(&mut image, 2, true);
@@ -92,7 +92,7 @@ fn only_unfenced_brokers_expire() {
 }
 
 #[test]
-fn a_controller_pause_renews_live_sessions_but_not_ended_ones() {
+fn broker_sessions_do_not_expire_because_the_controller_process_was_paused() {
     let mut image = image(&[1, 2, 3]);
     set_fenced(&mut image, 3, true);
     let mut registry = active(&image, 0);
@@ -109,7 +109,7 @@ fn a_controller_pause_renews_live_sessions_but_not_ended_ones() {
 }
 
 #[test]
-fn a_heartbeat_during_the_fencing_begins_another_session() {
+fn a_heartbeat_from_a_broker_that_is_being_fenced_does_not_cancel_the_fencing() {
     let image = image(&[1, 2]);
     let mut registry = active(&image, 1_000);
     registry.fencing(node(2));
@@ -129,7 +129,7 @@ fn a_heartbeat_during_the_fencing_begins_another_session() {
 }
 
 #[test]
-fn a_fenced_broker_needs_to_apply_metadata_only_up_to_its_fencing() {
+fn unfencing_requires_a_broker_to_apply_metadata_only_up_to_its_fencing_record() {
     let image = image(&[1, 2]);
     let mut registry = active(&image, 0);
     assert!(!registry.has_applied_fence(node(1), 19, 20));
@@ -151,7 +151,7 @@ fn a_fenced_broker_needs_to_apply_metadata_only_up_to_its_fencing() {
 }
 
 #[test]
-fn a_new_incarnation_waits_until_the_session_of_the_old_one_ends() {
+fn a_restarted_broker_cannot_register_until_its_previous_session_ends() {
     let image = image(&[1, 2]);
     let mut registry = active(&image, 0);
     let waits = |registry: &BrokerRegistry, id, life, now| {
@@ -183,7 +183,7 @@ fn a_new_incarnation_waits_until_the_session_of_the_old_one_ends() {
 }
 
 #[test]
-fn a_new_controller_ends_the_session_of_its_own_previous_incarnation() {
+fn a_restarted_broker_that_becomes_controller_treats_its_previous_process_as_dead() {
     let image = image(&[1, 2]);
     let mut registry = BrokerRegistry::default();
     registry.activate(&image, node(1), incarnation(99), 0);
@@ -192,7 +192,7 @@ fn a_new_controller_ends_the_session_of_its_own_previous_incarnation() {
 }
 
 #[test]
-fn a_stopping_broker_waits_until_the_others_have_applied_its_handover() {
+fn controlled_shutdown_waits_until_all_unfenced_brokers_have_applied_the_leader_changes() {
     let mut image = image(&[1, 2, 3]);
     let mut registry = active(&image, 0);
     registry.touch(&beat(1), 0);
@@ -214,7 +214,7 @@ fn a_stopping_broker_waits_until_the_others_have_applied_its_handover() {
 }
 
 #[test]
-fn a_change_to_synced_mode_settles_when_all_replica_brokers_have_applied_it() {
+fn switching_a_topic_to_fsynced_writes_waits_until_all_replicas_have_the_new_setting() {
     let image = image(&[1, 2, 3]);
     let mut registry = active(&image, 0);
     let topic = TopicImage {

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_broker_whose_replica_is_missing_is_behind() {
+    fn a_broker_does_not_count_as_caught_up_while_one_of_its_replicas_is_out_of_sync() {
         let mut cluster = TestCluster::of(3).with_topic("t", &[1, 2, 3], 2);
         assert_eq!(check(&cluster.image, 3, &[1, 2, 3]), Ok(()));
         cluster.fence(3);
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_replica_is_needed_only_while_too_few_are_in_sync() {
+    fn broker_readiness_ignores_a_replica_being_added_if_enough_other_replicas_are_in_sync() {
         let moving = |isr| PartitionImage {
             replicas: nodes(&[1, 2, 3]),
             isr,
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_could_replace_a_lost_replica_is_behind() {
+    fn a_broker_does_not_count_as_caught_up_while_a_partition_lacks_a_replica_that_it_could_host() {
         let mut cluster = TestCluster::of(3);
         let id = cluster.topic("t", &[1, 2], 1);
         assert_eq!(check(&cluster.image, 3, &[1, 2, 3]), Ok(()));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_is_behind_only_while_the_quorum_lacks_voters() {
+    fn a_non_voting_broker_counts_as_caught_up_only_if_the_quorum_has_enough_voters() {
         let image = TestCluster::of(4).image;
         assert_eq!(check(&image, 1, &[1]), Ok(()));
         assert_eq!(check(&image, 4, &[1]), Err(Behind::Vote));
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_is_behind_while_its_predecessor_has_a_vote_or_a_replica() {
+    fn a_replacement_broker_is_not_caught_up_until_the_old_broker_has_no_replicas_or_voter_role() {
         for has_replica in [false, true] {
             let mut cluster =
                 TestCluster::of(3).with_topic("t", &[1, if has_replica { 3 } else { 2 }], 1);

@@ -170,7 +170,7 @@ mod tests {
     use crate::controller::test_cluster::created;
 
     #[test]
-    fn only_topics_that_two_images_do_not_share_count_as_changed() {
+    fn topics_changed_since_lists_new_and_recreated_topics_but_not_unchanged_ones() {
         let mut before = ClusterImage::default();
         for (name, id) in [("b", 1), ("d", 2), ("f", 3), ("h", 4), ("j", 5)] {
             before.apply(&created(name, id)).unwrap();

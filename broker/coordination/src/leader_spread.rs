@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn leaderships_are_evened_out_through_an_intermediate_node() {
+    fn leader_balancing_uses_a_chain_of_transfers_if_no_direct_transfer_reaches_the_idle_broker() {
         // Node 0 can only hand over to node 1, which can hand over to node 2, which leads nothing.
         let sets = vec![vec![0, 1], vec![0, 1], vec![1, 2], vec![1, 2]];
         let mut firsts = vec![0, 0, 1, 1];
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn an_even_leader_spread_is_kept_and_the_secondary_count_breaks_ties() {
+    fn leader_balancing_breaks_ties_between_nodes_by_a_secondary_leader_count() {
         let sets = vec![vec![0, 1], vec![0, 1]];
         let mut firsts = vec![1, 0];
         even_out(&mut [[1, 1], [1, 1]], &sets, &mut firsts);

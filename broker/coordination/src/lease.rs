@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lease_is_shorter_than_the_shorter_session() {
+    fn a_broker_without_heartbeat_responses_stops_serving_clients_before_its_session_times_out() {
         let until = |ms| LeaseChange::ValidUntil(Moment::from_millis(ms));
         let active = |session_ms| answer(false, session_ms);
         assert_eq!(after_heartbeat(SENT, &active(600), 600, 7), until(1500));
@@ -173,7 +173,8 @@ mod tests {
     }
 
     #[test]
-    fn a_heartbeat_response_changes_the_lease_only_after_lost_leaderships_are_applied() {
+    fn a_heartbeat_response_does_not_change_the_leader_lease_while_the_brokers_metadata_is_behind()
+    {
         for fenced in [false, true] {
             let change = after_heartbeat(SENT, &answer(fenced, 600), 600, 6);
             assert_eq!(change, LeaseChange::None);
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watched_lease_ends_with_its_last_vouch() {
+    fn with_fast_failover_a_broker_may_serve_clients_only_while_its_pings_get_responses() {
         let mut lease = watched();
         assert_eq!(lease.valid_until(), at(0));
         lease.vouched(at(400), TIMEOUT);
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vouch_never_outlasts_the_session() {
+    fn a_ping_response_never_lets_a_broker_serve_clients_beyond_its_controller_session() {
         let mut lease = watched();
         lease.vouched(at(4500), TIMEOUT);
         lease.change(LeaseChange::ValidUntil(at(4000)));
@@ -217,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ended_lease_is_not_revived_by_a_vouch() {
+    fn a_ping_response_from_another_broker_does_not_renew_a_revoked_leader_lease() {
         let mut lease = watched();
         lease.change(LeaseChange::End);
         lease.vouched(at(400), TIMEOUT);
@@ -225,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_vouches_during_its_session_until_it_wants_to_stop() {
+    fn a_broker_confirms_that_others_are_alive_only_while_it_has_a_session_and_is_not_stopping() {
         let lease = watched();
         assert!(lease.may_vouch(false, at(4999)), "it needs no vouch itself");
         assert!(!lease.may_vouch(false, at(5000)));
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_heartbeat_is_due_when_two_ping_rounds_do_not_renew_the_lease() {
+    fn a_broker_needs_an_extra_controller_heartbeat_when_other_brokers_stop_confirming_its_pings() {
         let mut lease = watched();
         lease.vouched(at(1000), TIMEOUT);
         assert!(!lease.needs_heartbeat(TIMEOUT, at(1200)), "after one round");
@@ -244,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn two_brokers_are_not_watched() {
+    fn fast_failover_needs_at_least_three_registered_brokers() {
         let mut cluster = TestCluster::of(2);
         cluster.apply(join_cluster(&cluster.image, &join(3, Some(3))));
         assert!(!is_watched(&cluster.image, node(1), Some(TIMEOUT)));
@@ -254,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn no_broker_is_watched_without_a_timeout_or_in_an_older_metadata_version() {
+    fn fast_failover_is_off_without_a_failover_timeout_or_in_an_older_metadata_version() {
         let cluster = TestCluster::of(3);
         assert!(!is_watched(&cluster.image, node(1), None));
         let older = cluster.image_in_first_version();
@@ -262,7 +263,8 @@ mod tests {
     }
 
     #[test]
-    fn a_fenced_broker_stays_watched_when_the_cluster_shrinks() {
+    fn fast_failure_detection_still_covers_a_fenced_broker_after_the_cluster_shrinks_to_two_nodes()
+    {
         let mut cluster = TestCluster::of(3);
         cluster.fence(2);
         cluster.fence(3);

@@ -110,7 +110,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_log_contains_its_prefixes_and_what_it_has_deleted() {
+    fn a_replica_log_contains_another_only_if_the_other_is_neither_longer_nor_divergent() {
         let log = outline(10, &[(1, 20), (3, 30)]);
         let cases = [
             (outline(10, &[(1, 20), (3, 30)]), true),
@@ -132,7 +132,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn of_equal_logs_the_first_is_confirmed_and_a_lone_log_is_not() {
+    fn choosing_a_leader_by_comparing_logs_needs_two_replicas_and_picks_the_first_on_a_tie() {
         let log = outline(0, &[(1, 20)]);
         let logs = [(node(3), &log), (node(1), &log)];
         assert_eq!(confirmed(&logs), Some(node(3)));
@@ -140,14 +140,14 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_log_that_has_forgotten_a_deletion_is_passed_over() {
+    fn of_two_otherwise_equal_logs_leader_election_prefers_the_higher_log_start_offset() {
         let (forgetful, right) = (outline(0, &[(1, 20)]), outline(5, &[(1, 20)]));
         let logs = [(node(1), &forgetful), (node(2), &right)];
         assert_eq!(confirmed(&logs), Some(node(2)));
     }
 
     #[test]
-    fn a_better_rank_does_not_bring_deleted_records_back() {
+    fn leader_election_avoids_a_preferred_replica_that_would_bring_back_deleted_records() {
         let forgetful = outline(0, &[(1, 10)]);
         let (torn, right) = (outline(5, &[(1, 9)]), outline(5, &[(1, 10)]));
         let logs = [(node(1), &forgetful), (node(2), &torn), (node(3), &right)];
@@ -157,7 +157,8 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_log_with_an_undone_truncation_is_the_longest_but_not_confirmed() {
+    fn leader_election_skips_the_replica_with_the_longest_log_if_that_log_diverges_from_all_others()
+    {
         let undone = outline(0, &[(1, 10), (2, 15)]);
         let (right, torn) = (outline(0, &[(1, 14)]), outline(0, &[(1, 13)]));
         let logs = [(node(1), &undone), (node(2), &torn), (node(3), &right)];

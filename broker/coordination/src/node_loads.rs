@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_may_be_filled_to_the_limit_and_an_unknown_one_not_at_all() {
+    fn has_room_is_false_above_the_disk_usage_limit_or_if_the_disk_size_is_unknown() {
         let load = NodeLoad {
             disk_free_bytes: 50,
             disk_total_bytes: 100,

@@ -33,7 +33,7 @@ fn with_isr(before: &PartitionImage, isr_min: u16, up: &[u32], isr: &[u32]) -> P
 }
 
 #[test]
-fn a_change_that_alters_nothing_builds_no_new_state() {
+fn no_partition_update_is_produced_if_leader_and_isr_stay_the_same() {
     let all = active(&[1, 2, 3]);
     for before in [
         partition(&[1, 2, 3], &[1, 2, 3], &[]),
@@ -46,7 +46,7 @@ fn a_change_that_alters_nothing_builds_no_new_state() {
 }
 
 #[test]
-fn every_change_bumps_the_partition_epoch_and_only_some_the_leader_epoch() {
+fn the_leader_epoch_is_bumped_only_by_a_leader_change_or_a_replica_removal() {
     let all = active(&[1, 2, 3]);
     let before = partition(&[1, 2, 3], &[1, 2, 3], &[]);
     let change = || PartitionChange::new(&before, 1, &all);
@@ -125,7 +125,7 @@ fn a_replica_that_may_have_lost_data_moves_to_the_last_known_elr() {
 }
 
 #[test]
-fn elections_go_by_the_order_of_the_replicas_and_keep_a_valid_leader() {
+fn an_election_keeps_a_live_leader_by_default_and_otherwise_follows_the_replica_order() {
     let mut before = partition(&[3, 1, 2], &[3, 1, 2], &[]);
     before.leader = Some(node(2));
     let all = active(&[1, 2, 3]);
@@ -146,7 +146,7 @@ fn elections_go_by_the_order_of_the_replicas_and_keep_a_valid_leader() {
 }
 
 #[test]
-fn a_leader_that_stops_leads_until_another_can() {
+fn a_leader_in_controlled_shutdown_leads_until_another_replica_is_in_sync() {
     let before = partition(&[1, 2], &[1], &[]);
     let alone = active(&[2]).with_leaving(node(1));
     assert_eq!(PartitionChange::new(&before, 1, &alone).build(), None);
@@ -200,7 +200,7 @@ fn an_unclean_election_is_the_last_resort_and_marks_the_partition_recovering() {
 }
 
 #[test]
-fn a_move_ends_when_everything_added_and_enough_of_the_target_is_in_sync() {
+fn a_reassignment_completes_when_added_replicas_are_in_sync_and_the_target_meets_min_isr() {
     let before = PartitionImage {
         adding: nodes(&[3, 4]),
         removing: nodes(&[1]),

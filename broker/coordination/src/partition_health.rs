@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn elections_and_isr_changes_are_counted_by_the_leader_after_the_change() {
+    fn only_the_new_leader_counts_an_election_or_isr_change_in_its_metrics() {
         let (one, two) = (NodeId::new(1), NodeId::new(2));
         let empty = ClusterImage::default();
         let new = with(&created(1), 0, &state(1, Some(1), &[1, 2, 3]));

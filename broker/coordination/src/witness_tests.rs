@@ -90,7 +90,7 @@ impl Bed {
 }
 
 #[test]
-fn a_witness_gives_up_on_a_broker_one_timeout_after_its_last_ping() {
+fn a_broker_is_declared_dead_only_after_sending_no_ping_for_the_full_timeout() {
     let mut bed = Bed::new();
     assert!(bed.ping());
     bed.pass(TIMEOUT - 1);
@@ -104,7 +104,7 @@ fn a_witness_gives_up_on_a_broker_one_timeout_after_its_last_ping() {
 }
 
 #[test]
-fn a_ping_that_is_refused_is_a_sign_of_life() {
+fn a_broker_that_still_sends_pings_is_not_declared_dead_even_if_they_are_rejected() {
     let mut bed = Bed::new();
     assert!(bed.ping());
     bed.pass(TIMEOUT);
@@ -113,7 +113,7 @@ fn a_ping_that_is_refused_is_a_sign_of_life() {
 }
 
 #[test]
-fn a_broker_that_was_given_up_gets_no_vouch_for_its_session() {
+fn a_broker_refuses_pings_from_a_peer_for_one_session_timeout_after_declaring_it_dead() {
     let mut bed = Bed::after_giving_up();
     assert!(!bed.ping());
     bed.pass(SESSION - 1);
@@ -123,7 +123,7 @@ fn a_broker_that_was_given_up_gets_no_vouch_for_its_session() {
 }
 
 #[test]
-fn a_ban_is_lifted_only_by_a_later_fencing() {
+fn a_broker_accepts_pings_from_a_peer_it_declared_dead_once_the_controller_unfences_the_peer() {
     let mut bed = Bed::after_giving_up();
     bed.fence_and_unfence(ASKED_AT);
     assert!(!bed.ping(), "the controller asked after that fencing");
@@ -132,7 +132,7 @@ fn a_ban_is_lifted_only_by_a_later_fencing() {
 }
 
 #[test]
-fn a_repeated_give_up_request_extends_the_ban_and_a_late_one_does_not_weaken_it() {
+fn a_broker_refuses_pings_from_another_broker_for_longer_after_declaring_it_dead_again() {
     let mut bed = Bed::after_giving_up();
     bed.pass(TIMEOUT);
     let subject = bed.name(2);
@@ -145,7 +145,7 @@ fn a_repeated_give_up_request_extends_the_ban_and_a_late_one_does_not_weaken_it(
 }
 
 #[test]
-fn a_ban_lasts_an_hour_at_most() {
+fn a_broker_that_declared_another_broker_dead_accepts_its_pings_again_within_an_hour() {
     let mut bed = Bed::new();
     assert!(bed.ping_with(TIMEOUT, u64::MAX, true));
     bed.pass(TIMEOUT);
@@ -155,7 +155,7 @@ fn a_ban_lasts_an_hour_at_most() {
 }
 
 #[test]
-fn a_broker_whose_lease_may_last_longer_is_not_given_up() {
+fn a_silent_broker_is_not_declared_dead_while_its_leader_lease_may_still_be_valid() {
     let mut bed = Bed::new();
     bed.pass(2 * SESSION);
     assert!(!bed.give_up(), "it has never pinged, so it needs no vouch");
@@ -168,7 +168,7 @@ fn a_broker_whose_lease_may_last_longer_is_not_given_up() {
 }
 
 #[test]
-fn a_broker_that_was_never_heard_is_given_up_a_timeout_after_its_introduction() {
+fn a_broker_waits_a_full_timeout_before_confirming_the_failure_of_a_peer_it_never_heard_from() {
     let mut bed = Bed::new();
     bed.pass(SESSION);
     for _ in 0..ROUNDS_PER_TIMEOUT {
@@ -185,7 +185,7 @@ fn a_broker_that_was_never_heard_is_given_up_a_timeout_after_its_introduction() 
 }
 
 #[test]
-fn an_introduction_does_not_override_the_timeout_from_a_ping() {
+fn a_broker_is_not_declared_dead_using_a_shorter_timeout_than_its_own_pings_announce() {
     let mut bed = Bed::new();
     assert!(bed.ping_with(TIMEOUT + 1, SESSION, true));
     bed.witness.on_position(bed.name(2), 1);
@@ -196,7 +196,7 @@ fn an_introduction_does_not_override_the_timeout_from_a_ping() {
 }
 
 #[test]
-fn a_silent_broker_is_introduced_only_to_nodes_that_it_knows() {
+fn the_controller_reports_an_unresponsive_broker_only_to_nodes_known_to_that_broker() {
     let mut bed = Bed::new();
     assert!(bed.ping());
     bed.witness.on_position(bed.name(2), 1);
@@ -215,7 +215,7 @@ fn a_silent_broker_is_introduced_only_to_nodes_that_it_knows() {
 }
 
 #[test]
-fn a_paused_witness_needs_fresh_ping_rounds_before_it_gives_up_on_a_broker() {
+fn a_broker_that_resumes_after_a_pause_does_not_declare_peers_dead_at_once() {
     let mut bed = Bed::new();
     assert!(bed.ping());
     bed.now = bed.now.plus_millis(3 * TIMEOUT);
@@ -229,7 +229,7 @@ fn a_paused_witness_needs_fresh_ping_rounds_before_it_gives_up_on_a_broker() {
 }
 
 #[test]
-fn a_broker_that_answers_under_its_epoch_is_not_given_up() {
+fn a_broker_does_not_declare_a_peer_dead_that_responds_with_its_current_broker_epoch() {
     let mut bed = Bed::new();
     assert!(bed.ping());
     // More rounds than the counter holds.
@@ -242,7 +242,7 @@ fn a_broker_that_answers_under_its_epoch_is_not_given_up() {
 }
 
 #[test]
-fn a_new_incarnation_inherits_neither_ban_nor_silence() {
+fn a_broker_accepts_pings_from_a_broker_it_declared_dead_once_that_broker_has_restarted() {
     let mut bed = Bed::after_giving_up();
     let old = bed.name(2);
     bed.cluster.start(2, SessionEnd::Unclean);
@@ -254,7 +254,7 @@ fn a_new_incarnation_inherits_neither_ban_nor_silence() {
 }
 
 #[test]
-fn a_fenced_broker_is_not_given_up_again() {
+fn a_broker_does_not_confirm_the_failure_of_another_broker_that_is_already_fenced() {
     let mut bed = Bed::after_giving_up();
     bed.cluster.fence(2);
     bed.show(ASKED_AT + 1);
@@ -262,7 +262,7 @@ fn a_fenced_broker_is_not_given_up_again() {
 }
 
 #[test]
-fn a_witness_keeps_no_state_for_unknown_or_removed_brokers() {
+fn the_failure_detector_keeps_no_state_for_unknown_or_removed_brokers() {
     let mut bed = Bed::new();
     let (before, epoch) = (bed.witness.clone(), bed.cluster.epoch(2));
     let later = BrokerEpoch::new(epoch.get() + 100);
@@ -279,7 +279,7 @@ fn a_witness_keeps_no_state_for_unknown_or_removed_brokers() {
 }
 
 #[test]
-fn an_unfenced_broker_pings_all_other_active_ones() {
+fn an_unfenced_broker_pings_all_other_active_brokers() {
     let mut cluster = TestCluster::of(5);
     cluster.fence(2);
     cluster.apply(shut_down_broker(&cluster.image, node(3), cluster.epoch(3)));
@@ -293,7 +293,7 @@ fn an_unfenced_broker_pings_all_other_active_ones() {
 }
 
 #[test]
-fn a_lease_needs_vouches_from_enough_peers_to_overlap_every_majority() {
+fn a_leader_lease_is_extended_only_after_at_least_half_of_the_brokers_confirm_it() {
     let at = Moment::from_millis;
     for (brokers, needed) in [(3, 1), (4, 1), (5, 2), (6, 2), (7, 3)] {
         let mut witness = Witness::default();

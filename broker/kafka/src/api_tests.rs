@@ -118,7 +118,7 @@ fn misread<Ours: Wire + Sample + std::fmt::Debug>(
 
 /// A round trip cannot notice two swapped fields of one type.
 #[test]
-fn every_field_is_where_the_jvm_client_writes_it() {
+fn kafka_messages_written_by_the_java_client_decode_into_the_right_fields() {
     let mut wrong = Vec::new();
     macro_rules! read_apis {
         ($( $name:ident $module:ident $request:ident $response:ident; )+) => {$(
@@ -134,7 +134,7 @@ fn every_field_is_where_the_jvm_client_writes_it() {
 }
 
 #[test]
-fn requests_and_responses_have_headers() {
+fn requests_and_responses_round_trip_with_their_headers() {
     for version in ApiKey::Metadata.versions() {
         let request = metadata::MetadataRequest::sample(&mut Source::new(1, version));
         let frame = encode_request(&request, version, 77, "tester").concat();
@@ -164,7 +164,7 @@ fn requests_and_responses_have_headers() {
 
 /// A claimed number of elements must not be allocated before they are there.
 #[test]
-fn a_small_request_cannot_claim_much_memory() {
+fn a_request_with_a_huge_array_length_is_refused_before_memory_is_allocated() {
     let body = [&[0, 0, 0, 0][..], &i32::MAX.to_be_bytes()].concat();
     let version = ApiKey::Metadata.version(0);
     let read = |elements_max| {

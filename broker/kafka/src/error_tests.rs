@@ -9,7 +9,7 @@ fn all() -> impl Iterator<Item = (ErrorCode, ApiKey, i16)> {
 }
 
 #[test]
-fn no_error_maps_to_none_except_coordinator_loading_in_a_heartbeat() {
+fn errors_never_map_to_the_kafka_success_code_except_coordinator_loading_in_a_heartbeat() {
     for (error, api, version) in all() {
         let hides = api == ApiKey::Heartbeat && error == ErrorCode::CoordinatorLoading;
         let is_success = error == ErrorCode::None || hides;
@@ -56,7 +56,7 @@ fn share_consumers_get_error_codes_that_they_can_recover_from() {
 
 /// Codes that were added later end older clients.
 #[test]
-fn old_versions_have_no_new_codes() {
+fn old_api_versions_never_get_error_codes_that_were_introduced_later() {
     let since = [
         (ApiKey::Produce, TRANSACTION_ABORTABLE, 11),
         (ApiKey::Produce, UNKNOWN_TOPIC_ID, 13),
@@ -93,7 +93,7 @@ fn old_versions_have_no_new_codes() {
 
 /// With other codes, kafka-python 2.0 raises an exception, and Java's admin client asks the same broker for ever.
 #[test]
-fn not_leader_and_a_busy_fetch_map_to_not_leader_or_follower() {
+fn a_client_gets_not_leader_or_follower_from_a_non_leader_or_when_fetching_from_a_busy_broker() {
     for (error, api) in [
         (ErrorCode::Busy, ApiKey::Fetch),
         (ErrorCode::NotLeader, ApiKey::DeleteRecords),

@@ -73,7 +73,7 @@ mod tests {
 
     /// If only values counted, each batch of a request could decompress keys up to the limit of all.
     #[test]
-    fn keys_count_towards_the_limit_of_decompression() {
+    fn record_keys_count_towards_the_decompressed_size_limit() {
         let now = Timestamp::from_millis(50);
         let mut builder = BatchBuilder::new(Compression::Zstd, None);
         builder.push(now, Some(&[7; 9000]), None, &[]);

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_canvass_completes_with_a_majority_of_proven_voters() {
+    fn a_pre_vote_succeeds_with_a_majority_of_voters_whose_logs_are_known_to_be_intact() {
         let configs = [BTreeSet::from([1, 2, 3])];
         let mut canvass = Canvass::new(&configs, None, 1, Some(entry(7)), None);
         canvass.count(2, Some(&answer(7, None, None)), u64::MAX);
@@ -194,7 +194,7 @@ mod tests {
 
     /// The leader was started again at once, and the third voter does not miss it yet.
     #[test]
-    fn a_voter_that_still_follows_the_old_leader_can_complete_a_canvass() {
+    fn a_voter_still_following_the_old_leader_can_confirm_a_candidate_has_all_committed_entries() {
         let configs = [BTreeSet::from([1, 2, 3])];
         let mut canvass = Canvass::new(&configs, Some(3), 2, Some(entry(7)), None);
         canvass.count(3, Some(&answer(7, None, Some(2000))), 3);
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_canvass_of_five_unproven_voters_needs_four_whose_logs_are_not_longer() {
+    fn a_pre_vote_needs_more_than_a_simple_majority_if_all_voters_may_have_lost_log_entries() {
         let configs = [BTreeSet::from([1, 2, 3, 4, 5])];
         let wait = Some(Duration::from_secs(1));
         let mut canvass = Canvass::new(&configs, None, 1, Some(entry(7)), wait);

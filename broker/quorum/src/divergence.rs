@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_divergence_is_reported_until_it_stops_recurring() {
+    async fn a_raft_log_conflict_with_the_leader_is_reported_until_it_stops_recurring() {
         let (divergence, leader) = (Divergence::default(), NodeId::new(2));
         assert_eq!(divergence.report(), None);
         assert!(divergence.note(leader, 18));

@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn jitter_stays_below_its_limit() {
+    fn the_random_election_delay_stays_below_the_given_maximum() {
         for _ in 0..1000 {
             assert!(jitter(Duration::from_millis(10)) < Duration::from_millis(10));
         }

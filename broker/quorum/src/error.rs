@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damage_is_recognized_by_its_message_and_not_by_a_path() {
+    fn log_corruption_is_distinguished_from_other_errors_by_the_error_message() {
         let damage = Damage {
             file: "/data/0.log".into(),
             position: 0,

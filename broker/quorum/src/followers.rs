@@ -126,7 +126,7 @@ mod tests {
     const NODE: NodeId = NodeId::new(2);
 
     #[tokio::test(start_paused = true)]
-    async fn a_follower_keeps_up_once_it_has_answered_for_long_enough() {
+    async fn a_follower_counts_as_caught_up_only_after_responding_steadily_for_a_while() {
         let followers = Followers::new(SILENCE);
         assert!(!followers.keeps_up(NODE, 1, 0), "no response yet");
         for _ in 0..4 {
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_follower_that_was_silent_does_not_keep_up_at_its_first_response() {
+    async fn one_response_after_a_long_silence_does_not_make_a_follower_count_as_caught_up() {
         let followers = Followers::new(SILENCE);
         followers.note(NODE, 1, Instant::now(), 10);
         tokio::time::advance(SILENCE * 2).await;
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn acknowledged_entries_count_only_in_their_term() {
+    async fn a_followers_acknowledged_index_is_tracked_only_for_the_latest_term() {
         let followers = Followers::new(SILENCE);
         followers.note(NODE, 1, Instant::now(), 10);
         followers.note(NODE, 1, Instant::now(), 4);
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_late_response_to_an_earlier_message_confirms_nothing() {
+    async fn a_late_response_to_an_earlier_request_does_not_confirm_leadership() {
         let followers = Followers::new(SILENCE);
         let sent = Instant::now();
         tokio::time::advance(SILENCE).await;

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn sending_one_part_delays_heartbeats_by_less_than_an_election_timeout() {
+    fn raft_data_is_sent_in_chunks_small_enough_to_arrive_within_an_election_timeout() {
         for round_trip_ms in [0, 1, 160, 300, 499] {
             for bytes_per_second in [32 << 10, 64 << 10, 1 << 20, 1 << 30] {
                 let times = transfer(round_trip_ms, bytes_per_second);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_grow_on_a_wide_link_and_shrink_when_it_narrows() {
+    fn the_replication_chunk_size_adapts_to_the_bandwidth_of_the_link() {
         assert_eq!(transfer(1, 1 << 30).len(), 8);
         assert!(transfer(300, 1 << 30).len() <= 11);
         let links = Links::new(SECOND);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_is_awaited_only_while_it_owes_a_response() {
+    async fn a_peer_is_reported_as_unresponsive_only_while_a_response_from_it_is_overdue() {
         let (links, node) = (Links::new(SECOND), NodeId::new(2));
         let in_flight = links.send(node);
         assert!(links.awaited_for(SECOND).is_empty());

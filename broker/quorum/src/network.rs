@@ -279,7 +279,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_has_whole_entries_and_at_least_one() {
+    fn append_entries_is_split_at_entry_boundaries_into_non_empty_chunks() {
         let entries = [5, 3, 9].map(|bytes| RaftEntry {
             id: wire::log_id_out(LogId::default()),
             kind: RaftEntryKind::Records,
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn the_response_to_a_part_acknowledges_only_that_part() {
+    fn a_split_append_entries_request_reports_partial_success_when_one_part_is_stored() {
         let last = Some(LogId::new(CommittedLeaderId::new(2, 1), 7));
         let stored = answer_to_part(AppendEntriesResponse::Success, last);
         assert!(matches!(stored, AppendEntriesResponse::PartialSuccess(id) if id == last));

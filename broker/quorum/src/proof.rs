@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_voter_waits_longer_the_less_its_log_is_trusted() {
+    async fn a_restarted_voter_delays_elections_longer_the_more_likely_it_lost_entries() {
         let dir = tempfile::tempdir().unwrap();
         let hour = Duration::from_secs(3600);
         let waits = [Trust::Proven, Trust::Unproven, Trust::Cut]
@@ -253,7 +253,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn requiring_a_longer_log_expires_but_the_floor_applies_until_it_is_reached() {
+    async fn until_it_catches_up_a_rejoined_voter_supports_only_candidates_with_a_long_enough_log()
+    {
         let dir = tempfile::tempdir().unwrap();
         let proof = Proof::new(dir.path(), Trust::Proven, Some(entry(5)), TIMEOUT, None);
         proof.saw_longer(entry(9));
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_voter_that_sees_another_lose_entries_waits_until_the_marker_file_is_deleted() {
+    async fn an_operator_can_end_the_election_delay_after_raft_log_loss_by_deleting_a_file() {
         let dir = tempfile::tempdir().unwrap();
         let proof = Proof::new(dir.path(), Trust::Proven, None, TIMEOUT, None);
         proof.saw_loss(1).await;
@@ -280,7 +281,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_missing_witness_makes_only_an_unproven_start_wait_long() {
+    async fn a_node_that_may_have_lost_log_entries_waits_longer_for_an_unreachable_voter_in_elections()
+     {
         for (trust, is_long) in [(Trust::Proven, false), (Trust::Unproven, true)] {
             let dir = tempfile::tempdir().unwrap();
             let proof = Proof::new(dir.path(), trust, None, TIMEOUT, None);
@@ -291,7 +293,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_missing_witness_does_not_renew_a_wait_that_has_ended() {
+    async fn a_node_that_may_have_lost_data_does_not_delay_elections_again_for_an_unreachable_voter()
+     {
         for trust in [Trust::Unproven, Trust::Cut] {
             let dir = tempfile::tempdir().unwrap();
             let proof = Proof::new(dir.path(), trust, None, TIMEOUT, None);
@@ -307,7 +310,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_sole_voter_waits_only_if_its_truncated_log_may_have_named_other_voters() {
+    async fn a_sole_voter_waits_before_leading_if_its_log_may_have_lost_a_change_of_the_voter_set()
+    {
         let dir = tempfile::tempdir().unwrap();
         let proof = |trust| Proof::new(dir.path(), trust, None, TIMEOUT, None);
         let last = Some(entry(1));

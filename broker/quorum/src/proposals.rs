@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_raised_metadata_version_applies_from_the_next_record_of_the_same_proposal() {
+    fn a_metadata_version_upgrade_takes_effect_from_the_next_record_in_the_same_batch() {
         let cluster_id = ClusterId::from_bytes([1; 16]);
         let version = MetadataVersion::new(2);
         let records = [

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unfit_voter_delays_its_candidacy_by_three_timeouts_each_time_a_leader_is_lost() {
+    fn an_unhealthy_voter_delays_its_candidacy_by_three_election_timeouts() {
         let (timeout, start) = (Duration::from_secs(1), Instant::now());
         assert!(!Reluctance::new(timeout).holds_back(Fitness::Fit, start));
         for fitness in [Fitness::Doubtful, Fitness::Unfit] {

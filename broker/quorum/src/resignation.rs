@@ -176,14 +176,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_follower_with_the_highest_id_becomes_a_candidate_first() {
+    fn when_the_leader_resigns_the_voter_with_the_highest_id_starts_an_election_first() {
         let voters = BTreeSet::from([1, 2, 3]);
         assert_eq!([1, 2].map(|me| rank(me, 3, &voters)), [1, 0]);
         assert_eq!([1, 3].map(|me| rank(me, 2, &voters)), [1, 0]);
     }
 
     #[test]
-    fn a_resignation_is_ignored_after_a_vote_or_candidacy_in_a_later_term() {
+    fn a_voter_ignores_a_leaders_resignation_once_an_election_for_a_later_term_has_begun() {
         let resignation = Resignation::new(Duration::from_secs(3600));
         let vote = Vote::new_committed(7, 3);
         resignation.note(vote, 0);
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn candidacies_after_a_resignation_are_staggered_by_rank() {
+    async fn voters_start_elections_at_staggered_times_after_the_raft_leader_resigns() {
         let timeout = Duration::from_secs(1);
         for (rank, millis) in [(0, 50), (1, 175), (3, 425)] {
             let resignation = Resignation::new(timeout);

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unfit_leader_alternates_between_standing_aside_and_leading_every_six_timeouts() {
+    fn an_unhealthy_raft_leader_pauses_periodically_so_that_another_voter_can_take_over() {
         let mut leader = Leader::of(&[&[1, 2, 3]], false);
         assert_eq!(leader.in_contact(0, Doubtful), Leads);
         assert_eq!(leader.in_contact(1, Unfit), StandsAside);
@@ -164,14 +164,14 @@ mod tests {
     }
 
     #[test]
-    fn an_unfit_leader_elected_as_a_last_resort_leads_for_six_timeouts() {
+    fn an_unhealthy_quorum_leader_elected_as_a_last_resort_leads_only_for_a_limited_time() {
         let mut leader = Leader::of(&[&[1, 2, 3]], true);
         assert_eq!(leader.in_contact(5, Unfit), Leads);
         assert_eq!(leader.in_contact(6, Unfit), StandsAside);
     }
 
     #[test]
-    fn a_leader_that_every_majority_needs_keeps_leading_when_unfit_or_cut_off() {
+    fn an_unhealthy_leader_does_not_step_down_if_the_other_voters_cannot_form_a_majority() {
         let cases: [&[&[u64]]; 4] = [
             &[&[1]],
             &[&[1, 2]],
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_disks_cut_no_leader_off() {
+    fn a_leader_does_not_mistake_slow_disks_for_a_network_partition() {
         let mut leader = Leader::of(&[&[1, 2, 3]], false);
         assert_eq!(leader.answered_by(10, &[]), Asks, "its own disk held it up");
         for time in 11..30 {

@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_open_that_fails_without_truncating_leaves_the_log_unproven() {
+    fn an_io_error_on_opening_the_metadata_log_is_recorded_as_possible_but_not_certain_data_loss() {
         for before in [Trust::Proven, Trust::Unproven, Trust::Cut] {
             let (data, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
             let engine = Engine::open(data.path(), EngineOptions::default()).unwrap();
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shortened_or_deleted_segment_is_detected_as_changed() {
+    fn comparing_file_lengths_detects_a_truncated_or_deleted_raft_log_segment() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("00000000000000000000.log");
         std::fs::write(&path, [1; 100]).unwrap();

@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn markers_are_batched_per_leader_and_unwritten_ones_are_retried() {
+    fn transaction_markers_are_sent_in_one_request_per_leader_and_retried_on_failure() {
         let cluster = cluster();
         let mut sender = MarkerSender::new(PartitionId::ZERO, ARRIVED_MS);
         let first = markers(1, TWO, &[at(1, 1), at(1, 2), at(2, 1)]);
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_of_deleted_topics_are_not_asked() {
+    fn no_markers_are_sent_to_partitions_of_deleted_topics() {
         let mut cluster = cluster();
         let mut sender = MarkerSender::new(PartitionId::ZERO, ARRIVED_MS);
         sender.take_in(vec![markers(1, TWO, &[at(1, 1), at(2, 1)])], moment(0));
@@ -502,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_and_lost_requests_to_the_coordinator_are_retried_after_a_backoff() {
+    fn the_transaction_marker_sender_retries_failed_coordinator_requests_after_a_backoff() {
         let mut sender = MarkerSender::new(PartitionId::ZERO, ARRIVED_MS);
         let ask = |again| Some(Request::Markers { again });
         assert_eq!(sender.next_request(moment(0)), ask(true));
@@ -523,7 +523,7 @@ mod tests {
 
     /// The next transaction of the producer can have the same epoch, so a second marker would end it.
     #[test]
-    fn a_stale_coordinator_response_does_not_resend_a_written_marker() {
+    fn a_transaction_marker_is_not_sent_twice_if_a_stale_coordinator_response_still_lists_it() {
         let (cluster, now) = (cluster(), moment(0));
         let markers = || Some(vec![markers(1, TransactionVersion::One, &[at(1, 1)])]);
         let mut sender = MarkerSender::new(PartitionId::ZERO, ARRIVED_MS);
@@ -550,7 +550,7 @@ mod tests {
     }
 
     #[test]
-    fn only_markers_of_version_one_are_fenced() {
+    fn transaction_marker_requests_carry_leader_epochs_only_for_transaction_version_1() {
         let mut cluster = cluster();
         let mut sender = MarkerSender::new(PartitionId::ZERO, ARRIVED_MS);
         let older = markers(1, TransactionVersion::One, &[at(1, 1)]);
@@ -577,7 +577,7 @@ mod tests {
     /// The next transaction of the producer can have the same epoch: a marker that is on its way to a broker without fences
     /// would end it.
     #[test]
-    fn a_marker_of_version_one_is_not_repeated_while_the_first_may_be_on_its_way() {
+    fn a_v1_transaction_marker_is_not_resent_while_the_first_attempt_may_be_in_flight() {
         let cluster = cluster();
         let one = TransactionVersion::One;
         let mut sender = MarkerSender::new(PartitionId::ZERO, ARRIVED_MS);

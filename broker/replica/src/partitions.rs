@@ -324,7 +324,7 @@ mod tests {
     use crate::test_replica::{Replica, key};
 
     #[test]
-    fn a_replica_is_listed_from_the_moment_at_which_it_goes_offline() {
+    fn a_failed_replica_is_listed_as_offline_immediately() {
         let failures: [fn(&Replica); 2] = [
             |replica| replica.partition.quarantine("for the test".into()),
             |replica| replica.engine.delete_log(replica.log().meta()).unwrap(),

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_sleeps_until_its_records_are_covered() {
+    fn a_pending_ack_is_woken_once_its_offset_is_fsynced_or_committed() {
         let progress = Progress::default();
         let (synced, committed) = (Arc::default(), Arc::default());
         let mark =

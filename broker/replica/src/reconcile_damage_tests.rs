@@ -29,7 +29,7 @@ fn report(engine: &Engine, image: &ClusterImage) -> (usize, Option<BrokerEpoch>)
 }
 
 #[test]
-fn a_replica_whose_start_is_not_proven_is_reported_and_rebuilt() {
+fn a_replica_that_lost_the_start_of_its_log_is_reported_and_rebuilt() {
     let mut broker = with_lost_start(&[ME, OTHER]);
     broker.record(&[partition(2, OTHER, &[ME, OTHER], &[OTHER])]);
     let image = broker.image.clone();
@@ -46,7 +46,7 @@ fn a_replica_whose_start_is_not_proven_is_reported_and_rebuilt() {
 }
 
 #[test]
-fn an_only_copy_whose_start_is_not_proven_leads_again() {
+fn a_sole_replica_becomes_leader_even_if_its_oldest_records_were_lost_from_disk() {
     // Under an older controller it is not reported, and the broker vouches for no log instead.
     for (version, expected) in [
         (metadata_version::COMPACTION, (0, None)),
@@ -86,7 +86,7 @@ fn leading_with_changed_record(isr: &[NodeId]) -> Broker {
 }
 
 #[test]
-fn a_leader_that_reads_damage_makes_way_only_for_a_complete_replica() {
+fn a_leader_with_a_corrupt_record_goes_offline_only_if_another_replica_is_in_sync() {
     for isr in [&[ME][..], &[ME, OTHER]] {
         let broker = leading_with_changed_record(isr);
         let held = broker.held().unwrap();
@@ -100,7 +100,7 @@ fn a_leader_that_reads_damage_makes_way_only_for_a_complete_replica() {
 }
 
 #[test]
-fn a_leader_that_reads_damage_stays_until_the_broker_of_the_other_copy_is_back() {
+fn a_leader_with_a_corrupt_record_stays_online_while_the_other_replica_is_fenced() {
     let mut broker = leading_with_changed_record(&[ME, OTHER]);
     for fenced in [true, false] {
         broker.change(&[MetadataRecord::BrokerChanged {

@@ -203,7 +203,7 @@ impl Broker {
 }
 
 #[test]
-fn roles_follow_the_metadata() {
+fn a_replica_switches_between_leader_and_follower_as_the_metadata_changes() {
     let mut broker = Broker::holding(partition(1, ME, &[ME, OTHER], &[ME, OTHER]));
     let held = broker.held().unwrap();
     assert_eq!(held.leads_in(), Some(LeaderEpoch::new(1)));
@@ -249,7 +249,7 @@ fn settings_that_changed_while_a_broker_was_down_reach_its_logs() {
 /// The minimum is lowered at the moment in which a replica leaves the ISR, and the leader learns of both at
 /// once. The remaining replicas hold fewer copies than even the lower minimum requires.
 #[test]
-fn lowering_min_isr_while_the_isr_shrinks_below_it_commits_nothing() {
+fn lowering_min_isr_does_not_advance_the_high_watermark_if_the_isr_shrinks_below_the_new_value() {
     let third = NodeId::new(3);
     let replicas = [ME, OTHER, third];
     let mut broker = Broker::new();
@@ -289,7 +289,7 @@ fn lowering_min_isr_while_the_isr_shrinks_below_it_commits_nothing() {
 }
 
 #[test]
-fn a_replica_that_moved_away_and_a_topic_that_was_deleted_take_their_data_with_them() {
+fn a_log_directory_is_deleted_when_its_replica_is_reassigned_or_its_topic_is_deleted() {
     let mut broker = Broker::holding(partition(1, ME, &[ME, OTHER], &[ME]));
     broker.append();
     let dir = broker.dir_of_log();
@@ -380,7 +380,7 @@ fn the_operator_is_told_to_restore_a_missing_directory_only_for_a_sole_replica()
 /// A topic is created while its brokers restart. Every replica counts as in sync from the beginning, and no log has
 /// ever existed.
 #[test]
-fn a_log_that_has_never_existed_is_created_at_a_start_although_it_is_required() {
+fn startup_creates_the_log_of_a_new_partition_but_takes_a_replica_with_a_lost_log_offline() {
     let mut broker = Broker::new();
     broker.record(&[topic(), partition(1, ME, &[ME, OTHER], &[ME, OTHER])]);
     let broker = broker.restart(true);
@@ -414,7 +414,7 @@ fn a_log_that_could_not_be_created_before_a_restart_is_created_after_it() {
 /// The backup was made before the topic was created, so the restored directory does not name the log. That does not
 /// prove that the log never existed.
 #[test]
-fn a_restored_directory_does_not_know_which_logs_have_existed() {
+fn a_broker_restored_from_backup_does_not_recreate_a_missing_log_as_empty() {
     let mut broker = Broker::new();
     broker.record(&[topic(), partition(1, ME, &[ME], &[ME])]);
     let later = StartNumber::new(40);
@@ -427,7 +427,7 @@ fn a_restored_directory_does_not_know_which_logs_have_existed() {
 }
 
 #[test]
-fn a_quarantined_replica_is_rebuilt_only_outside_the_isr_and_in_a_later_epoch() {
+fn a_corrupt_replica_is_rebuilt_only_after_it_leaves_the_isr_and_the_leader_epoch_advances() {
     let mut broker = Broker::holding(partition(1, ME, &[ME, OTHER], &[ME, OTHER]));
     broker.append();
     broker.change(&[partition(2, OTHER, &[ME, OTHER], &[ME, OTHER])]);
@@ -460,7 +460,7 @@ fn a_quarantined_replica_is_rebuilt_only_outside_the_isr_and_in_a_later_epoch() 
 /// All disks fill up together, and the leader dies. Its successor was being filled from a compacted log, and lacks the
 /// space to lower its settled end. It leads, so that all records can be read, and accepts appends again once there is space.
 #[test]
-fn a_full_disk_at_a_change_of_leaders_costs_no_replica() {
+fn a_replica_with_a_full_disk_stays_online_when_the_leader_epoch_changes() {
     let (mut broker, disk) = Broker::simulated();
     broker.change(&[topic(), partition(1, ME, &[ME, OTHER], &[ME, OTHER])]);
     broker.append();
@@ -490,7 +490,7 @@ fn a_full_disk_at_a_change_of_leaders_costs_no_replica() {
 
 /// Thousands of partitions change their roles or go away at the same moment.
 #[test]
-fn a_role_change_needs_no_fsync_and_a_topic_deletion_needs_one() {
+fn a_leader_change_needs_no_fsync_and_a_topic_deletion_needs_exactly_one() {
     let (mut broker, disk) = Broker::simulated();
     broker.change(&[topic(), partition(1, ME, &[ME, OTHER], &[ME, OTHER])]);
     broker.append();
@@ -508,7 +508,7 @@ fn a_role_change_needs_no_fsync_and_a_topic_deletion_needs_one() {
 /// A topic is created while the disk is full. Its replica does not count as damaged, and is created once
 /// there is space.
 #[test]
-fn a_log_for_which_the_disk_has_no_room_is_made_later() {
+fn creating_a_partition_log_on_a_full_disk_is_retried_until_space_is_free() {
     let (mut broker, disk) = Broker::simulated();
     disk.set_capacity(Some(disk.used_bytes()));
     broker.change(&[topic(), partition(1, ME, &[ME, OTHER], &[ME, OTHER])]);
@@ -582,7 +582,7 @@ fn applying_an_older_metadata_image_does_not_restore_a_lost_leadership() {
 /// One thread gives up leaderships and another one takes roles, and they see different images. The leadership of this
 /// broker began in an image that only the second thread has seen.
 #[test]
-fn a_leadership_that_began_in_a_skipped_image_is_given_up() {
+fn a_replaced_leader_steps_down_even_if_it_skipped_the_metadata_update_that_elected_it() {
     for is_new_topic in [false, true] {
         let mut broker = Broker::new();
         if !is_new_topic {
@@ -616,7 +616,7 @@ fn the_leadership_of_a_deleted_topic_is_given_up() {
 }
 
 #[test]
-fn a_deleted_topic_is_unknown_before_its_replicas_are_removed() {
+fn requests_for_a_deleted_topic_get_unknown_topic_id_even_before_its_replicas_are_removed() {
     let broker = Broker::holding(partition(1, ME, &[ME], &[ME]));
     broker.give_up_for(&broker.image, &MetadataRecord::TopicDeleted { id: TOPIC });
     let leaders = crate::leaders::Leaders {
@@ -634,7 +634,7 @@ fn a_deleted_topic_is_unknown_before_its_replicas_are_removed() {
 /// The thread that takes roles may be the first to apply an image. Giving up leaderships must not end its new role as a
 /// follower.
 #[test]
-fn giving_up_leaderships_does_not_stop_a_follower() {
+fn resigning_as_leader_does_not_stop_fetching_if_the_replica_has_already_become_a_follower() {
     let mut broker = Broker::holding(partition(1, ME, &[ME, OTHER], &[ME, OTHER]));
     let seen = broker.image.clone();
     broker.change(&[partition(2, OTHER, &[ME, OTHER], &[ME, OTHER])]);
@@ -647,7 +647,7 @@ fn giving_up_leaderships_does_not_stop_a_follower() {
 /// The topic was `replicated` for a while, in images that this broker skipped: its own settings never changed. The
 /// controller relies on the disk as soon as this broker reports the metadata.
 #[test]
-fn a_topic_that_became_synced_is_on_the_disk_before_that_is_reported() {
+fn switching_a_topic_to_fsynced_writes_stays_pending_until_existing_records_are_fsynced() {
     let (mut broker, disk) = Broker::simulated();
     broker.change(&[topic(), partition(1, ME, &[ME, OTHER], &[ME, OTHER])]);
     let held = broker.held().unwrap();
@@ -671,7 +671,7 @@ fn a_topic_that_became_synced_is_on_the_disk_before_that_is_reported() {
 }
 
 #[test]
-fn a_log_that_ends_before_the_tier_is_led_once_the_disk_has_room_to_restart_it() {
+fn a_new_leader_with_a_full_disk_continues_at_the_remote_log_end_once_space_is_freed() {
     let (mut broker, disk) = Broker::simulated();
     broker.change(&[topic(), partition(1, OTHER, &[ME, OTHER], &[OTHER])]);
     broker.change(&[MetadataRecord::TierChanged {

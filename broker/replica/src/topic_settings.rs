@@ -546,7 +546,7 @@ mod tests {
     }
 
     #[test]
-    fn a_brokers_default_never_compacts_an_existing_topic() {
+    fn a_default_cleanup_policy_of_compact_applies_only_to_new_topics() {
         let now = settings(|config| config.cleanup_policy = CleanupPolicy::Compact);
         let existing = now.in_force(&BTreeMap::new());
         assert_eq!(existing.cleanup_policy, CleanupPolicy::Delete);
@@ -558,7 +558,7 @@ mod tests {
     }
 
     #[test]
-    fn retention_applies_only_where_the_policy_deletes() {
+    fn retention_applies_only_if_the_cleanup_policy_includes_delete() {
         let settings = settings(|config| config.retention_bytes = Some(1 << 30));
         let options = |policy| {
             let own = own(&[entry("cleanup.policy", policy)]);
@@ -584,7 +584,7 @@ mod tests {
 
     /// An older build ignores the settings of a topic that it cannot read, and would apply its retention to it.
     #[test]
-    fn settings_wait_for_the_metadata_version_that_has_them() {
+    fn compaction_settings_are_refused_before_metadata_version_2() {
         let settings = settings(|_| {});
         for (key, value) in [("cleanup.policy", "compact"), ("delete.retention.ms", "1h")] {
             let mut entries = vec![entry(key, value)];
@@ -604,7 +604,7 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_texts_and_the_empty_policy_wait_for_their_metadata_version() {
+    fn setting_kafka_flush_ms_or_cleanup_policy_none_on_a_topic_requires_metadata_version_4() {
         let settings = settings(|_| {});
         for (key, value) in [("kafka.flush.ms", "1"), ("cleanup.policy", "none")] {
             let mut entries = vec![entry(key, value)];
@@ -616,7 +616,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_through_the_native_api_removes_the_stored_kafka_form_of_the_value() {
+    fn changing_a_topic_setting_via_the_native_api_removes_the_value_saved_for_kafka_clients() {
         let settings = settings(|_| {});
         let stored = own(&[
             entry("retention.ms", "1ms"),
@@ -637,7 +637,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_replaced_whatever_name_it_was_given_under() {
+    fn a_setting_created_under_an_alias_can_be_changed_under_its_canonical_name() {
         let settings = settings(|_| {});
         let mut entries = vec![entry("log.cleanup.policy", "compact")];
         settings.complete_new(&mut entries, NEWEST).unwrap();
@@ -654,7 +654,8 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_no_longer_accepted_does_not_affect_the_others() {
+    fn an_invalid_stored_topic_setting_falls_back_to_its_default_without_affecting_other_settings()
+    {
         let settings = settings(|_| {});
         let own = [("retention.ms", "unlimited"), ("segment.ms", "0ms")];
         let own = own.map(|(key, value)| (key.to_owned(), value.to_owned()));
@@ -664,7 +665,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_names_no_more_settings_than_there_are_and_stores_no_long_values() {
+    fn a_request_with_too_many_settings_or_an_overlong_value_is_refused() {
         let settings = settings(|_| {});
         let none = BTreeMap::new();
         let mut many = vec![change("segment.ms", Some("600000")); 120_000];
@@ -679,7 +680,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_age_below_a_second_is_shown_as_set_and_counts_as_a_second() {
+    fn segment_ms_below_one_second_is_accepted_but_takes_effect_as_one_second() {
         let settings = settings(|_| {});
         let mut entries = vec![entry("segment.ms", "1ms")];
         let config = settings.complete_new(&mut entries, NEWEST).unwrap();
@@ -691,7 +692,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_removes_the_value_that_is_stored_under_an_alias() {
+    fn altering_a_topic_setting_removes_the_old_value_stored_under_its_alias() {
         let settings = settings(|_| {});
         let stored = own(&[entry("log.retention.ms", "1h"), entry("log.roll.ms", "1h")]);
         for value in [None, Some("30d")] {

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn readable_bytes_follow_the_high_watermark_of_a_busy_partition() {
+    fn the_count_of_bytes_available_to_consumers_tracks_the_high_watermark_during_appends() {
         let mut volume = Volume::default();
         for n in 1..=1000 {
             volume.on_appended(100, at(n));
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn inherited_bytes_count_once_they_are_committed() {
+    fn records_of_the_previous_leader_count_toward_fetch_min_bytes_only_once_committed() {
         let mut volume = Volume::default();
         volume.begin(5000, at(50));
         volume.on_committed(at(20));

@@ -79,7 +79,7 @@ fn escape(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Invalid> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn strings_are_skipped_wherever_the_text_ends() {
+    fn the_json_scanner_skips_string_literals_even_in_truncated_input() {
         let json = r#"["","a\"[\\"{"é\é, and more than a word""]"}"#;
         let outside = [(0, b'['), (3, b','), (12, b'{'), (json.len() - 1, b'}')];
         for end in (0..=json.len()).filter(|end| json.is_char_boundary(*end)) {
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn special_and_non_ascii_bytes_are_found_at_every_position() {
+    fn the_json_string_scanner_stops_at_the_first_quote_backslash_control_or_non_ascii_byte() {
         for (byte, at) in (0..=255).flat_map(|byte| (0..19).map(move |at| (byte, at))) {
             let mut bytes = [b'#'; 19];
             bytes[at] = byte;

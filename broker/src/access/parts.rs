@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn results_have_the_order_of_the_request() {
+    fn the_results_of_a_partly_authorized_request_keep_the_order_of_the_request() {
         for denied in 0..32 {
             let check = |part: &i32| match denied >> part & 1 {
                 0 => Ok(()),

@@ -41,7 +41,7 @@ mod tests {
     use super::url;
 
     #[test]
-    fn the_link_has_a_host_that_the_browser_can_reach() {
+    fn the_console_url_uses_the_host_header_if_the_listen_address_is_a_wildcard() {
         for (console, host, link) in [
             ("127.0.0.1:7170", "db1:7180", Some("http://127.0.0.1:7170/")),
             ("0.0.0.0:7170", "db1:7180", Some("http://db1:7170/")),

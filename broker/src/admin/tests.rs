@@ -287,7 +287,7 @@ async fn topics_are_created_listed_described_and_deleted() {
 }
 
 #[tokio::test]
-async fn groups_are_reset_and_deleted() {
+async fn group_routes_list_groups_reset_offsets_and_delete_groups() {
     let served = Served::start().await;
     let listed = served.get("/v1/groups").await.json();
     let group = json!({
@@ -319,7 +319,7 @@ async fn groups_are_reset_and_deleted() {
 }
 
 #[tokio::test]
-async fn transactions_are_listed_by_age_and_aborted() {
+async fn the_admin_api_can_list_transactions_by_minimum_age_and_abort_them() {
     let served = Served::start().await;
     for (query, status, found) in [
         ("", 200, 1),
@@ -381,7 +381,7 @@ async fn malformed_create_topic_bodies_are_refused() {
 }
 
 #[tokio::test]
-async fn errors_of_the_broker_keep_their_code() {
+async fn http_error_responses_carry_the_brokers_error_code_and_a_matching_status() {
     let served = Served::start().await;
     let answer = served.create(&json!({"name": "a b"})).await;
     assert_eq!(answer.error(), "400 InvalidTopic");
@@ -419,7 +419,7 @@ async fn unknown_paths_wrong_methods_and_invalid_topic_names_get_json_errors() {
 }
 
 #[tokio::test]
-async fn head_is_get_without_a_body() {
+async fn a_head_request_to_healthz_returns_200_without_a_body() {
     let served = Served::start().await;
     let answer = served.request("HEAD", "/healthz", "", "").await;
     assert_eq!((answer.status, answer.body.as_str()), (200, ""));

@@ -173,7 +173,7 @@ mod tests {
 
     /// A new coordinator may know a transaction that its predecessors do not, so their responses do not count.
     #[test]
-    fn every_coordinator_must_have_responded_in_at_least_its_current_epoch() {
+    fn aborting_a_hanging_transaction_requires_a_response_from_every_current_coordinator() {
         let epoch = LeaderEpoch::new;
         let shard = PartitionId::new;
         let leader = |node, in_epoch| Some((NodeId::new(node), epoch(in_epoch)));

@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn many_groups_take_few_requests_within_the_limits_of_a_leader() {
+    fn offset_lookups_are_deduplicated_and_batched_within_the_request_limits() {
         assert_eq!(sizes((0..10_000).map(|group| (group % 4, 7))), [4]);
         assert_eq!(sizes((0..40).map(|offset| (0, offset))), [16, 16, 8]);
         assert_eq!(sizes((0..6000).map(|number| (number, 0))), [5000, 1000]);

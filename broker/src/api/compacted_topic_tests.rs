@@ -98,7 +98,7 @@ async fn records_without_a_key_are_refused() {
 }
 
 #[tokio::test]
-async fn only_a_policy_that_deletes_lets_clients_delete_records() {
+async fn delete_records_is_refused_unless_the_cleanup_policy_includes_delete() {
     for (policy, expected) in [
         ("compact", ErrorCode::PreconditionFailed),
         ("delete,compact", ErrorCode::None),
@@ -177,7 +177,7 @@ async fn a_damaged_log_does_not_block_the_compaction_of_other_logs() {
 }
 
 #[tokio::test]
-async fn a_pass_is_no_faster_than_its_rate() {
+async fn compaction_is_throttled_to_the_configured_rate() {
     let broker = EmbeddedBroker::start_with(|config| config.compaction.rate = 1 << 20);
     let broker = broker.await.unwrap();
     let shared = broker.running().shared();

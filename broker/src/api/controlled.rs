@@ -188,7 +188,7 @@ mod tests {
 
     /// A client repeats a deletion on a broker that still lists the topic. That commits nothing, so the image stays behind.
     #[tokio::test]
-    async fn a_lagging_broker_catches_up_before_it_answers_a_change() {
+    async fn a_broker_with_stale_metadata_catches_up_before_responding_to_delete_topics() {
         let broker = EmbeddedBroker::start().await.unwrap();
         let shared = broker.running().shared();
         call(shared, &create_topic("orders", 1, &[])).await;

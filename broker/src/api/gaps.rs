@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn later_batches_are_held_back_until_the_producer_resends_the_refused_one() {
+    fn later_batches_cannot_overtake_a_rejected_batch_of_an_idempotent_producer() {
         let (mut gaps, topic) = (Gaps::default(), ("a", Uuid::nil()));
         let first = batch((1 << 31) - 1);
         for _ in 0..2 {
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_that_was_filled_elsewhere_costs_one_retry() {
+    fn batches_that_follow_a_refused_idempotent_batch_are_refused_only_on_their_first_attempt() {
         let (mut gaps, topic) = (Gaps::default(), ("a", Uuid::nil()));
         gaps.open(topic, 0, batch(0));
         let held = [70, 80, 70, 80].map(|sequence| gaps.holds_back(topic, 0, batch(sequence)));
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_acknowledgement_leaves_a_gap_open() {
+    fn batches_after_a_rejected_batch_stay_blocked_when_an_earlier_batch_is_acknowledged() {
         let (mut gaps, topic) = (Gaps::default(), ("a", Uuid::nil()));
         gaps.open(topic, 0, batch(5));
         gaps.close(topic, 0, batch(4));
@@ -162,14 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn no_gap_is_recorded_for_an_overlong_topic_name() {
+    fn refused_batches_are_not_tracked_if_their_topic_name_is_too_long() {
         let mut gaps = Gaps::default();
         gaps.open((&"a".repeat(250), Uuid::nil()), 0, batch(0));
         assert!(gaps.is_empty());
     }
 
     #[test]
-    fn batches_are_held_back_after_the_gap_table_overflows() {
+    fn a_batch_cannot_overtake_a_rejected_one_even_if_there_are_too_many_rejections_to_track() {
         let (mut gaps, topic) = (Gaps::default(), ("a", Uuid::nil()));
         for partition in 0..10_000 {
             gaps.open(topic, partition, batch(0));

@@ -25,7 +25,7 @@ fn fetch(replica: Option<NodeId>) -> FetchRequest {
 
 /// A consumer that hears `UnknownTopicId` takes its topic for deleted; one that hears `Busy` waits.
 #[tokio::test]
-async fn while_a_broker_recovers_clients_wait_and_brokers_and_administrators_do_not() {
+async fn a_recovering_broker_refuses_client_requests_as_busy_but_serves_other_brokers() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();
     shared.readiness.set(Phase::Recovering {

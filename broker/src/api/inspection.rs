@@ -127,7 +127,7 @@ mod tests {
     use crate::api::{Peer, carry_out};
 
     #[tokio::test]
-    async fn an_inspection_that_waits_for_a_lock_does_not_block_its_network_thread() {
+    async fn diagnostic_requests_waiting_for_a_lock_do_not_block_the_network_thread() {
         let broker = EmbeddedBroker::start().await.unwrap();
         let shared = broker.running().shared();
         let ((locked, is_locked), (release, is_released)) = (mpsc::channel(), mpsc::channel());
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_lose_their_credentials() {
+    fn credentials_and_query_strings_in_urls_are_redacted() {
         for (value, shown) in [
             ("rack?1@a", "rack?1@a"),
             ("https://id.example/keys", "https://id.example/keys"),
@@ -177,7 +177,7 @@ mod tests {
 
     /// DescribeSettings shows every value, so a secret must be in a file that a setting names.
     #[test]
-    fn no_setting_holds_a_secret() {
+    fn no_broker_setting_has_a_name_that_suggests_it_holds_a_plaintext_secret() {
         for setting in SETTINGS.iter().filter(|setting| setting.kind == Kind::Text) {
             let mut words = setting.key.split('.');
             let is_secret =

@@ -52,7 +52,7 @@ async fn fetched_records_are_not_copied() {
 
 /// KafkaJS advances by one offset after a response without records, and a filler can cover billions.
 #[tokio::test]
-async fn a_fetch_begins_behind_empty_batches() {
+async fn a_fetch_skips_leading_empty_batches_left_by_compaction() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();
     let (topic_id, partitions) = create(shared, "compact").await;

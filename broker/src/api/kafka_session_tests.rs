@@ -196,7 +196,7 @@ async fn a_fetch_session_waits_for_its_minimum_of_bytes() {
 }
 
 #[tokio::test]
-async fn the_partitions_of_a_fetch_session_take_turns() {
+async fn a_fetch_session_serves_partitions_round_robin_when_max_bytes_is_small() {
     let mut scene = Scene::start().await;
     scene.append(0, 10).await;
     scene.append(1, 10).await;
@@ -213,7 +213,7 @@ async fn the_partitions_of_a_fetch_session_take_turns() {
 }
 
 #[tokio::test]
-async fn a_fetch_session_takes_only_the_next_request_of_its_owner() {
+async fn a_fetch_session_rejects_a_wrong_epoch_or_a_different_principal() {
     let mut scene = Scene::start().await;
     let next = scene.next(&[]);
     let with_epoch = |session_epoch| FetchRequest {

@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lookups_stop_when_the_response_is_full_and_duplicate_partitions_are_refused() {
+    fn listing_open_transactions_caps_the_response_size_and_refuses_duplicate_partitions() {
         let one = OpenTransaction {
             identity: ProducerIdentity {
                 producer_id: ProducerId::new(1),

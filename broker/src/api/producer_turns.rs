@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn requests_of_a_producer_take_their_turns_in_order() {
+    async fn requests_of_the_same_producer_run_one_at_a_time_in_arrival_order() {
         let mut turns = ProducerTurns::default();
         let [one, two] = [1, 2].map(ProducerId::new);
         let first = turns.enter(one);

@@ -181,7 +181,7 @@ impl Broker {
 }
 
 #[tokio::test]
-async fn a_broker_without_a_lease_returns_not_leader_to_clients() {
+async fn a_broker_whose_leader_lease_has_ended_returns_not_leader_to_clients() {
     let broker = Broker::start().await;
     let produced = broker.produce(Acks::Leader, 1000).await;
     assert_eq!(produced.error, ErrorCode::None);
@@ -208,7 +208,8 @@ async fn a_broker_without_a_lease_returns_not_leader_to_clients() {
 }
 
 #[tokio::test]
-async fn a_fetch_is_not_answered_on_a_lease_that_came_back_after_its_read() {
+async fn a_fetch_begun_with_an_expired_leader_lease_returns_not_leader_even_if_the_lease_is_renewed()
+ {
     let broker = Broker::start().await;
     let shared = broker.shared();
     let mut request = broker.consumer(0);
@@ -259,7 +260,7 @@ async fn errors_after_lapse(broker: &Broker, meanwhile: impl Fn()) -> Vec<ErrorC
 }
 
 #[tokio::test]
-async fn an_append_outlasts_a_lapse_of_the_lease_only_in_its_leader_epoch() {
+async fn a_produce_interrupted_by_a_lapse_in_heartbeats_succeeds_only_if_leadership_is_unchanged() {
     let broker = Broker::start().await;
     assert!(errors_after_lapse(&broker, || {}).await.is_empty());
     let errors = errors_after_lapse(&broker, || drop(broker.lead_with_follower())).await;
@@ -271,7 +272,7 @@ async fn an_append_outlasts_a_lapse_of_the_lease_only_in_its_leader_epoch() {
 
 /// The new leader may have the records, so the error must not mean "not stored".
 #[tokio::test]
-async fn a_producer_that_waits_while_the_replica_moves_away_is_sent_elsewhere() {
+async fn a_pending_acks_all_produce_gets_not_leader_when_the_replica_is_moved_away() {
     let broker = Broker::start().await;
     let partition = broker.lead_with_follower();
     let moves_away = async {
@@ -426,7 +427,7 @@ async fn requests_and_responses_of_a_follower_session_omit_unchanged_partitions(
 }
 
 #[tokio::test]
-async fn a_fetch_that_is_not_the_next_of_its_session_is_refused() {
+async fn an_out_of_sequence_fetch_in_a_follower_session_is_refused() {
     let broker = Broker::start().await;
     let epoch = broker.register_follower().await;
     broker.lead_with_follower();
@@ -454,7 +455,7 @@ async fn a_fetch_that_is_not_the_next_of_its_session_is_refused() {
 
 /// What a follower says of itself commits records, so nothing that cannot be so counts.
 #[tokio::test]
-async fn false_claims_in_a_follower_fetch_do_not_corrupt_the_high_watermark() {
+async fn a_follower_fetch_with_a_false_node_id_or_offset_does_not_corrupt_the_high_watermark() {
     let broker = Broker::start().await;
     let partition = broker.lead_with_follower();
     for _ in 0..3 {
@@ -516,7 +517,7 @@ async fn the_end_of_a_transaction_wakes_readers_of_committed_records() {
 }
 
 #[tokio::test]
-async fn open_transactions_are_listed() {
+async fn listing_the_open_transactions_of_a_partition_omits_committed_ones() {
     let broker = Broker::start().await;
     let partition = broker.find().unwrap();
     for producer in [7, 8] {
@@ -542,7 +543,7 @@ async fn open_transactions_are_listed() {
 
 /// A partition that cannot commit its marker must not hold up the transactions in all others.
 #[tokio::test]
-async fn a_marker_that_is_not_committed_is_reported_soon() {
+async fn writing_a_transaction_marker_times_out_quickly_if_it_is_not_replicated() {
     let broker = Broker::start().await;
     let partition = broker.lead_with_follower();
     let batch = transactional(7, 0, 1);
@@ -562,7 +563,7 @@ async fn a_marker_that_is_not_committed_is_reported_soon() {
 
 /// Its repetition would be written again, and would need as long.
 #[tokio::test]
-async fn a_marker_of_version_one_waits_for_a_slow_follower() {
+async fn writing_a_marker_with_transaction_version_one_waits_for_a_slow_follower() {
     let broker = Broker::start().await;
     let partition = broker.lead_with_follower();
     let (version, result) = (TransactionVersion::One, TransactionResult::Commit);
@@ -595,7 +596,7 @@ async fn a_marker_of_version_one_waits_for_a_slow_follower() {
 
 /// A marker with an epoch that no coordinator can have must not stop the broker.
 #[tokio::test]
-async fn a_marker_of_an_invented_coordinator_is_refused() {
+async fn a_transaction_marker_with_an_impossible_coordinator_epoch_is_refused() {
     let broker = Broker::start().await;
     let partition = broker.lead_with_follower();
     let invented = LeaderEpoch::new(1 << 31);

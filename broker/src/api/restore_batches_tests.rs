@@ -67,7 +67,7 @@ fn gap(first: u64, end: u64) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn batches_are_appended_only_at_the_log_end() {
+async fn a_restore_request_appends_only_batches_that_start_at_the_log_end_offset() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();
     let (topic, partition) = create(shared).await;
@@ -123,7 +123,7 @@ async fn a_restore_refuses_idempotent_batches_markers_and_corrupt_batches() {
 
 /// A marker would take the offset of a record in the backup, and the restore could never finish.
 #[tokio::test]
-async fn a_marker_waits_for_the_end_of_a_restore() {
+async fn transaction_markers_are_refused_while_a_topic_is_being_restored_from_a_backup() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();
     let (topic_id, partition) = create(shared).await;
@@ -149,7 +149,7 @@ async fn a_marker_waits_for_the_end_of_a_restore() {
 }
 
 #[tokio::test]
-async fn kafka_clients_delete_no_records_during_a_restore() {
+async fn delete_records_from_a_kafka_client_is_refused_while_the_topic_is_being_restored() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();
     let (topic_id, partition) = create(shared).await;
@@ -170,7 +170,7 @@ async fn kafka_clients_delete_no_records_during_a_restore() {
 }
 
 #[tokio::test]
-async fn a_topic_is_either_restored_or_live() {
+async fn a_topic_refuses_produce_and_fetch_until_its_restore_from_backup_ends() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();
     let (topic_id, partition) = create(shared).await;
@@ -200,7 +200,7 @@ async fn a_topic_is_either_restored_or_live() {
 }
 
 #[tokio::test]
-async fn a_mirror_is_readable_and_takes_only_restored_batches() {
+async fn a_mirror_topic_can_be_fetched_but_refuses_produce_requests_and_transaction_markers() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();
     let (topic_id, partition) = create_with(shared, MIRROR_ID).await;
@@ -232,7 +232,8 @@ async fn a_mirror_is_readable_and_takes_only_restored_batches() {
 }
 
 #[tokio::test]
-async fn only_native_clients_trim_a_mirror_and_only_to_its_end() {
+async fn delete_records_on_a_mirrored_topic_is_allowed_for_native_clients_but_not_for_kafka_clients()
+ {
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();
     let (topic_id, partition) = create_with(shared, MIRROR_ID).await;
@@ -255,7 +256,7 @@ async fn only_native_clients_trim_a_mirror_and_only_to_its_end() {
 }
 
 #[tokio::test]
-async fn a_promoted_mirror_stays_an_ordinary_topic() {
+async fn a_promoted_mirror_topic_accepts_producers_and_cannot_become_a_mirror_again() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();
     let (topic_id, partition) = create_with(shared, MIRROR_ID).await;
@@ -277,7 +278,7 @@ async fn a_promoted_mirror_stays_an_ordinary_topic() {
 }
 
 #[tokio::test]
-async fn kafka_clients_do_not_see_the_id_of_a_mirror() {
+async fn describe_configs_hides_the_mirror_id_setting_from_kafka_clients() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();
     create_with(shared, MIRROR_ID).await;
@@ -297,7 +298,7 @@ async fn kafka_clients_do_not_see_the_id_of_a_mirror() {
 }
 
 #[tokio::test]
-async fn a_mirror_needs_its_metadata_version() {
+async fn creating_a_mirror_topic_requires_metadata_version_4() {
     let older = highwater_protocol::metadata_version::RESTORE;
     let broker = EmbeddedBroker::start_build(older).await.unwrap();
     let request = requests::create_topic("orders", 1, &[(MIRROR_ID, "7")]);

@@ -98,7 +98,7 @@ async fn offset_at(shared: &Arc<Shared>, timestamp: i64) -> i64 {
 }
 
 #[tokio::test]
-async fn a_fetch_without_a_wait_waits_for_the_store() {
+async fn a_fetch_with_zero_max_wait_still_waits_for_a_remote_read() {
     let (_broker, shared, partition) = evicted().await;
     let (request, began) = (requests::fetch(partition.topic_id(), 1, 1), Instant::now());
     let fetched = call_as(None, &shared, &request).await.unwrap();
@@ -109,7 +109,7 @@ async fn a_fetch_without_a_wait_waits_for_the_store() {
 }
 
 #[tokio::test]
-async fn a_load_wakes_a_fetch_session() {
+async fn a_completed_remote_read_wakes_a_waiting_fetch_session() {
     let (_broker, shared, partition) = evicted().await;
     let request = fetch::FetchRequest {
         min_bytes: 1,
@@ -149,7 +149,7 @@ async fn a_load_wakes_a_fetch_session() {
 }
 
 #[tokio::test]
-async fn offsets_quotas_and_deletions_cover_both_tiers() {
+async fn list_offsets_follows_record_deletion_across_remote_and_local_segments() {
     let (_broker, shared, partition) = evicted().await;
     let prefixes = vec![TOPIC.to_owned()];
     let measured = quotas::measure(&shared, &m::MeasureStorageRequest { prefixes });

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_recovery_reads_nothing_but_the_tier() {
+    fn tiered_storage_recovery_cannot_read_unrelated_paths_in_the_object_store() {
         let topic = TopicId::from_bytes([7; 16]);
         assert!(is_of_tier("catalog/") && is_of_tier(&format!("{topic}/0/1-2.head")));
         for name in [

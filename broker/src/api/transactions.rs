@@ -398,7 +398,7 @@ mod tests {
 
     /// The live transactions of such a coordinator must not pass for hanging ones.
     #[test]
-    fn coordinators_not_yet_started_in_their_current_epoch_are_counted() {
+    fn a_transaction_coordinator_counts_as_not_ready_until_it_starts_in_the_current_leader_epoch() {
         let (this, other) = (NodeId::new(1), NodeId::new(2));
         let epoch = LeaderEpoch::new;
         let leaders = [

@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_refusals_are_written_once_a_minute() {
+    fn identical_denials_are_aggregated_into_one_audit_entry_per_minute() {
         let (mut backlog, start) = (Backlog::default(), Instant::now());
         backlog.count(refusal(0), 0);
         assert_eq!(counts(&mut backlog, start), [1]);
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_different_refusals_is_bounded() {
+    fn the_audit_backlog_stays_bounded_under_a_flood_of_distinct_denials() {
         let mut backlog = Backlog::default();
         (0..3 * COUNTED_MAX).for_each(|topic| assert!(backlog.count(refusal(topic), 0)));
         let written = counts(&mut backlog, Instant::now());

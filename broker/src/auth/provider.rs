@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_file_of_keys_may_be_utf_16_and_its_faults_are_named() {
+    async fn a_utf_16_jwks_file_is_accepted_and_invalid_files_get_specific_errors() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let keys = r#"{"keys": [{"kty": "OKP", "crv": "Ed25519", "x": "AA"}]}"#;
         let saved = format!("\u{feff}{keys}\r\n");

@@ -211,7 +211,8 @@ mod tests {
     }
 
     #[test]
-    fn a_discovered_address_overrides_the_registered_one_until_the_node_registers_again() {
+    fn a_broker_address_learned_from_seeds_overrides_the_metadata_until_that_broker_registers_again()
+     {
         let addresses = Addresses::new(SecurityMode::Off);
         let book = addresses.book();
         let of = |node| book(NodeId::new(node));

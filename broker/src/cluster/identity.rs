@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_identity_is_refused_not_replaced() {
+    fn a_corrupt_node_identity_file_fails_to_load_and_is_not_overwritten() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(FILE), "cluster = nonsense\n").unwrap();
         let error = Identity::load(dir.path(), None).unwrap_err();
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_of_the_first_release_stays_open_by_default_when_it_is_rewritten() {
+    fn security_stays_off_by_default_for_a_data_directory_upgraded_from_the_first_release() {
         let dir = tempfile::tempdir().unwrap();
         let cluster = ClusterId::random();
         let text = format!("cluster = {cluster}\nnode = 7\nstage = joined\n");

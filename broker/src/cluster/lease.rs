@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_expires_and_is_not_shortened_by_a_late_response() {
+    fn a_late_heartbeat_response_does_not_shorten_the_leader_lease() {
         let lease = Lease::new(None, Arc::default());
         assert!(!lease.is_valid());
         let now = now().millis();
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_lease_counts_as_lost_only_after_a_full_timeout_without_renewal() {
+    fn a_broker_considers_itself_cut_off_only_a_full_timeout_after_its_leadership_lease_expires() {
         let lease = lapsed();
         for _ in 0..2 {
             assert!(!lease.is_valid() && lease.needs_heartbeat());
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn waiting_for_a_lease_renewal_takes_at_most_a_third_of_the_timeout() {
+    async fn a_broker_waits_only_a_bounded_time_for_its_expired_leader_lease_to_be_renewed() {
         let (lease, began) = (lapsed(), Instant::now());
         assert!(!lease.regained(began + HOUR).await);
         assert_eq!(began.elapsed().as_secs(), TIMEOUT.as_secs() / 3);

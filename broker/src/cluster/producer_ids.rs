@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_id_is_given_out_once_and_a_block_is_asked_for_once() {
+    async fn concurrent_callers_get_unique_producer_ids_and_each_id_block_is_requested_once() {
         let calls = Arc::new(AtomicU64::new(0));
         let ids = Arc::new(ProducerIds::new(source(&calls, 10, u64::MAX)));
         let tasks: Vec<_> = (0..35)
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_block_that_did_not_come_is_asked_for_again() {
+    async fn a_failed_request_for_a_producer_id_block_is_retried_on_the_next_call() {
         let calls = Arc::new(AtomicU64::new(0));
         let ids = ProducerIds::new(source(&calls, 1, 1));
         assert_eq!(ids.next().await.unwrap().get(), 0);
@@ -194,7 +194,7 @@ mod tests {
         assert_eq!(empty.next().await.unwrap_err().code, ErrorCode::Internal);
     }
     #[tokio::test]
-    async fn lend_never_waits_for_a_block_and_offers_an_unused_id_again() {
+    async fn a_producer_id_that_was_offered_but_not_used_is_offered_to_the_next_caller() {
         let calls = Arc::new(AtomicU64::new(0));
         let ids = Arc::new(ProducerIds::new(source(&calls, 100, 0)));
         let kept = Arc::clone(&ids);

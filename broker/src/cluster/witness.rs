@@ -157,7 +157,7 @@ mod tests {
     use crate::resources::spawn::Threads;
 
     #[tokio::test]
-    async fn a_network_thread_that_is_blocked_has_not_polled_its_sockets() {
+    async fn a_broker_detects_that_one_of_its_network_threads_is_blocked() {
         let witness = OwnWitness::new(None);
         let threads = [(); 2].map(|()| Threads::start("hw-test", 1, 1).unwrap());
         for thread in &threads {

@@ -302,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_brokers_that_a_decision_fences_are_said_to_be_fenced() {
+    fn the_reply_to_a_controller_decision_lists_only_the_brokers_that_it_fenced() {
         let broker_epoch = BrokerEpoch::new(7);
         let changed = |id, fenced| MetadataRecord::BrokerChanged {
             node_id: NodeId::new(id),
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_data_directory_is_not_reported_as_an_unclean_shutdown() {
+    fn the_first_start_of_a_broker_is_not_logged_as_following_an_unclean_shutdown() {
         assert_eq!(last_life(None, SessionEnd::Unclean), "none");
         let registration = Some(BrokerEpoch::new(7));
         assert_eq!(last_life(registration, SessionEnd::Unclean), "unclean");

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn creations_are_rate_limited_after_an_initial_burst() {
+    fn replica_creation_is_rate_limited_after_an_initial_burst() {
         let mut rate = CreationRate::default();
         let now = 1_000_000;
         assert_eq!(rate.take(BURST, now), Ok(()));

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_settings_are_valid_whatever_the_frame_size() {
+    fn internal_topic_configs_are_valid_for_any_maximum_frame_size() {
         let settings = TopicSettings::new(&BrokerConfig::default());
         for frame_bytes_max in [1 << 20, 64 << 20, 1 << 30] {
             let own = configs(frame_bytes_max).into_iter();

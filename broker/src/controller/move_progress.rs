@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_replica_of_a_tiered_partition_copies_only_the_tail() {
+    fn bytes_to_copy_for_a_new_replica_exclude_data_in_tiered_storage() {
         let replica = |bytes| report(1, bytes, 0).1.remove(0).replicas.remove(0);
         let tier = TierPointer {
             end: Offset::new(90),
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slowest_new_replica_decides_the_time_left() {
+    fn the_remaining_time_of_a_reassignment_is_estimated_from_the_slowest_new_replica() {
         let moving = PlannedMove {
             topic: "orders".to_owned(),
             partition: PartitionId::ZERO,

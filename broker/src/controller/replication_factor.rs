@@ -115,7 +115,7 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(60);
 
     #[tokio::test]
-    async fn a_lowering_drops_the_replicas_of_a_broker_that_has_just_failed() {
+    async fn lowering_the_replication_factor_drops_the_replicas_on_a_just_failed_broker() {
         // With this session nobody is fenced early, so the failed broker still counts as in sync.
         let starting = EmbeddedCluster::start_with(3, |_, config| {
             config.cluster.session_timeout = Duration::from_secs(5);

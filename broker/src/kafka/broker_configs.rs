@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_brokers_are_in_the_units_and_ranges_of_kafka() {
+    fn broker_config_values_are_converted_to_kafka_units_and_ranges() {
         for (name, ours, theirs) in [
             ("log.retention.ms", "7d", Some("604800000")),
             ("log.retention.minutes", "7d", Some("10080")),

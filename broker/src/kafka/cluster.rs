@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cluster_id_has_the_text_that_kafka_gives_it() {
+    fn the_cluster_id_is_formatted_as_url_safe_base64_like_in_kafka() {
         let id = ClusterId::from_bytes([0; 16]);
         assert_eq!(cluster_id(id), "AAAAAAAAAAAAAAAAAAAAAA");
         let id = ClusterId::from_bytes([0xff; 16]);

@@ -307,7 +307,7 @@ mod tests {
 
     /// Otherwise librdkafka's transactions with offsets stand still after a quick restart of the group's coordinator.
     #[tokio::test]
-    async fn a_broker_that_has_just_failed_is_still_listed() {
+    async fn metadata_responses_keep_listing_a_crashed_broker_for_a_short_time() {
         let broker = EmbeddedBroker::start().await.unwrap();
         let shared = broker.running().shared();
         let (index, image) = shared.metadata.with_index();
@@ -342,7 +342,7 @@ mod tests {
     /// For an unknown topic the leader of a classic group assigns no partitions, and the group stays idle without an
     /// error.
     #[tokio::test]
-    async fn a_topic_whose_logs_are_being_created_is_not_unknown() {
+    async fn metadata_returns_no_error_for_a_topic_that_is_still_being_created() {
         let broker = EmbeddedBroker::start().await.unwrap();
         let shared = broker.running().shared();
         let (index_before, before) = shared.metadata.with_index();

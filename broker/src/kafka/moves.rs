@@ -287,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn impossible_and_unneeded_elections_get_different_error_codes() {
+    fn elect_leaders_returns_different_errors_for_no_available_leader_and_election_not_needed() {
         let failed = ErrorCode::PreconditionFailed;
         for (error, is_preferred, was_settled, expected) in [
             (ErrorCode::None, true, false, None),

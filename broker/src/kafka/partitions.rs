@@ -330,7 +330,7 @@ mod tests {
 
     /// Two topics that do not exist, and partitions that cannot.
     #[test]
-    fn results_have_the_order_of_the_request() {
+    fn partition_results_are_returned_in_request_order() {
         let found = |bytes| Ok(TopicId::from_bytes([bytes; 16]));
         let unknown = Err(ErrorCode::UnknownTopicOrPartition);
         let plan = || Plan {

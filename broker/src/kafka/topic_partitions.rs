@@ -150,7 +150,7 @@ mod tests {
     use crate::kafka::cluster::node_ids;
 
     #[test]
-    fn a_partition_shows_its_elr_and_no_leader_that_is_out_of_reach() {
+    fn a_partition_description_includes_the_elr_and_omits_an_offline_leader() {
         let partition = PartitionImage {
             leader: Some(NodeId::new(1)),
             replicas: node_ids(&[1, 2, 3]),

@@ -97,7 +97,7 @@ fn exactly_one_of_the_brokers_behind_a_shared_dns_name_forms_the_cluster() {
 }
 
 #[test]
-fn formation_waits_for_every_address_of_a_single_seed_name() {
+fn a_new_cluster_does_not_form_until_every_address_of_the_seed_hostname_responds() {
     let me = lowest();
     let found = named(&[Some(me.introduction()), blank(), None]);
     waits(&me, &found, Duration::MAX, "(at 127.0.0.3:1) to answer");
@@ -105,7 +105,7 @@ fn formation_waits_for_every_address_of_a_single_seed_name() {
 }
 
 #[test]
-fn a_lone_broker_waits_longer_to_form_a_cluster_unless_the_seed_is_its_own_hostname() {
+fn a_broker_that_discovers_no_other_brokers_waits_before_forming_a_cluster_alone() {
     let mut me = lowest();
     let alone = named(&[Some(me.introduction())]);
     waits(&me, &alone, STEADY, "further brokers");
@@ -135,7 +135,7 @@ fn brokers_need_not_listen_on_both_ipv4_and_ipv6() {
 }
 
 #[test]
-fn in_a_list_of_names_a_machine_may_have_an_address_without_a_broker() {
+fn a_new_cluster_forms_after_a_delay_if_one_address_of_a_seed_host_does_not_respond() {
     let me = lowest();
     let found = [
         seed("a:1", vec![("127.0.0.1:1", Some(me.introduction()))]),
@@ -146,7 +146,7 @@ fn in_a_list_of_names_a_machine_may_have_an_address_without_a_broker() {
 }
 
 #[test]
-fn a_new_address_restarts_the_wait_even_if_it_is_silent() {
+fn cluster_bootstrap_notices_a_new_seed_address_even_if_that_address_does_not_respond() {
     let answers = [blank(), None];
     assert_ne!(view_of(&named(&answers[..1])), view_of(&named(&answers)));
 }
@@ -164,7 +164,7 @@ fn a_broker_joins_an_existing_cluster_even_if_some_seeds_do_not_respond() {
 }
 
 #[test]
-fn seeds_of_two_clusters_are_refused() {
+fn a_broker_refuses_to_join_if_its_seed_brokers_belong_to_different_clusters() {
     let member = || answer_of(IncarnationId::random(), Some(ClusterId::random()));
     let answers = [member(), member()];
     for found in [listed(&answers), named(&answers)] {
@@ -175,7 +175,7 @@ fn seeds_of_two_clusters_are_refused() {
 }
 
 #[tokio::test]
-async fn a_member_that_starts_does_not_ask_itself() {
+async fn a_broker_excludes_its_own_address_from_the_seeds_it_contacts() {
     let me = newcomer(&["127.0.0.2:1", "127.0.0.1:1", "127.0.0.1:2"]);
     assert_eq!(me.other_seeds().await, ["127.0.0.2:1", "127.0.0.1:2"]);
     let others = newcomer(&["localhost:1"]).other_seeds().await;
@@ -184,7 +184,7 @@ async fn a_member_that_starts_does_not_ask_itself() {
 
 /// The resolvers of two brokers have the address of a third one, but not yet those of each other.
 #[tokio::test]
-async fn only_one_of_two_founders_that_share_a_broker_forms_a_cluster() {
+async fn brokers_with_partly_overlapping_dns_results_form_only_one_cluster() {
     let bind = || TcpListener::bind("127.0.0.1:0");
     let listeners = [bind().await, bind().await, bind().await].map(Result::unwrap);
     let addresses = listeners.each_ref().map(|one| one.local_addr().unwrap());

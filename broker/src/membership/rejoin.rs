@@ -368,7 +368,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rejoin_floor_needs_a_majority_that_agrees_on_leader_and_term() {
+    fn a_voter_with_a_corrupt_raft_log_rejoins_only_if_a_majority_agrees_on_the_leader() {
         let leader = NodeId::new(2);
         let last = RaftLogId {
             term: 5,

@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_is_dialled_by_name_unless_the_name_is_shared() {
+    fn a_seed_broker_is_contacted_by_hostname_unless_the_name_resolves_to_several_brokers() {
         let all = ["127.0.0.1:1", "[::1]:1", "127.0.0.2:1"];
         let [a, a6, b] = all.map(|at| at.parse::<SocketAddr>().unwrap());
         assert_eq!(place_of("a:1", &[a], a), "a:1");
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_that_is_not_resolved_counts_as_enough_brokers() {
+    async fn a_seed_hostname_that_does_not_resolve_is_assumed_to_stand_for_several_brokers() {
         // Without a port, the look-up fails before it reaches a resolver.
         let (name, address) = (["brokers".to_owned()], ["127.0.0.1:1".to_owned()]);
         assert!(are_at_least(&name, 3).await);

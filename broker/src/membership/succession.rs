@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conflicting_quorums_are_an_error_only_in_the_newest_generation() {
+    fn seed_brokers_in_conflicting_quorums_cause_an_error_unless_a_newer_quorum_replaces_both() {
         let first = QuorumGeneration::ZERO.next(1);
         let (rival, second) = (QuorumGeneration::ZERO.next(2), first.next(3));
         let seeds = ["a:1", "b:1", "c:1"].map(str::to_owned);

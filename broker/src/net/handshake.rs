@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn handshakes_are_spread_over_time_and_abandoned_ones_delay_nobody() {
+    async fn the_tls_handshake_rate_limit_does_not_count_clients_that_stopped_waiting() {
         let (next, began) = (Mutex::new(None), Instant::now());
         for _ in 0..BURST + 100 {
             take_turn(&next).await;

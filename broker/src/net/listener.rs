@@ -135,7 +135,7 @@ fn prepare(stream: TcpStream) -> io::Result<std::net::TcpStream> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_second_connections_of_clients_are_spread_over_all_threads() {
+    fn network_threads_get_equal_load_when_idle_and_busy_connections_arrive_alternately() {
         for threads in 1..9 {
             let (mut open, mut busy, mut last) = (vec![0; threads], vec![0; threads], 0);
             for connection in 0..2 * threads {

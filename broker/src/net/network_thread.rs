@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_with_several_seeds_leaves_a_core_to_its_fetchers() {
+    fn network_threads_default_to_cores_minus_one_if_several_seeds_are_configured() {
         let counts = |config: &_| [1, 2, 8].map(|cores| NetworkThread::count(config, cores));
         let mut config = BrokerConfig::default();
         assert_eq!(counts(&config), [1, 2, 8]);

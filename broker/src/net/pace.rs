@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_below_the_minimum_rate_is_closed() {
+    fn a_client_that_sends_or_receives_too_slowly_is_disconnected() {
         for direction in [Direction::Sending, Direction::Receiving] {
             assert!(closed_after(direction, 1, 1 << 20, false).is_some_and(|after| after <= 60));
             assert!(closed_after(direction, 200, 1 << 20, false).is_some_and(|after| after <= 60));
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_minimum_rate_grows_with_the_memory_for_which_others_wait() {
+    fn under_memory_pressure_clients_that_hold_more_memory_must_transfer_faster() {
         let closed = |rate, held| closed_after(Direction::Sending, rate, held, true);
         assert_eq!(closed(20 << 10, 1 << 20), Some(2));
         assert_eq!(closed(1 << 20, 64 << 20), Some(2));
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_time_between_transfers_does_not_count() {
+    fn idle_time_between_transfers_does_not_mark_a_client_as_too_slow() {
         let mut pace = Pace::new(Direction::Sending);
         let begin = Instant::now();
         for minute in 0..10 {

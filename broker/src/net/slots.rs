@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_ipv6_network_counts_as_one_address() {
+    fn ipv6_addresses_with_the_same_64_bit_prefix_count_as_one_client_address() {
         let of = |text: &str| origin(text.parse().unwrap());
         assert_eq!(of("2001:db8::1"), of("2001:db8::ffff:1:2:3"));
         assert_ne!(of("2001:db8::1"), of("2001:db8:0:1::1"));

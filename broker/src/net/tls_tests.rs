@@ -216,7 +216,7 @@ async fn the_node_of_another_cluster_is_refused() {
 
 /// The peer at the address of a node must have that node's certificate.
 #[tokio::test]
-async fn a_broker_sends_nothing_to_the_wrong_certificate() {
+async fn an_inter_broker_call_fails_if_the_peer_presents_the_wrong_certificate() {
     let (closed, other) = (Closed::start().await, Closed::start().await);
     let shared = closed.broker.running().shared();
     for (address, words) in [
@@ -282,7 +282,7 @@ async fn a_removed_node_is_refused_with_its_valid_certificate() {
 }
 
 #[tokio::test]
-async fn a_connection_ends_with_its_certificate() {
+async fn a_connection_is_closed_when_its_certificate_expires_or_is_revoked() {
     let closed = Closed::start().await;
     let (clients, brokers) = (closed.broker.address(), closed.for_brokers());
     let (bob, two) = (Holder::User("bob".to_owned()), Holder::Node(TWO));
@@ -320,7 +320,7 @@ async fn reloading_an_older_revocation_list_is_refused() {
 }
 
 #[tokio::test]
-async fn logins_by_certificate_are_recorded() {
+async fn certificate_logins_are_written_to_the_audit_log() {
     let closed = Closed::start().await;
     closed.connect(closed.broker.address(), &alice()).await;
     let two = Holder::Node(TWO);

@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn reservations_are_bounded_and_released() {
+    async fn a_connection_over_the_shared_memory_budget_waits_until_another_releases_memory() {
         let budget = budget(1 << 20);
         let mut first = Reservation::empty(&budget.share());
         budget.reserve(&mut first, FREE_BYTES).await;
@@ -462,7 +462,7 @@ mod tests {
 
     /// Partial frames never deadlock, however many there are.
     #[tokio::test]
-    async fn partial_frames_never_deadlock() {
+    async fn connections_with_partly_received_requests_do_not_deadlock_on_the_memory_budget() {
         let budget = budget(1 << 20);
         let mut tasks = tokio::task::JoinSet::new();
         for _ in 0..20 {
@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_frame_larger_than_the_budget_reserves_all_of_it() {
+    async fn a_request_larger_than_the_memory_budget_reserves_the_whole_budget() {
         let budget = budget(1 << 20);
         let mut reservation = Reservation::empty(&budget.share());
         budget.reserve(&mut reservation, 100 << 20).await;
@@ -488,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn responses_reserve_their_exact_size() {
+    fn a_large_response_reserves_exactly_its_size_from_the_memory_budget() {
         let budget = budget(1 << 20);
         let mut reservation = Reservation::empty(&budget.share());
         assert!(budget.resize(&mut reservation, FREE_RESPONSE_BYTES).is_ok());
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_address_cannot_reserve_the_whole_budget() {
+    async fn one_client_address_cannot_reserve_the_whole_memory_budget_for_requests() {
         let budget = Budget::new(1 << 20, SHARE_PART);
         let (greedy, modest) = (budget.share(), budget.share());
         let modest_reserves = || budget.resize(&mut Reservation::empty(&modest), 400 << 10);
@@ -527,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_cannot_reserve_the_budget_of_brokers() {
+    fn client_requests_and_inter_broker_requests_use_separate_memory_budgets() {
         let budgets = Budgets::new(2 << 20);
         let mut client = Reservation::empty(&budgets.clients.share());
         assert!(budgets.clients.resize(&mut client, 1 << 20).is_ok());

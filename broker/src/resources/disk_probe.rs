@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_sync_is_reported_and_leaves_no_file_even_if_it_fails() {
+    fn the_disk_probe_reports_every_fsync_attempt_and_leaves_no_file() {
         let dir = tempfile::tempdir().unwrap();
         for path in [dir.path().to_owned(), dir.path().join("missing")] {
             let (synced, reports) = std::sync::mpsc::channel();

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn low_disk_space_stops_producers_first_and_then_followers() {
+    fn a_filling_disk_refuses_producer_writes_before_it_refuses_replication_writes() {
         let disk = DiskSpace::default();
         assert_eq!(disk.writers(), Writers::All, "before the first measurement");
         for (free, writers) in [
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn compaction_goes_on_where_producers_have_stopped() {
+    fn compaction_is_still_allowed_when_low_disk_space_blocks_producers() {
         let disk = DiskSpace::default();
         disk.note(900, 5000, 1000);
         assert_eq!(disk.writers(), Writers::Followers);

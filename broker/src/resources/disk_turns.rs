@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_operations_run_once() {
+    fn identical_disk_operations_are_deduplicated() {
         let (operations, places) = distinct("aabaccab".chars());
         assert_eq!(operations, ['a', 'b', 'c']);
         assert_eq!(places, [0, 0, 1, 0, 2, 2, 0, 1]);

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_machine_keeps_a_configured_limit_per_address() {
+    fn a_configured_per_ip_connection_limit_is_kept_on_a_small_machine() {
         let mut network = highwater_config::BrokerConfig::default().network;
         network.connections_per_ip_max = 10;
         let small = configured(1024, 1 << 30, &network);
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_limited_by_machine_and_control_groups() {
+    fn the_detected_memory_size_is_the_minimum_of_physical_memory_and_cgroup_limits() {
         let root = tempfile::tempdir().unwrap();
         let write = |path: &str, text: &str| {
             let path = root.path().join(path);

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_rate_holds_however_often_a_client_connects() {
+    async fn reconnecting_does_not_let_a_client_exceed_its_rate_quota() {
         let (accounts, start) = (Accounts::default(), Instant::now());
         for number in 0..1000 {
             let wait =

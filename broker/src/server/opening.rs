@@ -300,7 +300,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_to_a_disk_that_is_not_mounted_stops_the_start_before_any_change() {
+    fn a_dangling_symlink_in_the_data_directory_fails_startup_before_any_write() {
         let dir = tempfile::tempdir().unwrap();
         let link = dir.path().join("raft");
         std::os::unix::fs::symlink(dir.path().join("unmounted"), &link).unwrap();

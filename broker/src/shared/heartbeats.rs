@@ -205,7 +205,7 @@ mod tests {
     use crate::cluster::lease;
 
     #[test]
-    fn a_late_heartbeat_response_does_not_renew_the_lease_after_heartbeats_end() {
+    fn a_late_heartbeat_response_does_not_renew_the_lease_of_a_broker_that_stopped_heartbeating() {
         let (heartbeats, lease) = (Heartbeats::default(), Lease::new(None, Arc::default()));
         let answer = BrokerHeartbeatResponse {
             fenced: false,
@@ -224,7 +224,7 @@ mod tests {
 
     /// An answer to an earlier heartbeat may lack what was committed since.
     #[tokio::test]
-    async fn catch_up_waits_for_the_metadata_index_of_the_next_heartbeat_response() {
+    async fn waiting_for_current_metadata_ends_only_after_a_new_heartbeat_confirms_it_is_current() {
         let (heartbeats, metadata) = (Heartbeats::default(), Metadata::default());
         let answer = |index| heartbeats.note_answer(BootTime::now(), index);
         let publish = |index| metadata.publish(index, Arc::default());

@@ -306,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn overdue_logs_do_not_keep_the_others_from_compaction() {
+    fn the_compactor_alternates_between_overdue_logs_and_the_dirtiest_log() {
         let of = |dirty_bytes, is_overdue| Dirt {
             dirty_bytes,
             bytes: 100,

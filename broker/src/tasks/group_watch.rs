@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_group_ids_reduce_the_number_of_lags_that_are_reported() {
+    fn long_group_ids_lower_the_limit_on_the_number_of_consumer_lag_metrics() {
         for (id_bytes, expected) in [(0, 50_000), (255, 50_000), (256, 25_000), (32_767, 387)] {
             let (mut room, id) = (LAGS_MAX, "g".repeat(id_bytes));
             let taken = (0..LAGS_MAX).map(|_| take_room(&mut room, &id, 7));
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn the_groups_that_were_idle_longest_are_left_out_first() {
+    fn lag_reporting_ranks_active_groups_first_and_the_longest_idle_last() {
         let groups = [("old", Some(1)), ("just died", Some(9)), ("live", None)];
         let mut groups = groups.map(|(id, idle_since)| GroupUse {
             group_id: id.into(),

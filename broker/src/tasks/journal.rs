@@ -65,20 +65,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_is_no_journal_before_the_upgrade_of_the_cluster() {
+    fn the_write_ahead_journal_is_disabled_until_the_metadata_version_supports_it() {
         assert_eq!(bytes_max(SECURITY, 2600, 1000, false), None);
         assert_eq!(bytes_max(JOURNAL, 2600, 1000, false), Some(100));
     }
 
     #[test]
-    fn a_journal_ends_only_when_producers_lack_space() {
+    fn the_journal_is_disabled_only_when_free_disk_space_is_too_low_for_producers() {
         assert_eq!(bytes_max(JOURNAL, 1000, 1000, false), Some(0));
         assert_eq!(bytes_max(JOURNAL, 999, 1000, false), None);
         assert_eq!(bytes_max(JOURNAL, 0, 0, false), Some(0));
     }
 
     #[test]
-    fn after_a_failure_the_journal_is_not_started_but_may_be_stopped() {
+    fn low_disk_space_disables_the_write_ahead_journal_even_while_it_is_paused() {
         assert_eq!(bytes_max(JOURNAL, 2600, 1000, true), Some(0));
         assert_eq!(bytes_max(JOURNAL, 999, 1000, true), None);
     }

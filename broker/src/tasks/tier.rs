@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_changed_topics_are_visited() {
+    fn the_check_for_tiered_topics_examines_only_topics_changed_since_its_last_run() {
         let (mut image, mut seen) = <(ClusterImage, ClusterImage)>::default();
         for (id, tiered) in (1..).zip(["off", "on", "off", "paused"]) {
             let created = MetadataRecord::TopicCreated {

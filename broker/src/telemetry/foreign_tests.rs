@@ -5,7 +5,7 @@ use super::*;
 use crate::server::embedded::EmbeddedBroker;
 
 #[test]
-fn there_is_one_warning_for_each_client() {
+fn the_wrong_protocol_warning_is_logged_once_per_client_address() {
     let mut state = State::default();
     let now = Instant::now();
     let address = |number: u32| IpAddr::from(number.to_be_bytes());
@@ -22,7 +22,7 @@ fn there_is_one_warning_for_each_client() {
 
 /// The usual log level says why their connections are closed.
 #[tokio::test]
-async fn clients_on_the_port_of_the_other_protocol_are_noted() {
+async fn a_kafka_client_on_the_native_port_or_vice_versa_triggers_a_warning() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let foreign = &broker.running().shared().foreign;
     // ApiVersions of Kafka, and a request that begins like Hello.

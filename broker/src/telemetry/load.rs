@@ -227,7 +227,7 @@ mod tests {
     use crate::api::inspection::load::{describe, step};
 
     #[tokio::test]
-    async fn the_load_history_is_bounded_and_old_events_leave_the_recent_window() {
+    async fn the_describe_load_response_has_a_bounded_history_of_recent_metrics() {
         let broker = EmbeddedBroker::start().await.unwrap();
         let shared = broker.running().shared();
         shared.metrics.segment_damaged();

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_lines_are_kept_whole_and_within_the_limit() {
+    fn the_in_memory_log_buffer_drops_its_oldest_lines_to_stay_within_its_size_limit() {
         let mut lines = Lines::default();
         for number in 0..30_000 {
             let event = format!("\x1b[32m INFO\x1b[0m line {number} {:50}.\n", "");

@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_concurrent_catalog_writer_suspends_the_claim_but_a_controller_change_does_not() {
+    fn a_cluster_gives_up_its_object_store_when_it_detects_a_concurrent_writer() {
         let host = Memory::default();
         let mut writer = Writer::new(&host, claim(1));
         for others in [5, 1, 0, 0, 5, 0] {
@@ -428,7 +428,8 @@ mod tests {
     }
 
     #[test]
-    fn a_recovered_quorum_takes_over_only_if_the_old_one_writes_no_more_catalogs() {
+    fn after_quorum_recovery_the_object_store_is_taken_over_only_if_the_old_quorum_stopped_writing()
+    {
         for is_alive in [false, true] {
             let (host, mut succession) = (Memory::default(), Succession::default());
             write_as(&host, 1);
@@ -447,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_catalog_sorts_last_after_the_claims_were_deleted() {
+    fn metadata_backups_are_listed_in_write_order_even_if_the_writers_epoch_goes_backwards() {
         let host = Memory::default();
         for number in [2, 1, 1] {
             write_as(&host, number);
@@ -461,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn a_catalog_reads_back_unless_a_byte_has_changed() {
+    fn any_corrupt_byte_in_the_metadata_backup_in_the_object_store_is_detected() {
         let host = Memory::default();
         let (written, listed) = (write_as(&host, 1), run(list(&host)).unwrap()[0]);
         for position in 0..listed.bytes as usize {
@@ -473,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn a_day_of_catalogs_is_kept_and_the_last_of_each_owner() {
+    fn remote_metadata_backups_expire_after_a_day_except_the_newest_from_each_cluster() {
         let host = Memory::default();
         for serial in 1..=100 {
             host.pass(HOUR / 2);

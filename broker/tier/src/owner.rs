@@ -165,7 +165,7 @@ mod tests {
     use crate::testing::{Memory, run};
 
     #[test]
-    fn only_the_highest_claim_without_a_rival_owns_the_store() {
+    fn a_remote_store_belongs_to_the_cluster_that_took_it_over_last() {
         let (host, first) = (Memory::default(), QuorumGeneration::ZERO);
         let [a, b] = [1, 2].map(|byte| ClusterId::from_bytes([byte; 16]));
         let standing =

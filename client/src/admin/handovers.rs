@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_coordinator_that_moves_or_is_missing_makes_a_list_incomplete() {
+    fn coordinators_that_move_or_are_missing_during_a_list_request_are_detected() {
         let said = |partition, epoch, leader: Option<u32>| {
             let leader = leader.map(NodeId::new);
             (PartitionId::new(partition), LeaderEpoch::new(epoch), leader)

@@ -101,7 +101,7 @@ fn properties_may_be_latin_1_as_in_java() {
 }
 
 #[test]
-fn an_error_names_its_likely_cause() {
+fn a_config_file_error_names_the_likely_cause_without_revealing_values() {
     for (text, words) in [
         ("user = “hunter2”", "typographic"),
         ("user = hunter2", "need quotes"),
@@ -121,7 +121,7 @@ fn an_error_names_its_likely_cause() {
 }
 
 #[test]
-fn a_large_file_is_refused() {
+fn a_client_config_file_larger_than_1_mib_is_refused() {
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(1 << 30).unwrap();
     let error = ClientConfig::read(file.path()).unwrap_err().to_string();
@@ -129,7 +129,7 @@ fn a_large_file_is_refused() {
 }
 
 #[test]
-fn deeply_nested_keys_are_refused() {
+fn a_client_config_file_with_deeply_nested_toml_keys_is_refused() {
     let key = ["a"; 80].join(".");
     let opening = format!("{{{key} = ").repeat(78);
     let text = format!("{key} = {opening}1{}", "}".repeat(78));
@@ -215,7 +215,7 @@ fn tls_and_token_paths_are_read_from_java_and_librdkafka_properties() {
 }
 
 #[test]
-fn a_java_key_store_gets_the_command_that_converts_it() {
+fn the_error_for_a_jks_truststore_suggests_the_keytool_conversion_command() {
     let home = Home::new();
     let store = home.write("trust.jks", b"\xfe\xed\xfe\xed\0\0\0\x02\0\0\0\0");
     let text = format!(
@@ -244,7 +244,7 @@ fn ignored_properties_are_listed_in_warnings() {
 }
 
 #[test]
-fn properties_that_would_be_less_safe_are_refused_without_quoting_them() {
+fn insecure_or_invalid_security_properties_are_refused_without_revealing_secrets() {
     let tls = "security.protocol=SSL\n";
     let sasl = "security.protocol=SASL_PLAINTEXT\n";
     let plain = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n";
@@ -287,7 +287,7 @@ fn properties_that_would_be_less_safe_are_refused_without_quoting_them() {
 }
 
 #[test]
-fn the_environment_overrides_the_file_that_it_names() {
+fn environment_variables_override_the_client_config_file() {
     let home = Home::new();
     let bootstrap = |variables: &[(&str, &str)]| {
         let settings = home.find(variables, &[]).unwrap();
@@ -305,7 +305,7 @@ fn the_environment_overrides_the_file_that_it_names() {
 }
 
 #[test]
-fn a_blank_variable_is_unset_and_a_wrong_one_is_named() {
+fn blank_environment_variables_are_ignored_and_invalid_ones_are_named_in_the_error() {
     let home = Home::with_profiles();
     let others = ["HIGHWATER_CLIENT_CONFIG", "HIGHWATER_PROFILE"].map(str::to_owned);
     for name in KEYS.map(variable_of).iter().chain(&others) {
@@ -345,7 +345,7 @@ fn flags_override_variables_and_variables_override_the_default_profile() {
 }
 
 #[test]
-fn credentials_of_a_default_or_environment_profile_are_not_used_for_other_brokers() {
+fn profile_credentials_are_not_used_if_the_bootstrap_list_has_a_broker_outside_the_profile() {
     let home = Home::with_profiles();
     home.write("highwater/default-profile", "prod");
     for (brokers, user) in [
@@ -363,7 +363,7 @@ fn credentials_of_a_default_or_environment_profile_are_not_used_for_other_broker
 }
 
 #[test]
-fn a_profile_overrides_the_file_that_it_names() {
+fn profile_settings_override_the_config_file_that_the_profile_includes() {
     let home = Home::new();
     home.write("a.properties", "bootstrap.servers=a:9092\nuser=ann");
     let text = "config.file = '../../a.properties'\nbootstrap = 'a'";
@@ -375,7 +375,7 @@ fn a_profile_overrides_the_file_that_it_names() {
 }
 
 #[test]
-fn an_unknown_profile_lists_the_known_ones() {
+fn the_error_for_an_unknown_config_profile_lists_the_available_profiles() {
     assert_has(&Home::new().error(&[], &[("--profile", "a")]), "has none");
     let home = Home::with_profiles();
     for name in ["prd", "../client", ""] {

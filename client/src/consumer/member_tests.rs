@@ -324,7 +324,7 @@ fn a_member_may_not_commit_once_its_session_timeout_has_elapsed() {
 }
 
 #[test]
-fn an_assignment_is_held_back_until_the_topic_name_is_known() {
+fn a_consumer_applies_an_assignment_only_after_resolving_its_topic_id_to_a_name() {
     let (world, mut member) = joined();
     assert_eq!(member.unnamed(), BTreeSet::from([topic_id()]));
     assert_eq!(member.next_change(world.now), None);
@@ -336,7 +336,7 @@ fn an_assignment_is_held_back_until_the_topic_name_is_known() {
 
 /// Otherwise the coordinator waits until the session of the member is over, and nobody reads its partitions.
 #[test]
-fn a_leaving_member_does_not_take_an_earlier_response_for_the_leave_response() {
+fn a_leaving_member_does_not_mistake_an_earlier_response_for_the_leave_response() {
     let mut world = World::new(0);
     let mut member = world.client().member;
     let joined = world.exchange(&mut member);

@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn hidden_batches_are_committed_only_after_the_records_before_them() {
+    fn the_consumer_commits_past_transaction_markers_only_after_earlier_records_are_processed() {
         let mut tails = Tails::default();
         assert!(tails.on_hidden(key(), at(1)), "nothing was handed out");
         tails.on_handed_out(key(), at(5));
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seek_does_not_count_as_handling_and_a_new_assignment_starts_over() {
+    fn a_consumer_does_not_commit_past_unprocessed_records_even_after_a_seek() {
         let mut tails = Tails::default();
         tails.on_handed_out(key(), at(5));
         assert!(!tails.on_hidden(key(), at(9)));

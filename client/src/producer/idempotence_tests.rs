@@ -288,7 +288,7 @@ fn sequences(bench: &Bench) -> Vec<(u16, u32)> {
 }
 
 #[test]
-fn one_batch_is_in_flight_until_the_broker_knows_the_producer() {
+fn an_idempotent_producer_pipelines_batches_only_after_its_first_batch_is_acknowledged() {
     let mut bench = Bench::new();
     (0..9).for_each(|_| bench.push());
     bench.take_all();
@@ -302,7 +302,7 @@ fn one_batch_is_in_flight_until_the_broker_knows_the_producer() {
 }
 
 #[test]
-fn one_batch_is_in_flight_until_the_next_leader_knows_the_producer() {
+fn retried_batches_stay_in_order_when_the_new_leader_has_no_producer_state() {
     let mut bench = Bench::proven(3);
     bench.take_all();
     assert_eq!(sequences(&bench), [(0, 1), (0, 2), (0, 3)]);
@@ -326,7 +326,7 @@ fn one_batch_is_in_flight_until_the_next_leader_knows_the_producer() {
 }
 
 #[test]
-fn an_attempt_in_doubt_is_repeated_byte_for_byte() {
+fn a_timed_out_batch_is_retried_with_identical_bytes() {
     let mut bench = Bench::proven(1);
     bench.take();
     let first = bench.sent[0].bytes.clone();
@@ -365,7 +365,7 @@ fn a_permanently_failed_batch_restarts_the_sequence_in_the_next_epoch() {
 }
 
 #[test]
-fn a_batch_abandoned_in_doubt_is_fenced_by_the_next_epoch() {
+fn an_abandoned_batch_that_arrives_late_is_fenced_by_the_next_producer_epoch() {
     let mut bench = Bench::proven(1);
     bench.take();
     bench.lose_connection();
@@ -380,7 +380,7 @@ fn a_batch_abandoned_in_doubt_is_fenced_by_the_next_epoch() {
 }
 
 #[test]
-fn the_sequence_continues_if_a_batch_abandoned_in_doubt_was_appended() {
+fn sequence_numbers_continue_if_an_abandoned_batch_was_in_fact_appended() {
     let mut bench = Bench::proven(2);
     bench.take_all();
     bench.deliver(None);
@@ -394,7 +394,7 @@ fn the_sequence_continues_if_a_batch_abandoned_in_doubt_was_appended() {
 }
 
 #[test]
-fn a_batch_in_doubt_is_not_renumbered_when_its_predecessor_is_missing() {
+fn the_producer_writes_no_duplicates_if_requests_of_a_lost_connection_arrive_late() {
     let mut bench = Bench::proven(3);
     bench.take();
     bench.take();
@@ -430,7 +430,7 @@ fn the_sequence_restarts_at_zero_for_a_recreated_topic() {
 
 /// The answer was lost, and then the topic was deleted and created again.
 #[test]
-fn a_batch_in_doubt_is_not_retried_on_a_recreated_topic() {
+fn a_possibly_written_batch_is_not_retried_on_a_recreated_topic() {
     let mut bench = Bench::proven(1);
     bench.take();
     bench.deliver(None);
@@ -479,7 +479,7 @@ fn a_fenced_producer_id_is_replaced_and_no_batch_is_lost() {
 /// Old records were deleted, and then a replica was made that knows the second batch of the producer and not the
 /// first. The first was repeated under new numbers, and was in the log twice.
 #[test]
-fn a_batch_in_doubt_is_not_renumbered_if_the_leader_has_forgotten_its_sequence() {
+fn a_possibly_written_batch_is_not_duplicated_if_the_leader_forgot_its_sequence() {
     let mut bench = Bench::proven(2);
     bench.take_all();
     let second = bench.sent[1].bytes.clone();

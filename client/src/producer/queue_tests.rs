@@ -117,7 +117,7 @@ fn numbers(finished: &[(u64, Outcome)]) -> Vec<u64> {
 }
 
 #[test]
-fn a_refused_batch_stops_sending_while_other_batches_are_in_flight() {
+fn after_a_refused_batch_the_queue_sends_nothing_until_in_flight_batches_complete() {
     let mut bench = Bench::new(6, 3);
     assert!(bench.refused(1).is_empty());
     assert_eq!(bench.take(), None, "two are still in flight");
@@ -128,7 +128,7 @@ fn a_refused_batch_stops_sending_while_other_batches_are_in_flight() {
 }
 
 #[test]
-fn a_refused_batch_fails_as_overtaken_if_a_later_batch_is_appended() {
+fn a_rejected_batch_is_not_retried_if_the_retry_would_reorder_records() {
     let mut bench = Bench::new(3, 3);
     bench.refused(0);
     let finished = bench.appended(1);
@@ -139,7 +139,7 @@ fn a_refused_batch_fails_as_overtaken_if_a_later_batch_is_appended() {
 }
 
 #[test]
-fn a_refused_batch_fails_as_overtaken_if_a_later_batch_was_acknowledged_first() {
+fn the_producer_does_not_retry_a_failed_batch_if_a_later_batch_was_already_acknowledged() {
     let mut bench = Bench::new(2, 2);
     bench.appended(1);
     let finished = bench.refused(0);
@@ -149,7 +149,7 @@ fn a_refused_batch_fails_as_overtaken_if_a_later_batch_was_acknowledged_first() 
 }
 
 #[test]
-fn a_refused_batch_fails_if_a_later_batch_may_have_been_appended() {
+fn the_producer_does_not_retry_a_rejected_batch_if_a_later_batch_may_have_been_appended() {
     let mut bench = Bench::new(4, 4);
     bench.in_doubt(0);
     bench.refused(1);
@@ -160,7 +160,7 @@ fn a_refused_batch_fails_if_a_later_batch_may_have_been_appended() {
 }
 
 #[test]
-fn order_is_kept_with_retry_in_doubt_off() {
+fn batch_order_is_kept_when_retries_of_possibly_written_batches_are_disabled() {
     let mut bench = Bench::new(3, 3);
     bench.options.retry_in_doubt = false;
     bench.refused(0);
@@ -171,7 +171,7 @@ fn order_is_kept_with_retry_in_doubt_off() {
 }
 
 #[test]
-fn a_batch_stays_in_doubt_when_its_retry_fails_definitively() {
+fn a_failed_retry_reports_that_the_first_attempt_may_have_committed_the_batch() {
     let mut bench = Bench::new(1, 1);
     bench.in_doubt(0);
     assert_eq!(bench.retry(), [0]);
@@ -186,7 +186,7 @@ fn a_batch_stays_in_doubt_when_its_retry_fails_definitively() {
 }
 
 #[test]
-fn a_queue_changes_connection_only_when_no_batch_is_in_flight() {
+fn the_producer_moves_a_partition_to_another_connection_only_when_no_batch_is_in_flight() {
     let mut bench = Bench::new(3, 1);
     assert_eq!(bench.take_on(2), None);
     bench.appended(0);
@@ -223,7 +223,7 @@ fn only_batches_that_are_not_in_flight_expire() {
 }
 
 #[test]
-fn abandon_returns_all_batches_and_marks_those_that_may_be_appended() {
+fn discarding_the_send_queue_reports_which_batches_may_have_been_written() {
     let mut bench = Bench::new(4, 2);
     bench.refused(0);
     let finished = bench.queue.abandon();

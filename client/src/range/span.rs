@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_become_spans() {
+    fn an_offset_or_time_range_expression_resolves_to_start_and_end_offsets() {
         assert_eq!(reads("start", false), (10, None));
         assert_eq!(reads("start", true), (10, Some(20)));
         assert_eq!(reads("end", false), (20, None));
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn both_times_of_a_range_are_looked_up() {
+    fn a_time_range_resolves_to_the_offsets_of_its_two_timestamps() {
         let range = OffsetRange::parse("@-2h:-1h", NOW).unwrap();
         let span_with = |from: Option<u64>, until: Option<u64>| {
             let facts = PartitionFacts {
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_outside_of_the_partition_are_waited_for_or_reported() {
+    fn a_requested_offset_range_may_start_beyond_the_log_end_or_before_the_log_start() {
         let behind = span("50", false);
         assert_eq!((behind.position.get(), behind.from.get()), (20, 50));
         assert_eq!(behind.missing, 0);
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_span_is_done_at_its_end() {
+    fn the_end_of_an_offset_range_is_exclusive() {
         let span = span("12:15", false);
         assert!(!span.is_empty() && !span.is_done_at(Offset::new(14)));
         assert!(span.is_done_at(Offset::new(15)));

@@ -270,7 +270,7 @@ mod tests {
     use crate::Timestamp;
 
     #[test]
-    fn a_small_batch_with_a_large_decompressed_size_is_not_unpacked_inline() {
+    fn a_small_batch_that_expands_to_megabytes_is_not_decompressed_on_the_async_task() {
         for (value_bytes, is_quick) in [(100_000, true), (2 << 20, false)] {
             let mut builder = BatchBuilder::new(Compression::Zstd, None);
             let value = vec![0; value_bytes];

@@ -438,7 +438,7 @@ mod tests {
     use crate::Timestamp;
 
     #[test]
-    fn a_fetch_response_is_cut_with_an_error_before_out_of_order_offsets() {
+    fn out_of_order_offsets_in_a_fetch_response_yield_the_valid_prefix_and_an_error() {
         let mut builder = BatchBuilder::new(Compression::None, None);
         for _ in 0..10 {
             let _ = builder.push(Timestamp::from_millis(1), None, None, &[]);

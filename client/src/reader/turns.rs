@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_fetch_starts_at_the_partition_that_was_left_out_or_its_successor() {
+    fn the_next_fetch_starts_at_the_partition_that_did_not_fit_the_last_response() {
         let mut turns = Turns::default();
         let (named, extent) = begin(&mut turns, [0, 1, 2, 3].map(|one| (one, true)));
         assert_eq!((named, extent), (vec![0, 1, 2, 3], Extent::Whole));
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn partial_fetches_skip_no_partition_and_grow_until_they_fill_a_response() {
+    fn a_reader_fetches_a_large_set_of_partitions_in_round_robin_subsets() {
         let mut turns = Turns::default();
         let due = || (0..300).map(|one| (one, one % 2 == 0));
         let (named, extent) = begin(&mut turns, due());
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fetch_includes_all_partitions_without_a_backlog() {
+    fn a_fetch_includes_every_partition_when_only_a_few_have_a_backlog() {
         let (named, extent) = begin(&mut Turns::default(), (0..1000).map(|one| (one, one < 64)));
         assert_eq!((named.len(), extent), (1000, Extent::Whole));
     }

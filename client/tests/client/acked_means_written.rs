@@ -100,14 +100,14 @@ async fn acknowledged_records_are_written_once_and_in_order_on_several_threads()
 }
 
 #[tokio::test]
-async fn acknowledged_records_are_written_without_idempotence() {
+async fn a_non_idempotent_producer_loses_no_acknowledged_records_under_random_faults() {
     for seed in 0..12 {
         torture(seed, 1 + (seed as u32 % 3), 1 + (seed as usize % 5), false).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn acknowledged_records_are_written_without_idempotence_on_several_threads() {
+async fn a_non_idempotent_producer_loses_no_acknowledged_records_on_a_multi_threaded_runtime() {
     for seed in 100..104 {
         torture(seed, 2, 5, false).await;
     }

@@ -79,7 +79,7 @@ async fn topics_are_created_described_changed_and_deleted() {
 }
 
 #[tokio::test]
-async fn refusals_of_the_broker_name_what_is_wrong() {
+async fn invalid_admin_and_produce_requests_fail_with_specific_error_codes() {
     let (_broker, client) = start().await;
     let admin = client.admin();
     let error = fails(admin.create_topic(NewTopic::new("a/b"))).await;
@@ -102,7 +102,7 @@ async fn refusals_of_the_broker_name_what_is_wrong() {
 }
 
 #[tokio::test]
-async fn records_are_found_by_offset_and_time_and_trimmed() {
+async fn the_client_lists_offsets_reads_a_time_range_and_deletes_records() {
     let (_broker, client) = with_topic(1).await;
     let admin = client.admin();
     let base = highwater_client::moment::now().millis() - 100_000;
@@ -140,7 +140,7 @@ async fn records_are_found_by_offset_and_time_and_trimmed() {
 }
 
 #[tokio::test]
-async fn a_client_goes_on_after_the_broker_was_killed_and_restarted() {
+async fn producer_and_reader_continue_after_the_broker_is_killed_and_restarted() {
     let (mut broker, client) = with_topic(2).await;
     let producer = client.producer().acks(Acks::All).build();
     let mut reader = build_reader(client.reader("t")).await;
@@ -179,7 +179,7 @@ async fn records_sent_in_bulk_are_read_back_once_and_unchanged() {
 }
 
 #[tokio::test]
-async fn an_empty_value_is_a_value_and_a_tombstone_has_none() {
+async fn a_reader_distinguishes_an_empty_value_from_a_tombstone() {
     let (_broker, client) = with_topic(1).await;
     let producer = client.producer().build();
     send(&producer, ProducerRecord::new("t", "").key("k")).await;

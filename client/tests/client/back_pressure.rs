@@ -61,7 +61,7 @@ async fn a_full_buffer_makes_senders_wait_until_records_are_acknowledged() {
 }
 
 #[tokio::test]
-async fn a_stuck_partition_does_not_stop_the_others() {
+async fn a_stalled_partition_does_not_block_sends_to_other_partitions() {
     let (broker, producer) = start_with(2, |p| p.buffer_bytes(64 * KIB)).await;
     let _held = hold_partition_0(&broker);
     send(&producer, record(1)).await;
@@ -72,7 +72,7 @@ async fn a_stuck_partition_does_not_stop_the_others() {
 }
 
 #[tokio::test]
-async fn a_bulk_call_goes_through_a_small_buffer() {
+async fn a_bulk_send_larger_than_the_producer_buffer_delivers_all_records() {
     let (broker, producer) = start_with(3, |p| p.buffer_bytes(32 * KIB)).await;
     let padded = |n: u32| format!("{n}{}", ".".repeat(500)).into_bytes();
     let big: Vec<Vec<u8>> = (0..2000).map(padded).collect();
@@ -83,7 +83,7 @@ async fn a_bulk_call_goes_through_a_small_buffer() {
 }
 
 #[tokio::test]
-async fn a_bulk_call_that_fails_midway_reports_the_records_it_enqueued() {
+async fn enqueue_many_reports_the_records_already_enqueued_if_it_fails_midway() {
     let (_broker, producer) = start_with(1, |p| p.buffer_bytes(32 * KIB)).await;
     let values = [vec![1; 100], vec![2; 100], vec![3; 20 * KIB], vec![4; 100]];
     let broken = fails(producer.enqueue_many("t", None, &values)).await;
@@ -93,7 +93,7 @@ async fn a_bulk_call_that_fails_midway_reports_the_records_it_enqueued() {
 }
 
 #[tokio::test]
-async fn a_full_buffer_ends_the_lingering() {
+async fn a_full_buffer_makes_the_producer_send_before_the_linger_time_ends() {
     let (_broker, client) = start(2).await;
     let lingering = client.producer().linger(Duration::from_secs(3600));
     let producer = lingering.buffer_bytes(16 * KIB).build();

@@ -33,7 +33,7 @@ async fn records_accumulate_during_a_request_and_are_sent_together_after_its_res
 }
 
 #[tokio::test]
-async fn full_batches_do_not_wait_for_answers() {
+async fn full_batches_are_sent_without_waiting_for_earlier_responses() {
     let (broker, producer) = start_with(1, |p| p.batch_records(10)).await;
     let (_held, told) = oneshot::channel();
     broker.on_first_produces(vec![Verdict::Append, Verdict::AppendAndHold(told)]);
@@ -63,7 +63,7 @@ async fn batches_are_limited_by_bytes_and_by_records() {
 }
 
 #[tokio::test]
-async fn lingering_gathers_records_after_the_first() {
+async fn records_enqueued_within_the_linger_time_are_sent_in_one_request() {
     let (broker, producer) = start_with(1, |p| p.linger(Duration::from_millis(400))).await;
     send(&producer, record(0)).await;
     let mut acks = Vec::new();
@@ -88,7 +88,7 @@ async fn a_flush_does_not_linger() {
 }
 
 #[tokio::test]
-async fn without_acknowledgements_records_are_written_and_offsets_unknown() {
+async fn with_acks_none_records_are_written_but_no_offsets_are_returned() {
     let (broker, producer) = start_with(1, |p| p.acks(Acks::None)).await;
     for n in 0..100 {
         let ack = send(&producer, record(n)).await;
@@ -111,7 +111,7 @@ async fn a_record_larger_than_half_the_buffer_is_refused() {
 }
 
 #[tokio::test]
-async fn compressed_batches_arrive_compressed() {
+async fn the_producer_sends_fewer_bytes_with_every_compression_codec() {
     let broker = FakeBroker::start().await;
     let client = connect(&broker).await;
     for codec in CODECS {

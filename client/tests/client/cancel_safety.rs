@@ -39,7 +39,7 @@ async fn a_dropped_send_is_still_delivered_in_order_and_frees_its_buffer_space()
 }
 
 #[tokio::test]
-async fn a_send_dropped_while_it_waits_for_space_takes_its_record_back() {
+async fn a_send_cancelled_while_waiting_for_buffer_space_does_not_deliver_its_record() {
     let (broker, producer) = start_with(1, |p| p.buffer_bytes(2000)).await;
     let held = broker.hold_first_produce();
     let large = |byte: u8| ProducerRecord::new("t", vec![byte; 900]);
@@ -72,7 +72,7 @@ async fn records_are_delivered_although_their_ack_futures_are_dropped() {
 }
 
 #[tokio::test]
-async fn a_dropped_connect_or_lookup_leaves_nothing_behind() {
+async fn sending_still_works_after_connect_send_and_reader_futures_are_dropped() {
     let broker = FakeBroker::with_topic(1).await;
     for polls in 1..6 {
         poll_and_drop(quick(&broker).connect(), polls).await;

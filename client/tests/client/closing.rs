@@ -11,7 +11,7 @@ use crate::support::{
 };
 
 #[tokio::test]
-async fn close_waits_for_what_was_enqueued() {
+async fn close_waits_until_enqueued_records_are_delivered() {
     let (broker, producer) = start_with(1, |p| p.linger(Duration::from_secs(3600))).await;
     drop(enqueue(&producer, 0..10).await);
     soon(producer.close(Duration::from_secs(10))).await.unwrap();
@@ -22,7 +22,7 @@ async fn close_waits_for_what_was_enqueued() {
 }
 
 #[tokio::test]
-async fn close_hands_back_what_was_not_delivered() {
+async fn close_returns_the_undelivered_records_when_it_times_out() {
     let (broker, producer) = start_producer(1).await;
     let _held = broker.hold_first_produce();
     let first = producer.enqueue(record(0)).await.unwrap();
@@ -46,7 +46,7 @@ async fn close_hands_back_what_was_not_delivered() {
 }
 
 #[tokio::test]
-async fn close_wakes_those_who_wait_for_space() {
+async fn close_fails_sends_that_are_waiting_for_buffer_space() {
     let (broker, producer) = start_with(1, |p| p.buffer_bytes(1024)).await;
     let _held = broker.hold_first_produce();
     let zeros = |bytes: usize| ProducerRecord::new("t", vec![0; bytes]);
@@ -60,7 +60,7 @@ async fn close_wakes_those_who_wait_for_space() {
 }
 
 #[tokio::test]
-async fn dropping_the_last_handle_still_delivers() {
+async fn enqueued_records_are_delivered_after_the_producer_and_client_are_dropped() {
     let (broker, client) = start(1).await;
     let producer = client.producer().build();
     send(&producer, record("first")).await;
@@ -72,7 +72,7 @@ async fn dropping_the_last_handle_still_delivers() {
 }
 
 #[test]
-fn a_runtime_that_goes_away_leaves_nobody_waiting() {
+fn pending_sends_fail_instead_of_hanging_when_the_runtime_shuts_down() {
     let first = tokio::runtime::Runtime::new().unwrap();
     let (broker, producer, ack) = first.block_on(async {
         let (broker, client) = start(1).await;

@@ -36,7 +36,7 @@ async fn foreign_service(answer: &'static [u8]) -> String {
 }
 
 #[tokio::test]
-async fn connecting_to_another_kind_of_service_fails_with_not_highwater() {
+async fn connect_fails_permanently_if_the_server_is_not_a_highwater_broker() {
     for answer in [
         &b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n"[..],
         b"\0\0\0\x04abcd",
@@ -61,7 +61,7 @@ async fn a_disconnect_during_the_handshake_is_a_retriable_error() {
 }
 
 #[tokio::test]
-async fn a_silent_service_times_out() {
+async fn connect_times_out_if_the_server_never_responds() {
     let (_listener, address) = listen().await;
     let builder = Client::builder().connect_timeout(Duration::from_millis(50));
     let error = fails(builder.seed(address).connect()).await;
@@ -153,7 +153,7 @@ async fn the_client_reconnects_and_retries_after_a_request_timeout() {
 }
 
 #[tokio::test]
-async fn dropping_everything_closes_the_connection() {
+async fn dropping_the_client_ends_its_connection_tasks() {
     let broker = FakeBroker::start().await;
     drop(connect(&broker).await);
     // Its tasks must end. Otherwise they would stay in a current-thread runtime forever.

@@ -80,7 +80,7 @@ async fn telling(builder: ConsumerBuilder) -> (Consumer, Told) {
 }
 
 #[tokio::test]
-async fn a_group_goes_on_where_it_has_committed() {
+async fn a_new_consumer_resumes_at_the_committed_offset_of_its_group() {
     let (_broker, client) = filled(1, 30).await;
     let mut first = soon(consumer(&client).build()).await.unwrap();
     let batch = next(&mut first).await;
@@ -132,7 +132,7 @@ async fn without_a_committed_offset_a_consumer_uses_its_start_option_or_fails() 
 }
 
 #[tokio::test]
-async fn partitions_move_when_members_come_and_go() {
+async fn partitions_are_rebalanced_when_consumers_join_or_leave_the_group() {
     let (_broker, client) = start(4).await;
     let (mut first, told) = telling(consumer(&client)).await;
     for partition in 0..4 {
@@ -170,7 +170,7 @@ pub(crate) async fn idle_for(consumer: &mut Consumer, millis: u64) {
 }
 
 #[tokio::test]
-async fn what_was_marked_is_committed_before_a_partition_is_given_up() {
+async fn batches_marked_as_processed_in_the_revoke_callback_are_committed() {
     let (_broker, client) = filled(1, 30).await;
     // An application that collects batches and writes them when it has to.
     let collected = Arc::new(Mutex::new(Vec::<ReadBatch>::new()));
@@ -216,7 +216,7 @@ async fn a_rebalance_callback_can_set_the_start_offsets() {
 }
 
 #[tokio::test]
-async fn with_commit_handled_the_next_call_commits_the_last_batch() {
+async fn auto_commit_treats_a_batch_as_processed_once_the_application_requests_the_next_batch() {
     let (broker, client) = filled(1, 30).await;
     let builder = || consumer(&client).commit(Commit::Handled);
     let mut first = soon(builder().build()).await.unwrap();
@@ -236,7 +236,7 @@ async fn with_commit_handled_the_next_call_commits_the_last_batch() {
 }
 
 #[tokio::test]
-async fn with_commit_every_marked_batches_are_committed_at_an_interval() {
+async fn periodic_auto_commit_commits_the_batches_marked_as_processed() {
     let (broker, client) = filled(1, 100).await;
     let every = Commit::Every(Duration::from_millis(100));
     let mut first = soon(consumer(&client).commit(every).build()).await.unwrap();
@@ -252,7 +252,7 @@ async fn with_commit_every_marked_batches_are_committed_at_an_interval() {
 }
 
 #[tokio::test]
-async fn with_commit_before_handling_no_record_comes_twice() {
+async fn a_consumer_that_commits_before_processing_gets_no_record_twice() {
     let (broker, client) = filled(1, 50).await;
     let builder = || consumer(&client).commit(Commit::BeforeHandling);
     let mut first = soon(builder().build()).await.unwrap();
@@ -269,7 +269,7 @@ async fn with_commit_before_handling_no_record_comes_twice() {
 
 /// A call that was dropped while it gave up partitions does not hold up commits.
 #[tokio::test]
-async fn a_dropped_rebalance_does_not_block_commits() {
+async fn cancelling_next_batch_during_a_rebalance_does_not_block_commits() {
     let (broker, client) = filled(2, 20).await;
     let mut first = soon(consumer(&client).build()).await.unwrap();
     let mut kept = BTreeMap::new();
@@ -292,7 +292,7 @@ async fn a_dropped_rebalance_does_not_block_commits() {
 }
 
 #[tokio::test]
-async fn a_consumer_is_a_stream_of_batches() {
+async fn the_consumer_stream_yields_batches_in_order_and_ends_on_close() {
     let (_broker, client) = filled(1, 20).await;
     let mut consumer = soon(consumer(&client).build()).await.unwrap();
     let mut seen = 0;
@@ -335,7 +335,7 @@ async fn cancelling_next_batch_loses_no_records() {
 }
 
 #[tokio::test]
-async fn a_moved_coordinator_is_found_and_nobody_loses_partitions() {
+async fn a_consumer_keeps_its_partitions_when_the_group_coordinator_moves() {
     let brokers = FakeBroker::cluster(3).await;
     brokers[0].topic("t", 2);
     let client = connect(&brokers[0]).await;
@@ -387,7 +387,7 @@ fn hold_up_commits(broker: &FakeBroker) {
 
 /// Otherwise it would undo what the owner in between has committed.
 #[tokio::test]
-async fn a_commit_that_is_repeated_does_not_count_for_a_later_ownership() {
+async fn a_retried_commit_has_no_effect_after_the_partition_is_lost_and_reassigned() {
     let (broker, client) = filled(1, 30).await;
     let (mut consumer, told) = telling(consumer(&client)).await;
     let batch = next(&mut consumer).await;
@@ -405,7 +405,7 @@ async fn a_commit_that_is_repeated_does_not_count_for_a_later_ownership() {
 }
 
 #[tokio::test]
-async fn a_commit_fails_if_the_partition_is_lost_before_its_turn() {
+async fn pending_commits_fail_if_the_consumer_loses_the_partition() {
     let (broker, client) = filled(1, 30).await;
     let mut consumer = soon(consumer(&client).build()).await.unwrap();
     let batch = next(&mut consumer).await;
@@ -460,7 +460,7 @@ async fn an_unreachable_coordinator_is_reported_after_the_retry_timeout() {
 }
 
 #[tokio::test]
-async fn a_failed_batch_comes_again_after_rewinding() {
+async fn rewind_redelivers_a_batch_that_was_not_marked_as_processed() {
     let (_broker, client) = filled(1, 40).await;
     for commit in [Commit::Manual, Commit::Handled] {
         let builder = client.consumer(format!("{commit:?}")).topics(["t"]);
@@ -527,7 +527,7 @@ async fn a_pattern_subscription_follows_deleted_and_created_topics() {
 }
 
 #[tokio::test]
-async fn calls_can_run_in_other_tasks() {
+async fn the_consumer_is_sync_and_its_futures_are_send() {
     fn is_send<T: Send>(value: T) -> T {
         value
     }
@@ -544,7 +544,7 @@ async fn calls_can_run_in_other_tasks() {
 
 /// Lost requests and responses, refusals, closed connections and moved coordinators: every record is handled.
 #[tokio::test]
-async fn records_are_handled_at_least_once_whatever_the_coordinator_does() {
+async fn records_are_handled_at_least_once_despite_coordinator_faults() {
     let histories: tokio::task::JoinSet<_> = (0..4).map(handle_all_records).collect();
     histories.join_all().await;
 }

@@ -81,21 +81,21 @@ async fn values(client: &Client, topic: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_record_is_produced_and_read() {
+async fn the_first_steps_example_produces_its_record() {
     let (_broker, address, client) = broker_with("greetings", &[]).await;
     soon(first_steps::run(&address)).await.unwrap();
     assert_eq!(values(&client, "greetings").await, ["hello"]);
 }
 
 #[tokio::test]
-async fn a_group_handles_all_records() {
+async fn the_consume_group_example_consumes_all_records() {
     let (_broker, address, client) = broker_with("greetings", &["hello", "good day"]).await;
     let program = |stopped| consume_group::run(&address, stopped);
     until_handled(program, &client, "greeters", 2).await;
 }
 
 #[tokio::test]
-async fn a_stopped_program_has_finished_its_work() {
+async fn the_graceful_stop_example_writes_an_output_for_every_consumed_record() {
     let (_broker, address, client) = broker_with("orders", &["tea", "rice"]).await;
     let program = |stopped| graceful_stop::run(&address, stopped);
     until_handled(program, &client, "invoicing", 2).await;
@@ -104,7 +104,7 @@ async fn a_stopped_program_has_finished_its_work() {
 }
 
 #[tokio::test]
-async fn each_order_has_one_invoice() {
+async fn the_exactly_once_example_writes_one_output_per_input_record() {
     let (_broker, address, client) = broker_with("orders", &["tea", "rice"]).await;
     let program = |stopped| exactly_once::run(&address, "1", stopped);
     until_handled(program, &client, "billing", 2).await;
@@ -113,7 +113,7 @@ async fn each_order_has_one_invoice() {
 }
 
 #[tokio::test]
-async fn records_that_cannot_be_handled_become_dead_letters() {
+async fn the_dead_letters_example_sends_invalid_records_to_the_dead_letter_topic() {
     let (_broker, address, client) = broker_with("payments", &["12", "nonsense", "30"]).await;
     let program = |stopped| dead_letters::run(&address, stopped);
     until_handled(program, &client, "charging", 3).await;
@@ -121,7 +121,7 @@ async fn records_that_cannot_be_handled_become_dead_letters() {
 }
 
 #[tokio::test]
-async fn a_table_is_rebuilt_from_its_topic() {
+async fn the_rebuild_table_example_runs_twice_without_error() {
     let broker = soon(EmbeddedBroker::start()).await.unwrap();
     let address = broker.address().to_string();
     for _ in 0..2 {
@@ -130,19 +130,19 @@ async fn a_table_is_rebuilt_from_its_topic() {
 }
 
 #[tokio::test]
-async fn values_can_be_json() {
+async fn the_json_values_example_runs_without_error() {
     let broker = soon(EmbeddedBroker::start()).await.unwrap();
     let address = broker.address().to_string();
     soon(json_values::run(&address)).await.unwrap();
 }
 
 #[tokio::test]
-async fn applications_can_be_tested_with_a_broker() {
+async fn the_embedded_broker_example_passes_its_word_count_test() {
     soon(embedded_broker::words_are_counted()).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_worker_accepts_addresses_and_rejects_the_rest() {
+async fn the_work_queue_example_drains_its_queue_and_dead_letters_the_invalid_job() {
     let (_broker, address, client) = broker_with("signups", &["ann@example.org", "bob"]).await;
     let admin = client.admin();
     let is_done = |queue: highwater_client::QueueView| {

@@ -112,7 +112,7 @@ async fn a_dead_broker_does_not_block_partitions_on_other_brokers() {
 }
 
 #[tokio::test]
-async fn a_partition_without_a_leader_waits_for_one() {
+async fn sends_and_reads_on_a_leaderless_partition_wait_for_a_new_leader() {
     let (brokers, client, producer) = cluster_with_producer(2).await;
     let mut reader = build_reader(client.reader("t").start(Start::Beginning)).await;
     brokers[0].lead("t", 0, None);
@@ -154,7 +154,7 @@ async fn a_reader_follows_the_leader_without_gaps_or_repetitions() {
 }
 
 #[tokio::test]
-async fn producers_and_readers_leave_a_leader_that_is_busy_recovering() {
+async fn producers_and_readers_switch_from_a_recovering_broker_to_the_new_leader() {
     let (brokers, _client, producer) = cluster_with_producer(2).await;
     // With its own client, the reader does not learn the leader from the producer.
     let other = connect(&brokers[1]).await;
@@ -169,7 +169,7 @@ async fn producers_and_readers_leave_a_leader_that_is_busy_recovering() {
 }
 
 #[tokio::test]
-async fn a_lower_end_at_a_new_leader_is_no_truncation() {
+async fn a_reader_keeps_its_position_if_a_new_leader_briefly_has_a_lower_end_offset() {
     let (brokers, client) = cluster(2).await;
     let producer = client.producer().batch_records(1).build();
     deliver(&producer, 0, 0..10).await;
@@ -202,7 +202,7 @@ async fn a_lower_end_at_a_new_leader_is_no_truncation() {
 }
 
 #[tokio::test]
-async fn a_reader_waits_for_a_store_that_is_unavailable() {
+async fn a_reader_retries_at_its_position_while_tiered_storage_is_unavailable() {
     let (brokers, client) = cluster(1).await;
     deliver(&client.producer().batch_records(1).build(), 0, 0..10).await;
     let mut reader =
@@ -221,7 +221,7 @@ async fn a_reader_waits_for_a_store_that_is_unavailable() {
 }
 
 #[tokio::test]
-async fn an_end_offset_that_stays_below_the_position_becomes_offset_out_of_range() {
+async fn a_reader_gets_offset_out_of_range_if_the_log_end_stays_below_its_position() {
     let (brokers, client) = cluster(1).await;
     let producer = client.producer().batch_records(1).build();
     deliver(&producer, 0, 0..10).await;

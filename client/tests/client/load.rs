@@ -37,7 +37,7 @@ async fn loads(admin: &Admin, query: &LoadQuery) -> Vec<BrokerLoad> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn load_counts_each_record_once_and_settings_are_compared_despite_a_dead_broker() {
+async fn broker_traffic_statistics_count_each_produced_record_once_despite_replication() {
     let starting = EmbeddedCluster::start_with(3, |index, config| {
         config.rack = Some(format!("rack-{index}"));
         config.healing.moves_max += usize::from(index == 2);
@@ -108,7 +108,7 @@ async fn load_counts_each_record_once_and_settings_are_compared_despite_a_dead_b
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_move_reports_growing_progress_and_the_time_left() {
+async fn a_replica_reassignment_reports_its_progress_and_remaining_time() {
     let starting = EmbeddedCluster::start_with(2, |_, config| {
         config.replication.catchup_rate = Some(64 << 10);
     });

@@ -73,7 +73,7 @@ async fn without_idempotence_refused_batches_are_retried_in_order_or_fail() {
 }
 
 #[tokio::test]
-async fn without_idempotence_an_overtaken_batch_fails() {
+async fn without_idempotence_a_refused_batch_fails_if_a_later_batch_was_appended() {
     let (broker, producer) = without_numbers().await;
     let busy = Verdict::Refuse(ErrorCode::Busy);
     broker.on_first_produces(vec![Verdict::Append, busy, Verdict::Append]);
@@ -135,7 +135,7 @@ async fn without_idempotence_a_lost_connection_may_duplicate_but_never_reorders_
 }
 
 #[tokio::test]
-async fn batches_behind_a_refused_one_wait_for_it() {
+async fn later_batches_are_not_written_before_a_batch_that_is_being_retried() {
     let (broker, producer) = start_producer(1).await;
     let refusals = (0..4).map(|_| Verdict::Refuse(ErrorCode::NotEnoughReplicas));
     broker.on_first_produces(refusals.collect());
@@ -147,7 +147,7 @@ async fn batches_behind_a_refused_one_wait_for_it() {
 }
 
 #[tokio::test]
-async fn a_late_batch_from_a_lost_connection_is_fenced_by_the_next_epoch() {
+async fn a_timed_out_batch_that_reaches_the_broker_after_newer_batches_is_not_appended() {
     let timeout = std::time::Duration::from_millis(300);
     let (broker, producer) = start_with(1, |p| p.batch_records(1).delivery_timeout(timeout)).await;
     // The second batch is lost with its connection and given up. It arrives after the third.
@@ -171,7 +171,7 @@ async fn a_late_batch_from_a_lost_connection_is_fenced_by_the_next_epoch() {
 /// One task assembles requests while others enqueue records. A partition that gets new records at that moment must not
 /// be added to the same request twice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn each_record_gets_its_own_offset_while_others_are_enqueued() {
+async fn concurrently_sent_records_are_acknowledged_with_the_offsets_they_were_written_at() {
     const PARTITIONS: u32 = 64;
     const TASKS: usize = 4;
     const ROUNDS: usize = 100;

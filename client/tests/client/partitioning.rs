@@ -7,7 +7,7 @@ use highwater_protocol::partitioner::partition_for_key;
 use crate::support::{assert_matches, record, send, send_many, soon, start_producer, start_with};
 
 #[tokio::test]
-async fn records_of_a_key_go_to_its_partition() {
+async fn keyed_records_are_partitioned_by_the_hash_of_their_key() {
     let (broker, producer) = start_producer(7).await;
     let keys: Vec<Vec<u8>> = (0..100).map(|n| format!("key {n}").into_bytes()).collect();
     for key in &keys {
@@ -24,7 +24,7 @@ async fn records_of_a_key_go_to_its_partition() {
 }
 
 #[tokio::test]
-async fn records_without_a_key_fill_a_batch_and_move_on() {
+async fn keyless_records_sent_in_bulk_are_spread_over_all_partitions() {
     let (broker, producer) = start_with(4, |p| p.batch_records(50)).await;
     send_many(&producer, None, vec!["x"; 1000]).await;
     for partition in 0..4 {
@@ -34,7 +34,7 @@ async fn records_without_a_key_fill_a_batch_and_move_on() {
 }
 
 #[tokio::test]
-async fn records_without_a_key_that_are_sent_one_by_one_spread_too() {
+async fn keyless_records_sent_one_by_one_are_spread_evenly_over_partitions() {
     let (broker, producer) = start_producer(4).await;
     for _ in 0..40 {
         send(&producer, record("x")).await;
@@ -59,7 +59,7 @@ async fn the_producer_adapts_to_a_topic_recreated_with_fewer_partitions() {
 }
 
 #[tokio::test]
-async fn a_partition_that_is_named_is_used() {
+async fn an_explicit_partition_takes_precedence_over_the_record_key() {
     let (broker, producer) = start_producer(3).await;
     let send_to = |n| soon(producer.send(record("x").key("k").partition(PartitionId::new(n))));
     for n in [2, 0, 1] {

@@ -75,7 +75,7 @@ async fn a_reader_returns_exactly_the_records_between_start_and_until() {
 }
 
 #[tokio::test]
-async fn a_reader_without_end_waits_for_more() {
+async fn an_unbounded_reader_waits_for_new_records_at_the_log_end() {
     let (_broker, client) = filled(3, 3).await;
     let mut reader = build_reader(client.reader("t").start(Start::End)).await;
     let waiting = tokio::spawn(async move {
@@ -90,7 +90,7 @@ async fn a_reader_without_end_waits_for_more() {
 }
 
 #[tokio::test]
-async fn positions_follow_the_records_and_seeking_changes_them() {
+async fn the_reader_position_advances_with_each_record_and_is_moved_by_seek() {
     let (_broker, client) = filled(100, 10).await;
     let mut reader = reader_to_end(&client).await;
     let at = |n| BTreeMap::from([(name(0), Offset::new(n))]);
@@ -177,7 +177,7 @@ async fn paused_partitions_are_left_out_until_resumed() {
 }
 
 #[tokio::test]
-async fn a_paused_partition_does_not_take_the_room_of_others() {
+async fn a_paused_partition_does_not_starve_others_of_prefetch_buffer_space() {
     let (_broker, client) = start(2).await;
     let producer = client.producer().batch_records(10).build();
     for partition in [0, 1].map(PartitionId::new) {
@@ -208,7 +208,7 @@ async fn a_paused_partition_does_not_take_the_room_of_others() {
 }
 
 #[tokio::test]
-async fn an_offset_out_of_range_is_reported_unless_told_otherwise() {
+async fn an_out_of_range_offset_is_an_error_unless_a_reset_policy_is_set() {
     let (broker, client) = filled(100, 10).await;
     broker.trim("t", 0, 40);
     let deleted = Start::Offset(Offset::new(7));
@@ -262,7 +262,7 @@ async fn a_damaged_batch_is_reported_and_the_position_does_not_advance() {
 }
 
 #[tokio::test]
-async fn compressed_batches_come_out_whole_in_any_size() {
+async fn a_reader_decompresses_batches_of_every_codec_up_to_its_size_limit() {
     let (_broker, client) = start(1).await;
     let mut count = 0_u32;
     for codec in CODECS {
@@ -329,7 +329,7 @@ async fn damaged_batches_can_be_skipped_and_each_is_reported_once() {
 }
 
 #[tokio::test]
-async fn fetching_ahead_stops_at_its_limit() {
+async fn a_reader_stops_fetching_when_its_prefetch_buffer_is_full() {
     let (broker, client) = filled(1000, 10).await;
     let builder = client.reader("t").fetch_bytes_max(200).prefetch_bytes(1000);
     let mut reader = build_reader(builder).await;

@@ -37,7 +37,7 @@ async fn order(mut reader: Reader) -> Vec<u32> {
 }
 
 #[tokio::test]
-async fn a_fetch_names_few_of_many_partitions_with_a_backlog_and_each_gets_its_turn() {
+async fn partitions_with_a_backlog_are_fetched_round_robin_in_small_subsets() {
     let broker = FakeBroker::with_topic(500).await;
     let order = order(reader(&broker, 500, 2, 1).await).await;
     assert_eq!(order, Vec::from_iter((0..500).chain(0..500)));
@@ -65,7 +65,7 @@ async fn fetches_rotate_through_partitions_separately_for_each_broker() {
 
 /// A broker gives the room that the first partition leaves to the second, which is no turn.
 #[tokio::test]
-async fn a_partition_that_gets_only_leftover_response_space_is_fetched_first_next_time() {
+async fn two_partitions_with_a_backlog_get_similar_shares_of_the_fetched_data() {
     let broker = FakeBroker::with_topic(2).await;
     let order = order(reader(&broker, 2, 100, 1000).await).await;
     let second = order[..100].iter().filter(|one| **one == 1).count();
@@ -73,7 +73,7 @@ async fn a_partition_that_gets_only_leftover_response_space_is_fetched_first_nex
 }
 
 #[tokio::test]
-async fn a_failed_fetch_is_repeated_while_fetched_batches_are_still_taken_out() {
+async fn a_failed_fetch_is_retried_before_the_prefetch_buffer_is_drained() {
     let (broker, client) = start(1).await;
     let producer = client.producer().batch_records(1).build();
     send_many(&producer, None, vec!["x"; 2000]).await;

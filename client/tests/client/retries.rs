@@ -15,7 +15,7 @@ async fn impatient(timeout_ms: u64) -> (FakeBroker, Producer) {
 }
 
 #[tokio::test]
-async fn retriable_refusals_are_tried_again() {
+async fn the_producer_retries_after_retriable_broker_errors() {
     let (broker, producer) = start_producer(1).await;
     broker.on_first_produces(vec![
         Verdict::Refuse(ErrorCode::Busy),
@@ -28,7 +28,7 @@ async fn retriable_refusals_are_tried_again() {
 }
 
 #[tokio::test]
-async fn other_refusals_fail_at_once_and_name_the_code() {
+async fn a_non_retriable_broker_error_fails_the_send_at_once_with_its_error_code() {
     let (broker, producer) = start_producer(1).await;
     broker.on_first_produces(vec![Verdict::Refuse(ErrorCode::BatchTooLarge)]);
     let error = send_error(&producer, record("x")).await;
@@ -40,7 +40,7 @@ async fn other_refusals_fail_at_once_and_name_the_code() {
 }
 
 #[tokio::test]
-async fn not_leader_refreshes_the_metadata_first() {
+async fn a_not_leader_error_makes_the_producer_refresh_its_metadata() {
     let (broker, producer) = start_producer(1).await;
     broker.on_first_produces(vec![Verdict::Refuse(ErrorCode::NotLeader)]);
     send(&producer, record("x")).await;
@@ -57,7 +57,7 @@ async fn a_recreated_topic_is_found_under_its_new_id() {
 }
 
 #[tokio::test]
-async fn a_deleted_topic_fails_its_records() {
+async fn a_send_to_a_deleted_topic_fails_with_unknown_topic() {
     let (broker, producer) = start_producer(1).await;
     send(&producer, record("x")).await;
     broker.delete_topic("t");
@@ -67,7 +67,7 @@ async fn a_deleted_topic_fails_its_records() {
 }
 
 #[tokio::test]
-async fn an_unknown_topic_fails_and_can_be_used_once_it_exists() {
+async fn sending_to_an_unknown_topic_fails_and_succeeds_once_the_topic_is_created() {
     let broker = FakeBroker::start().await;
     let client = connect(&broker).await;
     let producer = client.producer().build();
@@ -135,7 +135,7 @@ async fn a_broker_that_stays_away_fails_records_after_the_delivery_timeout() {
 }
 
 #[tokio::test]
-async fn a_broker_of_another_cluster_fails_records_at_once() {
+async fn a_send_fails_permanently_if_the_broker_restarts_with_another_cluster_id() {
     let (mut broker, producer) = start_producer(1).await;
     send(&producer, record("x")).await;
     broker.stop().await;
@@ -156,7 +156,7 @@ async fn init_producer_id_is_retried_until_it_succeeds() {
 }
 
 #[tokio::test]
-async fn a_cluster_without_producer_ids_fails_the_records() {
+async fn an_idempotent_send_fails_if_the_cluster_does_not_support_producer_ids() {
     let (broker, client) = start(1).await;
     broker.refuse_producer_ids(ErrorCode::Unsupported, 2);
     let producer = client.producer().build();
@@ -184,7 +184,7 @@ async fn sends_succeed_after_the_broker_has_lost_the_producer_state() {
 /// Another client has used the producer's sequence numbers and later ones. The broker can no longer tell which client
 /// wrote those records.
 #[tokio::test]
-async fn duplicate_sequence_fails_the_record_as_possibly_committed() {
+async fn the_producer_reports_a_record_as_possibly_committed_after_a_duplicate_sequence_error() {
     let (broker, producer) = start_producer(1).await;
     broker.on_first_produces(vec![Verdict::Refuse(ErrorCode::DuplicateSequence)]);
     let error = send_error(&producer, record("x")).await;

@@ -47,7 +47,7 @@ async fn many_tasks_share_one_producer_on_a_multi_threaded_runtime() {
 }
 
 #[tokio::test]
-async fn futures_may_move_between_threads() {
+async fn producer_and_reader_futures_are_send_and_static() {
     is_sync::<Client>();
     is_sync::<Producer>();
     is_sync::<Reader>();

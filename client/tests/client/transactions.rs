@@ -115,7 +115,7 @@ async fn a_new_producer_fences_the_old_one_with_the_same_transactional_id() {
 }
 
 #[tokio::test]
-async fn a_record_that_is_given_up_aborts_the_transaction() {
+async fn a_failed_send_aborts_the_transaction() {
     let (broker, client, mut producer) = with_producer(2).await;
     let transaction = begin_with(&mut producer, "a").await;
     broker.on_first_produces(vec![Verdict::Refuse(ErrorCode::BatchTooLarge)]);
@@ -143,7 +143,7 @@ async fn a_record_that_is_given_up_aborts_the_transaction() {
 }
 
 #[tokio::test]
-async fn batches_are_retried_without_duplicates() {
+async fn a_transactional_producer_retries_batches_without_writing_duplicates() {
     let (broker, client, mut producer) = with_producer(1).await;
     broker.on_first_produces(vec![
         Verdict::AppendAndHangUp,
@@ -261,7 +261,7 @@ async fn a_transaction_that_is_open_for_too_long_is_aborted() {
 }
 
 #[tokio::test]
-async fn a_commit_is_in_doubt_until_the_coordinator_is_available_again() {
+async fn the_outcome_of_a_commit_is_unknown_until_the_coordinator_is_available_again() {
     let (broker, _) = start(1).await;
     let builder = quick(&broker).request_timeout(Duration::from_millis(300));
     let client = soon(builder.connect()).await.unwrap();
@@ -347,7 +347,7 @@ async fn consume_transform_produce_processes_each_record_exactly_once() {
 
 /// A partition whose next offset is part of an open transaction must not hold back those assigned with it.
 #[tokio::test]
-async fn an_open_transaction_delays_only_its_own_partitions() {
+async fn a_pending_transactional_offset_commit_does_not_delay_reading_other_partitions() {
     let (broker, client) = start(1).await;
     broker.topic("in", 2);
     let input = client.producer().build();
@@ -404,7 +404,7 @@ async fn a_partition_that_is_lost_and_assigned_again_aborts_the_open_transaction
 }
 
 #[tokio::test]
-async fn offsets_that_may_be_missing_abort_the_transaction() {
+async fn an_offset_commit_with_an_unknown_outcome_aborts_the_transaction() {
     let (broker, client) = start(1).await;
     broker.topic("in", 1);
     let input = client.producer().build();

@@ -7,7 +7,7 @@ use crate::BrokerConfig;
 use super::*;
 
 #[test]
-fn encodings_and_line_ends_give_the_result_of_the_clean_file() {
+fn a_config_file_loads_the_same_regardless_of_encoding_and_line_endings() {
     for (name, clean) in [
         ("a.toml", "rack = 'Zürich'\n\n[retention]\nms = '1d'"),
         (
@@ -32,7 +32,7 @@ fn encodings_and_line_ends_give_the_result_of_the_clean_file() {
 }
 
 #[test]
-fn a_typical_mistake_is_one_fault_with_its_line_and_cause() {
+fn each_common_toml_mistake_gives_one_error_with_its_line_and_cause() {
     for (text, cause) in [
         ("rack = “a”", "smart"),
         ("rack\u{a0}= 'a'", "non-breaking space"),
@@ -64,7 +64,7 @@ fn a_typical_mistake_is_one_fault_with_its_line_and_cause() {
 }
 
 #[test]
-fn a_file_that_is_not_a_configuration_gives_few_errors_and_is_not_quoted() {
+fn errors_for_a_non_config_file_are_few_and_do_not_leak_its_contents() {
     let errors = faults(&"hunter2\n".repeat(500));
     assert!(errors.len() <= 20, "{errors:?}");
     let many: String = (0..2000)
@@ -77,7 +77,7 @@ fn a_file_that_is_not_a_configuration_gives_few_errors_and_is_not_quoted() {
 }
 
 #[test]
-fn a_list_of_data_directories_is_refused_in_every_layer() {
+fn multiple_data_directories_are_refused_in_files_env_vars_and_flags() {
     let flag = LoadOptions::default().flag("--data-dir", "data.dir", Some("/a,/b"));
     for loaded in [
         file("log.dirs = 'a,b'"),
@@ -95,7 +95,7 @@ fn a_list_of_data_directories_is_refused_in_every_layer() {
 }
 
 #[test]
-fn a_directory_that_exists_keeps_its_odd_name() {
+fn an_existing_data_directory_with_a_comma_in_its_path_is_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let odd = dir.path().join("a,/b");
     std::fs::create_dir_all(&odd).unwrap();
@@ -104,7 +104,7 @@ fn a_directory_that_exists_keeps_its_odd_name() {
 }
 
 #[test]
-fn a_directory_with_kafkas_data_is_never_adopted() {
+fn a_data_directory_that_belongs_to_kafka_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let set = format!("data.dir={}", dir.path().display());
     std::fs::write(dir.path().join("meta.properties"), "").unwrap();
@@ -116,7 +116,7 @@ fn a_directory_with_kafkas_data_is_never_adopted() {
 }
 
 #[test]
-fn an_empty_variable_is_unset() {
+fn an_empty_environment_variable_is_treated_as_unset() {
     let single = crate::SETTINGS
         .iter()
         .filter(|one| one.key != "kafka.listeners");
@@ -130,7 +130,7 @@ fn an_empty_variable_is_unset() {
 }
 
 #[test]
-fn an_empty_variable_empties_a_list_with_a_warning() {
+fn an_empty_kafka_listeners_env_var_clears_the_listeners_with_a_warning() {
     let loaded = load_environment(&[("HIGHWATER_KAFKA_LISTENERS", "")]).unwrap();
     assert_eq!(loaded.config.kafka.listeners, Some(Vec::new()));
     assert!(loaded.warnings[0].starts_with("HIGHWATER_KAFKA_LISTENERS is empty"));
@@ -147,7 +147,7 @@ fn quotes_and_carriage_returns_around_a_variable_value_are_stripped() {
 }
 
 #[test]
-fn every_fault_of_a_variable_names_it() {
+fn an_error_caused_by_an_environment_variable_names_the_variable() {
     for (name, value) in [
         ("HIGHWATER_DATA_DIR", "\"/a"),
         ("HIGHWATER_NUM_PARTITIONS", "many"),

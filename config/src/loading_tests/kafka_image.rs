@@ -54,7 +54,7 @@ fn faults(changes: &[(&str, &str)]) -> String {
 }
 
 #[test]
-fn voters_become_seeds_and_plaintext_listeners_turn_security_off() {
+fn a_plaintext_kraft_config_loads_with_its_voters_as_seeds_and_security_off() {
     let Loaded {
         config, warnings, ..
     } = load(&[]);
@@ -79,7 +79,7 @@ fn voters_become_seeds_and_plaintext_listeners_turn_security_off() {
 }
 
 #[test]
-fn a_broker_that_is_the_only_voter_has_no_seeds() {
+fn a_kafka_voter_list_that_names_only_this_broker_yields_no_seed_brokers() {
     for (voter, advertised) in [
         ("2@k2:9093", Some("k2:9093")),
         ("2@localhost:9093", None),
@@ -92,7 +92,7 @@ fn a_broker_that_is_the_only_voter_has_no_seeds() {
 }
 
 #[test]
-fn a_broker_that_is_no_voter_is_reached_at_the_host_of_its_inter_broker_listener() {
+fn a_node_with_only_the_broker_role_advertises_the_host_of_its_inter_broker_listener() {
     let listeners = (LISTENERS, "HOST://:9092,INSIDE://:19092");
     let config = load(&[
         (VOTERS, "1@k1:9093"),
@@ -143,7 +143,7 @@ fn a_node_that_is_only_a_controller_is_refused() {
 }
 
 #[test]
-fn variables_for_tls_sasl_and_authorizers_are_refused_by_name() {
+fn kafka_environment_variables_for_tls_sasl_or_acls_cause_an_error_that_names_the_variable() {
     for (name, value) in [
         ("KAFKA_SSL_KEYSTORE_FILENAME", "secret"),
         ("KAFKA_SSL_CLIENT_AUTH", "required"),
@@ -190,7 +190,7 @@ fn variables_for_tls_sasl_and_authorizers_are_refused_by_name() {
 }
 
 #[test]
-fn variables_without_a_counterpart_are_named_in_a_warning() {
+fn unsupported_kafka_environment_variables_are_listed_in_a_warning() {
     let variables = [
         ("KAFKA_HEAP_OPTS", "-Xmx1G"),
         ("JAVA_TOOL_OPTIONS", "-Xss1m"),
@@ -218,7 +218,7 @@ fn variables_without_a_counterpart_are_named_in_a_warning() {
 }
 
 #[test]
-fn variables_override_the_mounted_file() {
+fn kafka_environment_variables_override_a_mounted_server_properties_file() {
     let text = "log.retention.hours=2\nbroker.rack=file\n";
     let loaded = load_with_file(Some(text), &[("KAFKA_BROKER_RACK", "variable")]).unwrap();
     assert_eq!(loaded.config.rack.unwrap(), "variable");
@@ -231,7 +231,7 @@ fn variables_override_the_mounted_file() {
 }
 
 #[test]
-fn the_variables_of_an_application_do_not_describe_a_broker() {
+fn kafka_client_env_vars_are_not_mistaken_for_a_broker_configuration() {
     let dir = tempfile::tempdir().unwrap();
     let variables = environment(&[("KAFKA_BOOTSTRAP_SERVERS", "k1:9092"), (LISTENERS, "")]);
     assert!(KafkaImage::read(&variables, &dir.path().join("server.properties")).is_none());
@@ -246,14 +246,14 @@ fn kafka_variables_do_not_override_highwater_security_settings() {
 }
 
 #[test]
-fn listeners_on_loopback_keep_the_other_ports_on_loopback_too() {
+fn loopback_only_kafka_client_listeners_make_the_broker_bind_all_its_ports_to_loopback() {
     let listeners = (LISTENERS, "HOST://localhost:9092,CONTROLLER://:9093");
     let config = load(&[listeners, (ADVERTISED, ""), (VOTERS, "2@localhost:9093")]).config;
     assert_eq!(config.beyond_loopback(), []);
 }
 
 #[test]
-fn sizes_that_kafka_accepts_are_made_to_fit_each_other() {
+fn conflicting_message_request_and_segment_size_limits_are_adjusted_to_fit() {
     const NAMES: [&str; 3] = [
         "KAFKA_MESSAGE_MAX_BYTES",
         "KAFKA_SOCKET_REQUEST_MAX_BYTES",

@@ -37,7 +37,7 @@ fn loading_without_any_settings_gives_the_defaults() {
 }
 
 #[test]
-fn each_layer_overrides_earlier_layers_and_is_reported_as_the_origin() {
+fn flags_override_environment_variables_which_override_the_config_file() {
     let mut toml = tempfile::NamedTempFile::new().unwrap();
     let text = "segment.bytes = '1GiB'\nlisten = 'a:1'\n\n[retention]\nms = '1d'\nbytes = '1GiB'\n";
     toml.write_all(text.as_bytes()).unwrap();
@@ -89,7 +89,7 @@ fn the_environment_alone_can_set_every_setting() {
 }
 
 #[test]
-fn tables_dots_and_quotes_are_the_same_name() {
+fn toml_tables_dotted_keys_and_quoted_keys_are_equivalent() {
     for text in [
         "network.idle.timeout = '5m'",
         "[network]\nidle.timeout = '5m'",
@@ -152,7 +152,7 @@ fn kafka_cluster_and_replication_settings_are_accepted() {
 
 /// What depends on how many brokers there are is decided where that is known, unless it is said.
 #[test]
-fn cluster_settings_load_auto_never_off_and_unlimited_as_none() {
+fn the_keywords_auto_never_off_and_unlimited_load_as_none() {
     let auto = load_sets(&[
         "default.replication.factor=auto",
         "min.insync.replicas=Auto",
@@ -231,7 +231,7 @@ fn risky_settings_cause_warnings() {
 }
 
 #[test]
-fn links_that_an_orchestrator_sets_are_not_settings() {
+fn kubernetes_service_link_variables_are_not_treated_as_settings() {
     load_environment(&[
         ("HIGHWATER_SERVICE_HOST", "10.0.0.1"),
         ("HIGHWATER_PORT", "tcp://10.0.0.1:7171"),
@@ -242,7 +242,7 @@ fn links_that_an_orchestrator_sets_are_not_settings() {
 }
 
 #[test]
-fn values_round_trip_through_their_text() {
+fn printing_all_settings_and_parsing_them_again_gives_the_same_config() {
     let sets = [
         "retention.ms=1h30m",
         "segment.bytes=100000000",
@@ -261,7 +261,7 @@ fn values_round_trip_through_their_text() {
 }
 
 #[test]
-fn the_failover_timeout_is_a_fifth_of_a_session_that_is_long_enough() {
+fn the_fast_failover_timeout_is_derived_from_the_broker_session_timeout() {
     let failover_ms = |sets: &[&str]| {
         let failover = load_sets(sets).unwrap().config.cluster.failover();
         failover.map(|timeout| timeout.as_millis())

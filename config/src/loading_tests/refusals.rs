@@ -15,7 +15,7 @@ fn assert_fault(sets: &[&str], expected: &str) {
 }
 
 #[test]
-fn all_faults_of_all_layers_are_reported_at_once() {
+fn errors_from_file_environment_and_command_line_are_reported_together() {
     let mut toml = tempfile::NamedTempFile::new().unwrap();
     let text = "retention.sm = '7d'\n\n[network]\nidle_timeout = '5m'\nthreads = 0\n\n\
                 [ssl]\nkeystore.location = '/x'\n";
@@ -68,7 +68,7 @@ fn all_faults_of_all_layers_are_reported_at_once() {
 }
 
 #[test]
-fn bad_values_are_refused() {
+fn invalid_setting_values_are_refused_with_the_reason() {
     for (set, expected) in [
         ("retention.ms=", "is empty"),
         ("retention.ms=soon", "is not a duration"),
@@ -133,7 +133,7 @@ fn bad_values_are_refused() {
 }
 
 #[test]
-fn settings_that_do_not_work_are_refused_not_ignored() {
+fn unsupported_kafka_settings_are_refused_with_an_explanation() {
     for (key, expected) in [
         ("log.cleaner.threads", "compaction runs by itself"),
         ("flush.messages", "use `durability`"),
@@ -157,7 +157,7 @@ fn settings_that_do_not_work_are_refused_not_ignored() {
 }
 
 #[test]
-fn values_must_fit_together() {
+fn settings_that_conflict_with_each_other_are_refused() {
     assert_fault(
         &["max.message.bytes=64MiB"],
         "does not fit into a frame of 64MiB",
@@ -244,7 +244,7 @@ fn a_non_loopback_address_needs_an_explicit_security_mode() {
 }
 
 #[test]
-fn a_file_that_is_no_configuration_is_refused() {
+fn an_unreadable_oversized_or_badly_encoded_config_file_is_refused() {
     let load_file = |path: &Path| {
         load(&LoadOptions {
             file: Some(path.to_owned()),
@@ -268,7 +268,7 @@ fn a_file_that_is_no_configuration_is_refused() {
 }
 
 #[test]
-fn syntax_faults_carry_their_line_and_do_not_hide_others() {
+fn syntax_errors_have_line_numbers_and_do_not_hide_other_errors() {
     let errors = faults("rack = 'a'\nlisten = \nretention.sm = '1d'\nrack = 'b'\n");
     for line in ["test.toml:2: ", "test.toml:4: "] {
         assert!(errors.iter().any(|e| e.starts_with(line)), "{errors:?}");
@@ -288,7 +288,7 @@ fn one_setting_under_two_names_is_refused() {
 }
 
 #[test]
-fn values_of_the_wrong_kind_are_refused() {
+fn values_of_the_wrong_toml_type_are_refused() {
     for text in [
         "segment.bytes = true",
         "segment.bytes = 1.5",
@@ -325,7 +325,7 @@ fn errors_truncate_long_input_and_contain_no_control_characters() {
 }
 
 #[test]
-fn non_utf8_variables_are_refused_only_with_the_highwater_prefix() {
+fn a_non_utf8_environment_variable_is_an_error_only_if_its_name_starts_with_highwater() {
     use std::os::unix::ffi::OsStringExt;
     let bad = || std::ffi::OsString::from_vec(vec![0xff]);
     let load_one = |name: &str| {
@@ -341,7 +341,7 @@ fn non_utf8_variables_are_refused_only_with_the_highwater_prefix() {
 }
 
 #[test]
-fn a_configuration_made_in_code_is_checked_as_well() {
+fn validate_reports_invalid_values_in_a_config_built_in_code() {
     let mut config = BrokerConfig::default();
     config.network.threads = Some(0);
     config.listen = "nowhere".to_owned();
@@ -389,14 +389,14 @@ fn a_listener_whose_name_implies_tls_or_sasl_needs_security_on() {
 }
 
 #[test]
-fn security_settings_without_a_mode_are_warned_of() {
+fn a_tls_setting_causes_a_warning_if_security_mode_is_unset() {
     let demanded = "tls.client.certificates=demanded";
     assert!(warnings(&[demanded]).contains("in spite of `tls.client.certificates`"));
     assert!(!warnings(&[demanded, "security.mode=off"]).contains("in spite of"));
 }
 
 #[test]
-fn a_secret_in_a_setting_of_the_store_is_refused_and_not_repeated() {
+fn a_secret_in_an_object_store_setting_is_refused_and_kept_out_of_the_error() {
     for (set, remedy) in [
         ("tier.store=s3://id:s3cret@bucket", "`tier.credentials`"),
         ("tier.store=s3://id:s3cret@bucket\nx", "control character"),

@@ -71,7 +71,7 @@ fn kafkas_sample_zookeeper_file_loads_with_one_warning_for_ignored_settings() {
 }
 
 #[test]
-fn the_shipped_file_for_kraft_needs_only_a_security_mode() {
+fn kafkas_sample_kraft_file_is_accepted_once_security_mode_is_set() {
     let config = properties(&format!("{KRAFT}{SHIPPED}")).unwrap().config;
     assert_eq!(
         config.value("listeners").unwrap(),
@@ -86,7 +86,7 @@ fn the_shipped_file_for_kraft_needs_only_a_security_mode() {
 }
 
 #[test]
-fn values_mean_what_they_mean_in_kafka() {
+fn kafka_properties_are_translated_to_equivalent_highwater_settings() {
     for (text, key, value) in [
         ("log.retention.hours = 48 ", "retention.ms", "2d"),
         (
@@ -176,7 +176,7 @@ fn values_mean_what_they_mean_in_kafka() {
 }
 
 #[test]
-fn the_last_of_two_assignments_counts_and_both_lines_are_named() {
+fn a_duplicate_property_takes_its_last_value_and_a_warning_names_both_lines() {
     let loaded = properties("num.partitions=1\n\nnum.partitions=3").unwrap();
     assert_eq!(loaded.config.new_topics.partitions, 3);
     let warning = "server.properties:1: `num.partitions` is ignored, because line 3 overrides it";

@@ -38,7 +38,7 @@ fn topic_overrides_replace_only_the_settings_that_they_name() {
 }
 
 #[test]
-fn all_faults_of_a_topic_are_reported_at_once() {
+fn all_errors_in_a_topic_config_are_reported_together() {
     assert_eq!(
         refused(&[
             ("retention.sm", "1d"),
@@ -61,7 +61,7 @@ fn all_faults_of_a_topic_are_reported_at_once() {
 }
 
 #[test]
-fn a_suggestion_for_a_topic_is_a_setting_of_topics() {
+fn a_broker_setting_is_not_suggested_for_an_unknown_topic_setting() {
     assert_eq!(
         refused(&[("rack2", "x")]),
         ["topic configuration: unknown setting `rack2`"]
@@ -69,7 +69,7 @@ fn a_suggestion_for_a_topic_is_a_setting_of_topics() {
 }
 
 #[test]
-fn overrides_that_conflict_with_the_defaults_fail_resolve_but_not_apply() {
+fn validation_refuses_a_topic_segment_size_that_conflicts_with_the_default_settings() {
     let overrides = TopicOverrides::parse([("segment.bytes", "1MiB")]).unwrap();
     let defaults = TopicConfig::default();
     let error = overrides.resolve(&defaults, FRAME).unwrap_err();
@@ -79,7 +79,7 @@ fn overrides_that_conflict_with_the_defaults_fail_resolve_but_not_apply() {
 
 /// A batch that does not fit into the response to a fetch could be stored, and never be replicated or read.
 #[test]
-fn the_largest_batch_of_a_topic_fits_into_a_frame() {
+fn a_max_message_bytes_too_large_for_a_network_frame_is_refused() {
     let with = |batch: &str| {
         let pairs = [("max.message.bytes", batch)];
         let overrides = TopicOverrides::parse(pairs).unwrap();
@@ -91,7 +91,7 @@ fn the_largest_batch_of_a_topic_fits_into_a_frame() {
 }
 
 #[test]
-fn a_single_override_can_be_set_replaced_and_removed() {
+fn a_topic_config_override_can_be_set_replaced_and_removed() {
     let mut overrides = TopicOverrides::default();
     assert!(overrides.is_empty());
     overrides.change("retention.ms", Some("1h")).unwrap();
@@ -107,7 +107,7 @@ fn a_single_override_can_be_set_replaced_and_removed() {
 }
 
 #[test]
-fn a_description_names_every_setting_with_its_source() {
+fn describe_lists_every_topic_setting_with_its_value_and_source() {
     let loaded = load_sets(&["retention.ms=1d"]).unwrap();
     let broker = loaded.config.topic_defaults;
     let overrides = TopicOverrides::parse([("segment.ms", "1h")]).unwrap();

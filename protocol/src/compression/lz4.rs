@@ -253,7 +253,7 @@ mod tests {
 
     /// From the reference implementation.
     #[test]
-    fn checksums_are_xxh32() {
+    fn xxh32_matches_the_reference_implementation() {
         assert_eq!(xxh32(b""), 0x02cc_5d05);
         assert_eq!(xxh32(b"a"), 0x550d_7456);
         assert_eq!(xxh32(b"abc"), 0x32d1_53ff);

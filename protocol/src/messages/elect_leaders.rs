@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_are_named_by_topic_and_number() {
+    fn a_topic_partition_is_parsed_and_printed_as_topic_slash_number() {
         let name: TopicPartition = "a/b/3".parse().unwrap();
         assert_eq!(name, TopicPartition::new("a/b", PartitionId::new(3)));
         assert_eq!(name.to_string(), "a/b/3");

@@ -78,7 +78,7 @@ mod tests {
     use crate::ids::{BrokerEpoch, DirectoryId, IncarnationId, NodeId};
 
     #[test]
-    fn the_layouts_of_the_first_release_are_read_whole_or_not_at_all() {
+    fn records_in_the_first_release_format_decode_unless_truncated_or_padded() {
         let (node_id, broker_epoch) = (NodeId::new(2), BrokerEpoch::new(9));
         let (node, epoch) = (&2u32.to_be_bytes()[..], &9u64.to_be_bytes()[..]);
         let directory = DirectoryId::from_bytes([3; 16]);

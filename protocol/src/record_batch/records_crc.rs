@@ -122,7 +122,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_checksum_of_the_records_is_found_from_the_header(
+        fn the_records_crc_derived_from_the_batch_header_equals_the_crc_of_the_record_bytes(
             value in prop::collection::vec(any::<u8>(), 0..3000),
             times in any::<(i32, i32)>(),
             (id, epoch, sequence) in (0..1_u64 << 40, 0..1_u16 << 15, 0..1_u32 << 31),
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn the_checksum_of_a_file_is_joined_from_those_of_its_batches() {
+    fn combining_the_batch_crcs_gives_the_crc_of_the_whole_file() {
         let mut file = Vec::new();
         let mut joined = 0;
         for n in 0..20_u8 {

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offsets_outside_of_the_partition_are_refused() {
+    fn a_reset_to_an_offset_outside_the_partition_bounds_is_refused() {
         let bounds = Bounds {
             start: Offset::new(10),
             end: Offset::new(20),

@@ -192,7 +192,7 @@ fn the_decompress_fuzz_target_passes_on_its_corpus() {
 }
 
 #[test]
-fn every_vector_is_input_of_one_target() {
+fn the_seed_inputs_of_the_fuzz_targets_add_up_to_the_number_of_test_vectors() {
     let inputs = TARGETS.iter().map(|(name, _)| vectors_for(name).len());
     let vectors = vectors("vectors").len() + vectors("vectors/refused").len();
     assert_eq!(inputs.sum::<usize>(), vectors);

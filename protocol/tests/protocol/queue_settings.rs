@@ -36,7 +36,7 @@ fn default_settings_depend_on_the_queue_kind() {
 }
 
 #[test]
-fn every_form_of_a_value_is_read() {
+fn queue_settings_are_parsed_from_durations_keywords_and_topic_names() {
     let with = |key, value| with(key, value).unwrap();
     assert_eq!(with("start", "2h").start, QueueStart::Ago(7_200_000));
     assert_eq!(with("backoff", "2s").backoff_ms, 2000..=2000);

@@ -48,7 +48,7 @@ fn with(claims: &Value, name: &str, value: Value) -> Value {
 }
 
 #[test]
-fn a_key_accepts_only_its_alg_or_any_algorithm_of_its_type_if_alg_is_absent() {
+fn a_jwk_with_an_alg_field_verifies_only_tokens_signed_with_that_algorithm() {
     let vectors = include_str!("../../vectors/algorithms.json");
     let vectors: Value = serde_json::from_str(vectors).unwrap();
     let accepted = |keys: &Value| -> Vec<bool> {
@@ -73,7 +73,7 @@ fn a_key_accepts_only_its_alg_or_any_algorithm_of_its_type_if_alg_is_absent() {
 }
 
 #[test]
-fn an_access_token_of_keycloak_needs_its_audience_or_its_client() {
+fn a_keycloak_access_token_must_match_the_configured_audience_and_client_ids() {
     let claims = json!({
         "exp": NOW + 300, "iat": NOW, "iss": KEYCLOAK, "aud": "account", "sub": "49e36c8e", "typ": "Bearer",
         "azp": "shop.web", "scope": "profile email", "preferred_username": "alice",
@@ -116,7 +116,7 @@ fn an_access_token_of_keycloak_needs_its_audience_or_its_client() {
 }
 
 #[test]
-fn an_access_token_of_cognito_has_a_client_instead_of_an_audience() {
+fn a_cognito_access_token_is_validated_by_client_id_instead_of_audience() {
     let claims = json!({
         "sub": "248289dc", "cognito:groups": ["ops"], "iss": COGNITO, "version": 2, "client_id": "1example23",
         "token_use": "access", "scope": "openid", "auth_time": NOW, "exp": NOW + 3600, "iat": NOW, "username": "alice",

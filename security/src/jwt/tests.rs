@@ -40,7 +40,7 @@ fn claims() -> Value {
 }
 
 #[test]
-fn tokens_of_another_implementation_are_accepted_unless_they_were_changed() {
+fn jwts_signed_by_another_library_are_accepted_unless_tampered_with() {
     let keys = KeySet::parse(include_bytes!("../../vectors/jwks.json")).unwrap();
     let now = Timestamp::from_millis(NOW * 1000);
     let tokens: Vec<_> = include_str!("../../vectors/tokens.txt").lines().collect();
@@ -60,7 +60,7 @@ fn tokens_of_another_implementation_are_accepted_unless_they_were_changed() {
 }
 
 #[test]
-fn a_token_cannot_choose_its_algorithm_or_its_key() {
+fn a_jwt_with_alg_none_hs256_or_an_unknown_key_is_refused() {
     let good = json!({"alg": "EdDSA", "kid": "k"});
     assert!(check(&signed(1, &good, &claims())).is_ok());
     assert!(check(&signed(1, &json!({"alg": "EdDSA"}), &claims())).is_ok());
@@ -83,7 +83,7 @@ fn a_token_cannot_choose_its_algorithm_or_its_key() {
 }
 
 #[test]
-fn every_claim_is_checked() {
+fn a_jwt_with_an_invalid_issuer_audience_subject_or_validity_period_is_refused() {
     for (name, value, expected) in [
         ("iss", json!("https://evil"), Err(TokenError::Issuer)),
         ("iss", Value::Null, Err(TokenError::Issuer)),
@@ -117,7 +117,7 @@ fn check_groups(name: &str, cases: &[(Value, Result<&str, TokenError>)]) {
 }
 
 #[test]
-fn groups_are_read_completely_or_the_token_is_refused() {
+fn a_jwt_with_an_incomplete_or_malformed_group_list_is_refused() {
     let omitted = Err(TokenError::GroupsOmitted);
     let unreadable = Err(TokenError::GroupsUnreadable);
     let elsewhere = json!({"groups": "src1"});
@@ -170,7 +170,7 @@ fn groups_are_read_completely_or_the_token_is_refused() {
 }
 
 #[test]
-fn the_last_key_of_a_large_key_set_is_used_and_an_encryption_key_is_ignored() {
+fn jwt_verification_uses_signing_keys_but_not_encryption_keys_from_a_large_jwks() {
     let key = |seed: u8| {
         let operation = if seed == 1 { "encrypt" } else { "verify" };
         let x = encode(pair(seed).public_key());

@@ -32,7 +32,7 @@ fn exchange(hash: ScramHash, proof: &str, signature: &str) {
 }
 
 #[test]
-fn sha_256_has_the_messages_of_rfc_7677() {
+fn a_scram_sha_256_exchange_matches_the_example_of_rfc_7677() {
     exchange(
         ScramHash::Sha256,
         "dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
@@ -42,7 +42,7 @@ fn sha_256_has_the_messages_of_rfc_7677() {
 
 /// No RFC has a vector for it. These are the inputs of RFC 7677, computed with Python's `hashlib`.
 #[test]
-fn sha_512_has_the_messages_of_another_implementation() {
+fn a_scram_sha_512_exchange_matches_values_computed_with_python() {
     exchange(
         ScramHash::Sha512,
         "gMGXRcevScNtxZ6/8lQYpGtnsNAc3mGcmNomv+xnoOMw+3R2xNJdMNnzMlTN8PPC6wdp6dybEmDYXYTxwnYPJQ==",
@@ -83,7 +83,7 @@ fn a_proof_replayed_in_another_login_is_refused() {
 }
 
 #[test]
-fn an_unknown_user_looks_and_fails_like_a_known_one() {
+fn a_login_as_an_unknown_user_fails_like_one_with_a_wrong_password() {
     for real in new_keys(&"pencil".into()) {
         let decoy = decoy_keys(b"secret", real.hash, "mallory");
         let shape = |keys: &PasswordKeys| (keys.salt.expose().len(), keys.iterations);
@@ -103,7 +103,7 @@ fn an_unknown_user_looks_and_fails_like_a_known_one() {
 }
 
 #[test]
-fn a_client_notices_a_broker_that_does_not_know_the_user() {
+fn the_client_refuses_a_wrong_server_signature() {
     let mut keys = pencil(ScramHash::Sha256).keys();
     keys.server_key = Masked::new([1; 32]);
     let (_, server, client, second) = proved(keys, "pencil");
@@ -112,7 +112,7 @@ fn a_client_notices_a_broker_that_does_not_know_the_user() {
 }
 
 #[test]
-fn a_client_refuses_weak_expensive_and_foreign_challenges() {
+fn the_client_refuses_a_wrong_nonce_or_an_out_of_range_iteration_count() {
     for (challenge, expected) in [
         ("r=abcd,s=c2FsdA==,i=1", SaslError::Iterations),
         ("r=abcd,s=c2FsdA==,i=4000000000", SaslError::Iterations),
@@ -125,7 +125,7 @@ fn a_client_refuses_weak_expensive_and_foreign_challenges() {
 }
 
 #[test]
-fn client_first_refuses_another_authzid_channel_binding_and_mandatory_extensions() {
+fn the_server_refuses_a_malformed_or_unsupported_scram_client_first_message() {
     for good in ["y,,n=a,r=b", "n,a=a,n=a,r=b", "n,,n=a,r=b,tokenauth=false"] {
         assert!(ServerStart::read(good.as_bytes()).is_ok(), "{good}");
     }

@@ -87,7 +87,7 @@ fn forms(sections: &[&str]) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn a_chain_and_its_key_are_read_however_they_were_saved() {
+fn a_certificate_chain_and_key_load_from_one_pem_file_in_any_text_encoding() {
     let [leaf, middle] = ["leaf", "middle"].map(|name| pem("CERTIFICATE", name));
     let key = pem("EC PRIVATE KEY", "leaf-sec1");
     let curve = "-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n";
@@ -116,7 +116,7 @@ fn a_key_may_be_pkcs1_sec1_or_pkcs8_in_pem_or_der() {
 }
 
 #[test]
-fn a_chain_in_any_order_is_sorted() {
+fn a_certificate_chain_is_sorted_from_leaf_to_root_when_loaded() {
     let expected = ders(&["leaf", "middle", "root"]);
     for order in [
         "leaf root middle",
@@ -150,7 +150,7 @@ fn trusted_certificate_pem_sections_and_der_crls_are_parsed() {
 }
 
 #[test]
-fn a_file_that_is_no_certificate_is_refused_with_the_remedy() {
+fn an_unusable_certificate_file_gets_an_error_that_names_the_cause_or_fix() {
     let text = |label: &str, name: &str| pem(label, name).into_bytes();
     let (leaf, middle) = (certificates(&["leaf"]), certificates(&["middle"]));
     let mut lines: Vec<_> = middle.lines().collect();
@@ -194,7 +194,7 @@ fn a_file_that_is_no_certificate_is_refused_with_the_remedy() {
 }
 
 #[test]
-fn a_file_that_is_no_usable_key_is_refused_with_the_remedy() {
+fn an_unusable_private_key_file_gets_an_error_that_names_the_cause_or_fix() {
     let text = |label: &str, name: &str| pem(label, name).into_bytes();
     let headers = "-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n";
     let traditional = pem("EC PRIVATE KEY", "leaf-encrypted").replacen("-----\n", headers, 1);
@@ -220,7 +220,7 @@ fn a_file_that_is_no_usable_key_is_refused_with_the_remedy() {
 }
 
 #[test]
-fn a_huge_file_is_refused_with_the_limit() {
+fn an_oversized_certificate_file_gets_an_error_that_states_the_size_limit() {
     let huge = file("");
     huge.as_file().set_len(1 << 30).unwrap();
     let error = Reading::new().certificates(huge.path()).unwrap_err();

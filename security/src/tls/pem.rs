@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn every_section_is_read_however_the_file_was_put_together() {
+    fn pem_parsing_tolerates_boms_any_line_ending_and_text_between_sections() {
         let both = format!("{ONE}{TWO}");
         let key =
             "-----BEGIN EC PRIVATE KEY-----\nDEK-Info: AES-128\n-----END EC PRIVATE KEY-----\n";
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_section_that_cannot_be_read_refuses_the_file() {
+    fn a_pem_file_with_one_malformed_section_is_refused() {
         let utf16: String = TWO.chars().flat_map(|c| [c, '\0']).collect();
         for (second, words) in [
             (utf16, "UTF-16"),

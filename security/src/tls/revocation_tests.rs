@@ -152,7 +152,7 @@ fn all_parts_of_a_partitioned_crl_are_enforced() {
 }
 
 #[test]
-fn a_revoked_authority_is_not_trusted_although_the_trust_file_has_it() {
+fn a_revoked_intermediate_ca_is_not_trusted_even_if_it_is_in_the_trust_file() {
     let (node, root) = (Node::new(), authority("root", 1, None));
     let middle = authority("middle", 2, Some(&root));
     let lowest = authority("lowest", 3, Some(&middle));
@@ -170,7 +170,7 @@ fn a_revoked_authority_is_not_trusted_although_the_trust_file_has_it() {
 }
 
 #[test]
-fn outdated_crls_intermediate_ca_crls_and_crls_in_the_trust_file_are_enforced() {
+fn a_certificate_stays_revoked_even_if_its_crl_is_outdated() {
     let (node, root) = (Node::new(), authority("root", 1, None));
     let middle = authority("middle", 2, Some(&root));
     let trust = [root.pem(), list(&root, 1, 1, &[6])].concat();

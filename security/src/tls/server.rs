@@ -76,7 +76,7 @@ mod tests {
     use crate::pki::{Holder, Pki, YEAR, end_of};
 
     #[test]
-    fn unusable_files_are_reported_once_and_the_last_usable_ones_stay() {
+    fn a_failed_certificate_reload_keeps_the_old_config_and_is_reported_once() {
         let dir = tempfile::tempdir().unwrap();
         let pki = Pki::create(&dir.path().join("pki"), None).unwrap();
         let node = Holder::Node(NodeId::new(1));

@@ -54,7 +54,7 @@ fn user_and_node_certificates_are_not_interchangeable() {
 }
 
 #[test]
-fn a_node_of_another_domain_is_refused_although_its_authority_is_trusted() {
+fn a_node_certificate_for_another_domain_is_refused_even_from_a_trusted_ca() {
     let (dir, pki) = pki();
     fs::write(dir.path().join("ca/domain"), "bank").unwrap();
     let other = Pki::open(dir.path()).unwrap();
@@ -64,7 +64,7 @@ fn a_node_of_another_domain_is_refused_although_its_authority_is_trusted() {
 }
 
 #[test]
-fn revoking_covers_earlier_certificates_and_is_not_undone_by_renewing() {
+fn revoking_a_node_revokes_all_its_certificates_and_excludes_it_from_renewal() {
     let (_dir, pki) = pki();
     let first = chain(&pki, &TWO);
     pki.renew(YEAR).unwrap();
@@ -96,7 +96,7 @@ fn each_ca_rotation_step_is_compatible_with_the_previous_step() {
 }
 
 #[test]
-fn node_certificates_expire_at_least_a_week_apart() {
+fn certificates_generated_for_two_nodes_expire_at_least_a_week_apart() {
     let (_dir, pki) = pki();
     let end = |holder| Facts::of(&chain(&pki, holder)[0]).unwrap().not_after;
     assert!(end(&TWO) - end(&Holder::Node(ONE)) >= 7 * 24 * 3600);
@@ -142,7 +142,7 @@ fn invalid_tls_files_are_refused_with_the_reason() {
 }
 
 #[test]
-fn a_user_ca_signed_by_the_node_ca_cannot_issue_node_certificates() {
+fn a_ca_for_client_certificates_cannot_issue_broker_certificates_even_under_a_trusted_root() {
     let authority = |name: &str| {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);

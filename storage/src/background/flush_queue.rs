@@ -226,7 +226,7 @@ mod tests {
     use crate::testing::{self, create, partition};
 
     #[test]
-    fn a_cold_read_yields_briefly_to_pending_flushes_unless_the_backlog_is_old() {
+    fn queued_flushes_delay_a_disk_read_only_for_a_bounded_time() {
         let engine = testing::start(&SimDisk::new());
         let queue = FlushQueue::default();
         queue.request(create(&engine, partition(0)));
@@ -241,7 +241,7 @@ mod tests {
 
     /// A request over very many partitions must not hold up the sync of a single record.
     #[test]
-    fn with_a_long_flush_queue_one_thread_takes_the_newest_log_and_extra_threads_help() {
+    fn the_newest_fsync_request_does_not_wait_behind_a_long_flush_queue() {
         let engine = testing::start(&SimDisk::new());
         let metas = (0..).take(RUSH + 3).map(partition);
         let logs: Vec<_> = metas.map(|meta| create(&engine, meta)).collect();

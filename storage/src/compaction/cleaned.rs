@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn settled_at_returns_the_time_of_the_last_pass_that_all_replicas_have_reached() {
+    fn a_log_tracks_when_it_last_compacted_a_range_that_all_replicas_have_also_compacted() {
         let mut cleaned = Cleaned::default();
         assert_eq!(cleaned.settled_at(), None);
         for n in 1..=20 {

@@ -190,7 +190,7 @@ mod tests {
     use crate::testing::one_record;
 
     #[test]
-    fn the_keys_of_one_batch_take_bounded_memory() {
+    fn the_compaction_key_map_needs_at_most_64_mib_for_a_single_batch() {
         let mut keys = KeyMap::new(Offset::ZERO, 0, 0);
         keys.grow_for(BATCH_RECORDS_MAX as usize);
         assert!(keys.has_room(BATCH_RECORDS_MAX as usize));

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn only_finished_committed_and_old_segments_are_eligible() {
+    fn a_segment_is_compactable_only_if_closed_committed_and_older_than_the_min_lag() {
         let mut all = segments(&[1; 5]);
         let now = ExpiryTime::exact(Timestamp::from_millis(499));
         let count = |all: &[SegmentInfo], options, stable_end| {
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_due_when_it_is_dirty_enough_or_too_old() {
+    fn compaction_is_due_when_the_dirty_ratio_or_the_max_lag_is_reached() {
         let all = segments(&[300, 100, 100]);
         let now = Timestamp::from_millis(1000);
         let of = |options, clean_end| dirt(&all, &options, now, Offset::new(clean_end));
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn records_that_have_waited_too_long_come_before_dirty_logs() {
+    fn a_log_past_its_max_compaction_lag_has_priority_over_a_dirtier_log() {
         let of = |dirty_bytes, is_overdue| {
             let dirt = Dirt {
                 dirty_bytes,
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn small_segments_are_merged_and_large_ones_stay() {
+    fn compaction_merges_small_segments_but_not_large_ones() {
         let of = |sizes: &[u64]| merged(&segments(sizes), 100, None);
         assert_eq!(of(&[10, 10, 10, 10]), 4);
         assert_eq!(of(&[40, 30, 30, 30]), 3);

@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_read_back_and_partial_or_impossible_ones_are_not() {
+    fn journal_entries_round_trip_and_truncated_or_invalid_ones_are_refused() {
         let written = [entry(b"first"), entry(&[9; 5000])];
         let block = block_of(&written);
         assert_eq!(block.len(), 8192);
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_entry_fits_and_the_buffer_stays_aligned() {
+    fn the_largest_journal_entry_fits_in_the_page_aligned_block_buffer() {
         for (ring, block_bytes, entry_bytes) in [
             (RING, 8192, 8100),
             (RING + 4096, 8192, 8100),

@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unreadable_page_is_damage_only_in_or_right_after_the_live_blocks() {
+    fn an_unreadable_page_of_the_write_ahead_journal_is_ignored_unless_recovery_may_need_it() {
         // Blocks in the pages 5, 6, 7 and 0. The last two have their tail in page 6.
         let mut content = vec![0; to_usize(RING_BYTES_MIN)];
         for (page, tail) in [(5u64, 5u64), (6, 5), (7, 6), (8, 6)] {

@@ -37,7 +37,7 @@ fn begin(engine: &Engine) -> Arc<Log> {
 }
 
 #[test]
-fn a_journal_begins_on_demand_and_within_the_spare_space() {
+fn a_journal_is_created_only_if_it_would_save_enough_fsyncs_and_fits_on_the_disk() {
     const MIB: u64 = 1 << 20;
     for (configured, bytes_max, misses, expected) in [
         (64 * MIB, u64::MAX, 63, None),
@@ -52,7 +52,7 @@ fn a_journal_begins_on_demand_and_within_the_spare_space() {
 }
 
 #[test]
-fn a_fence_encodes_to_the_expected_bytes_and_round_trips() {
+fn the_file_that_invalidates_old_journal_entries_encodes_to_the_expected_bytes() {
     let fence = Fence {
         id: [7; 16],
         position: 0x1000,
@@ -65,7 +65,7 @@ fn a_fence_encodes_to_the_expected_bytes_and_round_trips() {
 }
 
 #[test]
-fn one_sync_makes_many_logs_durable_and_a_start_restores_them() {
+fn one_journal_sync_makes_appends_to_many_logs_survive_a_crash() {
     let disk = SimDisk::new();
     let engine = testing::start(&disk);
     let mut logs = vec![begin(&engine)];
@@ -100,7 +100,7 @@ fn one_sync_makes_many_logs_durable_and_a_start_restores_them() {
 }
 
 #[test]
-fn logs_that_are_pinned_together_are_synced_one_by_one() {
+fn logs_written_at_the_same_time_fsync_their_segments_at_different_times() {
     let engine = testing::start(&SimDisk::new());
     let mut logs = vec![begin(&engine)];
     for number in 1..4 {
@@ -126,7 +126,7 @@ fn logs_that_are_pinned_together_are_synced_one_by_one() {
 }
 
 #[test]
-fn a_nearly_full_ring_takes_an_empty_block_only_if_that_gains_room() {
+fn a_commit_to_a_nearly_full_journal_writes_an_extra_page_only_to_reclaim_space() {
     let engine = testing::start(&SimDisk::new());
     let mut logs = vec![begin(&engine)];
     for number in 1..13 {
@@ -170,7 +170,7 @@ fn a_disabled_journal_is_removed_after_its_logs_are_synced() {
 }
 
 #[test]
-fn a_log_that_is_created_before_the_replay_gets_no_entries_of_its_predecessor() {
+fn replay_skips_old_journal_entries_of_a_log_that_was_recreated_during_startup() {
     let disk = SimDisk::new();
     let engine = testing::start(&disk);
     let log = begin(&engine);
@@ -187,7 +187,7 @@ fn a_log_that_is_created_before_the_replay_gets_no_entries_of_its_predecessor() 
 }
 
 #[test]
-fn a_nested_gather_guard_has_no_effect() {
+fn nested_group_commit_scopes_end_only_when_the_outermost_scope_is_dropped() {
     let engine = testing::start(&SimDisk::new());
     let (outer, inner) = (engine.gather(), engine.gather());
     drop(inner);
@@ -199,7 +199,7 @@ fn a_nested_gather_guard_has_no_effect() {
 }
 
 #[test]
-fn a_gather_guard_commits_inline_only_if_the_journal_is_fast_and_idle() {
+fn the_appending_thread_fsyncs_the_journal_itself_unless_the_journal_is_slow_or_busy() {
     let engine = testing::start(&SimDisk::new());
     let log = begin(&engine);
     let commits = || {
@@ -222,7 +222,7 @@ fn a_gather_guard_commits_inline_only_if_the_journal_is_fast_and_idle() {
 }
 
 #[test]
-fn the_demand_for_a_journal_is_announced_once() {
+fn the_storage_engine_asks_once_for_a_write_ahead_journal_after_many_fsyncs() {
     let engine = testing::start(&SimDisk::new());
     let (announce, announced) = std::sync::mpsc::channel();
     engine.on_journal_demand(Box::new(move || announce.send(()).unwrap()));
@@ -234,7 +234,7 @@ fn the_demand_for_a_journal_is_announced_once() {
 }
 
 #[test]
-fn zeros_ahead_of_the_head_overwrite_no_block() {
+fn records_survive_a_crash_while_the_journal_file_is_being_preallocated_with_zeros() {
     let disk = SimDisk::new();
     let engine = testing::start(&disk);
     engine.allow_compaction().unwrap();
@@ -263,7 +263,7 @@ fn zeros_ahead_of_the_head_overwrite_no_block() {
 
 /// Direct I/O refuses buffers that are not aligned, which no simulated disk does.
 #[test]
-fn a_real_file_system_takes_wrapped_blocks_if_it_suits_a_journal() {
+fn the_journal_wraps_around_and_replays_on_a_supported_real_file_system() {
     let dir = tempfile::tempdir().unwrap();
     let engine = testing::start_in(dir.path());
     let log = begin(&engine);

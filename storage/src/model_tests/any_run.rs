@@ -179,7 +179,7 @@ proptest! {
 /// If an empty segment that recovery has removed reappeared after a power loss, it would hide records appended to the
 /// previous segment.
 #[test]
-fn an_empty_segment_stays_removed() {
+fn an_empty_segment_removed_by_recovery_does_not_reappear_after_another_crash() {
     let append = Op::Append(1, 1, 1);
     for seed in 0..300 {
         run(&[
@@ -201,7 +201,7 @@ fn an_empty_segment_stays_removed() {
 /// An append that does not fit into an empty segment must not begin another one with the same file: closing the first
 /// would truncate the records of the second.
 #[test]
-fn an_append_that_is_too_large_for_an_empty_segment_keeps_its_records() {
+fn an_append_larger_than_the_segment_size_survives_a_roll_and_a_crash() {
     let append = |bytes| Op::Append(3, 2, bytes);
     run(&[
         append(100),

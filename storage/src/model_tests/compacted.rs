@@ -504,7 +504,7 @@ proptest! {
     })]
 
     #[test]
-    fn any_run_of_a_compacted_log_keeps_the_newest_record_of_each_key(
+    fn a_compacted_log_keeps_the_newest_record_of_each_key_under_random_operations(
         ops in prop::collection::vec(op(), 1..80),
     ) {
         run(&ops);
@@ -533,7 +533,7 @@ fn prepared() -> Keyed {
 }
 
 #[test]
-fn a_crash_at_every_operation_of_a_pass_is_recovered_from() {
+fn the_log_recovers_from_a_crash_at_any_step_of_compaction() {
     let mut keyed = prepared();
     let first = keyed.harness.disk.operations();
     let report = keyed.compact().unwrap().unwrap();
@@ -559,7 +559,7 @@ fn a_crash_at_every_operation_of_a_pass_is_recovered_from() {
 }
 
 #[test]
-fn a_crash_at_every_operation_of_the_recovery_of_a_pass_is_recovered_from() {
+fn the_log_survives_a_second_crash_while_recovering_from_interrupted_compaction() {
     let mut keyed = prepared();
     let first = keyed.harness.disk.operations();
     keyed.compact().unwrap().unwrap();

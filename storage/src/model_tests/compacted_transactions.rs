@@ -223,7 +223,7 @@ fn compaction_removes_aborted_records_first_and_their_marker_later() {
 }
 
 #[test]
-fn a_marker_stays_as_long_as_a_batch_of_its_transaction() {
+fn compaction_keeps_a_commit_marker_while_records_of_its_transaction_remain() {
     let mut keyed = Keyed::new();
     keyed.write(0, &[1, 2, 3]).unwrap();
     keyed.end(0, true).unwrap();

@@ -28,7 +28,7 @@ fn value_and_tombstone(key: u64) -> Vec<u64> {
 
 /// The last batch of a pass stays. If it stayed whole, a value in it would survive its own tombstone.
 #[test]
-fn a_value_beside_its_tombstone_stays_deleted() {
+fn compaction_removes_a_value_whose_tombstone_is_in_the_same_batch() {
     let mut keyed = Keyed::new();
     keyed.append_sealed(&[vec![8, 8, 8], value_and_tombstone(5)]);
     let report = keyed.compact().unwrap().unwrap();
@@ -42,7 +42,7 @@ fn a_value_beside_its_tombstone_stays_deleted() {
 
 /// A tombstone goes only when every replica has compacted past it: another one may still have the value.
 #[test]
-fn tombstones_wait_for_the_slowest_replica() {
+fn a_tombstone_is_kept_until_all_replicas_have_compacted_past_it() {
     let mut keyed = Keyed::new();
     keyed.append(&[value_and_tombstone(5)]).unwrap();
     for round in 0..4 {
@@ -66,7 +66,7 @@ fn assert_cut_is_refused(keyed: &Keyed, to: u64) {
 
 /// A replica dropped a value because of a newer one. If an unclean election cuts that off, the replica has neither.
 #[test]
-fn truncation_below_the_clean_end_of_a_compacted_log_is_refused() {
+fn truncation_into_the_compacted_part_of_a_log_is_refused() {
     let mut keyed = Keyed::new();
     for _ in 0..5 {
         keyed.append(&[vec![1, 2, 3], vec![3, 2, 1]]).unwrap();
@@ -87,7 +87,7 @@ fn truncation_below_the_clean_end_of_a_compacted_log_is_refused() {
 
 /// The clean end of a log that is filled anew would justify the removal of tombstones whose values are still there.
 #[test]
-fn restart_at_resets_the_clean_end_and_the_settled_end() {
+fn resetting_a_log_durably_resets_its_compaction_progress() {
     let mut keyed = Keyed::new();
     go_on(&mut keyed, &[1, 1, 1, 1, 2]);
     assert!(keyed.log().clean_end() > Offset::ZERO && keyed.log().settled_end() > Offset::ZERO);
@@ -105,7 +105,7 @@ fn restart_at_resets_the_clean_end_and_the_settled_end() {
 /// A replica that is being filled knows how far the others have compacted. That says nothing about records that it gets
 /// from somebody else.
 #[test]
-fn a_new_leader_epoch_clamps_the_settled_end_to_the_log_end() {
+fn a_replica_that_becomes_leader_does_not_treat_offsets_beyond_its_log_end_as_compacted() {
     let mut keyed = Keyed::new();
     keyed.append(&[vec![1], vec![2], vec![3]]).unwrap();
     keyed.flush().unwrap();
@@ -121,7 +121,7 @@ fn a_new_leader_epoch_clamps_the_settled_end_to_the_log_end() {
 
 /// Whatever happens to the segments between two steps of a pass stays as it is.
 #[test]
-fn compaction_does_not_undo_a_concurrent_trim_truncation_or_log_reset() {
+fn compaction_does_not_restore_records_that_are_deleted_or_truncated_while_it_runs() {
     for interrupt_at in 0..60 {
         for what in 0..3 {
             let context = format!("{what} at step {interrupt_at}");
@@ -163,7 +163,7 @@ fn compaction_does_not_undo_a_concurrent_trim_truncation_or_log_reset() {
 /// Retention removes some of the segments that are being copied. What a kill leaves of the copy must not pass for a
 /// segment that replaces the others.
 #[test]
-fn a_kill_during_compaction_of_trimmed_segments_loses_no_records() {
+fn a_crash_loses_no_retained_records_if_retention_deleted_segments_during_compaction() {
     let mut unfinished = 0;
     for interrupt_at in 0..20 {
         for trim_to in [12, 20, 25, 33] {
@@ -192,7 +192,7 @@ fn a_kill_during_compaction_of_trimmed_segments_loses_no_records() {
 
 /// Followers find where their logs diverge by the ends of leader epochs.
 #[test]
-fn a_filler_covers_one_leader_epoch() {
+fn compaction_preserves_leader_epoch_boundaries() {
     let mut keyed = Keyed::new();
     // More than the last batches of the producer, which stay between the fillers.
     for _ in 0..12 {
@@ -204,7 +204,7 @@ fn a_filler_covers_one_leader_epoch() {
 
 /// A slow reader opens a file only after compaction has removed it.
 #[test]
-fn a_reader_with_an_old_list_of_segments_finds_the_new_ones() {
+fn a_read_retries_with_the_new_segments_if_compaction_replaced_the_old_ones() {
     let mut keyed = Keyed::new();
     let batches: Vec<_> = (0..40).map(|n| vec![n % 4, n % 3]).collect();
     keyed.append_sealed(&batches);
@@ -230,7 +230,7 @@ fn a_reader_with_an_old_list_of_segments_finds_the_new_ones() {
 
 /// Records that cannot be read may have a value of any key.
 #[test]
-fn tombstones_behind_an_unreadable_batch_stay() {
+fn compaction_keeps_tombstones_that_follow_an_unreadable_batch() {
     let mut keyed = Keyed::new();
     let mut unreadable = batch(3, 100, 1, 1);
     // The codec says zstd, the bytes are not.
@@ -268,7 +268,7 @@ fn tombstones_behind_an_unreadable_batch_stay() {
 }
 
 #[test]
-fn a_log_without_new_records_is_not_due_again() {
+fn a_log_is_not_compacted_again_until_it_has_new_records() {
     fn is_due(keyed: &Keyed) -> bool {
         let log = keyed.log();
         log.dirt(ExpiryTime::exact(keyed.now()), log.durable_end())
@@ -291,7 +291,7 @@ fn a_log_without_new_records_is_not_due_again() {
 
 /// More keys than fit into memory take more passes.
 #[test]
-fn a_log_with_many_keys_takes_several_passes() {
+fn compaction_takes_several_passes_if_the_keys_do_not_fit_in_memory() {
     let mut keyed = Keyed::new();
     for round in 0..2_u64 {
         for n in 0..500 {
@@ -343,7 +343,7 @@ fn a_full_disk_fails_compaction_with_a_transient_error_and_loses_no_records() {
 
 /// The seal of a compacted segment is lost. Its sources are gone, so the batches count.
 #[test]
-fn a_compacted_segment_is_recovered_without_its_seal_file() {
+fn a_compacted_segment_is_recovered_without_its_metadata_file() {
     let mut keyed = Keyed::new();
     go_on(&mut keyed, &[1, 2, 1, 2, 1, 3]);
     go_on(&mut keyed, &[1, 2, 1, 2, 1, 3]);
@@ -428,7 +428,7 @@ proptest! {
 
 /// A shutdown waits for a step, so a step must not decompress gigabytes.
 #[test]
-fn a_step_counts_the_bytes_that_it_decompresses() {
+fn decompressed_bytes_count_towards_the_byte_limit_of_a_compaction_step() {
     let mut keyed = Keyed::new();
     for key in 0..=10 {
         let mut builder = BatchBuilder::new(Compression::Zstd, None);

@@ -54,12 +54,12 @@ fn scripted(harness: &mut Harness) -> bool {
 }
 
 #[test]
-fn a_crash_at_every_operation_of_a_run_is_recovered_from() {
+fn the_log_recovers_from_a_crash_at_any_disk_operation() {
     crash_at_every_operation(Harness::new, 4);
 }
 
 #[test]
-fn a_crash_at_every_operation_of_a_run_with_a_journal_is_recovered_from() {
+fn a_journaled_log_recovers_from_a_crash_at_any_disk_operation() {
     let prepare = || {
         let mut harness = Harness::new();
         keep_journal(harness.engine(), true).unwrap();
@@ -99,7 +99,7 @@ fn crash_at_every_operation(prepare: fn() -> Harness, seeds: u64) {
 }
 
 #[test]
-fn a_crash_at_every_operation_of_a_recovery_is_recovered_from() {
+fn the_log_survives_a_second_crash_at_any_step_of_recovery() {
     let operations = Harness::new().operations_of(&|harness| assert!(scripted(harness)));
     for at in operations.step_by(7) {
         for step in 0.. {
@@ -122,7 +122,7 @@ fn a_crash_at_every_operation_of_a_recovery_is_recovered_from() {
 /// A truncation inside a sealed segment removes the later of its two epochs. A start that finds the old seal with the
 /// new epochs must not take records of the later epoch for records of the earlier one.
 #[test]
-fn a_truncation_into_a_sealed_segment_that_a_crash_cuts_off_keeps_every_epoch() {
+fn leader_epochs_stay_correct_after_a_crash_while_truncating_a_rolled_segment() {
     let prepare = || {
         let mut harness = Harness::new();
         harness.append(3, 2, 200).unwrap();

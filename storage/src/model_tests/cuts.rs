@@ -83,7 +83,7 @@ fn a_truncation_that_fails_on_a_full_disk_leaves_the_log_unchanged() {
 /// A replaced leader truncates records of its last epoch, but keeps the first ones. The epoch file does not change
 /// then, and the seal is the first file that needs space.
 #[test]
-fn a_truncation_within_an_epoch_reserves_its_disk_space_first() {
+fn a_truncation_that_lacks_disk_space_fails_and_leaves_the_log_unchanged() {
     let mut harness = Harness::new();
     harness.model.epoch += 1;
     harness.append(2, 1, 100).unwrap();
@@ -112,7 +112,7 @@ fn a_truncation_within_an_epoch_reserves_its_disk_space_first() {
 
 /// The next start would assume that the disk lost acknowledged records.
 #[test]
-fn a_full_disk_is_not_noted_as_a_disk_that_failed() {
+fn a_disk_full_error_does_not_mark_the_data_directory_as_failed() {
     let died = |kind: std::io::ErrorKind| {
         let harness = Harness::new();
         let log = harness.log();
@@ -128,7 +128,7 @@ fn a_full_disk_is_not_noted_as_a_disk_that_failed() {
 /// A trim to the log end removes an empty segment, and a concurrent append begins one of the same name. The trim must
 /// not remove the new file.
 #[test]
-fn a_trim_to_the_log_end_does_not_delete_the_segment_of_a_concurrent_append() {
+fn deleting_all_records_of_a_log_does_not_lose_a_concurrent_append() {
     let mut harness = Harness::new();
     harness.append(1, 1, 100).unwrap();
     harness.log().roll().unwrap();
@@ -151,7 +151,7 @@ fn a_trim_to_the_log_end_does_not_delete_the_segment_of_a_concurrent_append() {
 
 /// The reader would get SIGBUS.
 #[test]
-fn truncation_does_not_shorten_a_file_whose_evicted_map_has_a_reader() {
+fn log_truncation_does_not_shrink_a_segment_file_that_a_reader_still_has_memory_mapped() {
     for is_held in [false, true] {
         let mut harness = Harness::with_flushed(4, 1, 100);
         // A segment keeps its map while it is being written.

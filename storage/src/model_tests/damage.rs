@@ -16,7 +16,7 @@ fn mixed_log() -> Harness {
 }
 
 #[test]
-fn damage_below_the_recovery_point_is_reported_and_never_cut() {
+fn recovery_reports_corruption_below_the_recovery_point_instead_of_truncating() {
     // The last segment is not sealed and its checkpoint is lost, so it is scanned from its start; the seals of the
     // previous segments prove what was durable.
     let mut harness = mixed_log();
@@ -51,7 +51,7 @@ fn damage_below_the_recovery_point_is_reported_and_never_cut() {
 }
 
 #[test]
-fn a_missing_segment_is_damage() {
+fn opening_a_log_with_a_missing_segment_fails_with_a_corruption_error() {
     for which in 0..2 {
         let mut harness = mixed_log();
         let path = harness.log().segment_list()[which].path(SegmentFileKind::Log);

@@ -41,7 +41,7 @@ fn is_offline(log: &Log) -> bool {
 }
 
 #[test]
-fn no_changed_bit_is_served_and_each_takes_the_log_offline() {
+fn a_bit_flip_takes_a_replicated_log_offline_before_corrupt_data_is_served() {
     let (whole, bytes) = closed();
     let path = first_segment(&dir());
     let content = whole.disk.content(&path).unwrap();
@@ -65,7 +65,7 @@ fn no_changed_bit_is_served_and_each_takes_the_log_offline() {
 }
 
 #[test]
-fn an_only_copy_refuses_its_damaged_batch_and_serves_the_others() {
+fn a_log_without_other_replicas_stays_online_and_refuses_only_the_corrupt_batch() {
     let (mut harness, bytes) = closed();
     let path = first_segment(&dir());
     harness.disk.corrupt(&path, 3 * bytes + 200, 1).unwrap();
@@ -121,7 +121,7 @@ fn a_lookup_that_meets_a_corrupt_batch_header_fails_and_takes_the_log_offline() 
 }
 
 #[test]
-fn a_lost_file_is_damage_and_a_lack_of_descriptors_is_not() {
+fn a_missing_segment_takes_the_log_offline_but_running_out_of_descriptors_does_not() {
     let (mut harness, _) = closed();
     harness.open().unwrap();
     let log = harness.log();
@@ -135,7 +135,7 @@ fn a_lost_file_is_damage_and_a_lack_of_descriptors_is_not() {
 }
 
 #[test]
-fn a_read_that_times_out_or_is_interrupted_is_no_damage() {
+fn a_transient_read_error_does_not_take_the_log_offline() {
     let (mut harness, _) = closed();
     harness.open().unwrap();
     let log = harness.log();
@@ -154,7 +154,7 @@ fn a_read_that_times_out_or_is_interrupted_is_no_damage() {
 }
 
 #[test]
-fn a_slice_that_a_truncation_overtakes_is_not_damaged() {
+fn a_truncation_during_a_read_is_not_mistaken_for_corruption() {
     let (mut harness, _) = closed();
     harness.open().unwrap();
     let log = Arc::clone(harness.log());
@@ -168,7 +168,7 @@ fn a_slice_that_a_truncation_overtakes_is_not_damaged() {
 }
 
 #[test]
-fn damaged_or_missing_indexes_and_seals_are_written_again() {
+fn corrupt_or_missing_index_and_segment_metadata_files_are_rebuilt() {
     use SegmentFileKind::{Index, Seal};
     let (whole, _) = closed();
     for kind in [Index, Seal] {
@@ -214,7 +214,7 @@ fn scrubbing_triggers_the_repair_of_a_corrupt_index() {
 }
 
 #[test]
-fn a_start_writes_the_index_of_the_last_segment_again() {
+fn startup_rebuilds_a_missing_index_of_the_active_segment() {
     let mut harness = Harness::with_flushed(8, 1, 300);
     let path = segment_path(&dir(), Offset::ZERO, SegmentFileKind::Index);
     let before = harness.disk.content(&path).unwrap();

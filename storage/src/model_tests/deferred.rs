@@ -31,7 +31,7 @@ fn append_in_new_epoch(harness: &mut Harness) -> Outcome {
 }
 
 #[test]
-fn epochs_are_durable_before_the_recovery_point_passes_them() {
+fn leader_epochs_below_the_recovery_point_survive_a_crash_at_any_step() {
     crash_at_every_operation(|harness| {
         harness.append(1, 2, 100)?;
         harness.flush()?;
@@ -45,7 +45,7 @@ fn epochs_are_durable_before_the_recovery_point_passes_them() {
 }
 
 #[test]
-fn trimming_leaves_no_outdated_epochs() {
+fn a_crash_while_advancing_the_log_start_leaves_no_stale_leader_epoch() {
     for is_full in [false, true] {
         for step in 0.. {
             let mut harness = Harness::with_flushed(1, 2, 100);
@@ -74,7 +74,7 @@ fn trimming_leaves_no_outdated_epochs() {
 }
 
 #[test]
-fn an_epoch_without_records_is_written_in_the_background() {
+fn a_new_leader_epoch_is_persisted_in_the_background_even_without_new_records() {
     let disk = SimDisk::new();
     let engine_options = EngineOptions {
         disk: Arc::new(disk.clone()),
@@ -110,7 +110,7 @@ fn open_with_lost_epoch(harness: &mut Harness, mut epochs: EpochCache) -> Option
 }
 
 #[test]
-fn startup_rewrites_a_stale_epoch_file_and_an_unsynced_checkpoint_at_once() {
+fn opening_a_log_immediately_rewrites_an_outdated_leader_epoch_file() {
     let mut harness = Harness::with_flushed(1, 2, 100);
     let epochs = harness.log().epochs.read().clone();
     harness.crash(&mut Dice::new(1));
@@ -126,7 +126,7 @@ fn startup_rewrites_a_stale_epoch_file_and_an_unsynced_checkpoint_at_once() {
 }
 
 #[test]
-fn a_start_replaces_lost_epochs_even_in_a_log_without_segments() {
+fn startup_rewrites_a_stale_epoch_file_even_in_a_log_without_segments() {
     let mut harness = Harness::new();
     harness.crash(&mut Dice::new(1));
     let written = open_with_lost_epoch(&mut harness, EpochCache::default());
@@ -135,7 +135,7 @@ fn a_start_replaces_lost_epochs_even_in_a_log_without_segments() {
 }
 
 #[test]
-fn startup_keeps_a_small_preallocation_of_the_active_segment() {
+fn a_small_amount_of_preallocated_space_in_the_active_segment_is_kept_across_a_restart() {
     let mut harness = Harness::with_flushed(1, 2, 100);
     let path = first_segment(&dir());
     let allocated = harness.disk.content(&path).unwrap().len();
@@ -179,7 +179,7 @@ fn never_had(engine: &Engine, meta: &PartitionMeta) -> bool {
 
 /// Also if the process is killed at that step, and the power fails only after the next start.
 #[test]
-fn a_first_record_survives_a_crash_at_any_step_from_the_creation_on() {
+fn a_crash_at_any_step_of_log_creation_or_the_first_append_loses_no_synced_record() {
     let metas = numbered(3);
     at_every_step(12, |step, seed| {
         let disk = SimDisk::new();
@@ -216,7 +216,7 @@ fn a_first_record_survives_a_crash_at_any_step_from_the_creation_on() {
 }
 
 #[test]
-fn an_emptied_first_segment_is_damage() {
+fn opening_a_log_fails_if_the_fsynced_data_of_its_first_segment_was_lost() {
     let mut harness = Harness::with_flushed(1, 2, 100);
     harness.crash(&mut Dice::new(1));
     harness.disk.plant(&first_segment(&dir()), &[]);
@@ -225,7 +225,7 @@ fn an_emptied_first_segment_is_damage() {
 
 /// The restart removes the file that the log was created with.
 #[test]
-fn a_new_log_accepts_appends_after_restart_at_and_survives_a_crash_at_any_step() {
+fn resetting_a_new_log_to_an_offset_and_appending_to_it_is_crash_safe() {
     for at in [0, 7] {
         crash_at_every_operation(|harness| {
             harness.restart_at(at)?;
@@ -235,7 +235,7 @@ fn a_new_log_accepts_appends_after_restart_at_and_survives_a_crash_at_any_step()
 }
 
 #[test]
-fn deleted_logs_are_whole_or_gone_after_a_crash_at_any_step() {
+fn a_crash_during_log_deletion_leaves_each_log_intact_or_fully_deleted() {
     let metas = numbered(3);
     at_every_step(8, |step, seed| {
         let disk = SimDisk::new();
@@ -267,7 +267,7 @@ fn deleted_logs_are_whole_or_gone_after_a_crash_at_any_step() {
 
 /// Other files without it would look like a log that was lost.
 #[test]
-fn the_file_that_names_the_partition_is_removed_last() {
+fn log_deletion_removes_the_partition_metadata_file_last() {
     let meta_file = dir().join(crate::layout::PARTITION_META);
     for step in 0.. {
         let harness = Harness::new();

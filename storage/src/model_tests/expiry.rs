@@ -27,7 +27,7 @@ fn compacting(lag_min_ms: i64, mut settings: LogOptions) -> LogOptions {
 }
 
 #[test]
-fn a_record_without_a_timestamp_counts_from_its_append() {
+fn retention_uses_the_append_time_for_a_record_without_a_timestamp() {
     for restarts in [false, true] {
         let mut world = World::new(deleting());
         world.append(&[(1, true, LONG_AGO)]);
@@ -44,7 +44,7 @@ fn a_record_without_a_timestamp_counts_from_its_append() {
 }
 
 #[test]
-fn a_segment_without_its_time_file_is_not_deleted_early() {
+fn retention_does_not_delete_a_segment_early_if_the_file_with_its_append_time_is_lost() {
     for is_sealed in [false, true] {
         let mut world = World::new(deleting());
         world.append(&[(1, true, LONG_AGO)]);
@@ -67,7 +67,7 @@ fn a_segment_without_its_time_file_is_not_deleted_early() {
 }
 
 #[test]
-fn a_segment_without_its_time_file_reports_its_true_age_or_an_unchecked_one() {
+fn the_max_timestamp_of_a_segment_is_recomputed_if_its_timestamp_file_is_lost() {
     let mut world = World::new(deleting());
     world.append(&[(1, true, LONG_AGO)]);
     world.append(&[(2, true, NONE)]);
@@ -85,7 +85,7 @@ fn a_segment_without_its_time_file_reports_its_true_age_or_an_unchecked_one() {
 }
 
 #[test]
-fn a_start_does_not_extend_the_retention() {
+fn restarts_do_not_extend_the_retention_of_records_without_timestamps() {
     let mut world = World::new(deleting());
     for key in 0..2 {
         world.append(&[(key, true, NONE)]);
@@ -99,7 +99,7 @@ fn a_start_does_not_extend_the_retention() {
 }
 
 #[test]
-fn offsets_stay_valid_when_compaction_removes_their_records() {
+fn compacting_away_the_oldest_records_does_not_advance_the_log_start_offset() {
     for moves in [false, true] {
         let mut settings = compacting(0, deleting());
         settings.segment_bytes = 4096;
@@ -179,7 +179,7 @@ fn occasional_appends_do_not_keep_old_records_from_expiring() {
 }
 
 #[test]
-fn the_last_batch_replaces_and_deletes_values() {
+fn compaction_applies_tombstones_from_the_last_batch_of_the_log() {
     let mut world = World::new(compacting(0, keep_all()));
     world.append(&[(1, true, world.now), (1, false, world.now)]);
     world.wait(2 * TICK);
@@ -192,7 +192,7 @@ fn the_last_batch_replaces_and_deletes_values() {
 }
 
 #[test]
-fn the_tombstones_of_a_quiet_log_expire_in_one_pass() {
+fn compaction_removes_expired_tombstones_from_an_idle_log() {
     let mut world = World::new(compacting(0, keep_all()));
     world.append(&[(1, false, world.now), (2, false, world.now)]);
     world.wait(50);
@@ -261,7 +261,7 @@ fn is_recognized(world: &World, retry: &[u8]) -> bool {
 }
 
 #[test]
-fn producers_outlive_the_copy_of_a_trimmed_segment() {
+fn producer_state_survives_the_rewrite_of_a_partly_deleted_segment() {
     let (mut world, retry) = trimmed_past_a_producer();
     // No snapshot has the producer, and no roll will take one.
     world.log().roll().unwrap();
@@ -280,7 +280,7 @@ fn producers_outlive_the_copy_of_a_trimmed_segment() {
 }
 
 #[test]
-fn a_crash_at_every_operation_of_the_copy_of_a_trimmed_segment_is_recovered_from() {
+fn the_log_recovers_from_a_crash_at_any_step_of_rewriting_a_partly_deleted_segment() {
     let now = ms(1);
     let reclaim = |world: &World| -> Result<(), StorageError> {
         let mut pass = world.log().begin_reclaim(now)?.unwrap();
@@ -308,7 +308,7 @@ fn a_crash_at_every_operation_of_the_copy_of_a_trimmed_segment_is_recovered_from
 }
 
 #[test]
-fn an_open_transaction_outlives_the_expiry_of_the_whole_log() {
+fn a_transaction_stays_open_after_retention_deletes_all_records() {
     for commits in [false, true] {
         let mut keyed = Keyed::new();
         keyed.write(0, &[1, 2]).unwrap();
@@ -333,7 +333,7 @@ fn an_open_transaction_outlives_the_expiry_of_the_whole_log() {
 
 /// A marker has no key, and an aborted record must replace nothing, also in the last batch.
 #[test]
-fn a_transaction_at_the_end_of_a_compaction_pass_replaces_values_only_if_committed() {
+fn compaction_lets_the_last_transaction_in_the_log_overwrite_a_key_only_if_it_committed() {
     for (commits, is_marker_last) in [(true, true), (true, false), (false, true), (false, false)] {
         let mut keyed = Keyed::new();
         keyed.append(&[vec![1]]).unwrap();

@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::*;
 
 #[test]
-fn a_failed_sync_poisons_the_log_for_good() {
+fn a_failed_sync_takes_the_log_offline_and_a_restart_discards_unsynced_records() {
     failed_sync(|disk| disk.fail_sync_after(0));
 }
 
 /// The note about a failed sync must get its name even if it cannot be synced.
 #[test]
-fn a_disk_that_goes_on_failing_poisons_the_log_as_well() {
+fn a_restart_discards_unsynced_records_after_all_syncs_on_the_disk_failed() {
     failed_sync(SimDisk::fail_all_syncs);
 }
 
@@ -80,7 +80,7 @@ fn a_full_disk_refuses_appends_but_reads_and_flushes_still_work() {
 }
 
 #[test]
-fn a_full_disk_at_every_size_loses_nothing() {
+fn running_out_of_disk_space_at_any_point_loses_no_synced_records() {
     for spare in (0..60_000).step_by(1500) {
         let mut harness = Harness::with_flushed(3, 2, 300);
         harness.leave_free(spare);
@@ -107,7 +107,7 @@ fn a_full_disk_at_every_size_loses_nothing() {
 /// A truncation to the start of a segment removes it, and the next append begins another one with that name. The next
 /// sync must not continue the index files of the old one.
 #[test]
-fn a_segment_that_a_truncation_removed_can_begin_again() {
+fn a_segment_removed_by_truncation_can_be_recreated_at_the_same_base_offset() {
     let mut harness = Harness::with_flushed(6, 2, 300);
     harness.truncate(0).unwrap();
     assert_eq!(harness.log().segment_count(), 0);
@@ -120,7 +120,7 @@ fn a_segment_that_a_truncation_removed_can_begin_again() {
 /// The disk has space for the records of a new epoch, but not for the epoch file. If a trim moved the recovery point
 /// past the start of the epoch, the next start would assign its records to the previous one.
 #[test]
-fn a_trim_does_not_move_the_recovery_point_past_an_unpersisted_epoch() {
+fn leader_epochs_survive_a_crash_after_records_are_deleted_on_a_full_disk() {
     let mut harness = Harness::with_flushed(3, 2, 300);
     harness.log().roll().unwrap();
     harness.append(1, 2, 300).unwrap();
@@ -138,7 +138,7 @@ fn a_trim_does_not_move_the_recovery_point_past_an_unpersisted_epoch() {
 
 /// Without a file for the next segment, the old one cannot be finished. That is when the disk needs retention most.
 #[test]
-fn retention_deletes_what_it_can_when_no_file_can_be_created() {
+fn retention_frees_disk_space_even_if_no_new_file_can_be_created() {
     let mut harness = Harness::new();
     harness.append(30, 2, 700).unwrap();
     harness.append(10, 2, 700).unwrap();
@@ -165,7 +165,7 @@ fn retention_deletes_what_it_can_when_no_file_can_be_created() {
 /// After a failed sync of the checkpoint, only the page cache knows the log start. It must be durable before the
 /// segments below it go.
 #[test]
-fn a_log_start_that_was_found_after_a_failed_sync_outlives_a_power_loss() {
+fn a_log_start_offset_recovered_after_a_failed_sync_survives_a_power_loss() {
     for syncs in 0..4 {
         for seed in 0..20 {
             let context = format!("after {syncs} syncs, seed {seed}");

@@ -56,7 +56,7 @@ fn on_posix(logs: usize) -> Machine {
 }
 
 #[test]
-fn a_journal_begins_and_ends_without_a_loss_at_any_step() {
+fn a_crash_while_enabling_or_disabling_the_journal_loses_no_acknowledged_records() {
     let prepare = || Machine::without_journal(2);
     let stats = interrupt_everywhere(prepare, 4, |machine| {
         machine.keep_journal(true)?;
@@ -85,7 +85,7 @@ fn acknowledged_records_survive_a_crash_at_any_step_of_three_journal_wraparounds
 }
 
 #[test]
-fn a_block_that_wraps_is_whole_or_ignored() {
+fn a_block_that_wraps_around_the_journal_end_is_replayed_fully_or_not_at_all() {
     let prepare = || {
         let mut machine = Machine::new(1);
         for page in 2..7 {
@@ -104,7 +104,7 @@ fn a_block_that_wraps_is_whole_or_ignored() {
 
 /// If the block that moves the tail is torn, replay begins at the old one.
 #[test]
-fn a_block_overwrites_only_what_a_synced_block_has_freed() {
+fn a_crash_while_the_journal_wraps_around_loses_no_durable_records() {
     let prepare = || {
         let mut machine = Machine::new(1);
         for _ in 2..8 {
@@ -121,7 +121,7 @@ fn a_block_overwrites_only_what_a_synced_block_has_freed() {
 }
 
 #[test]
-fn journaled_records_survive_a_crash_after_unsynced_appends_file_growth_and_rolls() {
+fn records_synced_through_the_journal_survive_a_crash_at_any_step_of_a_mixed_workload() {
     let prepare = || on_posix(2);
     interrupt_everywhere(prepare, 4, |machine| {
         // Nobody waits for this one.
@@ -145,7 +145,7 @@ fn journaled_records_survive_a_crash_after_unsynced_appends_file_growth_and_roll
 }
 
 #[test]
-fn replay_brings_no_truncated_record_back() {
+fn journal_replay_does_not_restore_truncated_records() {
     let prepare = || on_posix(2);
     let stats = interrupt_everywhere(prepare, 4, |machine| {
         machine.write(&[0], 200)?;
@@ -160,7 +160,7 @@ fn replay_brings_no_truncated_record_back() {
 }
 
 #[test]
-fn a_log_that_restarts_at_its_base_is_the_whole_old_one_or_the_new_one() {
+fn emptying_a_log_that_has_journal_entries_is_crash_safe() {
     let prepare = || on_posix(2);
     let stats = interrupt_everywhere(prepare, 8, |machine| {
         machine.logs[0].restart_at(0)?;
@@ -170,7 +170,7 @@ fn a_log_that_restarts_at_its_base_is_the_whole_old_one_or_the_new_one() {
 }
 
 #[test]
-fn a_crash_during_a_trim_of_records_that_only_the_journal_has_is_recoverable() {
+fn deleting_records_that_are_durable_only_in_the_write_ahead_journal_is_crash_safe() {
     let prepare = || on_posix(2);
     let stats = interrupt_everywhere(prepare, 2, |machine| {
         machine.write(&[0], 200)?;
@@ -183,7 +183,7 @@ fn a_crash_during_a_trim_of_records_that_only_the_journal_has_is_recoverable() {
 }
 
 #[test]
-fn a_new_log_gets_no_entries_of_its_predecessor() {
+fn journal_entries_of_a_removed_log_are_not_replayed_into_a_recreated_log() {
     let set_aside: Removal = |engine, meta| engine.set_aside_log(meta).map(drop);
     let removals: [Removal; 2] = [Engine::delete_log, set_aside];
     for remove in removals {
@@ -197,7 +197,7 @@ fn a_new_log_gets_no_entries_of_its_predecessor() {
 }
 
 #[test]
-fn a_log_is_set_aside_with_the_records_that_only_the_journal_had() {
+fn a_log_directory_that_is_moved_aside_keeps_its_acknowledged_records_after_a_crash() {
     let machine = Machine::new(1);
     let kept = machine.engine().set_aside_log(&meta()).unwrap();
     let batches = machine.logs[0].model.batches.iter();
@@ -211,7 +211,7 @@ fn a_log_is_set_aside_with_the_records_that_only_the_journal_had() {
 }
 
 #[test]
-fn compaction_may_remove_a_segment_that_has_entries() {
+fn the_log_recovers_after_compaction_removes_a_segment_that_has_journal_entries() {
     let write = |keyed: &mut Keyed| -> Outcome {
         keyed.append(&[vec![1, 2, 3]])?;
         Ok(keyed.harness.commit()?)
@@ -240,7 +240,7 @@ fn compaction_may_remove_a_segment_that_has_entries() {
 }
 
 #[test]
-fn a_crash_at_every_operation_of_a_replay_is_recovered_from() {
+fn logs_recover_from_a_crash_at_any_step_of_journal_replay() {
     let mut machine = Machine::new(2);
     machine.logs[0].truncate(0).unwrap();
     machine.refill(0).unwrap();
@@ -262,7 +262,7 @@ fn a_crash_at_every_operation_of_a_replay_is_recovered_from() {
 }
 
 #[test]
-fn a_record_cannot_imitate_a_block() {
+fn replay_ignores_a_forged_journal_block_header_inside_a_record_value() {
     let mut machine = Machine::new(1);
     // The next block takes pages 2 and 3. This header would make the second the newest block, with nothing to replay.
     let position = RING_BYTES + 3 * PAGE as u64;
@@ -290,7 +290,7 @@ fn a_record_cannot_imitate_a_block() {
 }
 
 #[test]
-fn raising_the_start_number_preserves_the_journal_state() {
+fn journaled_records_survive_a_crash_after_the_count_of_broker_starts_is_raised() {
     let raise = |machine: &Machine| {
         let raised = machine.engine().take_start_after(StartNumber::new(9));
         raised.unwrap();
@@ -305,7 +305,7 @@ fn raising_the_start_number_preserves_the_journal_state() {
 }
 
 #[test]
-fn a_close_before_the_replay_keeps_the_journal() {
+fn shutdown_keeps_a_journal_that_has_not_been_replayed_yet() {
     let mut machine = Machine::new(2);
     let mut restored_bytes = 0;
     for seed in 0..8 {

@@ -13,7 +13,7 @@ const LIFE: BrokerEpoch = BrokerEpoch::new(7);
 // ---- failing syncs ----
 
 #[test]
-fn a_failed_commit_stops_the_journal_but_the_logs_stay_online() {
+fn partition_logs_stay_online_after_an_fsync_of_the_write_ahead_journal_fails() {
     let mut machine = Machine::new(2);
     machine.disk.fail_sync_after(0);
     machine.write(&[0, 1], 200).unwrap();
@@ -34,7 +34,7 @@ fn a_failed_commit_stops_the_journal_but_the_logs_stay_online() {
 
 /// The page cache has the block, so the start after a kill finds it.
 #[test]
-fn a_fence_covers_the_block_of_a_failed_commit() {
+fn truncated_records_do_not_reappear_on_restart_after_a_failed_journal_fsync() {
     let mut machine = Machine::new(2);
     machine.disk.fail_sync_after(0);
     machine.write(&[0], 200).unwrap();
@@ -64,7 +64,7 @@ fn the_journal_keeps_the_records_of_a_log_whose_sync_has_failed() {
 }
 
 #[test]
-fn a_close_keeps_the_journal_only_for_a_log_that_cannot_be_synced() {
+fn shutdown_keeps_the_journal_only_if_a_log_cannot_be_synced() {
     for has_failed_sync in [false, true] {
         let mut machine = Machine::new(2);
         if has_failed_sync {
@@ -80,7 +80,7 @@ fn a_close_keeps_the_journal_only_for_a_log_that_cannot_be_synced() {
 }
 
 #[test]
-fn a_log_that_is_offline_for_another_reason_does_not_fill_the_journal() {
+fn one_offline_log_does_not_stop_other_logs_from_writing_to_the_shared_journal() {
     let mut machine = Machine::new(2);
     machine.log(0).go_offline(OfflineReason::Interrupted);
     for _ in 0..20 {
@@ -91,7 +91,7 @@ fn a_log_that_is_offline_for_another_reason_does_not_fill_the_journal() {
 }
 
 #[test]
-fn a_deletion_that_is_not_durable_keeps_the_entries_of_its_log() {
+fn journal_entries_of_a_deleted_log_are_kept_until_the_deletion_is_durable() {
     let mut machine = Machine::new(2);
     machine.logs[1].flush().unwrap();
     machine.disk.set_out_of_descriptors(true);
@@ -107,7 +107,7 @@ fn a_deletion_that_is_not_durable_keeps_the_entries_of_its_log() {
 
 /// After an error it is unknown whether `data-dir` names the journal. A second attempt must not replace its file then.
 #[test]
-fn a_journal_that_may_have_begun_is_ended_before_the_next_one() {
+fn journal_creation_can_be_retried_safely_after_failing_at_any_step() {
     for step in 0.. {
         let mut machine = Machine::without_journal(1);
         machine.keep_journal(false).unwrap();
@@ -144,7 +144,7 @@ fn with_refused_log() -> Machine {
 }
 
 #[test]
-fn a_journal_kept_for_one_failed_log_is_not_replayed_into_other_logs() {
+fn keeping_the_journal_to_recover_one_log_does_not_undo_later_changes_to_other_logs() {
     let mut machine = with_refused_log();
     machine.logs[1].truncate(0).unwrap();
     machine.refill(1).unwrap();
@@ -157,7 +157,7 @@ fn a_journal_kept_for_one_failed_log_is_not_replayed_into_other_logs() {
 }
 
 #[test]
-fn a_kept_journal_ends_when_its_log_is_replaced() {
+fn the_write_ahead_journal_is_deleted_once_the_log_that_failed_to_replay_is_recreated() {
     let mut machine = with_refused_log();
     machine.replace(0, Engine::delete_log).unwrap();
     machine.refill(0).unwrap();
@@ -168,7 +168,7 @@ fn a_kept_journal_ends_when_its_log_is_replaced() {
 }
 
 #[test]
-fn a_start_without_file_descriptors_opens_no_log_and_keeps_the_journal() {
+fn startup_keeps_the_journal_and_opens_no_log_when_out_of_file_descriptors() {
     let mut machine = Machine::new(2).after(Some(1));
     machine.start();
     machine.disk.set_out_of_descriptors(true);
@@ -183,7 +183,7 @@ fn a_start_without_file_descriptors_opens_no_log_and_keeps_the_journal() {
 // ---- a full disk ----
 
 #[test]
-fn a_journal_without_space_does_not_begin() {
+fn no_journal_is_created_if_the_disk_lacks_space_for_it() {
     for spare in (0..40_000).step_by(4000) {
         let mut machine = Machine::without_journal(1);
         machine.keep_journal(false).unwrap();
@@ -200,7 +200,7 @@ fn a_journal_without_space_does_not_begin() {
 }
 
 #[test]
-fn truncation_fails_without_effect_if_the_disk_has_no_space_for_a_journal_fence() {
+fn truncation_fails_cleanly_if_a_full_disk_prevents_invalidating_journal_entries() {
     let mut machine = Machine::new(2);
     machine.disk.refuse_files(layout::JOURNAL_FENCE);
     let log = Arc::clone(machine.log(0));
@@ -241,7 +241,7 @@ fn recover_damaged(machine: &mut Machine, lost_from: u64, context: &str) -> Opti
 }
 
 #[test]
-fn damage_to_a_needed_block_is_reported_and_the_start_goes_on() {
+fn startup_reports_a_corrupt_journal_block_needed_for_replay_and_continues() {
     let mut machine = with_four_blocks();
     // Each field of the header, the header of an entry, and a batch.
     for byte in [0, 4, 8, 24, 32, 40, 48, 52, 60, 150] {
@@ -262,7 +262,7 @@ fn damage_to_a_needed_block_is_reported_and_the_start_goes_on() {
 }
 
 #[test]
-fn a_missing_short_or_foreign_journal_is_damage() {
+fn a_journal_that_is_missing_truncated_or_has_the_wrong_id_is_reported_as_corrupt() {
     let mut machine = with_four_blocks();
     let path = journal_path();
     let own = machine.disk.content(&path).unwrap();
@@ -292,7 +292,7 @@ fn a_missing_short_or_foreign_journal_is_damage() {
 }
 
 #[test]
-fn a_damaged_fence_voids_all_entries_of_its_log() {
+fn journal_replay_skips_a_log_if_the_file_that_records_its_truncation_is_corrupt() {
     let mut machine = with_four_blocks();
     machine.logs[0].truncate(0).unwrap();
     machine.refill(0).unwrap();
@@ -304,7 +304,7 @@ fn a_damaged_fence_voids_all_entries_of_its_log() {
 }
 
 #[test]
-fn no_crash_makes_a_start_forget_that_the_journal_was_damaged() {
+fn recovery_still_detects_journal_corruption_after_a_crash_during_startup() {
     let mut machine = with_four_blocks();
     for step in 0.. {
         let mut next = machine.after(Some(step));
@@ -319,7 +319,7 @@ fn no_crash_makes_a_start_forget_that_the_journal_was_damaged() {
 }
 
 #[test]
-fn damage_to_a_kept_journal_counts_again_only_when_its_log_is_replayed() {
+fn a_corrupt_write_ahead_journal_does_not_erase_the_saved_broker_epoch_on_every_restart() {
     let mut machine = with_four_blocks();
     machine.disk.corrupt(&journal_path(), 3 * PAGE, 1).unwrap();
     let record = journal_path().with_file_name(layout::BROKER_EPOCH);
@@ -339,7 +339,7 @@ fn damage_to_a_kept_journal_counts_again_only_when_its_log_is_replayed() {
 
 /// Replay then begins at the tail of the block before.
 #[test]
-fn damage_to_the_newest_header_brings_no_truncated_record_back() {
+fn truncated_records_do_not_reappear_after_a_crash_that_corrupts_the_last_journal_write() {
     let mut machine = Machine::new(2);
     for harness in &mut machine.logs {
         harness.flush().unwrap();
@@ -354,7 +354,7 @@ fn damage_to_the_newest_header_brings_no_truncated_record_back() {
 }
 
 #[test]
-fn replay_does_not_hide_that_a_segment_is_too_short() {
+fn a_segment_that_lost_fsynced_data_is_reported_as_corrupt_despite_journal_replay() {
     let mut machine = Machine::new(1);
     machine.logs[0].flush().unwrap();
     let mut next = machine.after(None);

@@ -63,7 +63,7 @@ fn overtakes_commit(in_callback: bool, change: fn(&mut Harness)) -> bool {
 
 /// Otherwise the commit would report an end that other records have taken since.
 #[test]
-fn truncation_restart_and_deletion_wait_for_a_commit_and_its_callbacks() {
+fn truncating_resetting_or_deleting_a_log_waits_for_a_running_journal_commit() {
     let changes: [fn(&mut Harness); 3] = [
         |harness| harness.truncate(1).unwrap(),
         |harness| harness.restart_at(0).unwrap(),
@@ -79,7 +79,7 @@ fn truncation_restart_and_deletion_wait_for_a_commit_and_its_callbacks() {
 
 /// A seal holds the lock `sync` from its first step to its last.
 #[test]
-fn a_flush_thread_does_not_wait_for_a_seal() {
+fn a_flush_thread_does_not_block_on_a_log_whose_sync_lock_is_taken() {
     for reason in [FlushReason::Requested, FlushReason::Timer] {
         let mut harness = Harness::new();
         harness.append(1, 1, 200).unwrap();
@@ -112,7 +112,7 @@ fn a_slow_append_does_not_delay_the_commit_of_other_logs() {
 
 /// That sync does not release the pin, and no append follows that would arm the timer.
 #[test]
-fn a_log_that_is_pinned_during_its_sync_is_synced_again() {
+fn a_log_that_gets_a_journal_entry_during_its_sync_is_synced_again() {
     let mut harness = Harness::stopped(SimDisk::new());
     let with_threads = EngineOptions {
         background: Background::Threads,
@@ -137,7 +137,7 @@ fn a_log_that_is_pinned_during_its_sync_is_synced_again() {
 }
 
 #[test]
-fn a_sync_without_file_descriptors_is_retried_before_the_timer_fires() {
+fn a_log_flush_that_ran_out_of_file_descriptors_is_retried_before_the_next_scheduled_flush() {
     let disk = SimDisk::new();
     let with_threads = EngineOptions {
         background: Background::Threads,

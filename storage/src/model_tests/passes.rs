@@ -17,7 +17,7 @@ fn fill(keyed: &mut Keyed, batches: u64) {
 /// Only the last producer snapshots are kept. If all of them are newer than the end of the pass, it reads the headers from
 /// the start of the log on: that must not be one long step, which a shutdown waits for.
 #[test]
-fn a_compaction_step_reads_bounded_bytes_without_a_usable_producer_snapshot() {
+fn compaction_reads_in_bounded_steps_even_when_it_must_rebuild_producer_state() {
     let mut keyed = Keyed::new();
     fill(&mut keyed, 600);
     let end = keyed.log().end();
@@ -56,7 +56,7 @@ fn a_compaction_step_reads_bounded_bytes_without_a_usable_producer_snapshot() {
 
 /// The leader epoch is not covered by the checksum of its batch. A copy of a damaged one would have a valid seal.
 #[test]
-fn a_pass_does_not_copy_a_damaged_leader_epoch() {
+fn compaction_takes_the_log_offline_if_a_batch_has_a_corrupt_leader_epoch() {
     let mut keyed = Keyed::new();
     fill(&mut keyed, 30);
     keyed.compact().unwrap().unwrap();
@@ -79,7 +79,7 @@ fn a_pass_does_not_copy_a_damaged_leader_epoch() {
 
 /// Retention may remove a segment that is about to be copied, before the pass has read anything of it.
 #[test]
-fn a_copy_of_a_trimmed_segment_leaves_no_file() {
+fn compaction_leaves_no_partial_file_if_its_source_segment_is_deleted_meanwhile() {
     let mut copies = 0;
     for interrupt_at in 0..60 {
         let mut keyed = Keyed::new();
@@ -118,7 +118,7 @@ fn a_copy_of_a_trimmed_segment_leaves_no_file() {
 /// All records are deleted while a copy of them is written, and the power fails. The part of the copy that was synced is
 /// valid, and zeros follow.
 #[test]
-fn an_unfinished_copy_of_deleted_records_is_no_part_of_the_log() {
+fn recovery_removes_a_half_written_compacted_segment_below_the_log_start_offset() {
     let mut keyed = Keyed::new();
     fill(&mut keyed, 20);
     let first = first_segment(&dir());

@@ -104,7 +104,7 @@ fn last_of_a_producer(harness: &Harness) -> Vec<u8> {
 
 /// Ten thousand small batches would have to be read again; only those after the newest snapshot are.
 #[test]
-fn a_start_reads_the_headers_behind_the_newest_snapshot_and_no_others() {
+fn startup_scans_only_the_batches_after_the_newest_producer_snapshot() {
     let mut harness = filled(40, 2, 400);
     let size = harness.log().size_bytes();
     let state = harness.state();
@@ -145,7 +145,7 @@ fn producer_state_is_rebuilt_from_the_log_if_snapshots_are_corrupt_or_missing() 
 
 /// Producers of deleted batches are remembered: a retry is acknowledged, not appended.
 #[test]
-fn producers_outlive_the_deletion_of_their_batches() {
+fn producer_state_is_kept_after_all_batches_of_the_producer_are_deleted() {
     for close in [false, true] {
         let mut harness = filled(12, 3, 500);
         let state = harness.state();
@@ -193,7 +193,7 @@ fn truncation_rolls_back_the_producer_state() {
 
 /// Check and append are atomic: all batches of a call are appended or none.
 #[test]
-fn a_duplicate_appends_nothing_and_a_gap_is_refused() {
+fn a_duplicate_batch_is_not_appended_and_a_sequence_gap_is_refused() {
     let mut harness = Harness::new();
     harness.append(8, 2, 100).unwrap();
     let end = harness.log().end();
@@ -234,7 +234,7 @@ fn a_duplicate_appends_nothing_and_a_gap_is_refused() {
 
 /// A follower has the same producer state as its leader.
 #[test]
-fn replicated_batches_are_recorded_like_appended_ones() {
+fn a_follower_builds_the_same_producer_state_as_its_leader() {
     let mut leader = Harness::new();
     leader.append(3, 3, 200).unwrap();
     leader.append(4, 2, 200).unwrap();
@@ -276,7 +276,7 @@ fn producer_snapshots_wait_in_a_bounded_queue_while_the_disk_is_full() {
 /// An interrupted truncation leaves a snapshot that is newer than the log. If it were still there when other batches
 /// have its offsets, a start would trust it.
 #[test]
-fn a_snapshot_ahead_of_the_log_is_removed_for_good() {
+fn recovery_durably_deletes_a_producer_snapshot_beyond_the_log_end() {
     for seed in 0..20 {
         let mut harness = Harness::with_flushed(3, 2, 500);
         let end = harness.log().end();

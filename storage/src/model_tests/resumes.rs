@@ -44,7 +44,7 @@ fn check_before(harness: &Harness, batch: usize) -> u64 {
 }
 
 #[test]
-fn producer_state_at_the_tier_end_is_rebuilt_with_few_reads() {
+fn rebuilding_producer_state_at_the_last_uploaded_offset_reads_little_of_the_log() {
     let mut harness = long_log(true);
     let saved = |harness: &Harness| {
         producer_snapshot::list(&harness.disk, &dir())
@@ -72,7 +72,7 @@ fn producer_state_at_the_tier_end_is_rebuilt_with_few_reads() {
 }
 
 #[test]
-fn a_tiered_log_knows_the_producers_at_its_start() {
+fn a_tiered_log_can_rebuild_producer_state_after_its_oldest_local_records_are_deleted() {
     for is_full in [false, true] {
         let mut harness = long_log(false);
         harness.flush().unwrap();
@@ -135,7 +135,7 @@ fn has_resumed(harness: &Harness, start: &ProducersAt, context: &str) -> bool {
 }
 
 #[test]
-fn a_crash_leaves_the_old_log_or_the_resumed_one_with_its_producers() {
+fn resetting_a_tiered_log_to_a_new_start_offset_and_producer_state_is_crash_atomic() {
     let start = offered();
     let operations = short_log().operations_of(&|harness| harness.log().resume_at(&start).unwrap());
     let mut outcomes = [0, 0];
@@ -160,7 +160,7 @@ fn a_crash_leaves_the_old_log_or_the_resumed_one_with_its_producers() {
 }
 
 #[test]
-fn a_resume_on_a_full_disk_changes_nothing() {
+fn a_log_is_unchanged_if_skipping_ahead_past_tiered_records_fails_on_a_full_disk() {
     let start = offered();
     let mut outcomes = [0, 0];
     for free in (0..16_000).step_by(500) {
@@ -181,7 +181,7 @@ fn a_resume_on_a_full_disk_changes_nothing() {
 }
 
 #[test]
-fn bytes_from_is_nearly_exact_and_eviction_stops_at_a_segment_boundary() {
+fn a_tiered_log_reports_its_local_size_and_which_local_segments_can_be_deleted() {
     let harness = long_log(true);
     harness.engine().run_pending();
     let (log, from) = (harness.log(), base_of(&harness, 25));

@@ -12,7 +12,7 @@ fn syncs_of<T>(disk: &SimDisk, step: impl FnOnce() -> T) -> u64 {
 }
 
 #[test]
-fn logs_are_created_with_two_syncs_each_and_deleted_with_one_for_all() {
+fn bulk_log_creation_takes_two_syncs_per_log_and_bulk_deletion_one_in_total() {
     let disk = SimDisk::new();
     let (engine, metas) = (start(&disk), numbered(50));
     let created = syncs_of(&disk, || create(&engine, &metas).unwrap());
@@ -26,7 +26,7 @@ fn logs_are_created_with_two_syncs_each_and_deleted_with_one_for_all() {
 }
 
 #[test]
-fn a_first_record_waits_for_one_sync_and_a_new_epoch_for_none() {
+fn starting_a_leader_epoch_adds_no_fsync_to_the_first_write() {
     let disk = SimDisk::new();
     let engine = start(&disk);
     let log = engine.create_log(meta(), options()).unwrap();
@@ -40,7 +40,7 @@ fn a_first_record_waits_for_one_sync_and_a_new_epoch_for_none() {
 }
 
 #[test]
-fn the_timer_writes_the_checkpoint_once_a_log_has_no_new_bytes() {
+fn the_periodic_flush_checkpoints_the_recovery_point_only_once_the_log_is_idle() {
     let disk = SimDisk::new();
     let engine = start(&disk);
     let quick = LogOptions {
@@ -65,7 +65,7 @@ fn the_timer_writes_the_checkpoint_once_a_log_has_no_new_bytes() {
 }
 
 #[test]
-fn the_timer_counts_from_the_start_of_the_last_sync() {
+fn the_flush_interval_is_measured_from_the_start_of_the_last_sync() {
     use std::time::{Duration, Instant};
 
     let disk = SimDisk::new();
@@ -89,7 +89,7 @@ fn the_timer_counts_from_the_start_of_the_last_sync() {
 }
 
 #[test]
-fn a_timer_that_defers_the_checkpoint_fires_again() {
+fn background_flushing_eventually_advances_the_recovery_point_to_the_log_end() {
     let dir = tempfile::tempdir().unwrap();
     let engine = crate::Engine::open(dir.path(), crate::EngineOptions::default()).unwrap();
     let quick = LogOptions {
@@ -107,7 +107,7 @@ fn a_timer_that_defers_the_checkpoint_fires_again() {
 }
 
 #[test]
-fn a_shorter_delay_applies_at_once_and_a_postponed_timer_fires() {
+fn lowering_the_flush_interval_reschedules_a_pending_flush_timer() {
     let dir = tempfile::tempdir().unwrap();
     let engine = crate::Engine::open(dir.path(), crate::EngineOptions::default()).unwrap();
     let delayed = |flush_interval_ms| LogOptions {
@@ -127,7 +127,7 @@ fn a_shorter_delay_applies_at_once_and_a_postponed_timer_fires() {
 }
 
 #[test]
-fn a_start_after_a_kill_syncs_only_logs_with_new_records() {
+fn startup_after_a_kill_syncs_only_logs_with_records_past_their_checkpoint() {
     let start_after = |use_log: &dyn Fn(&Log)| {
         let disk = SimDisk::new();
         let engine = start(&disk);

@@ -240,7 +240,7 @@ fn with_open_transaction() -> Harness {
 /// The snapshot at a roll belongs to the next segment. If it had only that one's aborted transactions, a crash before the
 /// seal would make those of the finished segment readable.
 #[test]
-fn aborted_transactions_outlive_a_crash_between_roll_and_seal() {
+fn the_list_of_aborted_transactions_survives_a_crash_right_after_a_segment_roll() {
     for (seed, seals) in (0..20).flat_map(|seed| [(seed, false), (seed, true)]) {
         let mut harness = Harness::with_newest_format();
         for epoch in 0..3 {
@@ -264,7 +264,7 @@ fn aborted_transactions_outlive_a_crash_between_roll_and_seal() {
 }
 
 #[test]
-fn a_lost_list_of_aborted_transactions_is_read_from_the_batches() {
+fn a_lost_index_of_aborted_transactions_is_rebuilt_from_the_log() {
     for lost in [SegmentFileKind::Aborted, SegmentFileKind::Seal] {
         let mut harness = Harness::with_newest_format();
         for epoch in 0..60 {
@@ -296,7 +296,7 @@ fn a_lost_list_of_aborted_transactions_is_read_from_the_batches() {
 }
 
 #[test]
-fn a_truncated_marker_opens_its_transaction_again() {
+fn truncating_away_a_transaction_marker_reopens_the_transaction() {
     let stable = |harness: &Harness| harness.log().last_stable(harness.log().end());
     for seals in [false, true] {
         let mut harness = Harness::with_newest_format();
@@ -341,7 +341,7 @@ fn a_batch_that_comes_after_the_end_of_its_transaction_is_refused() {
 
 /// The producer has its next epoch as soon as the result is decided, before the markers are written.
 #[test]
-fn the_next_transaction_waits_for_the_marker_of_the_last() {
+fn a_producer_cannot_append_to_a_new_transaction_until_its_previous_one_has_a_marker() {
     let mut harness = with_open_transaction();
     let next = transactional(7, 1, 0, 2);
     // It is another transaction.
@@ -366,7 +366,7 @@ fn the_next_transaction_waits_for_the_marker_of_the_last() {
 }
 
 #[test]
-fn a_marker_of_an_earlier_coordinator_is_refused() {
+fn a_transaction_marker_with_a_stale_coordinator_epoch_is_refused() {
     let harness = with_open_transaction();
     let write = |harness: &Harness, epoch, coordinator| {
         let marker = Marker {
@@ -399,7 +399,7 @@ fn a_marker_without_an_open_transaction_is_accepted_but_not_appended() {
 
 /// A plain batch with the producer's id and the last epoch must not lock the producer out of the partition.
 #[test]
-fn a_plain_batch_with_a_forged_producer_epoch_does_not_block_a_transaction() {
+fn a_non_transactional_batch_with_a_forged_epoch_does_not_fence_a_transactional_producer() {
     let mut harness = Harness::with_newest_format();
     let invent = |harness: &mut Harness| {
         let batch = plain(7, 32_767, 0);
@@ -432,7 +432,7 @@ fn a_plain_batch_with_a_forged_producer_epoch_does_not_block_a_transaction() {
 
 /// They cannot be forgotten, so they have to fit into the broker's budget.
 #[test]
-fn no_transaction_begins_when_the_broker_remembers_too_many_producers() {
+fn a_new_transaction_is_refused_when_the_limit_of_tracked_producers_is_reached() {
     let mut harness = Harness::with_newest_format();
     let budget = Arc::new(ProducerBudget::new(2));
     harness.log().writer.lock().producers.state = Producers::default().paid_from(&budget);
@@ -470,7 +470,7 @@ fn a_producer_with_an_open_transaction_is_not_forgotten() {
 }
 
 #[test]
-fn records_are_stable_when_the_marker_is_committed() {
+fn the_last_stable_offset_advances_once_the_high_watermark_passes_the_marker() {
     let mut harness = Harness::with_newest_format();
     harness.append(1, 1, 10).unwrap();
     harness.send_in_transaction(7, 0, 0, 1).unwrap();
@@ -496,7 +496,7 @@ fn transactional_appends_are_refused_until_the_data_directory_format_is_upgraded
 /// A leader that was replaced lacks the producer's next transaction, which has the same epoch. It must not acknowledge the
 /// marker of that one on the strength of the last marker.
 #[test]
-fn a_marker_of_version_one_is_written_although_no_transaction_is_open() {
+fn with_transaction_version_1_a_marker_is_appended_even_without_an_open_transaction() {
     let mut harness = Harness::with_newest_format();
     harness.send_in_transaction(7, 1, 0, 1).unwrap();
     let is_written = |epoch, version| {
@@ -514,7 +514,7 @@ fn a_marker_of_version_one_is_written_although_no_transaction_is_open() {
 /// Otherwise the leader calls the transaction ended below a high watermark that does not include its marker, and a follower
 /// that is being filled starts again each time it reaches that offset.
 #[test]
-fn last_stable_stores_the_high_watermark_when_it_drops_an_ended_transaction() {
+fn the_high_watermark_checkpoint_advances_when_the_last_stable_offset_passes_an_abort_marker() {
     let mut harness = with_open_transaction();
     harness.end(7, 1, ABORT).unwrap();
     let end = harness.log().end();

@@ -48,7 +48,7 @@ proptest! {
 
     /// Several such batches in one request are appended as a whole, and the partition is intact after the next start.
     #[test]
-    fn any_number_of_offsets_in_an_append_survives_a_restart(
+    fn appends_that_span_huge_offset_ranges_survive_a_restart(
         appends in prop::collection::vec((prop::collection::vec(count(), 1..9), any::<u64>()), 1..6),
     ) {
         let mut harness = Harness::new();
@@ -82,7 +82,7 @@ proptest! {
 /// A producer's batch may take at most 19 million offsets. With two billion, every second batch began a new segment,
 /// which is four files.
 #[test]
-fn the_widest_batches_of_a_producer_share_segments() {
+fn batches_with_the_maximum_record_count_do_not_each_roll_a_new_segment() {
     let widest = u32::try_from(DECOMPRESSED_BYTES_MAX_DEFAULT / 7).unwrap();
     let options = LogOptions::default();
     let harness = Harness::new();
@@ -124,7 +124,7 @@ fn an_append_that_panics_half_way_takes_the_log_offline() {
 
 /// The table of keys and the index of a segment have relative offsets of 32 bits (KAFKA-6264, KAFKA-12889).
 #[test]
-fn compaction_reaches_over_more_than_32_bits_of_offsets() {
+fn compaction_deduplicates_keys_more_than_u32_max_offsets_apart() {
     const WIDE: u64 = i32::MAX as u64;
     let record = |key: Option<&[u8]>| testing::one_record(0, key, Some(b"v"));
     let wide = || filler(Offset::ZERO, Offset::new(WIDE), LeaderEpoch::new(1)).to_vec();

@@ -37,7 +37,7 @@ fn with_entry_after_synced_batch() -> (Machine, usize) {
 }
 
 #[test]
-fn an_invalid_batch_before_a_journal_entry_marks_the_log_incomplete() {
+fn recovery_reports_data_loss_if_an_fsynced_batch_preceding_journaled_records_is_corrupt() {
     for is_reported in [false, true] {
         let (mut machine, at) = with_entry_after_synced_batch();
         machine.disk.corrupt(&first_segment(&dir()), at, 1).unwrap();
@@ -65,7 +65,7 @@ fn an_invalid_batch_before_a_journal_entry_marks_the_log_incomplete() {
 }
 
 #[test]
-fn a_journal_entry_beyond_the_end_of_its_segment_marks_the_log_incomplete() {
+fn recovery_reports_data_loss_if_a_journal_entry_starts_beyond_the_end_of_its_segment() {
     let (mut machine, at) = with_entry_after_synced_batch();
     let path = first_segment(&dir());
     let content = machine.disk.content(&path).unwrap();
@@ -76,13 +76,13 @@ fn a_journal_entry_beyond_the_end_of_its_segment_marks_the_log_incomplete() {
 }
 
 #[test]
-fn an_older_checkpoint_alone_makes_no_log_incomplete() {
+fn recovery_does_not_report_data_loss_just_because_the_checkpoint_is_stale() {
     let (mut machine, _) = with_entry_after_synced_batch();
     machine.survives(8, "an older checkpoint");
 }
 
 #[test]
-fn no_crash_makes_a_start_forget_a_hole_before_an_entry() {
+fn recovery_still_reports_data_loss_from_a_corrupt_batch_after_a_power_loss_during_startup() {
     let (mut machine, at) = with_entry_after_synced_batch();
     machine.disk.corrupt(&first_segment(&dir()), at, 1).unwrap();
     for step in 0.. {
@@ -122,7 +122,7 @@ fn closed_with_older_log() -> SimDisk {
 }
 
 #[test]
-fn a_log_that_is_shorter_than_at_its_clean_shutdown_is_marked_incomplete() {
+fn recovery_reports_data_loss_if_a_log_is_shorter_than_at_its_clean_shutdown() {
     let mut harness = Harness::stopped(closed_with_older_log());
     assert!(!harness.open().unwrap().clean);
     assert_eq!(harness.log().end().get(), 2);
@@ -138,7 +138,7 @@ fn a_log_that_is_shorter_than_at_its_clean_shutdown_is_marked_incomplete() {
 }
 
 #[test]
-fn a_log_shorter_than_at_shutdown_stays_incomplete_after_a_crash_during_startup() {
+fn recovery_still_reports_lost_records_after_a_crash_during_startup() {
     for step in 0.. {
         let mut harness = Harness::stopped(closed_with_older_log());
         let last = harness.disk.operations() + step;
@@ -166,7 +166,7 @@ fn two_segments() -> Harness {
 }
 
 #[test]
-fn a_nonzero_log_start_offset_without_a_checkpoint_marks_the_log_suspect() {
+fn a_log_that_lost_its_checkpoint_and_first_segment_still_reports_data_loss_after_a_reboot() {
     let mut harness = two_segments();
     harness.kill();
     harness.disk.lose_file(&dir().join(layout::CHECKPOINT));
@@ -187,7 +187,7 @@ fn a_nonzero_log_start_offset_without_a_checkpoint_marks_the_log_suspect() {
 }
 
 #[test]
-fn a_lost_checkpoint_is_rebuilt_from_the_clean_shutdown_marker() {
+fn a_log_keeps_its_durable_end_offset_if_its_checkpoint_file_is_lost_after_a_clean_shutdown() {
     let mut harness = two_segments();
     harness.trim(3).unwrap();
     harness.engine().close().unwrap();
@@ -199,7 +199,7 @@ fn a_lost_checkpoint_is_rebuilt_from_the_clean_shutdown_marker() {
 }
 
 #[test]
-fn a_stale_leader_epoch_file_is_overridden_and_marks_the_log_suspect() {
+fn recovery_detects_a_stale_leader_epoch_file_and_restores_the_latest_epoch() {
     let mut harness = Harness::with_flushed(2, 1, 100);
     let path = dir().join(layout::LEADER_EPOCHS);
     let older = harness.disk.content(&path).unwrap();

@@ -74,7 +74,7 @@ mod tests {
     use crate::{Engine, EngineOptions, LogOptions, PartitionMeta, ReadError};
 
     #[test]
-    fn bytes_that_this_process_wrote_are_verified_when_they_come_from_the_disk() {
+    fn batches_are_verified_when_reloaded_after_page_cache_eviction() {
         let dir = tempfile::tempdir().unwrap();
         let engine = Engine::open(dir.path(), EngineOptions::default()).unwrap();
         let meta = PartitionMeta {
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fresh_mark_moves_to_the_current_position_when_it_expires() {
+    fn newly_appended_bytes_stop_counting_as_recently_written_after_a_timeout() {
         let start = Instant::now();
         let mark = FreshMark(Mutex::new((start, 10)));
         assert_eq!(mark.position(start + FRESH_FOR / 2, 50), 10);

@@ -337,7 +337,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_version_1_time_file_encodes_to_the_expected_bytes_and_round_trips() {
+    fn the_file_that_stores_the_age_of_a_segment_encodes_to_the_expected_bytes() {
         let saved = SavedTime {
             end: Offset::new(7),
             floor_ms: 0x0102,

@@ -116,7 +116,7 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn a_byte_is_unverified_only_if_its_last_operation_was_an_insert(
+        fn the_set_of_unverified_byte_ranges_matches_a_model_after_random_inserts_and_removals(
             changes in prop::collection::vec((any::<bool>(), 0u64..60, 0u64..12), 0..12),
         ) {
             let unverified = Unverified::new(0);
@@ -133,7 +133,7 @@ mod tests {
         }
 
         #[test]
-        fn exactly_the_bytes_that_were_never_removed_are_unverified(
+        fn a_segment_byte_stays_unverified_until_a_verified_range_covers_it(
             removed in prop::collection::vec((0u64..60, 0u64..12), 0..12),
         ) {
             let unverified = Unverified::new(50);
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_ends_at_the_next_of_several_damaged_places() {
+    fn a_segment_is_readable_only_up_to_the_next_known_corruption() {
         let unverified = Unverified::new(1000);
         assert!(unverified.on_damage(300) && unverified.on_damage(100));
         assert!(!unverified.on_damage(300));
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn scattered_reads_take_bounded_memory() {
+    fn tracking_the_unverified_bytes_of_a_segment_takes_bounded_memory() {
         let unverified = Unverified::new(100_000);
         for at in (1..100_000).step_by(2) {
             unverified.remove(&(at..at + 1));

@@ -87,7 +87,7 @@ fn appended_records_are_read_back_before_and_after_a_restart() {
 }
 
 #[test]
-fn a_read_starts_with_the_batch_that_holds_the_offset_and_ends_at_the_bound() {
+fn a_read_returns_whole_batches_from_the_start_offset_to_the_upper_bound() {
     let (_dir, _engine, log) = new_log(small_segments());
     fill(&log, 40);
     for from in 0..120 {
@@ -107,7 +107,7 @@ fn a_read_starts_with_the_batch_that_holds_the_offset_and_ends_at_the_bound() {
 }
 
 #[test]
-fn a_flush_request_advances_the_durable_end_and_calls_the_listener() {
+fn a_flush_request_advances_the_synced_offset_and_calls_the_listener() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     let (told, hear) = std::sync::mpsc::channel();
@@ -168,7 +168,7 @@ fn a_look_up_by_time_reads_a_limited_number_of_bytes() {
 }
 
 #[test]
-fn the_first_batch_from_an_offset_is_found() {
+fn first_batch_from_returns_the_batch_that_contains_the_offset() {
     let (_dir, _engine, log) = new_log(small_segments());
     let base = |from, bound| {
         let found = log.first_batch_from(at(from), at(bound)).unwrap();
@@ -282,7 +282,7 @@ fn many_idle_logs_take_no_space_and_open_quickly() {
 }
 
 #[test]
-fn mapped_segments_are_limited_and_slices_stay_valid_after_eviction() {
+fn records_stay_readable_when_segments_are_unmapped_to_respect_the_mmap_limit() {
     let (dir, engine, log) = new_log(small_segments());
     fill(&log, 600);
     engine.close().unwrap();
@@ -306,7 +306,7 @@ fn mapped_segments_are_limited_and_slices_stay_valid_after_eviction() {
 
 /// A log with tiny segments waits until they are sealed, before they use up all file descriptors. Others need not wait.
 #[test]
-fn finished_segments_that_are_not_sealed_are_limited() {
+fn an_append_gets_a_transient_error_while_too_many_rolled_segments_are_open() {
     let dir = tempfile::tempdir().unwrap();
     let engine_options = EngineOptions {
         background: Background::Manual,
@@ -341,7 +341,7 @@ fn finished_segments_that_are_not_sealed_are_limited() {
 }
 
 #[test]
-fn an_old_segment_is_finished_by_the_next_append() {
+fn an_append_rolls_a_segment_that_has_reached_segment_ms() {
     let (_dir, _engine, log) = new_log(LogOptions {
         segment_ms: 1000,
         ..LogOptions::default()
@@ -392,7 +392,7 @@ fn from_file(slice: &ReadSlice) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn a_slice_is_never_sent_from_another_file_of_the_same_name() {
+fn a_zero_copy_read_of_a_deleted_log_never_uses_the_files_of_the_recreated_log() {
     let (_dir, engine, log) = new_log(small_segments());
     fill(&log, 100);
     let slice = log.read(at(6), log.end(), 1 << 20).unwrap();

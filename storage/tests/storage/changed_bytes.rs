@@ -40,7 +40,7 @@ fn consume(log: &Log, bytes_max: usize) -> Result<(), ReadError> {
 }
 
 #[test]
-fn a_changed_offset_in_any_batch_of_a_warm_read_takes_the_log_offline() {
+fn reading_a_cached_batch_with_a_corrupt_base_offset_takes_the_log_offline() {
     for changed in 0..10 {
         let dir = tempfile::tempdir().unwrap();
         let engine = open(dir.path());
@@ -54,7 +54,7 @@ fn a_changed_offset_in_any_batch_of_a_warm_read_takes_the_log_offline() {
 }
 
 #[test]
-fn an_only_copy_serves_the_batches_before_a_changed_offset() {
+fn an_unreplicated_log_still_serves_the_batches_that_precede_a_corrupt_batch() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     let log = engine.create_log(meta(0), LogOptions::default()).unwrap();

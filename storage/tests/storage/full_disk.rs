@@ -1,6 +1,6 @@
 //! A real file system that is full: a small tmpfs, where the test may mount one.
 //!
-//! Without root there is none; the simulated disk (`a_full_disk_at_every_size_loses_nothing`) tests
+//! Without root there is none; the simulated disk (`running_out_of_disk_space_at_any_point_loses_no_synced_records`) tests
 //! the same then, and this test says that it did nothing.
 
 use std::path::Path;

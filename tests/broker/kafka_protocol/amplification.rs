@@ -32,7 +32,7 @@ fn start_process(settings: &[&str]) -> (TempDir, BrokerProcess, SocketAddr) {
 }
 
 #[test]
-fn a_long_name_is_not_copied_for_each_partition() {
+fn a_long_topic_name_does_not_multiply_memory_use_by_the_partition_count() {
     let (_dir, broker, address) = start_process(&[]);
     let mut client = KafkaConnection::open(address);
     let (topic, partitions) = ("x".repeat(30_000), (0..10_000).collect::<Vec<_>>());
@@ -55,7 +55,7 @@ fn a_long_name_is_not_copied_for_each_partition() {
 }
 
 #[tokio::test]
-async fn repeated_entries_do_not_multiply_the_work() {
+async fn duplicate_entries_in_a_request_are_merged_capped_or_refused() {
     let broker = start_broker(|_| {}).await.unwrap();
     let configs = [("cleanup.policy", "compact")];
     RawClient::hello(broker.address()).create_topic_with(TOPIC, 1, &configs);

@@ -89,7 +89,7 @@ fn only_broker(client: &mut KafkaConnection) -> String {
 }
 
 #[tokio::test]
-async fn a_broker_shows_its_values_under_the_names_of_kafka() {
+async fn describe_configs_returns_broker_settings_under_their_kafka_names() {
     let broker = start_broker(|config| config.new_topics.partitions = 6);
     let broker = broker.await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
@@ -170,7 +170,7 @@ async fn throttles_are_the_only_broker_settings_that_can_be_altered() {
 }
 
 #[tokio::test]
-async fn old_clusters_remove_throttles_and_set_none() {
+async fn replication_throttles_can_be_removed_but_not_set_at_an_older_metadata_version() {
     let broker = start_old_broker(SECURITY).await;
     let mut client = KafkaConnection::open(broker.kafka_address());
     let id = only_broker(&mut client);
@@ -207,7 +207,7 @@ async fn with_partition_to_move() -> (EmbeddedCluster, KafkaConnection) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_move_is_no_faster_than_either_throttle() {
+async fn a_reassignment_obeys_the_leader_and_follower_throttles() {
     let (cluster, mut client) = with_partition_to_move().await;
     // Of 2 MiB, the first 512 KiB are not delayed, and the last fetch has at most as many.
     for (kind, target) in [(LEADER, 2), (FOLLOWER, 1)] {
@@ -235,7 +235,7 @@ async fn a_move_is_no_faster_than_either_throttle() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_broker_lists_the_move_that_it_has_acknowledged() {
+async fn a_broker_lists_a_reassignment_immediately_after_accepting_it() {
     let (cluster, _) = with_partition_to_move().await;
     for index in [0, 1] {
         let mut client = KafkaConnection::open(cluster.broker(index).kafka_address());

@@ -52,7 +52,7 @@ fn page(
 }
 
 #[tokio::test]
-async fn partitions_are_described_a_page_at_a_time() {
+async fn describe_topic_partitions_paginates_by_limit_and_cursor() {
     let (broker, mut client) = connected().await;
     // It creates internal topics, which are not listed.
     init_transactions(&mut client, "copy");
@@ -85,7 +85,7 @@ async fn partitions_are_described_a_page_at_a_time() {
 
 /// Java's admin client asks in either way.
 #[tokio::test]
-async fn a_topic_is_described_as_in_metadata() {
+async fn describe_topic_partitions_agrees_with_the_metadata_response() {
     let (broker, mut client, id) = with_topic().await;
     let mut request = metadata();
     request.include_topic_authorized_operations = true;
@@ -114,7 +114,7 @@ async fn a_topic_is_described_as_in_metadata() {
 }
 
 #[tokio::test]
-async fn topics_and_brokers_are_the_resources_with_settings() {
+async fn list_config_resources_returns_topics_and_brokers() {
     let (broker, mut client, _) = with_topic().await;
     init_transactions(&mut client, "copy");
     let node = client.ask(&metadata(), 12).brokers[0].node_id.to_string();
@@ -185,7 +185,7 @@ async fn every_broker_describes_the_metadata_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_broker_is_listed_only_on_request() {
+async fn describe_cluster_lists_a_stopped_broker_only_with_include_fenced_brokers() {
     let mut cluster = start_cluster(3, |_, _| {}).await.unwrap();
     cluster.stop(2).await.unwrap();
     let mut client = KafkaConnection::open(cluster.broker(0).kafka_address());

@@ -36,7 +36,7 @@ fn outcome(client: &mut KafkaConnection, request: &ProduceRequest) -> (i16, i64)
 
 /// librdkafka takes the acknowledgement of the second batch for that of the first one, too.
 #[tokio::test]
-async fn a_batch_does_not_overtake_one_that_was_refused_for_an_unknown_topic() {
+async fn produced_batches_stay_in_order_when_the_first_one_fails_with_unknown_topic() {
     let (broker, mut client) = connected().await;
     let early = outcome(&mut client, &numbered(0));
     assert_eq!(early, (UNKNOWN_TOPIC_OR_PARTITION, -1));
@@ -49,7 +49,7 @@ async fn a_batch_does_not_overtake_one_that_was_refused_for_an_unknown_topic() {
 
 /// After `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka begins a new epoch, and writes a batch again that has timed out.
 #[tokio::test]
-async fn a_batch_after_a_refused_one_gets_a_retriable_error_not_out_of_order() {
+async fn batches_pipelined_behind_a_rejected_batch_get_a_retriable_error() {
     let (broker, mut client, _) = with_topic().await;
     assert_eq!(outcome(&mut client, &numbered(0)), (NONE, 0));
     assert_ne!(outcome(&mut client, &damaged(numbered(1))).0, NONE);
@@ -76,7 +76,7 @@ async fn a_batch_is_accepted_once_another_connection_has_filled_the_sequence_gap
 
 /// The response with the refusal waits for the sync of another partition when the next request arrives.
 #[tokio::test]
-async fn a_batch_does_not_overtake_a_refused_one_whose_response_is_pending() {
+async fn a_pipelined_idempotent_batch_is_rejected_if_the_batch_before_it_was_rejected() {
     let broker = start_broker(|_| {}).await.unwrap();
     RawClient::hello(broker.address()).create_topic_with(TOPIC, 2, &[("durability", "synced")]);
     let mut first = numbered(0);

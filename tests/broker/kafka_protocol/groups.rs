@@ -104,7 +104,7 @@ fn committed(client: &mut KafkaConnection) -> i64 {
 
 /// A coordinator may learn of a new topic later than a consumer, and Java's consumer does not survive an error then.
 #[tokio::test]
-async fn an_unknown_topic_has_no_offset_and_no_error() {
+async fn offset_fetch_for_an_unknown_topic_returns_no_offset_and_no_error() {
     let (broker, mut client) = connected().await;
     let describe = describing(&[GROUP]);
     with_coordinator(&mut client, |client| {
@@ -131,7 +131,7 @@ async fn a_malformed_subscription_regex_gets_invalid_regular_expression() {
 /// KafkaJS commits that it has no position when its last one is out of range, and then asks for the offset. An answer
 /// of 0 may be out of range as well. It takes -2 for the start of the log, and -1 for its end.
 #[tokio::test]
-async fn a_negative_offset_reads_back_as_committed() {
+async fn offset_fetch_returns_a_negative_committed_offset_unchanged() {
     let (broker, mut client, _) = with_topic().await;
     for no_position in [-1, -2] {
         assert_eq!(commit(&mut client, 5), NONE);
@@ -155,7 +155,7 @@ async fn a_negative_offset_reads_back_as_committed() {
 /// Java's tools give up at a group of Connect workers that has the type of consumers. A group with only offsets is not
 /// dead.
 #[tokio::test]
-async fn tools_see_which_groups_have_consumers() {
+async fn list_groups_reports_the_protocol_type_of_each_group() {
     let (broker, mut client, _) = with_topic().await;
     assert_eq!(commit(&mut client, 5), NONE);
     let join = classic_join("workers", 10_000, ("connect", "sessioned"), b"x");
@@ -178,7 +178,7 @@ async fn tools_see_which_groups_have_consumers() {
 
 /// A small request must not collect hundreds of megabytes of groups.
 #[tokio::test]
-async fn a_list_of_too_many_groups_is_refused() {
+async fn list_groups_is_refused_if_the_response_would_be_too_large() {
     const GROUPS: usize = 50_000;
     const AT_ONCE: usize = 500;
     let (broker, mut client, id) = with_topic().await;
@@ -205,7 +205,7 @@ async fn a_list_of_too_many_groups_is_refused() {
 }
 
 #[tokio::test]
-async fn operators_see_the_partitions_of_classic_members() {
+async fn the_native_describe_groups_api_shows_the_assignments_of_classic_protocol_members() {
     let (broker, mut client, _) = with_topic().await;
     let join = classic_join(GROUP, 30_000, ("consumer", "range"), b"");
     let mut sync = SyncGroupRequest {
@@ -238,7 +238,7 @@ fn joining() -> JoinGroupRequest {
 }
 
 #[tokio::test]
-async fn a_running_classic_group_loses_the_offsets_of_a_topic_that_it_does_not_read() {
+async fn offset_delete_succeeds_for_a_topic_that_an_active_classic_group_does_not_consume() {
     let (broker, mut client, _) = with_topic().await;
     assert_eq!(commit(&mut client, 5), NONE);
     assert_eq!(client.ask(&joining(), 3).error_code, NONE);
@@ -261,7 +261,7 @@ async fn a_running_classic_group_loses_the_offsets_of_a_topic_that_it_does_not_r
 
 /// Admin clients ask for a group of KIP-848 first, and for a classic one if there is none.
 #[tokio::test]
-async fn a_group_with_only_commits_is_a_simple_classic_one() {
+async fn a_group_with_only_committed_offsets_is_described_as_an_empty_classic_group() {
     let (broker, mut client, _) = with_topic().await;
     assert_eq!(commit(&mut client, 5), NONE);
     let modern = ConsumerGroupDescribeRequest {

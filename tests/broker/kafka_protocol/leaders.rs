@@ -25,7 +25,7 @@ pub(super) fn end_of_epoch(leader_epoch: i32) -> OffsetForLeaderEpochRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_are_told_the_new_leader() {
+async fn not_leader_errors_in_produce_and_fetch_responses_name_the_current_leader() {
     let cluster = start_cluster(3, |_, _| {}).await.unwrap();
     let mut clients = [0, 1, 2].map(|at| KafkaConnection::open(cluster.broker(at).kafka_address()));
     let id = create(&mut clients[0]);
@@ -83,7 +83,7 @@ async fn clients_are_told_the_new_epoch_of_the_same_leader() {
 
 /// After a change of the leader, consumers ask for this to find out whether the log was truncated.
 #[tokio::test]
-async fn an_epoch_ends_where_the_next_one_begins() {
+async fn offset_for_leader_epoch_returns_the_start_offset_of_the_next_epoch() {
     let (mut broker, mut client) = connected().await;
     let request = produce(create(&mut client), 13, -1, &batch(&["a", "b"]));
     client.ask(&request, 13);
@@ -102,7 +102,7 @@ async fn an_epoch_ends_where_the_next_one_begins() {
 
 /// Consumers take this epoch for that of their position, and check it against the next leader.
 #[tokio::test]
-async fn a_listed_offset_has_the_epoch_of_its_record() {
+async fn list_offsets_returns_the_leader_epoch_of_the_record_at_the_offset() {
     let (mut broker, mut client, id) = with_topic().await;
     let request = produce(id, 13, -1, &batch(&["a", "b"]));
     client.ask(&request, 13);
@@ -130,7 +130,7 @@ async fn a_listed_offset_has_the_epoch_of_its_record() {
 }
 
 #[tokio::test]
-async fn tools_find_the_transaction_that_holds_back_readers() {
+async fn describe_producers_returns_the_start_offset_of_an_open_transaction() {
     let (broker, mut client, id) = with_topic().await;
     let producer = init_transactions(&mut client, "copy");
     let request = produce_in_transaction(id, 13, producer, "a");

@@ -14,7 +14,7 @@ fn creation(name: &str) -> k::create_topics::CreateTopicsRequest {
 
 /// Faust ends at its start without CreateTopics 1.
 #[tokio::test]
-async fn topics_are_created_and_deleted() {
+async fn topics_can_be_created_and_deleted_with_the_oldest_request_versions() {
     let (broker, mut client) = connected().await;
     for version in [0, 1] {
         let name = format!("topic-{version}");
@@ -79,7 +79,7 @@ async fn offset_for_leader_epoch_and_describe_log_dirs_work_in_old_versions() {
 }
 
 #[tokio::test]
-async fn a_commit_may_have_a_timestamp() {
+async fn offset_commit_v1_accepts_a_commit_timestamp() {
     let (broker, mut client, _) = with_topic().await;
     let mut commit = simple_commit(5);
     let partition = &mut commit.topics[0].partitions[0];
@@ -97,7 +97,7 @@ async fn a_commit_may_have_a_timestamp() {
 }
 
 #[tokio::test]
-async fn settings_say_whether_they_are_defaults() {
+async fn describe_configs_v0_sets_is_default_only_for_default_values() {
     let (broker, mut client) = connected().await;
     assert_eq!(client.ask(&creation(TOPIC), 1).topics[0].error_code, NONE);
     for (key, is_default) in [("retention.ms", false), ("retention.bytes", true)] {

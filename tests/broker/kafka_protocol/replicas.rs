@@ -68,7 +68,7 @@ pub(super) fn replicas(client: &mut KafkaConnection) -> Vec<(Vec<i32>, i32)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_partitions_get_the_replicas_that_a_request_names() {
+async fn create_topics_and_create_partitions_honor_manual_replica_assignments() {
     let cluster = start_cluster(3, |_, _| {}).await.unwrap();
     // One of the brokers that pass the request on to the controller, if it is not the first one.
     for at in [0, 1] {
@@ -141,7 +141,7 @@ pub(super) fn reassign(
 }
 
 #[tokio::test]
-async fn a_reassignment_names_known_brokers_once_each() {
+async fn a_reassignment_with_unknown_duplicate_or_no_brokers_is_refused() {
     let (broker, mut client) = connected().await;
     assert_eq!(create(&mut client, &[], 1), (NONE, 1));
     let node = replicas(&mut client)[0].0[0];

@@ -49,7 +49,7 @@ async fn with_setting(key: &str, value: &str) -> (EmbeddedBroker, KafkaConnectio
 }
 
 #[tokio::test]
-async fn records_can_have_the_time_of_their_append() {
+async fn a_log_append_time_topic_stamps_records_with_the_broker_time() {
     let (broker, mut client, id) = with_setting("message.timestamp.type", "LogAppendTime").await;
     let mut records = batch(&["a", "b"]).to_vec();
     let first = stamp_of(ProducerId::new(7), 0, 0);
@@ -101,7 +101,7 @@ async fn a_compacted_topic_refuses_keyless_records_and_returns_their_indexes() {
 }
 
 #[tokio::test]
-async fn every_record_of_a_batch_must_be_recent_enough() {
+async fn a_batch_is_refused_if_any_record_timestamp_is_too_old() {
     const DAY_MS: i64 = 86_400_000;
     let (broker, mut client, id) =
         with_setting("message.timestamp.before.max.ms", "86400000").await;
@@ -159,7 +159,7 @@ async fn deleting_records_of_a_compacted_topic_violates_its_policy() {
 
 /// librdkafka sends -1001 for an offset that was not set. That must not delete all records.
 #[tokio::test]
-async fn records_are_not_deleted_without_an_offset() {
+async fn delete_records_refuses_an_unset_or_out_of_range_offset() {
     let (broker, mut client, id) = with_topic().await;
     client.ask(&produce(id, 9, -1, &batch(&["a", "b"])), 9);
     for (offset, expected) in [

@@ -226,7 +226,7 @@ async fn invalid_settings_are_refused() {
 }
 
 #[tokio::test]
-async fn items_are_appended_to_lists_and_subtracted() {
+async fn incremental_alter_configs_appends_to_and_subtracts_from_list_settings() {
     let (broker, mut client, _) = with_topic().await;
     let long = Vec::from_iter((0..4000).map(|partition| format!("{partition}:1"))).join(",");
     for (operation, name, operand, expected) in [
@@ -249,7 +249,7 @@ async fn items_are_appended_to_lists_and_subtracted() {
 }
 
 #[tokio::test]
-async fn a_batch_may_be_larger_than_a_segment() {
+async fn a_batch_larger_than_segment_bytes_can_be_produced_and_fetched() {
     let (broker, mut client) = connected().await;
     assert_eq!(create(&mut client, TOPIC, &[("segment.bytes", "14")]), NONE);
     let id = super::create(&mut client);
@@ -265,7 +265,7 @@ async fn a_batch_may_be_larger_than_a_segment() {
 }
 
 #[tokio::test]
-async fn the_original_text_of_a_setting_is_not_stored_below_metadata_version_4() {
+async fn topic_configs_read_back_normalized_instead_of_verbatim_before_metadata_version_4() {
     let broker = start_old_broker(MetadataVersion::new(3)).await;
     let mut client = KafkaConnection::open(broker.kafka_address());
     let configs = [("retention.ms", LONG_MAX), ("compression.type", "lz4")];

@@ -58,7 +58,7 @@ fn describe(client: &mut KafkaConnection, name: &str, may_create: bool) -> (i16,
 }
 
 #[tokio::test]
-async fn a_topic_that_is_named_twice_is_refused_once() {
+async fn a_topic_listed_twice_in_a_create_request_gets_one_invalid_request_error() {
     let (broker, mut client) = connected().await;
     for version in ApiKey::CreateTopics.versions() {
         let other = format!("other-{version}");
@@ -79,7 +79,7 @@ async fn a_topic_that_is_named_twice_is_refused_once() {
 
 /// Burrow would read an empty `__consumer_offsets`, and report that all is well.
 #[tokio::test]
-async fn kafkas_internal_topics_are_not_created() {
+async fn create_topics_refuses_the_names_of_kafkas_internal_topics() {
     let (broker, mut client) = connected().await;
     for name in [
         "__consumer_offsets",
@@ -104,7 +104,7 @@ async fn kafkas_internal_topics_are_not_created() {
 }
 
 #[tokio::test]
-async fn the_number_of_partitions_must_grow() {
+async fn create_partitions_refuses_a_count_that_is_not_an_increase() {
     let (broker, mut client) = connected().await;
     assert_eq!(create(&mut client, &[TOPIC], 7), [NONE]);
     for (version, total) in ApiKey::CreatePartitions.versions().zip(2..) {
@@ -118,7 +118,7 @@ async fn the_number_of_partitions_must_grow() {
 }
 
 #[tokio::test]
-async fn a_partition_with_the_right_leader_needs_no_election() {
+async fn elect_leaders_returns_election_not_needed_if_the_preferred_replica_leads() {
     let (broker, mut client, _) = with_topic().await;
     // Version 0 has only elections of the preferred leader.
     for (version, election_type) in [(0, 0), (1, 0), (1, 1), (2, 0), (2, 1)] {

@@ -143,7 +143,7 @@ async fn a_timeout_fences_a_producer_of_transaction_protocol_v2() {
 }
 
 #[tokio::test]
-async fn a_record_for_a_partition_that_was_not_added_is_refused() {
+async fn producing_to_a_partition_not_added_to_the_transaction_is_refused() {
     let (broker, mut client, _) = with_topic().await;
     let producer = init_transactions(&mut client, "copy");
     for (version, expected) in [(10, INVALID_TXN_STATE), (11, TRANSACTION_ABORTABLE)] {
@@ -155,7 +155,7 @@ async fn a_record_for_a_partition_that_was_not_added_is_refused() {
 
 /// Flink commits with a producer that has only the stored identity, and may use either protocol.
 #[tokio::test]
-async fn a_transaction_is_committed_by_every_version_of_the_request() {
+async fn every_end_txn_version_commits_a_transaction() {
     let (broker, mut client, _) = with_topic().await;
     let mut stable = latest(-1);
     stable.isolation_level = 1;
@@ -252,7 +252,7 @@ async fn a_late_end_txn_on_the_previous_connection_of_a_producer_is_refused() {
 
 /// An application whose consumer reads from another cluster is the first to need them here.
 #[tokio::test]
-async fn offsets_in_a_transaction_create_the_coordinators_of_groups() {
+async fn add_offsets_to_txn_creates_the_offsets_topic() {
     let broker = start_broker(|_| {}).await.unwrap();
     let request = AddOffsetsToTxnRequest {
         transactional_id: "copy".to_owned(),

@@ -16,7 +16,7 @@ use highwater_tests::secured::{self, Secured};
 use super::{DEAD, QUEUE, Scene, TOPIC, accept, assert_idle, new_queue, record, soon, start, take};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refused_queue_leaves_nothing_behind() {
+async fn a_failed_create_queue_leaves_no_queue_or_topic_behind() {
     let (_broker, Scene { client, admin }) = start(&[]).await;
     let offsets = [(PartitionName::new(TOPIC, PartitionId::ZERO), Offset::ZERO)].into();
     admin.set_group_offsets("group", &offsets).await.unwrap();
@@ -54,7 +54,7 @@ async fn a_refused_queue_leaves_nothing_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_start_position_is_fixed_at_creation_and_added_partitions_begin_at_zero() {
+async fn a_new_queue_delivers_records_from_its_configured_start_position() {
     let (_broker, scene) = start(&[]).await;
     let earlier = Timestamp::from_millis(highwater_client::moment::now().millis() - 1_800_000);
     scene.send([record("old").timestamp(earlier)]).await;
@@ -95,7 +95,7 @@ async fn the_start_position_is_fixed_at_creation_and_added_partitions_begin_at_z
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_queue_is_paused_reset_and_deleted_under_its_worker() {
+async fn a_queue_can_be_paused_reset_and_deleted_while_a_worker_is_running() {
     let (_broker, scene) = start(&[]).await;
     let admin = &scene.admin;
     let pause = |is_paused| {
@@ -137,7 +137,7 @@ async fn a_queue_is_paused_reset_and_deleted_under_its_worker() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn queues_wait_for_the_upgrade_of_the_cluster() {
+async fn queues_are_refused_until_the_metadata_version_is_raised() {
     let old = EmbeddedBroker::start_build(MetadataVersion::new(QUEUES.get() - 1));
     let mut broker = old.await.unwrap();
     broker.install_build(QUEUES);

@@ -25,7 +25,7 @@ pub(super) async fn assert_redrives(scene: &Scene, options: Redrive, counts: [u6
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dead_letters_wait_for_a_missing_topic_and_omit_oversized_values() {
+async fn dead_letters_are_written_once_their_topic_exists_and_omit_oversized_values() {
     let (_broker, scene) = start(&[]).await;
     scene.admin.delete_topic(DEAD).await.unwrap();
     let large = "x".repeat(40_000);
@@ -73,7 +73,7 @@ async fn dead_letters_wait_for_a_missing_topic_and_omit_oversized_values() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_redrive_reaches_only_its_queue_and_takes_each_letter_once() {
+async fn a_redrive_redelivers_each_dead_letter_once_and_only_to_its_own_queue() {
     let (_broker, scene) = start(&[]).await;
     scene.create("other", &[("dead.letters", DEAD)]).await;
     scene.write(&["a", "b", "c"]).await;
@@ -102,7 +102,7 @@ async fn a_redrive_reaches_only_its_queue_and_takes_each_letter_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_redrive_stops_before_an_expired_original_and_continues_there() {
+async fn requeueing_dead_letters_stops_at_one_whose_original_record_was_deleted() {
     let (_broker, scene) = start(&[]).await;
     scene.write(&["a", "b", "c"]).await;
     let jobs = &mut scene.worker(3).await;
@@ -124,7 +124,7 @@ async fn a_redrive_stops_before_an_expired_original_and_continues_there() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_redrive_into_a_recreated_topic_skips_offsets_whose_record_differs() {
+async fn redriving_skips_a_dead_letter_if_a_recreated_topic_has_another_record_at_its_offset() {
     let (_broker, scene) = start(&[("heartbeat.interval", "100ms")]).await;
     let time = highwater_client::moment::now();
     let dated = |value| record(value).timestamp(time);
@@ -143,7 +143,7 @@ async fn a_redrive_into_a_recreated_topic_skips_offsets_whose_record_differs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn redrives_at_the_same_time_take_each_letter_once() {
+async fn concurrent_redrives_redeliver_each_dead_letter_once() {
     let (_broker, scene) = start(&[]).await;
     scene.write(&["a", "b"]).await;
     reject(&mut scene.worker(1).await, &["a", "b"]).await;

@@ -41,7 +41,7 @@ async fn lease(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn last_attempts_after_a_lost_connection_are_delivered_one_at_a_time() {
+async fn after_a_worker_disconnects_jobs_on_their_last_attempt_are_delivered_one_at_a_time() {
     let (broker, scene) = start(&[("lease", "1h"), ("attempts", "2")]).await;
     scene.admin.add_partitions(TOPIC, 2).await.unwrap();
     scene
@@ -60,7 +60,7 @@ async fn last_attempts_after_a_lost_connection_are_delivered_one_at_a_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn malformed_verdicts_change_nothing() {
+async fn malformed_acknowledgements_are_refused_and_leave_the_jobs_unchanged() {
     let (broker, scene) = start(&[]).await;
     scene.write(&["a", "b", "c"]).await;
     let (mut raw, leased) = lease(&broker, &scene, 0).await;
@@ -118,7 +118,7 @@ async fn malformed_verdicts_change_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn verdicts_and_attempts_survive_a_restart() {
+async fn acknowledgements_and_attempt_counts_survive_a_broker_restart() {
     let (mut broker, scene) = start(&[("heartbeat.interval", "100ms")]).await;
     scene.write(&["a", "b", "c"]).await;
     let jobs = &mut scene.worker(1).await;
@@ -133,7 +133,7 @@ async fn verdicts_and_attempts_survive_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn when_the_broker_is_killed_leases_expire_and_an_accept_gets_outcome_unknown() {
+async fn acknowledging_a_job_fails_with_outcome_unknown_after_the_broker_is_killed() {
     let (mut broker, scene) = start(&[("lease", "1s")]).await;
     scene.write(&["a", "b"]).await;
     let client = Client::builder().seed(broker.address().to_string());
@@ -149,7 +149,7 @@ async fn when_the_broker_is_killed_leases_expire_and_an_accept_gets_outcome_unkn
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_serves_all_leaders_and_outlives_the_coordinator() {
+async fn a_worker_gets_jobs_from_all_partition_leaders_and_survives_coordinator_failover() {
     let mut cluster =
         start_quick_cluster(3, |config| config.coordinators.group_partitions = 1).await;
     let health = Health::of(cluster.addresses(), DEADLINE).await;
@@ -193,7 +193,7 @@ async fn a_worker_serves_all_leaders_and_outlives_the_coordinator() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_record_suspected_of_crashing_a_worker_is_not_leased_with_other_jobs() {
+async fn a_worker_gets_no_other_jobs_while_it_retries_a_job_whose_previous_worker_crashed() {
     let (broker, scene) = start(&[("lease", "1h"), ("attempts", "2")]).await;
     scene.admin.add_partitions(TOPIC, 2).await.unwrap();
     let to = |value, at| [record(value).partition(PartitionId::new(at))];
@@ -216,7 +216,7 @@ async fn a_record_suspected_of_crashing_a_worker_is_not_leased_with_other_jobs()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_has_at_most_8_mib_whatever_the_worker_asks_for() {
+async fn a_queue_worker_receives_at_most_8_mib_of_records_per_request() {
     let (broker, scene) = start(&[]).await;
     scene.write(&[&*"x".repeat(1 << 20); 10]).await;
     let bytes = lease(&broker, &scene, 0).await.1.records.len();
@@ -259,7 +259,7 @@ async fn queue_state_larger_than_the_client_frame_limit_is_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_over_its_fetch_quota_gets_no_records_even_if_it_does_not_pause() {
+async fn a_queue_worker_that_ignores_throttling_gets_no_records_while_over_its_fetch_quota() {
     let (broker, scene) = start(&[]).await;
     let quota = |value| {
         [m::Quota {

@@ -12,7 +12,7 @@ use super::dead_letters::assert_redrives;
 use super::{TOPIC, accept, assert_idle, record, soon, start, start_with, take};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_committed_records_are_delivered() {
+async fn a_queue_does_not_deliver_records_of_open_or_aborted_transactions() {
     let (_broker, scene) = start(&[]).await;
     let jobs = &mut scene.worker(5).await;
     let mut producer = scene.client.transactional("w").build().await.unwrap();
@@ -33,7 +33,7 @@ async fn only_committed_records_are_delivered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn parts_of_compressed_batches_are_leased() {
+async fn a_queue_worker_gets_all_records_in_order_when_it_fetches_parts_of_compressed_batches() {
     let (_broker, scene) = start(&[]).await;
     let jobs = &mut scene.worker(150).await;
     let values: Vec<_> = (0..1000_u64).map(|n| (n.pow(6) + 7).to_string()).collect();
@@ -56,7 +56,7 @@ async fn parts_of_compressed_batches_are_leased() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_that_were_compacted_away_are_done() {
+async fn a_queue_skips_records_removed_by_compaction() {
     let topic = [
         ("cleanup.policy", "compact"),
         ("min.cleanable.dirty.ratio", "0.01"),
@@ -88,7 +88,7 @@ async fn records_that_were_compacted_away_are_done() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn deleted_records_count_as_expired() {
+async fn records_deleted_before_a_worker_finishes_them_are_counted_as_expired() {
     let (_broker, scene) = start(&[("backoff", "1h")]).await;
     scene.write(&["a", "b", "c", "d"]).await;
     scene.trim(2).await;
@@ -102,7 +102,7 @@ async fn deleted_records_count_as_expired() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_evicted_to_the_tier_are_leased_dead_lettered_and_redriven() {
+async fn a_queue_delivers_records_that_exist_only_in_tiered_storage() {
     let dir = tempfile::tempdir().unwrap();
     let store = Some(format!("file://{}/store", dir.path().display()));
     let topic = [
@@ -123,7 +123,7 @@ async fn records_evicted_to_the_tier_are_leased_dead_lettered_and_redriven() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_queue_takes_no_new_records_and_stops_no_group() {
+async fn a_queue_at_its_unfinished_job_limit_stalls_without_blocking_consumer_groups() {
     let (_broker, scene) = start(&[("order", "key")]).await;
     let producer = scene.client.producer().build();
     let same = std::iter::repeat_n((&b"k"[..], &b"v"[..]), UNFINISHED_MAX as usize);

@@ -31,7 +31,7 @@ async fn a_record_is_redelivered_until_accepted_rejected_or_out_of_attempts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_renews_all_its_leases_and_releases_only_buffered_jobs_on_close() {
+async fn a_queue_worker_keeps_its_prefetched_jobs_until_it_is_closed() {
     let (_broker, scene) = start(&[("lease", "1500ms")]).await;
     scene.write(&["a", "b", "c"]).await;
     let mut first = scene.worker(2).await;
@@ -51,7 +51,7 @@ async fn a_worker_renews_all_its_leases_and_releases_only_buffered_jobs_on_close
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_without_renewal_is_reported_lost_before_another_worker_has_it() {
+async fn a_worker_learns_that_its_lease_expired_before_the_job_is_redelivered() {
     let (_broker, scene) = start(&[("lease", "1s"), ("renew", "off")]).await;
     scene.write(&["a"]).await;
     let began = Instant::now();
@@ -68,7 +68,7 @@ async fn a_lease_without_renewal_is_reported_lost_before_another_worker_has_it()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failed_record_waits_and_holds_up_no_other() {
+async fn a_retried_job_waits_for_its_backoff_without_blocking_other_jobs() {
     let (_broker, scene) = start(&[("backoff", "150ms..1h")]).await;
     scene.write(&["stuck", "a"]).await;
     let jobs = &mut scene.worker(1).await;
@@ -87,7 +87,7 @@ async fn a_failed_record_waits_and_holds_up_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_wait_for_a_fixed_delay_or_the_time_in_their_header() {
+async fn a_queue_delays_delivery_by_a_fixed_time_or_until_the_time_in_a_record_header() {
     let (_broker, scene) = start(&[("delay", "header")]).await;
     scene.create("fixed", &[("delay", "300ms")]).await;
     scene.create("late", &[("delay", "1h")]).await;
@@ -113,7 +113,7 @@ async fn records_wait_for_a_fixed_delay_or_the_time_in_their_header() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_of_one_key_come_one_at_a_time_and_in_order() {
+async fn a_key_ordered_queue_delivers_records_with_the_same_key_one_at_a_time_and_in_order() {
     let (_broker, scene) = start(&[("order", "key")]).await;
     let values = ["a1", "a2", "b1", "a3", "b2"];
     scene

@@ -69,7 +69,7 @@ fn scram(raw: &mut RawClient, user: &str, password: &str) -> (String, Result<(),
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_administrator_makes_users_who_outlast_a_restart() {
+async fn users_created_by_the_initial_administrator_survive_a_restart() {
     let files = Files::new();
     let mut broker = files.broker(SecurityMode::On).await;
     let stranger = Client::builder().seed(broker.address().to_string());
@@ -143,7 +143,7 @@ async fn an_unauthenticated_connection_has_a_small_frame_limit_and_times_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_broker_hides_which_users_exist_and_disconnects_a_deleted_user() {
+async fn logins_do_not_reveal_which_users_exist_and_deleting_a_user_closes_their_connections() {
     let files = Files::new();
     let cluster = EmbeddedCluster::start_with(3, |_, config| {
         files.0.configure(config, SecurityMode::Permissive);

@@ -82,7 +82,7 @@ async fn sasl_handshake_v0_and_v1_log_in_and_other_apis_need_a_login() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sasl_plaintext_needs_a_login_and_never_sees_a_password() {
+async fn a_sasl_plaintext_listener_requires_a_login_and_refuses_the_plain_mechanism() {
     let files = Files::new();
     let broker = highwater_broker::EmbeddedBroker::start_with(|config| {
         config.kafka.listeners = Some(vec!["SASL_PLAINTEXT://127.0.0.1:0".to_owned()]);
@@ -107,7 +107,7 @@ async fn sasl_plaintext_needs_a_login_and_never_sees_a_password() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn passwords_are_set_described_and_removed() {
+async fn scram_credentials_can_be_set_described_and_deleted() {
     let files = Files::new();
     let broker = files.broker(SecurityMode::Permissive).await;
     let mut kafka = KafkaConnection::open(broker.kafka_address());

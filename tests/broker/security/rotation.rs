@@ -76,7 +76,7 @@ impl Load {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn twenty_changes_of_certificates_fail_no_request() {
+async fn repeated_certificate_rotation_under_load_causes_no_request_failures() {
     let secured = Secured::default();
     let cluster =
         EmbeddedCluster::start_with(3, |_, config| secured.configure(config, SecurityMode::On));
@@ -111,7 +111,7 @@ async fn twenty_changes_of_certificates_fail_no_request() {
 }
 
 #[tokio::test]
-async fn new_files_are_noticed_without_a_signal_and_broken_ones_are_counted() {
+async fn certificate_files_are_reloaded_automatically_and_failed_reloads_are_counted() {
     let secured = Secured::default();
     let broker = highwater_broker::EmbeddedBroker::start_with(|config| {
         secured.configure(config, SecurityMode::Permissive);

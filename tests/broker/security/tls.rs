@@ -58,7 +58,7 @@ pub(crate) async fn metric(broker: &EmbeddedBroker, name: &str) -> i64 {
 
 /// Sizes around those of a TLS record and of a write, and more at once than the socket holds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_of_every_size_come_back_unchanged() {
+async fn records_of_various_sizes_round_trip_over_tls() {
     let (secured, broker) = start(SecurityMode::On, |_| {}).await;
     let client = administrator(&broker, &secured).await;
     let topic = NewTopic::new("t");
@@ -117,7 +117,7 @@ async fn a_tls_mismatch_gives_the_client_an_error_that_names_the_cause() {
 }
 
 #[tokio::test]
-async fn kafka_and_admin_listeners_use_tls_and_plain_text_only_while_permissive() {
+async fn listeners_accept_plaintext_as_well_as_tls_only_in_permissive_security_mode() {
     for mode in [SecurityMode::Permissive, SecurityMode::On] {
         let (secured, broker) = start(mode, |_| {}).await;
         let tls = secured.client(&admin()).tls.unwrap();
@@ -159,7 +159,7 @@ async fn kafka_and_admin_listeners_use_tls_and_plain_text_only_while_permissive(
 }
 
 #[tokio::test]
-async fn slow_handshakes_are_ended_and_keep_nobody_else_out() {
+async fn slow_tls_handshakes_time_out_and_do_not_block_other_clients() {
     let limit = Duration::from_secs(3);
     let (secured, broker) = start(SecurityMode::On, |config| {
         config.network.handshake_timeout = limit;
@@ -220,7 +220,7 @@ async fn a_non_loopback_listener_requires_an_explicit_security_mode() {
 }
 
 #[tokio::test]
-async fn a_broker_does_not_start_with_the_certificate_of_another_or_before_the_upgrade() {
+async fn tls_startup_fails_with_another_nodes_certificate_or_an_old_metadata_version() {
     let secured = Secured::default();
     let old = EmbeddedBroker::start_build(MetadataVersion::new(2));
     let mut broker = old.await.unwrap();

@@ -25,7 +25,7 @@ fn bytes_in(folder: &Path) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_single_broker_needs_no_settings_and_goes_on_after_a_crash() {
+async fn tiering_works_on_a_single_broker_with_defaults_and_resumes_after_a_crash() {
     let mut broker = start_broker(|_| {}).await.unwrap();
     let client = client_of(&broker).await;
     let admin = client.admin();
@@ -65,7 +65,7 @@ async fn a_single_broker_needs_no_settings_and_goes_on_after_a_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_replicas_copy_only_the_tail_and_serve_everything_after_a_failover() {
+async fn a_new_replica_serves_tiered_records_after_a_failover_without_having_replicated_them() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = start_cluster(3, |index, config| {
         quick(index, config);
@@ -110,7 +110,7 @@ async fn new_replicas_copy_only_the_tail_and_serve_everything_after_a_failover()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn retention_and_deletion_reach_the_store() {
+async fn retention_and_topic_deletion_remove_objects_from_the_remote_store() {
     let (dir, broker, client) = start(&[]).await;
     let (admin, folder) = (client.admin(), folder(&client, dir.path()).await);
     write(&client, 0..200).await;
@@ -138,7 +138,7 @@ async fn retention_and_deletion_reach_the_store() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_that_is_down_stops_producers_only_when_the_disk_is_full() {
+async fn a_remote_store_outage_stops_producers_only_when_the_local_disk_is_full() {
     let (dir, mut broker, client) = start(&[]).await;
     let admin = client.admin();
     write(&client, 0..100).await;
@@ -178,7 +178,7 @@ async fn a_store_that_is_down_stops_producers_only_when_the_disk_is_full() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn retention_and_shutdown_do_not_wait_for_a_store_that_hangs() {
+async fn an_unresponsive_object_store_does_not_block_retention_or_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     let keys = dir.path().join("keys");
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -221,7 +221,7 @@ async fn retention_and_shutdown_do_not_wait_for_a_store_that_hangs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_low_disk_evicts_before_the_local_retention_is_over() {
+async fn low_disk_space_evicts_uploaded_segments_before_local_retention_expires() {
     let (_dir, mut broker, client) = start(&[("local.retention.ms", "1d")]).await;
     write(&client, 0..300).await;
     broker.configure(|config| config.storage.min_free_bytes = 1 << 50);

@@ -11,7 +11,7 @@ use highwater_tests::waiting::eventually;
 use super::{TOPIC, assert_reads, folder, start, tiered, use_store, write};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_cluster_leaves_the_store_alone_while_the_first_renews_its_catalog() {
+async fn a_second_cluster_does_not_write_to_a_remote_store_that_the_first_is_using() {
     let (dir, first, _) = start(&[]).await;
     let count =
         |folder: &str| std::fs::read_dir(dir.path().join(folder)).map_or(0, Iterator::count);
@@ -47,7 +47,7 @@ async fn a_second_cluster_leaves_the_store_alone_while_the_first_renews_its_cata
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_without_an_owner_is_used_only_if_it_has_the_uploaded_records() {
+async fn a_broker_refuses_to_upload_to_an_object_store_that_lacks_its_earlier_uploads() {
     let (dir, mut broker, client) = start(&[]).await;
     let (admin, other) = (client.admin(), dir.path().join("other"));
     write(&client, 0..10).await;
@@ -74,7 +74,7 @@ async fn a_store_without_an_owner_is_used_only_if_it_has_the_uploaded_records() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_drill_on_a_copied_data_directory_is_stopped_before_it_deletes_anything() {
+async fn a_broker_on_a_copied_data_directory_does_not_delete_the_originals_remote_data() {
     let (dir, mut original, client) = start(&[]).await;
     write(&client, 0..10).await;
     until_evicted(&client.admin(), TOPIC, 10).await;
@@ -108,7 +108,7 @@ async fn a_drill_on_a_copied_data_directory_is_stopped_before_it_deletes_anythin
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_written_in_place_of_a_mount_that_has_vanished() {
+async fn uploads_pause_while_the_remote_store_directory_is_missing() {
     let (dir, mut broker, client) = start(&[]).await;
     broker.configure(|config| config.tier.catalog_interval = Duration::from_secs(3600));
     broker.restart().await.unwrap();

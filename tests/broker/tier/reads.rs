@@ -7,7 +7,7 @@ use highwater_tests::tier::until_evicted;
 use super::{TOPIC, assert_reads, start, value, write};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lookups_and_trims_cover_both_tiers() {
+async fn list_offsets_and_delete_records_work_on_local_and_remote_records() {
     let (_dir, mut broker, client) = start(&[]).await;
     let admin = client.admin();
     write(&client, 0..200).await;
@@ -38,7 +38,7 @@ async fn lookups_and_trims_cover_both_tiers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn aborted_records_stay_hidden_after_their_eviction() {
+async fn aborted_records_stay_hidden_when_read_from_the_remote_store() {
     let (_dir, broker, client) = start(&[]).await;
     let mut producer = client.transactional("writer").build().await.unwrap();
     for (number, commits) in [(0, true), (99, false), (1, true)] {

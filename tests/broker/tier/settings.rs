@@ -89,7 +89,7 @@ async fn remote_storage_enable_takes_effect_only_if_set_while_a_store_is_configu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_default_of_a_broker_applies_to_new_topics_only() {
+async fn enabling_tiering_by_default_affects_only_new_topics() {
     let mut broker = start_broker(|_| {}).await.unwrap();
     for name in ["old", "new"] {
         let admin = client_of(&broker).await.admin();
@@ -127,7 +127,7 @@ async fn a_setting_change_that_would_drop_tiered_records_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_needs_a_store_that_its_brokers_share() {
+async fn tiering_with_several_brokers_requires_a_configured_remote_store() {
     let cluster = start_cluster(2, quick).await.unwrap();
     assert_fails(
         client(&cluster)
@@ -161,7 +161,7 @@ async fn a_cluster_needs_a_store_that_its_brokers_share() {
 }
 
 #[tokio::test]
-async fn plain_http_beyond_loopback_stops_the_start() {
+async fn a_broker_refuses_to_start_with_a_non_loopback_plain_http_store_endpoint() {
     // A broker without tiered topics sends nothing to its store.
     let started = start_broker(|config| {
         config.tier.store = Some("s3://bucket".to_owned());

@@ -104,7 +104,7 @@ fn a_damaged_or_forged_backup_is_refused_before_anything_is_created() {
 }
 
 #[test]
-fn a_log_may_start_beyond_the_offsets_of_one_segment() {
+fn a_restore_preserves_a_log_start_offset_larger_than_32_bits() {
     const START: u64 = 1 << 40;
     let dir = tempfile::tempdir().unwrap();
     let (data, backup) = (dir.path().join("data"), dir.path().join("b"));
@@ -136,7 +136,7 @@ fn a_log_may_start_beyond_the_offsets_of_one_segment() {
 }
 
 #[test]
-fn a_topic_that_differs_from_its_backup_stays_locked() {
+fn a_restore_fails_and_keeps_the_topic_locked_if_its_records_differ_from_the_backup() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     sh.ok("topic create t");

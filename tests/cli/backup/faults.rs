@@ -48,7 +48,7 @@ pub(super) fn fetched_bytes(admin: &str) -> u64 {
 }
 
 #[test]
-fn failovers_and_interruptions_lose_and_double_nothing() {
+fn backup_and_restore_neither_lose_nor_duplicate_records_across_failovers() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = start_cluster(launches(dir.path(), 3, &["cluster.session.timeout=3s"]));
     let bootstrap = cluster.seeds().join(",");
@@ -105,7 +105,7 @@ fn failovers_and_interruptions_lose_and_double_nothing() {
 }
 
 #[test]
-fn a_backup_that_retention_overtakes_has_no_hole() {
+fn a_backup_has_no_offset_gap_if_records_are_deleted_while_it_runs() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     sh.ok(&format!("topic create t {SMALL}"));
@@ -120,7 +120,7 @@ fn a_backup_that_retention_overtakes_has_no_hole() {
 }
 
 #[test]
-fn a_backup_that_compaction_overtakes_has_every_key() {
+fn a_backup_contains_every_key_if_the_topic_is_compacted_while_it_runs() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     let compacts = "-c cleanup.policy=compact -c min.cleanable.dirty.ratio=0";

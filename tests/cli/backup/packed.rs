@@ -22,7 +22,7 @@ fn pack(dir: &Path, line: &str) {
 }
 
 #[test]
-fn a_backup_is_read_however_it_is_packed() {
+fn a_backup_can_be_read_from_gzipped_and_repacked_tar_archives() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     sh.ok("topic create t -p 1");

@@ -90,7 +90,7 @@ fn a_restored_queue_neither_repeats_nor_skips_a_job() {
 }
 
 #[test]
-fn queues_follow_the_selection_the_new_name_and_the_point_in_time() {
+fn restoring_a_backup_includes_or_skips_queues_depending_on_the_command_line_options() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     let time = moment::now().millis() - 10;
@@ -128,7 +128,7 @@ fn queues_follow_the_selection_the_new_name_and_the_point_in_time() {
 }
 
 #[test]
-fn every_kind_of_queue_comes_back_and_a_malformed_one_is_refused() {
+fn the_restore_command_refuses_a_backup_manifest_with_an_invalid_queue_definition() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let (sh, backup) = (Shell::new(&dir, &broker.address), dir.path().join("b"));
     sh.ok("topic create t -p 1");
@@ -172,7 +172,7 @@ fn every_kind_of_queue_comes_back_and_a_malformed_one_is_refused() {
 }
 
 #[test]
-fn a_share_group_that_a_running_consumer_has_created_gets_the_saved_queue() {
+fn restore_applies_saved_queue_state_to_a_share_group_auto_created_by_a_consumer() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     sh.ok("topic create t -p 1");

@@ -84,7 +84,7 @@ async fn start() -> (EmbeddedBroker, String, Registry) {
 }
 
 #[tokio::test]
-async fn a_dump_has_its_references_although_the_source_changes() {
+async fn a_schema_dump_includes_referenced_schemas_even_if_the_registry_changes_meanwhile() {
     let source = Foreign::new();
     let first = dump(&source).await.unwrap();
     let found = first
@@ -128,7 +128,7 @@ async fn a_dump_has_its_references_although_the_source_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_load_checks_everything_first_and_can_be_repeated() {
+async fn loading_a_schema_dump_validates_before_writing_and_is_idempotent() {
     let (_broker, address, target) = start().await;
     let (cli, source) = (At(address), dump(&Foreign::new()).await.unwrap());
     let used = add(&cli, "own");
@@ -162,7 +162,7 @@ async fn a_load_checks_everything_first_and_can_be_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_keeps_ids_and_refuses_one_that_means_another_schema() {
+async fn a_restore_preserves_schema_ids_and_refuses_conflicting_ids() {
     let dir = tempfile::tempdir().unwrap();
     let (source, target, third) = tokio::join!(start(), start(), start());
     let [old, new, used] = [&source, &target, &third].map(|one| Shell::new(&dir, &one.1));

@@ -37,7 +37,7 @@ fn a_backup_to_a_store_url_has_the_same_layout_as_one_to_a_directory() {
 }
 
 #[test]
-fn a_tiered_topic_is_restored_with_or_without_a_store() {
+fn the_backup_of_a_tiered_topic_can_be_restored_to_a_cluster_with_or_without_an_object_store() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     sh.ok(

@@ -44,7 +44,7 @@ impl Shell<'_> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_that_began_before_the_backup_has_all_its_partitions_and_offsets() {
+async fn a_backup_includes_all_records_and_offsets_of_a_transaction_open_at_its_start() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     sh.ok("topic create accounts orders -p 2");
@@ -84,7 +84,7 @@ async fn a_transaction_that_began_before_the_backup_has_all_its_partitions_and_o
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_point_in_time_that_divides_a_transaction_is_a_warning() {
+async fn backup_and_restore_warn_if_the_until_time_splits_a_transaction() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     sh.ok("topic create accounts -p 2");
@@ -110,7 +110,7 @@ async fn a_point_in_time_that_divides_a_transaction_is_a_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transactions_that_never_pause_are_whole_or_there_is_a_warning() {
+async fn a_backup_under_constant_load_keeps_transactions_atomic_or_warns() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     sh.ok("topic create accounts -p 2");
@@ -151,7 +151,7 @@ async fn transactions_that_never_pause_are_whole_or_there_is_a_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_committed_during_the_backup_of_a_compacted_topic_stays_whole() {
+async fn a_transaction_committed_during_a_backup_of_a_compacted_topic_is_backed_up_in_full() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     let compacts = "-c cleanup.policy=compact -c min.cleanable.dirty.ratio=0";
@@ -194,7 +194,7 @@ async fn a_transaction_committed_during_the_backup_of_a_compacted_topic_stays_wh
 }
 
 #[test]
-fn a_topic_that_is_created_again_ends_the_backup() {
+fn a_backup_fails_if_its_topic_is_recreated_while_it_runs() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     sh.ok("topic create orders");

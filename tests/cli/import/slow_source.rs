@@ -290,7 +290,7 @@ impl Stage {
 }
 
 #[test]
-fn an_empty_response_is_not_the_end() {
+fn import_keeps_fetching_after_an_empty_fetch_response() {
     let stage = Stage::new(Script {
         empty_fetches: 2,
         ..Script::default()
@@ -300,7 +300,7 @@ fn an_empty_response_is_not_the_end() {
 }
 
 #[test]
-fn records_that_never_come_are_an_error_unless_compaction_has_removed_them() {
+fn import_fails_on_endless_empty_fetches_unless_the_source_topic_is_compacted() {
     let stage = Stage::new(Script {
         empty_fetches: u32::MAX,
         ..Script::default()
@@ -313,7 +313,7 @@ fn records_that_never_come_are_an_error_unless_compaction_has_removed_them() {
 }
 
 #[test]
-fn a_copy_that_an_open_transaction_holds_back_is_not_complete() {
+fn import_reports_incomplete_while_the_source_has_an_open_transaction() {
     let stage = Stage::new(Script {
         open_at: Some(1),
         ..Script::default()
@@ -349,7 +349,7 @@ fn records_that_the_source_deleted_before_they_were_copied_are_reported_once() {
 }
 
 #[test]
-fn a_quota_and_a_broker_with_old_metadata_only_delay_the_copy() {
+fn import_completes_despite_throttling_and_stale_metadata_at_the_source() {
     let stage = Stage::new(Script {
         quota_bytes: Some(1 << 20),
         unknown_answers: 2,

@@ -10,7 +10,7 @@ pub(super) const QUEUES: &str = "docs/guides/QUEUES.md";
 pub(super) const SCHEMAS: &str = "docs/guides/SCHEMAS.md";
 
 #[test]
-fn the_guide_to_producing_keeps_keys_in_order_and_writes_a_tombstone() {
+fn the_commands_in_the_producing_guide_work_as_documented() {
     let mut page = Page::with_broker(PRODUCING);
     let orders = page.step("produce orders");
     let (_, later) = orders.split_once("ann ordered tea").unwrap();
@@ -28,7 +28,7 @@ fn the_guide_to_producing_keeps_keys_in_order_and_writes_a_tombstone() {
 }
 
 #[test]
-fn the_guide_to_consuming_reads_ranges_and_continues_in_a_group() {
+fn the_commands_in_the_consumer_guide_print_the_expected_records() {
     let mut page = Page::with_broker(CONSUMING);
     page.step("produce orders");
     let all = "tea\nmilk\nhoney\n";
@@ -39,7 +39,7 @@ fn the_guide_to_consuming_reads_ranges_and_continues_in_a_group() {
 }
 
 #[test]
-fn the_guide_to_transactions_shows_only_the_committed_import() {
+fn the_produce_and_consume_examples_in_the_transactions_guide_work_as_documented() {
     let mut page = Page::with_broker(TRANSACTIONS);
     page.step("ann:3");
     page.step("carl:2");
@@ -49,7 +49,7 @@ fn the_guide_to_transactions_shows_only_the_committed_import() {
 }
 
 #[test]
-fn the_guide_to_queues_rejects_a_job_and_redrives_it() {
+fn the_example_commands_in_the_queues_guide_work_as_documented() {
     let mut page = Page::with_broker(QUEUES);
     page.step("queue create mail");
     page.step("queue work").assert_has("hello");
@@ -65,7 +65,7 @@ fn the_guide_to_queues_rejects_a_job_and_redrives_it() {
 }
 
 #[test]
-fn the_guide_to_schemas_decodes_records_and_refuses_an_incompatible_version() {
+fn the_commands_in_the_schema_guide_work_as_documented() {
     let mut page = Page::with_broker(SCHEMAS);
     let sale = r#"{"item":"tea"}"#;
     page.step("--schema latest").assert_has(sale);

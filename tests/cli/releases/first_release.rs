@@ -54,14 +54,14 @@ fn upgrade_and_grow(fixture: &Fixture, mut cluster: Cluster) {
 }
 
 #[test]
-fn a_new_node_joins_from_an_old_snapshot() {
+fn a_new_node_joins_from_a_metadata_snapshot_written_by_the_first_release() {
     let fixture = fixture("clean");
     upgrade_and_grow(&fixture, fixture.start());
     assert!(snapshot(&fixture.work.path().join("new")).is_some());
 }
 
 #[test]
-fn a_new_node_joins_from_old_entries() {
+fn a_new_node_joins_from_a_metadata_log_written_by_the_first_release() {
     let fixture = fixture("cluster");
     upgrade_and_grow(&fixture, fixture.start());
     assert_eq!(snapshot(&fixture.work.path().join("new")), None);
@@ -69,7 +69,7 @@ fn a_new_node_joins_from_old_entries() {
 
 #[test]
 #[ignore = "writes 5,000 entries of metadata; .ci/rolling-upgrade runs it"]
-fn old_metadata_outlasts_a_new_snapshot() {
+fn a_cluster_upgraded_from_the_first_release_restarts_from_a_new_metadata_snapshot() {
     let fixture = fixture("cluster");
     let mut cluster = fixture.start();
     fill_metadata_log(cluster.processes(), "reborn");
@@ -79,7 +79,7 @@ fn old_metadata_outlasts_a_new_snapshot() {
 }
 
 #[test]
-fn an_old_data_directory_needs_no_security_mode_until_it_has_been_secured() {
+fn a_broker_upgraded_from_the_first_release_starts_without_the_security_mode_setting() {
     let fixture = fixture("bounds");
     let work = &fixture.work;
     let open = work.launch("node-1", "0.0.0.0:0");
@@ -116,7 +116,7 @@ fn an_old_data_directory_needs_no_security_mode_until_it_has_been_secured() {
 }
 
 #[test]
-fn a_directory_that_cannot_be_opened_says_why_and_is_unchanged() {
+fn startup_names_a_corrupt_or_too_new_file_and_leaves_the_data_directory_unchanged() {
     let fixture = fixture("clean");
     let node = fixture.work.path().join("node-1");
     let content = || -> BTreeMap<PathBuf, Vec<u8>> {

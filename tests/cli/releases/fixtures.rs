@@ -241,7 +241,7 @@ fn every_release_and_every_metadata_version_has_fixtures() {
 }
 
 #[test]
-fn every_fixture_opens_whole_and_takes_new_records() {
+fn data_directories_of_all_releases_open_intact_and_accept_new_records() {
     let mut waiting: Vec<(PathBuf, String)> = Vec::new();
     for dir in entries(&releases_dir()).iter().filter(|dir| dir.is_dir()) {
         waiting.extend(names(dir).into_iter().map(|name| (dir.clone(), name)));

@@ -151,7 +151,7 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
 /// In an upgrade, a broker of the previous release may also receive such a snapshot.
 #[test]
 #[ignore = "needs the previous release in PREVIOUS_BINARY; .ci/rolling-upgrade runs it"]
-fn the_previous_release_reads_the_snapshot_of_this_build() {
+fn the_previous_release_reads_a_metadata_snapshot_written_by_this_build() {
     let old = Workdir::with_program(&previous());
     let address = free_addresses(1).remove(0);
     let run = |line: &str| old.ok(&format!("{line} -b {address}"));
@@ -185,7 +185,7 @@ fn the_previous_release_reads_the_snapshot_of_this_build() {
 
 #[test]
 #[ignore = "needs the previous release in PREVIOUS_BINARY; .ci/rolling-upgrade runs it"]
-fn the_previous_release_takes_a_killed_broker_back_until_the_upgrade() {
+fn a_killed_broker_can_be_downgraded_until_the_metadata_version_is_raised() {
     let (old, new) = (Workdir::with_program(&previous()), Workdir::new());
     let address = free_addresses(1).remove(0);
     let launch = old.launch("node", &address);

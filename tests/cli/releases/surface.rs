@@ -81,7 +81,7 @@ fn exceptions(release: &Path) -> Vec<String> {
 }
 
 #[test]
-fn no_compatibility_exception_has_been_added() {
+fn the_list_of_allowed_breaking_changes_has_not_grown() {
     const REMEDY: &str = "no exception is added: keep what the release offered";
     let of_the_first_release = [
         "api Discover: v1 response",
@@ -111,7 +111,7 @@ fn no_compatibility_exception_has_been_added() {
 }
 
 #[test]
-fn nothing_that_a_release_offered_is_gone() {
+fn no_released_command_flag_setting_metric_or_api_has_been_removed() {
     let now = observe();
     let mut problems = Vec::new();
     for release in releases() {
@@ -130,7 +130,7 @@ fn nothing_that_a_release_offered_is_gone() {
 }
 
 #[test]
-fn the_surface_comparison_reports_removed_entries_and_changed_types() {
+fn the_compatibility_check_reports_removed_entries_and_changed_types() {
     let surface = |json: &str| serde_json::from_str::<Surface>(json).unwrap();
     let release =
         surface(r#"{"a": [], "b": ["-x", ".c number", ".d null", ".e string", ".f null"]}"#);

@@ -26,7 +26,7 @@ fn drill(cli: &impl Cli, is_so: impl Fn(&Value) -> bool) -> Value {
 }
 
 #[test]
-fn a_lost_cluster_comes_back_on_fewer_brokers() {
+fn tier_recover_restores_a_lost_cluster_onto_fewer_brokers() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("old");
     fs::create_dir(&data).unwrap();
@@ -84,7 +84,7 @@ fn a_lost_cluster_comes_back_on_fewer_brokers() {
 }
 
 #[test]
-fn a_queue_comes_back_with_its_unfinished_records() {
+fn tier_recover_restores_a_queue_with_its_unfinished_records() {
     let dir = tempfile::tempdir().unwrap();
     let old = empty(dir.path(), "old");
     old.ok(&format!("{CREATE} mail.dead"));
@@ -103,7 +103,7 @@ fn a_queue_comes_back_with_its_unfinished_records() {
 }
 
 #[test]
-fn only_force_takes_the_store_of_a_live_cluster_and_that_can_be_undone() {
+fn taking_over_the_object_store_of_a_live_cluster_needs_force_and_is_reversible() {
     let dir = tempfile::tempdir().unwrap();
     // A cluster whose catalog is half an interval late counts as gone.
     let args = [
@@ -160,7 +160,7 @@ fn throttled() -> (TempDir, Broker) {
 }
 
 #[test]
-fn a_recovery_fails_if_the_store_vanishes_and_completes_when_it_is_back() {
+fn the_tier_recover_command_can_be_rerun_after_an_object_store_outage_made_it_fail() {
     let (dir, new) = throttled();
     let (store, away) = (dir.path().join("store"), dir.path().join("away"));
     let mut command = new.command("tier recover --force");
@@ -177,7 +177,7 @@ fn a_recovery_fails_if_the_store_vanishes_and_completes_when_it_is_back() {
 }
 
 #[test]
-fn an_interrupted_recovery_is_continued() {
+fn the_tier_recover_command_resumes_when_it_is_rerun_after_being_killed() {
     let (_dir, new) = throttled();
     let mut first = new.start_printing("tier recover --force");
     until("the topic exists", || {
@@ -195,7 +195,7 @@ fn an_interrupted_recovery_is_continued() {
 }
 
 #[test]
-fn topics_stay_recoverable_after_another_cluster_has_started_on_their_store() {
+fn tiered_topics_stay_recoverable_after_a_new_cluster_has_started_on_the_same_object_store() {
     let dir = tempfile::tempdir().unwrap();
     let old = empty(dir.path(), "old");
     old.ok(CREATE);
@@ -225,7 +225,7 @@ fn topics_stay_recoverable_after_another_cluster_has_started_on_their_store() {
 }
 
 #[test]
-fn a_cluster_keeps_using_its_store_after_quorum_recovery() {
+fn tiered_storage_keeps_working_after_quorum_recovery() {
     let dir = tempfile::tempdir().unwrap();
     let old = empty(dir.path(), "data");
     old.ok(CREATE);
@@ -286,7 +286,7 @@ fn recovering_a_compacted_topic_with_missing_objects_requires_the_give_up_flag()
 }
 
 #[test]
-fn schemas_are_uploaded_once_and_their_loss_is_reported() {
+fn the_tier_recover_command_warns_if_the_schemas_in_remote_storage_are_corrupt() {
     let dir = tempfile::tempdir().unwrap();
     let args = [
         "--set",

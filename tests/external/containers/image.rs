@@ -68,7 +68,7 @@ impl Drop for Container {
 }
 
 #[test]
-fn one_container_is_a_broker_that_keeps_its_data() {
+fn a_broker_container_keeps_its_records_across_a_stop_and_a_kill() {
     let container = Container::start();
     // For buckets.
     let authorities = "/etc/ssl/certs/ca-certificates.crt";
@@ -100,7 +100,7 @@ fn one_container_is_a_broker_that_keeps_its_data() {
 
 /// The image exposes the port for Kafka's clients, so its listener must be open beyond the container.
 #[test]
-fn clients_of_kafka_on_the_host_are_served() {
+fn a_kafka_client_on_the_host_reaches_the_broker_through_the_published_port() {
     let (_, host) = unique();
     let container = Container::start_with(&["--publish", &format!("{host}:9092:9092")]);
     let address = format!("{host}:9092").parse().unwrap();
@@ -118,7 +118,7 @@ fn clients_of_kafka_on_the_host_are_served() {
 }
 
 #[test]
-fn a_broker_that_does_not_answer_is_unhealthy() {
+fn the_container_health_check_fails_while_the_broker_does_not_respond() {
     let container = Container::start();
     // The broker process is suspended; the container keeps running.
     docker(&["kill", "--signal", "STOP", &container.name]).ok();

@@ -89,7 +89,7 @@ async fn give_leads(health: &Health, topics: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_get_past_a_leader_that_is_cut_off() {
+async fn clients_switch_to_the_new_leader_when_the_old_one_is_isolated_from_other_brokers() {
     let (network, dir) = (Namespaces::new(BROKERS), tempfile::tempdir().unwrap());
     let brokers = start(&network, dir.path());
     let others = &brokers.0.seeds()[..VICTIM];

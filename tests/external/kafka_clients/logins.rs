@@ -10,7 +10,7 @@ use super::{Runtime, driver, finish, start_with};
 const MECHANISMS: [&str; 3] = ["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_client_logs_in() {
+async fn every_client_library_authenticates_to_a_secured_cluster() {
     let secured = Secured::default();
     let cluster = start_with(|config| {
         secured.configure(config, SecurityMode::On);

@@ -25,7 +25,7 @@ async fn run_at(cluster: &EmbeddedCluster, line: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_continues_in_the_promoted_mirror() {
+async fn a_consumer_group_resumes_from_its_offsets_after_mirror_promotion() {
     let (source, target) = tokio::join!(start(), start());
     run_at(&source, &format!("topic create mirrored -p {PARTITIONS}")).await;
     // The group stops within a transaction, after aborted ones.

@@ -22,12 +22,12 @@ const QUICK_START: &str = "-XX:TieredStopAtLevel=1";
 const KINDS: [&str; BROKERS] = ["java", "librdkafka", "native"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn java_shares_and_administers_queues() {
+async fn the_java_client_consumes_from_and_administers_share_groups() {
     assert_eq!(run(Runtime::Java4, "Queues.java").await, [2]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn librdkafka_shares_queues() {
+async fn librdkafka_consumes_from_a_queue_as_a_share_consumer() {
     assert_eq!(run(Runtime::Python, "queues.py").await, [1]);
 }
 
@@ -43,7 +43,7 @@ async fn run(runtime: Runtime, name: &str) -> Vec<u32> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn different_workers_share_a_queue_while_they_and_brokers_are_killed() {
+async fn mixed_client_libraries_finish_a_queue_despite_worker_and_broker_kills() {
     let mut cluster = start_with(|config| embedded::quick(0, config)).await;
     let client = embedded::client(&cluster).await;
     embedded::create_replicated(&client, JOBS, 3).await;

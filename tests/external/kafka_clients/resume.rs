@@ -21,7 +21,7 @@ const STEPS: [&str; 5] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn flinks_commit_works_twice_and_across_a_change_of_coordinator() {
+async fn a_flink_style_resumed_commit_is_idempotent_and_survives_coordinator_failover() {
     let mut cluster = start_with(|config| config.coordinators.transaction_partitions = 1).await;
     let topics = [(Runtime::Java4, "java-4"), (Runtime::Java3, "java-3")];
     let mut jobs = topics.map(|(runtime, topic)| {

@@ -15,7 +15,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use super::{BROKERS, Runtime, driver, start_with};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn serializers_exchange_records_while_brokers_are_killed() {
+async fn schema_registry_serializers_interoperate_while_brokers_are_killed() {
     let secured = Secured::default();
     let cluster = start_with(|config| {
         secured.configure(config, SecurityMode::On);

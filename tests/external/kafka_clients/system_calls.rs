@@ -45,7 +45,7 @@ fn calls_per_round(broker: &BrokerProcess, mut round: impl FnMut()) -> f64 {
 }
 
 #[test]
-fn kafka_s_protocol_costs_no_more_system_calls() {
+fn the_kafka_protocol_needs_about_as_many_system_calls_as_the_native_protocol() {
     let dir = tempfile::tempdir().unwrap();
     let address = free_loopback_addresses(1).unwrap()[0];
     let listener = format!("kafka.listeners={address}");

@@ -26,7 +26,7 @@ async fn write_and_evict(cluster: &EmbeddedCluster) -> Admin {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn java_and_librdkafka_read_the_tier_across_a_failover() {
+async fn java_and_librdkafka_read_from_tiered_storage_across_a_leader_failover() {
     let store = tempfile::tempdir().unwrap();
     let mut cluster = start_with(|config| {
         config.tier.store = Some(format!("file://{}", store.path().display()));
@@ -62,7 +62,7 @@ async fn java_and_librdkafka_read_the_tier_across_a_failover() {
 
 /// Has a cluster of its own, because the short time limit could fail a look-up by time.
 #[tokio::test(flavor = "multi_thread")]
-async fn librdkafka_reads_everything_after_an_outage_of_the_store() {
+async fn librdkafka_reads_all_records_after_an_object_store_outage() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = start_with(|config| {
         config.tier.store = Some(format!("file://{}/store", dir.path().display()));

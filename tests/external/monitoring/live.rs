@@ -169,7 +169,7 @@ fn closed_cluster(dir: &Path) -> (Cluster, String) {
 }
 
 #[test]
-fn every_expression_has_a_value_and_real_faults_fire_their_alerts() {
+fn every_prometheus_query_returns_data_and_injected_faults_fire_their_alerts() {
     let dir = tempfile::tempdir().unwrap();
     let (dir, pki) = (dir.path(), dir.path().join("pki"));
     let (mut cluster, kafka) = closed_cluster(dir);

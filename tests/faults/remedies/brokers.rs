@@ -56,7 +56,7 @@ async fn doctor_reports_a_dead_broker_and_its_partitions_until_it_restarts() {
 
 /// Two brokers fail together, and only one comes back, without a proof that its disk is whole.
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_reports_a_waiting_partition_until_a_broker_restart_or_unclean_election() {
+async fn doctor_reports_a_leaderless_partition_until_a_broker_restart_or_unclean_election() {
     let (mut cluster, patient) = Patient::cluster(2, |_, _| {}).await;
     let operator = &patient.operator;
     patient.create_with("orders", 1, 2).await;
@@ -103,7 +103,7 @@ async fn doctor_reports_a_leader_elected_without_comparing_all_replica_logs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_reports_no_controller_until_the_failed_majority_restarts() {
+async fn the_doctor_command_reports_a_missing_controller_while_a_majority_of_voters_is_down() {
     let (mut cluster, patient) = Patient::cluster(3, |_, _| {}).await;
     let operator = &patient.operator;
     patient.create_with("orders", 1, 3).await;
@@ -156,7 +156,8 @@ async fn doctor_reports_a_dead_broker_as_unreachable_before_it_is_fenced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_reports_a_forming_cluster_until_new_brokers_become_voters() {
+async fn the_doctor_command_reports_a_new_cluster_as_degraded_until_joining_brokers_become_voters()
+{
     // A node must keep up for an election timeout before it votes.
     let (first, patient) =
         Patient::start(|config| config.cluster.election_timeout = Duration::from_secs(8)).await;

@@ -38,7 +38,7 @@ fn make_unreadable(log: &mut [u8], group: &[u8]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_reports_a_coordinator_with_an_unreadable_record_until_another_replica_leads() {
+async fn the_doctor_command_reports_a_group_coordinator_that_cannot_decode_its_offsets_log() {
     let (mut cluster, patient) =
         Patient::cluster(3, |_, config| config.coordinators.group_partitions = 1).await;
     let operator = &patient.operator;

@@ -85,7 +85,8 @@ async fn doctor_reports_slow_syncs_until_the_disk_is_repaired() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_reports_a_loading_coordinator_while_its_log_has_io_errors() {
+async fn the_doctor_command_reports_a_group_coordinator_that_is_stuck_loading_because_of_io_errors()
+{
     let dir = tempfile::tempdir().unwrap();
     let launch = launch(dir.path());
     let (broker, patient) = start(&launch).await;

@@ -72,7 +72,7 @@ async fn doctor_reports_a_link_between_brokers_that_is_cut_in_one_direction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_is_cut_off_is_not_offered_for_removal_until_it_is_dead() {
+async fn doctor_suggests_removing_a_dead_broker_but_not_an_isolated_one() {
     let (mut cluster, patient) = start().await;
     let operator = &patient.operator;
     cluster.network().set_brokers_link(2, Link::Cut);

@@ -25,7 +25,7 @@ async fn next(jobs: &mut Jobs) -> Job {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_reports_a_queue_filled_by_one_key_and_a_missing_dead_letter_topic() {
+async fn the_doctor_command_reports_a_full_queue_and_a_missing_dead_letter_topic() {
     let (broker, patient) = start().await;
     let (client, operator) = (&patient.client, &patient.operator);
     let producer = client.producer().build();

@@ -99,7 +99,7 @@ async fn damage_prices(patient: &Patient, broker: &EmbeddedBroker) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_reports_a_damaged_sole_replica_until_the_damage_is_trimmed() {
+async fn following_the_advice_of_doctor_brings_a_corrupt_unreplicated_partition_back_online() {
     let often = Some(Duration::from_secs(1));
     let (mut broker, patient) =
         Patient::start(|config| config.storage.scrub_interval = often).await;

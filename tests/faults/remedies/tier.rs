@@ -95,7 +95,7 @@ async fn doctor_reports_an_object_store_that_another_cluster_owns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_reports_a_topic_that_a_recovery_left_locked() {
+async fn doctor_reports_a_topic_left_locked_by_an_unfinished_recovery_from_tiered_storage() {
     let (_broker, patient) = Patient::start(|_| {}).await;
     let operator = &patient.operator;
     let locked = orders().config(RESTORE_ID, RECOVERY_ID.to_string());
@@ -132,7 +132,7 @@ async fn doctor_reports_uploads_blocked_by_an_open_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_reports_records_lost_from_the_object_store_until_repair_and_trim() {
+async fn doctor_reports_records_lost_from_the_object_store_until_its_suggested_commands_are_run() {
     let (dir, mut broker, patient) = start().await;
     let operator = &patient.operator;
     operator
@@ -187,7 +187,7 @@ async fn records_after_a_conflict(remedy: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tier_repair_or_drop_resolves_a_restored_directory_that_is_older_than_the_store() {
+async fn the_tier_repair_and_drop_commands_each_fix_a_data_directory_older_than_the_object_store() {
     let records = tokio::join!(
         records_after_a_conflict("highwater tier repair TOPIC --use-store"),
         records_after_a_conflict("highwater tier drop TOPIC"),

@@ -123,19 +123,19 @@ fn assert_early_fencings(plan_of: fn(u64) -> Plan, flags: &str) {
 }
 
 #[test]
-fn no_broker_that_is_fenced_early_has_a_lease() {
+fn a_broker_fenced_before_its_session_timeout_holds_no_leader_lease() {
     let plan_of = |seed| Plan::with(seed, Focus::Silences);
     assert_early_fencings(plan_of, " --focus silences");
 }
 
 #[test]
-fn a_single_fault_causes_a_quick_failover_only_if_the_leader_is_dead() {
+fn under_a_single_injected_fault_only_a_dead_leader_is_fenced_before_its_session_timeout() {
     let plan_of = |seed| Plan::with(seed, Focus::LoneFaults);
     assert_early_fencings(plan_of, " --focus lone-faults");
 }
 
 #[test]
-fn a_healthy_core_takes_writes_whatever_the_other_brokers_do() {
+fn a_healthy_majority_accepts_writes_despite_lasting_faults_on_other_brokers() {
     let seeds = seeds();
     let count = ((seeds.end - seeds.start) / SEEDS_PER_LASTING).max(10);
     let plan_of = |seed| Plan::with(seed, Focus::Liveness);

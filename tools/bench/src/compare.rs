@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ratio_is_the_median_of_the_pairs_and_not_the_ratio_of_the_medians() {
+    fn comparing_two_benchmarks_reports_the_median_ratio_of_their_paired_runs() {
         let run = |rate: u32| json!({ "records_per_s": rate });
         let pairs = [(10, 20), (100, 200), (40, 10)].map(|(old, new)| (run(old), run(new)));
         let expected = Figure {

@@ -133,7 +133,7 @@ mod tests {
     use super::Check;
 
     #[test]
-    fn a_gap_a_repetition_and_a_wrong_size_are_noticed() {
+    fn the_consumer_detects_skipped_offsets_duplicates_and_wrong_value_sizes() {
         let (partition, value) = (PartitionId::new(0), Some(&b"abcd"[..]));
         let mut check = Check::new(4);
         check.take(partition, Offset::new(7), value).unwrap();

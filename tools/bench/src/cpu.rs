@@ -99,7 +99,7 @@ mod tests {
     use super::{own_cpu_time, parse_cpu_time, parse_minor_faults, parse_resident_anonymous};
 
     #[test]
-    fn cpu_time_and_faults_are_found_behind_any_process_name() {
+    fn proc_stat_is_parsed_even_if_the_process_name_contains_parentheses() {
         let stat = "12 (a) b (c) S 1 2 3 4 5 6 7 8 9 10 150 50 0 0 20 0 1 0 99 1 1";
         assert_eq!(parse_cpu_time(stat), Some(Duration::from_secs(2)));
         assert_eq!(parse_cpu_time("12 (a) S 1 2"), None);

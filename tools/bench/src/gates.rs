@@ -112,7 +112,7 @@ mod tests {
     use super::{CLIENT_NAME, Duration, Gates, NodeId};
 
     #[test]
-    fn set_deaf_blocks_connections_from_brokers_but_not_from_clients() {
+    fn the_fault_proxy_can_block_broker_connections_while_forwarding_clients() {
         let broker = net::TcpListener::bind("127.0.0.1:0").unwrap();
         let gate = free_loopback_addresses(1).unwrap()[0].to_string();
         let listen = [broker.local_addr().unwrap().to_string()];

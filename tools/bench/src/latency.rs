@@ -105,7 +105,7 @@ mod tests {
     use super::{Latencies, Percentiles};
 
     #[test]
-    fn percentiles_are_microseconds() {
+    fn latency_percentiles_are_reported_in_microseconds() {
         let mut latencies = Latencies::new();
         latencies.record_many(Duration::from_micros(10), 99);
         latencies.record(Duration::from_millis(1));
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn the_median_of_runs_is_taken_per_percentile() {
+    fn combining_benchmark_runs_takes_the_median_of_each_latency_percentile() {
         let run = |micros: f64| Percentiles {
             p50: micros,
             p90: micros,

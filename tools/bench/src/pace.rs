@@ -104,7 +104,7 @@ mod tests {
     use super::{Pace, Schedule};
 
     #[test]
-    fn records_are_due_evenly() {
+    fn the_schedule_spaces_records_evenly_at_the_target_rate() {
         let start = Instant::now();
         let schedule = Schedule::new(start, 1000);
         assert_eq!(schedule.due(0), start);
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_wait_is_never_too_short() {
+    async fn wait_until_never_returns_before_the_given_instant() {
         let pace = Pace::new().unwrap();
         for micros in [0, 100, 3000] {
             let due = Instant::now() + Duration::from_micros(micros);

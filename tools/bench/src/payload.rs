@@ -58,7 +58,7 @@ mod tests {
     use super::Payload;
 
     #[test]
-    fn values_have_the_length_asked_for_however_long() {
+    fn generated_payloads_have_the_requested_length() {
         for length in [1, 100, 1 << 20, 3 << 20] {
             let mut payload = Payload::new(length);
             assert!(payload.next_many(5).all(|value| value.len() == length));

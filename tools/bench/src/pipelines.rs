@@ -249,7 +249,7 @@ mod tests {
     use super::{Method, Pipeline};
 
     #[test]
-    fn the_faster_pipeline_and_the_most_frequent_method_are_selected() {
+    fn the_baseline_benchmark_selects_the_io_method_that_is_fastest_most_often() {
         let (slow, fast) = (Pipeline::new(Write, 1.0), Pipeline::new(Splice, 2.0));
         assert_eq!((slow.faster(fast), fast.faster(slow)), (fast, fast));
         assert_eq!(

@@ -208,7 +208,7 @@ mod tests {
     use super::Share;
 
     #[test]
-    fn record_numbers_convert_between_global_and_per_producer_numbering() {
+    fn a_producers_record_index_round_trips_through_the_benchmark_wide_index() {
         for index in 0..3 {
             let share = Share {
                 index,

@@ -88,7 +88,7 @@ mod tests {
     use crate::peer::patterned_bytes;
 
     #[test]
-    fn a_stream_is_written_and_passed_on_whole() {
+    fn the_replication_baseline_benchmark_stores_and_forwards_every_byte_it_receives() {
         let sent = patterned_bytes(2 * CHUNK_BYTES + 17);
         let (mut file, mut passed) = (tempfile::tempfile().unwrap(), Vec::new());
         let pass = |chunk: &[u8]| {

@@ -171,7 +171,7 @@ mod tests {
     use crate::peer::patterned_bytes;
 
     #[test]
-    fn a_bare_stream_returns_all_records_that_have_arrived_in_one_read() {
+    fn one_read_returns_the_data_of_all_tls_records_that_have_arrived() {
         let dir = tempfile::tempdir().unwrap();
         let pki = Pki::create(dir.path(), None).unwrap();
         let hosts = [Ipv4Addr::LOCALHOST.to_string()];

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_page_of_each_stride_is_kept() {
+    fn the_memory_warm_up_before_a_benchmark_keeps_only_a_few_pages_allocated() {
         let page = page_bytes() as u64;
         let (held, pipes) = hold(10 * stride_bytes(page)).unwrap();
         assert_eq!(held.metadata().unwrap().blocks() * 512, 10 * page);
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stride_is_whole_pages_and_shorter_than_a_block() {
+    fn memory_warm_up_keeps_one_page_in_every_2_mib_for_any_page_size() {
         for (page, pages) in [(4 << 10, 509), (16 << 10, 125), (64 << 10, 29)] {
             assert_eq!(stride_bytes(page), pages * page);
         }

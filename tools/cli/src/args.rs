@@ -206,12 +206,12 @@ mod tests {
     }
 
     #[test]
-    fn the_declarations_do_not_contradict_each_other() {
+    fn the_cli_definition_passes_the_debug_assertions_of_clap() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn every_verb_is_in_the_document() {
+    fn the_cli_reference_lists_every_top_level_command() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/CLI.md");
         let document = std::fs::read_to_string(path).unwrap();
         let table = document.lines().filter(|line| line.starts_with('|'));
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn every_spelling_that_scripts_rely_on_is_understood() {
+    fn command_lines_that_scripts_rely_on_parse_successfully() {
         for line in [
             "broker",
             "broker --config f.toml --data-dir d --listen h:1 --admin h:2 --node-id 3 --seed a:1 --seed b:2 --set a=b --set c=d",
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn every_command_of_the_operations_document_is_understood() {
+    fn every_example_command_in_the_operations_docs_parses() {
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
         let pages = [
             "../../docs/operating/OPERATIONS.md",
@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn options_of_a_noun_may_stand_anywhere_behind_it() {
+    fn bootstrap_and_output_options_are_accepted_before_or_after_the_subcommand() {
         let topic_args = |line: &str| match parse(line).map(|cli| cli.verb) {
             Ok(Verb::Topic(args)) => args,
             _ => panic!("{line}"),

@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_shows_moves_the_pause_reason_and_absent_nodes() {
+    fn the_balance_status_output_shows_reassignments_why_they_are_paused_and_offline_brokers() {
         assert_eq!(
             to_text(&sample(), UNDER_WAY),
             "\
@@ -367,7 +367,7 @@ all   sending    2.0 MiB/s
     }
 
     #[test]
-    fn a_plan_with_only_waiting_moves_does_not_count_as_balanced() {
+    fn a_cluster_is_not_reported_as_balanced_while_replica_moves_wait_for_disk_space() {
         let mut plan = sample();
         plan.moves.clear();
         assert!(expect_balanced(&plan).is_err());
@@ -387,7 +387,7 @@ all   sending    2.0 MiB/s
     }
 
     #[test]
-    fn a_watch_goes_on_while_healing_is_paused() {
+    fn the_cli_does_not_treat_paused_partition_balancing_as_finished() {
         let mut status = sample();
         status.moves.clear();
         status.waiting = 0;

@@ -355,7 +355,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_level_for_the_broker_covers_its_quorum() {
+    fn the_log_level_of_the_broker_crate_also_applies_to_the_quorum_crate() {
         assert_eq!(log_filter("info"), "openraft=off,info");
         assert_eq!(
             log_filter("warn,highwater_broker=debug"),

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_that_does_not_exist_is_not_found() {
+    fn explaining_a_misspelled_setting_fails_and_suggests_the_correct_name() {
         let failure = unknown(&explain("retention.sm").unwrap_err());
         assert_eq!(failure.exit, Exit::NotFound);
         assert!(failure.message.contains("retention.ms"), "{failure}");

@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_command_that_a_check_recommends_is_understood() {
+    fn every_command_that_doctor_recommends_parses() {
         for command in checks().filter_map(|check| check.command) {
             let command = with_options(command, &["-b", "h:1", "--user", "ann"]);
             let parsed = crate::args::Cli::try_parse_from(command.split(' '));
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_get_the_options_that_choose_the_user() {
+    fn only_credential_options_are_copied_into_recommended_commands() {
         let line = "highwater doctor -b h:1 --user ann --timeout 2s --tls-trust=ca.pem --skip a --client-config c.toml";
         let options = credentials(line.split(' ').map(str::to_owned));
         let expected = "--user ann --tls-trust=ca.pem --client-config c.toml";
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_wrapped_and_cannot_move_the_cursor() {
+    fn wrap_breaks_long_lines_and_replaces_control_characters() {
         let text = wrap("  ", &format!("\x1b[2J {}", "word ".repeat(30)));
         assert!(text.starts_with("  \u{fffd}[2J word"), "{text}");
         assert_eq!(text.lines().count(), 2);

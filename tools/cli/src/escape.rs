@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_escape_becomes_its_byte() {
+    fn backslash_escape_sequences_are_decoded_to_their_bytes() {
         assert_eq!(
             unescape(r"a\n\t\r\0\\\x1f\xFFä").unwrap(),
             b"a\n\t\r\0\\\x1f\xff\xc3\xa4"

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_url_is_an_address_and_a_path() {
+    fn a_health_check_url_is_parsed_into_an_address_and_a_path() {
         for (url, expected) in [
             ("http://h:1/readyz", target("h:1", "/readyz")),
             ("http://h:1", target("h:1", "/readyz")),
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wildcard_address_is_replaced_by_loopback() {
+    fn the_health_command_replaces_a_wildcard_listen_address_with_loopback() {
         assert_eq!(reachable("0.0.0.0:7180"), "127.0.0.1:7180");
         assert_eq!(reachable("[::]:7180"), "[::1]:7180");
         assert_eq!(reachable("10.0.0.1:7180"), "10.0.0.1:7180");

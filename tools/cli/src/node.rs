@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shown_state_ranks_shutdown_over_fenced_over_draining() {
+    fn the_displayed_node_state_prefers_stopped_to_fenced_and_fenced_to_draining() {
         let mut broker = sample(1);
         assert_eq!(state(&broker), "online");
         broker.draining = true;

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_shows_what_it_adds_and_removes() {
+    fn a_reassignment_is_displayed_as_added_and_removed_broker_ids() {
         let mut partition = sample(0, &[1, 2, 3, 4], &[1, 2, 3]);
         assert_eq!(moving(&partition), "-");
         partition.adding = vec![NodeId::new(4)];

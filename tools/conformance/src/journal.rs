@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_busiest_second_is_found() {
+    fn most_in_a_second_returns_the_peak_event_count_of_any_one_second_window() {
         let events = [0, 10, 900, 1500, 1600, 1700, 1850, 9000].map(Duration::from_millis);
         assert_eq!(most_in_a_second(&events), 5);
         assert_eq!(most_in_a_second(&[]), 0);

@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batches_may_be_as_large_as_for_real_brokers() {
+    fn the_mock_log_has_the_same_batch_size_limit_as_a_real_broker() {
         let append = |bytes: usize| {
             let mut batch = BatchBuilder::new(Compression::None, None);
             batch.push(NOW, None, Some(&vec![b'x'; bytes]), &[]);

@@ -416,13 +416,13 @@ mod tests {
     use crate::transactions::TRANSACTIONAL_ID;
 
     #[test]
-    fn names_are_unique() {
+    fn scenario_names_are_unique() {
         let names: BTreeSet<_> = SCENARIOS.iter().map(|scenario| scenario.name).collect();
         assert_eq!(names.len(), SCENARIOS.len());
     }
 
     #[test]
-    fn task_instructions_mention_the_names_and_ranges_that_the_judge_expects() {
+    fn instructions_for_client_authors_name_the_topics_and_values_that_each_scenario_needs() {
         let says = |task: Task, words: &[&str]| {
             for word in words {
                 let word = format!("`{word}`");
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn every_scenario_names_its_rule() {
+    fn every_scenario_cites_an_existing_section_of_the_protocol_reference() {
         let protocol = include_str!("../../../docs/reference/PROTOCOL.md");
         for Scenario { name, rule, .. } in SCENARIOS {
             let (section, paragraph) = rule.split_once(": ").unwrap_or((rule, ""));

@@ -89,7 +89,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_name_round_trips_through_one_url_path_segment(name in "[.~%+/?#a ä]{0,4}") {
+        fn names_with_special_characters_round_trip_through_url_path_encoding(name in "[.~%+/?#a ä]{0,4}") {
             let segment = segment(&name);
             prop_assert!(!segment.contains(['/', '?', '#']) && !matches!(&*segment, "" | "." | ".."));
             prop_assert_eq!(name_of(&segment), Some(name));

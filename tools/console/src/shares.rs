@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_user_does_not_take_all_of_a_pool() {
+    fn one_console_user_cannot_take_all_the_capacity_shared_with_other_users() {
         let pool = Pool::new(10, 6);
         let take = |user| pool.share(user).try_take(1);
         let fill = |user| -> Vec<_> { (0..100).map_while(|_| take(user).ok()).collect() };

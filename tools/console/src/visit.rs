@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_cannot_become_an_option() {
+    fn a_group_name_starting_with_a_dash_is_not_treated_as_an_option_in_a_displayed_cli_command() {
         let split = without_dashed_name(&["group", "forget", "-bevil", "--topic", "t"]);
         let others = vec!["group", "forget", "--topic", "t"];
         assert_eq!(split, Some((others, "-bevil")));

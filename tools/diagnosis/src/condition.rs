@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_go_from_offline_to_healthy() {
+    fn partition_health_is_classified_by_isr_size_and_min_isr() {
         let of =
             |replicas, in_sync| IsrMins::default().condition("t", &partition(replicas, in_sync));
         assert_eq!(of(4, 0), Condition::Offline);
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_with_fewer_replicas_than_its_topic_is_not_healthy() {
+    fn a_partition_with_fewer_replicas_than_the_replication_factor_is_not_healthy() {
         let mut partition = partition(2, 2);
         partition.replication_factor = Some(3);
         let condition = IsrMins::default().condition("t", &partition);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_is_moved_in_need_not_be_in_sync() {
+    fn a_partition_stays_healthy_while_a_replica_being_added_is_out_of_sync() {
         let mut partition = partition(3, 2);
         partition.adding = vec![NodeId::new(3)];
         let condition = IsrMins::default().condition("t", &partition);

@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_names_exactly_its_subjects() {
+    fn a_suggested_shell_command_quotes_resource_names_safely() {
         let delete = |names: &[&str]| command("group delete", names);
         let expected = "highwater group delete -- 'a b' -y";
         assert_eq!(delete(&["a b", "-y"]).as_deref(), Some(expected));

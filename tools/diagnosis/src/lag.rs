@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn group_rates_cover_the_last_30_seconds_and_restart_after_an_offset_reset() {
+    fn the_catch_up_time_of_a_consumer_group_is_estimated_from_recent_read_and_write_rates() {
         let (mut paces, start) = (Paces::default(), Instant::now());
         let mut add = |seconds, read, written| {
             let sample = Sample {

@@ -94,7 +94,7 @@ fn find(survey: &Survey, code: &str) -> Option<Finding> {
 }
 
 #[test]
-fn every_check_has_a_code_of_its_own_and_a_test_of_its_remedy() {
+fn every_doctor_check_has_a_unique_code_and_a_test_of_its_suggested_fix() {
     let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/faults/remedies");
     let files = std::fs::read_dir(dir).unwrap();
     let texts = files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap());

@@ -119,14 +119,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_lists_are_cut() {
+    fn a_long_list_is_shortened_to_three_items_and_a_count_of_the_rest() {
         assert_eq!(listed(1..2), "1");
         assert_eq!(listed(1..4), "1, 2 and 3");
         assert_eq!(listed(1..13), "1, 2, 3 and 9 more");
     }
 
     #[test]
-    fn a_name_cannot_add_a_command() {
+    fn quote_escapes_shell_metacharacters() {
         assert_eq!(quote("orders/0=1,2"), "orders/0=1,2");
         assert_eq!(quote(""), "''");
         assert_eq!(quote(r"a\'; touch x; #"), r"'a'\\''\''; touch x; #'");
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_cannot_become_an_option() {
+    fn suggested_commands_put_a_double_dash_before_a_name_that_starts_with_a_dash() {
         assert_eq!(argument("billing-7"), "billing-7");
         assert_eq!(argument("-y"), "-- -y");
     }
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_short() {
+    fn durations_are_formatted_with_at_most_two_units() {
         for (millis, expected) in [
             (0, "0s"),
             (7, "7ms"),
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bootstrap_option_is_inserted_before_the_end_of_options_marker() {
+    fn a_suggested_command_gets_the_bootstrap_option_before_any_double_dash() {
         let command = with_broker("highwater node describe 3", "h:1");
         assert_eq!(command, "highwater node describe 3 -b h:1");
         for name in ["-y", "a -- b"].map(argument) {

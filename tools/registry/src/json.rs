@@ -349,7 +349,7 @@ mod tests {
         }
 
         #[test]
-        fn the_grammar_is_that_of_serde_json(
+        fn the_json_parser_accepts_the_same_inputs_as_serde_json(
             text in any_json(),
             at: prop::sample::Index,
             removed in 0..2_usize,
@@ -364,7 +364,7 @@ mod tests {
         }
 
         #[test]
-        fn paths_find_what_serde_json_finds(text in any_json(), path in "[a-c0-2]{0,3}") {
+        fn json_path_lookups_agree_with_serde_json(text in any_json(), path in "[a-c0-2]{0,3}") {
             let whole: Value = serde_json::from_str(&text).unwrap();
             let pointer: String = path.chars().flat_map(|step| ['/', step]).collect();
             let steps = path.chars().map(|step| match step.to_digit(10) {
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_keep_their_digits() {
+    fn pretty_printing_json_preserves_the_exact_digits_of_numbers() {
         assert_eq!(
             indent(r#"{"id":9223372036854775807,"a":[1.10,{}],"b":[]}"#, false).unwrap(),
             "{\n  \"id\": 9223372036854775807,\n  \"a\": [\n    1.10,\n    {}\n  ],\n  \"b\": []\n}"
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn deep_nesting_costs_neither_stack_nor_quadratic_output() {
+    fn deeply_nested_json_causes_no_stack_overflow_or_quadratic_output() {
         let nested = |depth| "[".repeat(depth) + &"]".repeat(depth);
         let indented = indent(&nested(DEPTH_MAX), false).unwrap();
         assert!(indented.len() <= 2 * DEPTH_MAX * (2 * INDENT_MAX + 2));

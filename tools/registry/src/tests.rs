@@ -13,7 +13,7 @@ use self::mock::mock;
 use crate::{Registry, SchemaId, Where, diff, pretty};
 
 #[tokio::test]
-async fn an_endless_chain_of_references_is_refused() {
+async fn an_endless_chain_of_schema_references_is_refused() {
     let (address, _heads) = mock(|path| {
         let name = "a".repeat(path.len());
         json!({ "references": [{ "name": name, "subject": name, "version": 1 }] })
@@ -24,7 +24,7 @@ async fn an_endless_chain_of_references_is_refused() {
 }
 
 #[tokio::test]
-async fn a_fetched_schema_reports_its_memory_size_and_a_redirect_gives_a_url_hint() {
+async fn the_registry_client_fetches_a_schema_but_reports_an_http_redirect_as_an_error() {
     let (address, _heads) = mock(|path| match path {
         "/int" => json!({ "schema": "\"int\"" }),
         _ => json!(302),
@@ -41,7 +41,7 @@ async fn a_fetched_schema_reports_its_memory_size_and_a_redirect_gives_a_url_hin
 
 /// As when `consume --decode` waits for a pager.
 #[tokio::test]
-async fn a_connection_that_closed_while_the_thread_was_blocked_is_not_reused() {
+async fn the_registry_client_reconnects_if_the_server_has_closed_its_idle_connection() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let registry = Registry::at(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
     let (answered, connections) = channel();
@@ -68,7 +68,7 @@ async fn a_connection_that_closed_while_the_thread_was_blocked_is_not_reused() {
 }
 
 #[test]
-fn json_is_pretty_printed_lines_are_diffed_and_where_conditions_match_fields() {
+fn the_pretty_print_diff_and_json_filter_helpers_handle_edge_cases() {
     let text = pretty(r#"{"z":[ ],"a":["\\",",{\" "]}"#);
     assert_eq!(
         text,
@@ -123,7 +123,7 @@ fn mutations(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 }
 
 #[test]
-fn mutated_json_keeps_its_meaning_in_layouts_and_conditions() {
+fn pretty_printing_fuzzed_json_preserves_its_value_and_filter_results() {
     let record = r#"{"a":[[ ],{},"\\","é,{\" ",{"b":2.5}], "c.d":null,"e":{"\u0066":"tea"}}"#;
     let conditions: [Where; 4] =
         ["e.f=tea", "a.b=2.5", "c.d=null", "="].map(|one| one.parse().unwrap());
@@ -147,7 +147,7 @@ fn mutated_json_keeps_its_meaning_in_layouts_and_conditions() {
 }
 
 #[test]
-fn mutated_frames_split_into_an_id_and_the_rest() {
+fn a_schema_id_is_extracted_only_from_bytes_with_a_valid_wire_format_prefix() {
     for bytes in mutations(b"\0\0\0\0\x07x").chain(mutations(&[1; 18])) {
         for is_header in [false, true] {
             let is_framed = match bytes[..] {

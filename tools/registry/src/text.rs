@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn after_the_deadline_the_remaining_lines_are_removed_and_added() {
+    fn a_diff_that_times_out_marks_the_remaining_lines_as_removed_and_added() {
         let [old, new] = ["x\n", "y\n"].map(|line| line.repeat(6001) + "z\n" + line);
         let removed = old.lines().map(|line| ('-', line));
         let added = new.lines().map(|line| ('+', line));

@@ -421,7 +421,7 @@ mod tests {
     use super::ReadyLine;
 
     #[test]
-    fn the_line_of_a_ready_broker_has_its_addresses() {
+    fn client_and_admin_addresses_are_parsed_from_the_broker_startup_message() {
         let line = "highwater broker 1 ready: client 127.0.0.1:4711 admin [::1]:1 data /a b";
         let ready = ReadyLine::parse(line).unwrap();
         assert_eq!(ready.client.to_string(), "127.0.0.1:4711");

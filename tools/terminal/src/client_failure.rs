@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_name_or_port_comes_with_advice() {
+    fn a_connect_error_for_a_wrong_host_or_port_includes_a_hint() {
         for (address, kind, words) in [
             ("h:9092", ErrorKind::NotFound, "check the name"),
             ("h:9092", ErrorKind::ConnectionRefused, "try -b h:7171"),
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn the_client_s_advice_survives_context() {
+    fn a_client_error_wrapped_in_anyhow_context_keeps_its_exit_code_and_hint() {
         let error = ConnectError::TimedOut {
             address: Arc::from("h:1"),
             after: Duration::from_secs(1),
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_get_their_own_status() {
+    fn broker_error_codes_map_to_matching_exit_codes() {
         let refused = |code: ErrorCode| {
             Failure::from(AdminError::Refused {
                 subject: "orders".to_owned(),
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stalled_reader_is_a_timeout_with_the_last_cause_s_advice() {
+    fn a_read_stalled_by_connection_failures_exits_as_a_timeout_with_a_troubleshooting_hint() {
         let connect = ConnectError::TimedOut {
             address: Arc::from("h:1"),
             after: Duration::from_secs(1),
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hint_for_a_replication_factor_also_fits_one_that_is_too_low() {
+    fn the_invalid_replication_factor_hint_mentions_min_insync_replicas() {
         let hint = meaning(ErrorCode::InvalidReplicationFactor).1.unwrap();
         assert!(hint.contains("min.insync.replicas"), "{hint}");
         assert!(!hint.contains("node list"), "{hint}");

@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_cannot_control_the_terminal() {
+    fn control_characters_in_error_messages_and_hints_are_replaced() {
         let failure = Failure::error("a\x1b[2J: no\nsuch topic").hint("create a\u{9b}2J\x07");
         assert_eq!(
             failure.to_text(false),

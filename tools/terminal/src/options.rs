@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn colour_is_off_when_asked() {
+    fn the_no_color_flag_or_environment_variable_disables_colour() {
         let choice = |args: &[&str], no_color: Option<&str>| {
             color_choice(
                 args.iter().map(OsString::from),

@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_are_aligned_and_have_no_blank_ends() {
+    fn table_rows_are_aligned_and_have_no_trailing_whitespace() {
         let mut rows = Rows::new(&[Column::Text("NAME"), Column::Number("RECORDS")]);
         rows.push(["orders".to_owned(), "7".to_owned()]);
         rows.push(["x".to_owned(), "12345678".to_owned()]);
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_text_cannot_move_the_cursor() {
+    fn control_characters_in_table_cells_are_replaced() {
         let mut rows = Rows::new(&[Column::Text("NAME")]);
         rows.push(["a\x1b[2Jb".to_owned()]);
         assert_eq!(rows.to_string(), "NAME\na\u{fffd}[2Jb\n");

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn formats_are_told_by_their_magic_numbers() {
+    fn compression_formats_are_detected_by_their_magic_numbers() {
         for (start, packing) in [
             (&b"\x1f\x8b\x08\0"[..], Some(Packing::Gzip)),
             (b"\x28\xb5\x2f\xfd\x04", Some(Packing::Zstd)),

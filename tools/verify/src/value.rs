@@ -181,7 +181,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_value_that_is_cut_or_changed_is_damaged() {
+    fn a_truncated_or_bit_flipped_value_decodes_as_damaged() {
         let id = ValueId::new(3, 1742).unwrap();
         let bytes = id.encode(60);
         assert_eq!(bytes.len(), 60);
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_out_of_range_are_refused() {
+    fn a_test_record_id_with_an_out_of_range_producer_or_sequence_number_is_refused() {
         assert_eq!(ValueId::new(ValueId::PRODUCERS_MAX, 0), None);
         assert_eq!(ValueId::new(0, 1 << NUMBER_BITS), None);
         for text in ["", ":", "1", "1:", "x:1", "1:99999999999999999999", "-1:2"] {
@@ -221,7 +221,7 @@ mod tests {
         }
 
         #[test]
-        fn random_bytes_decode_as_a_damaged_value(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
+        fn random_bytes_are_not_mistaken_for_a_valid_test_record(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
             prop_assert!(matches!(Seen::decode(&bytes), Seen::Damaged(_)));
         }
     }

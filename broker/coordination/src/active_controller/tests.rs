@@ -196,7 +196,7 @@ fn a_heartbeat_of_a_stale_incarnation_changes_nothing() {
 }
 
 #[test]
-fn the_controller_decides_nothing_on_a_possibly_stale_image() {
+fn the_controller_refuses_requests_while_its_metadata_may_be_stale() {
     let mut bed = Bed::running();
     bed.alive.remove(&3);
     bed.now_ms += 2 * SESSION;
@@ -223,7 +223,7 @@ fn the_controller_decides_nothing_on_a_possibly_stale_image() {
 }
 
 #[test]
-fn a_heartbeat_gets_no_response_while_its_broker_is_being_fenced() {
+fn the_controller_does_not_acknowledge_a_heartbeat_from_a_broker_that_it_is_fencing() {
     let mut bed = Bed::running();
     bed.alive.remove(&3);
     bed.pass(SESSION - TICK);
@@ -243,7 +243,7 @@ fn a_heartbeat_gets_no_response_while_its_broker_is_being_fenced() {
 
 /// Broker 2 is fenced in term 1, comes back under another controller, and is fenced again there.
 #[test]
-fn in_a_new_term_a_broker_stays_fenced_until_it_applies_its_latest_fencing() {
+fn a_new_controller_unfences_a_broker_only_after_the_broker_has_caught_up_on_metadata() {
     let mut bed = Bed::running();
     bed.cluster.fence(2);
     let behind = BrokerHeartbeatRequest {
@@ -264,7 +264,7 @@ fn in_a_new_term_a_broker_stays_fenced_until_it_applies_its_latest_fencing() {
 }
 
 #[test]
-fn silent_brokers_are_fenced_together_before_safe_mode_stops_all_moves() {
+fn the_controller_starts_no_reassignment_when_half_of_the_brokers_fail_at_once() {
     let mut settings = settings();
     settings.healing.after_ms = Some(0);
     settings.leader_balance_ms = Some(1);
@@ -297,7 +297,7 @@ fn silent_brokers_are_fenced_together_before_safe_mode_stops_all_moves() {
 }
 
 #[test]
-fn healing_goes_before_balancing_and_shares_its_move_limit() {
+fn replacing_a_lost_replica_takes_priority_over_balancing() {
     let mut settings = settings();
     settings.healing.after_ms = Some(2 * SESSION);
     let mut bed = Bed::new(5, settings);
@@ -319,7 +319,7 @@ fn healing_goes_before_balancing_and_shares_its_move_limit() {
 }
 
 #[test]
-fn a_plan_says_when_full_disks_prevent_the_balance() {
+fn a_balancing_plan_reports_moves_that_are_blocked_by_full_disks() {
     let mut bed = Bed::new(2, settings());
     bed.cluster.topic("a", &[1], 1);
     bed.cluster.topic("b", &[1], 1);
@@ -373,7 +373,7 @@ fn a_suspended_controller_fences_no_broker_when_it_resumes() {
 
 /// While a change is in doubt, heartbeats are refused. After that, all brokers seem silent.
 #[test]
-fn a_controller_reactivated_in_the_same_term_gives_every_broker_a_full_session() {
+fn a_controller_that_resumes_after_a_pause_restarts_the_session_timeouts_of_brokers() {
     let mut bed = Bed::running();
     bed.now_ms += 3 * SESSION;
     bed.idle_since_ms = None;
@@ -413,7 +413,7 @@ fn a_stopping_broker_waits_until_the_others_know_the_new_leaders() {
 }
 
 #[test]
-fn a_joining_node_that_stores_no_metadata_can_be_evicted_after_a_session() {
+fn when_too_many_nodes_are_joining_the_controller_evicts_one_that_never_replicated_metadata() {
     let mut bed = Bed::new(1, settings());
     for id in 100..116 {
         let request = crate::controller::test_cluster::join(id, Some(id));
@@ -438,7 +438,7 @@ fn a_joining_node_that_stores_no_metadata_can_be_evicted_after_a_session() {
 }
 
 #[test]
-fn only_a_punctual_unchanged_heartbeat_may_have_its_confirmation_delayed() {
+fn the_controller_may_defer_processing_only_punctual_heartbeats_that_report_no_change() {
     let mut bed = Bed::new(3, settings());
     let patience = |bed: &mut Bed, request| bed.ask(|policy, now| policy.patience_ms(now, request));
     let routine = bed.heartbeat(2);

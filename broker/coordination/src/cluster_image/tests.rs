@@ -48,7 +48,7 @@ fn copied(before: &ClusterImage, after: &ClusterImage) -> usize {
 }
 
 #[test]
-fn a_record_copies_and_reports_only_its_part_of_a_large_image() {
+fn applying_a_record_to_a_large_image_copies_only_the_affected_chunks() {
     let mut records = vec![created(0, 0, 2000)];
     records.extend((0..2000).map(|index| placed(0, index, &[1, 2], &[])));
     records.extend((1..2000).flat_map(|n| [created(n, n, 1), placed(n, 0, &[1, 2], &[])]));
@@ -78,7 +78,7 @@ fn a_record_copies_and_reports_only_its_part_of_a_large_image() {
 }
 
 #[test]
-fn the_oldest_deletions_are_forgotten_and_a_snapshot_keeps_the_order() {
+fn the_list_of_deleted_topic_ids_evicts_the_oldest_first_even_after_loading_a_snapshot() {
     let deleted = |number| MetadataRecord::TopicDeleted { id: id(number) };
     let records: Vec<_> = (0..DELETED_TOPICS_MAX + 2).rev().map(deleted).collect();
     let before = replay(&records);
@@ -142,7 +142,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn incremental_totals_and_changes_match_a_full_scan_of_the_image(
+    fn incremental_updates_of_the_metadata_image_match_a_full_recomputation(
         steps in proptest::collection::vec(proptest::collection::vec(any_record(), 1..8), 1..16),
     ) {
         let mut image = ClusterImage::default();

@@ -136,7 +136,7 @@ impl World {
 }
 
 #[test]
-fn one_wrong_clock_of_three_or_more_is_outvoted_in_every_role_and_direction() {
+fn cluster_time_ignores_one_wrong_clock_among_three_or_more_brokers() {
     for count in 3..=5 {
         for wrong in 0..count {
             for skew_ms in [FAR, -FAR, 3000, -3000] {
@@ -167,7 +167,7 @@ fn a_broker_with_a_small_skew_uses_its_own_clock_for_timestamps() {
 }
 
 #[test]
-fn with_two_clocks_expiry_uses_the_earlier_and_timestamps_use_the_later() {
+fn if_two_broker_clocks_disagree_expiry_uses_the_earlier_time_and_timestamps_the_later() {
     for skews in [[FAR, 0], [0, FAR]] {
         World::settled(&skews).assert_all((FAR, 0, Some(0)));
     }
@@ -177,7 +177,7 @@ fn with_two_clocks_expiry_uses_the_earlier_and_timestamps_use_the_later() {
 }
 
 #[test]
-fn a_clock_that_jumps_away_from_the_only_other_clock_is_not_used() {
+fn a_clock_jump_on_one_of_two_live_brokers_does_not_change_the_cluster_time() {
     for count in [2, 3] {
         for wrong in [0, 1] {
             for (skew_ms, expected) in [(FAR, RIGHT), (-FAR, SUSPENDED)] {
@@ -195,7 +195,7 @@ fn a_clock_that_jumps_away_from_the_only_other_clock_is_not_used() {
 }
 
 #[test]
-fn a_wrong_clock_stays_outvoted_when_a_right_one_leaves() {
+fn a_skewed_broker_clock_is_still_ignored_after_a_broker_with_a_correct_clock_stops() {
     let mut world = World::settled(&[FAR, 0, 0]);
     world.stop(2);
     world.run(2 * SESSION_MS);
@@ -203,7 +203,7 @@ fn a_wrong_clock_stays_outvoted_when_a_right_one_leaves() {
 }
 
 #[test]
-fn a_new_controller_waits_for_the_clock_of_every_active_broker() {
+fn data_expiry_pauses_after_a_controller_change_until_every_active_broker_reports_its_time() {
     for skew_ms in [FAR, -FAR] {
         let mut world = World::settled(&[0, skew_ms, 0]);
         (world.controller, world.term) = (1, 2);
@@ -218,7 +218,7 @@ fn a_new_controller_waits_for_the_clock_of_every_active_broker() {
 }
 
 #[test]
-fn without_a_controller_stamps_stay_right_and_nothing_expires_after_the_lease() {
+fn brokers_suspend_time_based_deletion_when_the_controller_stops_answering_heartbeats() {
     let mut world = World::settled(&[0, 0, 0]);
     world.brokers[1].skew_ms = FAR;
     world.elapsed_ms += 4999;
@@ -228,7 +228,7 @@ fn without_a_controller_stamps_stay_right_and_nothing_expires_after_the_lease() 
 }
 
 #[test]
-fn a_lone_clock_is_trusted_once_the_other_brokers_are_absent_for_heal_after() {
+fn a_clock_jump_on_the_only_running_broker_is_accepted_once_the_others_are_down_long_enough() {
     let mut world = World::settled(&[0, 0]);
     world.stop(1);
     world.brokers[0].skew_ms = FAR;
@@ -241,7 +241,7 @@ fn a_lone_clock_is_trusted_once_the_other_brokers_are_absent_for_heal_after() {
 }
 
 #[test]
-fn a_lone_clock_is_never_trusted_for_expiry_if_healing_is_off() {
+fn expiry_stays_suspended_with_no_second_broker_clock_to_compare_if_self_healing_is_off() {
     let mut world = World::new(&[0, 0]);
     world.heard = HeardClocks::new(SESSION_MS, None);
     world.stop(1);
@@ -250,7 +250,7 @@ fn a_lone_clock_is_never_trusted_for_expiry_if_healing_is_off() {
 }
 
 #[test]
-fn a_single_broker_follows_a_jump_of_its_clock_but_pauses_expiry() {
+fn a_single_broker_temporarily_suspends_time_based_expiry_after_its_clock_jumps() {
     let mut world = World::new(&[0]);
     world.assert_all(SUSPENDED);
     world.beat(0);
@@ -281,7 +281,7 @@ fn a_machine_suspension_does_not_count_as_a_clock_jump() {
 }
 
 #[test]
-fn a_controller_that_starts_with_a_wrong_clock_waits_a_moment_for_another() {
+fn a_new_controller_waits_briefly_for_another_brokers_time_before_trusting_its_own_clock() {
     let mut world = World::new(&[-FAR, 0, 0]);
     world.beat(0);
     assert!(world.awaits(0));
@@ -299,7 +299,7 @@ fn a_controller_that_starts_with_a_wrong_clock_waits_a_moment_for_another() {
 }
 
 #[test]
-fn brokers_of_an_older_build_stop_no_expiry() {
+fn brokers_on_an_older_version_do_not_pause_time_based_expiry() {
     let mut world = World::new(&[0, 0, 0]);
     (world.brokers[1].is_older, world.brokers[2].is_older) = (true, true);
     world.run(2 * BEAT_MS);
@@ -307,7 +307,7 @@ fn brokers_of_an_older_build_stop_no_expiry() {
 }
 
 #[test]
-fn under_an_older_controller_a_skewed_broker_uses_its_own_clock_and_pauses_expiry() {
+fn a_broker_with_clock_skew_stops_expiring_data_if_the_controller_runs_an_older_version() {
     let mut world = World::settled(&[0, 0, FAR]);
     world.brokers[1].is_older = true;
     (world.controller, world.term) = (1, 2);
@@ -317,7 +317,7 @@ fn under_an_older_controller_a_skewed_broker_uses_its_own_clock_and_pauses_expir
 }
 
 #[test]
-fn a_slow_heartbeat_response_does_not_set_timestamps_back() {
+fn a_slow_heartbeat_response_does_not_make_a_broker_assign_older_timestamps() {
     let mut world = World::settled(&[0, 0, 0]);
     world.beat_slowly(1, 4000);
     assert_eq!(world.errors(1), (0, -4000, Some(-4000)));
@@ -327,7 +327,7 @@ fn a_slow_heartbeat_response_does_not_set_timestamps_back() {
 }
 
 #[test]
-fn the_grace_period_of_a_coordinator_starts_at_its_first_tick() {
+fn the_grace_period_before_a_coordinator_expires_state_starts_at_its_first_timer_tick() {
     let (mut grace, first) = (Grace::default(), Moment::from_millis(77));
     assert!(!grace.is_over(first));
     assert!(!grace.is_over(first.plus_millis(PAUSE_MS - 1)));

@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_are_added_once_and_removed_by_filters() {
+    fn create_acls_skips_duplicates_and_delete_acls_removes_by_filter() {
         let mut cluster = TestCluster::of(1);
         let rule = |name| Acl::allow("User:alice", Read, Topic, name);
         let rules = [
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_cannot_apply_are_refused() {
+    fn acls_with_an_invalid_principal_or_resource_name_are_refused() {
         let image = TestCluster::of(1).image;
         for acl in [
             Acl::allow("alice", Read, Topic, "a"),
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_rules_is_limited() {
+    fn create_acls_refuses_new_acls_above_the_count_limit() {
         let mut image = TestCluster::of(1).image;
         let rule = |number: usize| Acl::allow("User:a", Read, Topic, &number.to_string());
         for acl in (0..RULES_MAX).map(rule) {

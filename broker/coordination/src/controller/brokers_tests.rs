@@ -37,7 +37,7 @@ fn registration_is_idempotent_and_refuses_a_new_incarnation_during_a_live_sessio
 /// The scenario: a process sends its registration and dies; the next start registers, pauses and is fenced;
 /// then the old request arrives.
 #[test]
-fn a_registration_of_an_earlier_start_changes_nothing() {
+fn a_late_registration_from_a_previous_broker_process_is_refused() {
     let mut cluster = TestCluster::of(2);
     let late = cluster.register_request(1, Clean, &[]);
     cluster.start(1, Clean);
@@ -58,7 +58,7 @@ fn a_registration_of_an_earlier_start_changes_nothing() {
 
 /// A node can always register again with the next number, whatever number was registered in its name.
 #[test]
-fn a_node_can_register_again_after_any_forged_start_number() {
+fn a_broker_can_still_register_after_a_forged_registration_with_its_node_id() {
     let mut cluster = TestCluster::of(1);
     let half = u64::MAX / 2;
     for ahead in [half, half, half, 1, half] {
@@ -84,7 +84,7 @@ fn a_node_can_register_again_after_any_forged_start_number() {
 }
 
 #[test]
-fn registration_refuses_unknown_nodes_removed_nodes_and_wrong_directories() {
+fn broker_registration_is_refused_for_an_unknown_or_removed_node_or_a_changed_directory_id() {
     let mut cluster = TestCluster::of(2);
     let epoch = cluster.new_epoch();
     let good = cluster.register_request(2, Clean, &[]);
@@ -123,7 +123,7 @@ fn a_new_incarnation_starts_fenced_and_outside_every_isr() {
 /// A start was killed between its registration and its first answer. The next start could only prove how an earlier
 /// incarnation had ended, not the registered one, so the replica lost its eligibility.
 #[test]
-fn a_replica_stays_in_the_elr_after_a_start_that_was_killed_before_serving() {
+fn a_replica_stays_in_the_elr_if_its_broker_is_killed_during_startup() {
     let mut cluster = TestCluster::of(2).with_topic("fast", &[1, 2], 2);
     let registered = Some(cluster.epoch(1));
     let killed = cluster.register_request(1, ProcessCrash, &[]);
@@ -182,7 +182,7 @@ fn a_restarted_replica_stays_in_the_elr_only_if_it_cannot_have_lost_writes() {
 /// The snapshot may even have a start number that follows the registered one, after a start that failed. Then it names
 /// an earlier incarnation than the last.
 #[test]
-fn a_restored_directory_is_eligible_only_where_it_is_the_only_copy() {
+fn a_broker_restored_from_a_backup_is_electable_only_where_it_is_the_sole_replica() {
     for (is_later_start, was_abandoned) in [(false, false), (true, false), (true, true)] {
         restored_directory(is_later_start, was_abandoned);
     }
@@ -216,7 +216,7 @@ fn restored_directory(is_later_start: bool, was_abandoned: bool) {
 /// Records that a topic acknowledged from memory before it became `synced` are lost in a power failure all
 /// the same.
 #[test]
-fn a_topic_that_becomes_synced_is_judged_as_replicated_until_it_has_settled() {
+fn a_replica_is_in_the_elr_after_power_loss_only_if_its_topic_finished_switching_to_fsync() {
     for has_settled in [false, true] {
         let mut cluster = TestCluster::of(2).with_topic("synced-later", &[1, 2], 2);
         let before = cluster.partition("synced-later").leader_epoch;
@@ -290,7 +290,7 @@ fn a_sole_replica_leads_again_after_any_shutdown_unless_it_is_damaged() {
 }
 
 #[test]
-fn an_only_copy_that_is_reported_incomplete_leads_again_in_a_new_epoch() {
+fn the_only_replica_of_a_partition_leads_again_in_a_new_epoch_even_after_losing_data() {
     for is_moving in [false, true] {
         let mut cluster = TestCluster::of(3).with_topic("synced", &[1], 1);
         if is_moving {
@@ -307,7 +307,7 @@ fn an_only_copy_that_is_reported_incomplete_leads_again_in_a_new_epoch() {
 }
 
 #[test]
-fn an_incomplete_replica_that_has_a_peer_does_not_lead_by_itself() {
+fn a_replica_that_may_have_lost_records_is_not_auto_elected_if_another_replica_exists() {
     let mut cluster = TestCluster::of(2).with_topic("synced", &[1, 2], 1);
     cluster.fence(2);
     cluster.register(1, Unclean, &[("synced", 0)]);
@@ -316,7 +316,7 @@ fn an_incomplete_replica_that_has_a_peer_does_not_lead_by_itself() {
 }
 
 #[test]
-fn a_sole_replica_leads_after_an_unclean_shutdown_while_added_replicas_catch_up() {
+fn the_only_original_replica_leads_again_after_an_unclean_shutdown_during_a_reassignment() {
     let mut cluster = TestCluster::of(3).with_topic("fast", &[1], 1);
     cluster.move_to("fast", &[2, 3]);
     cluster.start(1, Unclean);
@@ -335,7 +335,7 @@ fn a_sole_replica_leads_after_an_unclean_shutdown_while_added_replicas_catch_up(
 }
 
 #[test]
-fn a_replica_that_a_move_has_filled_is_a_better_copy_than_one_that_may_have_lost_data() {
+fn an_in_sync_replica_added_by_reassignment_replaces_a_leader_that_may_have_lost_data() {
     let mut cluster = TestCluster::of(4).with_topic("fast", &[1, 4], 2);
     cluster.fence(4);
     cluster.remove(4, true);
@@ -459,7 +459,7 @@ fn the_last_active_broker_may_shut_down_while_it_still_leads() {
 }
 
 #[test]
-fn the_last_in_sync_replica_stops_when_an_eligible_one_has_joined_it() {
+fn controlled_shutdown_of_the_last_isr_member_waits_until_another_replica_is_in_sync() {
     let mut cluster = TestCluster::of(2).with_topic("synced", &[1, 2], 2);
     cluster.alter("synced", &[1]);
     cluster.apply(shut_down_broker(&cluster.image, node(1), cluster.epoch(1)));
@@ -486,7 +486,7 @@ fn in_a_metadata_version_without_log_comparison_the_first_eligible_replica_leads
 }
 
 #[test]
-fn an_eligible_replica_takes_over_from_the_last_in_sync_one_that_stops() {
+fn before_a_metadata_upgrade_an_elr_replica_is_elected_as_soon_as_the_last_isr_member_stops() {
     let mut cluster = TestCluster::of(2)
         .before_comparisons()
         .with_topic("synced", &[1, 2], 2);
@@ -504,7 +504,7 @@ fn an_eligible_replica_takes_over_from_the_last_in_sync_one_that_stops() {
 }
 
 #[test]
-fn a_damaged_log_leaves_isr_elr_and_leadership() {
+fn a_replica_with_a_damaged_log_loses_leadership_and_is_removed_from_the_isr_and_elr() {
     let mut cluster = TestCluster::of(3);
     cluster.topic("synced-a", &[1, 2, 3], 3);
     cluster.topic("synced-b", &[1, 2], 1);
@@ -536,7 +536,7 @@ fn a_damaged_log_leaves_isr_elr_and_leadership() {
 }
 
 #[test]
-fn a_replica_rebuild_bumps_the_leader_epoch_once_even_outside_the_isr() {
+fn a_request_to_rebuild_an_offline_replica_bumps_the_leader_epoch_exactly_once() {
     for isr in [&[1, 2, 3][..], &[1, 2]] {
         let mut cluster = TestCluster::of(3);
         let topic_id = cluster.topic("synced-a", &[1, 2, 3], 2);

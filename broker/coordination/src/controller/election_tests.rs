@@ -15,7 +15,7 @@ fn errors(results: &[TopicResult]) -> Vec<(&str, ErrorCode)> {
 }
 
 #[test]
-fn preferred_leaders_return_where_they_are_in_sync() {
+fn preferred_leader_election_succeeds_only_if_the_preferred_replica_is_in_the_isr() {
     let mut cluster = TestCluster::of(2);
     cluster.topic("a", &[1, 2], 1);
     cluster.topic("b", &[1, 2], 1);
@@ -46,7 +46,7 @@ fn preferred_leaders_return_where_they_are_in_sync() {
 }
 
 #[test]
-fn a_named_node_leads_if_it_is_in_sync() {
+fn elect_leaders_elects_the_requested_node_only_if_it_is_in_the_isr() {
     let mut cluster = TestCluster::of(3);
     let id = cluster.topic("a", &[1, 2, 3], 1);
     cluster.alter("a", &[1, 2]);
@@ -68,7 +68,7 @@ fn a_named_node_leads_if_it_is_in_sync() {
 }
 
 #[test]
-fn an_unclean_election_needs_a_named_leaderless_partition_and_an_active_candidate() {
+fn an_unclean_election_is_refused_unless_the_partition_is_leaderless_and_has_a_live_replica() {
     let mut cluster = TestCluster::of(3);
     let id = cluster.topic("a", &[1, 2, 3], 1);
     let key = (id, PartitionId::ZERO);
@@ -130,7 +130,7 @@ fn answer(
 }
 
 #[test]
-fn the_longest_log_of_the_highest_epoch_wins() {
+fn an_unclean_election_picks_the_highest_leader_epoch_and_then_the_longest_log() {
     let mut cluster = TestCluster::of(4);
     let id = cluster.topic("a", &[3, 1, 2], 1);
     let winner = |answers: &[(u32, ReplicaLogsResponse)]| {
@@ -178,7 +178,7 @@ fn the_longest_log_of_the_highest_epoch_wins() {
 }
 
 #[test]
-fn replicas_that_are_down_need_not_report_their_logs() {
+fn electing_the_replica_with_the_longest_log_does_not_wait_for_fenced_brokers() {
     let mut cluster = TestCluster::of(2);
     let id = cluster.topic("a", &[1, 2], 1);
     cluster.fence(2);

@@ -93,7 +93,7 @@ fn creating_a_user_is_idempotent_and_never_overwrites_an_existing_one() {
 }
 
 #[test]
-fn invalid_names_and_keys_are_refused() {
+fn invalid_user_names_and_scram_credentials_are_refused() {
     let image = &mut cluster();
     for name in ["", "*", "ANONYMOUS", "a\nb", &"a".repeat(257)] {
         assert_eq!(alter(image, name, |_| {}), Err(ErrorCode::InvalidRequest));
@@ -118,7 +118,7 @@ fn invalid_names_and_keys_are_refused() {
 }
 
 #[test]
-fn the_first_user_is_created_once_and_the_last_administrator_stays() {
+fn the_last_administrator_cannot_be_deleted_or_demoted() {
     let image = &mut cluster();
     let first = |image: &ClusterImage| create_first_user(image, Vec::new(), &Masked::new("s"));
     assert_eq!(decide(&mut ClusterImage::default(), first), Ok(false));
@@ -133,7 +133,7 @@ fn the_first_user_is_created_once_and_the_last_administrator_stays() {
 }
 
 #[test]
-fn some_administrator_keeps_a_way_to_log_in() {
+fn a_user_change_is_refused_if_no_administrator_could_log_in_afterwards() {
     let image = &mut cluster();
     let with_password = alter(image, "a", |r| {
         (r.administrator, r.set) = (Some(true), vec![keys(ScramHash::Sha256, 1)]);
@@ -163,7 +163,7 @@ fn some_administrator_keeps_a_way_to_log_in() {
 }
 
 #[test]
-fn a_token_ends_with_its_revocation_or_its_user() {
+fn a_token_becomes_invalid_when_it_is_revoked_or_its_user_is_deleted() {
     let image = &mut cluster();
     assert_eq!(token(image, "t", "a", 1), Err(ErrorCode::IdentityNotFound));
     for name in ["a", "b"] {

@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn no_coordinator_exists_before_its_metadata_version() {
+    fn creating_the_offsets_topic_requires_an_upgrade_from_the_oldest_metadata_version() {
         let image = TestCluster::of(1).image_in_first_version();
         assert_eq!(image.metadata_version(), MetadataVersion::FIRST);
         let refused = create_internal_topic(&image, &new_offsets()).unwrap_err();
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_topic_named_like_the_schemas_topic_blocks_metadata_version_7_but_not_6() {
+    fn upgrading_to_metadata_version_7_is_refused_if_a_user_topic_has_the_schema_topics_name() {
         let name = InternalTopic::Schemas.name();
         let image = replay(&[created(name, 9)]);
         assert!(check_names_are_free(&image, MetadataVersion::new(6)).is_ok());
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn schema_ids_are_reserved_once_and_end_at_31_bits() {
+    fn allocated_schema_ids_never_overlap_and_fit_in_31_bits() {
         let mut cluster = TestCluster::of(1);
         let topic = CreateInternalTopic {
             kind: InternalTopic::Schemas,
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_users_topic_with_an_internal_name_holds_the_upgrade_back_until_it_is_deleted() {
+    fn a_user_topic_named_like_an_internal_topic_blocks_the_metadata_version_upgrade() {
         let mut image = replay(&[created(OFFSETS, 9)]);
         assert!(internal_topic(&image, InternalTopic::Offsets).is_none());
         assert!(create_internal_topic(&image, &new_offsets()).is_err());

@@ -45,7 +45,7 @@ fn replicas_after_move(cluster: &mut TestCluster) -> Vec<NodeId> {
 }
 
 #[test]
-fn an_internal_topic_shrinks_with_each_drain_and_grows_when_a_drain_ends() {
+fn the_replication_factor_of_internal_topics_follows_the_number_of_undrained_brokers() {
     let mut cluster = cluster_of(3);
     for (id, shape, left) in [(1, (2, 1), &[2, 3][..]), (3, (1, 1), &[2][..])] {
         cluster.drain(id, true);
@@ -63,7 +63,7 @@ fn an_internal_topic_shrinks_with_each_drain_and_grows_when_a_drain_ends() {
 }
 
 #[test]
-fn an_internal_topic_does_not_shrink_while_a_user_topic_needs_the_drained_node() {
+fn internal_topics_keep_their_replication_factor_while_a_user_topic_blocks_a_broker_drain() {
     let mut cluster = cluster_of(3).with_topic("t", &[1, 2, 3], 2);
     cluster.drain(3, true);
     assert_eq!(resize(&mut cluster), (3, 2));
@@ -76,7 +76,7 @@ fn an_internal_topic_does_not_shrink_while_a_user_topic_needs_the_drained_node()
 }
 
 #[test]
-fn an_internal_topic_does_not_shrink_until_all_remaining_brokers_are_in_sync() {
+fn the_replication_factor_of_an_internal_topic_drops_only_once_remaining_replicas_are_in_sync() {
     let mut cluster = cluster_of(3);
     cluster.fence(2);
     cluster.drain(3, true);
@@ -88,7 +88,8 @@ fn an_internal_topic_does_not_shrink_until_all_remaining_brokers_are_in_sync() {
 }
 
 #[test]
-fn an_internal_topic_does_not_shrink_if_a_fenced_broker_could_take_the_replica() {
+fn draining_a_broker_keeps_the_offsets_topics_replication_factor_if_a_spare_broker_is_only_fenced()
+{
     let mut cluster = cluster_of(4);
     cluster.fence(4);
     cluster.drain(3, true);
@@ -97,7 +98,7 @@ fn an_internal_topic_does_not_shrink_if_a_fenced_broker_could_take_the_replica()
 }
 
 #[test]
-fn a_replica_beyond_the_replication_factor_is_given_up() {
+fn draining_a_node_drops_its_surplus_replica_of_an_internal_topic() {
     let mut cluster = cluster_of(4);
     let (id, all) = (cluster.id(OFFSETS), nodes(&[1, 2, 3, 4]));
     cluster.apply(set_replicas(&cluster.image, id, PartitionId::ZERO, &all));
@@ -108,7 +109,7 @@ fn a_replica_beyond_the_replication_factor_is_given_up() {
 }
 
 #[test]
-fn a_minimum_that_an_operator_has_set_is_never_lowered() {
+fn shrinking_an_internal_topic_never_lowers_an_explicitly_configured_min_isr() {
     let mut cluster = cluster_of(3);
     cluster.apply(cluster.config_change(OFFSETS, 2, &[(ISR_MIN_KEY, "2")]));
     cluster.drain(3, true);

@@ -14,7 +14,7 @@ fn change(
 }
 
 #[test]
-fn a_current_isr_proposal_is_accepted_and_the_response_has_the_new_state() {
+fn the_controller_accepts_an_isr_change_only_with_the_current_partition_epoch() {
     let mut cluster = TestCluster::of(3).with_topic("a", &[1, 2, 3], 2);
     let proposal = cluster.proposal("a", &[3, 1]);
     let answer = cluster.send(&proposal);
@@ -120,7 +120,7 @@ fn a_restarted_replica_cannot_join_the_isr_under_its_old_broker_epoch() {
 }
 
 #[test]
-fn a_partition_named_twice_in_one_request_is_stale_the_second_time() {
+fn alter_partition_refuses_a_second_entry_for_the_same_partition_as_stale() {
     let mut cluster = TestCluster::of(2);
     cluster.topic("a", &[1, 2], 1);
     cluster.topic("b", &[1, 2], 1);
@@ -148,7 +148,7 @@ fn a_partition_named_twice_in_one_request_is_stale_the_second_time() {
 }
 
 #[test]
-fn the_proposal_that_completes_a_move_ends_it() {
+fn a_reassignment_completes_when_the_new_leader_confirms_the_expanded_isr() {
     let mut cluster = TestCluster::of(3).with_topic("a", &[1, 2], 2);
     cluster.move_to("a", &[3, 2]);
     assert_eq!(cluster.partition("a").replicas, nodes(&[3, 2, 1]));
@@ -185,7 +185,7 @@ fn after_an_unclean_election_the_isr_grows_only_once_the_leader_reports_recovery
 }
 
 #[test]
-fn a_leader_with_an_old_minimum_is_refused_by_its_partition_epoch() {
+fn an_isr_proposal_from_before_a_min_isr_change_gets_stale_partition_epoch() {
     let mut cluster = TestCluster::of(3).with_topic("a", &[1, 2, 3], 2);
     let old = cluster.proposal("a", &[1, 3]);
     cluster.apply(cluster.config_change("a", 3, &[]));

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn listeners_must_be_valid_unique_within_the_limit_and_include_one_for_clients() {
+    fn the_controller_refuses_missing_duplicate_malformed_or_too_many_listeners() {
         let named = |name: &str| Listener {
             name: name.to_owned(),
             ..Listener::for_clients("host", 7171)

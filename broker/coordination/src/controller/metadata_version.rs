@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn the_version_is_raised_when_every_member_knows_the_next() {
+    fn the_metadata_version_is_raised_only_when_every_node_supports_the_new_one() {
         let now = MetadataVersions::KNOWN.highest.get();
         let (next, later) = (now + 1, now + 2);
         let mut cluster = TestCluster::of(2);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_cluster_begins_with_the_newest_version() {
+    fn a_new_cluster_starts_at_the_newest_metadata_version_that_its_first_broker_supports() {
         let mut first = join(1, Some(1));
         first.metadata_versions = knows(4);
         let id = ClusterId::from_bytes([1; 16]);

@@ -8,7 +8,7 @@ use super::super::*;
 const ZERO: PartitionId = PartitionId::ZERO;
 
 #[test]
-fn a_move_grows_first_and_shrinks_when_the_new_replicas_are_in_sync() {
+fn a_reassignment_removes_old_replicas_only_after_the_new_ones_are_in_sync() {
     let mut cluster = TestCluster::of(4);
     let id = cluster.topic("a", &[1, 2], 2);
     let target = nodes(&[3, 4]);
@@ -35,7 +35,7 @@ fn a_move_grows_first_and_shrinks_when_the_new_replicas_are_in_sync() {
 }
 
 #[test]
-fn a_move_that_adds_nothing_is_done_at_once_if_enough_is_in_sync() {
+fn a_reassignment_that_only_reorders_replicas_applies_at_once_and_keeps_the_leader() {
     let mut cluster = TestCluster::of(3).with_topic("a", &[1, 2, 3], 2);
     cluster.move_to("a", &[3, 2, 1]);
     let reordered = cluster.partition("a");
@@ -48,7 +48,7 @@ fn a_move_that_adds_nothing_is_done_at_once_if_enough_is_in_sync() {
 }
 
 #[test]
-fn a_move_that_only_removes_waits_until_enough_of_the_rest_is_in_sync() {
+fn a_reassignment_removes_a_replica_only_when_the_remaining_ones_meet_min_isr() {
     let mut cluster = TestCluster::of(3).with_topic("a", &[1, 2], 2);
     cluster.move_to("a", &[3, 2, 1]);
     cluster.alter("a", &[1, 2, 3]);
@@ -99,7 +99,7 @@ fn a_move_can_be_cancelled_unless_min_isr_needs_its_added_replicas() {
 }
 
 #[test]
-fn a_move_is_not_cancelled_while_its_new_replica_may_be_the_best_one() {
+fn a_reassignment_cannot_be_cancelled_while_an_added_replica_is_in_the_last_known_elr() {
     let mut cluster = TestCluster::of(4);
     let id = cluster.topic("a", &[1, 2], 1);
     cluster.move_to("a", &[3, 4]);
@@ -123,7 +123,7 @@ fn a_move_whose_new_replicas_never_caught_up_can_be_cancelled_below_min_isr() {
 }
 
 #[test]
-fn retargeting_a_move_keeps_the_replicas_that_both_targets_share() {
+fn changing_a_running_reassignment_keeps_the_replicas_that_are_still_wanted() {
     let mut cluster = TestCluster::of(4).with_topic("a", &[1, 2], 1);
     cluster.move_to("a", &[3, 4]);
     cluster.alter("a", &[1, 2, 4]);
@@ -145,7 +145,7 @@ fn retargeting_a_move_keeps_the_replicas_that_both_targets_share() {
 }
 
 #[test]
-fn an_invalid_move_is_refused_without_failing_the_others_in_the_request() {
+fn an_invalid_reassignment_does_not_fail_the_other_reassignments_in_the_request() {
     let mut cluster = TestCluster::of(3);
     cluster.topic("a", &[1, 2], 2);
     cluster.topic("b", &[1], 1);

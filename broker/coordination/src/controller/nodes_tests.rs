@@ -26,7 +26,7 @@ fn a_cluster_is_created_once_and_joined_by_its_first_node() {
 
 /// Otherwise it would vote a second time in terms in which it has already voted.
 #[test]
-fn a_voter_does_not_join_again() {
+fn a_node_that_is_still_a_quorum_voter_cannot_join_the_cluster_as_a_new_node() {
     let cluster = TestCluster::of(3);
     let voters = BTreeSet::from([node(1), node(2)]);
     let check = |id| check_no_voter(&cluster.image, directory(id), &voters);
@@ -39,7 +39,7 @@ fn a_voter_does_not_join_again() {
 
 /// A stranger could otherwise use up the ids that real nodes are configured with.
 #[test]
-fn a_node_that_never_registered_may_join_again_and_its_id_stays_free() {
+fn the_id_of_a_node_that_was_removed_before_it_registered_can_be_reused() {
     let mut cluster = TestCluster::of(1);
     cluster.apply(join_cluster(&cluster.image, &join(5, Some(4))));
     assert!(cluster.apply(Ok(remove_newcomer(&cluster.image, node(4)))));
@@ -88,7 +88,7 @@ fn a_node_id_and_its_data_directory_stay_bound_to_each_other() {
 }
 
 #[test]
-fn draining_a_node_sets_a_lasting_flag_and_reports_its_remaining_replicas() {
+fn a_node_stays_marked_as_draining_after_it_restarts() {
     let mut cluster = TestCluster::of(2);
     cluster.topic("a", &[1, 2], 1);
     cluster.topic("b", &[2], 1);
@@ -131,7 +131,7 @@ fn a_node_is_removed_only_when_it_is_stopped_and_has_no_replicas() {
 }
 
 #[test]
-fn a_node_that_shuts_down_is_removed_at_once_only_if_it_is_empty() {
+fn a_node_can_be_removed_during_its_shutdown_only_if_it_hosts_no_replicas() {
     let mut cluster = TestCluster::of(3).with_topic("a", &[1, 2], 1);
     for id in [2, 3] {
         let mut last = cluster.beat(id);
@@ -169,7 +169,7 @@ fn a_forced_removal_drops_the_replicas_of_the_node_except_sole_copies() {
 }
 
 #[test]
-fn a_removed_node_ends_the_moves_that_it_was_to_be_part_of() {
+fn removing_a_node_ends_the_reassignments_that_target_it() {
     let mut cluster = TestCluster::of(4).with_topic("joins", &[1, 2], 1);
     cluster.move_to("joins", &[4, 2]);
     cluster.topic("stays", &[1, 4], 1);

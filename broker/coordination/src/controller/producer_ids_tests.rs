@@ -7,7 +7,7 @@ use super::super::test_cluster::{TestCluster, node};
 use super::super::*;
 
 #[test]
-fn blocks_never_overlap_and_end_where_the_batch_format_ends() {
+fn producer_id_blocks_never_overlap_or_exceed_i64_max() {
     let mut cluster = TestCluster::of(2);
     let request = |cluster: &TestCluster, id| AllocateProducerIdsRequest {
         node_id: node(id),

@@ -162,7 +162,8 @@ mod tests {
 
     /// A follower tells the logs of two leaders apart only by their epochs.
     #[test]
-    fn two_independent_recoveries_use_different_epochs_and_producer_ids() {
+    fn two_quorum_recoveries_from_the_same_metadata_choose_different_leader_epochs_and_producer_ids()
+     {
         let cluster = TestCluster::of(1).with_topic("t", &[1], 1);
         let recovered = |random| {
             let generation = QuorumGeneration::ZERO.next(random);

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_prefix_stays_over_its_storage_quota_while_usage_reports_are_incomplete() {
+    fn an_exceeded_storage_quota_stays_enforced_while_disk_usage_reports_are_incomplete() {
         let mut cluster = TestCluster::of(1);
         let storage = quota(TopicPrefix, Some("a."), StorageBytes, 100);
         cluster.apply(alter_quotas(&cluster.image, &[storage]));

@@ -113,7 +113,7 @@ fn set_minimum(cluster: &TestCluster, isr_min: u16) -> Result<Decision<TopicId>,
 }
 
 #[test]
-fn raising_the_factor_adds_replicas_in_waves_and_raises_min_isr_last() {
+fn raising_the_replication_factor_raises_min_isr_only_after_all_new_replicas_catch_up() {
     let mut cluster = with_topic(4, 5, 1);
     let answer = set(&mut cluster, 3);
     assert_eq!((answer.before, answer.partitions), (1, 5));
@@ -131,7 +131,7 @@ fn raising_the_factor_adds_replicas_in_waves_and_raises_min_isr_last() {
 }
 
 #[test]
-fn a_lowered_topic_stays_balanced_and_healing_adds_nothing() {
+fn lowering_the_replication_factor_keeps_replicas_balanced_across_brokers() {
     let mut cluster = with_topic(3, 6, 3);
     for (replicas, each) in [(2, 4), (1, 2)] {
         set(&mut cluster, replicas);
@@ -146,7 +146,7 @@ fn a_lowered_topic_stays_balanced_and_healing_adds_nothing() {
 }
 
 #[test]
-fn replicas_that_are_not_in_sync_go_first() {
+fn lowering_the_replication_factor_drops_out_of_sync_replicas_first() {
     let mut cluster = with_topic(3, 3, 3);
     cluster.fence(1);
     set(&mut cluster, 2);
@@ -156,7 +156,7 @@ fn replicas_that_are_not_in_sync_go_first() {
 }
 
 #[test]
-fn a_repeated_lowering_does_not_wait_for_a_replica_that_has_failed() {
+fn retrying_a_replication_factor_decrease_does_not_wait_for_a_failed_replica() {
     let mut cluster = with_topic(3, 1, 3);
     set(&mut cluster, 1);
     let failed = partitions(&cluster)[0].target()[0];
@@ -170,7 +170,7 @@ fn a_repeated_lowering_does_not_wait_for_a_replica_that_has_failed() {
 }
 
 #[test]
-fn a_lowering_drops_the_replicas_of_a_silent_broker() {
+fn lowering_the_replication_factor_drops_the_replicas_of_an_unresponsive_broker() {
     for replicas in [1, 2] {
         let mut cluster = with_topic(3, 6, 3);
         let lowered = set_replication_factor(&cluster.image, "t", replicas, None, &[node(2)]);
@@ -182,7 +182,7 @@ fn a_lowering_drops_the_replicas_of_a_silent_broker() {
 }
 
 #[test]
-fn replicas_are_spread_over_racks_in_both_directions() {
+fn raising_or_lowering_the_replication_factor_spreads_replicas_over_racks() {
     let mut cluster = TestCluster::of(4);
     for id in 1..=4 {
         cluster.fence(id);
@@ -250,7 +250,7 @@ fn an_invalid_replication_factor_is_refused_with_the_reason() {
 }
 
 #[test]
-fn a_completed_move_sets_the_factor_used_by_settings_new_partitions_and_healing() {
+fn a_completed_reassignment_to_more_replicas_raises_the_topics_replication_factor() {
     let mut cluster = with_topic(4, 1, 1);
     reassign(&mut cluster, 0, Some(&[1, 2, 3]));
     keep_up(&mut cluster);
@@ -269,7 +269,7 @@ fn a_completed_move_sets_the_factor_used_by_settings_new_partitions_and_healing(
 }
 
 #[test]
-fn a_move_raises_min_isr_neither_above_auto_nor_above_a_configured_value() {
+fn adding_replicas_does_not_raise_min_isr_above_two_of_three_or_the_configured_value() {
     let minimum = |default, own: Option<u16>| {
         let mut cluster = with_topic(3, 1, 1);
         if let Some(own) = own {
@@ -325,7 +325,7 @@ fn cancelling_a_move_to_fewer_replicas_restores_the_factor_and_min_isr() {
 }
 
 #[test]
-fn moving_a_partition_that_lacks_a_replica_does_not_lower_the_factor() {
+fn reassigning_an_under_replicated_partition_does_not_lower_the_topics_replication_factor() {
     let mut cluster = with_topic(3, 1, 3);
     remove(&mut cluster, 3);
     assert_eq!(under_replicated(&cluster), 1);
@@ -336,7 +336,7 @@ fn moving_a_partition_that_lacks_a_replica_does_not_lower_the_factor() {
 }
 
 #[test]
-fn a_move_that_loses_a_node_does_not_raise_the_replication_factor() {
+fn removing_a_target_broker_during_a_reassignment_does_not_raise_the_replication_factor() {
     let mut cluster = TestCluster::of(6).with_topic("t", &[1, 2, 3], 2);
     reassign(&mut cluster, 0, Some(&[4, 5, 6]));
     cluster.alter("t", &[1, 4]);
@@ -364,7 +364,7 @@ fn a_move_cannot_lower_the_replication_factor_of_an_internal_topic() {
 }
 
 #[test]
-fn in_the_first_metadata_version_healing_keeps_added_replicas_without_storing_the_factor() {
+fn a_lost_replica_that_a_reassignment_added_is_replaced_even_at_the_first_metadata_version() {
     let mut cluster = with_topic(4, 1, 1);
     cluster.image = cluster.image_in_first_version();
     let refused = set_replication_factor(&cluster.image, "t", 3, None, &[]).unwrap_err();

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_throttle_is_stored_until_it_or_its_node_is_removed() {
+    fn a_reassignment_throttle_persists_until_it_is_deleted_or_its_broker_is_removed() {
         let mut cluster = TestCluster::of(3);
         let total =
             |cluster: &TestCluster, id| MoveRates::of(&cluster.image, node(id), node(1)).total;
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_throttle_that_cannot_be_set_can_be_removed() {
+    fn removing_a_reassignment_throttle_is_a_no_op_for_an_unknown_node_or_old_metadata_version() {
         let cluster = TestCluster::of(1);
         let old = cluster.image_in_first_version();
         for (image, id) in [(&old, 1), (&cluster.image, 9)] {
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn the_brokers_that_copy_from_a_leader_share_its_rate() {
+    fn a_leader_throttle_is_split_among_the_brokers_that_are_catching_up() {
         let mut cluster = TestCluster::of(3).with_topic("t", &[1], 1);
         alter(&mut cluster, &change(Some(1), Leader, Some(1000)));
         let share = |cluster: &TestCluster, leader| {

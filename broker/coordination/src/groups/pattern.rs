@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn large_patterns_are_refused_at_once() {
+    fn oversized_or_too_complex_subscription_regexes_are_refused() {
         let nested = "(".repeat(200) + &")".repeat(200);
         for text in [
             "a{100000}",

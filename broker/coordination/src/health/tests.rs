@@ -163,7 +163,7 @@ fn every_broker_learns_of_a_failed_link_and_its_direction() {
 }
 
 #[test]
-fn a_link_that_loses_only_jumbo_frames_stays_down() {
+fn a_link_that_drops_only_large_messages_is_reported_as_down_without_flapping() {
     let mut world = World::of(3);
     world.link_ms = |from, to, bytes| {
         if from + to == 3 && bytes > 9000 {
@@ -180,7 +180,7 @@ fn a_link_that_loses_only_jumbo_frames_stays_down() {
 }
 
 #[test]
-fn a_link_stays_down_if_it_loses_jumbo_frames_when_a_cut_ends() {
+fn a_reconnected_link_stays_marked_down_if_it_drops_jumbo_frames() {
     let mut world = World::of(3);
     world.link_ms = |from, to, _| if (from, to) == (1, 2) { NEVER } else { 2 };
     world.pass(6000);
@@ -198,7 +198,7 @@ fn a_link_stays_down_if_it_loses_jumbo_frames_when_a_cut_ends() {
 }
 
 #[test]
-fn a_hung_disk_stays_down_when_the_other_brokers_fall_silent() {
+fn a_hung_disk_stays_marked_down_when_its_broker_is_isolated() {
     let mut world = World::of(3);
     world.disk_ms = |id| if id == 1 { NEVER } else { 2 };
     world.pass(2600);
@@ -210,7 +210,7 @@ fn a_hung_disk_stays_down_when_the_other_brokers_fall_silent() {
 }
 
 #[test]
-fn each_relapse_doubles_the_hold_until_the_link_has_worked_for_long() {
+fn the_hold_down_time_of_a_flapping_link_doubles_with_each_failure_up_to_a_limit() {
     let mut world = World::of(3);
     let holds = [(); 5].map(|()| world.hold_after_cut());
     assert_eq!(holds, [5, 10, 20, 40, 40]);
@@ -219,7 +219,7 @@ fn each_relapse_doubles_the_hold_until_the_link_has_worked_for_long() {
 }
 
 #[test]
-fn links_to_a_restarted_broker_count_as_healthy_at_once() {
+fn a_restarted_broker_is_considered_reachable_again_immediately() {
     let mut world = World::of(3);
     world.paused.insert(3);
     world.pass(4000);
@@ -238,7 +238,7 @@ fn links_to_a_restarted_broker_count_as_healthy_at_once() {
 }
 
 #[test]
-fn a_broker_that_is_restarted_is_not_told_the_verdict_about_its_predecessor() {
+fn a_restarted_broker_is_not_reported_unreachable_for_probes_that_failed_before_the_restart() {
     let mut world = World::of(3);
     world.paused.insert(3);
     world.pass(4000);
@@ -253,7 +253,7 @@ fn a_broker_that_is_restarted_is_not_told_the_verdict_about_its_predecessor() {
 }
 
 #[test]
-fn a_slow_disk_stays_slow_while_another_one_stalls_for_a_moment() {
+fn a_slow_disk_is_still_reported_while_another_brokers_disk_is_briefly_just_as_slow() {
     let mut world = World::of(3);
     world.disk_ms = |id| if id == 1 { 400 } else { 2 };
     world.pass(6000);
@@ -275,7 +275,7 @@ fn a_slow_disk_stays_slow_while_another_one_stalls_for_a_moment() {
 }
 
 #[test]
-fn a_broker_with_slow_links_is_found_but_not_one_that_is_distant_or_only_busy() {
+fn a_rise_in_link_latency_is_reported_but_a_distant_or_busy_broker_is_not() {
     let with_third = |from, to, _| if from == 3 || to == 3 { 300 } else { 2 };
     let mut world = World::of(3);
     world.link_ms = with_third;
@@ -299,7 +299,7 @@ fn a_broker_with_slow_links_is_found_but_not_one_that_is_distant_or_only_busy() 
 }
 
 #[test]
-fn a_link_that_is_slower_than_any_distance_explains_is_found_from_the_start() {
+fn a_link_with_extreme_latency_since_startup_is_marked_slow() {
     let mut world = World::of(3);
     let monitor = Monitor::new(node(3), incarnation(33), SESSION);
     world.monitors.insert(3, monitor);
@@ -354,7 +354,7 @@ fn a_hung_disk_and_a_failed_link_of_the_same_broker_are_both_detected() {
 }
 
 #[test]
-fn a_one_way_link_failure_does_not_hide_a_slow_disk() {
+fn a_slow_disk_is_detected_even_during_a_one_way_network_failure() {
     let mut world = World::of(3);
     world.link_ms = |from, to, _| if (from, to) == (1, 2) { NEVER } else { 2 };
     world.disk_ms = |id| if id == 1 { 1000 } else { 2 };
@@ -398,7 +398,7 @@ fn a_short_broker_pause_or_a_cluster_wide_pause_is_not_reported_as_a_fault() {
 }
 
 #[test]
-fn brokers_that_fail_a_moment_apart_are_found_in_the_same_round() {
+fn broker_failures_in_quick_succession_are_detected_together() {
     for offset_ms in (0..500).step_by(50) {
         let mut world = World::of(3);
         world.pass(offset_ms);
@@ -422,7 +422,7 @@ fn outlook(me: u32, cuts: &[(u32, u32)]) -> Outlook {
 }
 
 #[test]
-fn a_controller_is_unfit_exactly_if_only_the_other_two_can_call_each_other() {
+fn a_controller_should_resign_only_if_cut_off_from_two_voters_that_reach_each_other() {
     let all = [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)];
     for set in 0..64_u32 {
         let is_cut = |link: usize| set >> (2 * link) & 3 != 0;
@@ -434,7 +434,7 @@ fn a_controller_is_unfit_exactly_if_only_the_other_two_can_call_each_other() {
 }
 
 #[test]
-fn a_leader_that_may_be_at_fault_itself_drops_no_follower() {
+fn a_leader_that_the_controller_cannot_reach_may_not_remove_unhealthy_followers_from_the_isr() {
     let followers = outlook(2, &[(3, 2)]).followers;
     assert_eq!(followers.troubled, [(node(3), Down)].into());
     assert!(followers.may_drop);
@@ -489,7 +489,7 @@ impl Behind {
 }
 
 #[test]
-fn a_broker_with_stale_metadata_stops_heartbeats_and_pings_until_it_catches_up() {
+fn a_broker_whose_metadata_stays_stale_sends_no_heartbeats_until_it_catches_up() {
     let (healthy, ill) = (outlook(2, &[]), outlook(2, &[(1, 2)]));
     let mut broker = Behind::new(false);
     assert_eq!(broker.does(&healthy, 7, 1999), [true; 3]);
@@ -512,7 +512,7 @@ fn a_broker_with_stale_metadata_stops_heartbeats_and_pings_until_it_catches_up()
 }
 
 #[test]
-fn a_broker_that_always_applies_metadata_late_does_not_serve_it_to_clients() {
+fn a_broker_that_keeps_lagging_behind_the_controller_does_not_serve_metadata_to_clients() {
     let ill = outlook(2, &[(1, 2)]);
     let mut broker = Behind::new(false);
     for (applied, round) in (8..12).zip(1..) {
@@ -547,7 +547,7 @@ fn a_broker_keeps_sending_heartbeats_when_it_gets_no_responses() {
 }
 
 #[test]
-fn a_broker_that_cannot_reach_the_controller_stops_pinging_unless_no_broker_can() {
+fn a_broker_cut_off_from_the_controller_stops_pinging_its_peers_unless_they_are_cut_off_too() {
     let (shut_out, deaf) = (outlook(2, &[(2, 1)]), outlook(2, &[(2, 1), (3, 1)]));
     let mut broker = Behind::new(false);
     assert_eq!(broker.does(&shut_out, 8, 2999), [true; 3]);
@@ -556,7 +556,7 @@ fn a_broker_that_cannot_reach_the_controller_stops_pinging_unless_no_broker_can(
 }
 
 #[test]
-fn without_a_controller_a_broker_is_shut_out_only_if_it_cannot_reach_a_live_voter() {
+fn a_broker_does_not_mistake_a_dead_voter_or_a_slow_election_for_its_own_network_isolation() {
     let is_shut_out = |cuts: &[(u32, u32)]| {
         let (view, voters) = (outlook(2, cuts).view, [1, 2, 3].map(node).into());
         Outlook::of(view, node(2), None, &voters).is_shut_out

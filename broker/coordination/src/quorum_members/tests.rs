@@ -81,7 +81,7 @@ fn next_of_three(image: &ClusterImage, voters: &[u32]) -> Option<BTreeSet<NodeId
 }
 
 #[test]
-fn one_voter_becomes_three_in_one_step_and_never_two() {
+fn the_quorum_grows_from_one_voter_directly_to_three() {
     let two = plan(&image(&[1, 2], &[], &[]), &members(&[1], &[2]), &[]);
     assert_eq!(two, MembersPlan::default());
     let three = plan(&image(&[1, 2, 3], &[], &[]), &members(&[1], &[2, 3]), &[]);
@@ -99,7 +99,7 @@ fn a_node_becomes_a_learner_before_it_becomes_a_voter() {
 }
 
 #[test]
-fn a_node_that_does_not_store_the_log_gets_no_vote() {
+fn a_learner_that_lags_behind_the_metadata_log_is_not_promoted() {
     let image = image(&[1, 2, 3], &[], &[]);
     let members = members(&[1], &[2, 3]);
     let plan = |keeping_up: &[u32]| {
@@ -112,7 +112,7 @@ fn a_node_that_does_not_store_the_log_gets_no_vote() {
 }
 
 #[test]
-fn a_lost_voter_is_replaced_by_an_active_learner() {
+fn a_permanently_lost_raft_voter_is_replaced_by_a_running_learner() {
     let present = image(&[1, 2, 4], &[3], &[]);
     let fenced = plan(&present, &members(&[1, 2, 3], &[4]), &[]);
     assert_eq!(fenced.voters, None, "it may come back");
@@ -123,7 +123,7 @@ fn a_lost_voter_is_replaced_by_an_active_learner() {
 }
 
 #[test]
-fn a_removed_voter_is_replaced_and_then_removed() {
+fn a_voter_removed_from_the_cluster_is_replaced_by_a_non_voter_if_there_is_one() {
     let after = image(&[1, 2, 4], &[], &[3]);
     let first = plan(&after, &members(&[1, 2, 3], &[4]), &[]);
     assert_eq!(first.voters, set(&[1, 2, 4]));
@@ -142,7 +142,7 @@ fn new_voters_come_from_the_racks_with_the_fewest_voters() {
 }
 
 #[test]
-fn the_controller_keeps_its_vote_when_its_rack_gives_one() {
+fn rack_balancing_of_voters_never_demotes_the_active_controller() {
     let image = in_racks("aabc");
     let mut outlook = outlook(&image, 3);
     assert_eq!(next(&image, &outlook, &[1, 2, 3]), set(&[1, 3, 4]));
@@ -151,7 +151,7 @@ fn the_controller_keeps_its_vote_when_its_rack_gives_one() {
 }
 
 #[test]
-fn a_vote_moves_to_another_rack_only_among_nodes_that_work_and_are_settled() {
+fn rack_balancing_of_voters_waits_for_lagging_or_recently_started_nodes() {
     let image = in_racks("aabc");
     for id in 1..=4 {
         let mut unsettled = outlook(&image, 3);
@@ -165,7 +165,7 @@ fn a_vote_moves_to_another_rack_only_among_nodes_that_work_and_are_settled() {
 }
 
 #[test]
-fn in_every_layout_votes_move_one_at_a_time_until_they_are_as_even_as_possible() {
+fn voters_are_swapped_one_at_a_time_until_they_are_spread_evenly_over_racks() {
     for (layout, wanted) in (0..3u32.pow(7)).flat_map(|layout| [(layout, 3), (layout, 5)]) {
         let letter = |place: u32| ['a', 'b', 'c'][(layout / 3u32.pow(place) % 3) as usize];
         let racks: String = (0..7).map(letter).collect();
@@ -189,7 +189,7 @@ fn in_every_layout_votes_move_one_at_a_time_until_they_are_as_even_as_possible()
 }
 
 #[test]
-fn a_drained_voter_hands_its_vote_to_a_node_that_stays() {
+fn a_draining_node_is_replaced_as_quorum_voter_by_a_node_that_is_not_draining() {
     let image = drained(in_racks("abcac"), &[3]);
     assert_eq!(next_of_three(&image, &[1, 2, 3]), set(&[1, 2, 5]));
     let pair = drained(in_racks("ab"), &[1]);
@@ -199,7 +199,7 @@ fn a_drained_voter_hands_its_vote_to_a_node_that_stays() {
 }
 
 #[test]
-fn without_a_successor_the_quorum_shrinks_to_an_odd_number() {
+fn draining_a_voter_with_no_spare_node_shrinks_the_quorum_to_an_odd_size() {
     let three = drained(in_racks("abc"), &[3]);
     assert_eq!(next_of_three(&three, &[1, 2, 3]), set(&[1]));
     assert_eq!(next_of_three(&three, &[1]), None);
@@ -209,7 +209,7 @@ fn without_a_successor_the_quorum_shrinks_to_an_odd_number() {
 }
 
 #[test]
-fn a_drained_voter_keeps_its_vote_while_its_successor_is_down_or_there_is_none() {
+fn a_node_being_drained_stays_a_raft_voter_while_no_other_node_can_replace_it() {
     let mut four = drained(in_racks("abcd"), &[3]);
     set_fenced(&mut four, 4, true);
     assert_eq!(next_of_three(&four, &[1, 2, 3]), None);

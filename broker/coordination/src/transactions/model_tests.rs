@@ -468,7 +468,7 @@ fn transactions_are_atomic_and_complete_under_random_faults() {
 }
 
 #[test]
-fn transactions_of_version_one_are_atomic_if_messages_arrive_in_order() {
+fn protocol_v1_transactions_are_atomic_if_messages_arrive_in_order() {
     let finished = run(0..300, TransactionVersion::One);
     assert!(finished > 500, "only {finished} transactions");
 }

@@ -76,7 +76,7 @@ fn every_transaction_has_an_epoch_of_its_own() {
 /// A request that adds a partition may arrive after the abort. With the old epoch it would open a transaction that no
 /// producer ends.
 #[test]
-fn an_abort_without_a_transaction_begins_another_epoch() {
+fn an_abort_without_an_open_transaction_bumps_the_producer_epoch() {
     let (mut coordinator, first) = Coordinator::with_producer();
     let second = after(first, 1);
     assert_eq!(coordinator.abort(first), Ok(second));
@@ -85,7 +85,7 @@ fn an_abort_without_a_transaction_begins_another_epoch() {
 }
 
 #[test]
-fn the_next_transaction_waits_for_the_markers_of_the_last() {
+fn a_new_transaction_waits_until_the_markers_of_the_previous_one_are_written() {
     let (mut coordinator, first) = Coordinator::with_transaction();
     coordinator.commit(first).unwrap();
     let second = after(first, 1);
@@ -110,7 +110,7 @@ fn the_next_transaction_waits_for_the_markers_of_the_last() {
 }
 
 #[test]
-fn a_new_producer_aborts_the_transaction_of_the_old_one_with_a_single_epoch() {
+fn init_producer_id_aborts_the_open_transaction_and_fences_the_old_producer() {
     let (mut coordinator, old) = Coordinator::with_transaction();
     let ticket = coordinator.send("t", start(1));
     assert_eq!(
@@ -129,7 +129,7 @@ fn a_new_producer_aborts_the_transaction_of_the_old_one_with_a_single_epoch() {
 }
 
 #[test]
-fn the_result_of_a_replaced_producer_cannot_be_asked_for() {
+fn an_end_txn_retry_from_a_replaced_producer_gets_producer_fenced() {
     let (mut coordinator, old) = Coordinator::with_transaction();
     coordinator.commit(old).unwrap();
     coordinator.write_markers();
@@ -157,7 +157,7 @@ fn a_producer_can_abort_and_continue_after_a_transaction_timeout() {
 }
 
 #[test]
-fn a_transaction_survives_a_change_of_the_coordinator_for_the_rest_of_its_time() {
+fn an_open_transaction_keeps_its_remaining_timeout_after_a_coordinator_failover() {
     let (mut coordinator, _) = Coordinator::with_transaction();
     coordinator.now_ms += 40_000;
     coordinator.fail_over();
@@ -207,7 +207,7 @@ fn an_abort_by_fencing_or_timeout_is_retried_after_a_refused_append() {
 }
 
 #[test]
-fn markers_lost_with_a_refused_decision_are_sent_again() {
+fn markers_are_sent_once_when_a_commit_is_retried_after_a_refused_append() {
     let (mut coordinator, producer) = Coordinator::with_transaction();
     let poll = coordinator.ask(Request::Markers { again: false });
     let request = || about("t", end(producer, TWO, COMMIT));
@@ -266,7 +266,7 @@ fn a_producer_gets_another_id_when_its_epochs_are_used_up() {
 }
 
 #[test]
-fn a_producer_can_initialize_itself_again_until_another_one_has_started() {
+fn init_producer_id_bumps_the_epoch_unless_a_newer_producer_has_fenced_the_caller() {
     let (mut coordinator, first) = Coordinator::with_producer();
     let second = coordinator.initialize(Some(first));
     assert_eq!(second, after(first, 1));
@@ -280,7 +280,7 @@ fn a_producer_can_initialize_itself_again_until_another_one_has_started() {
 }
 
 #[test]
-fn a_transaction_of_version_one_keeps_its_epoch() {
+fn a_commit_in_transaction_protocol_v1_does_not_bump_the_producer_epoch() {
     let (mut coordinator, producer) = Coordinator::with_producer();
     assert_eq!(
         coordinator.end(producer, ONE, ABORT),
@@ -314,7 +314,7 @@ fn a_transaction_of_version_one_keeps_its_epoch() {
 }
 
 #[test]
-fn a_timeout_fences_a_producer_of_version_one() {
+fn a_timeout_fences_the_producer_in_transaction_protocol_v1() {
     let (mut coordinator, producer) = Coordinator::with_producer();
     coordinator.add(producer, ONE, 0).unwrap();
     coordinator.tick(0);
@@ -332,7 +332,7 @@ fn a_timeout_fences_a_producer_of_version_one() {
 }
 
 #[test]
-fn version_one_tells_a_foreign_producer_id_from_an_old_epoch() {
+fn transaction_protocol_v1_has_distinct_errors_for_wrong_producer_id_and_stale_epoch() {
     let (mut coordinator, replaced) = Coordinator::with_producer();
     let producer = coordinator.initialize(None);
     coordinator.add(producer, ONE, 0).unwrap();
@@ -382,7 +382,7 @@ fn invalid_transaction_requests_are_refused_with_their_error_codes() {
 }
 
 #[test]
-fn held_requests_are_bounded_and_can_be_cancelled() {
+fn requests_waiting_for_a_transaction_to_end_are_limited_and_can_be_cancelled() {
     let (mut coordinator, producer) = Coordinator::with_transaction();
     coordinator.commit(producer).unwrap();
     let request = || start(1);
@@ -450,7 +450,7 @@ fn a_jump_of_the_wall_clock_does_not_remove_transactional_ids_at_once() {
 
 /// Clients that invent ids must not lock out all others until these ids expire.
 #[test]
-fn a_full_coordinator_first_evicts_ids_that_never_had_a_transaction() {
+fn at_the_transactional_id_limit_ids_that_never_had_a_transaction_are_evicted_first() {
     let (mut coordinator, producer) = Coordinator::with_transaction();
     coordinator.commit(producer).unwrap();
     coordinator.write_markers();
@@ -497,7 +497,7 @@ fn a_full_coordinator_first_evicts_ids_that_never_had_a_transaction() {
 
 /// Flink takes a new id for every checkpoint, and may have no record for it until the next one.
 #[test]
-fn a_producer_that_waits_for_its_first_record_keeps_its_id_at_a_full_coordinator() {
+fn a_full_coordinator_does_not_evict_a_just_reinitialized_transactional_id() {
     let (mut coordinator, producer) = Coordinator::with_transaction();
     coordinator.commit(producer).unwrap();
     coordinator.write_markers();
@@ -597,7 +597,7 @@ fn transactions_are_listed_page_by_page() {
 
 /// The sender of markers may still wait for a response to what it sent before the pause.
 #[test]
-fn pending_markers_keep_their_number_across_a_pause_but_not_a_failover() {
+fn pending_transaction_markers_keep_their_ids_unless_the_coordinator_fails_over() {
     let mut coordinator = Coordinator::new();
     coordinator.fail_over();
     let identity = coordinator.initialize(None);

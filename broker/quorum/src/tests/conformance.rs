@@ -98,6 +98,6 @@ impl StoreBuilder<TypeConfig, Lenient, StateMachine, TempDir> for Builder {
 }
 
 #[test]
-fn the_store_passes_the_suite_of_openraft() {
+fn the_raft_log_store_and_state_machine_pass_the_openraft_test_suite() {
     Suite::test_all(Builder).expect("all of it");
 }

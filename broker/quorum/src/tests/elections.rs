@@ -64,7 +64,7 @@ async fn five_voters_keep_committing_after_two_leaders_stop() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_majority_of_processes_there_can_be_no_leader() {
+async fn a_node_distinguishes_a_stopped_majority_of_voters_from_a_network_partition() {
     let mut cluster = Cluster::of(3).await;
     let node = Arc::clone(cluster.quorum(1));
     let ended = async |within| timeout(within, node.majority_ended()).await.is_ok();
@@ -98,7 +98,7 @@ async fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
 /// openraft's voters keep their term when they reject a candidate. A voter that lacks an entry would
 /// be a term ahead of the other one, which alone can win, for many elections in a row.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_that_lacks_entries_does_not_stand_against_the_one_that_can_win() {
+async fn a_voter_with_a_shorter_log_does_not_disrupt_the_election_of_an_up_to_date_voter() {
     let mut cluster = Cluster::of(3).await;
     for number in 1..=3 {
         let (leader, term) = cluster.leader().await;
@@ -120,7 +120,7 @@ async fn a_voter_that_lacks_entries_does_not_stand_against_the_one_that_can_win(
 /// Otherwise the voter could depose the new leader before it hears from it, and there would be no
 /// leader for another election timeout or two.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_gives_the_candidate_time_to_win() {
+async fn a_voter_delays_its_own_candidacy_so_that_another_candidate_can_win() {
     let deadline = Instant::now() + PATIENCE;
     while !candidates_are_given_time().await {
         assert!(Instant::now() < deadline, "the machine is too busy");
@@ -185,7 +185,7 @@ async fn an_isolated_leader_steps_down_and_its_uncommitted_entry_is_discarded() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_decided_in_another_term_are_not_applied() {
+async fn records_proposed_for_a_term_other_than_the_current_one_are_not_applied() {
     let cluster = Cluster::of(1).await;
     let quorum = cluster.quorum(1);
     let (_, term) = cluster.leader().await;
@@ -203,7 +203,7 @@ async fn records_decided_in_another_term_are_not_applied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_entry_is_applied_completely_or_not_at_all() {
+async fn the_metadata_records_of_one_raft_entry_are_applied_atomically() {
     let cluster = Cluster::of(1).await;
     let quorum = cluster.quorum(1);
     let (_, term) = cluster.leader().await;
@@ -238,7 +238,7 @@ async fn messages_for_another_node_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_decided_while_the_outcome_of_an_abandoned_change_is_unknown() {
+async fn the_leader_refuses_proposals_while_the_outcome_of_a_cancelled_proposal_is_unknown() {
     let mut cluster = Cluster::of(2).await;
     let (leader, term) = cluster.leader().await;
     let other = 3 - leader;
@@ -336,7 +336,7 @@ pub(super) async fn awaited_by(cluster: &Cluster, voters: [u32; 2]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_with_a_shortened_log_does_not_help_to_undo_an_entry() {
+async fn a_voter_that_lost_a_committed_entry_does_not_help_elect_a_leader_that_lacks_it() {
     let mut cluster = Cluster::of(3).await;
     let [leader, wrong, lagging] = shortened_log(&mut cluster).await;
     let awaited = awaited_by(&cluster, [wrong, lagging]).await;
@@ -357,7 +357,7 @@ async fn a_voter_with_a_shortened_log_does_not_help_to_undo_an_entry() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn deleting_the_unproven_cut_file_lets_a_waiting_voter_take_part_again() {
+async fn an_operator_can_unblock_elections_by_deleting_the_file_that_records_a_voters_data_loss() {
     let mut cluster = Cluster::of(3).await;
     let [_, wrong, lagging] = shortened_log(&mut cluster).await;
     let awaited = awaited_by(&cluster, [wrong, lagging]).await;
@@ -382,7 +382,7 @@ async fn two_of_three_restarted_voters_elect_a_leader_after_a_short_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_rejoins_supports_no_log_below_its_floor() {
+async fn a_node_whose_disk_was_wiped_does_not_vote_for_a_candidate_that_lacks_committed_entries() {
     let mut cluster = Cluster::of(3).await;
     cluster.replicate(1..=3, 1).await;
     // The founder's first entry names it as the only voter.

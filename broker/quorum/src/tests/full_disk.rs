@@ -51,7 +51,7 @@ fn on_small_disk(cluster: &mut Cluster, id: u32) -> Option<(PathBuf, SmallDisk)>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_waits_for_space_while_the_leader_goes_on() {
+async fn the_leader_keeps_committing_while_a_snapshot_waits_for_disk_space() {
     let mut cluster = Cluster::new();
     cluster.snapshot_entries = 20;
     let Some((raft, _disk)) = on_small_disk(&mut cluster, 1) else {
@@ -73,7 +73,7 @@ async fn a_snapshot_waits_for_space_while_the_leader_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_takes_a_snapshot_as_soon_as_there_is_space() {
+async fn a_follower_installs_the_leaders_snapshot_once_it_has_disk_space() {
     let mut cluster = Cluster::purged(300).await;
     let Some((raft, _disk)) = on_small_disk(&mut cluster, 2) else {
         return;
@@ -105,7 +105,7 @@ fn large_topic(number: u32) -> MetadataRecord {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_disk_is_full_is_replaced_and_gives_up_soon() {
+async fn a_leader_with_a_full_disk_steps_down_promptly_and_is_replaced() {
     let mut cluster = Cluster::new();
     let dir = cluster.prepare_dir(1).to_owned();
     let Some(_disk) = SmallDisk::mount(&dir, 64) else {

@@ -147,7 +147,7 @@ async fn a_leader_that_receives_no_requests_is_replaced_despite_its_longer_log()
 
 /// The voter that still hears the leader is needed for a majority. No voter has a verdict.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_without_a_majority_lets_its_last_follower_elect_a_new_leader() {
+async fn a_new_leader_is_elected_if_the_old_leader_reaches_only_one_of_four_followers() {
     let cluster = Cluster::with_timeout(5, TIMEOUT).await;
     let leader = settle(&cluster, 5).await;
     let [reached, one, other, lost] = [0, 1, 2, 3].map(|step| (leader + step) % 5 + 1);
@@ -166,7 +166,7 @@ async fn a_leader_without_a_majority_lets_its_last_follower_elect_a_new_leader()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_was_cut_off_resumes_when_its_majority_is_back() {
+async fn an_isolated_raft_leader_commits_again_once_it_can_reach_a_majority() {
     let resumes = |voters: u32| async move {
         let cluster = Cluster::with_timeout(voters, TIMEOUT).await;
         let leader = settle(&cluster, voters).await;
@@ -182,7 +182,7 @@ async fn a_leader_that_was_cut_off_resumes_when_its_majority_is_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unfit_leader_that_nobody_replaces_stops_deciding_and_resumes() {
+async fn an_unhealthy_raft_leader_resumes_leading_if_no_other_voter_takes_over() {
     let cluster = Cluster::with_timeout(3, TIMEOUT).await;
     let leader = settle(&cluster, 3).await;
     let quorum = cluster.quorum(leader);
@@ -197,7 +197,7 @@ async fn an_unfit_leader_that_nobody_replaces_stops_deciding_and_resumes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn voters_that_are_all_unfit_still_decide() {
+async fn the_quorum_still_commits_when_all_voters_are_unhealthy() {
     let decides = |voters: u32| async move {
         let cluster = Cluster::with_timeout(voters, TIMEOUT).await;
         settle(&cluster, voters).await;

@@ -209,7 +209,7 @@ async fn a_flipped_bit_of_an_entry_is_found_when_it_is_read() {
 }
 
 #[tokio::test]
-async fn terms_beyond_what_a_batch_can_carry_are_refused() {
+async fn appending_an_entry_fails_if_its_term_does_not_fit_in_a_batch_header() {
     let term = u64::from(u32::MAX);
     let (_disk, mut store) = voted_in(term).await;
     assert!(store.blocking_append([entry(term, 0)]).await.is_err());
@@ -217,7 +217,7 @@ async fn terms_beyond_what_a_batch_can_carry_are_refused() {
 }
 
 #[tokio::test]
-async fn the_commit_index_is_known_after_a_restart() {
+async fn the_raft_commit_index_survives_a_restart() {
     let (disk, mut store) = voted_in(1).await;
     append(&mut store, 1, 0..5).await;
     for index in 0..4 {

@@ -57,7 +57,7 @@ async fn a_quorum_grows_from_one_to_three_and_shrinks_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_members_get_votes_and_only_the_leader_changes_members() {
+async fn a_membership_change_is_refused_on_a_follower_or_if_it_names_an_unknown_voter() {
     let cluster = Cluster::of(2).await;
     let (leader, _) = cluster.leader().await;
     let other = 3 - leader;
@@ -72,7 +72,7 @@ async fn only_members_get_votes_and_only_the_leader_changes_members() {
 
 /// Its vote would be needed for a majority, and be missing permanently.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_does_not_store_the_log_gets_no_vote() {
+async fn a_learner_that_has_not_replicated_the_log_cannot_become_a_voter() {
     let mut cluster = Cluster::of(1).await;
     for id in 2..=3 {
         cluster.add_learner(id).await;
@@ -132,7 +132,7 @@ pub(super) fn copy_dir(from: &Path, to: &Path) {
 
 /// An operator restores the directory of a voter while the leader runs, which knows that the voter had more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_lost_its_last_entries_gets_them_again() {
+async fn a_raft_follower_restored_from_an_old_backup_catches_up_with_the_leader() {
     let mut cluster = Cluster::of(3).await;
     cluster.replicate(1..=3, 1).await;
     let (leader, _) = cluster.leader().await;

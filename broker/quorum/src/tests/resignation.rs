@@ -39,7 +39,7 @@ async fn a_leader_that_is_started_again_is_replaced_without_an_election_timeout(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_forged_resignation_deposes_nobody() {
+async fn a_forged_message_that_the_leader_has_resigned_changes_neither_leader_nor_term() {
     let (cluster, leader, term) = patient_cluster().await;
     for follower in followers(leader) {
         for claimed in [term - 1, u64::MAX, term] {
@@ -57,7 +57,7 @@ async fn a_forged_resignation_deposes_nobody() {
 
 /// A second candidate would depose the first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_stands_early_once_the_former_leader_has_voted_in_a_later_term() {
+async fn a_voter_starts_no_election_if_the_resigned_leader_has_already_voted_for_a_successor() {
     let (mut cluster, leader, term) = patient_cluster().await;
     cluster.restart(leader).await;
     let [voter, candidate] = followers(leader);

@@ -131,7 +131,7 @@ async fn a_node_catches_up_over_a_narrow_link() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_arrives_over_a_narrow_link() {
+async fn a_joining_node_receives_a_large_raft_snapshot_over_a_slow_network() {
     let mut cluster = Cluster::new();
     (cluster.shape, cluster.snapshot_entries) = (Some(SLOW), 20);
     cluster.form().await;
@@ -153,7 +153,7 @@ async fn a_snapshot_arrives_over_a_narrow_link() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_response_is_overdue_keeps_its_leader_and_acknowledges_nothing() {
+async fn a_follower_still_gets_heartbeats_while_its_append_response_is_overdue() {
     let mut cluster = Cluster::of(1).await;
     cluster.join(2).await;
     cluster.replicate([2], 0).await;

@@ -68,7 +68,7 @@ fn written(image: &ClusterImage) -> (tempfile::TempDir, std::path::PathBuf) {
 }
 
 #[test]
-fn a_snapshot_restores_its_image() {
+fn a_metadata_image_round_trips_through_a_snapshot_file() {
     let (dir, path) = written(&image(100));
     let loaded = snapshot_file::read(&mut File::open(&path).unwrap(), &KNOWN).unwrap();
     assert_eq!(loaded.meta, meta());
@@ -91,7 +91,7 @@ fn unrelated_files_are_neither_listed_nor_removed_as_snapshots() {
 }
 
 #[test]
-fn a_snapshot_of_newer_formats_is_refused_with_the_remedy() {
+fn a_snapshot_with_an_unsupported_metadata_version_is_refused() {
     let mut newer = image(3);
     let version = MetadataVersion::new(KNOWN.highest.get() + 1);
     let raised = MetadataRecord::MetadataVersionRaised { version };
@@ -149,7 +149,8 @@ async fn a_damaged_snapshot_is_not_sent_to_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_file_of_the_purged_entries_is_written_again_from_the_snapshot() {
+async fn a_node_restarts_from_its_snapshot_if_the_file_with_the_raft_log_start_is_missing_or_zeroed()
+ {
     let mut cluster = Cluster::purged(50).await;
     let dir = cluster.dir(1).join("raft");
     for (number, content) in [(50, None), (51, Some([0; 36]))] {

@@ -68,7 +68,7 @@ async fn commit(cluster: &Cluster, states: [(u32, Broker); 3]) {
 }
 
 #[test]
-fn an_active_voter_has_lost_entries_if_its_log_ends_before_this_nodes_shutdown() {
+fn an_active_voter_is_known_to_have_lost_entries_if_its_log_is_behind_a_stopped_brokers_log() {
     let has_lost = |states: &[Broker], last_index| {
         let image = Arc::new(image(states));
         has_lost_entries(&Applied { index: 9, image }, node(1), 2, last_index)
@@ -83,7 +83,7 @@ fn an_active_voter_has_lost_entries_if_its_log_ends_before_this_nodes_shutdown()
 }
 
 #[test]
-fn a_witness_is_missing_if_only_silent_voters_were_active() {
+fn a_raft_election_waits_for_an_unfenced_voter_if_only_fenced_or_stopped_brokers_responded() {
     let missing = |states: &[Broker], answered: &[u64]| {
         let voters: BTreeSet<u64> = (1..).take(states.len()).collect();
         let (answered, silent): (BTreeSet<u64>, BTreeSet<u64>) = voters
@@ -134,7 +134,7 @@ async fn restored_copy(cluster: &mut Cluster, third: Broker, trust: Trust) -> [u
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unproven_voter_and_a_fenced_one_wait_for_the_third() {
+async fn no_leader_is_elected_while_the_only_running_voters_are_fenced_or_restored_from_backup() {
     let mut cluster = Cluster::of(3).await;
     let [leader, restored, lagging] = restored_copy(&mut cluster, Fenced, Trust::Unproven).await;
     let awaited = awaited_by(&cluster, [restored, lagging]).await;
@@ -148,7 +148,7 @@ async fn an_unproven_voter_and_a_fenced_one_wait_for_the_third() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_proven_start_or_an_active_supporter_keeps_the_short_wait() {
+async fn two_of_three_voters_elect_a_leader_if_neither_may_have_lost_data_or_neither_is_fenced() {
     for (third, trust) in [(Active, Trust::Unproven), (Fenced, Trust::Proven)] {
         let mut cluster = Cluster::of(3).await;
         let [_, restored, lagging] = restored_copy(&mut cluster, third, trust).await;
@@ -157,7 +157,7 @@ async fn a_proven_start_or_an_active_supporter_keeps_the_short_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_whose_log_diverged_after_a_forced_election_advises_quorum_rejoin() {
+async fn a_voter_with_a_diverged_log_tells_the_operator_to_run_the_quorum_rejoin_command() {
     let mut cluster = Cluster::of(3).await;
     let [leader, restored, lagging] = restored_copy(&mut cluster, Fenced, Trust::Unproven).await;
     awaited_by(&cluster, [restored, lagging]).await;
@@ -176,7 +176,7 @@ async fn a_voter_whose_log_diverged_after_a_forced_election_advises_quorum_rejoi
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cleanly_stopped_voter_waits_if_an_active_voter_lacks_its_shutdown_record() {
+async fn no_leader_is_elected_while_a_lagging_voter_could_win_and_lose_committed_entries() {
     let mut cluster = Cluster::of(3).await;
     cluster.replicate(1..=3, 1).await;
     let (leader, _) = cluster.leader().await;

@@ -206,7 +206,7 @@ fn time_to_catch_up(growth: usize) -> (u64, u64) {
 }
 
 #[test]
-fn a_backlog_shrinks_at_the_rate_however_fast_producers_write() {
+fn a_throttled_replica_catches_up_at_the_throttle_rate_however_fast_producers_write() {
     for growth in [0, 1, 8] {
         let (millis, waited_ms) = time_to_catch_up(growth);
         assert!((18_000..22_000).contains(&millis), "{growth}: {millis}");
@@ -218,7 +218,7 @@ fn a_backlog_shrinks_at_the_rate_however_fast_producers_write() {
 }
 
 #[test]
-fn a_fully_throttled_move_fetches_no_records_but_detects_its_growing_lag() {
+fn a_new_replica_still_detects_its_growing_lag_while_the_reassignment_throttle_blocks_it() {
     let [leader, follower] = Replica::pair(&[1], 1);
     let mut pair = Pair::of(leader, follower, Standing::Added);
     for _ in 0..2 {
@@ -249,7 +249,7 @@ fn a_fully_throttled_move_fetches_no_records_but_detects_its_growing_lag() {
 }
 
 #[test]
-fn in_a_session_records_arrive_and_progress_is_reported() {
+fn incremental_fetches_replicate_records_and_advance_the_high_watermark() {
     let mut pair = Pair::new(Durability::Replicated);
     assert_eq!(pair.fetch(), (1, 1), "the first fetch has everything");
     assert_eq!(pair.fetch(), (0, 0), "nothing has changed");
@@ -265,7 +265,7 @@ fn in_a_session_records_arrive_and_progress_is_reported() {
 
 /// Examining thousands of partitions is most of what an idle broker does.
 #[test]
-fn an_idle_session_is_examined_only_as_often_as_staying_in_sync_needs() {
+fn a_follower_stays_in_the_isr_while_its_fetches_find_no_new_records() {
     let mut pair = Pair::new(Durability::Replicated);
     pair.fetch();
     for millis in (501..7000).step_by(500) {
@@ -296,7 +296,7 @@ fn an_idle_session_is_examined_only_as_often_as_staying_in_sync_needs() {
 }
 
 #[test]
-fn the_examination_of_an_idle_session_reports_a_replica_that_went_offline() {
+fn an_idle_fetch_session_returns_an_error_for_a_partition_that_went_offline() {
     let mut pair = Pair::new(Durability::Replicated);
     pair.fetch();
     pair.leader.partition.quarantine("for the test".into());
@@ -308,7 +308,7 @@ fn the_examination_of_an_idle_session_reports_a_replica_that_went_offline() {
 
 /// Otherwise an acknowledgement would wait for the next record, or until the follower leaves the ISR.
 #[test]
-fn the_next_fetch_of_a_session_makes_up_for_a_lost_report() {
+fn the_next_fetch_carries_the_followers_fsynced_offset_if_a_progress_report_was_lost() {
     let mut pair = Pair::new(Durability::Synced);
     pair.fetch();
     pair.leader.append(1, "x", Acks::All).unwrap();
@@ -327,7 +327,7 @@ fn the_next_fetch_of_a_session_makes_up_for_a_lost_report() {
 }
 
 #[test]
-fn a_fetch_of_a_session_replaces_a_report_that_is_due() {
+fn a_follower_does_not_report_its_fsynced_offset_separately_if_a_fetch_already_sent_it() {
     let mut pair = Pair::new(Durability::Synced);
     pair.fetch();
     pair.leader.append(1, "x", Acks::All).unwrap();
@@ -342,7 +342,7 @@ fn a_fetch_of_a_session_replaces_a_report_that_is_due() {
 }
 
 #[test]
-fn a_sync_of_a_replicated_topic_is_reported_with_the_next_fetch() {
+fn a_follower_sends_no_extra_request_to_report_an_fsync_if_acks_do_not_require_fsync() {
     let mut pair = Pair::new(Durability::Replicated);
     // This also gives the partition the settings of a `replicated` topic.
     pair.follower
@@ -360,7 +360,7 @@ fn a_sync_of_a_replicated_topic_is_reported_with_the_next_fetch() {
 }
 
 #[test]
-fn fetchers_wait_for_the_disk_only_if_every_followed_topic_is_synced() {
+fn fetchers_wait_for_fsync_only_if_every_followed_topic_has_synced_durability() {
     let following = Following::default();
     for (millis, durability) in [
         (0, Durability::Synced),
@@ -377,7 +377,7 @@ fn fetchers_wait_for_the_disk_only_if_every_followed_topic_is_synced() {
 
 /// From time to time the leader looks at all partitions of a session, with what the last request said of each.
 #[test]
-fn an_incremental_fetch_does_not_revert_the_reported_clean_end() {
+fn an_incremental_fetch_does_not_make_the_leader_forget_how_far_a_follower_has_compacted() {
     let mut pair = Pair::new(Durability::Replicated);
     for replica in [&pair.leader, &pair.follower] {
         replica.set_policy(CleanupPolicy::Compact);
@@ -406,7 +406,7 @@ fn an_incremental_fetch_does_not_revert_the_reported_clean_end() {
 }
 
 #[test]
-fn a_duplicate_first_fetch_is_refused_and_a_lost_response_starts_a_new_session() {
+fn replica_fetch_sessions_cope_with_a_duplicated_request_and_a_lost_response() {
     let mut pair = Pair::new(Durability::Replicated);
     let (request, sent) = pair.plan();
     let first = pair.answer(request.clone()).unwrap();
@@ -422,7 +422,7 @@ fn a_duplicate_first_fetch_is_refused_and_a_lost_response_starts_a_new_session()
 }
 
 #[test]
-fn a_duplicate_first_fetch_is_refused_after_a_late_fetch_of_an_older_session() {
+fn a_late_fetch_from_an_old_session_does_not_make_the_leader_accept_a_duplicate_fetch() {
     let mut pair = Pair::new(Durability::Replicated);
     let (late, lost) = pair.plan();
     drop(lost);
@@ -436,7 +436,7 @@ fn a_duplicate_first_fetch_is_refused_after_a_late_fetch_of_an_older_session() {
 /// Its request lacks the partitions that have not changed: an answer without them would say that they have no
 /// news.
 #[test]
-fn a_broker_without_a_session_cannot_continue_one() {
+fn an_incremental_fetch_is_refused_if_the_follower_has_no_fetch_session() {
     let mut pair = Pair::new(Durability::Replicated);
     let mut answer_to_stranger = || {
         let (mut request, sent) = pair.plan();
@@ -452,7 +452,7 @@ fn a_broker_without_a_session_cannot_continue_one() {
 /// While its disk is full a follower only sends reports, and the leader ignores a report of a shorter log than it
 /// knows. If it did so for a replica that was recreated empty, that replica would count as complete.
 #[test]
-fn a_recreated_replica_on_a_full_disk_is_known_to_be_empty_and_stays_out_of_the_isr() {
+fn a_recreated_empty_replica_on_a_full_disk_stays_out_of_the_isr() {
     const REBUILT_IN: u32 = 2;
     let mut pair = Pair::new(Durability::Replicated);
     pair.leader.append(3, "x", Acks::All).unwrap();
@@ -477,7 +477,7 @@ fn a_recreated_replica_on_a_full_disk_is_known_to_be_empty_and_stays_out_of_the_
 }
 
 #[test]
-fn readers_of_committed_records_get_ended_transactions_and_learn_which_were_aborted() {
+fn a_read_committed_fetch_stops_at_the_last_stable_offset_and_lists_aborted_transactions() {
     let leader = Replica::alone();
     let fetch = |offset: u64, isolation| {
         let asked = FetchPartition {

@@ -225,7 +225,7 @@ mod tests {
 
     /// A group's coordinator refuses late markers of a transaction's former coordinators, also after it has moved.
     #[test]
-    fn markers_of_former_and_invented_coordinators_are_refused() {
+    fn a_transaction_marker_with_a_stale_or_future_coordinator_epoch_is_refused() {
         for (epoch, expected) in [
             (4, Err(ErrorCode::CoordinatorFenced)),
             (5, Ok(None)),
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_that_arrives_after_its_repetition_is_refused() {
+    fn a_delayed_request_to_write_transaction_markers_is_refused_if_its_retry_arrived_first() {
         let (image, arrivals) = (cluster(), Arrivals::default());
         assert_eq!(written(&fenced(200), &image, &arrivals), Ok(Some(3)));
         let late = written(&fenced(100), &image, &arrivals);
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fenced_marker_request_needs_a_known_coordinator_and_all_its_partitions() {
+    fn a_marker_request_with_an_unknown_coordinator_or_incomplete_fencing_data_is_refused() {
         let arrivals = Arrivals::default();
         let unknown = written(&fenced(1), &ClusterImage::default(), &arrivals);
         assert_eq!(unknown, Err(ErrorCode::NotCoordinator));

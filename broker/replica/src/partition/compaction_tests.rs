@@ -168,7 +168,7 @@ fn compact_everywhere(replicas: [&Replica; 3], rounds: u32) {
 }
 
 #[test]
-fn a_tombstone_waits_for_a_replica_that_is_away() {
+fn compaction_keeps_a_tombstone_until_an_offline_replica_has_caught_up() {
     let [a, b, c] = three_with_c_away();
     after_passes(&a, &b, Some(&c));
     assert!(!is_kept(&a, 0), "the value is gone");
@@ -185,7 +185,7 @@ fn a_tombstone_waits_for_a_replica_that_is_away() {
 }
 
 #[test]
-fn a_follower_whose_log_ends_inside_a_filler_batch_catches_up_without_truncation() {
+fn a_follower_whose_log_ends_inside_a_compacted_gap_catches_up_without_truncation() {
     let [a, b, c] = three_with_c_away();
     put(&a, "k", Some("0"));
     put(&a, "k", Some("1"));
@@ -236,7 +236,7 @@ fn a_replica_that_did_not_count_comes_back(policy: CleanupPolicy) {
 
 /// A new replica gets a part of its log from each of two leaders: not the value from one and nothing from the other.
 #[test]
-fn a_new_replica_that_two_leaders_fill_gets_no_value_without_its_tombstone() {
+fn a_new_replica_does_not_resurrect_a_deleted_key_if_leaders_change_while_it_catches_up() {
     let policies = [CleanupPolicy::Compact, CleanupPolicy::Delete];
     for (batches_of_first, policy) in [0, 1].into_iter().zip(policies) {
         let [a, stale] = one_without_a_tombstone();
@@ -274,7 +274,7 @@ fn a_new_replica_keeps_its_records_when_the_leader_changes() {
 /// An unclean election makes a replica the leader that was still being filled. Offsets that the old leader had compacted on
 /// all replicas get new records, which no replica has compacted.
 #[test]
-fn a_leader_that_was_being_filled_keeps_its_new_tombstones() {
+fn after_an_unclean_election_compaction_keeps_tombstones_that_a_follower_has_not_fetched() {
     let [a, _] = one_without_a_tombstone();
     let [new, follower] = [2, 3].map(compacted);
     a.lead_over(&[&new], 2, &[1], 1);
@@ -309,7 +309,7 @@ fn a_new_replica_is_filled_from_a_compacted_log() {
 /// A log that has received records without knowing the settled end cannot be continued. So a log that restarts within an
 /// answer must not forget it.
 #[test]
-fn a_new_replica_is_filled_from_a_compacted_log_that_starts_within_a_batch() {
+fn a_new_replica_catches_up_with_a_compacted_log_whose_start_offset_is_inside_a_batch() {
     let [a, b, c] = two_and_a_new_one();
     let mut first = BatchBuilder::new(Compression::None, None);
     for key in ["x", "y", "z"] {
@@ -342,7 +342,7 @@ fn put_in_transaction(leader: &Replica, key: &str, result: TransactionResult) {
 /// A new replica gets a batch of a transaction and goes away. The others remove the batch, but not the marker, although their
 /// logs were compacted as far before the replica was added.
 #[test]
-fn a_marker_waits_for_a_new_replica_that_has_the_batch() {
+fn compaction_keeps_a_commit_marker_that_a_new_replica_still_needs() {
     let [a, b, c] = two_and_a_new_one();
     put_in_transaction(&a, "t", TransactionResult::Commit);
     after_passes(&a, &b, None);
@@ -370,7 +370,7 @@ fn a_marker_waits_for_a_new_replica_that_has_the_batch() {
 /// Two leaders have compacted equally far, but one has forgotten the producer, and so has neither its last batch nor the
 /// marker. A new replica gets the batch from the other one.
 #[test]
-fn a_new_replica_does_not_wait_for_a_marker_that_is_gone() {
+fn a_new_replica_is_rebuilt_if_the_leader_compacted_away_a_commit_marker_it_needs() {
     let [a, other, new] = [1, 2, 3].map(compacted);
     a.lead_among(1, &[1], &[1]);
     put_in_transaction(&a, "t", TransactionResult::Commit);
@@ -393,7 +393,7 @@ fn a_new_replica_does_not_wait_for_a_marker_that_is_gone() {
 
 /// The markers are still to come, or a transaction is open on the leader as well.
 #[test]
-fn a_new_replica_keeps_open_transactions() {
+fn a_new_replica_of_a_compacted_topic_ends_up_with_the_open_transactions_of_its_leader() {
     let [a, b, c] = [1, 2, 3].map(compacted);
     a.lead_over(&[&b, &c], 1, &[1, 2], 1);
     for producer in 1..=3 {
@@ -415,7 +415,7 @@ fn a_new_replica_keeps_open_transactions() {
 
 /// After a loss of power the leader counts the transaction as stable, with a high watermark that is before its marker.
 #[test]
-fn a_new_replica_waits_for_a_marker_after_the_settled_end() {
+fn a_new_replica_is_not_rebuilt_when_a_commit_marker_is_above_the_high_watermark() {
     let [a, c, _] = [1, 2, 3].map(compacted);
     a.lead(1, &[1], 1);
     put_in_transaction(&a, "t", TransactionResult::Commit);
@@ -433,7 +433,7 @@ fn a_new_replica_waits_for_a_marker_after_the_settled_end() {
 
 /// The leader's log begins within the first batch of an open transaction, which is sent whole.
 #[test]
-fn a_new_replica_keeps_a_transaction_that_is_older_than_the_log() {
+fn a_new_replica_tracks_an_open_transaction_that_began_before_the_log_start() {
     let [a, c, _] = [1, 2, 3].map(compacted);
     a.lead(1, &[1], 1);
     a.begin(&transactional(7, 0, 3));
@@ -447,7 +447,7 @@ fn a_new_replica_keeps_a_transaction_that_is_older_than_the_log() {
 
 /// An unclean election takes records away that had replaced others on this replica.
 #[test]
-fn a_compacted_log_that_must_be_cut_deeply_is_filled_anew() {
+fn a_follower_that_must_truncate_into_its_compacted_range_refetches_the_log() {
     let [a, b, _] = [1, 2, 3].map(compacted);
     a.lead_among(1, &[1], &[1]);
     b.follow(&a, 1, false);

@@ -26,7 +26,7 @@ fn leader() -> Replica {
 }
 
 #[test]
-fn a_duplicate_is_acknowledged_no_sooner_than_its_first_attempt() {
+fn a_retried_batch_is_not_acknowledged_before_the_original_batch() {
     let leader = leader();
     let partition = &leader.partition;
     let append = |sequence, acks| leader.write(&batch(sequence), acks, NOW);
@@ -56,7 +56,7 @@ fn a_duplicate_is_acknowledged_no_sooner_than_its_first_attempt() {
 }
 
 #[test]
-fn a_duplicate_whose_offset_is_forgotten_waits_for_the_log_end_to_be_committed() {
+fn a_duplicate_of_an_old_batch_is_acknowledged_only_when_the_whole_log_is_committed() {
     let leader = leader();
     let append = |sequence| leader.write(&batch(sequence), Acks::All, NOW);
     for n in 0..8 {

@@ -348,7 +348,7 @@ mod tests {
     use crate::test_replica::{Replica, transactional};
 
     #[test]
-    fn a_transaction_that_diverged_before_the_leaders_log_start_is_forgotten() {
+    fn a_diverged_follower_drops_its_open_transaction_below_the_leaders_log_start_offset() {
         // The former leader's log ends at the new one's start, or must first be truncated there.
         for has_more in [false, true] {
             let [former, leader] = Replica::pair(&[1, 2], 1);
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_keeps_the_producers_of_trimmed_records_that_are_known_to_be_committed() {
+    fn a_follower_still_tracks_an_open_transaction_after_the_leader_deletes_its_records() {
         for is_in_sync in [true, false] {
             let [leader, follower] = Replica::pair(&[1, 2], 1);
             leader.begin(&transactional(7, 0, 3));

@@ -49,7 +49,7 @@ fn followers_copy_the_leaders_log_and_learn_its_high_watermark() {
 }
 
 #[test]
-fn only_a_synced_topic_makes_its_leader_sync_for_an_acknowledgement() {
+fn an_acks_all_write_makes_the_leader_fsync_only_if_the_topics_durability_is_synced() {
     for (durability, durable_end) in [(Durability::Replicated, 0), (Durability::Synced, 3)] {
         let leader = Replica::manual(1, durability);
         leader.lead(1, &[1, 2, 3], 2);
@@ -137,7 +137,7 @@ fn committed_records_are_truncated_only_after_an_unclean_election() {
 }
 
 #[test]
-fn a_follower_is_quarantined_if_its_log_has_a_newer_epoch_than_the_leaders() {
+fn a_follower_stops_replicating_and_keeps_its_log_if_it_has_a_newer_epoch_than_the_leader() {
     let [a, b] = Replica::two();
     a.lead(9, &[1], 1);
     a.append(1, "later", Acks::Leader).unwrap();
@@ -177,7 +177,7 @@ fn a_pending_ack_fails_after_a_leader_change_even_if_the_broker_leads_again() {
 }
 
 #[test]
-fn an_append_is_acknowledged_in_a_later_epoch_only_if_its_leader_stayed() {
+fn a_pending_acks_all_write_succeeds_in_a_new_leader_epoch_only_if_no_epoch_was_skipped() {
     for (last, before, after) in [(3, Waiting, Done), (4, NotLeader, NotLeader)] {
         let [a, b] = Replica::pair(&[1, 2], 2);
         let appended = a.append(1, "x", Acks::All).unwrap();
@@ -253,7 +253,7 @@ fn a_batch_that_was_damaged_on_its_way_is_not_appended() {
 
 /// A leader has only batches of its own epoch and earlier ones, so a batch of a later epoch is refused.
 #[test]
-fn a_batch_of_a_later_epoch_than_its_leaders_is_not_appended() {
+fn a_follower_rejects_a_batch_whose_epoch_is_newer_than_the_current_leader_epoch() {
     // The checksum does not cover the leader epoch.
     let followed = pull_changed_batch(|bytes| bytes[12..16].copy_from_slice(&2u32.to_be_bytes()));
     assert!(
@@ -263,7 +263,7 @@ fn a_batch_of_a_later_epoch_than_its_leaders_is_not_appended() {
 }
 
 #[test]
-fn a_follower_begins_where_the_leaders_log_begins_and_trims_with_it() {
+fn a_followers_log_start_offset_tracks_that_of_its_leader() {
     let [a, b] = Replica::pair(&[1], 1);
     for tag in ["a", "b", "c"] {
         a.append(4, tag, Acks::Leader).unwrap();
@@ -319,7 +319,7 @@ fn a_follower_that_diverges_inside_its_first_batch_catches_up() {
 /// Retention deleted up to the middle of a batch on the leader. The follower's log ends exactly there, with
 /// records that no other replica has. The leader can only send the whole batch.
 #[test]
-fn a_follower_whose_log_ends_at_the_leaders_mid_batch_log_start_catches_up() {
+fn a_diverged_follower_catches_up_when_the_leaders_log_start_offset_is_inside_a_batch() {
     let [a, b] = Replica::two();
     a.lead(1, &[1, 2, 3], 2);
     a.append(5, "never committed", Acks::Leader).unwrap();
@@ -364,7 +364,7 @@ fn without_a_leader_retention_deletes_nothing() {
 /// Records that a new leader inherited are committed after a long poll has begun. They must wake it, although nothing is
 /// appended.
 #[tokio::test]
-async fn inherited_records_wake_a_long_poll_for_many_bytes() {
+async fn committing_records_of_the_previous_leader_wakes_a_fetch_waiting_for_min_bytes() {
     let [a, b] = Replica::pair(&[1, 2], 2);
     a.append(3, "x", Acks::Leader).unwrap();
     b.pull(&a);
@@ -424,7 +424,7 @@ fn a_sync_of_a_deleted_log_does_not_commit_records_of_the_recreated_log() {
 }
 
 #[test]
-fn a_commit_does_not_wait_for_a_busy_partition_which_is_notified_later() {
+fn syncing_the_write_ahead_journal_does_not_wait_for_a_partition_lock() {
     let options = highwater_storage::EngineOptions {
         background: highwater_storage::Background::Manual,
         journal_bytes: 32 << 10,

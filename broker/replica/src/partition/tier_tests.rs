@@ -212,7 +212,7 @@ fn only_uploaded_verified_and_old_segments_are_evicted() {
 }
 
 #[test]
-fn a_growing_last_segment_is_finished_when_it_is_old_or_the_disk_is_low() {
+fn the_active_segment_of_a_tiered_log_is_rolled_when_it_is_old_or_disk_space_is_low() {
     for is_disk_low in [false, true] {
         let [a, _] = pair();
         a.append(2, &"x".repeat(600_000), Acks::Leader).unwrap();
@@ -234,7 +234,7 @@ fn a_growing_last_segment_is_finished_when_it_is_old_or_the_disk_is_low() {
 }
 
 #[test]
-fn a_tiered_log_is_trimmed_by_the_tier_pointer_and_not_by_local_retention() {
+fn a_tiered_log_is_trimmed_to_the_remote_log_start_and_not_by_local_retention() {
     let [a, b] = pair();
     fill(&a, 3);
     b.catch_up(&a);
@@ -255,7 +255,7 @@ fn a_tiered_log_is_trimmed_by_the_tier_pointer_and_not_by_local_retention() {
 }
 
 #[test]
-fn a_new_replica_copies_the_tail_and_knows_earlier_producers_and_transactions() {
+fn a_new_replica_skips_uploaded_records_but_gets_their_producer_and_transaction_state() {
     for evicts in [false, true] {
         let [a, b] = pair();
         assert!(!is_duplicate(&a));
@@ -288,7 +288,7 @@ fn a_new_replica_copies_the_tail_and_knows_earlier_producers_and_transactions() 
 }
 
 #[test]
-fn a_follower_gives_up_records_only_after_it_has_read_the_manifest() {
+fn a_lagging_follower_discards_its_log_only_after_reading_the_remote_manifest() {
     let [a, b] = pair();
     fill(&a, 1);
     b.catch_up(&a);
@@ -306,7 +306,7 @@ fn a_follower_gives_up_records_only_after_it_has_read_the_manifest() {
 }
 
 #[test]
-fn a_follower_that_ends_at_the_local_start_goes_on_only_if_it_is_confirmed() {
+fn a_follower_at_the_leaders_local_log_start_keeps_its_log_unless_it_has_diverged() {
     for (diverges, stored) in [(false, 4), (false, 6), (true, 4), (true, 6)] {
         let [a, b] = pair();
         fill(&a, 1);
@@ -334,7 +334,7 @@ fn a_follower_that_ends_at_the_local_start_goes_on_only_if_it_is_confirmed() {
 }
 
 #[test]
-fn a_follower_evicts_nothing_before_its_leader_agrees() {
+fn a_follower_evicts_no_segments_until_a_fetch_shows_its_log_matches_the_leaders() {
     let [a, b] = pair();
     fill(&a, 2);
     b.catch_up(&a);
@@ -350,7 +350,7 @@ fn a_follower_evicts_nothing_before_its_leader_agrees() {
 }
 
 #[test]
-fn a_follower_that_is_cut_back_to_its_start_keeps_its_producers() {
+fn a_follower_truncated_to_its_local_log_start_keeps_its_producer_state() {
     let [a, b] = pair();
     assert!(!is_duplicate(&a));
     point(&[&a, &b], 0, 2, 1);
@@ -364,7 +364,7 @@ fn a_follower_that_is_cut_back_to_its_start_keeps_its_producers() {
 }
 
 #[test]
-fn with_a_paused_tier_a_new_replica_copies_all_local_records() {
+fn a_new_replica_copies_the_leaders_whole_local_log_while_tiered_storage_is_paused() {
     // The local start 3 is within a batch.
     for (start, local_start, copied_from) in [(0, 0, 0), (3, 3, 3), (0, 4, 4), (0, 3, 2)] {
         let [a, b] = pair();
@@ -383,7 +383,7 @@ fn with_a_paused_tier_a_new_replica_copies_all_local_records() {
 }
 
 #[test]
-fn a_follower_of_a_formerly_compacted_log_restarts_at_the_tier_end_only_once() {
+fn a_follower_of_a_formerly_compacted_tiered_partition_catches_up_with_a_single_log_reset() {
     let [a, b] = pair();
     assert!(!is_duplicate(&a));
     fill(&a, 3);
@@ -394,7 +394,7 @@ fn a_follower_of_a_formerly_compacted_log_restarts_at_the_tier_end_only_once() {
 }
 
 #[test]
-fn a_new_leader_restarts_its_log_only_if_it_does_not_continue_the_tier() {
+fn a_new_leader_discards_its_local_log_only_if_it_lags_or_diverges_from_tiered_storage() {
     // Local start, end and last epoch of the tier, and the log after an unclean election.
     for (start, end, epoch, expected) in [
         (0, 4, 1, [0, 6]),
@@ -422,7 +422,7 @@ fn a_new_leader_restarts_its_log_only_if_it_does_not_continue_the_tier() {
 }
 
 #[test]
-fn offers_to_resume_from_the_tier_respect_the_fetch_size_and_are_validated() {
+fn the_response_to_a_follower_fetch_of_offsets_moved_to_tiered_storage_respects_max_bytes() {
     let [a, b] = pair();
     fill(&a, 1);
     point(&[&a], 0, 2, 1);
@@ -465,7 +465,7 @@ fn offers_to_resume_from_the_tier_respect_the_fetch_size_and_are_validated() {
 }
 
 #[test]
-fn consumers_get_evicted_records_from_the_tier_or_wait_for_them() {
+fn a_fetch_reads_locally_deleted_records_from_remote_storage() {
     let [a, _] = pair();
     fill(&a, 1);
     let first_bytes = a.bytes().len();
@@ -521,7 +521,7 @@ fn consumers_get_evicted_records_from_the_tier_or_wait_for_them() {
 }
 
 #[test]
-fn a_read_that_races_with_an_eviction_gets_no_error() {
+fn a_fetch_succeeds_while_local_copies_of_uploaded_segments_are_being_deleted() {
     let [a, _] = pair();
     fill(&a, 40);
     std::thread::scope(|scope| {

@@ -138,7 +138,7 @@ mod tests {
     const COMMIT: TransactionResult = TransactionResult::Commit;
 
     #[test]
-    fn a_transaction_is_stable_when_its_marker_is_committed() {
+    fn the_last_stable_offset_passes_a_transaction_only_after_its_commit_marker_is_replicated() {
         let [a, b] = Replica::pair(&[1, 2], 2);
         a.append(1, "x", Acks::All).unwrap();
         let appended = a.begin(&transactional(7, 0, 1));
@@ -179,7 +179,7 @@ mod tests {
     /// A follower that has all records below the high watermark takes transactions below the last stable offset for ended. If
     /// their markers are not there, it empties its log.
     #[test]
-    fn a_follower_gets_the_last_stable_offset_of_its_high_watermark() {
+    fn a_follower_fetch_reads_the_last_stable_offset_and_high_watermark_atomically() {
         let a = Replica::alone();
         a.begin(&transactional(7, 0, 1));
         let follower = NodeId::new(2);
@@ -206,7 +206,7 @@ mod tests {
 
     /// Another leader may have ended the transaction in the meantime.
     #[test]
-    fn a_guard_is_void_after_a_change_of_leaders() {
+    fn a_leader_change_invalidates_the_transaction_verification_guard() {
         let [a, b] = Replica::two();
         a.lead(1, &[1], 1);
         let first = transactional(7, 0, 1);
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_limits_open_transactions_and_a_follower_replicates_all_of_them() {
+    fn a_leader_refuses_a_new_transaction_at_the_limit_of_open_transactions() {
         let [a, b] = Replica::pair(&[1], 1);
         let begin = |id| {
             a.begin(&transactional(id, 0, 1));

@@ -116,7 +116,7 @@ fn change_isr(leader: &Replica, change: u32, isr: &[u32], isr_min: usize) {
 }
 
 #[test]
-fn changes_and_reads_are_answered_when_they_are_committed() {
+fn a_coordinator_responds_to_writes_and_reads_only_after_its_records_are_committed() {
     let (leader, follower) = pair();
     let shard = loaded(&leader, 5);
     assert_eq!(count(&mut read(&shard)), Some(Ok(0)));
@@ -139,7 +139,7 @@ fn changes_and_reads_are_answered_when_they_are_committed() {
 
 /// A new coordinator loads records that are not committed yet: the next one may not have them.
 #[test]
-fn reads_wait_for_loaded_records_to_be_committed() {
+fn a_new_coordinator_delays_reads_until_the_records_it_loaded_are_committed() {
     let (leader, follower) = pair();
     let _change = add(&loaded(&leader, 5), 1);
     let shard = loaded(&leader, 5);
@@ -153,7 +153,7 @@ fn reads_wait_for_loaded_records_to_be_committed() {
 
 /// The log is truncated and refilled to the same end while the broker follows, and the broker sees only that it leads again.
 #[test]
-fn a_decision_never_lands_on_a_log_that_it_was_not_computed_from() {
+fn a_coordinator_from_an_old_leader_epoch_cannot_append_when_its_broker_leads_again() {
     let (one, two) = pair();
     let old = loaded(&one, 5);
     let mut lost = add(&old, 1);
@@ -187,7 +187,7 @@ fn a_decision_never_lands_on_a_log_that_it_was_not_computed_from() {
 }
 
 #[test]
-fn a_refused_append_changes_no_state_and_is_reported_to_the_state_machine() {
+fn a_refused_log_append_fails_the_request_and_leaves_the_coordinator_state_unchanged() {
     let leader = Replica::alone();
     let has_room = Arc::new(AtomicBool::new(true));
     let room = Arc::clone(&has_room);
@@ -215,7 +215,7 @@ fn a_refused_append_changes_no_state_and_is_reported_to_the_state_machine() {
 /// On brokers with small frames, the topics of coordinators allow only small batches. A larger decision must still be
 /// written, or a rebalance or a transaction never ends.
 #[test]
-fn the_largest_batch_of_the_topic_does_not_limit_decisions() {
+fn max_message_bytes_does_not_limit_a_coordinators_own_writes() {
     let leader = Replica::alone();
     let config = TopicConfig {
         max_message_bytes: 1 << 10,
@@ -230,7 +230,7 @@ fn the_largest_batch_of_the_topic_does_not_limit_decisions() {
 }
 
 #[test]
-fn a_change_that_cannot_be_committed_is_in_doubt() {
+fn a_coordinator_fails_pending_requests_when_its_partition_falls_below_min_isr() {
     let (leader, _) = pair();
     let shard = loaded(&leader, 5);
     let (mut change, mut look) = (add(&shard, 1), read(&shard));
@@ -248,7 +248,7 @@ fn a_change_that_cannot_be_committed_is_in_doubt() {
 }
 
 #[test]
-fn held_requests_end_on_a_change_a_timeout_a_cancellation_or_a_lost_lease() {
+fn a_long_poll_ends_on_a_state_change_timeout_cancellation_or_coordinator_pause() {
     let leader = Replica::alone();
     let shard = loaded(&leader, 1);
     let held = || shard.look(Counters::held).unwrap();
@@ -279,7 +279,7 @@ fn held_requests_end_on_a_change_a_timeout_a_cancellation_or_a_lost_lease() {
 }
 
 #[test]
-fn a_load_that_panics_begins_again() {
+fn loading_coordinator_state_is_retried_after_a_panic() {
     let leader = Replica::alone();
     assert_eq!(count(&mut add(&loaded(&leader, 1), 1)), Some(Ok(1)));
     let shard = new_shard(&leader, 1);
@@ -291,7 +291,7 @@ fn a_load_that_panics_begins_again() {
 }
 
 #[test]
-fn a_stale_clock_reading_does_not_shorten_the_timeout_of_a_held_request() {
+fn a_delayed_request_does_not_time_out_early_if_it_arrives_with_a_stale_timestamp() {
     let leader = Replica::alone();
     let shard = loaded(&leader, 1);
     shard.tick(&at(900));
@@ -304,7 +304,7 @@ fn a_stale_clock_reading_does_not_shorten_the_timeout_of_a_held_request() {
 }
 
 #[test]
-fn requests_are_refused_as_busy_when_too_many_responses_wait_for_a_commit() {
+fn a_coordinator_returns_busy_when_too_many_responses_are_waiting_for_replication() {
     let (leader, follower) = pair();
     let shard = loaded(&leader, 5);
     let first = add(&shard, 1);
@@ -317,7 +317,7 @@ fn requests_are_refused_as_busy_when_too_many_responses_wait_for_a_commit() {
 }
 
 #[test]
-fn an_unknown_record_kind_makes_the_shard_unavailable_but_not_the_partition() {
+fn an_unknown_record_type_disables_the_coordinator_but_leaves_its_partition_online() {
     let leader = Replica::alone();
     let shard = loaded(&leader, 1);
     assert_eq!(count(&mut add(&shard, 1)), Some(Ok(1)));
@@ -341,7 +341,7 @@ fn an_unknown_record_kind_makes_the_shard_unavailable_but_not_the_partition() {
 }
 
 #[test]
-fn a_shard_loads_in_steps_and_stays_loading_after_a_read_error() {
+fn a_coordinator_loads_its_log_in_steps_and_stays_loading_after_a_read_error() {
     let leader = Replica::alone();
     let shard = loaded(&leader, 1);
     for change in 1..=20 {
@@ -392,7 +392,7 @@ fn a_coordinator_that_panics_loads_its_log_again() {
 
 /// Otherwise a member whose heartbeats the former coordinator answers would lose its partitions without knowing it.
 #[test]
-fn timeouts_begin_when_no_former_coordinator_can_answer() {
+fn a_new_coordinator_enforces_timeouts_only_once_the_old_coordinator_has_stopped_serving() {
     let [leader, former] = Replica::two();
     change_isr(&leader, 0, &[1, 2], 2);
     let shard = loaded(&leader, 5);
@@ -412,7 +412,7 @@ fn timeouts_begin_when_no_former_coordinator_can_answer() {
 }
 
 #[test]
-fn a_change_in_flight_is_answered_when_the_former_coordinator_is_gone() {
+fn a_write_to_a_new_coordinator_succeeds_once_the_former_leader_has_replicated_it() {
     let [leader, former] = Replica::two();
     change_isr(&leader, 0, &[1, 2], 2);
     let shard = loaded(&leader, 5);
@@ -429,7 +429,7 @@ fn a_change_in_flight_is_answered_when_the_former_coordinator_is_gone() {
 
 /// The controller elects another leader as soon as it hears of the log, and this broker may learn of that late.
 #[test]
-fn a_leader_whose_log_is_offline_answers_nothing() {
+fn a_coordinator_whose_log_is_offline_responds_with_not_coordinator() {
     let (leader, _follower) = pair();
     let shard = loaded(&leader, 5);
     leader.engine.close().unwrap();

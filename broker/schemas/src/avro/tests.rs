@@ -78,7 +78,7 @@ fn fixed_decimal(size: u32) -> Value {
 }
 
 #[test]
-fn the_stored_text_is_compact() {
+fn a_schema_is_stored_as_minified_json() {
     for (text, stored) in [
         (r#"{ "type": "string" }"#, r#""string""#),
         (
@@ -106,7 +106,7 @@ fn schemas_are_accepted_or_refused_as_in_confluents_registry() {
 }
 
 #[test]
-fn references_may_be_indirect_and_repeated() {
+fn a_schema_with_transitive_and_duplicate_schema_references_can_decode_records() {
     let first = symbols(&["A", "B"]).to_string();
     let second = record("shop.Item", [field("e", "E")]).to_string();
     let references = [("E", &*first), ("again", &first), ("shop.Item", &second)];
@@ -226,7 +226,7 @@ fn decimals_of_any_length_round_trip() {
 }
 
 #[test]
-fn the_encoder_fills_defaults_and_names_what_is_wrong() {
+fn json_to_avro_encoding_applies_defaults_and_reports_the_path_of_an_invalid_field() {
     let line = record("shop.Line", [field("n", "int")]);
     let schema = parse(&record(
         "R",
@@ -283,7 +283,7 @@ fn the_encoder_fills_defaults_and_names_what_is_wrong() {
 }
 
 #[test]
-fn damaged_and_endless_records_are_refused() {
+fn the_decoder_refuses_corrupt_oversized_and_too_deeply_nested_records() {
     let wide = record("R", [field(&"a".repeat(1000), "null")]);
     let cases: &[(Value, &[u8], &str)] = &[
         (json!("int"), &[0, 0], "bytes are left"),
@@ -313,7 +313,7 @@ fn damaged_and_endless_records_are_refused() {
 }
 
 #[test]
-fn the_encoder_neither_searches_nor_expands_exponentially() {
+fn encoding_nested_unions_and_defaults_does_not_take_exponential_time() {
     // Which branch is wrong shows only after its inner value.
     let b = record("B", [field("in", ["null", "A", "B"]), field("v", "string")]);
     let a = record(
@@ -399,7 +399,7 @@ fn random_records_round_trip_and_corrupt_ones_do_not_panic() {
 }
 
 #[test]
-fn the_normal_form_is_fixed_and_shared_with_java() {
+fn an_avro_schema_normalizes_to_the_same_text_after_the_java_library_has_reformatted_it() {
     let normal =
         |text: &str| String::from_utf8(parse(&text.parse().unwrap()).normal_form()).unwrap();
     let file = r#"{"type":"record","name":"a.R","doc":"d","aliases":["a.Q","b.Q"],"fields":[
@@ -427,7 +427,7 @@ fn the_normal_form_is_fixed_and_shared_with_java() {
 }
 
 #[test]
-fn plain_bytes_have_no_length_in_a_frame() {
+fn a_top_level_bytes_value_is_encoded_without_a_length_prefix() {
     let (name, is_indexed, long) = (None, true, "a".repeat(200));
     for (schema, text, record) in [
         ("bytes", "", ""),

@@ -108,7 +108,7 @@ mod tests {
     use highwater_protocol::random::Random;
 
     #[test]
-    fn mutated_documents_get_the_verdict_of_the_library() {
+    fn the_decoder_accepts_the_same_mutated_documents_as_serde_json() {
         let mut random = Random::new(1);
         for _ in 0..20_000 {
             let mut bytes = Vec::from(

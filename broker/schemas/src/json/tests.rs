@@ -72,7 +72,7 @@ true | false | only the writer
 }
 
 #[test]
-fn annotations_and_spelling_do_not_matter() {
+fn schemas_that_differ_only_in_annotations_or_notation_are_compatible() {
     let table = "
 {'not':{'title':'a','format':'date'}} | {'not':{'default':1,'connect.index':2}}
 {'$dynamicRef':'#a','title':'a'} | {'$dynamicRef':'#a'}
@@ -89,7 +89,7 @@ fn annotations_and_spelling_do_not_matter() {
 }
 
 #[test]
-fn changes_that_cannot_be_judged_are_incompatible() {
+fn schema_changes_that_the_compatibility_check_cannot_analyze_count_as_incompatible() {
     let table = "
 {'pattern':'a'} | {'pattern':'b'}
 {'if':{'minimum':1},'then':false} | {'if':{'minimum':2},'then':false}
@@ -104,7 +104,7 @@ fn changes_that_cannot_be_judged_are_incompatible() {
 }
 
 #[test]
-fn a_tagged_union_of_references_can_grow() {
+fn adding_a_referenced_schema_to_a_tagged_one_of_is_backward_compatible() {
     let union = |names: &[&str], most: u32| {
         let event = |name: &str| {
             json!({"type": "object", "required": ["tag"], "x": {"maximum": most},
@@ -127,7 +127,7 @@ fn a_tagged_union_of_references_can_grow() {
 }
 
 #[test]
-fn a_union_with_an_optional_tag_is_told_to_require_it() {
+fn the_compatibility_error_for_a_oneof_schema_suggests_making_its_discriminator_required() {
     let union = |tags: &str, required: &[&str]| {
         let option = |tag| json!({"type": "object", "required": required, "properties": {"k": {"const": tag, "default": tag}}});
         json!({"oneOf": Value::from_iter(tags.chars().map(option))}).to_string()
@@ -157,7 +157,7 @@ fn bad_keywords_and_unresolved_references_are_refused() {
 }
 
 #[test]
-fn a_refused_document_names_the_field() {
+fn a_validation_error_names_the_path_of_the_invalid_field() {
     let schema = "{'required':['a'],CLOSED,'properties':{'a':{'items':{'type':'integer','maximum':5}},'b':{'enum':[1]}}}";
     let schema = parse(schema).unwrap();
     assert_eq!(encode(&schema, "{'a':[1,5.0],'b':1.0}"), Ok(()));
@@ -175,7 +175,7 @@ fn a_refused_document_names_the_field() {
 }
 
 #[test]
-fn decoding_removes_only_white_space() {
+fn decoding_a_json_record_preserves_its_text_except_for_white_space_between_tokens() {
     let decode = |record: &[u8]| {
         let mut out = Vec::new();
         super::decode(record, &mut out).map(|()| String::from_utf8(out).unwrap())
@@ -195,7 +195,7 @@ fn decoding_removes_only_white_space() {
 }
 
 #[test]
-fn long_ref_chains_are_too_complex_and_shared_subschemas_are_compared_once() {
+fn the_compatibility_check_rejects_very_long_ref_chains_as_too_complex() {
     let chain = |link: &str, links: usize, end: u32| {
         let links =
             (1..=links).map(|at| link.replace('@', &format!("{{'$ref':'#/x/{at}'}}")) + ",");
@@ -347,7 +347,7 @@ fn is_valid(root: &Value, schema: &Value, value: &Value) -> bool {
 }
 
 #[test]
-fn a_compatible_reader_accepts_the_writer_s_random_documents() {
+fn random_documents_valid_for_a_writer_schema_are_valid_for_a_compatible_reader_schema() {
     let mut checked = 0;
     for seed in 0..3000 {
         let random = &mut Random::new(seed);

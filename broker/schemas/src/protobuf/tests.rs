@@ -140,7 +140,7 @@ fn random_event(random: &mut Random, depth: usize) -> Value {
 }
 
 #[test]
-fn a_printed_descriptor_parses_to_itself() {
+fn a_schema_round_trips_through_printing_and_parsing() {
     assert_printed(RICH);
     let options =
         r#"{ params: { key: "a", value: "1" }, params: { key: "b" }, tags: "x", tags: "y" }"#;
@@ -158,7 +158,7 @@ fn a_printed_descriptor_parses_to_itself() {
 
 /// Registries store the hash of this form.
 #[test]
-fn the_normal_form_is_fixed_and_shared_by_java_and_python() {
+fn java_and_python_renderings_of_a_schema_normalize_to_the_same_expected_text() {
     let written = "syntax = 'proto3'; package p; option go_package = 'g'; /* note */ message A {
         oneof o { A y = 4; bool x = 3; } map<string, A> m = 2; optional int32 a_b = 1; reserved 9; }";
     let java = "syntax = 'proto3'; package p; option go_package = 'g'; message A { reserved 9;
@@ -191,7 +191,7 @@ message A {
 }
 
 #[test]
-fn imports_are_built_in_or_references() {
+fn imports_resolve_only_to_built_in_files_or_schema_references() {
     let files = include_str!("built_in.txt")
         .split("# ")
         .filter_map(|file| file.split_once(' '));
@@ -216,7 +216,7 @@ fn imports_are_built_in_or_references() {
 }
 
 #[test]
-fn confluents_options_need_no_import() {
+fn a_protobuf_schema_can_use_confluent_options_without_importing_their_file() {
     let text =
         "import 'confluent/type/decimal.proto'; message A { optional confluent.type.Decimal a = 1
         [(confluent.field_meta) = { params: [{ value: '2', key: 'scale' }] }]; }";
@@ -233,7 +233,7 @@ fn confluents_options_need_no_import() {
 
 /// Python gives `N` the index 1 in the first, and 0 in the second.
 #[test]
-fn a_map_before_a_message_differs_from_one_after_it() {
+fn normalization_preserves_the_order_of_map_fields_and_nested_messages() {
     let [before, after] = [
         "map<bool, N> m = 1; message N {}",
         "message N {} map<bool, N> m = 1;",
@@ -312,7 +312,7 @@ fn bad_schemas_are_refused_with_the_cause() {
 }
 
 #[test]
-fn schemas_at_the_limits_fit_the_stack() {
+fn deeply_nested_protobuf_schemas_do_not_overflow_the_stack() {
     assert_printed(&("message A {".repeat(31) + &"}".repeat(31)));
     assert_printed(&format!(
         "// {0}\noption go_package = '{0}';",
@@ -483,7 +483,7 @@ fn a_mutated_schema_is_refused_or_round_trips_through_its_stored_text() {
 }
 
 #[test]
-fn indexes_count_the_messages_that_the_stored_text_declares() {
+fn message_indexes_follow_the_declarations_in_the_stored_schema_text() {
     let written = schema(
         "syntax = 'proto3'; message T { map<bool, bool> map_entry = 1;
         message A { bool a = 1; } message B { bool b = 1; } }",
@@ -508,7 +508,7 @@ fn indexes_count_the_messages_that_the_stored_text_declares() {
 }
 
 #[test]
-fn an_any_of_unknown_type_decodes_as_bytes_and_malformed_fields_are_refused() {
+fn an_unknown_type_in_a_protobuf_any_field_is_decoded_as_base64() {
     let file = schema(EVENT);
     let any = field(2, &[field(1, b"x/Nope"), field(2, &[255])].concat());
     assert_eq!(
@@ -579,7 +579,7 @@ fn random_wire(random: &mut Random, of: &MessageDescriptor, depth: usize) -> Vec
 }
 
 #[test]
-fn records_decode_as_the_library_decodes_them() {
+fn random_records_decode_to_the_same_json_as_with_prost_reflect() {
     let own = "int32 int64 uint32 uint64 sint32 sint64 fixed32 fixed64 sfixed32 sfixed64 bool string float double bytes E Top";
     let known = "Timestamp Duration FieldMask Struct Value Empty Int64Value BytesValue FloatValue";
     let known = known

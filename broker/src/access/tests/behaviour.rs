@@ -17,7 +17,7 @@ fn of_team(name: &str) -> Caller {
 }
 
 #[tokio::test]
-async fn lists_have_only_what_the_caller_may_see() {
+async fn list_and_describe_responses_omit_resources_the_caller_may_not_describe() {
     let world = World::start(SecurityMode::On, |_| {}).await;
     let shared = world.shared();
     let own = Names {
@@ -91,7 +91,7 @@ async fn lists_have_only_what_the_caller_may_see() {
 }
 
 #[tokio::test]
-async fn topics_of_a_request_are_authorized_separately_and_administrators_bypass_deny_rules() {
+async fn a_deny_acl_in_create_topics_blocks_only_matching_topics_and_never_an_administrator() {
     let allowed = Acl::allow("User:alice", Create, Cluster, "*");
     let forbidden = Acl::allow("User:*", All, Topic, "b").prefixed().denying();
     let world = World::with_rules(vec![allowed, forbidden]).await;
@@ -141,7 +141,7 @@ async fn a_long_poll_fetch_is_authorized_again_after_its_wait() {
 }
 
 #[tokio::test]
-async fn a_queued_request_loses_a_right_that_is_withdrawn() {
+async fn a_queued_request_is_denied_if_its_acl_is_deleted_before_it_runs() {
     let rule = |user| Acl::allow(user, All, Cluster, "*");
     let world = World::with_rules(vec![rule("User:stays"), rule("User:leaves")]).await;
     let shared = world.shared();
@@ -164,7 +164,7 @@ async fn a_queued_request_loses_a_right_that_is_withdrawn() {
 }
 
 #[tokio::test]
-async fn refusals_that_wait_for_other_parts_count_as_memory_of_the_connection() {
+async fn authorization_errors_in_a_pending_response_count_toward_the_connections_memory_usage() {
     let name = "User:with-a-name-that-each-refusal-repeats";
     let world = World::with_rules(vec![Acl::allow(name, Create, Topic, "own")]).await;
     let names: Vec<_> = (0..200).map(|number| number.to_string()).collect();
@@ -285,7 +285,7 @@ async fn permissive_mode_refuses_nothing_and_counts_would_be_refusals_by_princip
 }
 
 #[tokio::test]
-async fn refusals_and_changes_are_recorded_and_rules_survive_a_restart() {
+async fn denied_requests_and_acl_changes_are_written_to_the_audit_log() {
     let mut world = World::with_rules(vec![Acl::allow("User:alice", Write, Topic, "*")]).await;
     for name in ["alice", "bob", "bob", "bob"] {
         ask(world.shared(), user(name), &world.produce(None))
@@ -314,7 +314,7 @@ async fn refusals_and_changes_are_recorded_and_rules_survive_a_restart() {
 }
 
 #[tokio::test]
-async fn changes_wait_for_an_audit_log_that_is_required() {
+async fn acl_changes_return_busy_while_a_required_audit_log_is_unwritable() {
     let required = |config: &mut BrokerConfig| config.audit.is_required = Switch::On;
     let world = World::start(SecurityMode::On, required).await;
     let path = world.broker.data_dir().join("audit.log");
@@ -352,7 +352,7 @@ async fn changes_wait_for_an_audit_log_that_is_required() {
 }
 
 #[tokio::test]
-async fn users_change_only_their_own_passwords_and_logins_are_recorded() {
+async fn ordinary_users_can_change_only_their_own_password() {
     use highwater_protocol::masked::Masked;
 
     let world = World::start(SecurityMode::On, |_| {}).await;

@@ -12,7 +12,7 @@ use super::*;
 use crate::kafka::test_client::{frame_in, send_frame};
 
 #[tokio::test]
-async fn every_api_needs_exactly_its_rule() {
+async fn every_kafka_api_requires_exactly_the_expected_acls() {
     check_every_api::<Kafka>().await;
 }
 
@@ -500,7 +500,7 @@ fn one<T: Default>() -> Vec<T> {
 }
 
 #[tokio::test]
-async fn auto_creation_needs_the_create_right_and_topic_ids_do_not_leak_names() {
+async fn an_unauthorized_user_can_neither_auto_create_a_topic_nor_look_up_a_topic_name_by_id() {
     let allow = |user, operation| Acl::allow(user, operation, Topic, "new").prefixed();
     let world = World::with_rules(vec![
         allow("User:writer", Write),
@@ -535,7 +535,7 @@ async fn auto_creation_needs_the_create_right_and_topic_ids_do_not_leak_names() 
 }
 
 #[tokio::test]
-async fn pages_of_partitions_name_only_topics_that_the_caller_may_describe() {
+async fn describe_topic_partitions_omits_unauthorized_topics_from_pages_and_cursors() {
     let world = World::with_rules(vec![Acl::allow("User:alice", Read, Topic, "own")]).await;
     world.insist(&new_topics(&["hidden", "own"])).await;
     // The page is full before the last topic, which a cursor must not name either.
@@ -554,7 +554,7 @@ async fn pages_of_partitions_name_only_topics_that_the_caller_may_describe() {
 }
 
 #[tokio::test]
-async fn rules_are_managed_with_the_admin_apis_of_kafka() {
+async fn acls_can_be_created_described_and_deleted_with_the_kafka_admin_apis() {
     let world = World::start(SecurityMode::On, |_| {}).await;
     let mut creations = vec![
         creation("User:alice", 4, "kafka-cluster"),
@@ -612,7 +612,7 @@ async fn rules_are_managed_with_the_admin_apis_of_kafka() {
 }
 
 #[tokio::test]
-async fn a_fetch_session_loses_a_right_that_is_withdrawn() {
+async fn an_open_fetch_session_is_denied_after_its_read_acl_is_deleted() {
     let rule = Acl::allow("User:reader", Read, Topic, PRESENT.topic);
     let world = World::with_rules(vec![rule.clone()]).await;
     let mut first = FetchRequest {

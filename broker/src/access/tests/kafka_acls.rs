@@ -28,7 +28,7 @@ async fn ask_in<R: highwater_kafka::api::Request>(
 
 /// Version 0 has no patterns, so its clients would take a prefix for a name.
 #[tokio::test]
-async fn version_0_knows_only_literal_rules() {
+async fn version_0_of_the_acl_apis_ignores_prefixed_acls() {
     let prefix = Acl::allow("User:alice", Read, Topic, "or").prefixed();
     let world = World::with_rules(vec![prefix.clone()]).await;
     let creations = vec![k::create_acls::AclCreation {
@@ -70,7 +70,7 @@ async fn version_0_knows_only_literal_rules() {
 }
 
 #[tokio::test]
-async fn the_creator_of_a_topic_is_told_that_it_may_not_see_the_settings() {
+async fn create_topics_returns_no_configs_without_the_describe_configs_permission() {
     let world = World::with_rules(vec![Acl::allow("User:alice", Create, Topic, "*")]).await;
     for (caller, name, code) in [(user("alice"), "hers", 29), (administrator(), "other", 0)] {
         let request = k::create_topics::CreateTopicsRequest {
@@ -150,7 +150,7 @@ async fn with_member(mode: SecurityMode) -> World {
 }
 
 #[tokio::test]
-async fn a_classic_member_of_a_consumer_group_needs_to_describe_its_topics() {
+async fn classic_join_group_on_a_consumer_group_requires_describe_on_its_topics() {
     let world = with_member(SecurityMode::On).await;
     world.allow("User:alice", Read, Group, "*").await;
     let join = k::join_group::JoinGroupRequest {
@@ -212,7 +212,7 @@ async fn describe_groups_hides_a_consumer_group_and_its_topics_without_the_right
 }
 
 #[tokio::test]
-async fn all_operations_are_authorized_where_nothing_is_refused() {
+async fn authorized_operations_lists_everything_with_security_off_or_permissive() {
     for mode in [SecurityMode::Off, SecurityMode::Permissive] {
         let world = with_member(mode).await;
         let all = [

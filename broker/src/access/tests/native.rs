@@ -15,7 +15,7 @@ use super::*;
 const OTHER: NodeId = NodeId::new(77);
 
 #[tokio::test]
-async fn every_api_needs_exactly_its_rule() {
+async fn every_native_api_requires_exactly_the_expected_acls() {
     check_every_api::<Native>().await;
 }
 

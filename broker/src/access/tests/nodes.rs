@@ -9,7 +9,7 @@ use super::*;
 use crate::EmbeddedCluster;
 
 #[tokio::test]
-async fn a_node_may_describe_and_nothing_else() {
+async fn a_broker_principal_is_allowed_only_describe_operations_on_client_apis() {
     use AclOperation::{Describe, DescribeConfigs};
     let world = World::start(SecurityMode::On, |_| {}).await;
     let before = world.state();
@@ -50,7 +50,7 @@ fn close(config: &mut BrokerConfig, mode: SecurityMode, pki: &Pki) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_join_needs_the_nodes_own_certificate_even_through_a_permissive_broker() {
+async fn a_relayed_request_to_join_the_cluster_still_requires_the_joining_nodes_certificate() {
     let (_certificates, pki) = authority();
     let (mut cluster, controller) = closed_pair(&pki).await;
     let relay = 1 - controller;
@@ -89,7 +89,7 @@ async fn a_join_needs_the_nodes_own_certificate_even_through_a_permissive_broker
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_secured_broker_waits_for_unsecured_members_except_after_a_full_cluster_restart() {
+async fn turning_security_on_requires_a_full_cluster_restart() {
     let (_certificates, pki) = authority();
     let mut cluster = EmbeddedCluster::start(2).await.unwrap();
     let shared = Arc::clone(cluster.broker(0).running().shared());

@@ -119,7 +119,7 @@ async fn producer_id_ownership_is_not_enforced_with_security_off_or_permissive()
 }
 
 #[tokio::test]
-async fn a_transaction_takes_batches_only_from_holders_of_its_transactional_id() {
+async fn transactional_produce_requires_the_transactional_id_that_owns_the_producer_id() {
     let world = World::start(SecurityMode::On, |_| {}).await;
     let other = Names {
         transaction: "other",

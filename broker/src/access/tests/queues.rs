@@ -23,7 +23,7 @@ async fn with_queue() -> World {
 }
 
 #[tokio::test]
-async fn dead_letters_copy_only_what_the_caller_may_read_and_write() {
+async fn setting_a_dead_letter_topic_requires_write_on_it_and_read_on_the_source_topics() {
     let world = with_queue().await;
     let request = queue_setting("jobs", "dead.letters", "loot");
     let mut of_kafka = IncrementalAlterConfigsRequest::default();
@@ -98,7 +98,7 @@ async fn is_allowed<R: Request>(world: &World, request: &R) -> bool {
 }
 
 #[tokio::test]
-async fn a_queue_with_dead_letters_gains_only_topics_that_the_caller_may_copy() {
+async fn adding_a_topic_to_a_queue_needs_a_write_acl_on_the_dlq_if_records_are_copied_there() {
     let world = World::start(SecurityMode::On, |_| {}).await;
     let topics = vec![TopicName::new(PRESENT.topic).unwrap()];
     let beat = |epoch, topics| m::QueueHeartbeatRequest {
@@ -136,7 +136,7 @@ async fn a_queue_with_dead_letters_gains_only_topics_that_the_caller_may_copy() 
 }
 
 #[tokio::test]
-async fn leaving_needs_the_right_to_read_the_topics_of_the_worker() {
+async fn leaving_a_queue_requires_read_permission_on_the_members_topics() {
     let world = with_queue().await;
     let lease = m::LeaseRequest {
         queue: "jobs".to_owned(),
@@ -164,7 +164,7 @@ async fn leaving_needs_the_right_to_read_the_topics_of_the_worker() {
 }
 
 #[tokio::test]
-async fn on_a_link_only_its_node_may_describe_a_queue() {
+async fn describe_queue_on_an_inter_broker_connection_requires_the_broker_principal() {
     let world = with_queue().await;
     let describe = m::DescribeQueueRequest {
         queue: "jobs".to_owned(),

@@ -129,7 +129,7 @@ fn local_token(broker: &EmbeddedBroker) -> String {
 }
 
 #[tokio::test]
-async fn every_route_needs_a_valid_token_and_exactly_its_rule() {
+async fn every_protected_route_requires_a_valid_token_and_exactly_the_expected_acls() {
     let world = World::start(SecurityMode::On, |_| {}).await;
     let broker = &world.broker;
     let everything = |user| ResourceKind::ALL.map(|kind| allow(user, (All, kind)));
@@ -219,7 +219,7 @@ async fn callers_without_rights_see_no_readiness_details_topics_or_groups() {
 }
 
 #[tokio::test]
-async fn the_load_route_returns_the_requested_details_and_only_authorized_topics() {
+async fn the_broker_load_endpoint_shows_only_topics_that_the_caller_is_authorized_for() {
     let world = World::start(SecurityMode::On, |_| {}).await;
     let local = local_token(&world.broker);
     let local = Some(local.as_str());
@@ -245,7 +245,7 @@ async fn the_load_route_returns_the_requested_details_and_only_authorized_topics
 }
 
 #[tokio::test]
-async fn the_tier_route_lists_only_authorized_topics() {
+async fn the_tiered_storage_endpoint_hides_topics_that_the_caller_may_not_see() {
     let world = World::start(SecurityMode::On, |config| {
         config.topic_defaults.tiered = highwater_config::Tiered::On;
     });
@@ -267,7 +267,7 @@ async fn the_tier_route_lists_only_authorized_topics() {
 }
 
 #[tokio::test]
-async fn the_local_token_makes_users_and_tokens() {
+async fn the_local_admin_token_can_create_users_and_api_tokens() {
     let world = World::start(SecurityMode::On, |_| {}).await;
     let broker = &world.broker;
     let local = local_token(&world.broker);
@@ -305,7 +305,7 @@ async fn the_local_token_makes_users_and_tokens() {
 }
 
 #[tokio::test]
-async fn from_another_machine_a_token_needs_tls_and_the_local_one_is_refused() {
+async fn remote_callers_need_tls_for_tokens_and_cannot_use_the_local_admin_token() {
     let world = World::start(SecurityMode::Permissive, |_| {}).await;
     add_bearer(&world, "alice", None).await;
     let (shared, old) = (world.shared(), local_token(&world.broker));
@@ -334,7 +334,7 @@ async fn from_another_machine_a_token_needs_tls_and_the_local_one_is_refused() {
 }
 
 #[tokio::test]
-async fn rules_and_quotas_are_listed_set_and_deleted() {
+async fn acls_and_quotas_can_be_listed_set_and_deleted_over_http() {
     let world = World::start(SecurityMode::Off, |_| {}).await;
     let broker = &world.broker;
     let ask = async |method, path, body: Value, schema| {
@@ -397,7 +397,7 @@ async fn rules_and_quotas_are_listed_set_and_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_controller_and_the_coordinator_record_the_caller_of_a_route() {
+async fn forwarded_admin_requests_are_audited_under_the_http_callers_principal() {
     let (_certificates, pki) = authority();
     let (cluster, controller) = closed_pair(&pki).await;
     let entrance = cluster.broker(1 - controller);

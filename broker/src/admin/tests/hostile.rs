@@ -40,7 +40,7 @@ async fn invalid_http_gets_an_error_status_or_a_closed_connection() {
 }
 
 #[tokio::test]
-async fn requests_that_could_be_read_two_ways_are_refused() {
+async fn requests_with_an_ambiguous_body_length_are_refused() {
     let served = Served::start().await;
     let body = r#"{"name":"smuggled"}"#;
     for framing in [
@@ -137,7 +137,7 @@ async fn slow_clients_are_cut_off_and_others_served() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_its_answer_is_cut_off() {
+async fn a_client_that_does_not_read_its_response_is_disconnected() {
     let served = Served::start_with(|config| {
         config.request_timeout = Duration::from_secs(1);
         config.connections_max = 1;
@@ -166,7 +166,7 @@ async fn hold_a_place(served: &Served) -> TcpStream {
 }
 
 #[tokio::test]
-async fn connections_beyond_the_limit_wait_their_turn_and_health_checks_do_not() {
+async fn connections_over_the_limit_are_queued_but_health_checks_are_served() {
     let served = Served::start_with(|config| config.connections_max = 2).await;
     let (first, second) = (hold_a_place(&served).await, hold_a_place(&served).await);
     let request = "GET /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
@@ -267,7 +267,7 @@ async fn a_topic_creation_completes_after_its_client_disconnects() {
 }
 
 #[tokio::test]
-async fn a_half_closed_request_is_answered() {
+async fn an_http_client_gets_its_response_after_closing_the_write_half_of_its_socket() {
     let served = Served::start().await;
     let mut stream = served.begin(HEALTH).await;
     stream.shutdown().await.unwrap();

@@ -66,7 +66,7 @@ fn references(value: &Value, found: &mut BTreeSet<String>) {
 }
 
 #[tokio::test]
-async fn the_document_is_served_at_openapi_json() {
+async fn the_admin_server_serves_the_openapi_specification() {
     let served = Served::start().await;
     assert_eq!(served.get("/openapi.json").await.json(), document());
 }

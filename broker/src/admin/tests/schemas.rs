@@ -78,7 +78,7 @@ async fn allow_shop(world: &World) {
 }
 
 #[tokio::test]
-async fn cross_origin_changes_are_refused_and_requests_are_counted_by_status() {
+async fn the_schema_registry_refuses_cross_origin_write_requests() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let at = address(&broker);
     assert_eq!(register(&broker, &basic("open:broker")).await, 200);
@@ -195,7 +195,7 @@ async fn a_stalled_request_times_out() {
 }
 
 #[tokio::test]
-async fn a_password_holds_until_it_changes_and_guesses_are_limited() {
+async fn basic_auth_accepts_only_the_current_password_and_rate_limits_failures() {
     let world = World::start(SecurityMode::On, |_| {}).await;
     let login = async |pair| register(&world.broker, &basic(pair)).await;
     let anonymous = request(address(&world.broker), "GET", "/subjects", "", "").await;
@@ -225,7 +225,7 @@ async fn a_password_holds_until_it_changes_and_guesses_are_limited() {
 }
 
 #[tokio::test]
-async fn tokens_of_the_cluster_and_of_its_provider_are_logins() {
+async fn the_registry_accepts_admin_and_oidc_bearer_tokens() {
     let keys = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&keys, key_set(1)).unwrap();
     let world = World::start(SecurityMode::On, |config| {
@@ -250,7 +250,7 @@ async fn tokens_of_the_cluster_and_of_its_provider_are_logins() {
 }
 
 #[tokio::test]
-async fn a_client_certificate_is_a_login() {
+async fn the_registry_authenticates_clients_by_tls_certificate() {
     let (_certificates, pki) = authority();
     let [shop, guest] = ["shop", "guest"].map(|name| {
         let holder = Holder::User(name.to_owned());
@@ -286,7 +286,7 @@ async fn a_client_certificate_is_a_login() {
 }
 
 #[tokio::test]
-async fn a_remote_password_needs_tls_and_unread_responses_take_memory() {
+async fn the_schema_registry_returns_401_for_basic_auth_without_tls_and_503_at_its_memory_limit() {
     let world = World::start(SecurityMode::Permissive, |_| {}).await;
     set_password(&world, "secret").await;
     allow_shop(&world).await;
@@ -333,7 +333,7 @@ async fn a_remote_password_needs_tls_and_unread_responses_take_memory() {
 }
 
 #[tokio::test]
-async fn only_the_default_port_may_be_in_use() {
+async fn a_registry_port_conflict_fails_startup_unless_it_is_the_default_port() {
     let default = BrokerConfig::default().schemas.listen;
     // If this fails, another program has the port.
     let _taken = TcpListener::bind(default.as_deref().unwrap()).await;

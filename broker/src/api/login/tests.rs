@@ -154,7 +154,7 @@ async fn a_secured_broker_accepts_only_hello_and_authenticate_before_a_login() {
 }
 
 #[tokio::test]
-async fn a_login_ends_with_its_password_and_belongs_to_one_user() {
+async fn a_scram_session_ends_when_the_password_changes_or_the_user_is_deleted() {
     let broker = EmbeddedBroker::start().await.unwrap();
     set_password(&broker, "alice", "old").await;
     set_password(&broker, "bob", "bob's").await;
@@ -182,7 +182,7 @@ async fn a_login_ends_with_its_password_and_belongs_to_one_user() {
 }
 
 #[tokio::test]
-async fn a_request_in_flight_does_not_undo_the_reset_of_a_password() {
+async fn a_password_reset_ends_the_users_session_despite_a_concurrent_password_change() {
     let broker = EmbeddedBroker::start().await.unwrap();
     set_password(&broker, "alice", "stolen").await;
     let mut thief = Visitor::new(&broker, 1);
@@ -198,7 +198,7 @@ async fn a_request_in_flight_does_not_undo_the_reset_of_a_password() {
 }
 
 #[tokio::test]
-async fn a_new_password_for_one_hash_function_ends_the_old_one_for_both() {
+async fn setting_a_password_for_one_scram_mechanism_removes_the_other_credential() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let mut both = new_password("alice", "");
     both.set = highwater_security::scram::new_keys(&"leaked".into());
@@ -209,7 +209,7 @@ async fn a_new_password_for_one_hash_function_ends_the_old_one_for_both() {
 }
 
 #[tokio::test]
-async fn guesses_are_limited_even_if_their_logins_began_together() {
+async fn concurrent_scram_attempts_do_not_bypass_the_failed_login_rate_limit() {
     let broker = EmbeddedBroker::start().await.unwrap();
     set_password(&broker, "alice", "right").await;
     let mut prepared = Vec::new();
@@ -240,7 +240,7 @@ async fn guesses_are_limited_even_if_their_logins_began_together() {
 }
 
 #[tokio::test]
-async fn plain_needs_its_setting_and_tls_and_forgets_an_old_password() {
+async fn sasl_plain_works_only_when_enabled_over_tls_and_with_the_current_password() {
     let mut broker = EmbeddedBroker::start().await.unwrap();
     set_password(&broker, "alice", "old").await;
     let unset = Visitor::new(&broker, 1).plain("alice", "old").await;
@@ -306,7 +306,7 @@ async fn with_provider() -> (EmbeddedBroker, tempfile::NamedTempFile) {
 }
 
 #[tokio::test]
-async fn a_login_ends_with_its_token_unless_it_is_renewed() {
+async fn a_session_ends_when_its_token_expires_unless_the_client_reauthenticates() {
     let (broker, _keys) = with_provider().await;
     let first = token(&broker, 1, "alice");
     let [mut idle, mut renewing] = [1, 2].map(|host| Visitor::new(&broker, host));
@@ -327,7 +327,7 @@ async fn a_login_ends_with_its_token_unless_it_is_renewed() {
 }
 
 #[tokio::test]
-async fn a_token_without_an_audience_needs_a_listed_client() {
+async fn a_token_without_an_audience_is_accepted_only_for_a_configured_client_id() {
     let keys = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&keys, key_set(1)).unwrap();
     let broker = EmbeddedBroker::start_with(|config| {
@@ -347,7 +347,7 @@ async fn a_token_without_an_audience_needs_a_listed_client() {
 }
 
 #[tokio::test]
-async fn a_token_needs_tls_and_cannot_stand_for_a_user_of_the_cluster() {
+async fn an_oidc_token_needs_tls_and_cannot_impersonate_a_local_user() {
     let (broker, _keys) = with_provider().await;
     let mut early = Visitor::new(&broker, 1);
     early.bearer(&token(&broker, 1, "admin")).await.unwrap();
@@ -377,7 +377,7 @@ async fn accepts(broker: &EmbeddedBroker, key: u8) -> bool {
 }
 
 #[tokio::test]
-async fn new_keys_replace_the_old_ones_and_a_broken_file_does_not() {
+async fn signing_keys_are_reloaded_from_a_changed_jwks_file_unless_it_is_invalid() {
     let (broker, keys) = with_provider().await;
     assert!(accepts(&broker, 1).await);
     std::fs::write(&keys, key_set(2)).unwrap();
@@ -394,7 +394,7 @@ async fn new_keys_replace_the_old_ones_and_a_broken_file_does_not() {
 }
 
 #[tokio::test]
-async fn an_empty_key_set_revokes_the_previous_signing_keys() {
+async fn tokens_are_refused_after_the_identity_provider_publishes_an_empty_jwks() {
     let (broker, keys) = with_provider().await;
     assert!(accepts(&broker, 1).await);
     std::fs::write(&keys, r#"{"keys": []}"#).unwrap();
@@ -436,7 +436,7 @@ async fn provider_over_https(dir: &std::path::Path) -> (u16, PathBuf) {
 }
 
 #[tokio::test]
-async fn keys_come_over_https_only_from_the_trusted_provider() {
+async fn fetching_jwks_requires_https_and_a_trusted_server_certificate() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let (port, trust) = provider_over_https(dirs[0].path()).await;
     let (_, other_trust) = provider_over_https(dirs[1].path()).await;

@@ -89,7 +89,7 @@ fn with(mut body: Value, name: &str, value: impl Into<Value>) -> Value {
 }
 
 #[tokio::test]
-async fn versions_are_registered_found_and_deleted_in_two_steps() {
+async fn schema_versions_can_be_registered_looked_up_soft_deleted_and_hard_deleted() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let at = At::of(&broker);
     at.expect("GET /subjects => []\nGET /schemas/ids/1 => 40403\nDELETE /subjects/a => 40401")
@@ -207,7 +207,7 @@ async fn each_compatibility_level_checks_the_right_versions_in_the_right_directi
 }
 
 #[tokio::test]
-async fn responses_honour_the_configured_compatibility_level_and_query_parameters() {
+async fn the_schema_registry_honours_the_configured_compatibility_level_and_query_parameters() {
     let broker = EmbeddedBroker::start_with(|config| config.schemas.compatibility = Level::Forward);
     let broker = broker.await.unwrap();
     let at = At::of(&broker);
@@ -240,7 +240,7 @@ async fn responses_honour_the_configured_compatibility_level_and_query_parameter
 }
 
 #[tokio::test]
-async fn a_registration_refused_by_a_limit_or_a_mode_changes_no_state() {
+async fn a_refused_schema_registration_leaves_the_registry_unchanged() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let at = At::of(&broker);
     at.add("s", record(&[])).await;
@@ -313,7 +313,7 @@ fn referring(subject: &str, count: usize) -> Value {
 }
 
 #[tokio::test]
-async fn references_are_limited_with_the_indirect_ones_and_never_fetched() {
+async fn transitive_schema_references_are_limited_and_remote_urls_are_never_fetched() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let at = At::of(&broker);
     let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -359,7 +359,7 @@ async fn the_stored_hash_of_a_schema_never_changes() {
 }
 
 #[tokio::test]
-async fn a_request_that_could_not_be_relayed_is_refused_at_once() {
+async fn a_schema_too_large_to_forward_between_brokers_is_refused() {
     let broker = EmbeddedBroker::start_with(|config| {
         config.network.frame_bytes_max = 1 << 20;
         config.topic_defaults.max_message_bytes = 512 << 10;
@@ -374,7 +374,7 @@ async fn a_request_that_could_not_be_relayed_is_refused_at_once() {
 }
 
 #[tokio::test]
-async fn an_older_metadata_version_has_an_empty_registry() {
+async fn the_registry_is_empty_and_read_only_at_an_older_metadata_version() {
     let broker = EmbeddedBroker::start_build(QUEUES).await.unwrap();
     let at = At::of(&broker);
     at.expect("GET /subjects => []").await;
@@ -388,7 +388,7 @@ async fn an_older_metadata_version_has_an_empty_registry() {
 }
 
 #[tokio::test]
-async fn subjects_have_the_rights_of_their_topics() {
+async fn access_to_a_subject_is_authorized_by_the_acls_of_its_topic() {
     let world = World::start(SecurityMode::On, |_| {}).await;
     let [admin, ann] = [administrator(), user("ann")].map(|one| At::new(world.shared(), one));
     for (subject, body) in [
@@ -454,7 +454,7 @@ async fn subjects_have_the_rights_of_their_topics() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_relayed_request_has_the_rights_of_its_caller() {
+async fn a_forwarded_registry_request_is_authorized_as_the_original_caller() {
     let (_certificates, pki) = authority();
     let (cluster, _) = closed_pair(&pki).await;
     for index in 0..2 {
@@ -515,7 +515,7 @@ async fn kill_amid_registrations(cluster: &mut EmbeddedCluster, lost: usize) -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_acknowledged_schema_is_at_every_broker_and_outlives_its_coordinator() {
+async fn a_registered_schema_is_readable_on_every_broker_and_survives_coordinator_failover() {
     let mut cluster = EmbeddedCluster::start(3).await.unwrap();
     let at = |cluster: &EmbeddedCluster, index: usize| At::of(cluster.broker(index % 3));
     for (index, name) in ["a", "b", "c"].into_iter().enumerate() {
@@ -548,7 +548,7 @@ async fn an_acknowledged_schema_is_at_every_broker_and_outlives_its_coordinator(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_coordinator_without_a_lease_serves_only_cached_schemas() {
+async fn a_schema_registry_cut_off_from_the_controller_serves_only_cached_schemas() {
     let mut cluster = EmbeddedCluster::start(2).await.unwrap();
     At::of(cluster.broker(0))
         .add("s", json!({ "schema": r#"{"type":"string"}"# }))

@@ -169,7 +169,7 @@ async fn write_markers_is_not_blocked_by_pending_transaction_verifications() {
 }
 
 #[tokio::test]
-async fn a_peer_with_the_wrong_node_or_cluster_id_is_sent_only_hello() {
+async fn connecting_to_a_broker_with_the_wrong_node_or_cluster_id_fails_at_the_handshake() {
     let cluster = ClusterId::random();
     let asked = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&asked);
@@ -332,7 +332,7 @@ async fn calls_to_a_node_that_is_down_fail_and_reconnects_back_off() {
 }
 
 #[tokio::test]
-async fn a_node_that_moved_is_followed() {
+async fn calls_reconnect_to_the_new_address_when_a_peers_address_changes() {
     let cluster = ClusterId::random();
     let before = echoing(cluster).await;
     let after = echoing(cluster).await;
@@ -361,7 +361,7 @@ async fn a_connection_on_which_nothing_arrives_any_more_is_replaced() {
 }
 
 #[test]
-fn calls_may_come_from_any_runtime() {
+fn calls_from_different_tokio_runtimes_share_one_peer_connection() {
     let io = tokio::runtime::Runtime::new().expect("a runtime");
     let (broker, peers) = io.block_on(pair(echo_probes));
     for number in 0..3 {

@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_broker_grants_the_claims_of_one_founder_at_a_time() {
+    async fn a_broker_supports_only_one_attempt_to_bootstrap_the_cluster_at_a_time() {
         let [own, first, second] = [(); 3].map(|()| IncarnationId::random());
         let promise = Promise::new(own);
         assert!(promise.admits(second) && promise.admits(own) && !promise.is_given());

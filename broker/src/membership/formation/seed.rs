@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_remembers_the_addresses_of_all_recent_dns_lookups() {
+    fn a_seed_host_name_resolves_to_the_addresses_of_all_recent_dns_lookups() {
         let [a, b] = ["127.0.0.1:1", "127.0.0.2:1"].map(|at| at.parse::<SocketAddr>().unwrap());
         let (mut seed, began) = (Seed::new("brokers:1"), Instant::now());
         assert_eq!(seed.on_resolved(&[b], began), [b]);

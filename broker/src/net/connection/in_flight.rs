@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn finished_responses_are_taken_together_and_the_others_later() {
+    async fn try_next_returns_ready_responses_without_waiting_for_pending_ones() {
         for (is_ordered, at_once) in [(true, vec![1, 2]), (false, vec![1, 2, 4])] {
             let mut in_flight = InFlight::new(is_ordered);
             let (finish, finished) = oneshot::channel::<()>();

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_stays_awake_only_for_a_single_producer_in_lockstep() {
+    fn a_network_thread_busy_polls_only_for_a_single_fast_synchronous_producer() {
         let (latest, mut now, mut received) = (&AtomicU64::new(1), Instant::now(), 0);
         let mut lockstep = Lockstep {
             latest,

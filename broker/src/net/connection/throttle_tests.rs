@@ -132,7 +132,7 @@ async fn a_throttled_client_blocks_no_others_and_resumes_when_its_quota_is_remov
 }
 
 #[tokio::test]
-async fn connections_and_new_partitions_are_limited() {
+async fn exceeding_a_connection_or_partition_creation_quota_returns_quota_exceeded() {
     let world = World::start(SecurityMode::Off, |_| {}).await;
     set(&world, GREEDY, QuotaLimit::Connections, Some(1)).await;
     set(&world, ADDRESSES, QuotaLimit::NewPartitions, Some(1)).await;
@@ -172,7 +172,7 @@ async fn connection_quotas_apply_per_user_and_exempt_brokers_and_administrators(
 }
 
 #[tokio::test]
-async fn topics_that_have_used_up_their_storage_take_no_more_until_there_is_room() {
+async fn produce_is_refused_while_a_topic_is_over_its_storage_quota() {
     let world = World::start(SecurityMode::Off, |_| {}).await;
     let produce = world.produce(None);
     let bytes = produce.topics[0].partitions[0].records.len() as u64;
@@ -204,7 +204,7 @@ async fn topics_that_have_used_up_their_storage_take_no_more_until_there_is_room
 }
 
 #[tokio::test]
-async fn produce_quotas_apply_per_user_across_connections_and_do_not_charge_held_requests() {
+async fn reconnecting_does_not_let_a_user_bypass_the_produce_quota() {
     let world = World::start(SecurityMode::Off, |_| {}).await;
     let produce = frame(&world.produce(None));
     let passes = |mut peer: Peer, frame: Bytes| {
@@ -289,7 +289,7 @@ async fn incomplete_frames_hold_no_more_memory_than_the_quota() {
 }
 
 #[tokio::test]
-async fn a_user_of_a_closed_broker_gets_a_quarter_of_the_memory_unless_a_quota_says_otherwise() {
+async fn with_security_on_the_default_user_quota_is_a_quarter_of_the_request_memory() {
     let world = World::start(SecurityMode::On, |_| {}).await;
     let shared = world.shared();
     let budget = &shared.budgets.clients;
@@ -313,7 +313,7 @@ async fn a_user_of_a_closed_broker_gets_a_quarter_of_the_memory_unless_a_quota_s
 }
 
 #[tokio::test]
-async fn a_kafka_fetch_without_memory_is_throttled_and_keeps_its_connection() {
+async fn a_kafka_fetch_is_throttled_instead_of_disconnected_when_the_memory_budget_is_exhausted() {
     const PARTITIONS: usize = 1000;
     let world = World::start(SecurityMode::Off, |_| {}).await;
     let (shared, address) = (world.shared(), world.broker.kafka_address());

@@ -233,7 +233,7 @@ mod tests {
 
     /// A file that was cut below its map stands for a bad sector: both cause `SIGBUS`.
     #[test]
-    fn a_page_that_cannot_be_read_fails_the_write_and_not_the_process() {
+    fn an_unreadable_mmap_page_returns_an_error_instead_of_crashing_with_sigbus() {
         let file = tempfile::tempfile().unwrap();
         file.set_len(1 << 20).unwrap();
         let map = Map::of_finished_file(&file, 1 << 20).unwrap();

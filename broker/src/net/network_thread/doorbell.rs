@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_wake_up_is_lost() {
+    async fn tasks_on_a_network_thread_miss_no_wakeup_from_other_threads() {
         let doorbell = Doorbell::new();
         tokio::spawn(Arc::clone(&doorbell).answer());
         let talk = |_| {

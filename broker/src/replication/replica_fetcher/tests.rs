@@ -137,7 +137,7 @@ fn at(offset: u64) -> Offset {
 }
 
 #[test]
-fn an_acknowledgement_waits_for_one_sync_and_not_for_the_long_poll() {
+fn an_fsynced_acks_all_write_does_not_wait_for_the_followers_long_poll_to_expire() {
     let (network, [a, b, _c]) = replicas(Durability::Synced);
     a.lead(1, &[1, 2], 2);
     let follower = Follower::start(&b, &network);

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_allowance_follows_the_rate_and_an_oversized_batch_delays_later_fetches() {
+    async fn the_throttle_refills_at_its_rate_and_an_oversized_batch_delays_later_fetches() {
         let throttle = Throttle::new(Some(1000));
         assert_eq!(throttle.allowance(), (500, 0));
         throttle.used(1500);
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_new_rate_applies_at_once_and_keeps_the_debt() {
+    async fn a_new_throttle_rate_applies_immediately_and_accounts_for_bytes_already_fetched() {
         let throttle = Throttle::new(None);
         throttle.set_rate(Some(1));
         assert_eq!(throttle.allowance(), (1, 0));

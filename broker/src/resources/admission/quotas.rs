@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_user_may_reserve_its_quota_or_one_larger_request_without_delaying_others() {
+    async fn a_user_that_exceeds_its_memory_quota_waits_without_delaying_other_users() {
         let budgets = Budgets::new(16 << 20);
         let budget = &budgets.clients;
         let [mut first, mut second, mut third, mut other] =
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn partial_frames_never_deadlock_within_quotas() {
+    async fn connections_reading_large_requests_do_not_deadlock_on_shared_memory_quotas() {
         let budgets = &Budgets::new(2 << 20);
         let connections = (0..30).map(|number| async move {
             let mut reservation = Reservation::empty(&budgets.clients.share());
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_without_connections_are_forgotten() {
+    fn memory_quota_entries_of_disconnected_users_are_evicted() {
         let budgets = Budgets::new(1 << 20);
         for user in 0..1000 {
             connection(&budgets, &user.to_string(), 1);

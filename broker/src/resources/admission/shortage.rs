@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_memory_shortage_continues_across_short_breaks_and_resets_after_a_long_one() {
+    fn the_memory_shortage_timer_resets_only_after_a_second_without_waiting_connections() {
         let begin = Instant::now();
         let at = |ms| begin + Duration::from_millis(ms);
         let shortage = Shortage::default();

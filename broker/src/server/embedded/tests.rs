@@ -7,7 +7,7 @@ use tokio::net::TcpSocket;
 use super::*;
 
 #[tokio::test]
-async fn a_stopped_broker_keeps_its_ports_and_refuses_connections() {
+async fn a_killed_embedded_broker_keeps_its_port_reserved_for_the_restart() {
     let mut broker = EmbeddedBroker::start().await.unwrap();
     let address = broker.kafka_address();
     broker.kill().await.unwrap();

@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn an_urgent_commit_is_batched_with_pending_commits_of_other_partitions() {
+    async fn an_urgent_tiering_metadata_update_also_flushes_queued_updates_of_other_partitions() {
         let (commits, topic_id) = (
             Commits::new(Arc::default(), Arc::default()),
             TopicId::random(),

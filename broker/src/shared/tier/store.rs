@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_refused_deletion_is_reported_until_one_succeeds() {
+    async fn the_store_reports_a_failed_delete_until_a_later_delete_succeeds() {
         let (dir, mut config) = (tempfile::tempdir().unwrap(), BrokerConfig::default());
         config.tier.store = Some(format!("file://{}", dir.path().display()));
         let store = TierStore::new(&config).unwrap();

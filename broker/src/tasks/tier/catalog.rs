@@ -301,7 +301,7 @@ mod tests {
     use crate::api::test_requests::create_topic;
 
     #[tokio::test]
-    async fn a_former_owner_writes_no_catalog_during_its_recovery() {
+    async fn a_cluster_may_not_upload_metadata_to_an_object_store_that_another_cluster_took_over() {
         const DEADLINE: Duration = Duration::from_secs(60);
         let broker = EmbeddedBroker::start().await.unwrap();
         let shared = broker.running().shared();

@@ -123,7 +123,7 @@ mod tests {
     use crate::EmbeddedBroker;
 
     #[tokio::test]
-    async fn a_mount_that_has_vanished_is_neither_claimed_nor_written_to() {
+    async fn uploads_fail_instead_of_recreating_a_missing_tiered_storage_directory() {
         let broker = EmbeddedBroker::start().await.unwrap();
         let (shared, store) = (broker.running().shared(), broker.data_dir().join("tier"));
         let host = &*shared.tier.any_host;

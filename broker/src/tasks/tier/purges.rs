@@ -79,7 +79,7 @@ mod tests {
     use crate::api::test_requests::create_topic;
 
     #[tokio::test]
-    async fn an_upload_that_lands_after_the_deletion_is_purged_too() {
+    async fn an_object_uploaded_after_its_topic_was_deleted_is_also_purged() {
         const DEADLINE: Duration = Duration::from_secs(60);
         let mut broker = EmbeddedBroker::start().await.unwrap();
         let shared = Arc::clone(broker.running().shared());

@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_merge_the_series_of_topics_and_groups_into_one_unlabeled_maximum() {
+    fn per_group_metric_series_are_merged_into_one_unlabeled_maximum() {
         let text = r#"# HELP highwater_request_errors Requests that failed.
 # TYPE highwater_request_errors counter
 highwater_request_errors_total{api="Fetch",code="Busy"} 3

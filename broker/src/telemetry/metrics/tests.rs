@@ -120,7 +120,7 @@ fn recorded_events_appear_in_the_rendered_metrics() {
 }
 
 #[test]
-fn the_broker_state_of_a_scrape_appears_in_the_rendered_metrics() {
+fn the_metrics_output_includes_partition_storage_and_cluster_state() {
     let scrape = Scrape {
         is_brief: false,
         topics: 1,

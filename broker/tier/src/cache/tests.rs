@@ -62,7 +62,7 @@ fn trips(it: &Fixture, cache: &Cache, readers: impl IntoIterator<Item = (u64, u6
 }
 
 #[test]
-fn readers_share_loads_and_only_sequential_ones_read_ahead() {
+fn concurrent_readers_share_downloads_and_only_sequential_reads_prefetch() {
     let (it, cache) = evicted(1 << 20);
     trips(&it, &cache, [(0, 1); 20]);
     assert_eq!(it.host.world().gets, 2, "an index and a block");
@@ -72,7 +72,7 @@ fn readers_share_loads_and_only_sequential_ones_read_ahead() {
 }
 
 #[test]
-fn a_cold_read_takes_two_gets_besides_those_of_the_manifest() {
+fn a_cache_miss_needs_two_get_requests_once_the_manifest_is_loaded() {
     let (mut it, cache) = evicted(1 << 20);
     trips(&it, &cache, [(55, 56)]);
     assert_eq!(it.host.world().gets, 2, "an index and a block");
@@ -90,7 +90,7 @@ fn a_cold_read_takes_two_gets_besides_those_of_the_manifest() {
 }
 
 #[test]
-fn more_readers_than_blocks_all_get_their_records() {
+fn all_reads_complete_when_readers_outnumber_the_cache_blocks() {
     let (it, cache) = evicted(4000);
     trips(&it, &cache, (0..200).map(|at| (at, 200.min(at + 10))));
     it.host.pass(2 * MINUTE);
@@ -118,7 +118,7 @@ fn a_damaged_block_does_not_fail_reads_of_other_blocks() {
 }
 
 #[test]
-fn a_reader_that_jumps_does_not_wait_for_the_blocks_that_it_has_left() {
+fn a_remote_read_at_a_random_offset_needs_at_most_two_cache_loads() {
     let (it, cache) = evicted(2000);
     for offset in (0..20).flat_map(|step| [0, 3, 6].map(|at| step * 70 % 200 + at)) {
         let mut trips = 0;

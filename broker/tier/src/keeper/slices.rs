@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_that_does_not_tell_its_newest_time_ages_from_its_upload() {
+    fn retention_uses_the_upload_time_for_a_batch_with_invalid_timestamps() {
         let now = Timestamp::from_millis(9000);
         for (first, newest, ages_from) in [
             (500, 500, 500),

@@ -18,7 +18,7 @@ fn ahead(rounds: usize) -> (Fixture, TierPointer) {
 }
 
 #[test]
-fn a_stale_pointer_is_replaced_if_the_log_agrees() {
+fn a_leader_with_stale_remote_log_metadata_refreshes_it_from_the_object_store() {
     for (rounds, evicts) in [(1, true), (3, true), (3, false)] {
         let (mut it, old) = ahead(rounds);
         if evicts {
@@ -33,7 +33,7 @@ fn a_stale_pointer_is_replaced_if_the_log_agrees() {
 }
 
 #[test]
-fn a_log_that_conflicts_with_the_store_changes_nothing_until_the_operator_decides() {
+fn a_conflict_between_local_and_remote_log_halts_tiering_until_an_operator_resolves_it() {
     for (rounds, batches) in [(1, 10), (3, 10), (3, 50)] {
         let (lost, old) = ahead(rounds);
         let (it, names) = (lost.successor(), lost.names());
@@ -59,7 +59,7 @@ fn a_log_that_conflicts_with_the_store_changes_nothing_until_the_operator_decide
 }
 
 #[test]
-fn the_failed_attempt_of_a_former_leader_is_no_conflict() {
+fn an_uncommitted_upload_of_a_former_leader_does_not_block_the_new_leaders_uploads() {
     let former = Fixture::new();
     former.append(30);
     former.replica.log().trim_prefix(Offset::new(5)).unwrap();
@@ -75,7 +75,7 @@ fn the_failed_attempt_of_a_former_leader_is_no_conflict() {
 }
 
 #[test]
-fn records_that_were_trimmed_before_their_upload_become_a_gap() {
+fn records_deleted_locally_before_upload_are_reported_as_a_gap_in_the_remote_log() {
     let it = Fixture::uploaded(10);
     it.append(5);
     it.replica.log().trim_prefix(Offset::new(15)).unwrap();
@@ -92,7 +92,7 @@ fn records_that_were_trimmed_before_their_upload_become_a_gap() {
 }
 
 #[test]
-fn only_the_owner_empties_the_store_and_unknown_names_stay() {
+fn purging_remote_data_spares_unknown_objects_and_the_object_store_of_another_cluster() {
     for is_deleted in [false, true] {
         let it = Fixture::uploaded(60);
         let unknown = format!("{}.old", it.head());

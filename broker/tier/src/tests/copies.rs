@@ -35,7 +35,7 @@ fn compact(it: &Fixture) {
 }
 
 #[test]
-fn a_compacted_copy_is_replaced_when_it_may_have_missed_a_tombstone() {
+fn a_compacted_log_is_uploaded_again_if_the_remote_copy_may_lack_a_tombstone() {
     let it = compacted(Fixture::new(), 200);
     it.upload();
     let first = it.piece(0);
@@ -54,7 +54,7 @@ fn a_compacted_copy_is_replaced_when_it_may_have_missed_a_tombstone() {
 }
 
 #[test]
-fn records_removed_by_compaction_leave_the_stored_copy_after_a_day_at_most() {
+fn records_removed_by_compaction_are_eventually_removed_from_the_object_store_too() {
     for (repeats, wait) in [(2, 24 * HOUR), (60, HOUR)] {
         let it = compacted(Fixture::new(), 10);
         (0..repeats).for_each(|_| it.write("same", Some(b"value")));
@@ -70,7 +70,7 @@ fn records_removed_by_compaction_leave_the_stored_copy_after_a_day_at_most() {
 }
 
 #[test]
-fn a_new_log_replaces_the_stored_copy_only_after_its_restore_has_ended() {
+fn a_compacted_log_is_not_uploaded_to_remote_storage_while_it_is_being_restored() {
     let lost = compacted(Fixture::new(), 20);
     lost.upload();
     let it = lost.successor();
@@ -86,7 +86,7 @@ fn a_new_log_replaces_the_stored_copy_only_after_its_restore_has_ended() {
 }
 
 #[test]
-fn a_shorter_log_replaces_a_copy_unless_the_topic_is_paused() {
+fn a_new_leader_overwrites_the_remote_copy_of_a_compacted_log_unless_tiering_is_paused() {
     let lost = compacted(Fixture::new(), 20);
     lost.upload();
     let it = lost.successor();
@@ -102,7 +102,7 @@ fn a_shorter_log_replaces_a_copy_unless_the_topic_is_paused() {
 }
 
 #[test]
-fn a_lost_copy_is_written_again() {
+fn a_compacted_log_is_uploaded_again_if_its_remote_objects_are_lost() {
     let mut it = compacted(Fixture::new(), 30);
     it.upload();
     it.lose(&it.piece(1));

@@ -49,7 +49,7 @@ fn bytes_corrupted_in_transit_do_not_count_as_damage_in_the_store() {
 }
 
 #[test]
-fn an_envelope_is_bound_to_its_name_and_version() {
+fn a_remote_manifest_fails_to_decode_if_it_was_renamed_or_has_an_unknown_format_version() {
     let sealed = seal(KEY, OBJECT, &Manifest::default());
     assert_eq!(open(KEY, OBJECT, &sealed), Ok(Manifest::default()));
     assert!(open::<Manifest>((KEY.0, PartitionId::new(1)), OBJECT, &sealed).is_err());
@@ -65,7 +65,7 @@ fn an_envelope_is_bound_to_its_name_and_version() {
 /// The corpus of the fuzz target also holds the format still: stores keep it for years.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "only tests read the environment")]
-fn envelopes_keep_their_format_and_survive_mutations() {
+fn encoded_objects_match_the_golden_files_and_corrupt_ones_cause_no_panic() {
     let it = Fixture::uploaded(60);
     let manifest = it.manifest();
     let head = Manifest {

@@ -84,13 +84,13 @@ fn outline(queue: &SavedQueue) -> Vec<(u64, usize)> {
 }
 
 #[test]
-fn a_queue_state_over_the_size_limit_keeps_only_the_first_unfinished_offset() {
+fn a_queue_state_too_large_to_upload_is_reduced_to_the_offset_of_its_first_unfinished_job() {
     assert_eq!(outline(&saved(2, 9, 100)), [(9, 1); 3]);
     assert_eq!(outline(&saved(2, 9, 20)), [(9, 1), (2, 0), (2, 0)]);
 }
 
 #[test]
-fn rewinding_a_queue_undoes_neither_an_offset_reset_nor_a_changed_order_setting() {
+fn rolling_a_queue_back_to_an_older_saved_state_does_not_undo_an_offset_reset() {
     let mut reset = saved(1, 3, 100);
     assert!(reset.rewind(&saved(4, 9, 100)));
     assert_eq!(outline(&reset), [(1, 0); 3]);
@@ -106,7 +106,7 @@ fn rewinding_a_queue_undoes_neither_an_offset_reset_nor_a_changed_order_setting(
 }
 
 #[test]
-fn only_a_catalog_with_queues_has_version_2() {
+fn cluster_metadata_in_the_object_store_uses_format_version_2_only_if_it_has_queues() {
     for (queues, version) in [(Vec::new(), 1), (vec![saved(2, 9, 100)], 2)] {
         let catalog = catalog_with(queues);
         let sealed = seal(KEY, OBJECT, &catalog);

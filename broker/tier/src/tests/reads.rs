@@ -64,7 +64,7 @@ impl Reading {
 }
 
 #[test]
-fn a_cache_of_any_size_returns_what_the_log_had() {
+fn remote_reads_return_the_original_log_bytes_with_a_tiny_or_large_cache() {
     for bytes in [TINY, AMPLE] {
         let fixture = Fixture::uploaded(50);
         let expected = fixture.replica.bytes();
@@ -78,7 +78,7 @@ fn a_cache_of_any_size_returns_what_the_log_had() {
 }
 
 #[test]
-fn unread_blocks_and_those_in_responses_keep_their_memory() {
+fn the_cache_does_not_evict_blocks_that_are_unread_or_used_by_a_response() {
     let it = Reading::of(Fixture::uploaded(10), TINY);
     for _ in 0..2 {
         let _ = (it.ask(1, 0), it.ask(2, 5));
@@ -92,14 +92,14 @@ fn unread_blocks_and_those_in_responses_keep_their_memory() {
 }
 
 #[test]
-fn a_connection_with_many_pending_loads_does_not_starve_another() {
+fn a_connection_with_many_pending_remote_reads_does_not_starve_another_connection() {
     let it = Reading::of(Fixture::uploaded(110), AMPLE);
     (0..10).for_each(|piece| drop(it.ask(1, 10 * piece)));
     assert!(it.read(2, 100, 5).is_some());
 }
 
 #[test]
-fn readers_get_an_error_while_the_store_hangs() {
+fn a_remote_read_fails_as_unavailable_if_the_object_store_does_not_respond() {
     let it = Reading::of(Fixture::uploaded(10), AMPLE);
     assert!(matches!(it.ask(1, 0), TierRead::Loading));
     let _hanging = it.1.take_loads(it.0.host.moment());
@@ -108,7 +108,7 @@ fn readers_get_an_error_while_the_store_hangs() {
 }
 
 #[test]
-fn stored_records_come_with_their_aborted_transactions() {
+fn a_read_from_tiered_storage_also_returns_the_list_of_aborted_transactions() {
     let (fixture, batch) = (Fixture::new(), transactional(9, 0, 1));
     let partition = fixture.partition();
     begin_transaction(partition, &batch, guard_for(partition, &batch)).unwrap();
@@ -120,7 +120,7 @@ fn stored_records_come_with_their_aborted_transactions() {
 }
 
 #[test]
-fn a_lookup_finds_no_deleted_record() {
+fn a_timestamp_lookup_skips_records_before_the_log_start_offset() {
     let it = Reading::of(Fixture::uploaded(10), AMPLE);
     it.read(1, 1, 2).unwrap();
     let reader = Reader {

@@ -76,7 +76,7 @@ fn found(it: &Fixture, catalog: &Catalog) -> Found {
 }
 
 #[test]
-fn recovery_finds_the_latest_upload_and_the_latest_trim() {
+fn recovery_from_remote_storage_finds_the_latest_start_and_end_offsets_of_a_partition() {
     let it = Fixture::uploaded(10);
     let old = catalog(&it);
     it.append(30);
@@ -112,7 +112,7 @@ fn recovery_finds_the_latest_upload_and_the_latest_trim() {
 }
 
 #[test]
-fn a_compacted_copy_is_restored_without_aborted_records() {
+fn restoring_a_compacted_log_from_the_store_omits_aborted_records() {
     let it = Fixture::new();
     it.append(3);
     for (producer, result) in [(8, Abort), (9, Commit)] {
@@ -145,7 +145,7 @@ fn a_compacted_copy_is_restored_without_aborted_records() {
 }
 
 #[test]
-fn group_offsets_are_rewound_to_a_catalog_whose_records_are_all_stored() {
+fn recovery_from_tiered_storage_rewinds_group_offsets_that_are_past_the_uploaded_records() {
     let it = Fixture::uploaded(10);
     let older = catalog(&it);
     it.append(8);
@@ -162,7 +162,7 @@ fn group_offsets_are_rewound_to_a_catalog_whose_records_are_all_stored() {
 }
 
 #[test]
-fn rewound_queues_keep_their_newest_settings_and_deleted_queues_stay_deleted() {
+fn a_queue_recovered_with_older_offsets_keeps_its_newest_settings() {
     let it = Fixture::uploaded(10);
     let mut older = catalog(&it);
     it.append(8);
@@ -185,7 +185,7 @@ fn rewound_queues_keep_their_newest_settings_and_deleted_queues_stay_deleted() {
 }
 
 #[test]
-fn recovery_skips_a_damaged_head_object_that_was_never_committed() {
+fn recovery_from_object_storage_skips_a_corrupt_manifest_that_was_never_committed() {
     let it = Fixture::uploaded(10);
     it.host.world().holds_commits = true;
     it.append(1);

@@ -6,7 +6,7 @@ use highwater_protocol::messages::TierFaultKind::{Damaged, Gap, Missing};
 use super::*;
 
 #[test]
-fn lost_pieces_are_kept_locally_until_they_are_repaired() {
+fn local_records_are_not_evicted_until_their_damaged_remote_objects_are_repaired() {
     let it = Fixture::uploaded(100);
     it.lose(&it.piece(1));
     it.host.damage(&it.piece(6), 480);
@@ -22,7 +22,7 @@ fn lost_pieces_are_kept_locally_until_they_are_repaired() {
 }
 
 #[test]
-fn lost_records_become_a_gap_only_with_the_give_up_action() {
+fn records_lost_from_tiered_storage_are_skipped_only_after_the_operator_accepts_the_loss() {
     let it = Fixture::uploaded(60);
     it.replica.log().trim_prefix(Offset::new(25)).unwrap();
     it.lose(&it.piece(2));
@@ -35,7 +35,7 @@ fn lost_records_become_a_gap_only_with_the_give_up_action() {
 }
 
 #[test]
-fn a_lost_manifest_or_page_is_rebuilt_from_memory_or_from_the_pieces() {
+fn a_lost_manifest_is_rebuilt_from_memory_or_from_the_data_objects() {
     for (is_page, restarts) in [(false, false), (false, true), (true, false), (true, true)] {
         let mut it = Fixture::uploaded(10);
         it.append(90);
@@ -61,7 +61,7 @@ fn a_lost_manifest_or_page_is_rebuilt_from_memory_or_from_the_pieces() {
 }
 
 #[test]
-fn a_lost_head_costs_at_most_its_own_records() {
+fn repair_after_losing_the_newest_remote_manifest_keeps_the_records_in_other_objects() {
     for evicts in [false, true] {
         let mut it = Fixture::uploaded(60);
         it.append(5);
@@ -83,7 +83,7 @@ fn a_lost_head_costs_at_most_its_own_records() {
 }
 
 #[test]
-fn damage_that_a_reader_finds_is_reported_until_the_object_is_back() {
+fn corruption_found_by_a_read_is_reported_until_the_object_is_intact_again() {
     let it = Fixture::uploaded(30);
     it.host.damage(&it.piece(1), 90);
     it.keeper.on_damage(&it.stored().unwrap_err());
@@ -95,7 +95,7 @@ fn damage_that_a_reader_finds_is_reported_until_the_object_is_back() {
 }
 
 #[test]
-fn a_damaged_footer_costs_no_record() {
+fn a_corrupt_object_footer_is_repaired_without_losing_records() {
     let it = Fixture::uploaded(30);
     it.append(5);
     it.assert_swept();

@@ -14,7 +14,7 @@ use super::*;
 use crate::{Limits, load_index};
 
 #[test]
-fn the_log_and_its_pointer_can_be_read_back_from_the_store_alone() {
+fn uploaded_records_can_be_read_from_the_object_store_without_any_broker_state() {
     let it = Fixture::new();
     for batches in [1, 1, 1, 12, 3, 200, 1, 47] {
         it.append(batches);
@@ -31,7 +31,7 @@ fn the_log_and_its_pointer_can_be_read_back_from_the_store_alone() {
 }
 
 #[test]
-fn a_round_is_due_by_size_by_age_and_for_a_move() {
+fn an_upload_is_triggered_by_size_by_age_or_by_a_partition_reassignment() {
     let it = Fixture::new();
     it.append(11);
     it.work(Conditions::default());
@@ -58,7 +58,7 @@ fn a_round_is_due_by_size_by_age_and_for_a_move() {
 }
 
 #[test]
-fn ten_thousand_slow_partitions_stay_under_half_a_million_puts_a_day() {
+fn a_low_traffic_partition_makes_at_most_fifty_object_store_puts_a_day() {
     let it = Fixture::with(Arc::default(), Limits::default());
     it.configure(|config| config.retention_ms = Some(6 * HOUR));
     for _ in 0..24 * 12 {
@@ -85,7 +85,7 @@ fn ten_thousand_slow_partitions_stay_under_half_a_million_puts_a_day() {
 }
 
 #[test]
-fn small_pieces_are_merged_only_while_their_records_are_still_local() {
+fn small_remote_objects_are_merged_only_while_their_records_are_still_on_the_local_disk() {
     let it = Fixture::with(Arc::default(), Limits::default());
     for _ in 0..20 {
         it.append(1);
@@ -101,7 +101,7 @@ fn small_pieces_are_merged_only_while_their_records_are_still_local() {
 }
 
 #[test]
-fn a_round_ends_before_open_transactions_and_unsynced_records() {
+fn an_upload_stops_before_open_transactions_and_unsynced_records() {
     let it = Fixture::new();
     it.append(2);
     let batch = transactional(9, 0, 1);
@@ -121,7 +121,7 @@ fn a_round_ends_before_open_transactions_and_unsynced_records() {
 }
 
 #[test]
-fn the_objects_of_a_delayed_commit_are_neither_overwritten_nor_deleted() {
+fn uploaded_objects_are_kept_intact_while_their_metadata_commit_is_delayed() {
     let mut it = Fixture::uploaded(10);
     it.host.world().holds_commits = true;
     for _ in 0..2 {
@@ -139,7 +139,7 @@ fn the_objects_of_a_delayed_commit_are_neither_overwritten_nor_deleted() {
 }
 
 #[test]
-fn deleted_records_leave_the_store_of_an_idle_partition() {
+fn deleted_records_are_removed_from_the_store_even_if_the_partition_is_idle() {
     let it = Fixture::uploaded(60);
     let first = it.piece(0);
     it.trim(45);
@@ -152,7 +152,7 @@ fn deleted_records_leave_the_store_of_an_idle_partition() {
 }
 
 #[test]
-fn uploads_continue_after_a_trim_into_a_batch_that_is_not_yet_uploaded() {
+fn uploads_continue_after_the_log_start_moves_into_the_middle_of_a_batch_not_yet_uploaded() {
     let it = Fixture::uploaded(10);
     it.replica.append(5, "wide", Acks::All).unwrap();
     it.trim(12);
@@ -163,7 +163,7 @@ fn uploads_continue_after_a_trim_into_a_batch_that_is_not_yet_uploaded() {
 }
 
 #[test]
-fn retention_counts_both_tiers_once_and_needs_no_store() {
+fn retention_advances_the_log_start_offset_during_an_object_store_outage() {
     let it = Fixture::uploaded(60);
     it.host.world().is_down = true;
     it.append(10);
@@ -180,7 +180,7 @@ fn retention_counts_both_tiers_once_and_needs_no_store() {
 }
 
 #[test]
-fn retention_does_not_trim_a_segment_early_if_its_time_file_is_lost() {
+fn tiered_retention_does_not_delete_a_segment_early_if_the_file_with_its_append_time_is_lost() {
     let it = Fixture::new();
     let long_ago = it.host.stamp();
     it.append(1);
@@ -207,7 +207,7 @@ fn retention_does_not_trim_a_segment_early_if_its_time_file_is_lost() {
 }
 
 #[test]
-fn a_topic_under_restore_is_uploaded_and_loses_nothing() {
+fn a_topic_being_restored_is_uploaded_without_applying_retention() {
     let it = Fixture::new();
     it.append(30);
     it.configure(|config| {
@@ -219,7 +219,7 @@ fn a_topic_under_restore_is_uploaded_and_loses_nothing() {
 }
 
 #[test]
-fn a_follower_evicts_only_after_it_has_read_the_manifest() {
+fn a_follower_deletes_local_segments_only_after_verifying_that_they_are_in_tiered_storage() {
     let leader = Fixture::new();
     let follower = Fixture::new();
     // The same records, and a store that is not shared.

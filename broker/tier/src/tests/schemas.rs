@@ -9,7 +9,7 @@ const OWN: ClusterId = ClusterId::from_bytes([1; 16]);
 const FORMER: ClusterId = ClusterId::from_bytes([2; 16]);
 
 #[test]
-fn an_owner_keeps_its_three_newest_registries_and_those_of_others() {
+fn a_cluster_prunes_only_its_own_registry_snapshots_and_keeps_the_newest_three() {
     let host = Memory::default();
     run(add(&host, FORMER, 0, "former".into())).unwrap();
     for nonce in (1..=12).rev() {
@@ -24,7 +24,7 @@ fn an_owner_keeps_its_three_newest_registries_and_those_of_others() {
 }
 
 #[test]
-fn a_damaged_registry_falls_back_to_the_older_one_but_a_store_outage_is_an_error() {
+fn an_older_schema_registry_snapshot_is_loaded_if_the_newest_is_corrupt() {
     let host = Memory::default();
     run(add(&host, OWN, 1, "old".into())).unwrap();
     run(add(&host, OWN, 2, "new".into())).unwrap();

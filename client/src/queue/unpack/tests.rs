@@ -30,7 +30,7 @@ fn verdicts(batch: &[u8]) -> Vec<Option<Verdict>> {
 }
 
 #[test]
-fn offsets_removed_by_compaction_are_accepted_and_unreadable_ones_are_retried() {
+fn jobs_removed_by_compaction_are_acknowledged_and_unreadable_jobs_are_retried() {
     let mut builder = BatchBuilder::new(Compression::None, None);
     for _ in 0..3 {
         builder.push(Timestamp::from_millis(1), None, Some(b"value"), &[]);
@@ -50,7 +50,7 @@ fn offsets_removed_by_compaction_are_accepted_and_unreadable_ones_are_retried() 
 }
 
 #[test]
-fn a_job_does_not_keep_a_large_decompressed_batch() {
+fn a_small_queue_record_does_not_keep_its_large_decompressed_batch_in_memory() {
     let mut builder = BatchBuilder::new(Compression::Lz4, None);
     for value in [&b"small"[..], &vec![0; 1 << 20]] {
         builder.push(

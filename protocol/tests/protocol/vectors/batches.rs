@@ -55,7 +55,7 @@ fn plain(record: &Record) -> Plain<'_> {
 }
 
 #[test]
-fn every_batch_is_valid() {
+fn every_batch_vector_passes_validation_and_matches_the_sizes_in_its_header() {
     for name in ALL {
         let file = vector(name);
         let header = verify_batch(&file).unwrap_or_else(|error| panic!("{name}: {error}"));
@@ -130,7 +130,7 @@ fn a_compacted_batch_with_offset_gaps_is_readable_but_refused_from_a_producer() 
 }
 
 #[test]
-fn a_filler_batch_matches_its_vector() {
+fn an_empty_batch_that_fills_a_compaction_gap_matches_its_vector() {
     let (first, end) = (Offset::new(100), Offset::new(105));
     let filler = compacted_batch::filler(first, end, LeaderEpoch::new(1));
     assert_eq!(vector("batch_filler"), filler[..]);

@@ -290,7 +290,7 @@ fn raft_resign_request_and_response_match_their_vectors() {
 }
 
 #[test]
-fn witness_request_and_response_match_their_vectors() {
+fn the_messages_that_confirm_a_broker_failure_match_their_vectors() {
     let request = WitnessRequest {
         from: node(1),
         subject: node(3),

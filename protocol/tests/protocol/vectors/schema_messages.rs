@@ -73,7 +73,7 @@ fn schema(kind: &str, text: &str) -> SchemaRecord {
 }
 
 #[test]
-fn the_stored_records_keep_their_bytes() {
+fn schema_registry_records_encode_to_the_expected_bytes() {
     for (number, kind) in ["AVRO", "PROTOBUF", "JSON"].iter().enumerate() {
         let value = format!(
             "0001 0{number} 00000002 7b7d 00000001 0001 6e 0001 73 00000003 \
@@ -114,7 +114,7 @@ fn a_schema_of_the_largest_size_is_stored_whole() {
 }
 
 #[test]
-fn newer_and_damaged_records_are_refused() {
+fn malformed_or_unknown_schema_registry_records_fail_to_decode() {
     for (key, value) in [
         ("0004 0000", None),
         ("0001 00000007", None),

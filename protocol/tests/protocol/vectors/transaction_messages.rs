@@ -112,7 +112,7 @@ fn abort_transaction_request_and_response_match_their_vectors() {
 }
 
 #[test]
-fn open_transactions_request_and_response_match_their_vectors() {
+fn the_request_and_response_for_listing_open_transactions_match_their_vectors() {
     let request = OpenTransactionsRequest {
         topics: partitions(&[2]),
     };
@@ -248,7 +248,7 @@ fn transactional_produce_request_and_response_match_their_vectors() {
 }
 
 #[test]
-fn produce_names_the_records_without_a_key() {
+fn produce_messages_with_a_key_required_error_match_their_vectors() {
     let request = produce_request(None);
     let response = produce_refusal(ErrorCode::KeyRequired, &[0, 2]);
     check_in(ApiVersion(3), 99, &request, &response);

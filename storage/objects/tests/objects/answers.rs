@@ -40,7 +40,7 @@ fn page(keys: &[&str], next: &str) -> Reply {
 }
 
 #[tokio::test]
-async fn a_write_is_repeated_on_one_connection_until_it_reads_back() {
+async fn an_object_upload_is_retried_if_reading_it_back_returns_different_bytes() {
     let mock = Mock::start(&[ok(""), ok("hellO"), ok(""), ok("hello")], None).await;
     let store = mock.store(|_| {});
     store.put("x", "hello".into()).await.unwrap();
@@ -55,7 +55,7 @@ async fn a_write_is_repeated_on_one_connection_until_it_reads_back() {
 }
 
 #[tokio::test]
-async fn a_write_that_never_reads_back_fails() {
+async fn put_fails_if_the_object_never_reads_back_as_written() {
     for stored in [
         ok("hellO"),
         ok("hell"),
@@ -103,7 +103,7 @@ async fn oversized_and_endless_responses_are_refused() {
 }
 
 #[tokio::test]
-async fn only_the_range_that_was_asked_for_is_accepted() {
+async fn get_range_refuses_a_response_with_the_wrong_byte_range() {
     let part = |range: &str, body: &str| {
         let header = format!("content-range: bytes {range}\r\n");
         Reply::Send(answer(206, &header, body))
@@ -123,7 +123,7 @@ async fn only_the_range_that_was_asked_for_is_accepted() {
 }
 
 #[tokio::test]
-async fn a_listing_is_sorted_and_endless_or_invalid_pages_are_refused() {
+async fn listing_objects_merges_pages_into_sorted_keys_and_fails_on_invalid_pages() {
     let pages = [
         page(&["p/", "p/c", "q/x"], "t"),
         page(&[], "u"),
@@ -163,7 +163,7 @@ async fn an_error_gives_the_reason_without_echoing_secrets_from_the_response() {
 }
 
 #[tokio::test]
-async fn https_trusts_only_the_trust_file() {
+async fn an_https_server_with_a_private_ca_is_accepted_only_if_the_trust_file_has_that_ca() {
     let dir = tempfile::tempdir().unwrap();
     let node = NodeId::new(1);
     let holder = Holder::Node(node);
@@ -186,7 +186,7 @@ async fn https_trusts_only_the_trust_file() {
 }
 
 #[tokio::test]
-async fn put_parts_writes_one_object_and_list_below_returns_sizes() {
+async fn upload_listing_and_download_succeed_on_valid_object_store_responses() {
     let large = "x".repeat(300_000);
     let store = answering(&[
         ok(""),

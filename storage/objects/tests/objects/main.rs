@@ -79,7 +79,7 @@ fn a_secret_given_as_the_credentials_path_is_not_echoed() {
 }
 
 #[test]
-fn plain_http_needs_loopback_or_permission() {
+fn a_plain_http_endpoint_is_refused_unless_it_is_loopback_or_allow_http_is_set() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options(dir.path(), KEYS);
     // Opening sends nothing.

@@ -184,7 +184,7 @@ pub(super) fn settings(t: &mut Table) {
 }
 
 #[tokio::test]
-async fn share_groups_are_not_offered_before_the_upgrade() {
+async fn share_groups_are_unsupported_at_an_older_metadata_version() {
     // This broker has no TLS, which the connection would use.
     if switched_on().is_some() {
         return;

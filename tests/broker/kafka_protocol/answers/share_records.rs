@@ -148,7 +148,7 @@ async fn at_work() -> (EmbeddedBroker, Member) {
 }
 
 #[tokio::test]
-async fn malformed_acknowledgements_change_nothing() {
+async fn invalid_share_acknowledgements_are_refused_and_change_no_record_state() {
     let (broker, mut ann) = at_work().await;
     let mut bob = Member::new(&broker, ann.id, "bob");
     assert_eq!(bob.next(&[]), [(6, 7, 1)]);
@@ -179,7 +179,7 @@ async fn malformed_acknowledgements_change_nothing() {
 }
 
 #[tokio::test]
-async fn each_type_of_acknowledgement_has_its_effect() {
+async fn share_consumers_can_accept_release_reject_and_renew_records() {
     let (broker, mut ann) = at_work().await;
     assert_eq!(ann.start_and_lag(), (0, 8));
     assert_eq!(ann.fetch(&[], |r| r.max_bytes = 0).acquired_records, []);
@@ -195,7 +195,7 @@ async fn each_type_of_acknowledgement_has_its_effect() {
 }
 
 #[tokio::test]
-async fn records_are_released_with_their_session_or_connection() {
+async fn acquired_records_are_released_when_the_share_session_or_connection_closes() {
     let (broker, mut ann) = at_work().await;
     let [mut bob, mut cleo] = ["bob", "cleo"].map(|name| Member::new(&broker, ann.id, name));
     ann.client.ask(&set(QUEUE, "lease", "1h"), 1);
@@ -217,7 +217,7 @@ async fn records_are_released_with_their_session_or_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_broker_alters_share_group_settings_and_non_leaders_name_the_leader() {
+async fn share_group_configs_can_be_altered_through_any_broker() {
     let cluster = start_cluster(3, |_, _| {}).await.unwrap();
     let mut clients = [0, 1, 2].map(|at| KafkaConnection::open(cluster.broker(at).kafka_address()));
     let id = create(&mut clients[0]);

@@ -20,7 +20,7 @@ impl Stage {
 }
 
 #[test]
-fn a_quota_and_empty_responses_only_delay_a_mirror() {
+fn a_mirror_completes_despite_throttling_and_empty_fetch_responses() {
     let stage = Stage::for_mirror(Script {
         quota_bytes: Some(4 << 20),
         hold: Duration::from_secs(4),
@@ -37,7 +37,7 @@ fn a_quota_and_empty_responses_only_delay_a_mirror() {
 }
 
 #[test]
-fn a_mirror_gives_up_on_a_quota_that_lets_nothing_through() {
+fn a_mirror_times_out_if_the_source_quota_blocks_every_fetch() {
     let stage = Stage::for_mirror(Script {
         quota_bytes: Some(0),
         ..Script::default()
@@ -47,7 +47,7 @@ fn a_mirror_gives_up_on_a_quota_that_lets_nothing_through() {
 }
 
 #[test]
-fn a_mirror_without_its_last_offsets_is_complete_only_if_the_source_is_compacted() {
+fn a_mirror_fails_on_endless_empty_fetches_unless_the_source_topic_is_compacted() {
     let stage = Stage::for_mirror(Script {
         empty_fetches: u32::MAX,
         ..Script::default()
@@ -69,7 +69,7 @@ fn a_mirror_without_its_last_offsets_is_complete_only_if_the_source_is_compacted
 }
 
 #[test]
-fn leader_epochs_reveal_a_truncation_that_the_last_batch_does_not() {
+fn a_mirror_detects_source_log_truncation_from_leader_epochs() {
     let stage = Stage::for_mirror(Script {
         epoch: 3,
         ..Script::default()
@@ -91,7 +91,7 @@ fn leader_epochs_reveal_a_truncation_that_the_last_batch_does_not() {
 }
 
 #[test]
-fn a_mirror_is_not_promoted_while_groups_may_be_missing() {
+fn mirror_promote_fails_if_it_cannot_read_all_consumer_groups_of_the_source() {
     let stage = Stage::for_mirror(Script::default());
     stage.mirror("run t --once").ok();
     let promote = |coordinator, offsets_error, groups_error| {

@@ -5,7 +5,7 @@ use highwater_protocol::compression::Compression;
 use highwater_protocol::record_batch::verify_batch;
 
 #[test]
-fn the_batches_that_are_measured_are_valid() {
+fn the_record_batches_used_by_benchmarks_are_valid() {
     for value_bytes in VALUE_BYTES {
         let batch = batch(Compression::None, value_bytes, BATCH_BYTES);
         assert!(verify_batch(&batch).is_ok());

@@ -8,7 +8,7 @@ use highwater_repository::{is_in_docker_context, read};
 use crate::tree::{metadata, our_packages};
 
 #[test]
-fn the_image_is_built_by_the_compiler_that_the_workspace_asks_for() {
+fn the_dockerfile_uses_the_rust_version_that_the_workspace_requires() {
     let manifest = read("Cargo.toml");
     let (_, rest) = manifest.split_once("\nrust-version = \"").unwrap();
     let (version, _) = rest.split_once('"').unwrap();
@@ -32,7 +32,7 @@ fn the_image_gets_every_crate_that_it_is_built_from() {
 }
 
 #[test]
-fn images_have_no_host_names() {
+fn dockerfile_base_images_name_no_registry_host() {
     for line in read("Dockerfile").lines() {
         if let Some(image) = line.strip_prefix("FROM ") {
             let image = image.split(' ').next().unwrap();

@@ -103,7 +103,7 @@ fn links_and_source_paths_in_the_readme_and_the_code_map_resolve() {
 }
 
 #[test]
-fn links_between_documents_lead_somewhere() {
+fn links_between_documents_are_not_broken() {
     let mut broken = Vec::new();
     for (document, text) in documents() {
         broken.extend(broken_links(&document, &text));
@@ -113,7 +113,7 @@ fn links_between_documents_lead_somewhere() {
 
 /// Error messages, alerts and packages send their readers to a page, often to one of its headings.
 #[test]
-fn pages_that_other_files_name_exist() {
+fn doc_pages_referenced_by_code_and_other_files_exist() {
     let is_in_a_link = |c: char| c.is_ascii_alphanumeric() || "/_-.#{".contains(c);
     let (mut checked, mut broken) = (0, Vec::new());
     for path in files() {
@@ -151,7 +151,7 @@ fn pages_that_other_files_name_exist() {
 
 /// A document may leave out the first folders of a path.
 #[test]
-fn documents_name_sources_that_exist() {
+fn source_paths_mentioned_in_the_docs_exist() {
     let is_in_a_path = |c: char| c.is_ascii_alphanumeric() || "/_-.".contains(c);
     let folders = ".ci/ benches/ broker/ docs/ packaging/ tests/ tools/";
     let is_source = |word: &&str| {
@@ -182,7 +182,7 @@ fn documents_name_sources_that_exist() {
 
 /// Every test that a document names exists. A name of four or more words is that of a test, a field or a metric.
 #[test]
-fn documents_name_tests_that_exist() {
+fn tests_mentioned_in_the_docs_exist() {
     let sources: String = source_files().into_iter().map(|(_, text)| text).collect();
     let is_in_a_name = |c: char| c.is_ascii_lowercase() || c == '_' || c.is_numeric();
     let mut known = HashSet::new();
@@ -207,7 +207,7 @@ fn documents_name_tests_that_exist() {
 
 /// The documents describe the present. Only the changelog and its upgrade notes name commits, and only those of releases.
 #[test]
-fn documents_have_no_commits_and_no_dates() {
+fn documents_mention_no_commit_hashes_or_dates() {
     let is_release = |word: &str| {
         let dir = workspace_root().join("tests/releases").join(word);
         dir.join("surface.json").exists()

@@ -65,7 +65,7 @@ fn testing_one_crate_resolves_the_same_features_as_testing_the_workspace() {
 }
 
 #[test]
-fn builds_without_tests_have_no_features_for_tests() {
+fn normal_builds_enable_no_test_only_features() {
     for ((package, _), features) in features(&["--workspace", "--edges=normal,build"]) {
         for feature in features.split(',') {
             let is_for_tests = matches!(feature, "mutants" | "test-util");
@@ -76,7 +76,7 @@ fn builds_without_tests_have_no_features_for_tests() {
 
 /// The simulation is a program that needs the feature, so this does not hold for the whole workspace.
 #[test]
-fn the_binary_is_built_without_the_code_that_tests_share() {
+fn the_binary_is_built_without_the_testing_feature() {
     for ((package, _), features) in features(&["--package=highwater", "--edges=normal,build"]) {
         let has_it = features.split(',').any(|feature| feature == "testing");
         assert!(!has_it, "{package} has the feature testing");

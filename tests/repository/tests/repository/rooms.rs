@@ -190,7 +190,7 @@ fn top_level_broker_modules_import_only_from_those_listed_earlier_in_lib_rs() {
 
 /// Otherwise each of these types could reach all others.
 #[test]
-fn files_that_define_field_types_of_struct_shared_do_not_import_it() {
+fn components_of_the_shared_broker_state_do_not_import_the_struct_that_holds_them() {
     let sources = sources();
     let shared = sources.iter().find(|one| one.path == "shared.rs").unwrap();
     let (_, fields) = shared.code.split_once("struct Shared {").unwrap();

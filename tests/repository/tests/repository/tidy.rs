@@ -90,7 +90,7 @@ fn the_top_level_has_few_folders() {
 
 /// Cargo does not say that it skips the tests of a library with `test = false` or `doctest = false`.
 #[test]
-fn no_library_has_tests_that_do_not_run() {
+fn no_library_with_tests_disables_them_in_its_manifest() {
     let (metadata, sources) = (metadata(), source_files());
     let targets = our_packages(&metadata).flat_map(|one| one["targets"].as_array().unwrap());
     for library in targets.filter(|target| target["kind"][0] == "lib") {
@@ -124,7 +124,7 @@ fn modules_of(path: &Path) -> Vec<String> {
 
 /// Cargo ignores a file without a `mod` line, and runs a suite with `test = false` only by name.
 #[test]
-fn no_suite_has_tests_that_do_not_run() {
+fn every_test_file_is_declared_as_a_module_and_every_suite_is_run() {
     let (metadata, files) = (metadata(), files());
     let scripts = files.iter().filter(|path| path.starts_with(".ci"));
     let scripts: Vec<String> = scripts.map(read).collect();
@@ -187,7 +187,7 @@ fn no_source_file_has_a_vague_name_such_as_utils() {
 }
 
 #[test]
-fn unsafe_code_is_in_the_mapping_module_alone() {
+fn unsafe_code_is_allowed_only_in_the_storage_mmap_module() {
     // Concatenated, so that this file does not match itself.
     let mark = ["allow(", "unsafe_code)"].concat();
     for (path, text) in source_files() {
@@ -257,7 +257,7 @@ fn connections_to_brokers_are_opened_in_one_place() {
 
 /// A Cargo that inherits the variables of a test compiles the workspace again.
 #[test]
-fn tests_start_cargo_in_one_place() {
+fn tests_run_cargo_only_through_the_helper_that_clears_inherited_environment_variables() {
     // Concatenated, so that this file does not match itself.
     let mark = ["env!(\"CARGO", "\")"].concat();
     let starting = sources_with(&mark);
@@ -271,7 +271,7 @@ fn tests_start_cargo_in_one_place() {
 /// No build of the binary has mutants. They exist in the unit tests of their crate, and with the feature `mutants`, which
 /// only the simulation passes on, and only when it is asked to.
 #[test]
-fn no_build_that_is_shipped_or_tested_has_mutants() {
+fn only_the_simulation_crate_can_enable_the_mutants_feature() {
     let metadata = metadata();
     let named = |features: &serde_json::Value| {
         let mut features = features.as_array().into_iter().flatten();

@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_common_version_is_used() {
+    fn the_benchmark_client_uses_the_newest_api_version_that_both_sides_support() {
         let fetch = |min_version, max_version| {
             let offered = ApiVersion {
                 api_key: ApiKey::Fetch.number(),
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_clients_retry_is_retriable() {
+    fn not_leader_is_retriable_but_out_of_order_sequence_is_not() {
         let failed = |code| check(code, None).context("appending").unwrap_err();
         assert!(failed(codes::NOT_LEADER_OR_FOLLOWER).is::<Retriable>());
         assert!(!failed(codes::OUT_OF_ORDER_SEQUENCE_NUMBER).is::<Retriable>());

@@ -244,7 +244,7 @@ mod tests {
     use crate::suite::workloads::LARGE;
 
     #[test]
-    fn a_late_batch_keeps_its_intended_time() {
+    fn a_delayed_batch_keeps_its_originally_scheduled_send_time() {
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         // One batch a second, for six partitions in turn.
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_topic_ends_the_run_after_one_batch_for_each_partition() {
+    fn the_benchmark_producer_stops_sending_at_the_topic_size_limit() {
         let now = Instant::now();
         let plan = Plan::run(&LARGE, now + Duration::from_secs(1), 50, None);
         let due = |offset, held| plan.due(&LARGE, (0, offset), held, now);

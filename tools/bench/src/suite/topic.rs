@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_repeated_and_damaged_batches_are_found() {
+    fn verify_detects_missing_duplicated_and_corrupt_batches() {
         let topic = topic();
         let (first, second) = (stored(&topic, 0, 0), stored(&topic, 1, 1));
         let after_first = |batch: &[u8]| {
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_must_name_the_next_offset() {
+    fn a_produce_response_with_an_unexpected_base_offset_is_an_error() {
         let (topic, due) = (topic(), Instant::now());
         topic.with(0, |partition| {
             partition.pending.push_back((Bytes::new(), due));

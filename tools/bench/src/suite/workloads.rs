@@ -134,13 +134,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_names_a_cluster_gets_the_workloads_that_suit_it() {
+    fn the_default_workloads_depend_on_the_number_of_brokers() {
         let chosen = |brokers| choose(&[], brokers).unwrap().len();
         assert_eq!([None, Some(3), Some(1)].map(chosen), [12, 10, 7]);
     }
 
     #[test]
-    fn a_named_workload_is_chosen_unless_the_cluster_has_too_few_brokers() {
+    fn a_benchmark_workload_is_refused_if_it_needs_more_brokers_than_the_cluster_has() {
         let chosen = choose(&[MANY_TOPICS.to_owned()], Some(1)).unwrap();
         assert_eq!((chosen.len(), chosen[0].name), (1, MANY_TOPICS));
         let refused = choose(&["lone-r3".to_owned()], Some(1)).unwrap_err();

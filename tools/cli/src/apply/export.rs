@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_exported_file_declares_the_same_state() {
+    fn cluster_state_round_trips_through_an_exported_toml_file() {
         let text = r#"
             topic = [{ name = "a.b", partitions = 2, settings = { "retention.ms" = 1000 } }]
             user = [{ name = "it's \"me\"", administrator = true }]

@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn every_fault_is_reported_with_its_line() {
+    fn every_error_in_the_file_is_reported_with_its_line_number() {
         let text = "\
 [[topic]]
 name = 'a'
@@ -311,7 +311,7 @@ name = 'b'
     }
 
     #[test]
-    fn repetitions_in_an_acl_are_not_multiplied() {
+    fn duplicate_operations_and_topics_in_an_acl_entry_yield_one_acl() {
         let (allow, topics) = ("'read',".repeat(5_000), "'a',".repeat(5_000));
         let text = format!("[[acl]]\nprincipal = 'alice'\nallow = [{allow}]\ntopics = [{topics}]");
         let began = std::time::Instant::now();
@@ -320,7 +320,7 @@ name = 'b'
     }
 
     #[test]
-    fn a_file_of_the_wrong_shape_is_refused() {
+    fn the_apply_command_explains_why_a_malformed_toml_file_is_refused() {
         for (text, expected) in [
             ("\n[[topic]\n", "f:2: "),
             ("[topic]\nname = 'a'", "did you mean `[[topic]]`?"),

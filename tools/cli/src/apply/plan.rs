@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_keeps_the_access_of_its_caller() {
+    fn the_apply_command_does_not_lock_out_the_user_who_runs_it() {
         let ops = Caller::Named(vec!["ops".to_owned()]);
         let present = "
             user = [{ name = 'root', administrator = true }, { name = 'ops' }]
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn denials_are_added_first_and_removed_last() {
+    fn deny_acls_are_added_before_and_removed_after_allow_acls() {
         let rules = |name: &str| {
             format!("[[acl]]\nprincipal = '{name}'\nallow = 'read'\ndeny = 'write'\ntopics = 'a'")
         };

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_is_one_line_whatever_it_quotes() {
+    fn newlines_and_control_characters_in_log_events_are_escaped() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         let log = tracing_subscriber::fmt().with_ansi(false).without_time();

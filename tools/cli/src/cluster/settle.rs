@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_brokers_that_can_take_replicas_are_online() {
+    fn fenced_draining_and_stopping_brokers_do_not_count_as_online() {
         let mut brokers = [1, 2, 3, 4].map(node::sample);
         brokers[0].fenced = true;
         brokers[1].draining = true;
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn three_brokers_need_three_voters() {
+    fn waiting_for_a_cluster_of_three_brokers_continues_until_all_three_are_voters() {
         let mut brokers = [1, 2, 3].map(node::sample);
         assert!(lacks_voters(&brokers));
         assert!(!lacks_voters(&brokers[..2]));
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn balancing_is_unfinished_while_moves_wait_or_are_paused() {
+    fn the_cli_treats_cluster_balancing_as_unfinished_while_reassignments_are_queued_or_paused() {
         let mut status = BalanceStatus::from(BalanceResponse {
             moves: Vec::new(),
             waiting: 0,

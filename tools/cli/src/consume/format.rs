@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn values_pass_through_untouched() {
+    fn binary_record_values_are_printed_unchanged() {
         let binary = RecordView {
             value: Some(b"\x00\xff%v\\n"),
             ..record()

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn large_records_are_written_at_once() {
+    fn a_record_larger_than_the_output_buffer_is_printed_in_full() {
         let large = vec![b'x'; 2 * BUFFER_BYTES];
         assert_eq!(print(Style::Value, Some(&large)).len(), large.len() + 1);
     }

@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failover_is_followed_step_by_step() {
+    fn the_demo_screen_shows_each_leader_and_isr_change_of_a_failover() {
         let board = board();
         let dead = NodeId::new(2);
         let led = board.led_by(dead);
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn the_board_ignores_metadata_with_an_older_epoch_or_term() {
+    fn the_demo_display_ignores_metadata_with_an_older_leader_epoch_or_raft_term() {
         let board = board();
         board.take_topic(&topic(3, 2, &[1, 3]));
         board.take_topic(&topic(2, 1, &[1, 2, 3]));
@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_fits_on_a_screen_of_80_columns() {
+    fn the_demo_dashboard_fits_in_80_columns() {
         let board = board();
         board.take_ends(0, 123_456_789, 123_556_789);
         let acks = Acks {

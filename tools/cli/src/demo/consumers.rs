@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn the_others_take_over_from_a_consumer_that_is_killed() {
+    fn the_demo_detects_when_the_partitions_of_a_killed_consumer_are_reassigned() {
         let mut consumers = Consumers::default();
         assert!(!consumers.take(vec![consumer(true, &[0]), consumer(true, &[])], 2));
         assert!(!consumers.have_shared());

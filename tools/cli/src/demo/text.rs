@@ -145,7 +145,7 @@ mod tests {
     use super::{FileSet, PUBLIC_TREES, generated};
 
     #[test]
-    fn text_files_are_found_recursively_without_binary_empty_or_build_files() {
+    fn the_demo_finds_input_files_recursively_and_skips_binary_empty_and_build_files() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir_all(dir.path().join("a/b")).unwrap();
         fs::create_dir_all(dir.path().join("target")).unwrap();
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_without_text_is_refused() {
+    fn an_empty_or_missing_input_directory_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         assert!(FileSet::find(Some(dir.path())).is_err());
         assert!(FileSet::find(Some(&dir.path().join("missing"))).is_err());
@@ -167,7 +167,7 @@ mod tests {
 
     /// The default must not send the files of the current directory, or of /etc.
     #[test]
-    fn by_default_the_text_is_public_or_generated() {
+    fn the_default_demo_input_comes_from_the_usr_directory_or_is_generated() {
         if let Some(set) = FileSet::find(None).unwrap() {
             assert!(set.root().starts_with("/usr"), "{:?}", set.root());
         }

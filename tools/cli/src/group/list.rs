@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_lag_is_not_zero() {
+    fn group_lag_is_unknown_if_the_lag_of_any_partition_is_unknown() {
         assert_eq!(listing(&[]).lag_records, None);
         assert_eq!(
             listing(&[Some((5, Duration::ZERO)), None]).lag_records,

@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn intact_segments_have_nothing_to_find() {
+    fn verifying_intact_segments_reports_no_problems() {
         let first = [batch(0, 1, 3), batch(3, 1, 2), vec![0; 100]].concat();
         let (findings, totals) = verify(&[(0, first), (5, batch(5, 2, 1))]);
         assert!(findings.is_empty(), "{findings:?}");
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_file_is_a_finding() {
+    fn a_missing_segment_file_is_reported_as_unreadable() {
         let mut verifier = Verifier::default();
         verifier.segment(Path::new("/nowhere/00000000000000000000.log"), |_| {});
         assert_eq!(verifier.findings[0].kind, "unreadable");

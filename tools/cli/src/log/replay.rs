@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_incomplete_replay_does_not_succeed() {
+    fn log_replay_exits_non_zero_after_corruption_or_an_io_error() {
         let mut replayed = Replayed::default();
         assert_eq!(report_failures(&replayed, false), Exit::Ok);
         replayed.damage = Some("a block is missing".to_owned());
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_data_directory_is_found_from_inside_a_partition() {
+    fn the_data_directory_is_derived_from_the_path_of_a_segment_file() {
         let here = std::env::current_dir().unwrap();
         assert_eq!(data_dir(Path::new("./0.log")).as_deref(), here.parent());
         assert_eq!(data_dir(Path::new("a/b/0.log")), Some(here.join("a")));

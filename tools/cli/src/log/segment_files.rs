@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_are_searched_and_other_files_skipped() {
+    fn searching_a_directory_returns_only_segment_files_in_offset_order() {
         let dir = tempfile::tempdir().unwrap();
         let partition = dir.path().join("some-partition");
         std::fs::create_dir(&partition).unwrap();

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_shown_and_what_follows_is_still_read() {
+    fn a_corrupt_batch_is_reported_and_the_next_batch_is_still_read() {
         let (mut one, two) = (batch(b"one"), batch(b"two"));
         let last = one.len() - 2;
         one[last] ^= 1;

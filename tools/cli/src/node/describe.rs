@@ -135,7 +135,7 @@ mod tests {
     use crate::replicas::sample as partition;
 
     #[test]
-    fn the_replicas_of_a_node_are_listed_with_role_sync_state_and_move() {
+    fn the_node_describe_command_shows_the_role_and_state_of_each_replica() {
         let mut moving = partition(1, &[1, 2, 3], &[1]);
         moving.adding = vec![NodeId::new(2)];
         let topics = [TopicDescription {

@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drain_is_done_if_only_a_spare_vote_is_left() {
+    fn draining_a_voter_is_done_only_if_the_quorum_works_without_it() {
         assert!(left(&[1, 2, 3], Some(1), &[]).is_done());
         assert!(!left(&[1, 2, 3], Some(1), &[2]).is_done());
         assert!(!left(&[1, 2, 3], None, &[]).is_done());

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_broker_has_a_line() {
+    fn node_list_prints_one_row_per_broker_with_its_state_and_quorum_role() {
         let mut gone = sample(3);
         gone.fenced = true;
         gone.silent_ms = None;

@@ -111,7 +111,7 @@ mod tests {
     use crate::node::sample;
 
     #[test]
-    fn only_a_heartbeat_during_the_wait_shows_that_a_broker_runs() {
+    fn the_node_remove_command_considers_a_broker_running_only_if_it_keeps_sending_heartbeats() {
         let waited = Duration::from_secs(4);
         let mut broker = sample(1);
         assert!(!is_running(&broker, Duration::ZERO));

@@ -121,7 +121,7 @@ mod tests {
     use crate::replicas::sample;
 
     #[test]
-    fn the_brokers_that_stay_must_suffice_for_the_replicas_of_the_old_node() {
+    fn node_replace_is_refused_if_too_few_brokers_would_remain_for_the_replicas() {
         let topics = [TopicDescription {
             name: "t".to_owned(),
             topic_id: TopicId::from_bytes([1; 16]),
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_depends_on_a_node_unless_another_replica_is_in_sync() {
+    fn node_replacement_finds_the_partitions_that_have_no_in_sync_replica_on_another_node() {
         let topic = TopicDescription {
             name: "t".to_owned(),
             topic_id: TopicId::from_bytes([1; 16]),

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn each_condition_selects_its_partitions() {
+    fn partition_list_filters_by_under_replicated_offline_at_min_isr_or_moving() {
         let topics = topics();
         let numbers = |only| {
             let lines = select(&topics, &IsrMins::default(), only);

@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_is_parsed_into_a_partition_and_its_broker_ids() {
+    fn a_reassignment_argument_is_parsed_into_topic_partition_and_broker_ids() {
         let wanted = parse_move("a/b/7=3,1, 2").unwrap();
         assert_eq!((wanted.topic.as_str(), wanted.partition.get()), ("a/b", 7));
         let ids = wanted.replicas.unwrap();

@@ -167,7 +167,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn however_the_input_arrives_the_records_are_the_same() {
+    fn input_is_split_into_the_same_records_for_any_read_size() {
         for piece in 1..12 {
             let four = cut(b"one\ntwo\n\nfour\n", b"\n", piece);
             assert_eq!(four, [&b"one"[..], b"two", b"", b"four"]);
@@ -191,7 +191,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_complete_record_does_not_wait_for_the_next() {
+    fn a_complete_record_is_returned_without_waiting_for_more_input() {
         let mut reader = BlockReader::new(Trickle(b"one\ntw", 6), b"\n".to_vec(), 1000);
         assert_eq!(&reader.next_block().unwrap().unwrap()[..], b"one\n");
         assert_eq!(&reader.next_block().unwrap().unwrap()[..], b"tw");
@@ -199,7 +199,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_record_without_end_is_refused_before_it_fills_the_memory() {
+    fn an_unterminated_record_is_refused_once_it_exceeds_the_size_limit() {
         let input = vec![b'x'; 3000];
         let mut reader = BlockReader::new(Trickle(&input, 500), b"\n".to_vec(), 1000);
         let error = reader.next_block().unwrap_err();

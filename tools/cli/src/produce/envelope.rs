@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn objects_become_records() {
+    fn a_json_object_is_parsed_into_key_value_timestamp_and_headers() {
         let line = br#"{"topic":"t","partition":1,"offset":2,"timestamp":3,"key":"k\n","value_base64":"/wA=",
             "headers":[{"name":"a","value":"1"},{"name":"a","value":null},{"name":"b","value_base64":"/w=="}],"more":{}}"#;
         let record = parse(line).unwrap();
@@ -285,14 +285,14 @@ mod tests {
     }
 
     #[test]
-    fn objects_and_arrays_are_stored_as_they_are_written() {
+    fn a_json_object_or_array_used_as_key_or_value_is_kept_verbatim() {
         let record = parse(br#"{"key": [1, 2], "value": {"b":1.10, "a":null}}"#).unwrap();
         assert_eq!(record.key.unwrap(), b"[1, 2]");
         assert_eq!(record.value.unwrap(), br#"{"b":1.10, "a":null}"#);
     }
 
     #[test]
-    fn the_forms_of_kcat_are_read() {
+    fn the_json_envelope_format_of_kcat_is_accepted() {
         for headers in [r#"["a","1","a",null]"#, r#"{"a":["1",null]}"#] {
             let line = format!(
                 r#"{{"tstype":"create","ts":3,"headers":{headers},"key":"k","payload":"v"}}"#
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_of_headers_keeps_repeated_names_in_order() {
+    fn headers_given_as_a_json_object_keep_their_order_and_duplicate_names() {
         let line = br#"{"value":"v","headers": {"b":"1","a":["2","3"],"b":"4"}}"#;
         let expected = [("b", b"1"), ("a", b"2"), ("a", b"3"), ("b", b"4")]
             .map(|(name, value)| (name.to_owned(), Some(value.to_vec())));
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn no_field_silently_replaces_another() {
+    fn duplicate_json_fields_are_refused() {
         for (fields, reason) in [
             (r#""value":"w""#, "duplicate field"),
             (r#""key":"a","key":"b""#, "duplicate field"),

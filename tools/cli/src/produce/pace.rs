@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_due_evenly() {
+    fn records_are_scheduled_evenly_at_the_given_rate() {
         let rate: Rate = "100".parse().unwrap();
         assert_eq!(rate.due(0), Duration::ZERO);
         assert_eq!(rate.due(250), Duration::from_millis(2500));

@@ -272,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lost_records_do_not_hide_invalid_input() {
+    fn the_produce_command_reports_invalid_input_and_unacknowledged_records_in_one_error() {
         let tally = Tally {
             acknowledged: 0,
             first_error: None,

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn every_encoding_gives_the_same_text_however_it_arrives() {
+    fn input_in_every_supported_encoding_is_decoded_to_the_same_utf8() {
         let text = "k:Müller 上不😀\r\nsecond\rline\n";
         for input in encoded(&format!("\u{feff}{text}")) {
             for piece in [1, 2, 3, 5, 1000] {
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn other_bytes_pass_through() {
+    fn input_in_no_recognized_encoding_is_passed_through_unchanged() {
         for input in [
             &b"M\xfcller\n"[..],
             b"k\0v\nk\0v\n",
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_before_an_invalid_character_is_handed_out() {
+    fn text_before_an_invalid_utf16_character_is_returned_before_the_error() {
         for rest in [&b"\0\xdcb\0"[..], b"\0\xd8b\0", b"\0\xd8", b"b"] {
             let input = [&b"\xff\xfea\0\n\0"[..], rest].concat();
             let mut text = Vec::new();

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_size_estimate_flags_every_oversized_record() {
+    fn the_produce_command_detects_every_record_over_the_topic_size_limit_before_sending() {
         let rules = TopicRules {
             batch_bytes_max: Some(1024),
             needs_keys: false,

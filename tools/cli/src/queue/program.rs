@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_program_can_be_killed_before_anyone_waits_for_it() {
+    async fn a_child_process_group_is_tracked_from_spawn_until_it_finishes() {
         let child = spawn(&mut Command::new("true")).unwrap();
         let group = group_of(&child).unwrap();
         assert!(RUNNING.lock().contains(&group));

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn seeds_name_no_host_twice_and_no_revoked_node() {
+    fn generated_seed_lists_omit_duplicate_hosts_and_revoked_nodes() {
         let dir = tempfile::tempdir().unwrap();
         let pki = init(dir.path(), None, &nodes(&["1=a", "2=b", "3=c"]), YEAR).unwrap();
         pki.revoke(&Holder::Node(NodeId::new(3))).unwrap();

@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn the_graphs_keep_the_share_of_a_broker_that_has_stopped_responding() {
+    fn past_throughput_in_the_graphs_does_not_drop_when_a_broker_stops_responding() {
         let step = |second: i64, rate| Rates {
             end: Timestamp::from_millis(second * 1000),
             produced_bytes_per_second: rate,

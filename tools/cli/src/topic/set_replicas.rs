@@ -222,7 +222,7 @@ mod tests {
     use crate::replicas::sample;
 
     #[test]
-    fn a_partition_is_done_only_when_its_move_is_over() {
+    fn set_replicas_counts_a_partition_as_done_only_at_the_target_replica_count() {
         let mut topic = TopicDescription {
             name: "t".to_owned(),
             topic_id: TopicId::from_bytes([1; 16]),

@@ -119,7 +119,7 @@ mod tests {
     use highwater_verify::event::{Header, Rules, Topic, TopicKind};
 
     #[test]
-    fn an_empty_history_is_called_insufficient() {
+    fn the_report_for_an_empty_history_shows_insufficient_coverage() {
         let header = Header {
             history: Header::VERSION,
             topics: vec![Topic {

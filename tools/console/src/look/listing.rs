@@ -99,7 +99,7 @@ mod tests {
     use super::fits;
 
     #[test]
-    fn a_star_anchors_the_filter() {
+    fn a_filter_with_a_wildcard_must_match_the_whole_name() {
         for filter in ["der", "ord*", "*.eu", "o*s*u", "*", "**e**"] {
             assert!(fits(filter, "orders.eu"), "{filter}");
         }

@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_shows_its_own_disk_and_links_with_their_direction() {
+    fn the_broker_page_shows_only_disk_and_network_faults_involving_that_broker() {
         let [one, two, three] = [1, 2, 3].map(NodeId::new);
         let mut faults = Faults::default();
         faults.links.insert((two, one), PartCondition::Down);

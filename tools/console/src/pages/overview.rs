@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fixes_are_shown_once_and_as_text() {
+    fn suggested_fix_commands_are_deduplicated_and_html_escaped() {
         let fix = |command: &str| Fix {
             purpose: "If unused",
             command: command.to_owned(),

@@ -59,7 +59,7 @@ mod tests {
     use crate::shares::Pools;
 
     #[tokio::test]
-    async fn dropping_the_future_cancels_the_work_and_frees_its_thread() {
+    async fn dropping_the_future_of_a_blocking_task_cancels_the_task_and_frees_its_thread() {
         let threads = Pools::default().threads.share(Some("eve"));
         let end = Instant::now() + Duration::from_secs(60);
         for _ in 0..2 {

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cursor_is_read_back_and_a_forged_one_is_refused() {
+    fn a_search_cursor_round_trips_through_text_and_malformed_ones_are_refused() {
         let cursor = Cursor {
             topic: TopicId::random(),
             partitions: 8,

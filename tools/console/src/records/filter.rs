@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cancelled_filter_does_not_read_a_value_to_its_end() {
+    fn a_record_filter_stops_searching_a_json_value_once_the_search_is_cancelled() {
         let filter = Filter::parse("$ contains 2", Case::Match).unwrap();
         let cancel = Cancel::default();
         assert_eq!(filter.check(&record("[1,2]"), &cancel), Verdict::Hit);
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn or_and_parentheses_are_text_where_they_cannot_be_grammar() {
+    fn a_record_filter_treats_misplaced_operators_and_parentheses_as_literal_text() {
         for (filter, hit, miss) in [
             ("or", "for", "x"),
             ("x and or", "xor", "x"),
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn the_verdict_is_not_json_only_if_the_result_depends_on_a_json_condition() {
+    fn a_filter_reports_invalid_json_only_if_its_result_depends_on_a_json_condition() {
         for (filter, expected) in [
             ("$.a = 1 or plain", Verdict::Hit),
             ("$.a = 1 or other", Verdict::NotJson),
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn ignoring_case_applies_to_texts_but_not_to_names_or_binary_data() {
+    fn case_insensitive_filters_still_match_field_names_and_hex_bytes_exactly() {
         let value = r#"{"name":"M\u00fcller","tags":["Gift"]}"#;
         for filter in [
             "MÜLLER",
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_compared_by_type_and_exactly() {
+    fn json_fields_are_compared_without_type_coercion_or_loss_of_precision() {
         let value = r#"{"id":9223372036854775807,"c":"c7","n":"12","ok":true,"a b":null,
             "items":[{"price":1.50}],"tags":["x",2]}"#;
         for hit in [
@@ -356,7 +356,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_a_filter_or_an_error(
+        fn parsing_and_applying_an_arbitrary_filter_never_panics(
             text in r#"([ .\[\]"\\$=!<>()ä0]|key|value|header|text|and|or|contains|null|0x|1e9){0,12}"#,
             value in any_json(),
         ) {
@@ -367,7 +367,7 @@ mod tests {
         }
 
         #[test]
-        fn strings_are_compared_as_serde_json_reads_them(a in any_json(), b in any_json()) {
+        fn json_string_comparisons_agree_with_serde_json(a in any_json(), b in any_json()) {
             let read = |text| serde_json::from_str::<Value>(text).unwrap();
             let (value, wanted) = (format!("[{a}]"), read(&b));
             let wanted = wanted.as_str().unwrap_or("a");

@@ -282,7 +282,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn sending_again_keeps_every_byte(
+        fn a_record_round_trips_through_the_send_form_byte_for_byte(
             key in any_bytes(),
             value in any_bytes(),
             headers in prop::collection::vec(("[a-b ]{1,2}", any_bytes()), 0..3),

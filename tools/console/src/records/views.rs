@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn the_size_of_a_view_is_bounded() {
+    fn a_large_record_value_is_truncated_for_display() {
         let long = format!("[\"{}\"]", "ä".repeat(TEXT_BYTES_MAX));
         let shown = show(long.as_bytes(), None, "");
         assert_eq!((shown.view, shown.bytes), (View::Json, TEXT_BYTES_MAX));

@@ -13,7 +13,7 @@ use super::{Browser, console_of, one_broker, options};
 use crate::{Cluster, Console, Options, StartError};
 
 #[tokio::test]
-async fn other_sites_can_only_link_to_pages() {
+async fn cross_site_requests_are_refused_except_for_navigation_to_a_page() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let console = console_of([broker.address()]);
     let (browser, own) = (Browser::new(&console), console.url());

@@ -84,7 +84,7 @@ pub(super) async fn logged_in(console: &Console, user: &str, password: &str) -> 
 }
 
 #[tokio::test]
-async fn a_viewer_has_the_rights_of_its_user_and_no_others() {
+async fn a_console_session_has_only_the_permissions_of_the_logged_in_user() {
     let closed = Closed::start().await;
     let console = closed.console();
     for name in ["orders", "salaries"] {
@@ -242,7 +242,7 @@ async fn password_guessing_is_throttled_without_locking_out_other_addresses() {
 }
 
 #[tokio::test]
-async fn a_console_with_credentials_of_its_own_needs_its_key() {
+async fn a_console_with_preconfigured_credentials_can_be_opened_only_through_its_secret_url() {
     let closed = Closed::start().await;
     let mut config = closed.config.clone();
     config.credentials = Some(Credentials::password("admin", PASSWORD));
@@ -261,7 +261,7 @@ async fn a_console_with_credentials_of_its_own_needs_its_key() {
 }
 
 #[tokio::test]
-async fn https_follows_the_certificate_files() {
+async fn the_https_listener_reloads_its_certificate_when_the_files_change() {
     let closed = Closed::start().await;
     let console = closed.console();
     let fetch = async |tls: &ClientTls, host: &'static str| {

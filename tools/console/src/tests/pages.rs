@@ -32,7 +32,7 @@ async fn committed(client: &Client, group: &str) -> Option<u64> {
 }
 
 #[test]
-fn the_document_lists_every_route() {
+fn the_console_reference_lists_every_http_route() {
     let rows = include_str!("../../../../docs/reference/CONSOLE-ROUTES.md").lines();
     let mut listed = BTreeSet::new();
     for row in rows.filter(|row| row.starts_with("| GET") || row.starts_with("| POST")) {
@@ -82,7 +82,7 @@ async fn an_empty_cluster_shows_how_to_send_the_first_record() {
 }
 
 #[tokio::test]
-async fn topics_groups_and_transactions_are_shown_and_changed() {
+async fn the_console_can_show_and_modify_topics_groups_and_transactions() {
     let (broker, client) = one_broker().await;
     let (admin, console) = (client.admin(), console_of([broker.address()]));
     let browser = Browser::new(&console);
@@ -191,7 +191,7 @@ async fn an_access_level_hides_links_and_refuses_routes_that_need_a_higher_level
 }
 
 #[tokio::test]
-async fn a_cluster_is_managed_and_shown_while_a_broker_is_dead() {
+async fn cluster_pages_and_admin_actions_work_while_a_broker_is_down() {
     let (mut cluster, client) = crate::tests::three_brokers().await;
     let (admin, console) = (client.admin(), console_of(cluster.addresses()));
     let browser = Browser::new(&console);
@@ -252,7 +252,7 @@ async fn a_cluster_is_managed_and_shown_while_a_broker_is_dead() {
 }
 
 #[tokio::test]
-async fn a_tiered_topic_shows_what_is_in_the_store() {
+async fn the_partitions_page_shows_the_upload_progress_of_a_tiered_topic() {
     let (broker, client) = one_broker().await;
     let tiered = NewTopic::new("orders").config("tiered", "on");
     create(&client, tiered.config("tier.upload.interval", "100ms")).await;
@@ -272,7 +272,7 @@ async fn a_tiered_topic_shows_what_is_in_the_store() {
 }
 
 #[tokio::test]
-async fn a_queue_is_shown_paused_redriven_and_deleted() {
+async fn the_console_can_show_pause_redrive_and_delete_a_queue() {
     let (broker, client) = one_broker().await;
     let (admin, console) = (client.admin(), console_of([broker.address()]));
     let browser = Browser::new(&console);

@@ -118,7 +118,7 @@ async fn records_of_all_formats_are_shown_and_searched_as_json() {
 }
 
 #[tokio::test]
-async fn keys_that_look_like_ids_do_not_keep_values_from_being_decoded() {
+async fn values_are_still_decoded_when_many_keys_resemble_unknown_schema_ids() {
     let (broker, client) = one_broker().await;
     let id = register(&client, "t-value", json!({"schema": ORDER})).await;
     let binary = (1..=500).map(|n| ProducerRecord::new("t", "").key(framed(id + 1000 + n, b"")));
@@ -131,7 +131,7 @@ async fn keys_that_look_like_ids_do_not_keep_values_from_being_decoded() {
 }
 
 #[tokio::test]
-async fn a_subject_has_its_versions_references_and_changes() {
+async fn the_subject_page_shows_schema_versions_references_and_diffs() {
     let (broker, client) = one_broker().await;
     let console = console_of([broker.address()]);
     let browser = Browser::new(&console);
@@ -185,7 +185,7 @@ async fn a_subject_has_its_versions_references_and_changes() {
 }
 
 #[tokio::test]
-async fn a_viewer_decodes_only_with_the_schemas_that_it_may_read() {
+async fn records_are_decoded_only_with_schemas_that_the_user_may_read() {
     let closed = Closed::start().await;
     let id = register(&closed.admin, "secret-value", json!({"schema": ORDER})).await;
     fill(&closed.admin, [record(id, ADA_IN_AVRO)]).await;

@@ -57,7 +57,7 @@ async fn gets_room(pool: &Pool, user: &str, amount: usize) {
 }
 
 #[tokio::test]
-async fn unread_downloads_are_limited_per_user_and_end_at_logout() {
+async fn the_console_limits_concurrent_record_downloads_per_user() {
     let (_closed, console, admin) = start().await;
     let pools = &console.state.pools;
     for value in ["a".repeat(3 << 19), "small".to_owned()] {
@@ -95,7 +95,7 @@ async fn unread_downloads_are_limited_per_user_and_end_at_logout() {
 }
 
 #[tokio::test]
-async fn an_unread_response_that_echoes_a_large_form_counts_against_the_user_quota() {
+async fn a_large_form_post_counts_against_the_users_limit_while_its_response_is_unread() {
     let (_closed, console, admin) = start().await;
     let large_forms = &console.state.pools.large_forms;
     let form = format!("partition=x&value={}", "\"".repeat(100_000));
@@ -115,7 +115,7 @@ async fn an_unread_response_that_echoes_a_large_form_counts_against_the_user_quo
 }
 
 #[tokio::test]
-async fn logins_end_the_sessions_of_their_own_user_first() {
+async fn a_login_at_the_session_limit_evicts_the_oldest_session_of_the_same_user() {
     let closed = Closed::start().await;
     let eve = UserChange::new("eve").password("secret");
     closed.admin.admin().create_user(eve).await.unwrap();

@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_queue_is_attributed_to_its_most_common_record_state_or_to_memory() {
+    fn the_diagnosis_of_a_full_queue_names_backoff_dead_letters_or_memory_as_the_cause() {
         for (waiting, dead, delay, end) in [
             (99_000, 1000, "1h", "records are backing off"),
             (99_000, 1000, "header", "delayed or backing off"),

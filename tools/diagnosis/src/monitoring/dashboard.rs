@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn panels_do_not_overlap_and_every_query_follows_the_variables() {
+    fn dashboard_panels_do_not_overlap_and_use_the_job_and_datasource_variables() {
         for dashboard in [cluster_dashboard(), topic_dashboard()] {
             let mut cells = BTreeSet::new();
             for panel in dashboard["panels"].as_array().unwrap() {

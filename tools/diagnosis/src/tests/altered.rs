@@ -29,7 +29,7 @@ fn after(survey: &Survey, code: &str, change: impl FnOnce(&mut Survey)) -> Strin
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metrics_of_the_broker_become_findings() {
+async fn broker_metrics_above_their_thresholds_are_reported_as_problems() {
     let healthy = healthy().await;
     // The last value without a finding.
     for (code, name, label, harmless) in [
@@ -106,7 +106,7 @@ async fn slow_syncs_and_a_filling_disk_are_reported_only_if_sustained() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mixed_versions_and_paused_healing_are_reported_and_latency_is_not_clock_skew() {
+async fn doctor_reports_mixed_broker_versions_and_paused_reassignments_but_no_false_clock_skew() {
     let healthy = healthy().await;
     let versions = after(&healthy, "mixed-versions", |survey| {
         let brokers = &mut survey.cluster.as_mut().unwrap().brokers;
@@ -170,7 +170,7 @@ async fn the_clock_skew_finding_names_the_broker_and_the_consequence() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clock_skew_of_one_broker_does_not_change_the_age_of_its_timestamps() {
+async fn the_age_of_a_broker_timestamp_is_corrected_for_clock_skew() {
     let mut survey = healthy().await;
     let stamped = Timestamp::from_millis(survey.at.millis() - 7000);
     for hours in [5, -5] {

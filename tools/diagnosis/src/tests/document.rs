@@ -41,7 +41,7 @@ fn table() -> String {
 }
 
 #[test]
-fn the_table_of_findings_is_up_to_date() {
+fn the_alarms_reference_page_matches_the_checks_of_the_doctor_command() {
     let path = document("reference/ALARMS.md");
     let text = std::fs::read_to_string(&path).unwrap();
     let start = text.find(HEAD).unwrap();
@@ -55,7 +55,7 @@ fn the_table_of_findings_is_up_to_date() {
 }
 
 #[test]
-fn the_sections_that_checks_refer_to_exist() {
+fn the_documentation_links_of_all_doctor_checks_resolve() {
     for see in checks().filter_map(|check| check.see) {
         let (name, anchor) = see.split_once('#').unwrap_or((see, ""));
         let text = std::fs::read_to_string(document(name)).unwrap();

@@ -38,7 +38,7 @@ async fn commit(patient: &Patient, groups: &[String], offset: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_response_that_is_missing_passes_no_check() {
+async fn a_check_is_reported_as_not_run_if_a_response_it_needs_is_missing() {
     let (_broker, patient) =
         Patient::start(|config| config.coordinators.group_partitions = 1).await;
     patient.create(NewTopic::new("orders")).await;
@@ -98,7 +98,7 @@ async fn a_response_that_is_missing_passes_no_check() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_abandoned_group_is_found_after_a_thousand_others() {
+async fn an_abandoned_group_is_detected_among_a_thousand_caught_up_groups() {
     let (broker, patient) = Patient::start(|config| config.coordinators.group_partitions = 1).await;
     patient.create(NewTopic::new("orders")).await;
     patient.write("orders", 1).await;

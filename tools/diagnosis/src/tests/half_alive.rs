@@ -54,7 +54,7 @@ fn evidence(survey: &Survey, code: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_or_failed_links_and_disks_degrade_the_cluster_but_recovered_ones_do_not() {
+async fn the_cluster_is_reported_unhealthy_while_a_network_link_or_disk_is_slow_or_down() {
     let healthy = healthy().await;
     let link = |value| (2, "link_condition", TWO_TO_THREE, value);
     let disk = |value| (3, "disk_condition", THIRD, value);
@@ -82,7 +82,7 @@ async fn slow_or_failed_links_and_disks_degrade_the_cluster_but_recovered_ones_d
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn link_and_disk_faults_are_ignored_if_outdated_or_caused_by_a_dead_broker() {
+async fn doctor_ignores_link_and_disk_faults_that_are_outdated_or_explained_by_a_dead_broker() {
     let healthy = healthy().await;
     let relayed = [(1, "disk_condition", THIRD, 3)];
     assert_eq!(evidence(&three(&healthy, 3, &relayed), "disk-down"), "");
@@ -112,7 +112,7 @@ async fn a_two_way_link_failure_is_reported_even_if_one_broker_considers_the_oth
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_broker_without_a_sign_of_life_is_offered_for_removal() {
+async fn removing_a_broker_is_suggested_only_if_neither_client_nor_peers_hear_from_it() {
     let healthy = healthy().await;
     let fixes = |survey: &Survey| find(survey, "broker-down").unwrap().fixes.len();
     let mut survey = three(&healthy, 2, &[(1, "peer_heard", THIRD, 0)]);

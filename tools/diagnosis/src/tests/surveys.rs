@@ -50,7 +50,7 @@ fn requests(survey: &Survey) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_survey_measures_the_lag_of_many_groups_with_few_requests() {
+async fn the_lag_of_many_groups_is_measured_with_few_requests() {
     const GROUPS: u64 = 40;
     let cluster =
         EmbeddedCluster::start_with(3, |_, config| config.coordinators.group_partitions = 3);
@@ -99,7 +99,7 @@ async fn a_survey_measures_the_lag_of_many_groups_with_few_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unreachable_cluster_has_an_unknown_state_and_passes_no_check() {
+async fn doctor_reports_the_state_of_an_unreachable_cluster_as_unknown() {
     let mut broker = EmbeddedBroker::start().await.unwrap();
     let patient = Patient::at(broker.address()).await;
     broker.kill().await.unwrap();
@@ -126,7 +126,7 @@ async fn the_lag_of_a_group_that_has_never_committed_is_unknown() {
 
 /// The other partitions count, so the lag must not look exact.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_lag_is_a_lower_bound_while_a_partition_has_no_commit() {
+async fn consumer_group_lag_is_marked_incomplete_while_a_partition_has_no_committed_offset() {
     let (_broker, patient) =
         Patient::start(|config| config.coordinators.group_partitions = 1).await;
     patient.create(NewTopic::new("orders").partitions(2)).await;

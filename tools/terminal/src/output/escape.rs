@@ -62,7 +62,7 @@ mod tests {
     const UNPRINTABLE: &str = "\0\x07\x08\x0b\r\x1b\x7f\u{85}\u{9b}\u{61c}\u{200f}\u{2028}\u{202a}\u{202e}\u{2066}\u{2069}";
 
     #[test]
-    fn only_what_controls_a_terminal_is_replaced() {
+    fn control_characters_are_replaced_and_ordinary_unicode_is_kept() {
         let replaced = "\u{fffd}".repeat(UNPRINTABLE.chars().count());
         assert_eq!(printable(UNPRINTABLE), replaced);
         assert_eq!(printable_lines(UNPRINTABLE), replaced);
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn escaped_json_has_the_same_value() {
+    fn json_escaped_for_the_terminal_parses_to_the_same_value() {
         let value = json!({ UNPRINTABLE: [format!("\\{UNPRINTABLE}\n\t\"ä")] });
         let indented = escaped_lines(&format!("{value:#}"));
         for text in [escaped(&value.to_string()), indented] {

@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_that_began_before_the_backup_is_whole_and_a_later_one_whole_or_absent() {
+    fn a_backup_reads_past_its_target_offset_only_to_complete_open_transactions() {
         let mut capture = up_to_offset(1);
         assert_eq!(feed(&mut capture, 9, &[record(0, 1)]), fetch(1));
         let rest = [record(1, 2), record(2, 1), commit(3, 1)];
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_that_is_left_out_is_not_awaited() {
+    fn a_backup_omits_a_transaction_that_commits_after_the_backups_end_offset() {
         let mut capture = Capture::new(0, None);
         capture.extend(3, 1);
         let batches = [record(0, 1), record(1, 2), commit(2, 1), commit(3, 2)];
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_that_compaction_has_removed_is_not_awaited_for_ever() {
+    fn a_backup_finishes_even_if_compaction_removed_a_transaction_marker() {
         let mut capture = up_to_offset(1);
         assert_eq!(feed(&mut capture, 3, &[record(0, 1)]), fetch(1));
         assert_eq!(feed(&mut capture, 9, &[gap(0, 3)]), Next::Extend);
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_keeps_the_target_unless_retention_has_passed_it() {
+    fn a_restarted_partition_backup_keeps_its_end_offset_unless_retention_has_passed_it() {
         let mut capture = up_to_offset(2);
         capture.restart(1);
         let batches = [record(1, 0), record(2, 0)];
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn the_target_offset_is_extended_while_compaction_keeps_removing_records() {
+    fn a_backup_reads_past_its_planned_end_offset_if_compaction_removes_records_meanwhile() {
         let mut capture = up_to_offset(3);
         assert_eq!(feed(&mut capture, 3, &[record(0, 0)]), fetch(1));
         // Compaction has replaced offsets 0 to 2 by records beyond the target.

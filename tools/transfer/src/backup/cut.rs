@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_commit_marker_with_a_shared_producer_epoch_covers_only_earlier_records() {
+    fn a_backup_uses_timestamps_to_match_commits_to_transactions_with_the_same_producer_epoch() {
         let (epoch, time) = (ProducerEpoch::ZERO, Timestamp::from_millis);
         let open = |epoch, newest| Open {
             first: 0,

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_backup_may_be_in_any_folder() {
+    fn backup_files_are_recognized_in_any_directory_of_a_tar_archive() {
         for (path, folder, name) in [
             ("manifest.json", "", "manifest.json"),
             ("./manifest.sha256", "", "manifest.sha256"),

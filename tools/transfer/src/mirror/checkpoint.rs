@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_checkpoint_is_read_as_it_was_written() {
+    fn a_mirror_checkpoint_round_trips_through_offset_commit_metadata() {
         let parse = |text: &str| Stored::parse(Offset::new(5), Some(text));
         for text in [
             "1234 -1 - ",

@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_begins_at_the_log_start_of_its_source() {
+    fn a_new_mirror_starts_at_the_log_start_offset_of_the_source() {
         let mut cursor = Cursor::new(&Tail::default(), 11, false);
         assert_eq!(cursor.take(&[], 13).unwrap().unwrap().end, 0);
         let chunk = cursor.take(&[batch(10, b"abc")], 13).unwrap().unwrap();
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_appended_before_the_source_has_confirmed_the_tail() {
+    fn a_resumed_mirror_does_not_append_batches_that_it_has_already_copied() {
         let mut cursor = resumed(false);
         assert!(cursor.take(&[batch(2, b"ab")], 7).unwrap().is_none());
         let chunk = cursor.take(&[aborted(4, b"xx"), batch(6, b"c")], 7);
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_was_truncated_and_has_grown_again_is_noticed() {
+    fn a_resumed_mirror_detects_a_source_log_that_was_truncated_and_rewritten() {
         for (batches, may_be_compaction) in [
             (vec![batch(2, b"xy")], false),
             (vec![batch(2, b"a")], false),

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lagging_mirror_is_current_as_of_the_last_source_end_offset_it_reached() {
+    fn a_mirror_detects_that_it_lags_far_enough_behind_its_source_to_miss_tombstones() {
         let at = Timestamp::from_millis;
         let mut standing = Standing::new(Some(Checkpoint {
             offset: 0,

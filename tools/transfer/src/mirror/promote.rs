@@ -307,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_source_is_in_use_while_its_ends_or_its_groups_move() {
+    fn mirror_promotion_detects_that_clients_still_produce_or_commit_on_the_source_cluster() {
         let pass = |end: Option<u64>, committed: u64| {
             let name = PartitionName::new("t", PartitionId::ZERO);
             let offsets = Offsets::from([(name.clone(), (Offset::new(committed), None))]);

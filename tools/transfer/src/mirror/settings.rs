@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_gets_the_settings_of_the_topic_but_not_those_of_its_brokers() {
+    fn a_mirror_copies_topic_configs_except_those_specific_to_the_source_cluster() {
         let source = [
             ("retention.ms", "604800000", BUILT_IN),
             ("message.timestamp.type", "LogAppendTime", 4),

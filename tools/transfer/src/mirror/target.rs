@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_source_may_gain_an_id_but_not_change_it() {
+    fn a_mirror_detects_a_recreated_source_topic_only_if_a_known_topic_id_changes() {
         let cluster = MetadataResponse::default();
         let topic = |id| MetadataResponseTopic {
             name: Some("t".to_owned()),

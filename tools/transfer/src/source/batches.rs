@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_batch_after_a_whole_one_may_be_cut_off() {
+    fn a_truncated_batch_in_a_fetch_response_is_tolerated_only_after_a_complete_one() {
         let mut builder = BatchBuilder::new(Compression::None, None);
         builder.push(Timestamp::from_millis(1), None, Some(b"a"), &[]);
         let whole = builder.build();

@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_with_only_a_common_name_is_explained() {
+    fn the_tls_error_for_a_certificate_without_subject_alt_names_includes_a_hint() {
         let error = rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext {
             expected: ServerName::try_from("kafka-1").unwrap(),
             presented: Vec::new(),

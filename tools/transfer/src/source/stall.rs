@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_below_the_high_watermark_waits_for_records_or_an_open_transaction() {
+    fn a_stalled_read_of_a_source_partition_is_blamed_on_missing_records_or_an_open_transaction() {
         let obstacle = |reached, stable, high_watermark| {
             let ends = Ends {
                 stable,
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stall_duration_restarts_when_the_cause_changes() {
+    fn the_timer_for_stalled_fetches_restarts_when_the_cause_of_the_stall_changes() {
         let (mut stall, second) = (Stall::default(), Duration::from_secs(1));
         stall.add(Some(Obstacle::OpenTransaction), second);
         assert_eq!(

@@ -347,7 +347,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn history_entry_types_stay_within_their_size_limits() {
+    fn the_structs_that_store_recorded_events_stay_small_in_memory() {
         assert!(size_of::<Write>() <= 48);
         assert!(size_of::<Sighting>() + size_of::<u64>() <= 48);
         assert!(size_of::<Poll>() <= 120);

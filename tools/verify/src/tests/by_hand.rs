@@ -5,7 +5,7 @@ use crate::Outcome;
 use crate::event::{AckLevel, Bound, Kind, Op, Purpose};
 
 #[test]
-fn two_values_at_one_offset_are_refused() {
+fn the_checker_detects_two_different_values_at_one_offset() {
     let story = Story::first_acked()
         .in_doubt((10, 20), "1:0")
         .polled((21, 22), 0, &[(0, "1:0")])
@@ -20,7 +20,7 @@ fn two_values_at_one_offset_are_refused() {
 }
 
 #[test]
-fn a_value_at_two_offsets_is_refused_only_with_idempotence() {
+fn a_duplicated_record_is_a_violation_only_with_an_idempotent_producer() {
     let mut story = Story::first_acked().read(100, &[(0, "0:0"), (1, "0:0")]);
     assert_eq!(story.found(), ["H2"]);
     story.header.rules.idempotent = false;
@@ -32,7 +32,7 @@ fn a_value_at_two_offsets_is_refused_only_with_idempotence() {
 }
 
 #[test]
-fn an_acknowledged_record_that_is_gone_is_refused() {
+fn the_checker_detects_the_loss_of_an_acknowledged_record() {
     let story = Story::first_acked().acked((30, 40), "0:1", 1);
     let lost = story.clone().read(100, &[(0, "0:0")]);
     assert_eq!(lost.found(), ["H3"]);
@@ -57,7 +57,7 @@ fn a_record_acknowledged_without_an_offset_must_be_somewhere_in_the_log() {
 }
 
 #[test]
-fn a_record_that_was_read_must_stay() {
+fn the_checker_detects_the_loss_of_a_record_that_a_consumer_has_read() {
     let unseen = Story::first_acked().in_doubt((10, 50), "1:0");
     let both = [(0, "0:0"), (1, "1:0")];
     let story = unseen.clone().polled((30, 31), 0, &both);
@@ -69,7 +69,7 @@ fn a_record_that_was_read_must_stay() {
 }
 
 #[test]
-fn a_skipped_acknowledged_record_is_reported_as_lost_without_a_final_read() {
+fn the_checker_reports_an_acknowledged_record_as_lost_if_a_consumer_skips_it() {
     let story = Story::first_acked()
         .acked((12, 22), "1:0", 1)
         .acked((14, 24), "2:0", 2)
@@ -78,7 +78,7 @@ fn a_skipped_acknowledged_record_is_reported_as_lost_without_a_final_read() {
 }
 
 #[test]
-fn a_record_that_was_never_sent_was_rejected_or_is_in_the_wrong_partition_is_detected() {
+fn the_checker_detects_unsent_rejected_or_misrouted_records_in_the_log() {
     let story = Story::first_acked();
     for foreign in ["9:9", "!ff00"] {
         let read = story.clone().read(100, &[(0, "0:0"), (1, foreign)]);
@@ -95,7 +95,7 @@ fn a_record_that_was_never_sent_was_rejected_or_is_in_the_wrong_partition_is_det
 }
 
 #[test]
-fn a_record_before_one_that_was_acknowledged_earlier_is_refused() {
+fn the_checker_detects_a_later_write_stored_before_an_already_acknowledged_one() {
     let story = |invoke| {
         Story::new()
             .acked((10, 20), "0:0", 1)
@@ -114,7 +114,7 @@ fn a_record_before_one_that_was_acknowledged_earlier_is_refused() {
 }
 
 #[test]
-fn a_producers_records_are_in_its_order() {
+fn the_checker_detects_reordered_records_of_an_idempotent_producer() {
     let mut story = Story::new()
         .acked((10, 50), "0:0", 1)
         .acked((11, 50), "0:1", 0)
@@ -125,7 +125,7 @@ fn a_producers_records_are_in_its_order() {
 }
 
 #[test]
-fn an_end_offset_that_excludes_an_acknowledged_record_is_refused() {
+fn the_checker_detects_an_end_offset_that_excludes_an_acknowledged_record() {
     let story = |asked, end| {
         Story::first_acked()
             .acked((12, 30), "1:0", 1)
@@ -142,7 +142,7 @@ fn an_end_offset_that_excludes_an_acknowledged_record_is_refused() {
 }
 
 #[test]
-fn a_reader_that_skips_or_goes_back_is_refused() {
+fn the_checker_detects_a_consumer_that_skips_or_rereads_offsets() {
     let story = |position, found: &[(u64, &str)]| {
         Story::first_acked()
             .acked((10, 20), "1:0", 1)
@@ -160,14 +160,14 @@ fn a_reader_that_skips_or_goes_back_is_refused() {
 }
 
 #[test]
-fn a_final_read_that_stops_before_the_end_offset_is_refused() {
+fn the_checker_detects_a_final_log_scan_that_stops_before_the_end_offset() {
     let mut story = Story::first_acked().read(100, &[(0, "0:0")]);
     story.final_ends().for_each(|end| *end = 2);
     assert_eq!(story.found(), ["H10"]);
 }
 
 #[test]
-fn listed_offsets_and_leader_epochs_that_decrease_are_refused() {
+fn the_checker_detects_decreasing_offsets_or_epochs_in_list_offsets_responses() {
     let story = |bound, first: (u64, u32), second: (u64, u32)| {
         Story::first_acked()
             .listed((30, 31), bound, first.0, first.1)
@@ -196,7 +196,7 @@ fn two_polls(first: (u64, u32), second: (u64, u32), starts_anew: bool) -> Story 
 }
 
 #[test]
-fn high_watermarks_and_epochs_of_records_do_not_go_back() {
+fn the_checker_detects_a_decreasing_high_watermark_or_record_leader_epoch() {
     let story = |first, second| two_polls(first, second, false);
     story((2, 1), (2, 1)).accepted();
     story((2, 1), (2, 3)).accepted();
@@ -211,14 +211,14 @@ fn high_watermarks_and_epochs_of_records_do_not_go_back() {
 /// A new leader's high watermark may be lower than the last one that its predecessor sent. A member that got the
 /// partition back does not remember that one.
 #[test]
-fn a_reader_that_starts_anew_may_get_a_lower_high_watermark() {
+fn the_checker_accepts_a_lower_high_watermark_after_a_consumer_restarts_reading() {
     let story = |starts_anew| two_polls((2, 1), (1, 2), starts_anew);
     story(true).accepted();
     assert_eq!(story(false).found(), ["H14"]);
 }
 
 #[test]
-fn a_cluster_that_does_not_heal_is_refused() {
+fn the_checker_detects_a_cluster_that_does_not_recover_after_faults_end() {
     let described = |at, isr: &[u32], story: Story| {
         (0..2).fold(story, |story, partition| {
             let op = describe(partition, Some(1), &[1, 2], isr);

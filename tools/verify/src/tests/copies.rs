@@ -23,7 +23,7 @@ fn copied(committed: u64, found: &[(u64, &str)]) -> Story {
 }
 
 #[test]
-fn records_below_the_committed_offset_must_be_copied_exactly_once_and_in_order() {
+fn the_checker_requires_a_transactional_topic_copy_to_be_exactly_once_and_in_order() {
     // The marker of a transaction takes up an offset.
     copied(2, &[(0, "0:0"), (2, "0:1")]).accepted();
     assert_eq!(copied(0, &[]).found(), [""; 0]);

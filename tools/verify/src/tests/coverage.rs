@@ -11,7 +11,7 @@ fn reason(verdict: &Verdict) -> &str {
 }
 
 #[test]
-fn an_empty_run_is_insufficient() {
+fn the_checker_does_not_pass_a_run_without_acknowledged_records() {
     let verdict = Story::new().verdict();
     assert_eq!(verdict.outcome, Outcome::Insufficient);
     let nothing = Story::new().read(100, &[]).verdict();
@@ -23,7 +23,7 @@ fn an_empty_run_is_insufficient() {
 }
 
 #[test]
-fn too_few_records_are_insufficient() {
+fn the_checker_reports_insufficient_coverage_if_too_few_records_were_acknowledged() {
     let mut story = Story::first_acked().read(100, &[(0, "0:0")]);
     story.accepted();
     story.header.rules.acked_min = 2;
@@ -31,7 +31,7 @@ fn too_few_records_are_insufficient() {
 }
 
 #[test]
-fn a_history_with_more_in_doubt_than_acknowledged_writes_is_insufficient() {
+fn a_run_where_most_writes_have_an_unknown_outcome_has_insufficient_coverage() {
     let story = Story::first_acked().in_doubt((10, 20), "1:0");
     story.clone().read(100, &[(0, "0:0")]).accepted();
     let story = story.in_doubt((10, 20), "2:0").read(100, &[(0, "0:0")]);
@@ -39,7 +39,7 @@ fn a_history_with_more_in_doubt_than_acknowledged_writes_is_insufficient() {
 }
 
 #[test]
-fn an_incomplete_or_unread_history_is_insufficient() {
+fn the_checker_reports_insufficient_coverage_for_an_incomplete_history() {
     let mut story = Story::first_acked().read(100, &[(0, "0:0"), (1, "0:1")]);
     assert_eq!(story.found(), ["H4"], "0:1 was never sent");
     story.events.pop();
@@ -50,7 +50,7 @@ fn an_incomplete_or_unread_history_is_insufficient() {
 }
 
 #[test]
-fn a_fault_that_never_happened_is_insufficient() {
+fn a_run_that_never_injected_a_requested_fault_has_insufficient_coverage() {
     let mut story = Story::first_acked()
         .fault(21, "pause", Phase::Installed)
         .fault(25, "pause", Phase::Healed)
@@ -69,7 +69,7 @@ fn a_fault_that_never_happened_is_insufficient() {
 }
 
 #[test]
-fn a_violation_makes_a_history_invalid_even_if_coverage_is_insufficient() {
+fn the_checker_reports_a_violation_even_if_the_run_had_too_little_activity_to_pass() {
     let story = Story::first_acked().acked((10, 20), "1:0", 0);
     let verdict = story.verdict();
     assert!(!verdict.insufficient.is_empty());
@@ -77,7 +77,7 @@ fn a_violation_makes_a_history_invalid_even_if_coverage_is_insufficient() {
 }
 
 #[test]
-fn pauses_are_measured_for_each_partition_and_fault() {
+fn the_longest_write_stall_is_reported_per_partition_and_per_injected_fault() {
     let ms = 1_000_000;
     let story = Story::new()
         .acked((0, ms), "0:0", 0)

@@ -36,7 +36,7 @@ fn story() -> Story {
 }
 
 #[test]
-fn a_history_round_trips_through_a_file() {
+fn a_recorded_operation_history_round_trips_through_a_file() {
     let story = story();
     let (_dir, path) = written(&story);
     let read = read_history(&path).unwrap();
@@ -52,7 +52,7 @@ fn a_history_round_trips_through_a_file() {
 }
 
 #[test]
-fn a_history_that_is_cut_anywhere_never_passes() {
+fn a_history_file_truncated_at_any_byte_never_passes_verification() {
     let (_dir, path) = written(&story());
     let bytes = std::fs::read(&path).unwrap();
     for length in 0..bytes.len() {
@@ -93,7 +93,7 @@ fn a_malformed_history_file_is_refused_with_the_line_number_or_reason() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_read_or_refused(story in model::history(), at: prop::sample::Index, byte: u8) {
+    fn checking_a_history_file_with_a_corrupt_byte_never_panics(story in model::history(), at: prop::sample::Index, byte: u8) {
         let (_dir, path) = written(&story);
         let mut bytes = std::fs::read(&path).unwrap();
         let at = at.index(bytes.len());

@@ -68,7 +68,7 @@ fn second_owner(story: Story, from: usize) -> Story {
 }
 
 #[test]
-fn a_partition_that_is_handed_over_in_order_is_accepted() {
+fn the_checker_accepts_a_clean_partition_handover_between_group_members() {
     let first = first_owner(20, Ownership::Released).found_committed(21, Some(2));
     second_owner(first, 2)
         .committed("b", 26, Kind::Ok, 4)
@@ -78,7 +78,7 @@ fn a_partition_that_is_handed_over_in_order_is_accepted() {
 }
 
 #[test]
-fn two_owners_at_once_are_refused() {
+fn the_checker_detects_two_group_members_owning_one_partition_at_once() {
     let second = |story| second_owner(story, 2).read(100, &RECORDS);
     let overlapping = second(first_owner(23, Ownership::Released));
     assert_eq!(overlapping.found(), ["H12"]);
@@ -93,13 +93,13 @@ fn two_owners_at_once_are_refused() {
 }
 
 #[test]
-fn records_of_a_partition_that_the_member_does_not_own_are_refused() {
+fn the_checker_detects_a_member_consuming_a_partition_it_does_not_own() {
     let story = first_owner(20, Ownership::Released).got("a", 21, 2, 3);
     assert_eq!(story.read(100, &RECORDS).found(), ["H12"]);
 }
 
 #[test]
-fn a_commit_that_is_lost_or_undone_is_refused() {
+fn the_checker_detects_a_lost_or_rolled_back_offset_commit() {
     let first = || first_owner(20, Ownership::Released);
     for lost in [Some(1), None] {
         let story = first().found_committed(21, lost).read(100, &RECORDS);
@@ -116,7 +116,7 @@ fn a_commit_that_is_lost_or_undone_is_refused() {
 }
 
 #[test]
-fn a_new_owner_begins_at_the_committed_offset() {
+fn the_checker_requires_a_new_partition_owner_to_start_at_the_committed_offset() {
     let begins_at = |from| second_owner(first_owner(20, Ownership::Released), from);
     assert_eq!(begins_at(1).read(100, &RECORDS).found(), ["H16"], "back");
     begins_at(2).read(100, &RECORDS).accepted();
@@ -127,20 +127,20 @@ fn a_new_owner_begins_at_the_committed_offset() {
 }
 
 #[test]
-fn a_commit_of_records_that_no_member_got_is_refused() {
+fn the_checker_detects_an_offset_commit_beyond_the_consumed_records() {
     let story = first_owner(20, Ownership::Released).found_committed(21, Some(3));
     assert_eq!(story.read(100, &RECORDS).found(), ["H16"]);
 }
 
 #[test]
-fn a_group_that_does_nothing_is_insufficient() {
+fn the_checker_reports_insufficient_coverage_if_a_consumer_group_commits_no_offsets() {
     let verdict = story().read(100, &RECORDS).verdict();
     assert_eq!(verdict.outcome, Outcome::Insufficient);
     assert_eq!(verdict.insufficient, ["group g committed nothing"]);
 }
 
 #[test]
-fn a_group_that_does_not_recover_is_refused() {
+fn the_checker_detects_a_group_that_does_not_catch_up_after_faults_end() {
     let story = |committed| {
         let mut story = story();
         story.header.topics[0].partitions = 1;

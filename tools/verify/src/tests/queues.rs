@@ -56,7 +56,7 @@ fn story(change: impl FnOnce(&mut Vec<Step>)) -> Story {
 }
 
 #[test]
-fn every_record_is_accepted_or_has_a_dead_letter() {
+fn the_checker_requires_every_queue_record_to_be_accepted_or_dead_lettered() {
     story(|_| ()).accepted();
     story(|steps| steps[6].3 = Kind::Info).accepted();
     for (what, spoilt) in [
@@ -71,7 +71,7 @@ fn every_record_is_accepted_or_has_a_dead_letter() {
 }
 
 #[test]
-fn jobs_and_dead_letters_have_the_value_of_their_record() {
+fn the_checker_detects_a_job_or_dead_letter_with_an_altered_value() {
     for spoilt in [Accept, DeadLetter] {
         let mut story = story(|_| ());
         for event in &mut story.events {
@@ -86,7 +86,7 @@ fn jobs_and_dead_letters_have_the_value_of_their_record() {
 }
 
 #[test]
-fn only_an_earlier_lease_may_deliver_a_finished_record() {
+fn the_checker_detects_a_record_leased_again_after_it_was_accepted_or_rejected() {
     let again = |offset, leased, accept| {
         story(|steps| {
             steps[6].3 = accept;
@@ -100,7 +100,7 @@ fn only_an_earlier_lease_may_deliver_a_finished_record() {
 }
 
 #[test]
-fn a_record_waits_for_the_previous_one_of_its_key() {
+fn the_checker_detects_out_of_order_delivery_per_key_in_an_ordered_queue() {
     // The response to the accept may be slower than the next lease.
     story(|steps| steps[5].2 = (10, 31)).accepted();
     let mut early = story(|steps| steps[5].2 = (10, 29));
@@ -118,7 +118,7 @@ fn a_record_waits_for_the_previous_one_of_its_key() {
 }
 
 #[test]
-fn a_history_that_is_cut_off_or_has_no_confirmed_accept_is_insufficient() {
+fn the_checker_is_inconclusive_if_a_queue_workload_is_unfinished_or_acknowledged_no_job() {
     let mut cut = story(|steps| _ = steps.remove(2));
     assert_eq!(cut.found(), ["H17", "H19"]);
     cut.events.pop();

@@ -52,7 +52,7 @@ proptest! {
     }
 
     #[test]
-    fn a_lost_last_record_is_detected(mut story in model::history()) {
+    fn the_checker_detects_the_loss_of_the_last_record_of_a_partition(mut story in model::history()) {
         let last = last_offset(&story);
         prop_assume!(is_known(&story, last));
         story.events.retain(|event| {
@@ -105,7 +105,7 @@ proptest! {
     }
 
     #[test]
-    fn records_stored_out_of_real_time_order_are_detected(mut story in model::history(), one: Index, other: Index) {
+    fn the_checker_detects_a_record_stored_ahead_of_one_acknowledged_before_it_was_sent(mut story in model::history(), one: Index, other: Index) {
         let acked: Vec<Event> = story.events.iter().filter(|event| is_acked(event)).cloned().collect();
         let (one, other) = (&acked[one.index(acked.len())], &acked[other.index(acked.len())]);
         // Only where time tells which was first.
@@ -130,7 +130,7 @@ proptest! {
     }
 
     #[test]
-    fn an_altered_value_is_detected(mut story in model::history(), index: Index, damaged: bool) {
+    fn the_checker_detects_a_consumed_value_that_differs_from_the_produced_value(mut story in model::history(), index: Index, damaged: bool) {
         let event = pick(&mut story, index, |event| {
             is_poll(event, Purpose::Final) || is_poll(event, Purpose::Follow)
         });
@@ -145,7 +145,7 @@ proptest! {
     }
 
     #[test]
-    fn a_stale_end_offset_is_detected(mut story in model::history(), index: Index) {
+    fn the_checker_detects_an_end_offset_that_omits_an_acknowledged_record(mut story in model::history(), index: Index) {
         let event = pick(&mut story, index, |event| {
             matches!(event.op, Op::ListOffsets { bound: Bound::Latest, .. })
         });
@@ -170,7 +170,7 @@ proptest! {
     }
 
     #[test]
-    fn a_decreasing_start_offset_is_detected(mut story in model::history(), index: Index) {
+    fn the_checker_detects_a_log_start_offset_that_moves_backwards(mut story in model::history(), index: Index) {
         let first = story.events.iter_mut().find(|event| {
             matches!(event.op, Op::ListOffsets { bound: Bound::Earliest, .. })
         });

@@ -28,7 +28,7 @@ impl Story {
 }
 
 #[test]
-fn the_newest_value_of_each_key_stays() {
+fn the_checker_detects_compaction_losing_the_latest_value_of_a_key() {
     let story = || table().set(0, 1).set(1, 2).set(2, 1);
     let read = |found: &[(u64, &str)]| story().read_between(100, (0, 3), found);
     read(&[(0, "0:0"), (1, "0:1"), (2, "0:2")]).accepted();
@@ -44,7 +44,7 @@ fn the_newest_value_of_each_key_stays() {
 }
 
 #[test]
-fn a_deleted_key_never_comes_back() {
+fn the_checker_detects_a_deleted_key_that_reappears() {
     let story = || table().set(0, 1).delete(1, 1).set(2, 2);
     let read = |found: &[(u64, &str)]| story().read_between(100, (0, 3), found);
     read(&[(0, "0:0"), (1, "0:1"), (2, "0:2")]).accepted();
@@ -56,7 +56,7 @@ fn a_deleted_key_never_comes_back() {
 }
 
 #[test]
-fn a_key_must_not_revert_to_an_older_value_after_a_newer_one_was_read() {
+fn the_checker_detects_a_key_that_reverts_to_an_older_value_in_a_compacted_topic() {
     let (key, deleted) = (1, false);
     let op = || send(0, "1:0", Some(Row { key, deleted }), None);
     let set = || table().set(0, 1);
@@ -68,7 +68,7 @@ fn a_key_must_not_revert_to_an_older_value_after_a_newer_one_was_read() {
 }
 
 #[test]
-fn a_reader_of_a_table_skips_offsets_but_does_not_go_back() {
+fn the_checker_allows_offset_gaps_but_no_reordering_in_a_compacted_topic() {
     let story = || table().set(0, 1).set(1, 2).set(2, 3);
     let all = [(0, "0:0"), (1, "0:1"), (2, "0:2")];
     let skips = story().polled((30, 31), 0, &[(0, "0:0"), (2, "0:2")]);
@@ -78,7 +78,7 @@ fn a_reader_of_a_table_skips_offsets_but_does_not_go_back() {
 }
 
 #[test]
-fn a_final_read_before_the_last_write_is_insufficient() {
+fn the_checker_is_inconclusive_if_records_were_written_after_the_final_read_of_the_log() {
     let story = table().set(0, 1).read(7, &[(0, "0:0")]);
     story.accepted();
     let changed = story.set(1, 2);

@@ -46,7 +46,7 @@ fn a_lost_or_partly_visible_transaction_is_detected() {
 }
 
 #[test]
-fn readers_that_follow_an_account_skip_nothing() {
+fn the_checker_detects_a_consumer_skipping_a_committed_transactional_record() {
     let followed = |found: &[(u64, &str)]| {
         let story = transfer(Kind::Ok, &[(0, "5:0")], &[(0, "5:1")]);
         polled(story, 2, Purpose::Follow, 70, found)
@@ -56,7 +56,7 @@ fn readers_that_follow_an_account_skip_nothing() {
 }
 
 #[test]
-fn aborted_and_unknown_records_are_not_read() {
+fn the_checker_detects_reads_of_aborted_or_never_written_records() {
     let aborted = transfer(Kind::Fail, &[(0, "5:0")], &[(0, "5:1")]);
     assert_eq!(aborted.found(), ["H5"]);
     let both = |third, fourth| {
@@ -69,7 +69,7 @@ fn aborted_and_unknown_records_are_not_read() {
 }
 
 #[test]
-fn records_of_open_transactions_are_not_read() {
+fn the_checker_detects_reads_of_records_in_open_transactions() {
     let read_at = |at| {
         let story = transfer(Kind::Ok, &[(0, "5:0")], &[(0, "5:1")]);
         polled(story, 2, Purpose::Follow, at, &[(0, "5:0")])

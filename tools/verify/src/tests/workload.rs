@@ -37,7 +37,7 @@ async fn queues(client: &Client) -> QueuesPlan {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_healthy_broker_passes_and_the_saved_history_gives_the_same_verdict() {
+async fn a_healthy_broker_passes_verification_both_live_and_from_the_saved_history() {
     let (_broker, _client, seeds) = broker(3).await;
     let dir = tempfile::tempdir().unwrap();
     let mut plan = Plan::new("t", 3);
@@ -125,7 +125,7 @@ async fn a_workload_with_groups_tables_transactions_and_queues_passes_every_chec
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn producers_with_weaker_acks_or_no_idempotence_pass_the_applicable_checks() {
+async fn the_checker_accepts_runs_whose_producers_use_acks_0_acks_1_or_no_idempotence() {
     for (acks, idempotent) in [
         (AckLevel::None, false),
         (AckLevel::Leader, false),
@@ -144,7 +144,7 @@ async fn producers_with_weaker_acks_or_no_idempotence_pass_the_applicable_checks
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_foreign_record_and_records_lost_by_topic_deletion_are_detected() {
+async fn the_checker_detects_unexpected_and_lost_records_on_a_real_broker() {
     let (_broker, client, seeds) = broker(1).await;
     let load = Workload::start(&seeds, "t", 1, 1).await.unwrap();
     load.progress(100, DEADLINE).await.unwrap();

@@ -130,7 +130,7 @@ impl Bed {
 }
 
 #[test]
-fn a_shorter_log_is_not_elected_after_a_clean_or_unclean_shutdown() {
+fn after_an_outage_the_replica_with_the_longer_log_is_elected_for_any_kind_of_shutdown() {
     let (short, whole) = (outline(0, &[(0, 9)]), outline(0, &[(0, 10)]));
     for end in [
         SessionEnd::Clean,
@@ -150,7 +150,7 @@ fn a_shorter_log_is_not_elected_after_a_clean_or_unclean_shutdown() {
 }
 
 #[test]
-fn a_pending_log_request_delays_only_elections_that_its_response_could_change() {
+fn leader_election_after_an_outage_waits_for_a_replica_only_if_it_could_change_the_winner() {
     let mut bed = Bed::after_outage(Some(HEAL_AFTER));
     for id in 2..=4 {
         bed.bring_back(id, SessionEnd::Unclean);
@@ -168,7 +168,7 @@ fn a_pending_log_request_delays_only_elections_that_its_response_could_change() 
 }
 
 #[test]
-fn a_proven_candidate_waits_for_one_session() {
+fn an_intact_elr_replica_is_elected_if_the_other_replicas_stay_down_for_a_session_timeout() {
     let mut bed = Bed::after_outage(None);
     let log = outline(0, &[(0, 10)]);
     bed.bring_back(2, SessionEnd::ProcessCrash);
@@ -186,7 +186,7 @@ fn a_proven_candidate_waits_for_one_session() {
 }
 
 #[test]
-fn the_election_wait_restarts_when_the_only_active_candidate_leaves_and_returns() {
+fn an_election_waits_anew_for_offline_eligible_replicas_if_the_only_live_replica_restarts() {
     let mut bed = Bed::after_outage(None);
     let log = outline(0, &[(0, 10)]);
     bed.bring_back(2, SessionEnd::ProcessCrash);
@@ -202,7 +202,7 @@ fn the_election_wait_restarts_when_the_only_active_candidate_leaves_and_returns(
 }
 
 #[test]
-fn a_proven_candidate_waits_longer_for_a_restarted_peer_to_report_its_log() {
+fn an_elr_election_waits_beyond_the_session_timeout_for_a_restarting_replica() {
     let mut bed = Bed::after_outage(None);
     let log = outline(0, &[(0, 10)]);
     bed.bring_back(2, SessionEnd::ProcessCrash);
@@ -214,7 +214,7 @@ fn a_proven_candidate_waits_longer_for_a_restarted_peer_to_report_its_log() {
 }
 
 #[test]
-fn a_candidate_that_was_fenced_early_is_back_only_after_another_heartbeat() {
+fn an_elr_election_waits_for_a_fenced_replica_only_if_its_broker_still_sends_heartbeats() {
     for is_heard in [false, true] {
         let mut bed = Bed::after_outage(None);
         bed.bring_back(2, SessionEnd::ProcessCrash);
@@ -240,7 +240,7 @@ fn a_candidate_that_was_fenced_early_is_back_only_after_another_heartbeat() {
 }
 
 #[test]
-fn repeated_failed_starts_of_a_broker_do_not_extend_the_election_wait() {
+fn a_crash_looping_replica_does_not_postpone_the_leader_election_after_an_outage() {
     let mut bed = Bed::after_outage(None);
     let log = outline(0, &[(0, 10)]);
     bed.bring_back(2, SessionEnd::ProcessCrash);
@@ -256,7 +256,7 @@ fn repeated_failed_starts_of_a_broker_do_not_extend_the_election_wait() {
 }
 
 #[test]
-fn an_unproven_candidate_waits_until_the_others_have_been_away_for_heal_after() {
+fn an_uncleanly_shut_down_elr_replica_is_elected_once_the_wait_for_other_replicas_times_out() {
     let mut bed = Bed::after_outage(Some(HEAL_AFTER));
     let log = outline(0, &[(0, 10)]);
     bed.bring_back(2, SessionEnd::Unclean);
@@ -273,7 +273,7 @@ fn an_unproven_candidate_waits_until_the_others_have_been_away_for_heal_after() 
 }
 
 #[test]
-fn without_healing_only_an_unclean_election_ends_the_wait() {
+fn a_lone_replica_back_from_an_unclean_shutdown_is_not_auto_elected_if_self_healing_is_off() {
     let mut bed = Bed::after_outage(None);
     bed.bring_back(2, SessionEnd::Unclean);
     bed.pass(2 * HEAL_AFTER);
@@ -285,7 +285,7 @@ fn without_healing_only_an_unclean_election_ends_the_wait() {
 }
 
 #[test]
-fn of_two_diverging_logs_the_later_epoch_wins_once_the_third_is_ruled_out() {
+fn the_replica_with_the_later_epoch_becomes_leader_if_two_diverge_and_the_third_is_corrupt() {
     let mut bed = Bed::after_outage(None);
     let (older, newer) = (outline(0, &[(0, 12)]), outline(0, &[(0, 10), (2, 11)]));
     bed.bring_back(2, SessionEnd::Unclean);
@@ -305,7 +305,7 @@ fn of_two_diverging_logs_the_later_epoch_wins_once_the_third_is_ruled_out() {
 }
 
 #[test]
-fn a_log_that_reports_a_future_leader_epoch_is_not_elected() {
+fn a_replica_that_reports_a_future_leader_epoch_is_not_elected_leader() {
     let mut bed = Bed::after_outage(None);
     let (flipped, right) = (outline(0, &[(0, 10), (64, 11)]), outline(0, &[(0, 10)]));
     for id in [2, 3] {
@@ -316,7 +316,7 @@ fn a_log_that_reports_a_future_leader_epoch_is_not_elected() {
 }
 
 #[test]
-fn a_log_report_is_valid_for_one_broker_epoch_and_one_leader_epoch() {
+fn an_election_ignores_log_end_offsets_reported_under_an_old_broker_or_leader_epoch() {
     let log = outline(0, &[(0, 10)]);
     let logs = [(2, &log), (3, &log)];
     let mut bed = Bed::after_outage(None);
@@ -336,7 +336,7 @@ fn a_log_report_is_valid_for_one_broker_epoch_and_one_leader_epoch() {
 }
 
 #[test]
-fn the_only_candidate_leads_without_a_comparison() {
+fn the_only_undamaged_replica_is_elected_without_comparing_logs() {
     let mut bed = Bed::after_outage(None);
     for id in [3, 4] {
         bed.cluster.register(id, SessionEnd::Clean, &[(TOPIC, 0)]);
@@ -346,7 +346,7 @@ fn the_only_candidate_leads_without_a_comparison() {
 }
 
 #[test]
-fn brokers_whose_sessions_end_one_after_the_other_all_stay_eligible() {
+fn replicas_all_join_the_elr_if_their_broker_sessions_expire_in_quick_succession() {
     let mut bed = Bed::with_partition(None);
     for id in 2..=4 {
         bed.alive.remove(&id);
@@ -357,7 +357,7 @@ fn brokers_whose_sessions_end_one_after_the_other_all_stay_eligible() {
 }
 
 #[test]
-fn a_new_controller_defers_fencing_a_dead_broker_until_the_others_heartbeat_or_die() {
+fn a_new_controller_does_not_fence_a_dead_broker_until_it_knows_which_other_brokers_are_alive() {
     for are_dead in [false, true] {
         let mut bed = Bed::with_partition(None);
         bed.term = Some(2);
@@ -383,7 +383,7 @@ fn a_new_controller_defers_fencing_a_dead_broker_until_the_others_heartbeat_or_d
 }
 
 #[test]
-fn a_brief_tick_checks_only_sessions_while_a_fencing_is_deferred() {
+fn the_controller_can_skip_other_periodic_work_while_it_waits_to_fence_a_broker() {
     let mut bed = Bed::with_partition(None);
     bed.term = Some(2);
     bed.report_death_of(2);
@@ -399,7 +399,7 @@ fn a_brief_tick_checks_only_sessions_while_a_fencing_is_deferred() {
 }
 
 #[test]
-fn a_fencing_is_deferred_for_at_most_a_session() {
+fn late_heartbeats_of_other_brokers_delay_fencing_a_dead_broker_by_at_most_a_session_timeout() {
     let mut bed = Bed::with_partition(None);
     bed.alive = [1].into();
     // The others stay alive, and one of them is always overdue.

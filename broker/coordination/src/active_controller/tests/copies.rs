@@ -21,7 +21,7 @@ impl Bed {
 }
 
 #[test]
-fn a_copy_of_a_running_broker_never_takes_over() {
+fn a_clone_of_a_running_broker_cannot_register_even_after_the_original_stops() {
     let mut bed = Bed::running();
     let mut copy = bed.cluster.register_request(2, SessionEnd::Unclean, &[]);
     assert_eq!(bed.answer_to(&copy), Err(ErrorCode::DuplicateBroker));
@@ -42,7 +42,7 @@ fn a_copy_of_a_running_broker_never_takes_over() {
 }
 
 #[test]
-fn late_heartbeats_do_not_turn_a_restart_into_a_copy() {
+fn a_restarted_broker_can_register_despite_late_heartbeats_of_its_old_process() {
     let mut bed = Bed::running();
     let late = bed.heartbeat(2);
     bed.alive.remove(&2);

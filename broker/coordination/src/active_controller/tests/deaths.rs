@@ -43,7 +43,7 @@ fn a_reported_death_fences_that_broker_at_once_and_no_other() {
 }
 
 #[test]
-fn a_report_about_another_incarnation_or_directory_changes_nothing() {
+fn the_controller_ignores_a_broker_crash_report_with_a_wrong_epoch_directory_id_or_node_id() {
     let mut bed = Bed::running();
     let right = bed.death_of(2);
     let with_epoch = |epoch| ReportDeathRequest {
@@ -70,7 +70,7 @@ fn a_report_about_another_incarnation_or_directory_changes_nothing() {
 
 /// The report about a controller arrives just when its successor begins, maybe before its first tick.
 #[test]
-fn a_broker_reported_dead_stays_fenced_after_a_late_heartbeat_and_the_first_tick() {
+fn a_late_heartbeat_to_a_new_controller_does_not_unfence_a_broker_reported_as_dead() {
     let mut bed = Bed::new(3, settings());
     let report = bed.death_of(2);
     assert!(bed.report(&report));

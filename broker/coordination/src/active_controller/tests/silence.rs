@@ -56,7 +56,7 @@ impl Bed {
 }
 
 #[test]
-fn a_silent_leader_is_replaced_when_all_witnesses_confirm_its_silence() {
+fn a_leader_is_fenced_when_all_other_brokers_confirm_that_it_is_unreachable() {
     let mut bed = Bed::with_silent_leader(4);
     let suspicion = bed.suspicion();
     assert_eq!(suspicion.subject, (node(2), bed.cluster.epoch(2)));
@@ -70,7 +70,7 @@ fn a_silent_leader_is_replaced_when_all_witnesses_confirm_its_silence() {
 }
 
 #[test]
-fn brokers_other_than_the_controller_become_suspects_after_the_silence_timeout() {
+fn the_controller_suspects_a_broker_that_sends_no_heartbeat_for_the_failover_timeout() {
     let mut bed = Bed::running();
     bed.alive = BTreeSet::from([3]);
     bed.pass(TIMEOUT - TICK);
@@ -82,7 +82,7 @@ fn brokers_other_than_the_controller_become_suspects_after_the_silence_timeout()
 }
 
 #[test]
-fn the_controllers_own_witness_is_asked_first() {
+fn the_controller_lists_itself_first_among_the_brokers_asked_to_confirm_a_broker_failure() {
     let mut bed = Bed::new(4, settings());
     bed.policy.me = node(3);
     bed.alive.remove(&2);
@@ -91,13 +91,13 @@ fn the_controllers_own_witness_is_asked_first() {
 }
 
 #[test]
-fn a_single_witness_is_not_enough() {
+fn a_two_broker_cluster_does_not_fence_before_the_session_expires() {
     let mut bed = Bed::with_silent_leader(2);
     assert_eq!(bed.suspect_ids(), nodes(&[]));
 }
 
 #[test]
-fn a_heartbeat_after_the_witnesses_were_asked_prevents_the_fencing() {
+fn a_broker_is_not_fenced_if_it_sent_a_heartbeat_after_being_reported_unreachable() {
     let mut bed = Bed::with_silent_leader(3);
     let suspicion = bed.suspicion();
     assert!(!bed.beat(&bed.heartbeat(2)).fenced);
@@ -106,7 +106,7 @@ fn a_heartbeat_after_the_witnesses_were_asked_prevents_the_fencing() {
 }
 
 #[test]
-fn a_broker_fenced_early_gets_no_lease_until_it_has_applied_its_fencing() {
+fn a_heartbeat_sent_before_a_broker_was_fenced_as_unreachable_does_not_unfence_it() {
     let mut bed = Bed::with_silent_leader(3);
     let (suspicion, late) = (bed.suspicion(), bed.heartbeat(2));
     let answers = [(suspicion.clone(), suspicion.witnesses)];
@@ -119,7 +119,7 @@ fn a_broker_fenced_early_gets_no_lease_until_it_has_applied_its_fencing() {
 }
 
 #[test]
-fn witness_responses_do_not_count_after_the_suspect_or_a_witness_restarts() {
+fn a_broker_reported_as_unreachable_is_not_fenced_if_it_or_the_reporter_has_restarted() {
     for restarted in [2, 3] {
         let mut bed = Bed::with_silent_leader(3);
         let suspicion = bed.suspicion();
@@ -129,7 +129,7 @@ fn witness_responses_do_not_count_after_the_suspect_or_a_witness_restarts() {
 }
 
 #[test]
-fn a_broker_unfenced_after_the_witnesses_were_asked_must_also_confirm_the_silence() {
+fn fencing_an_unreachable_broker_early_needs_confirmation_from_newly_unfenced_brokers_too() {
     let mut bed = Bed::new(4, settings());
     bed.alive.remove(&4);
     bed.pass(3 * SESSION);
@@ -144,7 +144,8 @@ fn a_broker_unfenced_after_the_witnesses_were_asked_must_also_confirm_the_silenc
 }
 
 #[test]
-fn a_broker_that_has_left_prevents_early_fencings_for_a_session() {
+fn after_one_broker_is_fenced_the_controller_temporarily_fences_no_other_before_its_session_expires()
+ {
     let mut bed = Bed::with_silent_leader(4);
     let suspicion = bed.suspicion();
     bed.alive.remove(&4);
@@ -163,7 +164,7 @@ fn a_broker_that_has_left_prevents_early_fencings_for_a_session() {
 }
 
 #[test]
-fn a_removed_broker_may_vouch_but_does_not_count_for_the_size_of_the_cluster() {
+fn fast_failover_is_suspended_after_a_recently_fenced_broker_is_removed_from_the_cluster() {
     let mut bed = Bed::with_silent_leader(5);
     bed.alive.remove(&5);
     bed.cluster.fence(5);
@@ -173,7 +174,7 @@ fn a_removed_broker_may_vouch_but_does_not_count_for_the_size_of_the_cluster() {
 }
 
 #[test]
-fn a_majority_of_the_brokers_replaces_those_that_fall_silent_together() {
+fn several_brokers_are_fenced_when_a_majority_confirms_that_they_are_unreachable() {
     for (brokers, gone) in [(5, &[2, 5][..]), (7, &[2, 6, 7])] {
         let mut bed = Bed::new(brokers, settings());
         bed.pass(TICK);
@@ -191,7 +192,7 @@ fn a_majority_of_the_brokers_replaces_those_that_fall_silent_together() {
 }
 
 #[test]
-fn brokers_that_fall_silent_together_do_not_leave_an_isr_one_by_one() {
+fn replicas_that_become_unreachable_together_move_from_isr_to_elr_together() {
     let mut bed = Bed::new(5, settings());
     bed.cluster.topic("t", &[2, 5, 1], 2);
     bed.pass(TICK);
@@ -206,7 +207,7 @@ fn brokers_that_fall_silent_together_do_not_leave_an_isr_one_by_one() {
 }
 
 #[test]
-fn fencing_a_broker_of_an_older_build_early_needs_every_witness() {
+fn an_old_version_broker_is_fenced_before_its_session_expires_only_if_no_broker_can_reach_it() {
     let mut bed = Bed::new(5, settings());
     bed.cluster = TestCluster::of(5).before_comparisons();
     let mut request = bed.cluster.register_request(2, SessionEnd::Clean, &[]);
@@ -221,7 +222,7 @@ fn fencing_a_broker_of_an_older_build_early_needs_every_witness() {
 }
 
 #[test]
-fn a_broker_that_is_back_is_a_witness_again_at_once() {
+fn a_just_unfenced_broker_is_among_those_asked_to_confirm_that_a_leader_is_unreachable() {
     let mut bed = Bed::with_silent_leader(4);
     bed.cluster.fence(4);
     bed.tick();
@@ -231,7 +232,7 @@ fn a_broker_that_is_back_is_a_witness_again_at_once() {
 }
 
 #[test]
-fn a_broker_that_falls_silent_in_a_controlled_shutdown_is_fenced_early() {
+fn fast_failover_fences_a_broker_that_becomes_unreachable_during_controlled_shutdown() {
     let mut bed = Bed::with_silent_leader(3);
     let stops = shut_down_broker(&bed.cluster.image, node(2), bed.cluster.epoch(2));
     bed.cluster.apply(stops);
@@ -241,7 +242,7 @@ fn a_broker_that_falls_silent_in_a_controlled_shutdown_is_fenced_early() {
 }
 
 #[test]
-fn a_new_controller_counts_silence_from_its_activation() {
+fn a_new_controller_waits_a_full_timeout_before_fencing_an_unreachable_broker() {
     let mut bed = Bed::with_silent_leader(3);
     let old = bed.suspicion();
     bed.term = Some(2);
@@ -253,7 +254,7 @@ fn a_new_controller_counts_silence_from_its_activation() {
 }
 
 #[test]
-fn a_new_controller_assumes_that_fenced_brokers_have_just_left() {
+fn a_new_controller_delays_fast_failure_detection_if_a_broker_is_already_fenced() {
     let mut bed = Bed::new(4, settings());
     bed.alive.remove(&4);
     bed.pass(3 * SESSION);
@@ -268,7 +269,7 @@ fn a_new_controller_assumes_that_fenced_brokers_have_just_left() {
 }
 
 #[test]
-fn a_copy_waits_for_the_session_of_a_broker_that_was_fenced_early() {
+fn a_broker_id_fenced_by_fast_failover_cannot_register_again_until_its_session_expires() {
     let mut bed = Bed::with_silent_leader(3);
     let suspicion = bed.suspicion();
     assert!(bed.fences(&suspicion));

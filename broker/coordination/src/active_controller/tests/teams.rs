@@ -30,7 +30,7 @@ const CUT_FROM_FOLLOWERS: [(u32, u32, Condition); 2] =
     [(2, 3, Condition::Down), (4, 2, Condition::Down)];
 
 #[test]
-fn a_leader_is_replaced_exactly_if_another_would_have_healthier_disks_and_links() {
+fn leadership_moves_only_to_a_replica_with_healthier_disks_or_network_links() {
     use Condition::{Down, Held, Slow};
     type Troubles<'a> = &'a [(u32, u32, Condition)];
     let cases: [(Troubles<'_>, u32); 11] = [
@@ -55,7 +55,7 @@ fn a_leader_is_replaced_exactly_if_another_would_have_healthier_disks_and_links(
 }
 
 #[test]
-fn a_new_controller_gives_no_leadership_to_a_broker_that_it_has_not_heard() {
+fn a_new_controller_moves_leadership_only_to_brokers_that_have_sent_it_a_heartbeat() {
     for (unheard, leader) in [(&[][..], 3), (&[3], 4), (&[3, 4], 2)] {
         let mut bed = Bed::with_partition(None);
         bed.term = Some(2);
@@ -80,7 +80,7 @@ fn a_brief_link_failure_moves_no_leader() {
 }
 
 #[test]
-fn a_leader_change_waits_the_full_delay_if_the_successor_has_only_just_recovered() {
+fn the_controller_waits_before_moving_leadership_to_a_broker_whose_network_just_recovered() {
     let mut bed = Bed::with_partition(None);
     bed.sees(&[
         (2, 1, Condition::Down),
@@ -94,7 +94,7 @@ fn a_leader_change_waits_the_full_delay_if_the_successor_has_only_just_recovered
 }
 
 #[test]
-fn a_replaced_leader_stays_in_sync_until_it_has_applied_the_election() {
+fn a_former_leader_stays_in_the_isr_until_it_has_learned_of_the_new_leader() {
     let mut bed = Bed::with_partition(None);
     let behind = bed.heartbeat(2);
     bed.alive.remove(&2);
@@ -113,7 +113,7 @@ fn a_replaced_leader_stays_in_sync_until_it_has_applied_the_election() {
 }
 
 #[test]
-fn a_replaced_leader_whose_verdicts_do_not_arrive_leaves_the_isr_once() {
+fn a_former_leader_that_rejoins_the_isr_stays_in_it_even_if_the_controller_cannot_reach_it() {
     let mut bed = Bed::with_partition(None);
     bed.sees(&[(1, 2, Condition::Down)]);
     bed.pass(2 * A_WHILE);
@@ -127,7 +127,7 @@ fn a_replaced_leader_whose_verdicts_do_not_arrive_leaves_the_isr_once() {
 }
 
 #[test]
-fn a_replaced_leader_is_remembered_while_the_verdicts_change() {
+fn an_unreachable_former_leader_leaves_the_isr_even_if_its_link_flaps() {
     let mut bed = Bed::with_partition(None);
     let behind = bed.heartbeat(2);
     bed.alive.remove(&2);
@@ -151,7 +151,7 @@ fn a_replaced_leader_is_remembered_while_the_verdicts_change() {
 }
 
 #[test]
-fn the_isr_keeps_a_replaced_leader_rather_than_a_follower_that_is_cut_off() {
+fn after_a_failover_the_isr_keeps_the_old_leader_and_drops_a_follower_cut_off_from_the_new_one() {
     let mut bed = Bed::with_partition(None);
     bed.sees(&[(1, 2, Condition::Down)]);
     while bed.leader() == Some(2) {
@@ -167,7 +167,7 @@ fn the_isr_keeps_a_replaced_leader_rather_than_a_follower_that_is_cut_off() {
 }
 
 #[test]
-fn a_leader_makes_way_for_eligible_replicas_whose_logs_are_then_compared() {
+fn a_leader_cut_off_from_its_followers_is_replaced_by_an_elr_replica() {
     for has_new_controller in [false, true] {
         let mut bed = Bed::with_partition(None);
         bed.cluster.alter("synced-orders", &[2]);
@@ -187,7 +187,7 @@ fn a_leader_makes_way_for_eligible_replicas_whose_logs_are_then_compared() {
 }
 
 #[test]
-fn a_leadership_returns_only_to_a_broker_that_is_trusted_again() {
+fn the_preferred_leader_is_restored_only_after_its_network_connectivity_is_stable_again() {
     let mut bed = Bed::with_partition(None);
     bed.policy.settings.leader_balance_ms = Some(TICK);
     bed.sees(&[(2, 1, Condition::Down)]);

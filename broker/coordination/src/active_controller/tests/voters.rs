@@ -77,7 +77,7 @@ impl Bed {
 }
 
 #[test]
-fn a_vote_that_is_taken_away_returns_after_ten_sessions_under_any_controller() {
+fn a_controller_change_does_not_reset_the_delay_before_a_demoted_voter_is_promoted_again() {
     for (before, after) in [(Some(1), Some(1)), (None, Some(2))] {
         let mut bed = Bed::voting(3);
         bed.term = before;
@@ -93,7 +93,7 @@ fn a_vote_that_is_taken_away_returns_after_ten_sessions_under_any_controller() {
 }
 
 #[test]
-fn a_former_voter_that_starts_again_gets_its_vote_when_it_is_active() {
+fn a_demoted_voter_that_restarts_is_promoted_again_once_it_is_unfenced() {
     // A broker that was killed counts as active until its session ends.
     for is_fenced in [false, true] {
         let mut bed = Bed::voting(3);
@@ -110,13 +110,13 @@ fn a_former_voter_that_starts_again_gets_its_vote_when_it_is_active() {
 }
 
 #[test]
-fn another_node_gets_a_vote_that_is_taken_away_at_once() {
+fn a_demoted_voter_is_replaced_by_a_spare_node_at_once() {
     let mut bed = Bed::voting(4);
     assert_eq!(bed.next_voters(&[1, 2]), Some(set(&[1, 2, 4])));
 }
 
 #[test]
-fn a_former_voter_replaces_a_removed_one() {
+fn a_demoted_voter_is_promoted_again_when_another_voter_is_removed_from_the_cluster() {
     let mut bed = Bed::voting(4);
     assert_eq!(bed.next_voters(&[1, 2, 4]), None);
     bed.cluster.start(3, SessionEnd::Clean);
@@ -128,7 +128,7 @@ fn a_former_voter_replaces_a_removed_one() {
 }
 
 #[test]
-fn a_node_that_is_being_drained_gets_a_vote_only_to_make_the_number_odd() {
+fn a_draining_node_becomes_a_voter_only_to_make_the_voter_count_odd() {
     let mut bed = Bed::new(4, settings());
     bed.cluster.topic("t", &[3], 1);
     bed.cluster.drain(3, true);
@@ -140,7 +140,7 @@ fn a_node_that_is_being_drained_gets_a_vote_only_to_make_the_number_odd() {
 }
 
 #[test]
-fn a_vote_outlasts_the_replicas_of_a_drained_node_and_returns_when_the_drain_ends() {
+fn a_draining_node_stays_a_voter_until_its_replicas_have_moved() {
     let mut bed = Bed::voting(3);
     bed.cluster.topic("t", &[3], 1);
     bed.cluster.drain(3, true);
@@ -156,7 +156,7 @@ fn a_vote_outlasts_the_replicas_of_a_drained_node_and_returns_when_the_drain_end
 }
 
 #[test]
-fn a_second_drain_does_not_wait_if_the_first_node_was_removed_between_two_rounds() {
+fn a_voter_demoted_during_one_drain_can_be_promoted_at_once_during_the_next() {
     let mut bed = Bed::voting(3);
     bed.cluster.drain(3, true);
     assert_eq!(bed.next_voters(&[1, 2, 3]), Some(set(&[1])));
@@ -168,7 +168,7 @@ fn a_second_drain_does_not_wait_if_the_first_node_was_removed_between_two_rounds
 }
 
 #[test]
-fn votes_return_at_once_if_a_drain_is_ended_between_two_rounds() {
+fn cancelling_a_node_drain_immediately_restores_the_original_raft_voters() {
     let mut bed = Bed::voting(3);
     bed.cluster.drain(3, true);
     assert_eq!(bed.next_voters(&[1, 2, 3]), Some(set(&[1])));
@@ -180,7 +180,7 @@ fn votes_return_at_once_if_a_drain_is_ended_between_two_rounds() {
 }
 
 #[test]
-fn a_vote_moves_a_session_after_a_broker_has_changed_its_rack() {
+fn voters_are_rebalanced_one_session_timeout_after_a_broker_changes_its_rack() {
     let mut bed = Bed::voting(4);
     for (id, rack) in [(2, "a"), (3, "b"), (4, "a")] {
         bed.restart_in(id, rack);
@@ -200,7 +200,7 @@ fn a_vote_moves_a_session_after_a_broker_has_changed_its_rack() {
 }
 
 #[test]
-fn a_vote_that_has_moved_for_racks_returns_at_once_for_a_drain() {
+fn a_node_removed_from_the_quorum_for_rack_balance_rejoins_at_once_if_a_voter_is_drained() {
     for sees_both_sets in [false, true] {
         let mut bed = Bed::with_crowded_rack();
         if sees_both_sets {
@@ -213,7 +213,7 @@ fn a_vote_that_has_moved_for_racks_returns_at_once_for_a_drain() {
 }
 
 #[test]
-fn a_vote_that_has_moved_for_racks_returns_when_they_change_again() {
+fn a_voter_demoted_for_rack_balance_is_promoted_again_when_the_racks_change() {
     let mut bed = Bed::with_crowded_rack();
     assert_eq!(bed.next_voters(&[1, 2, 4]), None);
     bed.restart_in(2, "b");
@@ -222,7 +222,7 @@ fn a_vote_that_has_moved_for_racks_returns_when_they_change_again() {
 }
 
 #[test]
-fn a_vote_that_an_operator_moves_to_a_crowded_rack_stays_there_for_ten_sessions() {
+fn the_controller_waits_before_undoing_a_manual_voter_change_that_unbalances_racks() {
     let mut bed = Bed::with_crowded_rack();
     assert_eq!(bed.next_voters(&[1, 2, 4]), None);
     assert_eq!(bed.next_voters(&[1, 2, 3]), None);
@@ -233,7 +233,7 @@ fn a_vote_that_an_operator_moves_to_a_crowded_rack_stays_there_for_ten_sessions(
 }
 
 #[test]
-fn a_voter_that_shuts_down_is_removed_only_if_the_quorum_works_without_it() {
+fn a_stopping_voter_may_be_removed_from_the_cluster_only_if_the_other_voters_keep_a_majority() {
     let mut bed = Bed::voting(4);
     bed.begin_shutdown(3);
     assert!(bed.may_remove(3, &[1, 2, 3], &[1, 2]));
@@ -250,7 +250,7 @@ fn a_voter_that_shuts_down_is_removed_only_if_the_quorum_works_without_it() {
 }
 
 #[test]
-fn the_controller_does_not_remove_itself() {
+fn the_active_controller_refuses_to_remove_its_own_node_from_the_cluster() {
     let mut bed = Bed::voting(3);
     bed.begin_shutdown(1);
     assert!(!bed.may_remove(1, &[1], &[1, 2, 3]));
@@ -258,7 +258,7 @@ fn the_controller_does_not_remove_itself() {
 }
 
 #[test]
-fn a_restarted_node_cannot_be_removed_because_of_a_late_shutdown_heartbeat() {
+fn removing_a_restarted_broker_is_refused_despite_a_late_heartbeat_from_its_last_shutdown() {
     let may_remove = |bed: &mut Bed| bed.may_remove(4, &[1, 2, 3], &[1, 2, 3]);
     let mut bed = Bed::voting(4);
     let ready = bed.heartbeat(4);
@@ -276,7 +276,7 @@ fn a_restarted_node_cannot_be_removed_because_of_a_late_shutdown_heartbeat() {
 }
 
 #[test]
-fn a_node_that_is_removed_while_it_shuts_down_gets_no_lease_and_no_registration() {
+fn the_controller_refuses_heartbeats_and_registration_from_a_node_removed_during_shutdown() {
     let mut bed = Bed::voting(4);
     let last = bed.begin_shutdown(4);
     let start = bed.cluster.register_request(4, SessionEnd::Clean, &[]);

@@ -84,7 +84,7 @@ fn stored(cluster: &TestCluster) -> (u64, u64, u64) {
 }
 
 #[test]
-fn only_one_tier_commit_per_round_is_accepted_and_none_from_a_former_leader() {
+fn the_controller_refuses_to_record_conflicting_out_of_order_or_former_leader_uploads() {
     let mut cluster = tiered();
     assert!(commit(
         &mut cluster,
@@ -106,7 +106,7 @@ fn only_one_tier_commit_per_round_is_accepted_and_none_from_a_former_leader() {
 }
 
 #[test]
-fn a_late_tier_commit_does_not_undo_a_trim() {
+fn committing_a_late_upload_does_not_move_the_remote_log_start_offset_backward() {
     let mut cluster = tiered();
     assert!(commit(&mut cluster, &[(Trim, 0, 4, 0), (Round, 1, 0, 10)]));
     assert_eq!(stored(&cluster), (1, 4, 10));
@@ -121,7 +121,7 @@ fn a_late_tier_commit_does_not_undo_a_trim() {
 }
 
 #[test]
-fn tiered_records_are_discarded_by_drop_tier_but_not_by_a_config_change() {
+fn a_topic_config_change_that_would_discard_records_in_remote_storage_is_refused() {
     let mut cluster = tiered();
     assert!(commit(&mut cluster, &[(Round, 1, 0, 10)]));
     assert!(!set(&mut cluster, TIERED, "off") && !set(&mut cluster, "cleanup.policy", "compact"));
@@ -155,7 +155,7 @@ fn tiered_records_are_discarded_by_drop_tier_but_not_by_a_config_change() {
 }
 
 #[test]
-fn a_tier_override_starts_an_unclean_leader_epoch_far_above_earlier_ones() {
+fn discarding_local_logs_for_a_newer_remote_log_bumps_the_leader_epoch_and_shrinks_the_isr() {
     let mut cluster = tiered();
     assert!(commit(&mut cluster, &[(Override, 5, 0, 10)]));
     let now = cluster.partition("t");
@@ -167,7 +167,7 @@ fn a_tier_override_starts_an_unclean_leader_epoch_far_above_earlier_ones() {
 }
 
 #[test]
-fn a_deleted_topic_is_remembered_until_it_is_purged() {
+fn a_deleted_tiered_topic_is_tracked_until_its_remote_data_is_purged() {
     let mut cluster = tiered().with_topic("plain", &[1], 1);
     let mut purge = request(&cluster, &[]);
     purge.purged.push(cluster.id("t"));
@@ -184,7 +184,7 @@ fn a_deleted_topic_is_remembered_until_it_is_purged() {
 }
 
 #[test]
-fn a_topic_keeps_its_tier_while_it_is_recovered() {
+fn tiering_cannot_be_disabled_while_a_topic_is_being_recovered_from_remote_storage() {
     let mut cluster = TestCluster::of(1);
     let mut command = plain_topic(9, "t", 1, 1);
     let configs = [

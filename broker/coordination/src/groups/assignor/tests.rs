@@ -135,7 +135,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn equal_subscriptions_get_equal_shares_and_few_partitions_move(case in cases(1)) {
+    fn the_uniform_assignor_balances_identical_subscriptions_with_the_fewest_moves(case in cases(1)) {
         // Everybody reads everything.
         let case = Case { selections: vec![(0..case.topics.len()).collect()], ..case };
         let assigned = uniform(&case.situation());
@@ -164,7 +164,7 @@ proptest! {
     }
 
     #[test]
-    fn different_subscriptions_are_served_as_evenly_as_single_moves_allow(case in cases(3)) {
+    fn the_uniform_assignor_balances_mixed_subscriptions_until_no_single_move_helps(case in cases(3)) {
         let assigned = uniform(&case.situation());
         check_complete(&case, &assigned);
         for ((from, list), at) in assigned.iter().enumerate().flat_map(|from| from.1.iter().map(move |at| (from, at))) {
@@ -179,7 +179,7 @@ proptest! {
     }
 
     #[test]
-    fn ranges_are_contiguous_and_equal_for_equal_topics(case in cases(3)) {
+    fn the_range_assignor_assigns_the_same_contiguous_ranges_for_copartitioned_topics(case in cases(3)) {
         let assigned = range(&case.situation());
         check_complete(&case, &assigned);
         for (place, (id, count)) in case.topics.iter().enumerate() {
@@ -205,7 +205,7 @@ proptest! {
 }
 
 #[test]
-fn partitions_go_to_racks_with_a_replica_but_do_not_move_for_them() {
+fn the_uniform_assignor_prefers_rack_local_members_but_keeps_existing_assignments() {
     let case = |present: Vec<Vec<TopicPartition>>| Case {
         topics: vec![(topic(0), 6)],
         selections: vec![vec![0]],

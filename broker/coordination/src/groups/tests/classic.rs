@@ -157,7 +157,7 @@ fn two_members() -> Host {
 /// A group shows the type of its protocols, since Java's tools give up at a group of Connect that passes for one of
 /// consumers. A group with only offsets is not dead.
 #[test]
-fn groups_are_shown_with_the_type_of_their_protocols() {
+fn list_groups_reports_the_protocol_type_of_each_group() {
     let mut host = Host::new(&[("a", 1)]);
     let connect = ClassicJoin {
         protocol_type: "connect".to_owned(),
@@ -194,7 +194,7 @@ fn groups_are_shown_with_the_type_of_their_protocols() {
 
 /// Clients that join and leave, or are never heard again, a thousand times.
 #[test]
-fn clients_that_join_and_go_use_no_memory() {
+fn members_that_leave_or_time_out_leak_no_coordinator_state() {
     let mut host = Host::new(&[("a", 4)]);
     for n in 0..1000 {
         let id = format!("m-{n}");
@@ -220,7 +220,7 @@ fn clients_that_join_and_go_use_no_memory() {
 }
 
 #[test]
-fn a_generation_begins_when_all_have_joined() {
+fn a_new_generation_begins_when_all_members_have_rejoined() {
     let mut host = two_members();
     // Lost answers: the same again, without a rebalance.
     let y = host.join(again("y"));
@@ -256,7 +256,7 @@ fn a_generation_begins_when_all_have_joined() {
 /// The stored assignments are those of the last generation until the leader has written new ones. Loaded as stable, the group
 /// would give them to new members.
 #[test]
-fn a_new_coordinator_knows_that_an_assignment_is_missing() {
+fn after_a_coordinator_failover_sync_group_still_waits_for_the_leaders_assignment() {
     let mut host = two_members();
     let z = host.join(join("z"));
     for id in ["x", "y"] {
@@ -272,7 +272,7 @@ fn a_new_coordinator_knows_that_an_assignment_is_missing() {
 }
 
 #[test]
-fn missing_members_are_removed_and_waiting_ones_stay() {
+fn the_rebalance_timeout_removes_only_members_that_have_not_rejoined() {
     let mut host = two_members();
     // x waits for longer than its session, and cannot send heartbeats meanwhile. y is alive, but does not join.
     let x = host.join(again("x"));
@@ -293,7 +293,7 @@ fn missing_members_are_removed_and_waiting_ones_stay() {
 }
 
 #[test]
-fn a_member_that_waited_for_a_dead_leader_has_time_to_join_again() {
+fn a_member_can_rejoin_after_waiting_in_sync_group_for_a_dead_leader() {
     let mut host = two_members();
     for id in ["x", "y"] {
         host.join(again(id));
@@ -461,7 +461,7 @@ fn offsets_are_deleted_only_in_topics_that_no_member_reads() {
 
 /// Below the metadata version that allows both.
 #[test]
-fn a_group_has_one_protocol_at_a_time() {
+fn a_group_refuses_a_member_whose_protocol_differs_from_that_of_the_current_members() {
     let mut host = two_members();
     let modern = || request(joining("m", &["a"]));
     let refused = host.code(modern());

@@ -190,7 +190,7 @@ fn the_partitions_of_a_leaving_member_go_to_the_remaining_member() {
 /// A request that waits for its response is older than the assignment that its sender has received since: it must not
 /// release partitions.
 #[test]
-fn a_heartbeat_releases_partitions_on_arrival_but_not_while_it_is_held() {
+fn a_pending_long_poll_heartbeat_does_not_release_partitions_assigned_after_it_arrived() {
     let mut host = Host::new(&[("a", 2)]);
     host.beat_now(join("x"));
     let y = host.beat(join("y"));
@@ -210,7 +210,7 @@ fn a_heartbeat_releases_partitions_on_arrival_but_not_while_it_is_held() {
 }
 
 #[test]
-fn a_late_heartbeat_changes_nothing() {
+fn an_out_of_order_group_heartbeat_is_refused_and_causes_no_rebalance() {
     let mut host = two_members();
     host.beat(numbered(5, owns("x", 2, &[0, 1])));
     // One without a number does not let earlier ones through.
@@ -228,7 +228,7 @@ fn a_late_heartbeat_changes_nothing() {
 
 /// A repeated join must not free the partitions that the member is reading.
 #[test]
-fn a_second_copy_of_a_join_changes_nothing() {
+fn a_duplicate_of_the_heartbeat_that_joined_the_group_is_refused() {
     let mut host = two_members();
     let first = numbered(1, join("x"));
     host.beat(first.clone());
@@ -255,7 +255,7 @@ fn a_late_heartbeat_does_not_bring_a_member_back() {
 }
 
 #[test]
-fn a_member_that_misses_assignments_is_not_fenced() {
+fn a_group_member_is_not_fenced_when_heartbeat_responses_with_its_new_assignment_are_lost() {
     let mut host = two_members();
     // Three assignments while x does not ask.
     for id in ["p", "q", "r"] {
@@ -367,7 +367,7 @@ fn a_member_that_takes_over_an_instance_id_leaves_no_partition_unassigned() {
 
 /// What a decision was to bring about is still due when it could not be written.
 #[test]
-fn session_expiry_and_reassignment_are_retried_after_a_refused_append() {
+fn the_coordinator_retries_member_expiry_and_rebalancing_after_a_failed_log_write() {
     let mut host = two_members();
     host.refuses = true;
     let z = host.beat(join("z"));
@@ -395,7 +395,7 @@ fn session_expiry_and_reassignment_are_retried_after_a_refused_append() {
 }
 
 #[test]
-fn patterns_find_new_topics() {
+fn a_regex_subscription_picks_up_newly_created_topics() {
     let mut host = Host::new(&[("orders-eu", 1), ("__offsets", 1), ("other", 1)]);
     let with_pattern = |pattern: &str| GroupHeartbeatRequest {
         subscription: Some(GroupSubscription {
@@ -478,7 +478,7 @@ fn invalid_heartbeats_are_refused_and_leave_no_state() {
 
 /// Waiting requests are answered in time, replaced by later ones, and forgotten with their connections.
 #[test]
-fn a_held_heartbeat_ends_on_timeout_replacement_or_disconnect() {
+fn a_long_poll_heartbeat_ends_on_timeout_disconnect_or_a_newer_heartbeat() {
     let mut host = two_members();
     let first = host.beat(stay("x", 2));
     let second = host.beat(stay("x", 2));
@@ -529,7 +529,7 @@ fn commit_of_kafka(host: &mut Host, id: &str, epoch: u32, at: TopicPartition) ->
 
 /// librdkafka repeats a commit for as long as its epoch is said to be stale.
 #[test]
-fn a_kafka_commit_in_the_current_epoch_never_gets_stale_member_epoch() {
+fn a_kafka_offset_commit_with_the_current_member_epoch_is_never_refused_as_stale() {
     let mut host = two_members();
     host.create_topic("b", 1);
     for (epoch, at, expected) in [
@@ -549,7 +549,7 @@ fn a_kafka_commit_in_the_current_epoch_never_gets_stale_member_epoch() {
 
 /// The member commits by name before it gives the partition up, and must then read the new topic from its start.
 #[test]
-fn an_offset_in_a_deleted_topic_is_not_stored_for_its_successor() {
+fn an_offset_commit_for_a_deleted_topic_is_not_applied_to_the_recreated_topic() {
     let mut host = two_members();
     host.change(&MetadataRecord::TopicDeleted { id: topic("a") });
     host.create_topic_as(topic("new"), "a", 4);
@@ -563,7 +563,7 @@ fn an_offset_in_a_deleted_topic_is_not_stored_for_its_successor() {
 
 /// A member that was paused processes records of a partition that another one has read since.
 #[test]
-fn a_former_owner_cannot_commit_in_a_transaction() {
+fn a_transactional_offset_commit_is_refused_if_the_member_no_longer_owns_the_partition() {
     let mut host = two_members();
     let commit_as = |host: &mut Host, id: &str, partition: u32| {
         let request = commit(at("a", partition), 7, Some(member(id, 2, 1)));
@@ -576,7 +576,7 @@ fn a_former_owner_cannot_commit_in_a_transaction() {
 }
 
 #[test]
-fn rebalances_are_counted_when_they_are_written() {
+fn rebalance_metrics_count_only_rebalances_written_to_the_log() {
     let mut host = two_members();
     host.pass(100);
     let news = host.groups.take_rebalances();

@@ -46,7 +46,7 @@ fn member(number: usize, names: &[TopicName], pattern: Option<&str>) -> MemberVa
 
 /// A group never has more partitions than one request may name, or its only member would be refused for ever.
 #[test]
-fn one_member_can_report_all_partitions_of_a_group() {
+fn the_largest_possible_assignment_fits_in_a_heartbeat_and_an_offset_fetch() {
     for partitions in [1, 100, 100_000] {
         let mut host = Host::new(&[]);
         let topics = 2 + PARTITIONS_MAX / (partitions as usize + 2);

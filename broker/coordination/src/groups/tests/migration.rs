@@ -119,7 +119,7 @@ fn upgraded() -> Host {
 }
 
 #[test]
-fn an_eager_member_hands_partitions_over_when_it_joins_again() {
+fn a_classic_consumer_using_eager_rebalancing_releases_partitions_when_it_rejoins() {
     let mut host = upgraded();
     host.fail_over(&mut Random::new(1));
     assert!(poll(&mut host).is_empty());
@@ -133,7 +133,7 @@ fn an_eager_member_hands_partitions_over_when_it_joins_again() {
 }
 
 #[test]
-fn a_cooperative_member_keeps_partitions_until_it_reports_them_gone() {
+fn partitions_of_a_cooperative_consumer_are_reassigned_only_after_it_rejoins_without_them() {
     let mut host = upgraded();
     let kept = assignment(&[0, 1]);
     assert_eq!(
@@ -148,7 +148,7 @@ fn a_cooperative_member_keeps_partitions_until_it_reports_them_gone() {
 }
 
 #[test]
-fn an_upgrade_waits_for_partitions_that_are_being_revoked() {
+fn a_group_upgraded_from_the_classic_protocol_reassigns_partitions_only_after_their_release() {
     let mut host = classic_group(consumer("x", &[0, 1, 2, 3]), assignment(&[0, 1]));
     assert_eq!(host.code(request(modern())), ErrorCode::None);
     host.pass(200);
@@ -158,7 +158,7 @@ fn an_upgrade_waits_for_partitions_that_are_being_revoked() {
 }
 
 #[test]
-fn members_of_both_protocols_commit_only_what_they_own() {
+fn classic_and_kip_848_members_of_one_group_commit_offsets_only_for_their_own_partitions() {
     let mut host = upgraded();
     let by = |host: &mut Host, id: &str, epoch: u32, partition: u32| {
         let request = commit(at("a", partition), 7, Some(member(id, epoch, 0)));
@@ -179,7 +179,7 @@ fn members_of_both_protocols_commit_only_what_they_own() {
 }
 
 #[test]
-fn an_upgrade_ends_a_classic_rebalance() {
+fn an_upgrade_to_the_consumer_protocol_aborts_a_classic_rebalance() {
     let mut host = classic_group(consumer("x", &[]), assignment(&[0, 1, 2, 3]));
     let y = host.join(consumer("y", &[]));
     assert_eq!(host.code(request(modern())), ErrorCode::None);
@@ -196,7 +196,7 @@ fn an_upgrade_ends_a_classic_rebalance() {
 }
 
 #[test]
-fn a_refused_upgrade_leaves_the_group_classic() {
+fn a_classic_group_keeps_working_if_its_upgrade_to_the_new_consumer_protocol_fails() {
     let mut host = classic_group(consumer("x", &[]), assignment(&[0, 1, 2, 3]));
     host.refuses = true;
     assert_eq!(
@@ -241,7 +241,7 @@ fn a_classic_member_that_does_not_join_again_is_removed() {
 }
 
 #[test]
-fn a_group_is_downgraded_once_its_classic_members_have_settled() {
+fn a_group_with_only_classic_members_left_is_downgraded_after_they_rejoin() {
     let mut host = upgraded();
     rejoin(&mut host, again("x", &[]));
     host.ask_now(request(heartbeat("m", GroupIntent::Leave, 2)));
@@ -268,7 +268,7 @@ fn a_group_is_downgraded_once_its_classic_members_have_settled() {
 }
 
 #[test]
-fn a_static_member_keeps_its_partitions_in_both_directions() {
+fn a_static_member_keeps_its_partitions_across_protocol_upgrade_and_downgrade() {
     let instance_id = || Some("pod-7".to_owned());
     let classic = |id: &str| ClassicJoin {
         instance_id: instance_id(),
@@ -301,7 +301,7 @@ fn a_static_member_keeps_its_partitions_in_both_directions() {
 }
 
 #[test]
-fn a_coordinator_waits_until_it_knows_the_partitions_of_members() {
+fn migrating_a_group_to_kip_848_returns_coordinator_loading_until_topic_metadata_arrives() {
     for (owned, assigned) in [(&[][..], &[0, 1, 2, 3][..]), (&[0, 1, 2, 3][..], &[][..])] {
         let mut host = classic_group(consumer("x", owned), assignment(assigned));
         host.forget_topics();
@@ -534,13 +534,13 @@ fn mixed_history(seed: u64) -> usize {
 }
 
 #[test]
-fn a_mixed_group_never_has_two_readers_of_a_partition_and_settles() {
+fn a_group_mixing_classic_and_consumer_protocols_never_gives_a_partition_two_owners() {
     let downgrades: usize = seeds(50).map(mixed_history).sum();
     assert!(downgrades > 0 || seeds(50).count() < 50);
 }
 
 #[test]
-fn only_a_consumer_group_refuses_a_member_with_a_hidden_topic() {
+fn join_group_with_an_unauthorized_topic_is_refused_only_if_the_group_uses_kip_848() {
     let join = || GroupRequest::JoinClassicOnly(again("x", &[]));
     let mut host = classic_group(consumer("x", &[]), assignment(&[0, 1, 2, 3]));
     assert_eq!(host.code(join()), ErrorCode::None);

@@ -92,7 +92,7 @@ pub(super) fn deletion(partitions: &[TopicPartition]) -> OffsetDeleteRequest {
 }
 
 #[test]
-fn a_commit_with_an_empty_member_id_only_advances() {
+fn a_commit_with_an_empty_member_id_never_moves_the_offset_backwards() {
     let mut host = Host::new(&[("a", 1)]);
     let advance = |host: &mut Host, offset| {
         let nobody = GroupMember {
@@ -149,7 +149,7 @@ fn a_commit_stores_all_offsets_or_none() {
 
 /// KafkaJS commits that it has no position when its last one is out of range. Offset 0 may be out of range as well.
 #[test]
-fn a_commit_without_a_position_removes_the_offset() {
+fn a_commit_with_no_offset_deletes_the_stored_offset() {
     let mut host = Host::new(&[("a", 2)]);
     let mut both = commit(at("a", 0), 5, None);
     both.topics[0]
@@ -172,7 +172,7 @@ fn a_commit_without_a_position_removes_the_offset() {
 
 /// KafkaJS resets a group to the earliest offset by committing -2, and to the latest with -1.
 #[test]
-fn only_kafka_clients_read_a_negative_offset_back() {
+fn a_negative_committed_offset_is_returned_to_kafka_clients_but_not_to_native_clients() {
     let mut host = Host::new(&[("a", 1)]);
     let (partition, earliest) = (at("a", 0), (-2_i64).cast_unsigned());
     let read = |host: &mut Host| {
@@ -214,7 +214,7 @@ fn only_kafka_clients_read_a_negative_offset_back() {
 }
 
 #[test]
-fn a_group_without_members_is_idle_since_its_last_commit() {
+fn the_idle_time_of_an_empty_group_is_measured_from_its_last_offset_commit() {
     let mut host = Host::new(&[("a", 1)]);
     let idle_since = |host: &Host| host.groups.uses().next().unwrap().idle_since;
     assert_eq!(host.groups.uses().count(), 0);
@@ -231,7 +231,7 @@ fn a_group_without_members_is_idle_since_its_last_commit() {
 }
 
 #[test]
-fn offsets_of_a_transaction_count_when_it_commits() {
+fn transactional_offsets_become_visible_when_the_transaction_commits() {
     let mut host = Host::new(&[("a", 2)]);
     host.commit_offsets(commit(at("a", 0), 5, None));
     let first = in_transaction(3, at("a", 0), 8);
@@ -288,7 +288,7 @@ fn a_late_marker_of_an_earlier_coordinator_does_not_commit_pending_offsets() {
 
 /// Offsets that an administrator resets during a transaction stay reset when it ends.
 #[test]
-fn the_end_of_a_transaction_does_not_undo_a_later_commit() {
+fn committing_a_transaction_does_not_overwrite_a_newer_non_transactional_offset_commit() {
     let mut host = Host::new(&[("a", 2)]);
     for partition in [0, 1] {
         host.commit_offsets(in_transaction(3, at("a", partition), 9));
@@ -323,7 +323,7 @@ fn join(host: &mut Host, topics: &[&str]) {
 /// An application can use several producers, one after the other. Markers that arrive out of order must not move the
 /// offset back, or records are processed twice.
 #[test]
-fn a_late_marker_does_not_undo_a_later_transaction() {
+fn a_late_commit_marker_does_not_overwrite_the_offset_of_a_later_transaction() {
     for is_numbered in [true, false] {
         let mut host = Host::new(&[("a", 1)]);
         join(&mut host, &["a"]);
@@ -363,7 +363,7 @@ fn a_late_marker_does_not_undo_a_later_transaction() {
 
 /// Such a commit must not replace the offset in the transaction.
 #[test]
-fn a_commit_that_was_overtaken_by_a_transactional_commit_is_refused() {
+fn a_late_offset_commit_does_not_overwrite_a_newer_transactional_offset_commit() {
     let mut host = Host::new(&[("a", 1)]);
     join(&mut host, &["a"]);
     send(&mut host, 7, 3, 9, Some(2));
@@ -391,7 +391,7 @@ fn offsets_that_are_deleted_during_a_transaction_stay_deleted() {
 
 /// With the first version of the protocol, they would otherwise wait for the end of the next transaction.
 #[test]
-fn offsets_that_arrive_after_their_marker_are_refused() {
+fn a_transactional_offset_commit_that_arrives_after_its_transaction_ended_is_refused() {
     let mut host = Host::new(&[("a", 1)]);
     let commit = |host: &Host| GroupRequest::CommitClassic {
         request: in_transaction(3, at("a", 0), 5),
@@ -417,7 +417,7 @@ fn offsets_that_arrive_after_their_marker_are_refused() {
 }
 
 #[test]
-fn pending_offsets_of_a_transaction_are_limited_to_what_its_marker_can_commit() {
+fn the_total_size_of_offset_commits_in_one_transaction_is_limited() {
     let mut host = Host::new(&[("a", 4000)]);
     let mut accepted = 0;
     for partition in 0..4000 {
@@ -433,7 +433,7 @@ fn pending_offsets_of_a_transaction_are_limited_to_what_its_marker_can_commit() 
 }
 
 #[test]
-fn unused_groups_expire_as_a_whole() {
+fn committed_offsets_expire_only_when_the_whole_group_is_unused() {
     let mut host = Host::new(&[("a", 3)]);
     host.commit_offsets(commit(at("a", 0), 5, None));
     for _ in 0..10 {
@@ -474,7 +474,7 @@ fn a_jump_of_the_wall_clock_does_not_delete_offsets_at_once() {
 }
 
 #[test]
-fn offsets_of_deleted_topics_go_and_those_of_unknown_ones_stay() {
+fn offsets_are_removed_for_deleted_topics_but_kept_for_topics_not_yet_known() {
     let mut host = Host::new(&[("a", 1), ("b", 1)]);
     for name in ["a", "b"] {
         host.commit_offsets(commit(at(name, 0), 5, None));
@@ -490,7 +490,7 @@ fn offsets_of_deleted_topics_go_and_those_of_unknown_ones_stay() {
 }
 
 #[test]
-fn groups_and_offsets_are_deleted_while_nobody_uses_them() {
+fn groups_and_offsets_can_be_deleted_only_when_no_member_uses_them() {
     let mut host = Host::new(&[("a", 1), ("b", 1)]);
     assert_eq!(host.delete(), ErrorCode::GroupNotFound);
     for name in ["a", "b"] {
@@ -546,7 +546,7 @@ fn large_groups_are_deleted_in_steps() {
 
 /// A coordinator that was replaced lacks the offsets of the transaction. It can commit nothing, so its answer never leaves.
 #[test]
-fn a_transaction_marker_appends_to_the_log_even_without_pending_offsets() {
+fn the_group_coordinator_logs_the_end_of_a_transaction_even_if_it_has_no_pending_offsets() {
     let mut host = Host::new(&[("a", 1)]);
     let marker = GroupRequest::EndTransaction(end(3, true));
     assert_eq!(host.ask_now(marker), GroupReply::EndTransaction);

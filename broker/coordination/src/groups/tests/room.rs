@@ -108,7 +108,7 @@ fn a_coordinator_at_its_memory_limit_refuses_growth_but_serves_existing_groups()
 ///
 /// A full coordinator still assigns the partitions of a member that leaves.
 #[test]
-fn new_partitions_are_assigned_when_there_is_room() {
+fn new_partitions_stay_unassigned_while_the_coordinator_is_at_its_memory_limit() {
     for is_new in [true, false] {
         let mut host = host(&[("a", 20), ("b", 10)]);
         let topics = &["a", "b", "c"];
@@ -154,7 +154,7 @@ fn new_partitions_are_assigned_when_there_is_room() {
 
 /// A short name of a topic takes ten times its length in memory.
 #[test]
-fn a_subscription_counts_with_the_memory_of_its_names() {
+fn subscribed_topic_names_count_against_the_coordinator_memory_limit() {
     let mut host = host(&[]);
     let names: Vec<_> = (0..ROOM / 48).map(|number| number.to_string()).collect();
     let names: Vec<_> = names.iter().map(String::as_str).collect();
@@ -164,7 +164,7 @@ fn a_subscription_counts_with_the_memory_of_its_names() {
 
 /// Every record of a group repeats its id.
 #[test]
-fn a_long_group_id_lowers_the_other_limits() {
+fn groups_with_very_long_ids_reach_the_coordinators_size_limits_sooner() {
     let mut host = Host::new(&[("a", 1000)]);
     let long = |number: usize| format!("{number:05}{}", "x".repeat(LONG_ID_BYTES_MAX - 5));
     let join = |group_id: String, number: usize| {

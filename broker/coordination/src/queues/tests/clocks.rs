@@ -32,7 +32,7 @@ fn assert_on_time(coordinator: &mut Coordinator, attempt: u16) {
 }
 
 #[test]
-fn a_delivery_time_from_a_header_survives_reloads_under_clock_skew() {
+fn a_delayed_record_is_delivered_on_time_despite_clock_skew_and_reloads_of_the_queue_state() {
     for expiry in [clocks(-SKEW_MS, 0), clocks(0, SKEW_MS)] {
         let mut coordinator = Coordinator::new("delay=header");
         coordinator.time.expiry = expiry;
@@ -46,7 +46,7 @@ fn a_delivery_time_from_a_header_survives_reloads_under_clock_skew() {
 }
 
 #[test]
-fn a_clock_that_falls_behind_before_the_store_does_not_bring_a_job_forward() {
+fn a_delayed_queue_record_is_not_delivered_early_when_the_coordinators_clock_lags() {
     let mut coordinator = Coordinator::new("delay=header");
     let mut leader = coordinator.load();
     admit_dated(&mut leader, 0, coordinator.time);
@@ -56,7 +56,7 @@ fn a_clock_that_falls_behind_before_the_store_does_not_bring_a_job_forward() {
 }
 
 #[test]
-fn a_clock_that_is_behind_does_not_shorten_the_pause_that_a_worker_asks_for() {
+fn clock_skew_between_brokers_does_not_shorten_the_retry_delay_of_a_queue_job() {
     let mut coordinator = Coordinator::new("delay=header");
     coordinator.time.expiry = clocks(-SKEW_MS, 0);
     let mut leader = coordinator.load();

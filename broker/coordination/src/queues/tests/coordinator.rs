@@ -6,7 +6,7 @@ use highwater_protocol::random::Random;
 use super::*;
 
 #[test]
-fn a_write_based_on_state_that_the_coordinator_has_lost_is_fenced() {
+fn a_leaders_queue_state_update_is_fenced_if_the_coordinator_lost_the_previous_update() {
     let mut coordinator = Coordinator::new("");
     let mut leader = coordinator.load();
     let before = coordinator.log.clone();
@@ -19,7 +19,7 @@ fn a_write_based_on_state_that_the_coordinator_has_lost_is_fenced() {
 }
 
 #[test]
-fn a_queue_that_is_created_again_refuses_the_old_leader_and_its_leases() {
+fn a_recreated_queue_refuses_state_updates_and_acks_meant_for_the_deleted_queue() {
     let mut coordinator = Coordinator::new("");
     let mut old = coordinator.load();
     assert_eq!(coordinator.load_in(0, 0).unwrap_err(), ErrorCode::NotLeader);
@@ -45,7 +45,7 @@ fn a_queue_that_is_created_again_refuses_the_old_leader_and_its_leases() {
 }
 
 #[test]
-fn a_queue_stops_admitting_at_its_memory_budget_and_resumes_after_acks() {
+fn a_queue_at_its_memory_limit_takes_no_new_jobs_until_some_are_acknowledged() {
     let mut coordinator = Coordinator::new("");
     coordinator.budget = 100_000;
     coordinator.fail_over();
@@ -103,7 +103,7 @@ fn invalid_queue_settings_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn a_random_state_page_is_either_refused_or_can_be_loaded_and_served() {
+fn random_bytes_as_queue_state_are_either_refused_or_load_without_error() {
     let (mut coordinator, mut random, mut served) =
         (Coordinator::new("dead.letters=dead"), Random::new(1), 0);
     for _ in 0..3000 {
@@ -142,7 +142,7 @@ fn a_random_state_page_is_either_refused_or_can_be_loaded_and_served() {
 }
 
 #[test]
-fn workers_cover_every_partition_and_silent_ones_are_replaced() {
+fn all_partitions_stay_assigned_when_worker_sessions_expire() {
     let mut coordinator = Coordinator::new("");
     for (workers, each) in [(7, 256), (2, 300), (1, 600)] {
         let mut beat =
@@ -173,7 +173,7 @@ fn workers_cover_every_partition_and_silent_ones_are_replaced() {
 }
 
 #[test]
-fn the_workers_of_each_subscription_cover_its_partitions() {
+fn workers_with_the_same_subscription_are_together_assigned_all_its_partitions() {
     let mut coordinator = Coordinator::new("");
     let mut beat = |worker: usize, topics: usize| {
         let names = ["t", "missing"].map(|name| TopicName::new(name).unwrap());
@@ -205,7 +205,7 @@ fn the_workers_of_each_subscription_cover_its_partitions() {
 }
 
 #[test]
-fn alter_queue_refuses_state_pages_above_the_size_that_a_leader_stores() {
+fn an_alter_queue_request_with_too_much_per_record_state_is_refused() {
     let mut coordinator = Coordinator::new("dead.letters=dead");
     // 1,000 dead records, each with a reason of 512 bytes.
     let runs = Bytes::from([&[0x20, 2, 0][..], &[b'x'; 512]].concat().repeat(1000));

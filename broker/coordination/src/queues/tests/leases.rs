@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn the_pause_doubles_up_to_its_limit() {
+fn the_retry_backoff_doubles_up_to_its_maximum() {
     let mut coordinator = Coordinator::new("backoff=1s..6s attempts=9");
     let mut leader = coordinator.load();
     coordinator.admit(&mut leader, 1);
@@ -21,7 +21,7 @@ fn the_pause_doubles_up_to_its_limit() {
 }
 
 #[test]
-fn a_clock_that_was_set_back_does_not_prolong_a_back_off() {
+fn setting_the_clock_back_does_not_delay_the_redelivery_of_a_queue_record() {
     let mut coordinator = Coordinator::new("backoff=1s..2s");
     let mut leader = coordinator.load();
     coordinator.admit(&mut leader, 1);
@@ -35,7 +35,7 @@ fn a_clock_that_was_set_back_does_not_prolong_a_back_off() {
 }
 
 #[test]
-fn offsets_that_an_unclean_election_reuses_are_delivered() {
+fn a_queue_delivers_new_records_at_offsets_reused_after_an_unclean_election() {
     let mut coordinator = Coordinator::new("");
     let mut leader = coordinator.load();
     coordinator.admit(&mut leader, 3000);
@@ -65,7 +65,7 @@ fn offsets_that_an_unclean_election_reuses_are_delivered() {
 }
 
 #[test]
-fn acknowledgements_without_a_token_all_fail_if_one_record_is_not_leased() {
+fn acknowledging_several_offset_ranges_fails_entirely_if_one_is_not_leased_to_the_worker() {
     let mut coordinator = Coordinator::new("");
     let mut leader = coordinator.load();
     coordinator.admit(&mut leader, 4);
@@ -84,7 +84,7 @@ fn acknowledgements_without_a_token_all_fail_if_one_record_is_not_leased() {
 }
 
 #[test]
-fn a_deleted_record_unblocks_its_key_only_after_earlier_records_are_settled() {
+fn a_queue_keeps_per_key_order_when_records_are_deleted_from_the_log() {
     let mut coordinator = Coordinator::new("order=key");
     let (mut leader, now) = (coordinator.load(), coordinator.time.now);
     let records = (0..4).map(|offset| Seen {

@@ -45,7 +45,7 @@ fn a_late_end_txn_on_an_old_connection_does_not_end_the_next_transaction() {
 }
 
 #[test]
-fn a_new_coordinator_makes_the_producer_retry_its_first_end_txn() {
+fn after_coordinator_failover_a_possibly_stale_end_txn_request_gets_a_retriable_error() {
     let (mut coordinator, producer) = Coordinator::with_producer();
     send(&mut coordinator, 9, add(producer));
     coordinator.fail_over();
@@ -64,7 +64,7 @@ fn a_new_coordinator_makes_the_producer_retry_its_first_end_txn() {
 
 /// Its identity belongs to no other transaction, so the request cannot be late.
 #[test]
-fn a_transaction_of_version_two_can_be_ended_on_an_unknown_connection() {
+fn end_txn_is_accepted_on_any_connection_with_transaction_version_2() {
     let (mut coordinator, producer) = Coordinator::with_transaction();
     coordinator.fail_over();
     let ended = Some(Reply::Identity(after(producer, 1)));
@@ -73,7 +73,7 @@ fn a_transaction_of_version_two_can_be_ended_on_an_unknown_connection() {
 }
 
 #[test]
-fn connections_of_a_replaced_producer_do_not_block_its_successor() {
+fn a_new_producer_can_commit_on_an_older_connection_than_the_fenced_producer_used() {
     let (mut coordinator, replaced) = Coordinator::with_producer();
     send(&mut coordinator, 5, add(replaced));
     send(&mut coordinator, 5, end(replaced, COMMIT));

@@ -181,7 +181,7 @@ fn row(first: &str) -> Vec<&'static str> {
 }
 
 #[test]
-fn every_state_answers_every_request_as_the_table_says() {
+fn the_coordinator_returns_the_documented_error_code_for_each_state_and_request() {
     let (mut wrong, mut reasons) = (Vec::new(), BTreeSet::new());
     for state in STATES {
         for name in IDENTITIES {
@@ -214,7 +214,7 @@ fn every_state_answers_every_request_as_the_table_says() {
 }
 
 #[test]
-fn a_new_producer_waits_only_for_a_transaction_that_has_not_ended() {
+fn init_producer_id_gets_concurrent_transactions_only_if_a_transaction_is_unfinished() {
     for state in STATES {
         let (mut coordinator, _) = reach(state);
         let waits = state.starts_with("open") || state.contains("ing ");

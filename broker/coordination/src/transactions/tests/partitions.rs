@@ -12,7 +12,7 @@ use super::{ONE, TWO, code};
 use crate::transactions::PARTITIONS_MAX;
 
 #[test]
-fn deleted_topics_need_no_marker_and_unknown_ones_are_not_added() {
+fn a_commit_completes_without_markers_for_deleted_topics() {
     let (mut coordinator, producer) = Coordinator::with_producer();
     assert_eq!(coordinator.add(producer, TWO, 9), Err(UnknownTopicId));
     let beyond = add(producer, TWO, 0, 4);
@@ -37,7 +37,7 @@ fn deleted_topics_need_no_marker_and_unknown_ones_are_not_added() {
 /// A tick may see metadata from before a topic was created. The transaction has not ended until that topic has its
 /// marker.
 #[test]
-fn a_topic_that_is_newer_than_the_metadata_of_a_tick_still_needs_its_marker() {
+fn stale_metadata_does_not_make_the_coordinator_skip_the_marker_of_a_new_topic() {
     let (mut coordinator, producer) = Coordinator::with_transaction();
     coordinator.commit(producer).unwrap();
     let newest = std::mem::take(&mut coordinator.cluster);
@@ -54,7 +54,7 @@ fn a_topic_that_is_newer_than_the_metadata_of_a_tick_still_needs_its_marker() {
 
 /// That log takes no markers, so the transactional id would be blocked for ever.
 #[test]
-fn the_log_of_the_coordinators_cannot_be_part_of_a_transaction() {
+fn the_transaction_state_topic_cannot_be_added_to_a_transaction() {
     let mut coordinator = Coordinator::new();
     for (number, kind) in [
         (7, CoordinatorKind::Group),
@@ -86,7 +86,7 @@ fn the_log_of_the_coordinators_cannot_be_part_of_a_transaction() {
 
 /// A marker would take the offset of a record in the backup, and the restore could never finish.
 #[test]
-fn a_topic_is_not_added_while_it_is_being_restored() {
+fn a_partition_cannot_be_added_to_a_transaction_while_its_topic_is_being_restored_from_a_backup() {
     let lock = |value: Option<&str>| MetadataRecord::TopicConfigChanged {
         id: topic(0),
         isr_min: 1,
@@ -127,7 +127,7 @@ fn a_mirror_topic_cannot_be_added_to_a_transaction() {
 
 /// The records of all open transactions have to fit into memory, whoever opens them.
 #[test]
-fn the_partitions_of_all_transactions_are_bounded() {
+fn the_coordinator_limits_the_total_number_of_partitions_in_open_transactions() {
     let (mut coordinator, identity) = Coordinator::with_producer();
     let mut huge = coordinator.stored().clone();
     huge.topics.push(TransactionTopic {

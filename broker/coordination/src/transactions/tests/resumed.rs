@@ -7,7 +7,7 @@ use super::coordinator::Coordinator;
 use super::{ABORT, COMMIT, ONE, TWO, after, first_of};
 
 #[test]
-fn end_txn_of_version_one_ends_a_transaction_of_version_two() {
+fn a_transaction_begun_with_protocol_v2_can_be_ended_with_protocol_v1() {
     for (result, other) in [(COMMIT, ABORT), (ABORT, COMMIT)] {
         let (mut coordinator, stored) = Coordinator::with_transaction();
         let next = after(stored, 1);
@@ -32,7 +32,7 @@ fn end_txn_of_version_one_ends_a_transaction_of_version_two() {
 
 /// Java's producer initializes itself after the commit, if it has learnt of version 2 by then.
 #[test]
-fn a_resumed_commit_can_be_repeated_until_another_producer_starts() {
+fn an_end_txn_commit_with_a_saved_producer_epoch_can_be_retried_until_the_producer_is_fenced() {
     let (mut coordinator, stored) = Coordinator::with_transaction();
     let next = after(stored, 1);
     for _ in 0..2 {
@@ -45,7 +45,7 @@ fn a_resumed_commit_can_be_repeated_until_another_producer_starts() {
 }
 
 #[test]
-fn end_txn_of_version_two_ends_a_transaction_of_version_one() {
+fn a_transaction_begun_with_protocol_v1_can_be_ended_with_protocol_v2() {
     let (mut coordinator, stored) = Coordinator::with_producer();
     coordinator.add(stored, ONE, 0).unwrap();
     let next = after(stored, 1);
@@ -60,7 +60,7 @@ fn end_txn_of_version_two_ends_a_transaction_of_version_one() {
 }
 
 #[test]
-fn a_transaction_keeps_its_version_when_the_other_one_adds_a_partition() {
+fn the_protocol_version_of_a_transaction_is_fixed_when_its_first_partition_is_added() {
     for (first, second, epochs) in [(ONE, TWO, 0), (TWO, ONE, 1)] {
         let (mut coordinator, producer) = Coordinator::with_producer();
         coordinator.add(producer, first, 0).unwrap();
@@ -73,7 +73,7 @@ fn a_transaction_keeps_its_version_when_the_other_one_adds_a_partition() {
 }
 
 #[test]
-fn a_stored_identity_does_not_end_a_later_transaction() {
+fn end_txn_with_the_producer_epoch_of_an_earlier_transaction_is_fenced() {
     let (mut coordinator, stored) = Coordinator::with_transaction();
     let next = coordinator.end(stored, ONE, COMMIT).unwrap();
     coordinator.write_markers();
@@ -86,7 +86,7 @@ fn a_stored_identity_does_not_end_a_later_transaction() {
 
 /// Flink restarts for ever at an abortable error.
 #[test]
-fn a_resumed_commit_after_the_timeout_is_fenced() {
+fn committing_a_timed_out_transaction_with_a_saved_producer_id_returns_producer_fenced() {
     let (mut coordinator, stored) = Coordinator::with_transaction();
     coordinator.tick(0);
     coordinator.tick(60_000);
@@ -97,7 +97,7 @@ fn a_resumed_commit_after_the_timeout_is_fenced() {
 }
 
 #[test]
-fn an_abort_of_version_one_without_a_transaction_keeps_the_epoch() {
+fn with_transaction_version_1_an_abort_without_an_open_transaction_is_refused() {
     let (mut coordinator, first) = Coordinator::with_transaction();
     let second = coordinator.commit(first).unwrap();
     coordinator.write_markers();
@@ -108,7 +108,7 @@ fn an_abort_of_version_one_without_a_transaction_keeps_the_epoch() {
 }
 
 #[test]
-fn a_resumed_commit_in_the_last_epoch_changes_the_producer_id() {
+fn a_v1_commit_of_a_v2_transaction_at_the_maximum_epoch_assigns_a_new_producer_id() {
     let (mut coordinator, mut stored) = Coordinator::with_producer();
     while stored.epoch < coordinator.settings.epoch_max {
         stored = coordinator.initialize(None);

@@ -83,7 +83,7 @@ fn uneven_leaders_are_balanced_by_reordering_replicas_without_copying() {
 }
 
 #[test]
-fn replicas_leave_a_crowded_rack() {
+fn balancing_spreads_replicas_that_share_a_rack_over_different_racks() {
     let mut cluster = Cluster::of(&["a", "a", "b", "b"].map(Some));
     cluster.topic("t", &[nodes(&[1, 2]), nodes(&[3, 4])]);
     balance(&mut cluster, 1);
@@ -163,7 +163,7 @@ fn balancing_overfills_no_disk_and_skips_leaderless_or_moving_partitions() {
 }
 
 #[test]
-fn a_plan_drops_moves_that_have_become_impossible() {
+fn the_balancer_skips_planned_replica_moves_that_are_no_longer_possible() {
     let mut cluster = Cluster::without_racks(1);
     assert!(cluster.placed_topic("a", 8, 1));
     cluster.join(2, None);
@@ -193,7 +193,7 @@ fn a_plan_drops_moves_that_have_become_impossible() {
 }
 
 #[test]
-fn leaderships_go_back_to_first_replicas_that_are_settled() {
+fn leadership_returns_to_the_preferred_replica_only_if_it_is_in_sync_and_eligible() {
     let mut cluster = Cluster::without_racks(3).with_topic("a", &[&[1, 2], &[1, 3], &[2, 1]]);
     cluster.lose(1, 0);
     let preferred = |cluster: &Cluster, max| {
@@ -226,7 +226,7 @@ fn excess(cluster: &Cluster) -> u64 {
 
 proptest! {
     #[test]
-    fn balancing_ends_and_never_crowds_racks(
+    fn balancing_terminates_and_keeps_replicas_spread_over_racks(
         racks in any_racks(),
         topics in any_topics(),
         seeds in proptest::collection::vec(any::<u32>(), 1..20),
@@ -283,7 +283,7 @@ proptest! {
     }
 
     #[test]
-    fn shares_are_even_and_no_more_is_moved_than_needed(
+    fn balancing_evens_out_replica_and_leader_counts_with_a_bounded_number_of_copies(
         nodes in 1..=9usize,
         topics in any_topics(),
         seeds in proptest::collection::vec(any::<u32>(), 1..20),
@@ -302,7 +302,7 @@ proptest! {
     }
 
     #[test]
-    fn racks_of_one_size_get_even_shares(
+    fn balancing_evens_out_replica_counts_if_racks_have_equal_sizes(
         racks in even_racks(),
         topics in any_topics(),
         seeds in proptest::collection::vec(any::<u32>(), 1..20),
@@ -314,7 +314,7 @@ proptest! {
     }
 
     #[test]
-    fn a_joining_node_is_filled_with_as_few_moves_as_possible(
+    fn balancing_gives_a_new_broker_its_share_of_replicas_with_as_few_moves_as_possible(
         nodes in 1..=9usize,
         count in 1..=40usize,
         factor in 1..=3u16,

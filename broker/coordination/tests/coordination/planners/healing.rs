@@ -56,7 +56,7 @@ fn one_lost(count: usize) -> Cluster {
 }
 
 #[test]
-fn a_node_is_replaced_when_it_is_absent_for_long_enough_and_not_before() {
+fn replicas_of_an_absent_node_are_reassigned_only_after_the_configured_delay() {
     let mut cluster = one_partition(4);
     assert_eq!(plan(&cluster, &SETTINGS, 0), HealingPlan::default());
     cluster.lose(1, 1_000);
@@ -78,7 +78,7 @@ fn a_node_is_replaced_when_it_is_absent_for_long_enough_and_not_before() {
 }
 
 #[test]
-fn healing_plans_nothing_while_safe_mode_pauses_it() {
+fn no_automatic_reassignment_is_planned_while_the_controller_is_in_safe_mode() {
     let mut cluster = one_partition(4);
     cluster.topic("b", &[nodes(&[3, 2])]);
     cluster.lose(1, 0);
@@ -92,7 +92,7 @@ fn healing_plans_nothing_while_safe_mode_pauses_it() {
 }
 
 #[test]
-fn an_outage_pauses_healing_only_if_a_partition_waits() {
+fn replica_rebuilding_is_reported_as_paused_in_an_outage_only_if_a_replica_was_lost() {
     let mut cluster = one_partition(5);
     cluster.lose(4, 0);
     cluster.lose(5, 0);
@@ -104,7 +104,7 @@ fn an_outage_pauses_healing_only_if_a_partition_waits() {
 }
 
 #[test]
-fn healing_pauses_when_many_nodes_or_a_whole_rack_are_lost() {
+fn automatic_re_replication_pauses_when_many_nodes_or_a_whole_rack_are_lost() {
     let mut cluster = one_lost(5);
     assert_eq!(plan(&cluster, &SETTINGS, AFTER_MS).begin.len(), 1);
     cluster.lose(2, 0);
@@ -140,7 +140,7 @@ fn healing_pauses_when_many_nodes_or_a_whole_rack_are_lost() {
 }
 
 #[test]
-fn a_partition_without_a_leader_waits() {
+fn a_lost_replica_is_not_reassigned_while_its_partition_has_no_leader() {
     let mut cluster = Cluster::without_racks(3).with_topic("a", &[&[1]]);
     cluster.lose(1, 0);
     let plan = plan(&cluster, &SETTINGS, AFTER_MS);
@@ -149,7 +149,7 @@ fn a_partition_without_a_leader_waits() {
 }
 
 #[test]
-fn healing_reports_why_no_node_can_take_a_replica() {
+fn the_planner_reports_why_a_lost_replica_cannot_be_rebuilt_on_any_broker() {
     let cluster = one_lost(3);
     let none = plan(&cluster, &SETTINGS, AFTER_MS);
     assert_eq!((none.begin.len(), none.waiting), (0, 1));
@@ -173,7 +173,7 @@ fn healing_reports_why_no_node_can_take_a_replica() {
 }
 
 #[test]
-fn a_disk_that_is_not_reported_is_not_called_full() {
+fn replacing_a_lost_replica_pauses_if_the_target_broker_has_not_reported_its_disk_size() {
     let mut cluster = one_lost(4);
     cluster.load(4).disk_total_bytes = 0;
     let reason = plan(&cluster, &SETTINGS, AFTER_MS).paused.unwrap();
@@ -200,7 +200,7 @@ fn concurrent_moves_together_do_not_overfill_a_disk() {
 }
 
 #[test]
-fn a_tiered_replica_needs_room_for_its_tail_alone() {
+fn replacing_a_lost_replica_needs_no_disk_space_for_records_already_in_tiered_storage() {
     let mut cluster = Cluster::without_racks(3).with_topic("a", &[&[1, 2]]);
     cluster.lose(1, 0);
     cluster.load(2).log_bytes = 20 << 30;
@@ -231,7 +231,7 @@ fn a_tiered_replica_needs_room_for_its_tail_alone() {
 }
 
 #[test]
-fn partitions_with_the_fewest_replicas_heal_first_within_the_move_limit() {
+fn lost_replicas_are_replaced_first_for_partitions_with_the_fewest_replicas_left() {
     let mut cluster =
         Cluster::without_racks(5).with_topic("a", &[&[2, 3, 4], &[1, 3, 4], &[1, 3, 4]]);
     cluster.topic("b", &[nodes(&[1, 2])]);
@@ -254,7 +254,7 @@ fn partitions_with_the_fewest_replicas_heal_first_within_the_move_limit() {
 }
 
 #[test]
-fn a_node_that_returns_keeps_its_replicas() {
+fn rebuilding_a_replica_elsewhere_is_cancelled_when_its_lost_broker_returns() {
     let mut cluster = one_lost(4);
     let target = plan(&cluster, &SETTINGS, AFTER_MS).begin.remove(0);
     let key = (target.topic_id, target.partition);
@@ -285,7 +285,7 @@ fn a_node_that_returns_keeps_its_replicas() {
 }
 
 #[test]
-fn a_move_to_a_node_that_is_lost_goes_elsewhere() {
+fn automatic_re_replication_picks_another_node_when_its_destination_node_is_lost() {
     let mut cluster = one_lost(6);
     let settings = at_most(1);
     let first = plan(&cluster, &settings, AFTER_MS).begin.remove(0);
@@ -304,7 +304,7 @@ fn a_move_to_a_node_that_is_lost_goes_elsewhere() {
 }
 
 #[test]
-fn a_replica_that_a_move_was_to_remove_stays_when_the_new_one_is_lost() {
+fn a_rebalancing_reassignment_is_reverted_if_its_destination_broker_is_lost() {
     let mut cluster = one_partition(4);
     let target = ReplicaTarget {
         topic: cluster.image.topic("a").unwrap().name.clone(),
@@ -336,7 +336,7 @@ fn replicas_of_a_removed_node_are_rebuilt_at_once() {
 }
 
 #[test]
-fn healing_adds_as_many_missing_replicas_as_the_nodes_allow() {
+fn lost_replicas_are_partly_replaced_if_there_are_too_few_brokers_to_replace_them_all() {
     let mut cluster = one_partition(4);
     for id in [1, 2] {
         cluster.lose(id, 0);
@@ -381,7 +381,7 @@ fn a_drained_node_gives_its_leaderships_away_and_then_its_replicas() {
 }
 
 #[test]
-fn a_drained_node_that_stops_is_still_emptied() {
+fn replicas_are_moved_off_a_draining_node_even_after_it_stops() {
     let mut cluster = one_lost(4);
     cluster.set(1, DRAINED_AND_GONE);
     let plan = plan(&cluster, &SETTINGS, 0);

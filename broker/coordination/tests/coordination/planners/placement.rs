@@ -20,7 +20,7 @@ fn placement_fails_with_too_few_candidates_or_zero_replicas() {
 }
 
 #[test]
-fn only_active_brokers_that_are_not_drained_are_candidates() {
+fn new_replicas_are_not_placed_on_fenced_draining_or_stopping_brokers() {
     let mut cluster = Cluster::without_racks(4);
     cluster.set(1, FENCED);
     cluster.set(2, DRAINING);
@@ -38,7 +38,7 @@ fn successive_single_partition_topics_go_to_different_brokers() {
 }
 
 #[test]
-fn ties_go_to_the_broker_that_stores_the_fewest_bytes() {
+fn replica_placement_breaks_ties_by_choosing_the_broker_with_the_least_data() {
     let mut cluster = Cluster::without_racks(3);
     cluster.load(1).log_bytes = 2000;
     cluster.load(2).log_bytes = 1000;
@@ -57,7 +57,7 @@ fn placement_prefers_the_rack_with_fewer_replicas() {
 }
 
 #[test]
-fn the_load_of_a_leader_that_fails_goes_to_all_others() {
+fn placement_spreads_the_second_replicas_of_each_leader_over_all_other_brokers() {
     for (size, factor) in [(3, 2), (3, 3), (4, 3), (5, 3), (6, 2), (6, 3)] {
         let mut cluster = Cluster::without_racks(size as usize);
         assert!(cluster.placed_topic("a", 12 * size as usize, factor));
@@ -82,7 +82,7 @@ fn the_load_of_a_leader_that_fails_goes_to_all_others() {
 }
 
 #[test]
-fn a_topic_is_spread_even_when_a_node_is_empty() {
+fn a_new_topic_is_spread_over_all_nodes_even_when_one_node_is_empty() {
     let mut cluster = Cluster::without_racks(2);
     assert!(cluster.placed_topic("old", 40, 1));
     cluster.join(3, None);
@@ -126,7 +126,7 @@ proptest! {
     }
 
     #[test]
-    fn replicas_and_leaders_are_even(
+    fn placement_distributes_replicas_and_leaders_evenly_over_brokers(
         racks in even_racks(),
         topics in proptest::collection::vec(1..=15usize, 1..=5),
         factor in 1..=4u16,

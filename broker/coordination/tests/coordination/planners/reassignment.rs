@@ -91,7 +91,7 @@ fn a_reassignment_may_keep_replicas_on_fenced_or_draining_nodes() {
 }
 
 #[test]
-fn a_replica_still_being_added_does_not_count_as_existing_for_a_new_target() {
+fn a_new_reassignment_may_omit_a_replica_that_the_running_reassignment_is_still_adding() {
     let mut cluster = moving();
     cluster.lose(3, 0);
     // Only the two replicas of the target count, although three nodes hold the partition during the move.
@@ -131,7 +131,7 @@ fn the_progress_of_a_move_is_reported_until_it_ends() {
 }
 
 #[test]
-fn a_new_controller_guesses_why_a_move_was_begun() {
+fn a_new_controller_infers_the_reason_for_an_ongoing_reassignment_from_broker_states() {
     let reason = |change: &dyn Fn(&mut Cluster)| {
         let mut cluster = moving();
         change(&mut cluster);

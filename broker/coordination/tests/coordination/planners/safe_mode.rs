@@ -23,7 +23,7 @@ fn settled(brokers: usize) -> (Cluster, SafeMode) {
 }
 
 #[test]
-fn a_new_controller_waits_for_one_session_without_a_change() {
+fn a_new_controller_defers_replica_moves_until_brokers_are_stable_for_a_session_timeout() {
     let mut cluster = Cluster::without_racks(3);
     cluster.set(3, FENCED);
     let mut mode = SafeMode::at_activation(1_000, SESSION_MS);
@@ -40,7 +40,7 @@ fn a_new_controller_waits_for_one_session_without_a_change() {
 }
 
 #[test]
-fn a_broker_that_is_not_there_is_waited_for_until_it_is_absent_for_a_session() {
+fn a_new_controller_postpones_automatic_reassignments_while_a_broker_is_still_starting() {
     let mut cluster = Cluster::without_racks(3);
     cluster.set(3, FENCED);
     let mut mode = SafeMode::at_activation(0, SESSION_MS);
@@ -57,7 +57,7 @@ fn a_broker_that_is_not_there_is_waited_for_until_it_is_absent_for_a_session() {
 }
 
 #[test]
-fn safe_mode_begins_only_if_more_than_a_third_of_the_brokers_are_fenced_at_once() {
+fn automatic_reassignments_pause_if_more_than_a_third_of_the_brokers_fail_at_once() {
     let (mut cluster, mut mode) = settled(6);
     for id in [1, 2] {
         cluster.lose(id, 20_000);
@@ -84,7 +84,7 @@ fn safe_mode_begins_only_if_more_than_a_third_of_the_brokers_are_fenced_at_once(
 }
 
 #[test]
-fn controlled_shutdowns_do_not_trigger_safe_mode() {
+fn controlled_shutdowns_do_not_pause_automatic_reassignments() {
     let (mut cluster, mut mode) = settled(3);
     for id in 1..=3 {
         cluster.set(id, STOPPING);
@@ -100,7 +100,7 @@ fn controlled_shutdowns_do_not_trigger_safe_mode() {
 }
 
 #[test]
-fn a_removed_broker_neither_begins_nor_prolongs_safe_mode() {
+fn removing_a_dead_broker_does_not_start_or_extend_a_pause_of_automatic_reassignments() {
     for (brokers, is_held) in [(3, false), (2, true)] {
         let (mut cluster, mut mode) = settled(brokers);
         cluster.lose(2, 20_000);

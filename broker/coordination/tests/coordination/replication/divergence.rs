@@ -201,7 +201,7 @@ fn a_follower_drops_an_empty_epoch_that_its_leader_does_not_have() {
 }
 
 #[test]
-fn a_follower_ignores_a_diverging_high_watermark_and_caps_others_at_its_log_end() {
+fn a_follower_does_not_advance_its_high_watermark_over_divergent_or_missing_records() {
     let mut log = ModelLog::default();
     for value in 0..4 {
         log.append(Record { epoch: 1, value });

@@ -28,7 +28,7 @@ fn proposed(leader: &mut PartitionLeader) -> Option<Vec<u32>> {
 }
 
 #[test]
-fn a_handover_is_confirmed_when_the_former_leader_has_fetched() {
+fn a_new_leader_confirms_a_leadership_transfer_only_after_the_old_leader_fetches_from_it() {
     let departure = Departure {
         nodes: vec![node(3)],
         is_due: true,
@@ -53,7 +53,7 @@ fn a_handover_is_confirmed_when_the_former_leader_has_fetched() {
 }
 
 #[test]
-fn a_replica_that_never_fetched_stays_in_sync_until_its_lease_is_over() {
+fn a_follower_that_never_fetched_from_a_new_leader_stays_in_the_isr_for_a_session_timeout() {
     let mut leader = successor(Departure::default());
     for now in (0..SESSION_MS).step_by(LAG_MS as usize / 4) {
         fetched(&mut leader, 2, 10, now);
@@ -65,7 +65,7 @@ fn a_replica_that_never_fetched_stays_in_sync_until_its_lease_is_over() {
 }
 
 #[test]
-fn a_deletion_is_done_when_every_replica_that_may_be_elected_has_it() {
+fn delete_records_completes_once_all_replicas_eligible_to_lead_have_the_new_log_start_offset() {
     let start = Offset::new(3);
     for (isr_min, without_third) in [(2, AckState::Done), (3, AckState::NotEnoughReplicas)] {
         let mut leader = leader(WrittenMeans::Appended, isr_min, &[1, 2], 3);
@@ -79,7 +79,7 @@ fn a_deletion_is_done_when_every_replica_that_may_be_elected_has_it() {
 }
 
 #[test]
-fn a_follower_joins_only_without_the_deleted_records() {
+fn a_follower_joins_the_isr_only_after_it_has_applied_delete_records() {
     let mut leader = leader(WrittenMeans::Appended, 1, &[1], 2);
     leader.on_trimmed(Offset::new(3));
     fetched(&mut leader, 2, 10, 1);

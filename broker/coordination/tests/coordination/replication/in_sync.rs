@@ -39,7 +39,7 @@ fn maximal(leader: &PartitionLeader) -> Vec<NodeId> {
 }
 
 #[test]
-fn a_follower_joins_past_the_start_of_the_epoch_and_not_merely_past_the_high_watermark() {
+fn a_follower_must_reach_the_start_offset_of_the_leader_epoch_to_join_the_isr() {
     let mut leader = leader(WrittenMeans::Appended, 1, &[1], 2);
     // The leader is the only in-sync replica, so everything is committed.
     assert_eq!(leader.high_watermark(), Offset::new(10));
@@ -70,7 +70,7 @@ fn a_follower_joins_past_the_start_of_the_epoch_and_not_merely_past_the_high_wat
 }
 
 #[test]
-fn in_synced_mode_a_follower_joins_with_what_it_has_on_disk() {
+fn if_writes_require_fsync_a_follower_joins_the_isr_only_once_it_has_caught_up_on_disk() {
     let mut leader = leader(WrittenMeans::Durable, 1, &[1], 2);
     deliver(&mut leader, &fetch(2, 10, 9), 1).unwrap();
     assert!(!leader.has_proposal());
@@ -79,7 +79,7 @@ fn in_synced_mode_a_follower_joins_with_what_it_has_on_disk() {
 }
 
 #[test]
-fn a_follower_that_is_fenced_or_registered_anew_does_not_join() {
+fn a_follower_must_be_unfenced_and_fetch_in_its_current_broker_epoch_to_join_the_isr() {
     let mut leader = leader(WrittenMeans::Appended, 1, &[1], 2);
     let mut fenced = view(6, &[1], 2);
     fenced.replicas.get_mut(&node(2)).unwrap().is_active = false;
@@ -98,7 +98,7 @@ fn a_follower_that_is_fenced_or_registered_anew_does_not_join() {
 }
 
 #[test]
-fn a_replica_removed_and_added_in_one_epoch_must_fetch_again_to_join_the_isr() {
+fn a_replica_reassigned_away_and_back_must_fetch_again_before_it_rejoins_the_isr() {
     let mut leader = leader(WrittenMeans::Appended, 1, &[1, 2], 2);
     fetched(&mut leader, 2, 10, 1);
     leader.on_image(&view(6, &[1], 1), at(2));
@@ -135,7 +135,7 @@ fn a_lagging_follower_holds_the_high_watermark_until_its_removal_is_confirmed() 
 }
 
 #[test]
-fn a_follower_that_has_everything_does_not_lag_however_long_it_was_quiet() {
+fn a_caught_up_follower_of_an_idle_partition_stays_in_the_isr_without_fetching() {
     let mut leader = leader(WrittenMeans::Appended, 1, &[1, 2], 2);
     fetched(&mut leader, 2, 10, 1);
     for n in 1..40 {
@@ -145,7 +145,7 @@ fn a_follower_that_has_everything_does_not_lag_however_long_it_was_quiet() {
 }
 
 #[test]
-fn a_follower_that_keeps_up_with_a_slow_disk_stays() {
+fn a_follower_whose_fsync_trails_by_a_few_fetches_stays_in_the_isr() {
     let mut leader = leader(WrittenMeans::Durable, 1, &[1, 2], 2);
     let mut end = 10;
     for n in 1..100 {
@@ -162,7 +162,7 @@ fn a_follower_that_keeps_up_with_a_slow_disk_stays() {
 
 /// Reports and fetches of a follower travel beside each other, and either may overtake the other.
 #[test]
-fn a_reordered_report_or_fetch_is_not_mistaken_for_a_reset_follower_log() {
+fn the_leader_does_not_mistake_reordered_progress_reports_for_a_truncated_follower_log() {
     let report = |end, durable| FollowerFetch {
         is_report: true,
         ..fetch(2, end, durable)
@@ -256,7 +256,8 @@ fn a_refused_isr_proposal_is_rolled_back_and_not_retried_at_once() {
 }
 
 #[test]
-fn after_a_refused_retry_the_leader_proposes_its_isr_to_fence_the_first_attempt() {
+fn the_leader_resends_its_current_isr_to_invalidate_an_alter_partition_that_may_still_be_in_flight()
+{
     let (mut leader, proposal) = proposing();
     leader.on_alter_outcome(&proposal, AlterOutcome::Unknown, at(2));
     let (again, _) = proposed(&mut leader).unwrap();
@@ -270,7 +271,7 @@ fn after_a_refused_retry_the_leader_proposes_its_isr_to_fence_the_first_attempt(
 }
 
 #[test]
-fn alter_partition_error_codes_map_to_their_outcomes() {
+fn alter_partition_responses_are_classified_as_accepted_ineligible_stale_or_unknown() {
     let of = |error| {
         AlterOutcome::of(&IsrDecision {
             partition: PartitionId::new(0),

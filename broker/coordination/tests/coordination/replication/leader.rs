@@ -105,7 +105,7 @@ pub(crate) fn deliver(
 }
 
 #[test]
-fn in_memory_mode_commits_with_the_append() {
+fn a_sole_replica_commits_on_append_if_the_topic_needs_no_fsync() {
     let mut leader = leader(WrittenMeans::Appended, 1, &[1], 1);
     assert_eq!(leader.high_watermark(), Offset::new(10));
     assert_eq!(leader.on_appended(Offset::new(12), Acks::All), AckWhen::Now);
@@ -113,7 +113,7 @@ fn in_memory_mode_commits_with_the_append() {
 }
 
 #[test]
-fn synced_mode_waits_for_the_disk_with_acks_1_and_all() {
+fn with_synced_durability_acks_1_and_acks_all_writes_wait_for_fsync() {
     let mut leader = leader(WrittenMeans::Durable, 1, &[1], 1);
     let end = Offset::new(12);
     assert_eq!(leader.on_appended(end, Acks::Leader), AckWhen::Durable(end));
@@ -151,7 +151,7 @@ fn below_min_isr_nothing_commits_and_acks_all_is_refused() {
 /// together with fewer in-sync replicas is still not reached: with the in-sync replicas of before it, records
 /// would be committed that an eligible replica lacks.
 #[test]
-fn a_lower_minimum_commits_only_with_the_in_sync_replicas_decided_under_it() {
+fn the_high_watermark_does_not_advance_when_min_isr_is_lowered_but_the_isr_shrinks_below_it() {
     let mut leader = leader(WrittenMeans::Appended, 3, &[1, 2], 3);
     fetched(&mut leader, 2, 10, 1);
     leader.on_appended(Offset::new(22), Acks::Leader);
@@ -164,7 +164,7 @@ fn a_lower_minimum_commits_only_with_the_in_sync_replicas_decided_under_it() {
 /// A follower that lost its memory in a power failure leaves the in-sync replicas while its topic becomes
 /// `replicated`: the records that it had in memory no longer count.
 #[test]
-fn another_durability_commits_only_with_the_in_sync_replicas_decided_under_it() {
+fn lowering_durability_while_the_isr_shrinks_below_min_isr_does_not_advance_the_high_watermark() {
     let mut leader = leader(WrittenMeans::Durable, 2, &[1, 2], 2);
     leader.on_appended(Offset::new(12), Acks::All);
     leader.on_durable(Offset::new(12));
@@ -193,7 +193,7 @@ fn the_high_watermark_waits_for_followers_that_have_not_fetched_in_this_epoch() 
 }
 
 #[test]
-fn in_synced_mode_only_what_followers_have_on_disk_counts() {
+fn in_synced_mode_the_high_watermark_covers_only_records_that_followers_have_fsynced() {
     let mut leader = leader(WrittenMeans::Durable, 2, &[1, 2], 2);
     leader.on_appended(Offset::new(12), Acks::All);
     leader.on_durable(Offset::new(12));
@@ -205,7 +205,7 @@ fn in_synced_mode_only_what_followers_have_on_disk_counts() {
 }
 
 #[test]
-fn a_follower_that_is_about_to_join_is_waited_for() {
+fn the_high_watermark_waits_for_a_follower_that_is_being_added_to_the_isr() {
     let mut leader = leader(WrittenMeans::Appended, 2, &[1, 2], 3);
     fetched(&mut leader, 2, 10, 1);
     assert_eq!(leader.high_watermark(), Offset::new(10));
@@ -238,7 +238,7 @@ fn falling_below_min_isr_after_an_append_fails_only_uncommitted_writes() {
 }
 
 #[test]
-fn fetches_are_checked_in_the_order_of_the_protocol() {
+fn the_leader_validates_epochs_and_offset_of_a_fetch_before_checking_for_divergence() {
     let mut leader = leader(WrittenMeans::Appended, 1, &[1], 2);
     let good = fetch(2, 10, 10);
     let mut ask = |fetch: &FollowerFetch, found: Option<EpochEnd>| {
@@ -281,7 +281,7 @@ fn fetches_are_checked_in_the_order_of_the_protocol() {
 }
 
 #[test]
-fn a_fetch_with_a_newer_broker_epoch_fences_the_old_one_before_metadata_arrives() {
+fn the_leader_refuses_a_followers_old_broker_epoch_after_a_fetch_with_a_newer_one() {
     let mut leader = leader(WrittenMeans::Appended, 1, &[1], 2);
     let reborn = FollowerFetch {
         broker_epoch: BrokerEpoch::new(77),

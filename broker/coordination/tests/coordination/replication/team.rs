@@ -27,7 +27,7 @@ fn proposed(leader: &mut PartitionLeader) -> Option<Vec<u32>> {
 }
 
 #[test]
-fn a_leader_picks_the_healthiest_followers_that_it_needs_for_min_isr() {
+fn a_leader_keeps_unhealthy_followers_in_the_isr_only_if_min_isr_requires_them() {
     type Case<'a> = (&'a [u32], &'a [(u32, Condition)], Option<&'a [u32]>);
     let cases: [Case<'_>; 10] = [
         (&[1, 2, 3], &[(3, Down)], Some(&[1, 2])),
@@ -55,7 +55,7 @@ fn a_leader_picks_the_healthiest_followers_that_it_needs_for_min_isr() {
 }
 
 #[test]
-fn a_follower_that_may_not_join_does_not_hold_the_high_watermark() {
+fn the_high_watermark_does_not_wait_for_a_caught_up_follower_that_may_not_rejoin_the_isr_yet() {
     let mut leader = leader(WrittenMeans::Appended, 2, &[1, 2], 3);
     leader.on_conditions(&conditions(&[(3, Held)]), at(1));
     fetched(&mut leader, 3, 10, 2);
@@ -65,7 +65,7 @@ fn a_follower_that_may_not_join_does_not_hold_the_high_watermark() {
 }
 
 #[test]
-fn a_follower_is_not_dropped_while_it_may_still_lead_or_the_leader_is_unhealthy() {
+fn a_new_leader_waits_a_session_timeout_before_dropping_a_dead_follower_from_the_isr() {
     let mut leader = PartitionLeader::new(TakeOver {
         session_ms: 500,
         ..take_over(with_min(2, view(5, &[1, 2, 3], 3)))

@@ -9,7 +9,7 @@ fn hear(state: &mut State, id: usize) -> Known {
 }
 
 #[test]
-fn idle_workers_make_room_for_new_ones_in_the_partition_and_on_the_broker() {
+fn idle_queue_consumers_are_evicted_when_the_partition_or_broker_limit_is_reached() {
     for (elsewhere, most) in [(0, 2 * MEMBERS_MAX), (WORKERS_MAX, 20)] {
         let counter = Arc::new(());
         let _elsewhere = Vec::from_iter(std::iter::repeat_n(Arc::clone(&counter), elsewhere));

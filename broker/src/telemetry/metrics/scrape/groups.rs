@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_brief_scrape_has_only_the_largest_series() {
+    fn a_brief_metrics_scrape_exports_only_the_series_with_the_highest_value() {
         let all = [3, 9, 4];
         assert_eq!(shown(&all, false, |one| *one), all);
         assert_eq!(shown(&all, true, |one| *one), [9]);

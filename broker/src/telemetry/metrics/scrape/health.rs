@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn links_to_a_dead_broker_are_not_reported_as_down() {
+    fn metrics_do_not_report_a_dead_broker_as_a_network_failure_between_brokers() {
         assert!(reported(&[1, 2], true, false).is_empty(), "it is dead");
         assert_eq!(reported(&[1, 2], true, true), [(1, 3), (2, 3)]);
         assert_eq!(reported(&[1, 2], false, false), [(1, 3), (2, 3)]);

@@ -188,7 +188,7 @@ pub(crate) async fn delete(visit: Visit) -> Answer {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_kind_of_a_principal_is_read_in_any_case() {
+    fn the_user_or_group_prefix_of_a_principal_is_case_insensitive() {
         let read = ["group:temps", "USER:a", "a", "spiffe://a"].map(super::principal);
         assert_eq!(read, ["Group:temps", "User:a", "User:a", "User:spiffe://a"]);
     }

@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_say_what_is_expected_and_where() {
+    fn a_filter_syntax_error_names_the_expected_token_and_its_position() {
         for (text, error) in [
             (
                 "two words",

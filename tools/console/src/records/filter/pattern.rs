@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_found_however_json_escapes_it() {
+    fn a_text_filter_matches_values_that_use_json_escape_sequences() {
         for (text, value) in [
             ("Müller", r#"{"name":"M\u00fcller"}"#),
             ("Müller", r#"["M\u00FCller"]"#),
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn case_is_ignored_in_every_script() {
+    fn case_insensitive_search_works_for_non_ascii_letters() {
         for (one, other) in [
             ("Refund", "rEFUND"),
             ("MÜLLER", "müller"),
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_match_may_span_chunks_and_a_cancelled_search_ends_between_them() {
+    fn a_text_search_finds_a_match_that_crosses_a_chunk_boundary() {
         let value = |before| format!(r#""{}M\u00fcÖ\ud83d\ude00r""#, " ".repeat(before));
         for before in CHUNK_BYTES - 12..=CHUNK_BYTES {
             assert!(finds("MüÖ😀r", Case::Match, value(before)), "{before}");
@@ -277,7 +277,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn escapes_are_read_as_serde_json_reads_them(
+        fn unescaping_json_strings_agrees_with_serde_json(
             content in r#"([a-cuä😀]|\\["\\/bfnrt]|\\u[0-9a-cA-C][0-9a-fA-F]{3}|\\ud83d\\uDE0[0-9]){0,8}"#,
         ) {
             let expected: String = serde_json::from_str(&format!("\"{content}\"")).unwrap();

@@ -20,7 +20,7 @@ fn decoding(client: &Client, spent: Duration) -> Decoding {
 }
 
 #[tokio::test]
-async fn slow_decoding_pauses_a_search_and_then_stops() {
+async fn a_search_stops_when_schema_decoding_exceeds_its_time_budget() {
     let (_broker, client) = broker_with(NewTopic::new(TOPIC).partitions(2)).await;
     for partition in 0..2 {
         write(&client, partition, ["*".to_owned()]).await;

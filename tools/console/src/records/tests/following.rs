@@ -12,7 +12,7 @@ fn numbers(range: std::ops::Range<u64>) -> impl Iterator<Item = String> {
 }
 
 #[tokio::test]
-async fn a_follower_continues_at_next_and_finds_new_partitions() {
+async fn live_tail_resumes_from_its_cursor_and_includes_new_partitions() {
     let (_broker, client) = broker_with(NewTopic::new(TOPIC).partitions(1)).await;
     write(&client, 0, numbers(0..5)).await;
     let mut first = follow(&client, &[]).await;
@@ -33,7 +33,7 @@ async fn a_follower_continues_at_next_and_finds_new_partitions() {
 }
 
 #[tokio::test]
-async fn records_that_a_slow_receiver_misses_are_counted() {
+async fn live_tail_counts_the_records_it_skips_for_a_slow_client() {
     const RECORDS: u64 = 12_000;
     let (_broker, client) = broker_with(NewTopic::new(TOPIC).partitions(1)).await;
     write(&client, 0, (0..RECORDS).map(|n| format!("{n:1000}"))).await;
@@ -56,7 +56,7 @@ async fn records_that_a_slow_receiver_misses_are_counted() {
 }
 
 #[tokio::test]
-async fn the_death_of_a_leader_leaves_no_gap() {
+async fn live_tail_misses_no_records_when_the_partition_leader_is_killed() {
     let (mut cluster, client) = crate::tests::three_brokers().await;
     let admin = client.admin();
     create(&client, NewTopic::new(TOPIC).partitions(1).replicas(3)).await;

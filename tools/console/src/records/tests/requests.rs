@@ -7,7 +7,7 @@ use super::*;
 use crate::tests::{Browser, console_of};
 
 #[tokio::test]
-async fn filters_and_lines_cover_keys_headers_tombstones_and_binary_data() {
+async fn record_search_handles_keys_headers_tombstones_and_binary_data() {
     let (broker, client) = broker_with(NewTopic::new(TOPIC).partitions(1)).await;
     let records = [
         ProducerRecord::new(TOPIC, "ääa")
@@ -105,7 +105,7 @@ async fn filters_and_lines_cover_keys_headers_tombstones_and_binary_data() {
 }
 
 #[tokio::test]
-async fn a_record_is_sent_as_it_is_typed() {
+async fn the_send_form_produces_a_record_with_the_entered_key_value_and_headers() {
     let (broker, _client) = broker_with(NewTopic::new(TOPIC).partitions(2)).await;
     let console = console_of([broker.address()]);
     let browser = Browser::new(&console);

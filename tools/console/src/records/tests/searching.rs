@@ -113,7 +113,7 @@ fn record(number: u64) -> ProducerRecord {
 }
 
 #[tokio::test]
-async fn a_search_equals_a_plain_reader_across_transactions_and_uneven_partitions() {
+async fn a_search_of_a_transactional_topic_returns_the_same_records_as_a_consumer() {
     let (_broker, client) = broker_with(NewTopic::new(TOPIC).partitions(4)).await;
     let producer = client.producer().batch_records(23);
     let producer = producer.compression(Compression::Lz4);
@@ -148,7 +148,7 @@ async fn a_search_equals_a_plain_reader_across_transactions_and_uneven_partition
 }
 
 #[tokio::test]
-async fn a_search_crosses_the_gaps_of_a_compacted_topic() {
+async fn a_search_of_a_compacted_topic_returns_the_same_records_as_a_consumer() {
     let broker = EmbeddedBroker::start_with(|config| {
         config.storage.retention_check_interval = Duration::from_millis(100);
     });
@@ -177,7 +177,7 @@ async fn a_search_crosses_the_gaps_of_a_compacted_topic() {
 }
 
 #[tokio::test]
-async fn the_range_is_fixed_and_records_that_are_deleted_meanwhile_are_counted() {
+async fn a_search_reports_how_many_records_were_deleted_before_it_could_read_them() {
     let (_broker, client) = broker_with(NewTopic::new(TOPIC).partitions(1)).await;
     write(&client, 0, (0..1000).map(|n| n.to_string())).await;
     // Without a turn, each search stops after its first round.
@@ -212,7 +212,7 @@ async fn the_range_is_fixed_and_records_that_are_deleted_meanwhile_are_counted()
 }
 
 #[tokio::test]
-async fn a_partition_that_is_down_is_named_and_the_others_are_searched() {
+async fn a_search_reports_an_offline_partition_and_still_reads_the_others() {
     let (mut cluster, client) = crate::tests::three_brokers().await;
     let admin = client.admin();
     create(&client, NewTopic::new(TOPIC).partitions(3).replicas(1)).await;

@@ -8,7 +8,7 @@ use super::*;
 use crate::{Plan, Workload};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_probe_does_not_spin_while_its_broker_is_gone() {
+async fn the_workload_does_not_busy_loop_while_polling_a_killed_broker() {
     let mut broker = EmbeddedBroker::start().await.unwrap();
     let seeds = [broker.address().to_string()];
     let client = crate::workload::connect(&seeds, "test").await.unwrap();
