@@ -148,3 +148,17 @@ fn apply_on_a_secured_cluster_does_not_remove_the_callers_access() {
     let left = sh.run_as("ops", "acl list -o json").json();
     assert_eq!(len(&left), 1);
 }
+
+#[test]
+fn apply_names_the_users_that_it_creates_without_a_password() {
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let sh = Shell::new(&dir, &broker.address);
+    write_password(dir.path(), "shop", "first");
+    let text = format!("{FILE}[[user]]\nname = 'ann'\n[[user]]\nname = 'bob'\n");
+    fs::write(dir.path().join("f"), text).unwrap();
+    let first = sh.run("apply f");
+    first.ok_with("changes made");
+    first.stderr.assert_has("without a password: ann, bob;");
+    let again = sh.run("apply f");
+    assert!(!again.stderr.contains("without a password"), "{again:?}");
+}

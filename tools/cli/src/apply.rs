@@ -121,6 +121,7 @@ async fn apply(args: &ApplyArgs, path: &Path) -> Outcome {
     if applies {
         confirm_deletions(&plan, args)?;
         execute(&admin, &plan.changes, args).await?;
+        note_missing_passwords(&plan.changes);
     }
     let changes = output::count(plan.changes.len() as u64, "change");
     if json {
@@ -138,6 +139,20 @@ async fn apply(args: &ApplyArgs, path: &Path) -> Outcome {
     }
     let is_settled = !args.dry_run || plan.changes.is_empty();
     Ok(Exit::ok_or_findings(is_settled))
+}
+
+/// An exported file has no passwords. That is no error, because a user may have a certificate instead.
+fn note_missing_passwords(changes: &[Change]) {
+    let names = changes.iter().filter_map(|change| match change {
+        Change::CreateUser(name, edit) if edit.password.is_none() => Some(name.as_str()),
+        _ => None,
+    });
+    let names = names.collect::<Vec<_>>().join(", ");
+    if !names.is_empty() {
+        output::note(format_args!(
+            "note: users created without a password: {names}; unless they use certificates or tokens, run `highwater user password NAME`"
+        ));
+    }
 }
 
 /// Reports every problem, and returns the failure that ends the run.
