@@ -27,6 +27,25 @@ fn config_check_accepts_a_valid_file_and_lists_the_errors_of_an_invalid_one() {
 }
 
 #[test]
+fn config_check_warns_of_each_certificate_or_key_file_that_cannot_be_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, data) = (dir.path().join("closed.toml"), dir.path().join("data"));
+    let text = "security.mode = 'on'
+        broker.tls.certificate.file = 'present.pem'
+        broker.tls.key.file = 'missing.key'
+        broker.tls.trust.file = '.'
+        tls.crl.file = 'data/security/node-1/revoked.pem'
+        security.first.user.password.file = 'deleted.password'
+        audit.file = 'audit.log'";
+    std::fs::write(&file, format!("data.dir = '{}'\n{text}", data.display())).unwrap();
+    std::fs::write(dir.path().join("present.pem"), "").unwrap();
+    let said = run_args(&["config", "check", file.to_str().unwrap()]).ok();
+    said.assert_has("warning: `broker.tls.key.file`: cannot read");
+    said.assert_has("warning: `broker.tls.trust.file`: cannot read");
+    assert_eq!(said.matches("cannot read").count(), 2, "{said}");
+}
+
+#[test]
 fn config_explain_shows_the_default_value_and_origin_of_a_setting() {
     let text = run("config explain retention.ms").ok();
     text.assert_has_all(&["HIGHWATER_RETENTION_MS", "default"]);

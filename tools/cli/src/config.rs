@@ -1,15 +1,20 @@
 //! `highwater config`: checks a broker's configuration, and explains settings.
 
-use std::path::PathBuf;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use highwater_config::{ConfigErrors, Explanation, LoadOptions, Loaded, explain, load};
+use highwater_config::{
+    BrokerConfig, ConfigErrors, Explanation, LoadOptions, Loaded, explain, load,
+};
 use serde_json::json;
 
 use crate::exit::{Exit, Failure, Outcome};
 use crate::options::OutputArgs;
 use crate::output::{self, Column, Rows};
+use crate::security::single;
 
 /// Arguments of `highwater config`.
 #[derive(Debug, Args)]
@@ -83,6 +88,7 @@ fn run_check(args: &CheckArgs, json: bool) -> Outcome {
         Ok(mut loaded) => match highwater_broker::check_security_mode(&loaded.config) {
             Ok(warning) => {
                 loaded.warnings.extend(warning);
+                loaded.warnings.extend(unreadable_files(&loaded.config));
                 let store = highwater_broker::check_store(&loaded.config).err();
                 (
                     Vec::from_iter(store.map(|error| error.to_string())),
@@ -111,6 +117,44 @@ fn run_check(args: &CheckArgs, json: bool) -> Outcome {
         output::print(text)?;
     }
     Ok(Exit::ok_or_findings(is_valid))
+}
+
+/// A warning for each file of certificates or keys that cannot be read. It is no fault, because the configuration may be
+/// meant for another machine.
+fn unreadable_files(config: &BrokerConfig) -> Vec<String> {
+    let (tls, oidc) = (&config.tls, &config.login.oidc);
+    let oidc_trust = oidc.keys_url.is_some().then_some(&oidc.trust_file);
+    let files = [
+        ("broker.tls.certificate.file", tls.node_certificate.as_ref()),
+        ("broker.tls.key.file", tls.node_key.as_ref()),
+        ("broker.tls.trust.file", tls.node_trust.as_ref()),
+        ("tls.certificate.file", tls.certificate.as_ref()),
+        ("tls.key.file", tls.key.as_ref()),
+        ("tls.trust.file", tls.user_trust.as_ref()),
+        ("tls.crl.file", tls.revocations.as_ref()),
+        ("console.trust.file", config.console.trust.as_ref()),
+        ("oidc.keys.file", oidc.keys_file.as_ref()),
+        ("oidc.trust.file", oidc_trust),
+        ("tier.trust.file", config.tier.trust_file.as_ref()),
+    ];
+    let warnings = files.into_iter().filter_map(|(key, path)| {
+        let path = path.filter(|path| !single::may_create(config, path))?;
+        let error = check_readable(path).err()?;
+        Some(format!("`{key}`: cannot read {}: {error}", path.display()))
+    });
+    warnings.collect()
+}
+
+/// Opens only regular files, because opening a pipe waits for its writer.
+fn check_readable(path: &Path) -> io::Result<()> {
+    let metadata = fs::metadata(path)?;
+    if metadata.is_dir() {
+        return Err(io::ErrorKind::IsADirectory.into());
+    }
+    if metadata.is_file() {
+        File::open(path)?;
+    }
+    Ok(())
 }
 
 fn run_explain(args: &ExplainArgs, json: bool) -> Outcome {
@@ -194,7 +238,7 @@ pub(crate) fn first_sentence(doc: &str) -> &str {
 }
 
 /// The configuration that a broker would have with this file and this environment.
-pub(crate) fn of_broker(file: Option<PathBuf>) -> Result<highwater_config::BrokerConfig, Failure> {
+pub(crate) fn of_broker(file: Option<PathBuf>) -> Result<BrokerConfig, Failure> {
     let loaded = load(&LoadOptions::from_process(file));
     Ok(loaded.map_err(|errors| failure(&errors))?.config)
 }

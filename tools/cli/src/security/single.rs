@@ -1,7 +1,7 @@
 //! `highwater broker --secure`: one broker that makes and renews its own certificates, in `security/` of its data directory.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use highwater_client::NodeId;
 use highwater_config::{BrokerConfig, Origin, Origins};
@@ -29,6 +29,14 @@ pub(crate) struct Secured {
 /// Whether the data directory is that of a broker which has run with `--secure`.
 pub(crate) fn has_run_closed(config: &BrokerConfig) -> bool {
     config.data_dir.join(DIR).exists()
+}
+
+/// Whether the file is in the directory that a first start with `--secure` has yet to create.
+pub(crate) fn may_create(config: &BrokerConfig, file: &Path) -> bool {
+    let dir = std::path::absolute(config.data_dir.join(DIR)).ok();
+    let paths = std::path::absolute(file).ok().zip(dir);
+    let is_inside = paths.is_some_and(|(file, dir)| file.starts_with(dir));
+    is_inside && config.seeds.is_empty() && !has_run_closed(config)
 }
 
 /// Refuses to open a closed broker because the flag was forgotten. Users that anybody creates meanwhile would stay valid.
