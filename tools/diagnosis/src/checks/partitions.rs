@@ -279,6 +279,16 @@ fn leader_skew(survey: &Survey) -> Part<Option<Seen>> {
     let Some((&(most, busiest), &(least, idlest))) = extremes else {
         return Ok(None);
     };
+    // The leaderships of a broker that is down fall unevenly to the others, and no election gives them back.
+    let serves = |node: NodeId| leaders.iter().any(|(_, id)| *id == node);
+    let topics = survey.topics.iter().flatten();
+    let can_elect = topics.flat_map(|topic| &topic.partitions).any(|partition| {
+        let preferred = partition.replicas.first().copied();
+        preferred != partition.leader && preferred.is_some_and(serves)
+    });
+    if !can_elect && survey.brokers()?.iter().any(|broker| broker.fenced) {
+        return Ok(None);
+    }
     let is_skewed = most > 2 * least && most - least >= LEADERS_APART_MIN;
     let most = count(most as u64, "partition");
     let predicate = format!("leads {most}, and broker {idlest} leads {least}");

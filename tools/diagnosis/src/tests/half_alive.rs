@@ -143,3 +143,14 @@ async fn a_cluster_whose_leaders_are_not_known_is_not_called_healthy() {
     assert!(find(&one_is_down, "broker-down").is_some());
     assert_eq!(Report::of(&one_is_down).verdict.state, State::Unknown);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn uneven_leaders_are_not_reported_while_a_broker_is_down_and_nothing_can_be_elected() {
+    let healthy = healthy().await;
+    for (responding, is_reported) in [(3, true), (2, false)] {
+        let mut survey = three(&healthy, responding, &[]);
+        let brokers = &mut survey.cluster.as_mut().unwrap().brokers;
+        (brokers[0].leaders, brokers[1].leaders) = (30, 5);
+        assert_eq!(find(&survey, "leader-skew").is_some(), is_reported);
+    }
+}
