@@ -53,6 +53,9 @@ impl From<ConnectError> for Failure {
             ConnectError::Login { .. } | ConnectError::Tls { .. } => failure.exit(Exit::Denied),
             ConnectError::Refused { code: ErrorCode::AuthenticationRequired, .. } => failure.exit(Exit::Denied)
                 .hint("name a client.toml with --client-config or HIGHWATER_CLIENT_CONFIG, or use --tls-trust"),
+            ConnectError::Refused { code: ErrorCode::Busy, .. } => failure
+                .hint("try again in a moment; if the broker is starting, its log names what it waits for, such as a seed")
+                .of_broker(ErrorCode::Busy),
             ConnectError::Refused { code, .. } => failure.of_broker(*code),
             _ => failure,
         }
@@ -373,6 +376,17 @@ mod tests {
             (Exit::Error, "ConnectFailed")
         );
         assert!(failure.hint.unwrap().contains("highwater broker"));
+    }
+
+    #[test]
+    fn the_hint_for_a_broker_that_waits_for_its_cluster_points_to_its_log() {
+        let failure = Failure::from(ConnectError::Refused {
+            address: "h:1".into(),
+            code: ErrorCode::Busy,
+            message: "the broker does not belong to a cluster yet".into(),
+        });
+        assert_eq!((failure.exit, failure.code.as_ref()), (Exit::Error, "Busy"));
+        assert!(failure.hint.unwrap().contains("its log names"));
     }
 
     #[test]
