@@ -21,7 +21,8 @@ async fn a_new_broker_with_an_already_registered_node_id_is_refused_with_a_hint(
         config.seeds = seeds;
         config.node_id = Some(NodeId::new(3));
     });
-    assert_fails(started.await, &["node id 3", "node remove 3 --force"]);
+    let advice = ["node id 3", "node replace 3 --with", "does not free the id"];
+    assert_fails(started.await, &advice);
     cluster.restart(2).await.unwrap();
     cluster.shutdown().await.unwrap();
 }

@@ -29,7 +29,8 @@ pub(crate) fn fixes(code: &str, subjects: &[Subject], survey: &Survey) -> Vec<Fi
     let case = Case { subjects, survey };
     let (purpose, commands) = match code {
         "broker-down" => (
-            "Only if the broker will never come back; partitions without another replica are lost",
+            "If its disk or machine is lost, start a broker with a new id and run `highwater node replace OLD --with NEW`. \
+             Remove it only if it will never come back; its id is not freed, and partitions without another replica are lost",
             case.remove_brokers(),
         ),
         "partition-offline" => (

@@ -212,7 +212,8 @@ pub enum ControllerError {
     #[error(
         "node id {node_id} belongs to a node with another data directory ({directory}): set \
          another node.id, or none so that the cluster chooses one; if the old node's data is lost, \
-         remove it first with `node remove {node_id} --force`"
+         run `node replace {node_id} --with NEW` once this broker has its new id \
+         (`node remove {node_id} --force` does not free the id)"
     )]
     NodeIdTaken {
         /// The id.

@@ -117,6 +117,8 @@ async fn removing_a_broker_is_suggested_only_if_neither_client_nor_peers_hear_fr
     let fixes = |survey: &Survey| find(survey, "broker-down").unwrap().fixes.len();
     let mut survey = three(&healthy, 2, &[(1, "peer_heard", THIRD, 0)]);
     assert_eq!(fixes(&survey), 1);
+    let purpose = find(&survey, "broker-down").unwrap().fixes[0].purpose;
+    assert!(purpose.contains("node replace"), "{purpose}");
     let response = third_load(&mut three(&healthy, 3, &[])).clone();
     survey.inactive.push(response);
     assert_eq!(fixes(&survey), 0);
