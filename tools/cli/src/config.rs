@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::options::OutputArgs;
 use crate::output::{self, Column, Rows};
-use crate::security::single;
+use crate::security;
 
 /// Arguments of `highwater config`.
 #[derive(Debug, Args)]
@@ -138,7 +138,7 @@ fn unreadable_files(config: &BrokerConfig) -> Vec<String> {
         ("tier.trust.file", config.tier.trust_file.as_ref()),
     ];
     let warnings = files.into_iter().filter_map(|(key, path)| {
-        let path = path.filter(|path| !single::may_create(config, path))?;
+        let path = path.filter(|path| !security::may_create(config, path))?;
         let error = check_readable(path).err()?;
         Some(format!("`{key}`: cannot read {}: {error}", path.display()))
     });

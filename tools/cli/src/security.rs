@@ -14,7 +14,7 @@ use highwater_security::pki::{Holder, Pki, Rotation};
 use serde_json::json;
 
 use self::directory::Node;
-pub(crate) use self::single::{Secured, check_stays_closed, has_run_closed, secure};
+pub(crate) use self::single::{Secured, check_stays_closed, has_run_closed, may_create, secure};
 use crate::connect::Session;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::options::{ConnectArgs, OutputArgs, parse_duration};
