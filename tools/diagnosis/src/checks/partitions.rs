@@ -284,7 +284,7 @@ fn leader_skew(survey: &Survey) -> Part<Option<Seen>> {
     let topics = survey.topics.iter().flatten();
     let can_elect = topics.flat_map(|topic| &topic.partitions).any(|partition| {
         let preferred = partition.replicas.first().copied();
-        preferred.is_some_and(|node| node != partition.leader && serves(node))
+        preferred != partition.leader && preferred.is_some_and(serves)
     });
     if !can_elect && survey.brokers()?.iter().any(|broker| broker.fenced) {
         return Ok(None);
