@@ -418,6 +418,9 @@ impl Recovery<'_> {
         let last = progress.segments.last();
         let found = ClosedLog::new(checkpoint.log_start, progress.expected, last);
         self.mark(&found, &mut progress)?;
+        let unconfirmed = known.epochs.as_ref().and_then(|file| {
+            proofs::first_unconfirmed(&progress.epochs, file, checkpoint.log_start)
+        });
         let known_epochs = known.epochs.unwrap_or_default();
         let (segments, end) = (progress.segments, progress.expected);
         let (mut epochs, mut report) = (progress.epochs, progress.report);
@@ -429,7 +432,10 @@ impl Recovery<'_> {
         }
         epochs.truncate_prefix(checkpoint.log_start);
         checkpoint.recovery_point = point;
-        checkpoint.high_watermark = checkpoint.high_watermark.min(end);
+        checkpoint.high_watermark = checkpoint
+            .high_watermark
+            .min(end)
+            .min(unconfirmed.unwrap_or(end));
         let producers = self.producers(&known.producers, &segments, end)?;
         report.producer_scanned_bytes = producers.scanned_bytes;
         report.segments = segments.len();

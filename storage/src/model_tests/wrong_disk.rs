@@ -212,3 +212,28 @@ fn recovery_detects_a_stale_leader_epoch_file_and_restores_the_latest_epoch() {
     assert_eq!(harness.log().latest_epoch(), Some(LeaderEpoch::new(2)));
     harness.check_recovered("with an older file");
 }
+
+#[test]
+fn recovery_detects_a_changed_epoch_in_the_last_synced_batch_with_or_without_an_index() {
+    for has_index in [true, false] {
+        let mut harness = Harness::with_flushed(4, 1, 200);
+        let intact_end = harness.log().end();
+        let position = usize::try_from(harness.log().size_bytes()).unwrap();
+        harness.append(1, 1, 100).unwrap();
+        harness.log().checkpoint_high_watermark(harness.log().end());
+        harness.flush().unwrap();
+        harness.kill();
+        let segment = first_segment(&dir());
+        // Bytes 12 to 16 of a batch are its leader epoch.
+        harness.disk.corrupt(&segment, position + 14, 0x20).unwrap();
+        if !has_index {
+            harness.disk.lose_file(&segment.with_extension("index"));
+        }
+        let report = harness.open().unwrap();
+        assert!(
+            report.index_rebuilt && harness.log().is_suspect(),
+            "{has_index}"
+        );
+        assert_eq!(harness.log().high_watermark_checkpoint(), intact_end);
+    }
+}

@@ -116,10 +116,6 @@ impl Recovery<'_> {
             // Then either the file is older than the checkpoint, or that field of the batch has changed.
             is_contradicted = Some(epoch) != epochs.epoch_before(point.offset);
         }
-        if is_contradicted {
-            progress.suspicion =
-                Some("its batches have other epochs than the file `leader-epochs`");
-        }
         let resumed = resumed.filter(|_| !is_contradicted);
         let (mut index, mut newest) = (IndexBuilder::default(), None);
         let mut start = ScanStart {
@@ -162,6 +158,19 @@ impl Recovery<'_> {
         if end.offset < wanted || unreadable {
             let expected = point.position.max(end.position + 1);
             return Err(end.damage(path, expected, point.offset).into());
+        }
+        // Without a usable index, only the scan has found the last batch before the recovery point.
+        if point.segment == base
+            && point.offset > start.offset.max(known.checkpoint.log_start)
+            && point.offset <= end.offset
+            && let Some(file) = &known.epochs
+        {
+            is_contradicted |=
+                progress.epochs.epoch_before(point.offset) != file.epoch_before(point.offset);
+        }
+        if is_contradicted {
+            progress.suspicion =
+                Some("its batches have other epochs than the file `leader-epochs`");
         }
         // A torn write leaves no whole batch with an earlier epoch. The epoch of the batch before it may be the wrong one.
         if matches!(end.stopped_by, Some(DamageKind::EpochWentBack { .. })) {

@@ -5,6 +5,7 @@ use highwater_protocol::ids::{LeaderEpoch, Offset};
 use super::{Progress, Recovery};
 use crate::checkpoint::RecoveryPoint;
 use crate::disk::DiskFile;
+use crate::epoch_checkpoint::EpochCache;
 use crate::error::IoError;
 use crate::identity::ClosedLog;
 use crate::mutant::{Mutant, is_on};
@@ -73,4 +74,17 @@ pub(super) fn verified_epoch(
     let mut last = None;
     let end = scan(file, start, |_, header| last = header.leader_epoch);
     last.filter(|_| end.position == point.position)
+}
+
+/// The first offset whose batch has another epoch than the epoch file says. No checksum covers the epoch of a batch, so from
+/// there on the log may differ from what was committed.
+pub(super) fn first_unconfirmed(
+    found: &EpochCache,
+    file: &EpochCache,
+    log_start: Offset,
+) -> Option<Offset> {
+    let starts = found.entries().iter().chain(file.entries());
+    let starts = starts.map(|(_, start)| log_start.max(*start));
+    let differing = starts.filter(|start| found.epoch_at(*start) != file.epoch_at(*start));
+    differing.min()
 }
