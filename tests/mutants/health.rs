@@ -32,6 +32,9 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
         BusyBrokerIsAccused => {
             &["a_rise_in_link_latency_is_reported_but_a_distant_or_busy_broker_is_not"]
         }
+        SlowDiskHidesCut => {
+            &["a_broker_with_a_slow_disk_detects_two_simultaneous_link_failures_together"]
+        }
         SilenceIsRecovery => &["a_hung_disk_stays_marked_down_when_its_broker_is_isolated"],
         StallingPartRecovers => {
             &["a_slow_disk_is_still_reported_while_another_brokers_disk_is_briefly_just_as_slow"]

@@ -295,11 +295,18 @@ impl Monitor {
     fn judge_links(&mut self) {
         let (me, round) = (self.me, self.round);
         let quickest_ms = compared(self.quickest_link_ms());
+        // A broker that another one cannot call must judge its other links without delay, or it would blame that one alone.
+        let is_accused = self.peers.values().any(|peer| {
+            let back = peer.link_to(me, round);
+            back.is_some_and(|back| back.condition == Condition::Down)
+        }) && !is_on(HealthMutant::SlowDiskHidesCut);
         // Probes are answered by threads that also append, and so may wait for a disk. If this broker's is slow, so may
         // theirs be, unless the comparison has shown that they are not.
         let silence_min_ms = match self.disk.condition() {
-            Condition::Sound | Condition::Held => compared(self.disk.latency_ms()) * DOWN_FACTOR,
-            Condition::Slow | Condition::Down => 0,
+            Condition::Sound | Condition::Held if !is_accused => {
+                compared(self.disk.latency_ms()) * DOWN_FACTOR
+            }
+            _ => 0,
         };
         // Brokers that fail together are found in one round, so that they leave the ISRs together.
         let is_next = |peer: &Peer| peer.link.missed() == ROUNDS_PER_PATIENCE - 1;

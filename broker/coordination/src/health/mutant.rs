@@ -22,6 +22,8 @@ highwater_protocol::mutants! {
     ProbesAreSmall,
     /// A link counts as slow although the calls in its other direction are quick.
     BusyBrokerIsAccused,
+    /// A broker with a slow disk excuses the silence of one broker although another one cannot call it.
+    SlowDiskHidesCut,
     /// A part that is down recovers without an answer when the other parts fall silent too.
     SilenceIsRecovery,
     /// A slow part is said to work again although it has stalled lately.

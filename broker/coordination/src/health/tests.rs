@@ -565,3 +565,15 @@ fn a_broker_does_not_mistake_a_dead_voter_or_a_slow_election_for_its_own_network
     assert!(!is_shut_out(&[(2, 1), (3, 1)]), "broker 1 is dead");
     assert!(!is_shut_out(&[]), "an election takes long");
 }
+
+#[test]
+fn a_broker_with_a_slow_disk_detects_two_simultaneous_link_failures_together() {
+    let mut world = World::of(3);
+    world.disk_ms = |id| if id == 2 { 1500 } else { 2 };
+    world.link_ms = |from, to, _| match (from, to) {
+        (_, 2) | (2, 3) => NEVER,
+        _ => 2,
+    };
+    world.pass(3500);
+    assert_eq!(world.calls(2), [(1, 2, Down), (2, 3, Down)]);
+}
