@@ -170,7 +170,12 @@ impl Partition {
         let (topic_id, partition) = (meta.topic_id, meta.partition);
         let failures = Arc::clone(&opened.failures);
         log.on_offline(move || failures.mark((topic_id, partition)));
-        let known = log.high_watermark_checkpoint().max(log.log_start());
+        // A log may start late only because the disk has lost its first segments, which proves no commit.
+        let known = if log.is_suspect() {
+            Offset::ZERO
+        } else {
+            log.high_watermark_checkpoint().max(log.log_start())
+        };
         Arc::new(Self {
             topic: opened.topic,
             topic_id,

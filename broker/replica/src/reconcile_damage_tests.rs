@@ -37,6 +37,7 @@ fn a_replica_that_lost_the_start_of_its_log_is_reported_and_rebuilt() {
         assert_eq!(report(engine, &image), (1, Some(BrokerEpoch::new(10))));
     });
     assert!(broker.held().unwrap().is_offline());
+    assert_eq!(broker.held().unwrap().high_watermark(), Offset::ZERO);
     broker.reconcile.note_unused(&broker.image);
     broker.change(&[partition(3, OTHER, &[ME, OTHER], &[OTHER])]);
     assert_eq!(broker.reconcile.rebuild_all(&broker.image, &now), 1);
@@ -67,6 +68,7 @@ fn a_sole_replica_becomes_leader_even_if_its_oldest_records_were_lost_from_disk(
         let held = broker.held().unwrap();
         assert_eq!(held.leads_in(), Some(LeaderEpoch::new(2)));
         assert_eq!(held.log().log_start(), Offset::new(1));
+        assert!(held.high_watermark() >= Offset::new(1));
         assert!(!held.log().is_suspect());
     }
 }

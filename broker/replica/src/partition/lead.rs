@@ -213,6 +213,8 @@ impl Partition {
         let mut state = self.state.lock();
         state.is_renewing = false;
         state.unwritten_epoch = unwritten_epoch;
+        // A suspect log has opened without a high watermark. If it is elected, its start counts.
+        let committed = self.high_watermark().max(self.log.log_start());
         let mut leader = PartitionLeader::new(TakeOver {
             node: lead.node,
             epoch: lead.epoch,
@@ -221,7 +223,7 @@ impl Partition {
             session_ms: lead.session_ms,
             log_end: self.log.end(),
             durable_end: self.log.durable_end(),
-            high_watermark: self.high_watermark().max(self.tier_end()),
+            high_watermark: committed.max(self.tier_end()),
             now,
         });
         leader.on_trimmed(self.log_start());
