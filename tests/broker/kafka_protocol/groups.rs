@@ -188,13 +188,23 @@ async fn list_groups_is_refused_if_the_response_would_be_too_large() {
     let mut many = RawClient::hello(broker.address());
     let commit = |number: usize| commit_request(&format!("{number:0>255}"), topic_id, 0);
     for first in (0..GROUPS).step_by(AT_ONCE) {
-        for number in first..first + AT_ONCE {
-            many.send(&commit(number));
-        }
-        for _ in 0..AT_ONCE {
-            let done = many.any_answer::<m::OffsetCommitRequest>().unwrap();
-            assert_eq!(done.topics[0].partitions[0].error, ErrorCode::None);
-        }
+        // A coordinator that a busy disk has stalled asks its clients to try again.
+        until("the coordinator takes the commits", || {
+            for number in first..first + AT_ONCE {
+                many.send(&commit(number));
+            }
+            let mut is_done = true;
+            for _ in 0..AT_ONCE {
+                match many.any_answer::<m::OffsetCommitRequest>() {
+                    Ok(done) => assert_eq!(done.topics[0].partitions[0].error, ErrorCode::None),
+                    Err(refused) => {
+                        assert!(refused.code.is_retriable(), "{refused:?}");
+                        is_done = false;
+                    }
+                }
+            }
+            is_done
+        });
     }
     let mut request = ListGroupsRequest::default();
     assert_eq!(client.ask(&request, 5).error_code, INVALID_REQUEST);
