@@ -144,10 +144,9 @@ impl ActiveController {
                 let since_ms = before.lacking_since_ms.get(&leader).copied();
                 let since_ms = since_ms.unwrap_or(now.now_ms);
                 teams.lacking_since_ms.insert(leader, since_ms);
-                if !has_lasted(
-                    since_ms,
-                    self.settle_ms(&standings, topic, partition, election),
-                ) {
+                let settle_ms = self.settle_ms(&standings, topic, partition, election);
+                let is_unheard = matches!(election, Election::Node(node) if !self.has_heard(node));
+                if is_unheard || !has_lasted(since_ms, settle_ms) {
                     continue;
                 }
                 if election == Election::Nobody {
@@ -195,6 +194,13 @@ impl ActiveController {
         records
     }
 
+    /// Whether this controller has had a heartbeat of a broker. Until then it takes the broker for active, although that may have
+    /// restarted, and will lose its leaderships when it registers.
+    fn has_heard(&self, node: NodeId) -> bool {
+        let vitals = self.memory.registry.vitals(node);
+        vitals.is_some_and(|vitals| vitals.has_reported) || is_on(HealthMutant::UnheardBrokerLeads)
+    }
+
     /// For how long a leader must have lacked its team before this election.
     fn settle_ms(
         &self,
@@ -239,29 +245,22 @@ impl ActiveController {
         if present.0 < Condition::Slow || mutant::is_on(Mutant::LeaderWithoutTeamStays) {
             return None;
         }
-        // A new controller takes every broker for active, also one that has restarted and will be fenced when it registers.
-        let can_lead = |node: &&NodeId| {
-            let vitals = self.memory.registry.vitals(**node);
-            let was_heard = vitals.is_some_and(|vitals| vitals.has_reported);
-            standings.is_active(**node) && (was_heard || is_on(HealthMutant::UnheardBrokerLeads))
-        };
+        let is_active = |node: &&NodeId| standings.is_active(**node);
         // A successor that the former leader can fetch from need not wait for it.
         let rank = |node: &&NodeId| {
             (
+                strength(**node) >= present,
+                !self.has_heard(**node),
                 strength(**node),
                 partition.removing.contains(node),
                 self.health.link(leader, **node),
             )
         };
-        let active = partition
-            .isr
-            .iter()
-            .filter(|node| standings.is_active(**node));
-        if active.clone().map(|node| strength(*node)).min()? < present {
-            let best = *active.filter(can_lead).min_by_key(rank)?;
-            return (strength(best) < present).then_some(Election::Node(best));
+        let best = *partition.isr.iter().filter(is_active).min_by_key(rank)?;
+        if strength(best) < present {
+            return Some(Election::Node(best));
         }
-        let mut eligible = partition.elr.iter().filter(can_lead);
+        let mut eligible = partition.elr.iter().filter(is_active);
         (may_vacate && eligible.any(|node| strength(*node).0 < present.0))
             .then_some(Election::Nobody)
     }

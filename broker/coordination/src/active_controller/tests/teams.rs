@@ -203,3 +203,16 @@ fn the_preferred_leader_is_restored_only_after_its_network_connectivity_is_stabl
     bed.pass(A_WHILE);
     assert_eq!(bed.leader(), Some(2));
 }
+
+#[test]
+fn waiting_for_a_successors_first_heartbeat_does_not_delay_the_election_further() {
+    let mut bed = Bed::with_partition(None);
+    bed.term = Some(2);
+    bed.alive.retain(|id| *id <= 2);
+    bed.sees(&[(2, 2, Condition::Slow)]);
+    bed.pass(8 * TICK);
+    assert_eq!(bed.leader(), Some(2));
+    bed.alive.extend([3, 4]);
+    bed.pass(TICK);
+    assert_eq!(bed.leader(), Some(3));
+}
