@@ -673,14 +673,15 @@ mod tests {
     #[test]
     fn the_sigbus_handler_ignores_a_fault_outside_the_current_mmap_write() {
         let takes_stores = AtomicBool::new(true);
+        let page = page_bytes();
         let store = Store {
             base: std::ptr::null_mut(),
-            range: 4096..8192,
+            range: page..2 * page,
             file: -1,
             takes_stores: &raw const takes_stores,
             is_diverted: AtomicBool::new(false),
         };
-        assert!(!store.divert(4095) && !store.divert(8192));
+        assert!(!store.divert(page - 1) && !store.divert(2 * page));
         assert!(takes_stores.load(Ordering::SeqCst));
     }
 

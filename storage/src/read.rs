@@ -62,6 +62,8 @@ impl Log {
         bound: Offset,
         bytes_max: usize,
     ) -> Result<ReadSlice, ReadError> {
+        // The end is read before the list, which then has every segment below it.
+        let bound = bound.min(self.end());
         loop {
             let segments = self.segment_list();
             if let Some(slice) = self.read_listed(&segments, from, bound, bytes_max)? {
@@ -81,6 +83,8 @@ impl Log {
         bound: Offset,
         bytes_max: usize,
     ) -> Result<(ReadSlice, Vec<AbortedTransaction>), ReadError> {
+        // As in `read`, the end is read before the list.
+        let bound = bound.min(self.end());
         loop {
             // Compaction removes the records of an aborted transaction first, and later its marker together with the
             // entry in the list. Records and entries of different moments would not fit together: readers would get

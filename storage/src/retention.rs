@@ -60,9 +60,11 @@ impl Log {
     #[must_use]
     pub fn evictable(&self, policy: &Policy, now: ExpiryTime, bound: Offset) -> Option<Offset> {
         let list = self.dated_segments(now.stamp());
-        let infos = list.iter().map(|segment| SegmentInfo {
-            max_timestamp_ms: Some(segment.written_ms()),
-            ..SegmentInfo::of(segment)
+        let infos = list.iter().map(|segment| {
+            // The end is read first, so that the time covers all records before it.
+            let mut info = SegmentInfo::of(segment);
+            info.max_timestamp_ms = Some(segment.written_ms());
+            info
         });
         let now = ExpiryTime::exact(now.due());
         plan(&infos.collect::<Vec<_>>(), policy, now, bound).filter(|to| *to > self.log_start())

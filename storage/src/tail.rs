@@ -182,7 +182,8 @@ impl Tail {
 
     /// Whether space is allocated up to `end`.
     pub(crate) fn has_room(&self, end: u64) -> bool {
-        end <= self.allocated.load(Ordering::Relaxed)
+        // The load must acquire: another thread may have grown the file, and the caller relies on the map being writable that far.
+        end <= self.allocated()
     }
 
     /// Whether a recent append was large, so that appends use `write` instead of copying into the map.
