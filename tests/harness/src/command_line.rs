@@ -171,14 +171,25 @@ pub fn wait(child: &mut Child) -> ExitStatus {
 
 /// The status of a process that exits in time; `None` if it had to be killed.
 fn exit_or_kill(child: &mut Child, deadline: Duration) -> Option<ExitStatus> {
+    let status = exit_within(child, deadline);
+    if status.is_none() {
+        // A command that has started brokers stops them only if it can handle the signal.
+        signal(child, rustix::process::Signal::TERM);
+        if exit_within(child, Duration::from_secs(5)).is_none() {
+            child.kill().unwrap();
+            child.wait().unwrap();
+        }
+    }
+    status
+}
+
+fn exit_within(child: &mut Child, deadline: Duration) -> Option<ExitStatus> {
     let started = Instant::now();
     loop {
         if let Some(status) = child.try_wait().unwrap() {
             return Some(status);
         }
         if started.elapsed() > deadline {
-            child.kill().unwrap();
-            child.wait().unwrap();
             return None;
         }
         std::thread::sleep(Duration::from_millis(5));
