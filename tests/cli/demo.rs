@@ -103,9 +103,11 @@ fn data_directories_kept_by_the_cluster_demo_pass_log_verify() {
     let (files, temporary) = (files(), tempfile::tempdir().unwrap());
     let mut command = command("demo --nodes 3 --duration 2s --keep --files");
     command.arg(files.path()).env("TMPDIR", temporary.path());
+    command.args(["--set", "replica.lag.time.max=3s"]);
     let demo = run_command(&mut command, b"");
     let told = demo.stderr.clone();
     demo.ok();
+    assert!(!told.contains("replica.lag.time.max=2s"), "{told}");
     let place = |line| Some(str::split_once(line, " is kept in ")?.1);
     let kept: Vec<&str> = told.lines().filter_map(place).collect();
     assert_eq!(kept.len(), 3, "{told}");
@@ -140,4 +142,7 @@ fn the_demo_refuses_invalid_arguments() {
     }
     run("demo --duration 1s").fails(64);
     run("demo --files /nowhere").fails(1);
+    run("demo --set no.such.setting=1")
+        .fails(1)
+        .assert_has("no.such.setting");
 }

@@ -10,13 +10,27 @@ use tokio::task::block_in_place;
 use crate::exit::{Exit, Failure};
 
 /// Short time-outs, so that a short run sees complete failovers. `--set` overrides them.
-pub(crate) const SETTINGS: [&str; 5] = [
+const SHORT_TIMEOUTS: [&str; 5] = [
     "cluster.heartbeat.interval=100ms",
     "cluster.session.timeout=1500ms",
     "cluster.election.timeout=500ms",
     "replica.lag.time.max=2s",
     "replica.fetch.wait.max=200ms",
 ];
+
+/// The short time-outs that none of these settings overrides.
+pub(crate) fn short_timeouts(settings: &[String]) -> Vec<String> {
+    let is_overridden = |timeout: &str| {
+        let key = timeout.split('=').next();
+        settings
+            .iter()
+            .any(|setting| setting.split('=').next() == key)
+    };
+    let kept = SHORT_TIMEOUTS
+        .into_iter()
+        .filter(|timeout| !is_overridden(timeout));
+    kept.map(str::to_owned).collect()
+}
 
 /// A cluster of broker processes, which are killed when it is dropped. Its methods block the
 /// calling thread, and the runtime moves other tasks to another thread.
@@ -47,7 +61,7 @@ impl Brokers {
         let listen = listen.map_err(|error| failed("no free port", error))?;
         let listen: Vec<String> = listen.iter().map(ToString::to_string).collect();
         let store = format!("tier.store=file://{}", dir.path().join("store").display());
-        let settings = [&SETTINGS.map(str::to_owned)[..], &[store], settings].concat();
+        let settings = [&short_timeouts(settings)[..], &[store], settings].concat();
         // After Ctrl-C the run ends cleanly, which needs the brokers.
         let plan = ClusterPlan {
             program: &program,

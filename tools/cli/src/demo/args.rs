@@ -22,7 +22,10 @@ Examples:
   highwater demo --nodes 3                    # three brokers: kill a leader, watch the failover
   highwater demo --nodes 3 --duration 1m
   highwater demo --nodes 5 --keep --files ~/src
-  highwater demo --nodes 3 2>/dev/null        # only the verdict";
+  highwater demo --nodes 3 2>/dev/null        # only the verdict
+
+The brokers have short time-outs. If they keep electing leaders on a slow machine, give them more time:
+  highwater demo --nodes 3 --set cluster.election.timeout=3s --set cluster.session.timeout=9s";
 
 /// Arguments of `highwater demo`.
 #[derive(Debug, Args)]
@@ -40,6 +43,9 @@ pub(crate) struct DemoArgs {
     /// Keep the data directories, and print their paths
     #[arg(long)]
     pub(crate) keep: bool,
+    /// A setting of the brokers; can be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub(crate) set: Vec<String>,
     /// Directory with text files to send; every user of this machine can read them in the console
     /// [default: /usr/include, /usr/share/doc, or generated text]
     #[arg(long, value_name = "DIR")]

@@ -22,7 +22,7 @@ use crate::demo::tier::{Moved, tiered};
 use crate::demo::verdict::{Kill, Verdict, millis};
 use crate::exit::{Exit, Failure};
 use crate::output::{bytes, note, note_lines};
-use crate::own_brokers::{Brokers, SETTINGS};
+use crate::own_brokers::{Brokers, short_timeouts};
 
 pub(super) const PARTITIONS: u32 = 6;
 /// With this number, a partition stays writable after the loss of one broker.
@@ -56,7 +56,7 @@ pub(super) async fn tell(
     cleanup: &Cleanup,
 ) -> Result<Verdict> {
     let began = Instant::now();
-    let mut brokers = Brokers::start("demo", args.nodes, &[], cleanup)?;
+    let mut brokers = Brokers::start("demo", args.nodes, &args.set, cleanup)?;
     let seeds = brokers.seeds();
     note(format_args!(
         "{} started, serving after {}; bootstrap {}",
@@ -64,7 +64,10 @@ pub(super) async fn tell(
         millis(began.elapsed()),
         seeds.join(",")
     ));
-    note_lines(format_args!("Settings: {}", SETTINGS.join(",\n          ")));
+    let timeouts = short_timeouts(&args.set);
+    if !timeouts.is_empty() {
+        note_lines(format_args!("Settings: {}", timeouts.join(",\n          ")));
+    }
     match files {
         Some(files) => note(format_args!(
             "Sending the lines of {} in {} ({})",
@@ -174,8 +177,9 @@ async fn kill_and_restart(
     board: &Board,
     phase: &Phase,
 ) -> Result<Kill> {
-    let leader = board.busiest_leader();
-    let (victim, busiest) = leader.context("no partition has a leader")?;
+    // On a busy machine, the short time-outs can cause an election at any moment.
+    let leader = || board.busiest_leader().filter(|_| board.is_whole());
+    let (victim, busiest) = wait_for("the cluster is whole", leader).await?;
     let led = board.led_by(victim);
     let controller = board.controller();
     let target = format!("broker {victim}");
@@ -222,14 +226,25 @@ async fn kill_and_restart(
 
 /// Continues the stream until the cluster is in a state.
 async fn reach(what: &str, is_there: impl Fn() -> bool) -> Result<()> {
+    wait_for(what, || is_there().then_some(())).await
+}
+
+/// Continues the stream until `look` finds something.
+async fn wait_for<T>(what: &str, look: impl Fn() -> Option<T>) -> Result<T> {
     let reached = async {
-        while !is_there() {
+        loop {
+            if let Some(found) = look() {
+                return found;
+            }
             sleep(LOOK_EVERY).await;
         }
     };
     timeout(STEP_TIMEOUT, reached).await.map_err(|_| {
         let message = format!("waited {} s in vain until {what}", STEP_TIMEOUT.as_secs());
-        Failure::new(Exit::Timeout, "timeout", message).into()
+        let hint = "a slow machine needs longer time-outs: `highwater demo --help` has an example";
+        Failure::new(Exit::Timeout, "timeout", message)
+            .hint(hint)
+            .into()
     })
 }
 
