@@ -106,9 +106,13 @@ mod tests {
     }
 
     #[test]
-    fn a_hidden_progress_bar_advances_and_finishes_without_a_panic() {
+    fn a_hidden_progress_bar_is_not_shown_and_ignores_advances() {
         let progress = Progress::hidden();
+        assert!(!progress.is_shown());
         progress.advance(10, 1);
+        assert_eq!(progress.bar.position(), 0);
+        assert_eq!(progress.bar.message(), "");
         progress.finish();
+        assert!(progress.bar.is_finished());
     }
 }

@@ -34,6 +34,10 @@ struct Network {
     is_cut: AtomicBool,
     refuses: AtomicBool,
     fetches: AtomicUsize,
+    /// New long polls get no answer.
+    holds_polls: AtomicBool,
+    /// Each of them owns a clone until the follower cancels it.
+    held_polls: Arc<()>,
 }
 
 impl Network {
@@ -60,6 +64,10 @@ impl Network {
             });
         };
         let long_poll = Duration::from_millis(request.wait_ms_max.into());
+        if !long_poll.is_zero() && self.holds_polls.load(Ordering::Acquire) {
+            let _held = Arc::clone(&self.held_polls);
+            return std::future::pending().await;
+        }
         let began = Instant::now();
         let fetch = leader.fetches().answer(request, lease::now());
         let refused = |Refusal { code, message }| RequestError::Refused { code, message };
@@ -201,20 +209,23 @@ fn a_follower_retries_fetches_until_the_leader_stops_refusing_them() {
 }
 
 #[test]
-fn no_records_are_fetched_after_unfollow_and_shutdown() {
+fn unfollow_cancels_the_waiting_fetch_and_leaves_nothing_to_fetch() {
     let (network, [a, b, _c]) = replicas(Durability::Replicated);
     a.lead(1, &[1, 2], 1);
     let follower = Follower::start(&b, &network);
     follower.follow(&a, 1);
     a.append(1, "x", Acks::Leader).unwrap();
     wait_for("the record", || b.log().end() == at(1));
-    follower.following.unfollow(key());
+    network.holds_polls.store(true, Ordering::Release);
+    // This ends a long poll that began earlier.
     a.append(1, "y", Acks::Leader).unwrap();
-    // A fetch that was under way may still bring the record. After the shutdown, none does.
+    let is_polling = || Arc::strong_count(&network.held_polls) > 1;
+    wait_for("a fetch waits", is_polling);
+
+    follower.following.unfollow(key());
+    wait_for("the fetch is cancelled", || !is_polling());
+    assert_eq!(follower.following.sources()[0].partition_count(), 0);
     follower.fetchers.shutdown();
-    let end = b.log().end();
-    a.append(1, "z", Acks::Leader).unwrap();
-    assert_eq!(b.log().end(), end);
 }
 
 /// A disk that followers fill to its last byte has no room for the files that the next start writes.
