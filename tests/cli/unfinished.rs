@@ -219,7 +219,9 @@ fn the_node_remove_command_succeeds_right_after_a_drained_broker_shuts_down() {
     let at = At(first.address.clone());
     at.ok("node drain 2 --wait");
     second.stop();
-    at.ok("node remove 2 -y");
+    at.prints("node remove 2 -y", "node 2 removed");
+    at.prints("node remove 2 -y", "node 2 had been removed already");
+    assert_eq!(at.json("node remove 2 -y -o json")["already_removed"], true);
 }
 
 #[test]

@@ -52,10 +52,21 @@ pub(super) fn confirm(args: &RemoveArgs) -> Result<(), Failure> {
 
 /// Does it.
 pub(super) async fn run(args: &RemoveArgs, session: &Session) -> Outcome {
+    // The controller refuses an id that it never had. So if it accepts one that it does not list, that node was removed before.
+    let before = session.admin().describe_cluster().await;
+    let was_absent = before.is_ok_and(|cluster| {
+        cluster.controller_id.is_some() && super::place_of(&cluster, args.node).is_err()
+    });
     let lost = remove(args.node, args.force, session).await?;
-    let result = json!({ "node_id": args.node.get(), "replicas_lost": lost });
+    let already = was_absent && lost == 0;
+    let result =
+        json!({ "node_id": args.node.get(), "replicas_lost": lost, "already_removed": already });
     let replicas = output::count(lost.into(), "replica");
-    let text = format!("node {} removed, it had {replicas}\n", args.node);
+    let text = if already {
+        format!("node {} had been removed already\n", args.node)
+    } else {
+        format!("node {} removed, it had {replicas}\n", args.node)
+    };
     session.reply(&result, &text)
 }
 
