@@ -59,6 +59,15 @@ fn node_list_and_node_describe_show_a_broker_and_its_partitions() {
 }
 
 #[test]
+fn partition_elect_names_the_leader() {
+    let broker = with_topic("orders -p 1");
+    for how in ["--preferred", "--to 1"] {
+        let line = format!("partition elect orders/0 {how}");
+        assert_eq!(broker.ok(&line), "orders/0 has its leader: node 1\n");
+    }
+}
+
+#[test]
 fn partition_list_filters_by_topic_and_by_health_condition() {
     let broker = with_topic("a b -p 2");
     let all = broker.json("partition list -o json");

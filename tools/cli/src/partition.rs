@@ -46,10 +46,10 @@ pub(crate) async fn run(args: &PartitionArgs) -> Outcome {
 }
 
 /// Prints the result of each partition. The exit status is that of the first failure.
-fn report(
+fn report<T: std::fmt::Display>(
     outcomes: Vec<PartitionOutcome>,
     session: &Session,
-    done: impl Fn(&str) -> &'static str,
+    done: impl Fn(&str) -> T,
 ) -> Result<Exit, Failure> {
     let mut failures = session.failures();
     let mut results: Vec<Value> = Vec::new();

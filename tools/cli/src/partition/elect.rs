@@ -1,12 +1,22 @@
 //! `highwater partition elect`
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use clap::Args;
-use highwater_client::{Election, PartitionName, TopicDescription};
+use highwater_client::{Admin, Election, PartitionName, PartitionOutcome, TopicDescription};
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 
 use crate::connect::Session;
 use crate::exit::{Exit, Outcome};
 use crate::output;
+
+/// How long the command waits for the metadata to show the new leaders.
+const VISIBLE_WITHIN: Duration = Duration::from_secs(2);
+
+/// Interval at which the metadata is read meanwhile.
+const PERIOD: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -81,5 +91,42 @@ pub(super) async fn run(args: &ElectArgs, session: &Session) -> Outcome {
         output::note("every partition whose preferred leader is in sync is led by it");
         return Ok(Exit::Ok);
     }
-    super::report(outcomes, session, |_| "has its leader")
+    let mut leaders = BTreeMap::new();
+    if args.to.is_none() && !session.json {
+        // The election has happened, so a failure to name its winners must not fail the command.
+        let finding = find_leaders(&admin, args, &outcomes, &mut leaders);
+        let _ = tokio::time::timeout(VISIBLE_WITHIN, finding).await;
+    }
+    super::report(outcomes, session, |name| {
+        match args.to.or_else(|| leaders.get(name).copied()) {
+            Some(node) => format!("has its leader: node {node}"),
+            None => "has its leader; `highwater partition list` names it".to_owned(),
+        }
+    })
+}
+
+/// Collects leaders by partition, until every successful election has one. The response to an election does not name them.
+async fn find_leaders(
+    admin: &Admin,
+    args: &ElectArgs,
+    outcomes: &[PartitionOutcome],
+    leaders: &mut BTreeMap<String, NodeId>,
+) {
+    while let Ok(topics) = admin.list_all_topics().await {
+        for topic in &topics {
+            for one in &topic.partitions {
+                // A broker that is behind still names the previous leader.
+                if let Some(leader) = one.leader
+                    && (args.unclean || one.replicas.first() == Some(&leader))
+                {
+                    leaders.insert(format!("{}/{}", topic.name, one.partition), leader);
+                }
+            }
+        }
+        let mut elected = outcomes.iter().filter(|one| one.error == ErrorCode::None);
+        if elected.all(|one| leaders.contains_key(&one.name)) {
+            return;
+        }
+        tokio::time::sleep(PERIOD).await;
+    }
 }
