@@ -340,8 +340,9 @@ fn refusal(bytes: &[u8], error: &SmallFileError) -> String {
             payload.len()
         ),
         Err(_) => format!(
-            "the file is damaged ({error}); restore the whole directory from a copy, or remove this node from its \
-             cluster (`highwater node remove --force`) and start it with an empty data directory"
+            "the file is damaged ({error}); restore the whole directory from a copy, or start this broker with \
+             an empty data directory and a new node id, and run `highwater node replace OLD --with NEW` in its cluster \
+             (`node remove --force` does not free the id)"
         ),
     };
     format!("{reason}. Nothing was changed")

@@ -97,7 +97,7 @@ async fn a_node_whose_metadata_log_is_damaged_does_not_start_and_is_replaced() {
     flip_bit(&files(&metadata, ".log")[0], 20);
     let said = tokio::task::block_in_place(|| scene.cluster.refused(hurt));
     assert!(said.contains("damaged"), "{said}");
-    assert!(said.contains("node remove"), "{said}");
+    assert!(said.contains("node replace"), "{said}");
     scene.progress(30).await;
     replace(&mut scene, hurt).await;
     scene.wind_up().await;

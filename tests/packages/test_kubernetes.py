@@ -79,8 +79,8 @@ class Kubernetes(Case):
         pods[2] = kubelet.start(PODS[2])
         wait_until("the new broker serves", lambda: pods[2].attempt("highwater", "health").returncode == 0)
         self.assertFalse(passes(pods[2], "readinessProbe"), "the old node still has a replica")
-        wait_until("the old node is removed",
-                   lambda: first.attempt("highwater", "node", "remove", "3", "--force", "-y").returncode == 0)
+        wait_until("the old node is replaced",
+                   lambda: first.attempt("highwater", "node", "replace", "3", "--with", "4", "-y").returncode == 0)
 
         def in_sync():
             (topic,) = json.loads(first.run("highwater", "topic", "describe", "orders", "--partitions", "-o", "json"))

@@ -99,6 +99,7 @@ fn broker_registration_is_refused_for_an_unknown_or_removed_node_or_a_changed_di
     let mut other_disk = good.clone();
     other_disk.directory = DirectoryId::from_bytes([9; 16]);
     assert!(refusal(&cluster, &other_disk).contains("node remove 2 --force"));
+    assert!(refusal(&cluster, &other_disk).contains("node replace 2 --with NEW"));
 
     cluster.fence(2);
     cluster.remove(2, false);

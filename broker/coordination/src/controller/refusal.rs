@@ -270,8 +270,8 @@ pub enum ControllerError {
     /// A node tries to register with another data directory than it joined with.
     #[error(
         "node {node_id} joined with data directory {expected}, but now has {given}: restore the old \
-         directory, or remove the node with `node remove {node_id} --force` and let it join again \
-         with an empty directory and without its old node.id"
+         directory, or start the broker with an empty directory and without its old node.id, and run \
+         `node replace {node_id} --with NEW` (`node remove {node_id} --force` does not free the id)"
     )]
     WrongDirectory {
         /// The node.
