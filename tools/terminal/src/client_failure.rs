@@ -15,6 +15,10 @@ use crate::exit::{Exit, Failure};
 
 const START_ONE: &str = "is a broker running there? start one with `highwater broker`, or name another with -b HOST:PORT";
 
+const CHECK_LOGIN: &str = "check the user and its password or token. If the brokers log that the cluster has no administrator, \
+    restart them with security.first.user.password.file, which creates `admin` in a cluster that has never had a user, \
+    or use admin.token (docs/operating/ADMIN.md)";
+
 /// `None` instead of a refusal for lack of a right, for what a command can do without.
 pub fn if_allowed<T>(result: Result<T, AdminError>) -> Result<Option<T>, AdminError> {
     match result {
@@ -53,6 +57,10 @@ impl From<ConnectError> for Failure {
             ConnectError::Login { .. } | ConnectError::Tls { .. } => failure.exit(Exit::Denied),
             ConnectError::Refused { code: ErrorCode::AuthenticationRequired, .. } => failure.exit(Exit::Denied)
                 .hint("name a client.toml with --client-config or HIGHWATER_CLIENT_CONFIG, or use --tls-trust"),
+            // The same advice for every cause: a broker must not tell strangers whether it has users.
+            ConnectError::Refused { code: ErrorCode::AuthenticationFailed, .. } => failure
+                .hint(CHECK_LOGIN)
+                .of_broker(ErrorCode::AuthenticationFailed),
             ConnectError::Refused { code: ErrorCode::Busy, .. } => failure
                 .hint("try again in a moment; if the broker is starting, its log names what it waits for, such as a seed")
                 .of_broker(ErrorCode::Busy),

@@ -6,6 +6,7 @@ use clap::{Args, ValueEnum};
 use highwater_diagnosis::{
     Counts, Finding, Gap, LoadScope, Scope, State, Verdict, findings, verdict,
 };
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -17,6 +18,12 @@ use crate::{doctor, output, replicas};
 
 /// Interval at which the cluster is checked during a wait.
 const PERIOD: Duration = Duration::from_millis(500);
+
+/// A wait ends after this many refused logins. The first ones may come before a new cluster has created its first user.
+const REFUSALS_MAX: u32 = 20;
+
+/// The pause after a refused login. A broker throttles an address that fails more than once a second.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -112,6 +119,7 @@ pub(super) async fn run(args: &HealthArgs, connect: &ConnectArgs, output: &Outpu
         return report(health, Wanted::Healthy, Exit::Findings, connect, output);
     };
     let deadline = Instant::now() + connect.timeout;
+    let mut refusals = 0;
     loop {
         // Nobody may be there yet: that is what is waited for.
         let last = match Session::open(connect, output).await {
@@ -121,9 +129,25 @@ pub(super) async fn run(args: &HealthArgs, connect: &ConnectArgs, output: &Outpu
         match last {
             Ok(health) => return report(health, wanted, Exit::Timeout, connect, output),
             Err(failure) if Instant::now() + PERIOD >= deadline => return Err(failure),
+            Err(failure) if is_refused_login(&failure) => {
+                refusals += 1;
+                if refusals == REFUSALS_MAX || Instant::now() + REFUSAL_PAUSE >= deadline {
+                    return Err(failure);
+                }
+                if refusals == 1 && !output.json() {
+                    output::note(
+                        "the login was refused; trying again for a while, in case the cluster is new",
+                    );
+                }
+                sleep(REFUSAL_PAUSE).await;
+            }
             Err(_) => sleep(PERIOD).await,
         }
     }
+}
+
+fn is_refused_login(failure: &Failure) -> bool {
+    failure.code == ErrorCode::AuthenticationFailed.name()
 }
 
 /// Looks until it is as wanted or the time is over; returns what was last seen.
