@@ -46,8 +46,8 @@ pub(super) async fn run(args: &GrowArgs, session: &Session) -> Outcome {
         set_replicas::wait(&admin, name, wanted, session.timeout, session.json).await?;
     }
     settle::spread(session).await?;
+    let conclusion = settle::conclusion(session).await;
     let replicas = output::count(wanted.into(), "replica");
-    let text =
-        format!("every topic has at least {replicas}; the cluster is healthy and balanced\n");
+    let text = format!("every topic has at least {replicas}; {conclusion}\n");
     session.reply(&json!({ "replicas": wanted, "raised": raised }), &text)
 }

@@ -106,6 +106,28 @@ pub(crate) async fn spread(session: &Session) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Says what [`spread`] has achieved. An election skips preferred leaders that cannot lead yet, so the leaders are counted.
+pub(crate) async fn conclusion(session: &Session) -> String {
+    match session.admin().describe_cluster().await {
+        Ok(cluster) => describe_leaders(&cluster.brokers),
+        Err(_) => "the cluster is healthy; `highwater node list` shows how the leaders are spread"
+            .to_owned(),
+    }
+}
+
+fn describe_leaders(brokers: &[BrokerDescription]) -> String {
+    let online = brokers.iter().filter(|one| node::state(one) == "online");
+    let leaders: Vec<_> = online.map(|one| (one.leaders, one.node_id)).collect();
+    match leaders.iter().max().zip(leaders.iter().min()) {
+        Some((&(most, busiest), &(least, idlest))) if most - least > 1 => format!(
+            "the cluster is healthy, but node {busiest} leads {most} partitions and node {idlest} leads {least}\n\
+             preferred leaders take over within leader.balance.interval, or at once with `highwater partition elect`; \
+             `highwater balance plan` shows whether moves would help"
+        ),
+        _ => "the cluster is healthy and balanced".to_owned(),
+    }
+}
+
 /// Waits until nothing moves and the cluster is healthy.
 async fn until_quiet(session: &Session) -> Result<(), Failure> {
     let mut wait = Wait::new(session, "`highwater doctor` shows what is wrong");
@@ -160,6 +182,19 @@ mod tests {
     use highwater_protocol::messages::BalanceResponse;
 
     use super::*;
+
+    #[test]
+    fn a_cluster_with_skewed_leaders_is_not_called_balanced() {
+        let mut brokers = [1, 2, 3].map(node::sample);
+        brokers[0].leaders = 5;
+        assert!(describe_leaders(&brokers).ends_with("balanced"));
+        brokers[2].leaders = 0;
+        let text = describe_leaders(&brokers);
+        assert!(text.contains("node 1 leads 5 partitions and node 3 leads 0"));
+        assert!(text.contains("partition elect") && !text.contains("balanced"));
+        brokers[2].draining = true;
+        assert!(describe_leaders(&brokers).ends_with("balanced"));
+    }
 
     #[test]
     fn fenced_draining_and_stopping_brokers_do_not_count_as_online() {

@@ -70,8 +70,9 @@ pub(super) async fn run(args: &ReplaceArgs, session: &Session) -> Outcome {
     check_room(&admin.list_topics().await?, args, stay.count())?;
     let lost = remove::remove(old, true, session).await?;
     settle::spread(session).await?;
+    let conclusion = settle::conclusion(session).await;
     let result = json!({ "node_id": old.get(), "new_node_id": new.get(), "replicas_lost": lost });
-    let text = format!("node {new} has replaced node {old}; the cluster is healthy and balanced\n");
+    let text = format!("node {new} has replaced node {old}; {conclusion}\n");
     session.reply(&result, &text)
 }
 
