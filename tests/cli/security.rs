@@ -134,7 +134,7 @@ fn a_created_user_has_only_the_granted_acls_and_cannot_log_in_once_deleted() {
     as_admin("user delete shop -y");
     assert!(!as_admin("token list").contains("scraper"));
     assert_refused("produce orders", "authentication failed");
-    let waited = as_user(shop, "cluster health --wait healthy --timeout 1h", b"");
+    let waited = as_user(shop, "cluster health --wait healthy --timeout 5s", b"");
     waited.fails_with(4, "security.first.user.password.file");
     waited.stderr.assert_has("trying again");
     assert_eq!(as_admin("consume orders -o start -e"), "hello\n");

@@ -19,9 +19,6 @@ use crate::{doctor, output, replicas};
 /// Interval at which the cluster is checked during a wait.
 const PERIOD: Duration = Duration::from_millis(500);
 
-/// A wait ends after this many refused logins. The first ones may come before a new cluster has created its first user.
-const REFUSALS_MAX: u32 = 20;
-
 /// The pause after a refused login. A broker throttles an address that fails more than once a second.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
@@ -119,7 +116,7 @@ pub(super) async fn run(args: &HealthArgs, connect: &ConnectArgs, output: &Outpu
         return report(health, Wanted::Healthy, Exit::Findings, connect, output);
     };
     let deadline = Instant::now() + connect.timeout;
-    let mut refusals = 0;
+    let mut was_refused = false;
     loop {
         // Nobody may be there yet: that is what is waited for.
         let last = match Session::open(connect, output).await {
@@ -130,15 +127,15 @@ pub(super) async fn run(args: &HealthArgs, connect: &ConnectArgs, output: &Outpu
             Ok(health) => return report(health, wanted, Exit::Timeout, connect, output),
             Err(failure) if Instant::now() + PERIOD >= deadline => return Err(failure),
             Err(failure) if is_refused_login(&failure) => {
-                refusals += 1;
-                if refusals == REFUSALS_MAX || Instant::now() + REFUSAL_PAUSE >= deadline {
+                if Instant::now() + REFUSAL_PAUSE >= deadline {
                     return Err(failure);
                 }
-                if refusals == 1 && !output.json() {
+                if !was_refused && !output.json() {
                     output::note(
-                        "the login was refused; trying again for a while, in case the cluster is new",
+                        "the login was refused; trying again until --timeout, in case the user is yet to be created",
                     );
                 }
+                was_refused = true;
                 sleep(REFUSAL_PAUSE).await;
             }
             Err(_) => sleep(PERIOD).await,
