@@ -2,9 +2,13 @@
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
+use std::sync::Mutex;
 
-use highwater_tests::command_line::{command, run, run_args, run_command, signal, wait};
+use highwater_tests::command_line::{
+    Run, command, run, run_args, run_command_within, signal, wait,
+};
+use highwater_tests::waiting::DEADLINE;
 
 use crate::output::Text as _;
 
@@ -16,6 +20,16 @@ fn files() -> tempfile::TempDir {
         std::fs::write(dir.path().join(format!("{number}.txt")), text).unwrap();
     }
     dir
+}
+
+/// Runs a demo with three brokers to its end.
+#[track_caller]
+fn run_cluster_demo(command: &mut Command) -> Run {
+    // One such demo keeps two cores busy, so a second would make the brokers of both miss their time-outs.
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    let _turn = ONE_AT_A_TIME.lock();
+    // The demo has several steps, and fails by itself if one of them takes a minute.
+    run_command_within(command, b"", 3 * DEADLINE)
 }
 
 fn is_empty(dir: &Path) -> bool {
@@ -58,7 +72,7 @@ fn the_cluster_demo_kills_a_leader_and_loses_no_records() {
     let (files, temporary) = (files(), tempfile::tempdir().unwrap());
     let mut command = command("demo --nodes 3 --duration 4s --files");
     command.arg(files.path()).env("TMPDIR", temporary.path());
-    let demo = run_command(&mut command, b"");
+    let demo = run_cluster_demo(&mut command);
     let told = demo.stderr.clone();
     let verdict = demo.ok();
     verdict.assert_has("PASSED");
@@ -104,7 +118,7 @@ fn data_directories_kept_by_the_cluster_demo_pass_log_verify() {
     let mut command = command("demo --nodes 3 --duration 2s --keep --files");
     command.arg(files.path()).env("TMPDIR", temporary.path());
     command.args(["--set", "replica.lag.time.max=3s"]);
-    let demo = run_command(&mut command, b"");
+    let demo = run_cluster_demo(&mut command);
     let told = demo.stderr.clone();
     demo.ok();
     assert!(!told.contains("replica.lag.time.max=2s"), "{told}");
