@@ -66,6 +66,8 @@ fn driver(runtime: Runtime, words: &str, cluster: &EmbeddedCluster) -> Command {
 fn driver_at(runtime: Runtime, words: &str, servers: &str) -> Command {
     let mut command = Command::new("timeout");
     command.arg("300").env("PYTHONDONTWRITEBYTECODE", "1");
+    // Most of a short run in Java is the compilation of the driver, which takes half as long without the optimizing compiler.
+    command.env("JDK_JAVA_OPTIONS", "-XX:TieredStopAtLevel=1");
     let class_path = |version: u8| variable(&format!("KAFKA_{version}_CLASSPATH"));
     match runtime {
         Runtime::Python => command.arg(variable("KAFKA_PYTHON")),

@@ -12,8 +12,6 @@ const PARTITIONS: usize = 3;
 /// which it does up to `stop`.
 async fn work(cluster: &EmbeddedCluster, [first, end, stop]: [usize; 3]) -> Vec<usize> {
     let mut java = scenario(Java4, "Jvm.java", cluster);
-    // Most of a short run is the compilation of the driver, which takes half as long without the optimizing compiler.
-    java.env("JDK_JAVA_OPTIONS", "-XX:TieredStopAtLevel=1");
     java.arg("mirrored");
     java.args([first, end, stop].map(|number| number.to_string()));
     let read = finish(java).await;

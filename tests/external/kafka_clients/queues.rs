@@ -18,7 +18,6 @@ use tokio::sync::oneshot;
 use super::{BROKERS, Runtime, driver, finish, requests, start, start_with};
 
 const JOBS: &str = "jobs";
-const QUICK_START: &str = "-XX:TieredStopAtLevel=1";
 const KINDS: [&str; BROKERS] = ["java", "librdkafka", "native"];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -34,9 +33,7 @@ async fn librdkafka_consumes_from_a_queue_as_a_share_consumer() {
 /// Runs a driver, and returns the versions of ShareFetch that it has used.
 async fn run(runtime: Runtime, name: &str) -> Vec<u32> {
     let cluster = start().await;
-    let mut command = driver(runtime, name, &cluster);
-    command.env("JDK_JAVA_OPTIONS", QUICK_START);
-    finish(command).await;
+    finish(driver(runtime, name, &cluster)).await;
     let versions = requests(&cluster, "ShareFetch").await.into_keys().collect();
     cluster.shutdown().await.unwrap();
     versions
@@ -125,7 +122,6 @@ impl Worker {
         note(&file, &name, "begins", "0");
         let spawn = |runtime, program, file: File| {
             let mut command = driver(runtime, &format!("{program} {name}"), cluster);
-            command.env("JDK_JAVA_OPTIONS", QUICK_START);
             command.process_group(0).stdout(file).spawn().unwrap()
         };
         let (process, native) = match kind {
