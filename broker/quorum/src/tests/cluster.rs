@@ -42,6 +42,8 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Long enough for a busy machine, short enough for a test.
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
+/// The election timeout of tests that allow no chance election. It is longer than a sync on a busy disk.
+pub(super) const STEADY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 struct Links {
@@ -364,16 +366,26 @@ impl Cluster {
         }
     }
 
-    /// Proposes to the current leader until the change is applied. Returns the leader and the index of the entry.
+    /// Proposes to the current leader until the change is applied. Returns the leader and the index of the entry, or a
+    /// later index if the outcome of an attempt was unknown.
     pub(super) async fn propose(&self, number: u32) -> (u32, u64) {
         let deadline = Instant::now() + PATIENCE;
+        let mut is_in_doubt = false;
         loop {
             let (leader, term) = self.leader().await;
             let proposed = self.quorum(leader).propose(term, &[topic(number)]).await;
             match proposed {
                 Ok(index) => return (leader, index),
-                Err(ProposeError::Contradiction(reason)) => panic!("{reason}"),
-                Err(error) => assert!(Instant::now() < deadline, "{error}"),
+                Err(ProposeError::Contradiction(reason)) => {
+                    // An earlier attempt may have been committed after all.
+                    let applied = self.quorum(leader).applied();
+                    assert!(is_in_doubt && has_topic(&applied, number), "{reason}");
+                    return (leader, applied.index);
+                }
+                Err(error) => {
+                    is_in_doubt |= matches!(error, ProposeError::Unknown(_));
+                    assert!(Instant::now() < deadline, "{error}");
+                }
             }
         }
     }

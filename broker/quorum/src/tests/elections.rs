@@ -8,7 +8,8 @@ use highwater_protocol::metadata_record::MetadataRecord;
 use tokio::time::{Instant, timeout};
 
 use super::cluster::{
-    Cluster, ELECTION_TIMEOUT, PATIENCE, candidacy, followers, has_topic, node, topic, until,
+    Cluster, ELECTION_TIMEOUT, PATIENCE, STEADY_TIMEOUT, candidacy, followers, has_topic, node,
+    topic, until,
 };
 use super::members::copy_dir;
 use crate::{ProposeError, floor_path, write_floor};
@@ -79,7 +80,7 @@ async fn a_node_distinguishes_a_stopped_majority_of_voters_from_a_network_partit
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::with_timeout(3, STEADY_TIMEOUT).await;
     let (leader, term) = cluster.leader().await;
     let [follower, _] = followers(leader);
     cluster.cut_off(follower);
@@ -87,7 +88,7 @@ async fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
     // Cut off for longer than several election timeouts.
     let has_no_leader = || cluster.quorum(follower).leader().is_none();
     until("the follower misses its leader", has_no_leader).await;
-    tokio::time::sleep(ELECTION_TIMEOUT * 4).await;
+    tokio::time::sleep(STEADY_TIMEOUT * 4).await;
     cluster.heal();
     cluster.all_have([follower], 1).await;
     cluster.replicate(1..=3, 2).await;
@@ -99,7 +100,7 @@ async fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
 /// be a term ahead of the other one, which alone can win, for many elections in a row.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_with_a_shorter_log_does_not_disrupt_the_election_of_an_up_to_date_voter() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_timeout(3, STEADY_TIMEOUT).await;
     for number in 1..=3 {
         let (leader, term) = cluster.leader().await;
         let [short, _] = followers(leader);
@@ -160,7 +161,7 @@ async fn candidates_are_given_time() -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_isolated_leader_steps_down_and_its_uncommitted_entry_is_discarded() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::with_timeout(3, STEADY_TIMEOUT).await;
     let (leader, term) = cluster.leader().await;
     cluster.cut_off(leader);
     let orphan = [topic(1)];
@@ -239,7 +240,7 @@ async fn messages_for_another_node_are_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_refuses_proposals_while_the_outcome_of_a_cancelled_proposal_is_unknown() {
-    let mut cluster = Cluster::of(2).await;
+    let mut cluster = Cluster::with_timeout(2, STEADY_TIMEOUT).await;
     let (leader, term) = cluster.leader().await;
     let other = 3 - leader;
     cluster.stop(other).await;
@@ -272,7 +273,7 @@ fn encoded(record: &MetadataRecord) -> bytes::Bytes {
 /// Anyone who can reach the port can claim in Hello to be a certain voter.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_in_the_name_of_another_voter_do_not_depose_the_leader() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::with_timeout(3, STEADY_TIMEOUT).await;
     cluster.propose(1).await;
     let (leader, term) = cluster.leader().await;
     let [one, other] = followers(leader);

@@ -1,9 +1,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
-use super::cluster::{Cluster, ELECTION_TIMEOUT, has_topic, node, until};
+use super::cluster::{Cluster, ELECTION_TIMEOUT, STEADY_TIMEOUT, has_topic, node, until};
 use crate::ProposeError;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -106,8 +105,10 @@ async fn an_interrupted_change_of_voters_is_completed() {
     until("node 2 keeps up", || leader.keeps_up(node(2))).await;
     cluster.cut_off(2);
     // The change needs the new voter, and the caller does not wait for it.
-    let given_up = tokio::time::timeout(Duration::from_millis(50), leader.set_voters(&voters));
-    assert!(given_up.await.is_err());
+    tokio::select! {
+        ended = leader.set_voters(&voters) => panic!("the change ended without node 2: {ended:?}"),
+        () = until("the change has begun", || leader.is_changing_voters()) => {}
+    }
     assert_eq!(leader.voters_to_come(), Some(BTreeSet::from([1, 2])));
     cluster.heal();
     until("both vote, and nothing is left of the change", || {
@@ -133,7 +134,7 @@ pub(super) fn copy_dir(from: &Path, to: &Path) {
 /// An operator restores the directory of a voter while the leader runs, which knows that the voter had more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_raft_follower_restored_from_an_old_backup_catches_up_with_the_leader() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_timeout(3, STEADY_TIMEOUT).await;
     cluster.replicate(1..=3, 1).await;
     let (leader, _) = cluster.leader().await;
     let restored = leader % 3 + 1;

@@ -2,12 +2,14 @@ use std::time::Duration;
 
 use highwater_protocol::messages::RaftResignRequest;
 
-use super::cluster::{Cluster, ELECTION_TIMEOUT, candidacy, followers, node, until};
+use super::cluster::{
+    Cluster, ELECTION_TIMEOUT, STEADY_TIMEOUT, candidacy, followers, node, until,
+};
 
 /// Three voters. The followers, and nodes that are started later, never reach their election timeout. Returns the
 /// leader and its term.
 async fn patient_cluster() -> (Cluster, u32, u64) {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_timeout(3, STEADY_TIMEOUT).await;
     let (leader, _) = cluster.propose(1).await;
     cluster.all_have(1..=3, 1).await;
     cluster.election_timeout = Duration::from_secs(3600);
