@@ -22,6 +22,11 @@ jobs:
         first=$((3600 + (GITHUB_RUN_NUMBER * 4 + ${{ matrix.part }}) * 2400))
         SIMULATION_SEEDS=$first..$((first + 2400)) .ci/run simulation
 
+  mutants:
+    uses: ./.github/workflows/job.yml
+    with:
+      command: MUTANTS_THIRD=all .ci/run mutants
+
   fuzz:
     uses: ./.github/workflows/job.yml
     with:

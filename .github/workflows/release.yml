@@ -14,7 +14,7 @@ jobs:
     with:
       command: |
         grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml || { echo "Cargo.toml is not $GITHUB_REF_NAME" >&2; exit 1; }
-        .ci/run semver rolling-upgrade cargo-install
+        MUTANTS_THIRD=all .ci/run mutants semver rolling-upgrade cargo-install
 
   files:
     needs: promises
