@@ -41,7 +41,7 @@ Examples:
     Undrain(drain::UndrainArgs),
     /// Remove a stopped broker from the cluster permanently
     Remove(remove::RemoveArgs),
-    /// Replace a lost broker with a new one, and wait until the cluster is healthy and balanced
+    /// Replace a lost broker with a new one, and wait until the cluster is healthy and its replicas are spread
     Replace(replace::ReplaceArgs),
 }
 
