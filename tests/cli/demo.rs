@@ -121,7 +121,7 @@ fn data_directories_kept_by_the_cluster_demo_pass_log_verify() {
     let demo = run_cluster_demo(&mut command);
     let told = demo.stderr.clone();
     demo.ok();
-    assert!(!told.contains("replica.lag.time.max=2s"), "{told}");
+    told.assert_has("replica.lag.time.max=3s");
     let place = |line| Some(str::split_once(line, " is kept in ")?.1);
     let kept: Vec<&str> = told.lines().filter_map(place).collect();
     assert_eq!(kept.len(), 3, "{told}");

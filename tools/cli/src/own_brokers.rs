@@ -18,18 +18,13 @@ const SHORT_TIMEOUTS: [&str; 5] = [
     "replica.fetch.wait.max=200ms",
 ];
 
-/// The short time-outs that none of these settings overrides.
-pub(crate) fn short_timeouts(settings: &[String]) -> Vec<String> {
-    let is_overridden = |timeout: &str| {
-        let key = timeout.split('=').next();
-        settings
-            .iter()
-            .any(|setting| setting.split('=').next() == key)
-    };
-    let kept = SHORT_TIMEOUTS
-        .into_iter()
-        .filter(|timeout| !is_overridden(timeout));
-    kept.map(str::to_owned).collect()
+/// The time-outs of brokers that are started with these settings.
+pub(crate) fn timeouts(settings: &[String]) -> [&str; SHORT_TIMEOUTS.len()] {
+    SHORT_TIMEOUTS.map(|short| {
+        let key = short.split('=').next();
+        let given = settings.iter().rfind(|one| one.split('=').next() == key);
+        given.map_or(short, String::as_str)
+    })
 }
 
 /// A cluster of broker processes, which are killed when it is dropped. Its methods block the
@@ -61,7 +56,7 @@ impl Brokers {
         let listen = listen.map_err(|error| failed("no free port", error))?;
         let listen: Vec<String> = listen.iter().map(ToString::to_string).collect();
         let store = format!("tier.store=file://{}", dir.path().join("store").display());
-        let settings = [&short_timeouts(settings)[..], &[store], settings].concat();
+        let settings = [&SHORT_TIMEOUTS.map(str::to_owned)[..], &[store], settings].concat();
         // After Ctrl-C the run ends cleanly, which needs the brokers.
         let plan = ClusterPlan {
             program: &program,

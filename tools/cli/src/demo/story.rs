@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use highwater_client::{Client, NewTopic};
+use highwater_client::{Admin, Client, NewTopic};
 use highwater_rig::{Cleanup, Observer, number_of};
 use highwater_verify::event::Phase as FaultPhase;
 use highwater_verify::{CopyPlan, GroupPlan, Plan, Workload};
@@ -22,7 +22,7 @@ use crate::demo::tier::{Moved, tiered};
 use crate::demo::verdict::{Kill, Verdict, millis};
 use crate::exit::{Exit, Failure};
 use crate::output::{bytes, note, note_lines};
-use crate::own_brokers::{Brokers, short_timeouts};
+use crate::own_brokers::{Brokers, timeouts};
 
 pub(super) const PARTITIONS: u32 = 6;
 /// With this number, a partition stays writable after the loss of one broker.
@@ -64,10 +64,8 @@ pub(super) async fn tell(
         millis(began.elapsed()),
         seeds.join(",")
     ));
-    let timeouts = short_timeouts(&args.set);
-    if !timeouts.is_empty() {
-        note_lines(format_args!("Settings: {}", timeouts.join(",\n          ")));
-    }
+    let settings = timeouts(&args.set).join(",\n          ");
+    note_lines(format_args!("Settings: {settings}"));
     match files {
         Some(files) => note(format_args!(
             "Sending the lines of {} in {} ({})",
@@ -144,10 +142,10 @@ async fn start_load(
     observer.voters(replicas.into()).await?;
     let topic = |name: &str, count| NewTopic::new(name).partitions(count).replicas(replicas);
     let admin = client.admin();
-    admin.create_topic(tiered(topic(TOPIC, PARTITIONS))).await?;
+    create(&admin, tiered(topic(TOPIC, PARTITIONS))).await?;
     observer.whole(TOPIC, replicas.into()).await?;
     for name in [ORDERS, INVOICES] {
-        admin.create_topic(topic(name, ORDER_PARTITIONS)).await?;
+        create(&admin, topic(name, ORDER_PARTITIONS)).await?;
     }
     let mut plan = Plan::new(TOPIC, PARTITIONS);
     plan.rate = Some(RECORDS_PER_SECOND);
@@ -168,6 +166,20 @@ async fn start_load(
     });
     plan.rules.stale_ms_max = HANDOVER_MS_MAX;
     Ok(Workload::start_plan(seeds, plan).await?)
+}
+
+/// Creates a topic, and tries again if an election leaves the outcome unknown.
+async fn create(admin: &Admin, topic: NewTopic) -> Result<()> {
+    let began = Instant::now();
+    loop {
+        match admin.create_topic(topic.clone().if_not_exists()).await {
+            Ok(_) => return Ok(()),
+            Err(error) if error.may_have_committed() && began.elapsed() < STEP_TIMEOUT => {
+                sleep(LOOK_EVERY).await;
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
 }
 
 async fn kill_and_restart(
