@@ -5,10 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 
-use highwater_tests::command_line::{
-    Run, command, run, run_args, run_command_within, signal, wait,
-};
-use highwater_tests::waiting::DEADLINE;
+use highwater_tests::command_line::{Run, command, run, run_args, run_command, signal, wait};
 
 use crate::output::Text as _;
 
@@ -28,8 +25,7 @@ fn run_cluster_demo(command: &mut Command) -> Run {
     // One such demo keeps two cores busy, so a second would make the brokers of both miss their time-outs.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _turn = ONE_AT_A_TIME.lock();
-    // The demo has several steps, and fails by itself if one of them takes a minute.
-    run_command_within(command, b"", 3 * DEADLINE)
+    run_command(command, b"")
 }
 
 fn is_empty(dir: &Path) -> bool {
