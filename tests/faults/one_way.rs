@@ -35,11 +35,19 @@ async fn set_up(settings: &[&'static str]) -> Scene {
     Scene::set_up(cluster, PLAN).await
 }
 
-/// Cuts or restores the paths from one group of brokers to another.
+/// Cuts or restores the paths from one group of brokers to another, all at once. If the paths were cut one by one on a
+/// busy machine, the cluster would have time to act on a partial cut.
 fn set_paths(scene: &Scene, from: &[usize], to: &[usize], link: Link) {
+    let network = scene.cluster.network();
+    std::thread::scope(|threads| {
+        for from in from {
+            for to in to {
+                threads.spawn(move || network.set_path(*from, *to, link));
+            }
+        }
+    });
     for from in from {
         for to in to {
-            scene.cluster.network().set_path(*from, *to, link);
             let fault = format!("what it sends to {} is lost", to + 1);
             match link {
                 Link::Cut => scene.fault(&fault, *from),
@@ -81,8 +89,9 @@ async fn term(scene: &Scene, broker: usize) -> u64 {
 /// other, no broker is fenced, and there is no election.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cut_link_between_leader_and_follower_shrinks_the_isr_without_an_election() {
-    let scene = set_up(&[PATIENT_QUORUM, PATIENT_SESSION]).await;
     for _ in 0..rounds() {
+        // Each cut doubles the time for which the link is distrusted, so each round needs a new cluster.
+        let scene = set_up(&[PATIENT_QUORUM, PATIENT_SESSION]).await;
         let (controller, leader, follower) = roles(&scene).await;
         let before = term(&scene, controller).await;
         for (there, back) in [(true, false), (false, true), (true, true)] {
@@ -111,8 +120,8 @@ async fn a_cut_link_between_leader_and_follower_shrinks_the_isr_without_an_elect
             assert_eq!(epochs(&seen), epochs(&led), "nobody was elected");
         }
         assert_eq!(term(&scene, controller).await, before, "of the quorum");
+        scene.wind_up().await;
     }
-    scene.wind_up().await;
 }
 
 /// A leader can replicate, but its path to the controller, the path back, or both are cut. It is fenced and other

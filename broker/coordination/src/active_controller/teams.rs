@@ -145,7 +145,10 @@ impl ActiveController {
                 let since_ms = since_ms.unwrap_or(now.now_ms);
                 teams.lacking_since_ms.insert(leader, since_ms);
                 let settle_ms = self.settle_ms(&standings, topic, partition, election);
-                let is_unheard = matches!(election, Election::Node(node) if !self.has_heard(node));
+                let is_unheard = match election {
+                    Election::Node(node) => !self.has_heard(node),
+                    _ => partition.elr.iter().all(|node| self.is_silent(now, *node)),
+                };
                 if is_unheard || !has_lasted(since_ms, settle_ms) {
                     continue;
                 }
@@ -170,6 +173,13 @@ impl ActiveController {
                 let known = known.filter(|(epoch, _)| *epoch == partition.leader_epoch);
                 let (epoch, position) = known.unwrap_or((partition.leader_epoch, now.index));
                 teams.epochs.insert(key, (epoch, position));
+                // The follower that complains first may be the only replica that can take over.
+                if partition
+                    .leader
+                    .is_some_and(|node| self.is_silent(now, node))
+                {
+                    continue;
+                }
                 let wanted = leaving.len();
                 leaving.retain(|node| {
                     self.memory.registry.has_applied(*node, position)
@@ -199,6 +209,11 @@ impl ActiveController {
     fn has_heard(&self, node: NodeId) -> bool {
         let vitals = self.memory.registry.vitals(node);
         vitals.is_some_and(|vitals| vitals.has_reported) || is_on(HealthMutant::UnheardBrokerLeads)
+    }
+
+    /// Whether a broker may be on the far side of a network split, which looks sound until the verdicts on it arrive.
+    fn is_silent(&self, now: &Situation<'_>, node: NodeId) -> bool {
+        node != self.me && self.is_overdue(now, node) && !is_on(HealthMutant::SilentBrokerIsSound)
     }
 
     /// For how long a leader must have lacked its team before this election.

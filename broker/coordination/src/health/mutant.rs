@@ -12,6 +12,8 @@ highwater_protocol::mutants! {
     FirstVerdictMovesLeaders,
     /// A new controller replaces a leader with a broker from which it has had no heartbeat.
     UnheardBrokerLeads,
+    /// A replica loses its place in the ISR, or its leadership, in favour of brokers whose heartbeats are overdue.
+    SilentBrokerIsSound,
     /// A broker that reaches no majority goes on asking for vouches.
     CutOffBrokerPings,
     /// A broker that cannot call a working controller goes on asking for vouches.

@@ -67,6 +67,33 @@ fn a_new_controller_moves_leadership_only_to_brokers_that_have_sent_it_a_heartbe
 }
 
 #[test]
+fn the_only_reachable_replica_takes_over_even_if_it_reports_a_network_split_first() {
+    for has_new_controller in [false, true] {
+        let mut bed = Bed::with_partition(None);
+        bed.term = bed.term.map(|term| term + u64::from(has_new_controller));
+        bed.alive.retain(|id| ![2, 3].contains(id));
+        bed.pass(SESSION / 3);
+        bed.sees(&[(4, 2, Condition::Down), (4, 3, Condition::Down)]);
+        bed.pass(3 * TICK);
+        assert_eq!(bed.orders().isr, nodes(&[2, 3, 4]));
+        bed.pass(3 * SESSION);
+        assert_eq!(bed.leader(), Some(4));
+    }
+}
+
+#[test]
+fn a_leader_does_not_make_way_for_elr_replicas_that_send_no_heartbeats() {
+    let mut bed = Bed::with_partition(None);
+    bed.cluster.alter("synced-orders", &[2]);
+    let epoch = bed.orders().leader_epoch;
+    bed.alive.retain(|id| *id <= 2);
+    bed.pass(SESSION / 3);
+    bed.sees(&CUT_FROM_FOLLOWERS);
+    bed.pass(3 * SESSION);
+    assert_eq!((bed.leader(), bed.orders().leader_epoch), (Some(2), epoch));
+}
+
+#[test]
 fn a_brief_link_failure_moves_no_leader() {
     let mut bed = Bed::with_partition(None);
     let before: PartitionImage = bed.orders().clone();
