@@ -574,6 +574,12 @@ async fn writing_a_marker_with_transaction_version_one_waits_for_a_slow_follower
     });
     let fetch_first_marker = async {
         tokio::time::sleep(Duration::from_millis(600)).await;
+        // On a busy disk, the marker may take longer than that to reach the log.
+        let deadline = Instant::now() + Duration::from_secs(5);
+        while partition.log().end() == Offset::new(0) {
+            assert!(Instant::now() < deadline, "no marker was appended");
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
         let fetch = FollowerFetch {
             follower: FOLLOWER,
             broker_epoch: REGISTRATION,

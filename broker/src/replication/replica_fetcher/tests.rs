@@ -228,6 +228,22 @@ fn unfollow_cancels_the_waiting_fetch_and_leaves_nothing_to_fetch() {
     follower.fetchers.shutdown();
 }
 
+#[test]
+fn shutdown_cancels_the_waiting_fetch_and_ends_all_fetching() {
+    let (network, [a, b, _c]) = replicas(Durability::Replicated);
+    a.lead(1, &[1, 2], 1);
+    network.holds_polls.store(true, Ordering::Release);
+    let follower = Follower::start(&b, &network);
+    follower.follow(&a, 1);
+    wait_for("a fetch waits", || {
+        Arc::strong_count(&network.held_polls) > 1
+    });
+
+    follower.fetchers.shutdown();
+    // Every fetch, and everything that could begin one, owns a clone of the network.
+    wait_for("nothing can fetch", || Arc::strong_count(&network) == 1);
+}
+
 /// A disk that followers fill to its last byte has no room for the files that the next start writes.
 #[test]
 fn a_follower_with_an_almost_full_disk_takes_no_records_until_there_is_room() {
