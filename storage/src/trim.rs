@@ -143,8 +143,8 @@ impl Log {
         self.synced_end()
     }
 
-    /// The epochs of deleted batches are known only from their file, so an outdated one must not outlive them. Trimming
-    /// must work on a full disk; a file that lacks an epoch is removed then.
+    /// Updates the epoch file before trimming, because it is the only record of the deleted batches' epochs. Trimming
+    /// must work on a full disk, so a file that lacks an epoch and cannot be updated is removed.
     fn save_epochs_before_trim(&self, sync: &mut SyncState) -> Result<(), StorageError> {
         if !self.writer.lock().epochs_dirty || is_on(Mutant::TrimBeforeEpochs) {
             return Ok(());

@@ -73,8 +73,7 @@ pub(crate) enum BenchCommand {
     /// Kill, stop, suspend and deafen leaders, hang their disks and lose their zones: the time for
     /// which a producer (idempotent, acks=all) gets no acknowledgement
     Failover(FailoverArgs),
-    /// Fill a topic while one of three brokers is down: the speed at which that broker catches up;
-    /// compared with `sink`
+    /// Measure how fast a restarted broker catches up; compared with `sink`
     #[command(name = "catch-up")]
     CatchUp(CatchUpArgs),
     /// Three brokers with very many partitions: the time until all are in sync, the cost of the
