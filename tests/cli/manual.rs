@@ -12,6 +12,7 @@
 
 mod guides;
 mod kafka;
+mod operating;
 mod tutorial;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -37,6 +38,9 @@ const PAGES: &[&str] = &[
     guides::SCHEMAS,
     guides::TRANSACTIONS,
     kafka::PAGE,
+    operating::BACKUP,
+    operating::MIRROR,
+    operating::TIERED_STORAGE,
     tutorial::PAGE,
 ];
 
@@ -111,6 +115,11 @@ fn blocks(page: &str) -> VecDeque<Block> {
     blocks
 }
 
+/// The environment variable of a setting.
+fn variable(key: &str) -> String {
+    format!("HIGHWATER_{}", key.replace('.', "_").to_uppercase())
+}
+
 /// The free address that stands for each loopback address of the page.
 #[derive(Debug, Default)]
 struct Addresses(BTreeMap<String, String>);
@@ -174,8 +183,7 @@ impl Page {
         let mut bash = clean("bash");
         for setting in DEFAULT_ADDRESSES.iter().chain(SETTINGS) {
             let (key, value) = setting.split_once('=').unwrap();
-            let name = format!("HIGHWATER_{}", key.replace('.', "_").to_uppercase());
-            bash.env(name, addresses.localize(value));
+            bash.env(variable(key), addresses.localize(value));
         }
         bash.env("PATH", path).env("HOME", &home).current_dir(&home);
         bash.stdin(Stdio::piped()).stdout(Stdio::null());

@@ -55,6 +55,8 @@ fn names(example: &str, command: &Command) -> bool {
 mod tests {
     use std::iter::successors;
 
+    use clap::error::ErrorKind;
+
     use super::*;
 
     /// The arguments of each `highwater` in a shell line that uses only single quotes.
@@ -100,6 +102,35 @@ mod tests {
         }
         for sub in command.get_subcommands().filter(|sub| !sub.is_hide_set()) {
             check(root, sub, &[path, &[sub.get_name()]].concat(), faults);
+        }
+    }
+
+    /// The suite `cli` runs the blocks of these pages. A sentence may name a command without all that it requires.
+    #[test]
+    fn the_commands_in_the_prose_on_tiered_storage_mirrors_and_backups_parse() {
+        let incomplete = [
+            ErrorKind::MissingRequiredArgument,
+            ErrorKind::MissingSubcommand,
+            ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand,
+        ];
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operating");
+        let mut root = Cli::command();
+        for page in ["TIERED-STORAGE.md", "MIRROR.md", "BACKUP.md"] {
+            let text = std::fs::read_to_string(format!("{folder}/{page}")).unwrap();
+            let text = text.replace("@TIME", "@2026-01-31T12:00Z");
+            let prose: String = text.split("```").step_by(2).collect();
+            let spans = prose.split('`').skip(1).step_by(2);
+            let commands: Vec<Vec<String>> = spans.flat_map(invocations).collect();
+            assert!(!commands.is_empty(), "no command was found in {page}");
+            for words in commands {
+                if let Err(error) = root.try_get_matches_from_mut(&words) {
+                    let line = words.join(" ");
+                    assert!(
+                        incomplete.contains(&error.kind()),
+                        "{page}: {line}: {error}"
+                    );
+                }
+            }
         }
     }
 
