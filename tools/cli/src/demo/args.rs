@@ -7,6 +7,13 @@ use clap::Args;
 
 use crate::options::parse_duration;
 
+/// A load that two cores can handle together with the checks, so that records do not queue.
+const RECORDS_PER_SECOND: u64 = if cfg!(debug_assertions) {
+    2_000
+} else {
+    40_000
+};
+
 const AFTER_HELP: &str = "\
 Three consumers share the records. One of them is killed, and the others take over from it.
 Meanwhile a program reads orders and writes an invoice for each, exactly once. Then a broker is
@@ -24,7 +31,9 @@ Examples:
   highwater demo --nodes 5 --keep --files ~/src
   highwater demo --nodes 3 2>/dev/null        # only the verdict
 
-The brokers have short time-outs. If they keep electing leaders on a slow machine, give them more time:
+The brokers have short time-outs. If they keep electing leaders on a slow machine, give them less
+work or more time:
+  highwater demo --nodes 3 --rate 500
   highwater demo --nodes 3 --set cluster.election.timeout=3s --set cluster.session.timeout=9s";
 
 /// Arguments of `highwater demo`.
@@ -37,6 +46,9 @@ pub(crate) struct DemoArgs {
     /// Duration of the data stream, during which a broker is killed
     #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = parse_duration)]
     pub(crate) duration: Duration,
+    /// Records of text per second, at least 100
+    #[arg(long, value_name = "N", default_value_t = RECORDS_PER_SECOND, value_parser = clap::value_parser!(u64).range(100..))]
+    pub(crate) rate: u64,
     /// Start at once; on a terminal it otherwise leaves time to open the console
     #[arg(long)]
     pub(crate) no_pause: bool,

@@ -27,9 +27,7 @@ use crate::own_brokers::{Brokers, timeouts};
 pub(super) const PARTITIONS: u32 = 6;
 /// With this number, a partition stays writable after the loss of one broker.
 const REPLICAS_MAX: u16 = 3;
-/// A load that two cores can handle together with the checks, so that records do not queue.
-const RECORDS_PER_SECOND: u64 = 40_000;
-/// Enough for that rate with response times of tens of milliseconds.
+/// Enough for the default rate with response times of tens of milliseconds.
 const RECORDS_IN_FLIGHT: usize = 4_000;
 /// The consumer group that reads the topic, and its members.
 const GROUP: &str = "readers";
@@ -41,7 +39,9 @@ const ORDERS: &str = "orders";
 const INVOICES: &str = "invoices";
 const BILLING: &str = "billing";
 const ORDER_PARTITIONS: u32 = 2;
-const ORDERS_PER_SECOND: u64 = 500;
+const ORDERS_PER_SECOND_MAX: u64 = 500;
+/// A lower rate of text lowers that of the orders too.
+const RECORDS_PER_ORDER: u64 = 10;
 /// During a planned move, the old leader may report an outdated end for this long.
 const HANDOVER_MS_MAX: u64 = 1_000;
 /// Time limit for each step; far longer than a busy machine needs.
@@ -148,7 +148,7 @@ async fn start_load(
         create(&admin, topic(name, ORDER_PARTITIONS)).await?;
     }
     let mut plan = Plan::new(TOPIC, PARTITIONS);
-    plan.rate = Some(RECORDS_PER_SECOND);
+    plan.rate = Some(args.rate);
     plan.in_flight = RECORDS_IN_FLIGHT;
     plan.texts = files.map_or_else(super::text::generated, FileSet::lines);
     let group = |name: &str, members| GroupPlan {
@@ -161,7 +161,7 @@ async fn start_load(
         source: ORDERS.to_owned(),
         copy: INVOICES.to_owned(),
         partitions: ORDER_PARTITIONS,
-        rate: ORDERS_PER_SECOND,
+        rate: ORDERS_PER_SECOND_MAX.min(args.rate / RECORDS_PER_ORDER),
         group: group(BILLING, ORDER_PARTITIONS),
     });
     plan.rules.stale_ms_max = HANDOVER_MS_MAX;
