@@ -27,6 +27,8 @@ fn a_transactional_produce_commits_all_records_or_none() {
         lines.concat()
     };
     produce("1:a\n2:b\n3:c\n").ok();
+    let state = || broker.json("txn describe import -o json")["state"].clone();
+    assert_eq!(state(), "complete_commit");
     assert_eq!(read(""), "abc");
     // The last line has no separator.
     produce("1:d\n2:e\nf\n").fails_with(1, "no record counts");

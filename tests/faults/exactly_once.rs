@@ -143,7 +143,11 @@ async fn every_record_is_processed_exactly_once_when_a_broker_and_workers_are_ki
     progress(10).await;
     is_over.store(true, Ordering::Relaxed);
     let sent = feeding.await.unwrap();
-    let is_copied = async || read(&client, "right").await.len() >= sent as usize;
+    // Each topic gets the last marker at its own time.
+    let is_copied = async || {
+        let (left, right) = (read(&client, "left").await, read(&client, "right").await);
+        left.len().min(right.len()) >= sent as usize
+    };
     eventually("everything is copied", is_copied).await;
     workers.into_iter().for_each(Worker::kill);
     let expected: Vec<u32> = (0..sent).collect();

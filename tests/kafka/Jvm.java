@@ -23,6 +23,7 @@ import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.OffsetSpec;
 import org.apache.kafka.clients.admin.RecordsToDelete;
 import org.apache.kafka.clients.admin.TopicDescription;
+import org.apache.kafka.clients.admin.TransactionState;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
@@ -357,6 +358,9 @@ public class Jvm {
                 }
             }
         }
+        // A commit returns before its markers are written.
+        eventually(() -> admin.describeTransactions(List.of("moving")).description("moving").get().state()
+                == TransactionState.COMPLETE_COMMIT);
         try (var consumer = consumer(Map.of("isolation.level", "read_committed"))) {
             TopicPartition partition = new TopicPartition("moved", 0);
             consumer.assign(List.of(partition));

@@ -94,6 +94,8 @@ def read(topic: str, isolation: str) -> dict[bytes, list[int]]:
 
 assert run(RECORDS) == -signal.SIGKILL
 assert run(RECORDS - COMMITS * TRANSACTION) == 0
+# A new producer starts only when the last transaction has all its markers.
+confluent.Producer({"bootstrap.servers": SERVERS, "transactional.id": "only"}).init_transactions(DEADLINE)
 
 committed = read("counts", "read_committed")
 assert committed == {key.encode(): list(range(1, ROUNDS + 1)) for key in KEYS}, committed

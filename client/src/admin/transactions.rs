@@ -152,12 +152,13 @@ impl Admin {
         let subject = Coordinated::transaction(transactional_id);
         let found = self.transaction(&subject).await?;
         let ids: BTreeSet<TopicId> = found.topics.iter().map(|topic| topic.topic_id).collect();
-        if self.core.metadata.names(&ids).len() < ids.len() {
-            // Brokers name internal topics only if they are asked for them.
+        let mut names = self.names(ids.clone()).await?;
+        if names.len() < ids.len() {
+            // Brokers name internal topics only if they are asked for them. Without the right, that is audited as a denial.
             let offsets = CoordinatorKind::Group.topic().to_owned();
             self.core.look_up_topics(Some(vec![offsets])).await?;
+            names.extend(self.core.metadata.names(&ids));
         }
-        let names = self.names(ids).await?;
         let coordinator = self.core.coordinators.node(&subject);
         let name_of = |id| names.get(&id).cloned();
         Ok(TransactionDescription::new(found, coordinator, &name_of))

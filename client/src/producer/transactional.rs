@@ -38,7 +38,7 @@ pub use builder::TransactionalProducerBuilder;
 /// let transaction = billing.begin().await?;
 /// transaction.send(ProducerRecord::new("invoices", "5 apples").key("ann")).await?;
 /// transaction.send(ProducerRecord::new("payments", "3.50").key("ann")).await?;
-/// // Readers of committed records see both from now on, or none if this fails.
+/// // Readers of committed records will see both, or none if this fails.
 /// transaction.commit().await?;
 /// # Ok(()) }
 /// ```
@@ -263,7 +263,7 @@ impl Transaction<'_> {
     }
 
     /// Waits until all records are acknowledged, and commits the transaction. If one of them was not delivered, the
-    /// transaction is aborted.
+    /// transaction is aborted. Readers see the records a moment after this returns, when the result has reached the partitions.
     ///
     /// # Errors
     /// [`TransactionError`] if the transaction was aborted, or if its result is not known within the client's request timeout.

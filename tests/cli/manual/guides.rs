@@ -43,8 +43,7 @@ fn the_produce_and_consume_examples_in_the_transactions_guide_work_as_documented
     let mut page = Page::with_broker(TRANSACTIONS);
     page.step("ann:3");
     page.step("carl:2");
-    // A commit returns before its markers are written.
-    page.step_until("consume invoices", |_| true);
+    page.step("consume invoices");
     page.step("txn list").assert_has("import");
 }
 

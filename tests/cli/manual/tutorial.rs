@@ -51,14 +51,13 @@ fn read_in_a_group(page: &mut Page) {
     page.step("kill $second");
 }
 
-/// A commit returns before its markers are in the partitions, so readers see its records a moment later.
 fn write_in_transactions(page: &mut Page) {
     page.step("--transaction bank");
     page.step("--read-uncommitted");
     page.step("kill -9 $producer");
-    page.step_until("consume payments", |_| true);
+    page.step("consume payments");
     page.step("--transaction bank");
-    page.step_until("consume payments", |_| true);
+    page.step("consume payments");
 }
 
 fn grow(page: &mut Page) {

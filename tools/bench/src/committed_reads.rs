@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use highwater_client::{Client, Isolation, NewTopic, PartitionId, Start, Until};
 use highwater_rig::Cluster;
+use highwater_terminal::markers;
 use highwater_terminal::output::{Table, count};
 use serde::Serialize;
 use tokio::time::timeout;
@@ -96,7 +97,8 @@ async fn fill_plain(client: &Client, topic: &str, records: u64) -> Result<()> {
 
 async fn fill_with_transactions(client: &Client, topic: &str, records: u64) -> Result<()> {
     create(client, topic).await?;
-    let mut producer = client.transactional("highwater-bench").build().await?;
+    let id = "highwater-bench";
+    let mut producer = client.transactional(id).build().await?;
     let mut payload = Payload::new(RECORD_BYTES);
     for number in 1..=records / OF_TRANSACTION {
         let transaction = producer.begin().await?;
@@ -109,6 +111,7 @@ async fn fill_with_transactions(client: &Client, topic: &str, records: u64) -> R
             _ => transaction.commit().await?,
         }
     }
+    markers::wait_for(&client.admin(), &[id]).await;
     Ok(())
 }
 

@@ -22,10 +22,10 @@ use crate::connect::connect;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::options::{self, ConnectArgs, OutputArgs};
-use crate::output;
 use crate::progress::Progress;
 use crate::source::Cluster;
 use crate::source::security::SourceSecurityArgs;
+use crate::{markers, output};
 
 /// Partitions that are copied at the same time. Each needs memory for a few responses.
 const AT_ONCE: usize = 16;
@@ -136,6 +136,8 @@ pub(crate) async fn run(args: &ImportArgs) -> Outcome {
         source.check(topic).await?;
     }
     progress.finish();
+    let ids = (0..partitions.unsigned_abs()).map(|number| transactional_id(&to, number));
+    markers::wait_for(&client.admin(), &ids.collect::<Vec<_>>()).await;
 
     let total = *total.borrow();
     let Copied { records, bytes, .. } = total;
@@ -171,6 +173,11 @@ pub(crate) async fn run(args: &ImportArgs) -> Outcome {
         return Err(Failure::new(Exit::Timeout, "OpenTransaction", message).hint(hint));
     }
     Ok(Exit::ok_or_findings(is_whole))
+}
+
+/// The id with which a partition of the topic is written.
+fn transactional_id(topic: &str, partition: u32) -> String {
+    derived_name(topic, &format!("/{partition}"))
 }
 
 /// The id of a group or a producer for the copy to a topic. A hash replaces the end of a name that is too long.

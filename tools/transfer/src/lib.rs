@@ -14,8 +14,8 @@ use std::pin::Pin;
 
 use highwater_client::moment;
 use highwater_terminal::{
-    age, client_failure, connect, exit, interrupt, options, output, packing, pattern, progress,
-    registry_failure,
+    age, client_failure, connect, exit, interrupt, markers, options, output, packing, pattern,
+    progress, registry_failure,
 };
 
 pub use crate::backup::BackupArgs;

@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use highwater_client::{ProducerBuilder, TransactionError};
+use highwater_client::{Admin, ProducerBuilder, TransactionError};
 
 use super::ProduceArgs;
 use super::feed::FeedOptions;
 use super::input::Input;
 use super::run::{Stopped, finish, report, send};
 use crate::exit::Outcome;
-use crate::output;
+use crate::{markers, output};
 
 /// The coordinator aborts the transaction after this time. If this process is killed, the transaction holds readers back for
 /// so long.
@@ -22,6 +22,7 @@ pub(super) async fn run(
     input: Input,
     options: FeedOptions,
     producer: ProducerBuilder,
+    admin: &Admin,
 ) -> Outcome {
     let mut producer = producer.transactional(id).timeout(TIMEOUT).build().await?;
     let started = Instant::now();
@@ -30,7 +31,9 @@ pub(super) async fn run(
         Ok(sent) => sent,
         Err(failure) => {
             // The failure says what to do, whatever becomes of the transaction.
-            let _ = transaction.abort().await;
+            if transaction.abort().await.is_ok() {
+                markers::wait_for(admin, &[id]).await;
+            }
             return Err(failure);
         }
     };
@@ -46,6 +49,13 @@ pub(super) async fn run(
         output::note("the transaction may be committed: `highwater txn describe` tells");
     } else if !matches!(stopped, Stopped::Done) || ended.is_err() {
         output::note("the transaction is not committed: no record counts");
+    }
+    // After these errors the transaction is aborted. After the others, its coordinator would not help.
+    if matches!(
+        error,
+        None | Some(TransactionError::Undelivered { .. } | TransactionError::Expired { .. })
+    ) {
+        markers::wait_for(admin, &[id]).await;
     }
     ended?;
     finish(&tally, sent, None, stopped)

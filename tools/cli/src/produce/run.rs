@@ -42,7 +42,7 @@ pub(crate) async fn run(args: &ProduceArgs) -> Outcome {
     let options = feed_options(args, rules, encoding(args, &client).await?);
     let producer = producer(args, &client, rules);
     if let Some(id) = &args.transaction {
-        return in_transaction::run(args, id, input, options, producer).await;
+        return in_transaction::run(args, id, input, options, producer, &client.admin()).await;
     }
     let producer = producer.build();
     let started = Instant::now();

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use crate::connect::{Session, confirm};
 use crate::exit::{Exit, Failure, Outcome};
+use crate::markers;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -42,6 +43,7 @@ pub(super) async fn run(args: &AbortArgs, session: &Session) -> Outcome {
             let what = format!("the transaction of {id}");
             confirm(&format!("Abort {what}?"), args.yes)?;
             admin.abort_transaction(id).await?;
+            markers::wait_for(&admin, &[id]).await;
             what
         }
         (None, Some(partition), Some(producer)) => {
@@ -49,6 +51,9 @@ pub(super) async fn run(args: &AbortArgs, session: &Session) -> Outcome {
             let what = format!("the transaction of producer {producer} in {partition}");
             confirm(&format!("Abort {what}?"), args.yes)?;
             admin.abort_open_transaction(&open).await?;
+            if let Some(id) = &open.transactional_id {
+                markers::wait_for(&admin, &[id]).await;
+            }
             what
         }
         _ => return Err(Failure::usage("name a transactional id")),

@@ -15,8 +15,8 @@ use highwater_protocol::ids::Offset;
 use highwater_protocol::record::{BatchRecords, RecordLimits, RecordRef};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::derived_name;
 use super::reader::{Fetched, Source};
+use super::transactional_id;
 use crate::client_failure::if_allowed;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::Interrupt;
@@ -162,7 +162,7 @@ impl PartitionCopy<'_> {
         &self,
         codec: Compression,
     ) -> Result<(TransactionalProducer, Option<Offset>), Failure> {
-        let id = derived_name(&self.to.topic, &format!("/{}", self.to.partition));
+        let id = transactional_id(&self.to.topic, self.to.partition.get());
         let producer = self.client.producer().compression(codec);
         let producer = producer.transactional(id).build().await?;
         let admin = self.client.admin();
