@@ -111,7 +111,7 @@ fn the_cluster_demo_removes_its_temporary_files_on_ctrl_c() {
 #[test]
 fn data_directories_kept_by_the_cluster_demo_pass_log_verify() {
     let (files, temporary) = (files(), tempfile::tempdir().unwrap());
-    let mut command = command("demo --nodes 3 --duration 2s --rate 500 --keep --files");
+    let mut command = command("demo --nodes 3 --duration 2s --keep --files");
     command.arg(files.path()).env("TMPDIR", temporary.path());
     command.args(["--set", "replica.lag.time.max=3s"]);
     let demo = run_cluster_demo(&mut command);
