@@ -18,6 +18,8 @@ use crate::cluster_image::{ClusterImage, TopicImage};
 pub struct BrokerVitals {
     /// Time of the last heartbeat, or when the broker was given its session if that is later; ms.
     pub last_seen_ms: u64,
+    /// Like `last_seen_ms`, but a suspension of the controller does not advance it.
+    last_heard_ms: u64,
     /// Whether the broker has sent a heartbeat since this controller became active.
     pub has_reported: bool,
     /// How far it has applied the metadata log.
@@ -194,6 +196,7 @@ impl BrokerRegistry {
             .entry(heartbeat.node_id)
             .or_insert_with(|| BrokerVitals::unknown(now_ms));
         vitals.last_seen_ms = vitals.last_seen_ms.max(now_ms);
+        vitals.last_heard_ms = vitals.last_heard_ms.max(now_ms);
         // A broker that was allowed to stop has no session any more, even if it sends heartbeats until it
         // exits.
         vitals.has_session |= !heartbeat.wants_shutdown;
@@ -290,6 +293,14 @@ impl BrokerRegistry {
             .map(|vitals| now_ms.saturating_sub(vitals.last_seen_ms))
     }
 
+    /// Like [`Self::silent_ms`], but including the time for which this controller was suspended.
+    pub(crate) fn unheard_ms(&self, node: NodeId, now_ms: u64) -> Option<u64> {
+        self.brokers
+            .get(&node)
+            .filter(|vitals| vitals.has_reported)
+            .map(|vitals| now_ms.saturating_sub(vitals.last_heard_ms))
+    }
+
     /// The active brokers that have sent no heartbeat after `since_ms`, by id.
     #[must_use]
     pub fn silent_since(&self, image: &ClusterImage, since_ms: u64) -> Vec<NodeId> {
@@ -337,6 +348,7 @@ impl BrokerVitals {
     fn unknown(now_ms: u64) -> Self {
         Self {
             last_seen_ms: now_ms,
+            last_heard_ms: now_ms,
             has_reported: false,
             metadata_index: 0,
             log_bytes: 0,

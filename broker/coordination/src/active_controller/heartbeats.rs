@@ -120,7 +120,11 @@ impl ActiveController {
         } else {
             registry.is_unfenced(node);
         }
-        let deposed_at = registry.deposed_at(now.image, node, now.index);
+        let mut deposed_at = registry.deposed_at(now.image, node, now.index);
+        if request.wants_shutdown && self.defers_shutdown(now, node) {
+            // No broker has applied this position, so it leaves no ISR yet.
+            deposed_at = u64::MAX;
+        }
         let decision = heartbeat(now.image, &request, deposed_at)?;
         let has_changes = !decision.records.is_empty();
         Ok(decision.map(|outcome| Judged {

@@ -6,7 +6,7 @@
 //!
 //! So the fencing of a broker that has failed is deferred while another one is *overdue*, and the ISR is large enough only
 //! with that one. When it sends a heartbeat or fails too, all that have failed are fenced in one decision. An early fencing
-//! applies the same test to the brokers that have not answered as witnesses.
+//! applies the same test to the brokers that have not answered as witnesses. A controlled shutdown waits in the same way.
 
 use std::collections::BTreeSet;
 
@@ -79,6 +79,20 @@ impl ActiveController {
         silent_ms.is_none_or(|ms| ms > self.settings.session_ms / OVERDUE_PER_SESSION)
     }
 
+    /// Like [`Self::is_overdue`], for decisions that rely on the broker. A suspension of this controller excuses missing
+    /// heartbeats, but does not prove that the broker is still there.
+    pub(super) fn may_be_gone(&self, now: &Situation<'_>, node: NodeId) -> bool {
+        let unheard_ms = self.memory.registry.unheard_ms(node, now.now_ms);
+        unheard_ms.is_none_or(|ms| ms > self.settings.session_ms / OVERDUE_PER_SESSION)
+    }
+
+    /// Whether a broker that shuts down must stay in its ISRs until the overdue brokers are heard or fenced.
+    pub(super) fn defers_shutdown(&self, now: &Situation<'_>, node: NodeId) -> bool {
+        let leaving = BTreeSet::from([node]);
+        !mutant::is_on(Mutant::FailedLeaveOneByOne)
+            && loses_candidates(now.image, &leaving, &self.overdue_brokers(now, &leaving))
+    }
+
     /// The unfenced brokers that are overdue and have not failed yet.
     fn overdue_brokers(&self, now: &Situation<'_>, failed: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let overdue = now.image.brokers().filter(|(node, broker)| {
@@ -86,7 +100,7 @@ impl ActiveController {
             let is_this_process =
                 registration.is_some_and(|one| one.incarnation == self.incarnation);
             !(broker.fenced || is_this_process || failed.contains(node))
-                && self.is_overdue(now, *node)
+                && self.may_be_gone(now, *node)
         });
         overdue.map(|(node, _)| node).collect()
     }

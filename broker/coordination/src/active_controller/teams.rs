@@ -213,7 +213,7 @@ impl ActiveController {
 
     /// Whether a broker may be on the far side of a network split, which looks sound until the verdicts on it arrive.
     fn is_silent(&self, now: &Situation<'_>, node: NodeId) -> bool {
-        node != self.me && self.is_overdue(now, node) && !is_on(HealthMutant::SilentBrokerIsSound)
+        node != self.me && self.may_be_gone(now, node) && !is_on(HealthMutant::SilentBrokerIsSound)
     }
 
     /// For how long a leader must have lacked its team before this election.

@@ -82,6 +82,45 @@ fn the_only_reachable_replica_takes_over_even_if_it_reports_a_network_split_firs
 }
 
 #[test]
+fn the_only_reachable_replica_takes_over_even_if_the_controller_was_suspended_during_the_split() {
+    let mut bed = Bed::with_partition(None);
+    bed.alive.retain(|id| ![2, 3].contains(id));
+    bed.now_ms += SESSION;
+    bed.sees(&[(4, 2, Condition::Down), (4, 3, Condition::Down)]);
+    bed.pass(3 * TICK);
+    assert_eq!(bed.orders().isr, nodes(&[2, 3, 4]));
+    bed.pass(3 * SESSION);
+    assert_eq!(bed.leader(), Some(4));
+}
+
+#[test]
+fn the_only_reachable_replica_stays_eligible_if_it_shuts_down_during_a_network_split() {
+    for does_split_heal in [false, true] {
+        let mut bed = Bed::with_partition(None);
+        bed.alive.retain(|id| ![2, 3].contains(id));
+        bed.pass(SESSION / 3);
+        bed.alive.remove(&4);
+        let asks_to_stop = |bed: &mut Bed| {
+            bed.pass(TICK);
+            let request = BrokerHeartbeatRequest {
+                wants_shutdown: true,
+                ..bed.heartbeat(4)
+            };
+            bed.beat(&request).may_shut_down
+        };
+        assert!(!(0..3).any(|_| asks_to_stop(&mut bed)));
+        assert_eq!(bed.orders().isr, nodes(&[2, 3, 4]));
+        if does_split_heal {
+            bed.alive.extend([2, 3]);
+        }
+        assert!((0..SESSION / TICK).any(|_| asks_to_stop(&mut bed)));
+        let orders = bed.orders();
+        let is_eligible = orders.isr.contains(&node(4)) || orders.elr.contains(&node(4));
+        assert_eq!(is_eligible, !does_split_heal, "{orders:?}");
+    }
+}
+
+#[test]
 fn a_leader_does_not_make_way_for_elr_replicas_that_send_no_heartbeats() {
     let mut bed = Bed::with_partition(None);
     bed.cluster.alter("synced-orders", &[2]);
