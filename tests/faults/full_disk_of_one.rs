@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use highwater_client::TopicDescription;
-use highwater_tests::broker_process::file_limit;
+use highwater_tests::broker_process::{file_limit, limit_file_size};
 use highwater_tests::cluster_process::{ClusterProcess, quick_but};
 use highwater_tests::health::{Health, index, node};
 use highwater_tests::scene::{Plan, Scene, TOPIC, rounds};
@@ -37,8 +37,7 @@ fn cluster(disks: &mut Vec<Option<SmallDisk>>) -> ClusterProcess {
 /// segment.
 fn fill(cluster: &ClusterProcess, broker: usize, disks: &[Option<SmallDisk>]) {
     if disks[broker].is_none() {
-        let limited = cluster.broker(broker).limit_file_size(Some(FILE_BYTES_MAX));
-        limited.expect("the soft limit can be set");
+        limit_file_size(cluster.broker(broker), Some(FILE_BYTES_MAX));
         return;
     }
     let path = filler(cluster, broker);
@@ -51,8 +50,7 @@ fn fill(cluster: &ClusterProcess, broker: usize, disks: &[Option<SmallDisk>]) {
 
 fn make_room(cluster: &ClusterProcess, broker: usize, disks: &[Option<SmallDisk>]) {
     if disks[broker].is_none() {
-        let limited = cluster.broker(broker).limit_file_size(None);
-        limited.expect("the soft limit can be set");
+        limit_file_size(cluster.broker(broker), None);
     } else {
         std::fs::remove_file(filler(cluster, broker)).unwrap();
     }

@@ -570,6 +570,7 @@ pub fn check(partition: &PartitionImage, isr_min: usize) -> Result<(), BrokenRul
 ///
 /// # Errors
 /// The rule that is broken.
+#[cfg(any(test, feature = "testing"))]
 pub fn check_image(image: &ClusterImage) -> Result<(), BrokenRule> {
     let standings = Standings::of(image);
     for topic in image.topics() {

@@ -113,7 +113,7 @@ impl Quorum {
 
     /// Records the node as one that stores the metadata, for tests that only send requests in its
     /// name.
-    #[doc(hidden)]
+    #[cfg(feature = "testing")]
     pub fn pretend_stored(&self, node: NodeId) {
         let sent = tokio::time::Instant::now();
         self.followers.note(node, self.term(), sent, u64::MAX >> 1);

@@ -10,6 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
 
 thread_local! {
     static IS_CONTAINED: Cell<bool> = const { Cell::new(false) };
+    #[cfg(any(test, feature = "testing"))]
     static CONTAINED: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -26,12 +27,14 @@ pub fn contain<T>(work: impl FnOnce() -> T) -> Result<T, Panicked> {
     let done = catch_unwind(AssertUnwindSafe(work));
     IS_CONTAINED.set(before);
     done.map_err(|_| {
+        #[cfg(any(test, feature = "testing"))]
         CONTAINED.set(CONTAINED.get() + 1);
         Panicked
     })
 }
 
 /// The number of panics that this thread has contained. Tests that expect none look at it.
+#[cfg(any(test, feature = "testing"))]
 #[must_use]
 pub fn contained() -> usize {
     CONTAINED.get()

@@ -191,9 +191,21 @@ impl BrokerProcess {
     /// # Panics
     /// When the system refuses it.
     pub fn set_file_limit(&self, bytes_max: Option<u64>) {
-        let set = self.0.limit_file_size(bytes_max);
-        set.expect("the soft limit can be set");
+        limit_file_size(self, bytes_max);
     }
+}
+
+/// Sets or removes the soft limit on the size of the files that a broker writes, in bytes.
+///
+/// # Panics
+/// When the system refuses it.
+pub fn limit_file_size(broker: &highwater_rig::BrokerProcess, bytes_max: Option<u64>) {
+    let limit = Rlimit {
+        current: bytes_max,
+        maximum: None,
+    };
+    let pid = i32::try_from(broker.pid()).ok().and_then(Pid::from_raw);
+    prlimit(pid, Resource::Fsize, limit).expect("the soft limit can be set");
 }
 
 impl Deref for BrokerProcess {
@@ -220,7 +232,7 @@ pub fn refused(launch: &Launch) -> String {
 }
 
 /// Command prefix for a broker whose files cannot grow beyond a size in bytes, like a quota.
-/// `None`: no limit until [`highwater_rig::BrokerProcess::limit_file_size`] sets one.
+/// `None`: no limit until [`limit_file_size`] sets one.
 #[must_use]
 pub fn file_limit(bytes_max: Option<u64>) -> Vec<String> {
     // The shell ignores the signal that a file beyond the limit raises, and the broker inherits

@@ -11,7 +11,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
+use rustix::process::{Pid, Signal, kill_process};
 use thiserror::Error;
 
 use crate::cleanup::Cleanup;
@@ -336,21 +336,6 @@ impl BrokerProcess {
         let kib = value.and_then(|value| value.trim().strip_suffix(" kB")?.parse::<u64>().ok());
         let kib = kib.ok_or_else(|| self.launch.error("has no RssAnon in its status"))?;
         Ok(kib * 1024)
-    }
-
-    /// Sets or removes the soft limit on the size of the files that the broker writes, in bytes.
-    ///
-    /// # Errors
-    /// [`BrokerError`] when the kernel refuses it.
-    pub fn limit_file_size(&self, bytes_max: Option<u64>) -> Result<(), BrokerError> {
-        let limit = Rlimit {
-            current: bytes_max,
-            maximum: None,
-        };
-        let pid = Pid::from_child(&self.child);
-        let set = prlimit(Some(pid), Resource::Fsize, limit);
-        set.map_err(|error| self.launch.error(format!("takes no limit: {error}")))?;
-        Ok(())
     }
 
     fn signal(&self, signal: Signal) -> Result<(), BrokerError> {

@@ -420,8 +420,8 @@ impl Partition {
         self.acknowledgement(epoch, AckWhen::Now) != Acknowledgement::NotLeader
     }
 
-    /// Answers a follower's fetch. `is_new` is false for a fetch that has waited: its progress was recorded
-    /// on arrival.
+    /// Answers a fetch that does not tell where the follower's log starts.
+    #[cfg(any(test, feature = "testing"))]
     pub fn on_follower_fetch(
         &self,
         fetch: &FollowerFetch,
@@ -431,7 +431,8 @@ impl Partition {
         self.answer_follower(fetch, None, is_new, now)
     }
 
-    /// The same for a fetch that may tell where the follower's log starts.
+    /// Answers a follower's fetch. `is_new` is false for a fetch that has waited: its progress was recorded
+    /// on arrival.
     pub(crate) fn answer_follower(
         &self,
         fetch: &FollowerFetch,
