@@ -2,6 +2,8 @@
 
 #[path = "field_table_tests.rs"]
 mod field_table_tests;
+#[path = "numbered_table_tests.rs"]
+mod numbered_table_tests;
 #[path = "schema_tests.rs"]
 mod schema_tests;
 #[path = "vector_tests.rs"]
@@ -10,7 +12,6 @@ mod vector_tests;
 use std::path::Path;
 
 use crate::api_key::ApiKey;
-use crate::error_code::ErrorCode;
 use crate::metadata_record::MetadataRecord;
 use crate::partitioner::murmur2;
 use crate::schema::Schema;
@@ -29,6 +30,11 @@ fn document() -> String {
     pages.map(read).join("\n")
 }
 
+fn cells(row: &str) -> Vec<&str> {
+    let row = row.strip_prefix('|').and_then(|row| row.strip_suffix('|'));
+    row.unwrap().split('|').map(str::trim).collect()
+}
+
 /// The cells of the table rows after the line `start`, without the two lines of its head.
 fn table<'a>(document: &'a str, start: &str) -> Vec<Vec<&'a str>> {
     let mut lines = document.lines().skip_while(|line| *line != start);
@@ -36,10 +42,6 @@ fn table<'a>(document: &'a str, start: &str) -> Vec<Vec<&'a str>> {
     let rows = lines
         .skip_while(|line| !line.starts_with('|'))
         .take_while(|l| l.starts_with('|'));
-    let cells = |row: &'a str| {
-        let row = row.strip_prefix('|').and_then(|row| row.strip_suffix('|'));
-        row.unwrap().split('|').map(str::trim).collect()
-    };
     rows.skip(2).map(cells).collect()
 }
 
@@ -68,28 +70,10 @@ fn the_code_the_schema_and_the_docs_have_the_same_number_of_message_structs() {
 #[test]
 fn every_api_is_documented() {
     let document = document();
-    let rows = table(&document, "## APIs");
-    assert_eq!(rows.len(), ApiKey::ALL.len());
-    for (api, row) in ApiKey::ALL.iter().zip(&rows) {
-        let (lowest, highest) = api.versions();
-        assert_eq!(row[0], api.code().to_string());
-        assert_eq!(row[2], format!("{} to {}", lowest.0, highest.0), "{api}");
-        assert!(row[1].starts_with(&format!("[{api}](#")), "{api}");
+    for api in ApiKey::ALL {
         let heading = format!("### {api} (api {})", api.code());
         let has_heading = document.lines().any(|line| line == heading);
         assert!(has_heading, "no line {heading:?}");
-    }
-}
-
-#[test]
-fn the_documented_error_table_matches_the_error_code_enum() {
-    let document = document();
-    let rows = table(&document, "## Error codes");
-    assert_eq!(rows.len(), ErrorCode::ALL.len());
-    for (error, row) in ErrorCode::ALL.iter().zip(&rows) {
-        assert_eq!(row[0], error.code().to_string());
-        assert_eq!(row[1], error.to_string());
-        assert_eq!(row[2], format!("{:?}", error.remedy()), "{error}");
     }
 }
 
@@ -107,20 +91,13 @@ fn the_values_of_enums_are_documented() {
     };
     for layout in Schema::of_messages().enums() {
         let name = layout.name;
-        let has_table = matches!(name, "Acks" | "OffsetSpec");
-        let list = match has_table {
-            true => String::new(),
-            false => list_of(name),
-        };
+        if numbered_table_tests::has_table(name) {
+            continue;
+        }
+        let list = list_of(name);
         for value in &layout.values {
-            let (value, number) = (value.name, value.number);
-            if has_table {
-                let row = format!("\n| {number} | {value} | ");
-                assert!(document.contains(&row), "{name} has no {row}");
-            } else {
-                let entry = format!("{number} `{value}`");
-                assert!(list.contains(&entry), "{name} has no {entry}: {list}");
-            }
+            let entry = format!("{} `{}`", value.number, value.name);
+            assert!(list.contains(&entry), "{name} has no {entry}: {list}");
         }
         let last = layout.values.iter().map(|value| value.number).max();
         let behind = last.map_or(0, |last| u32::from(last) + 1);

@@ -8,17 +8,18 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::numbered_table_tests::with_numbered_tables;
 use super::protocol;
 use super::schema_tests::schema;
 
 const HEAD: &str = "| field | type | meaning |\n|---|---|---|";
 
-fn list<'a>(value: &'a Value, key: &str) -> &'a [Value] {
+pub(super) fn list<'a>(value: &'a Value, key: &str) -> &'a [Value] {
     value[key].as_array().unwrap()
 }
 
 /// A text in the schema, which is empty if the schema leaves it out.
-fn text<'a>(value: &'a Value, key: &str) -> &'a str {
+pub(super) fn text<'a>(value: &'a Value, key: &str) -> &'a str {
     value[key].as_str().unwrap_or_default()
 }
 
@@ -124,10 +125,11 @@ fn with_generated_tables(page: &str, schema: &Value) -> String {
 }
 
 #[test]
-fn the_documented_field_tables_match_the_schema() {
+fn the_documented_tables_match_the_schema() {
     let path = protocol().join("../docs/reference/MESSAGES.md");
     let page = std::fs::read_to_string(&path).unwrap();
-    let expected = with_generated_tables(&page, &schema());
+    let schema = schema();
+    let expected = with_numbered_tables(&with_generated_tables(&page, &schema), &schema);
     if std::env::var_os("HIGHWATER_TEST_BLESS").is_some() && page != expected {
         // Other tests read the page at the same time, and must never see a part of it.
         let temporary = path.with_extension("new");
@@ -141,7 +143,7 @@ fn the_documented_field_tables_match_the_schema() {
         "docs/reference/MESSAGES.md is out of date: HIGHWATER_TEST_BLESS=1 cargo test -p highwater-protocol --lib\n\
          The first line that differs, and what it should be: {difference:#?}"
     );
-    let unexplained = page.lines().find(|line| line.ends_with("` |  |"));
+    let unexplained = page.lines().find(|line| line.ends_with("|  |"));
     assert_eq!(unexplained, None, "write this meaning in MESSAGES.md");
 }
 

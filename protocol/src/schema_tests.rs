@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
+use super::numbered_table_tests::written_prose;
 use super::{document, table};
 use crate::api_key::{ApiKey, ApiVisitor, Request};
 use crate::error_code::ErrorCode;
@@ -94,7 +95,7 @@ fn enums(schema: &Schema) -> Vec<Value> {
 
 fn apis(document: &str) -> Vec<Value> {
     let rows = table(document, "## APIs");
-    let apis = ApiKey::ALL.iter().zip(rows).map(|(api, row)| {
+    let apis = ApiKey::ALL.iter().map(|api| {
         let (lowest, highest) = api.versions();
         let (request, response) = api.visit(TypeNames);
         json!({
@@ -108,7 +109,7 @@ fn apis(document: &str) -> Vec<Value> {
             "answered_by": format!("{:?}", api.answered_by()),
             "repeat": format!("{:?}", api.repeat()),
             "needs": format!("{:?}", api.needs()),
-            "meaning": row[3],
+            "meaning": written_prose(&rows, &api.code().to_string()),
         })
     });
     apis.collect()
@@ -116,12 +117,12 @@ fn apis(document: &str) -> Vec<Value> {
 
 fn errors(document: &str) -> Vec<Value> {
     let rows = table(document, "## Error codes");
-    let errors = ErrorCode::ALL.iter().zip(rows).map(|(error, row)| {
+    let errors = ErrorCode::ALL.iter().map(|error| {
         json!({
             "code": error.code(),
             "name": error.name(),
             "remedy": format!("{:?}", error.remedy()),
-            "meaning": row[3],
+            "meaning": written_prose(&rows, &error.code().to_string()),
         })
     });
     errors.collect()
