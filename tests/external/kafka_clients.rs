@@ -15,6 +15,7 @@ mod cut_off;
 mod examples;
 mod exchange;
 mod logins;
+mod manual;
 mod mirror;
 mod queues;
 mod resume;
