@@ -4,6 +4,7 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
+use std::time::Instant;
 
 use highwater_tests::command_line::{Run, command, run, run_args, run_command, signal, wait};
 
@@ -44,11 +45,16 @@ fn ms_behind(text: &str, before: &str) -> u64 {
 
 #[test]
 fn the_demo_kills_its_broker_and_a_consumer_and_loses_no_records() {
+    const RATE: u64 = 300;
+
     let dir = tempfile::tempdir().unwrap();
     let poem = "one line\n\nand another\n".repeat(500);
     std::fs::write(dir.path().join("poem.txt"), poem).unwrap();
     let files = dir.path().to_str().unwrap();
-    let demo = run_args(&["demo", "--duration", "3s", "--files", files]);
+    let began = Instant::now();
+    let mut command = command(&format!("demo --duration 3s --rate {RATE} --files"));
+    let demo = run_command(command.arg(files), b"");
+    let seconds = began.elapsed().as_secs() + 1;
     // The binary is built with the same profile as this test.
     for text in [&demo.stderr, &demo.stdout] {
         let warns = text.contains("an unoptimized build, so its rates and times are not those");
@@ -61,6 +67,12 @@ fn the_demo_kills_its_broker_and_a_consumer_and_loses_no_records() {
     verdict.assert_has("one for each order:\n0 missing");
     verdict.assert_has("PASSED");
     verdict.assert_has("0 lost, 0 duplicated, 0 reordered, 0 altered");
+    let (_, rest) = verdict.split_once("PASSED: ").unwrap();
+    let (records, _) = rest.split_once(" records").unwrap();
+    let records: u64 = records.parse().unwrap();
+    // A slow machine only raises this limit. The half on top is for the orders and invoices, at a tenth of the rate each.
+    let limit = (RATE + RATE / 2) * seconds;
+    assert!(records <= limit, "more than {limit} records: {verdict}");
 }
 
 #[test]
@@ -149,6 +161,10 @@ fn the_demo_refuses_invalid_arguments() {
         let refusal = run(&format!("demo --nodes {nodes}")).fails(64);
         refusal.assert_has(&format!("--nodes {nodes}"));
         refusal.assert_has("1, 3, 5, 7 or 9");
+    }
+    for rate in ["0", "99", "fast"] {
+        let refusal = run(&format!("demo --rate {rate}")).fails(64);
+        refusal.assert_has(&format!("'{rate}' for '--rate"));
     }
     run("demo --duration 1s").fails(64);
     run("demo --files /nowhere").fails(1);
