@@ -388,7 +388,7 @@ fn a_controller_that_resumes_after_a_pause_restarts_the_session_timeouts_of_brok
 
 #[test]
 fn a_stopping_broker_waits_until_the_others_know_the_new_leaders() {
-    let mut bed = Bed::new(3, settings());
+    let mut bed = Bed::running();
     bed.cluster.topic("t", &[2, 1, 3], 2);
     bed.pass(TICK);
     let leaving = |bed: &Bed| BrokerHeartbeatRequest {
