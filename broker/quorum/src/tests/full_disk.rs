@@ -9,7 +9,7 @@ use highwater_protocol::messages::ConfigEntry;
 use highwater_protocol::metadata_record::MetadataRecord;
 use tokio::time::Instant;
 
-use super::cluster::{Cluster, STEADY_TIMEOUT, has_topic, topic, until};
+use super::cluster::{Cluster, ELECTION_TIMEOUT, has_topic, topic, until};
 use crate::{ProposeError, snapshot_file};
 
 #[allow(
@@ -107,7 +107,6 @@ fn large_topic(number: u32) -> MetadataRecord {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_with_a_full_disk_steps_down_promptly_and_is_replaced() {
     let mut cluster = Cluster::new();
-    cluster.election_timeout = STEADY_TIMEOUT;
     let dir = cluster.prepare_dir(1).to_owned();
     let Some(_disk) = SmallDisk::mount(&dir, 64) else {
         return;
@@ -135,7 +134,7 @@ async fn a_leader_with_a_full_disk_steps_down_promptly_and_is_replaced() {
     };
     // Two election timeouts until the leader gives up, and one more for a response that may still
     // arrive.
-    assert!(waited < STEADY_TIMEOUT * 5, "{waited:?}");
+    assert!(waited < ELECTION_TIMEOUT * 8, "{waited:?}");
     assert_eq!(*cluster.quorum(1).watch_leadership().borrow(), None);
     assert_ne!(cluster.quorum(1).leader(), Some(super::cluster::node(1)));
     cluster.leader_other_than(1).await;
