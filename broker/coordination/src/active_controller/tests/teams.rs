@@ -66,6 +66,15 @@ fn a_new_controller_moves_leadership_only_to_brokers_that_have_sent_it_a_heartbe
     }
 }
 
+/// Broker 4 reports that it is cut off from the other replicas. It must stay in the ISR, and then lead.
+fn assert_takeover_after_report_of_split(bed: &mut Bed) {
+    bed.sees(&[(4, 2, Condition::Down), (4, 3, Condition::Down)]);
+    bed.pass(3 * TICK);
+    assert_eq!(bed.orders().isr, nodes(&[2, 3, 4]));
+    bed.pass(3 * SESSION);
+    assert_eq!(bed.leader(), Some(4));
+}
+
 #[test]
 fn the_only_reachable_replica_takes_over_even_if_it_reports_a_network_split_first() {
     for has_new_controller in [false, true] {
@@ -73,11 +82,7 @@ fn the_only_reachable_replica_takes_over_even_if_it_reports_a_network_split_firs
         bed.term = bed.term.map(|term| term + u64::from(has_new_controller));
         bed.alive.retain(|id| ![2, 3].contains(id));
         bed.pass(SESSION / 3);
-        bed.sees(&[(4, 2, Condition::Down), (4, 3, Condition::Down)]);
-        bed.pass(3 * TICK);
-        assert_eq!(bed.orders().isr, nodes(&[2, 3, 4]));
-        bed.pass(3 * SESSION);
-        assert_eq!(bed.leader(), Some(4));
+        assert_takeover_after_report_of_split(&mut bed);
     }
 }
 
@@ -86,11 +91,7 @@ fn the_only_reachable_replica_takes_over_even_if_the_controller_was_suspended_du
     let mut bed = Bed::with_partition(None);
     bed.alive.retain(|id| ![2, 3].contains(id));
     bed.now_ms += SESSION;
-    bed.sees(&[(4, 2, Condition::Down), (4, 3, Condition::Down)]);
-    bed.pass(3 * TICK);
-    assert_eq!(bed.orders().isr, nodes(&[2, 3, 4]));
-    bed.pass(3 * SESSION);
-    assert_eq!(bed.leader(), Some(4));
+    assert_takeover_after_report_of_split(&mut bed);
 }
 
 #[test]
