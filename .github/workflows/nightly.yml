@@ -27,6 +27,11 @@ jobs:
     with:
       command: MUTANTS_THIRD=all .ci/run mutants
 
+  slow-suites:
+    uses: ./.github/workflows/job.yml
+    with:
+      command: .ci/run build faults kafka limits
+
   fuzz:
     uses: ./.github/workflows/job.yml
     with:
