@@ -41,7 +41,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use highwater_config::{BrokerConfig, Origins, SecurityMode};
+use highwater_config::{BrokerConfig, ExtendedBrokerConfig, Origins, SecurityMode};
 use highwater_protocol::ids::{ClusterId, NodeId};
 use highwater_protocol::metadata_version::MetadataVersions;
 use thiserror::Error;
@@ -182,7 +182,7 @@ pub struct Broker;
 
 /// The inputs of a start.
 struct Launch {
-    config: BrokerConfig,
+    config: ExtendedBrokerConfig,
     origins: Origins,
     /// The versions of the metadata that the build supports. Tests of upgrades choose others.
     known: MetadataVersions,
@@ -190,7 +190,7 @@ struct Launch {
 }
 
 impl Launch {
-    fn new(config: BrokerConfig, known: MetadataVersions) -> Self {
+    fn new(config: ExtendedBrokerConfig, known: MetadataVersions) -> Self {
         Self {
             config,
             origins: Origins::default(),
@@ -256,6 +256,15 @@ impl Broker {
         origins: Origins,
         progress: StartProgress,
     ) -> Result<RunningBroker, StartError> {
+        Self::start_extended(config.into(), origins, progress).await
+    }
+
+    /// Like [`Self::start_with`], also in its errors, with the settings that a [`BrokerConfig`] has no fields for.
+    pub async fn start_extended(
+        config: ExtendedBrokerConfig,
+        origins: Origins,
+        progress: StartProgress,
+    ) -> Result<RunningBroker, StartError> {
         let mut launch = Launch::new(config, MetadataVersions::KNOWN);
         (launch.origins, launch.progress) = (origins, progress);
         Self::launch(launch).await
@@ -265,6 +274,7 @@ impl Broker {
     fn launch(launch: Launch) -> Boxed<Result<RunningBroker, StartError>> {
         Box::pin(async move {
             launch.config.validate()?;
+            launch.config.check_http_mode_is_chosen()?;
             if let Some(warning) = check_security_mode(&launch.config)? {
                 warn!("{warning}");
             }

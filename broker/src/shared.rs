@@ -13,7 +13,7 @@ pub(crate) mod used_queues;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 
-use highwater_config::{BrokerConfig, Origins};
+use highwater_config::{ExtendedBrokerConfig, Origins};
 use highwater_coordination::health::Stance;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{
@@ -67,7 +67,7 @@ use crate::telemetry::metrics::Metrics;
 /// The state of a running broker.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    pub(crate) config: BrokerConfig,
+    pub(crate) config: ExtendedBrokerConfig,
     /// The sources of the settings.
     pub(crate) origins: Origins,
     pub(crate) cluster_id: ClusterId,

@@ -1,5 +1,6 @@
 //! The broker's settings, typed.
 
+use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use crate::table::{Place, SETTINGS};
 use crate::tier::TierConfig;
 use crate::topic::TopicConfig;
 
-/// Everything a broker can be told. [`BrokerConfig::default`] holds the documented defaults.
+/// The settings of a broker, apart from those that [`ExtendedBrokerConfig`] adds. [`BrokerConfig::default`] holds the
+/// documented defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerConfig {
     /// `node.id`; `None`: the one kept in the data directory, chosen at the first start.
@@ -433,6 +435,74 @@ impl BrokerConfig {
     /// # Errors
     /// All faults there are, not only the first.
     pub fn validate(&self) -> Result<(), ConfigErrors> {
+        ExtendedBrokerConfig::from(self.clone()).validate()
+    }
+}
+
+/// Everything a broker can be told: a [`BrokerConfig`], and the settings that it has no fields for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ExtendedBrokerConfig {
+    /// The other settings.
+    pub base: BrokerConfig,
+    /// `follower.reads`
+    pub follower_reads: bool,
+    /// `delete.topic.enable`: whether a topic without its own value of `protected` can be deleted.
+    pub deletes_topics: bool,
+    /// `balance.disk.percent`; `None`: no replica moves because of its disk.
+    pub balance_disk_percent: Option<u32>,
+    /// `http.listen`; `None`: records cannot be produced over HTTP.
+    pub http_listen: Option<String>,
+    /// `http.request.bytes.max`
+    pub http_request_bytes_max: u64,
+}
+
+impl ExtendedBrokerConfig {
+    /// As [`BrokerConfig::validate`], for all settings.
+    ///
+    /// # Errors
+    /// All faults there are, not only the first.
+    pub fn validate(&self) -> Result<(), ConfigErrors> {
         crate::relations::check_all(self)
+    }
+}
+
+impl From<BrokerConfig> for ExtendedBrokerConfig {
+    fn from(base: BrokerConfig) -> Self {
+        // Placeholders, as in `BrokerConfig::default`.
+        let mut config = Self {
+            base,
+            follower_reads: false,
+            deletes_topics: false,
+            balance_disk_percent: None,
+            http_listen: None,
+            http_request_bytes_max: 0,
+        };
+        for setting in SETTINGS {
+            if let Place::Extended { put, .. } = setting.place {
+                put(&mut config, setting.default_value());
+            }
+        }
+        config
+    }
+}
+
+impl Default for ExtendedBrokerConfig {
+    fn default() -> Self {
+        BrokerConfig::default().into()
+    }
+}
+
+impl Deref for ExtendedBrokerConfig {
+    type Target = BrokerConfig;
+
+    fn deref(&self) -> &BrokerConfig {
+        &self.base
+    }
+}
+
+impl DerefMut for ExtendedBrokerConfig {
+    fn deref_mut(&mut self) -> &mut BrokerConfig {
+        &mut self.base
     }
 }

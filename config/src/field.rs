@@ -48,6 +48,16 @@ macro_rules! number_field {
 
 number_field!(u32, u64, usize);
 
+impl Field for bool {
+    fn from_value(value: Value) -> Self {
+        Switch::from_value(value) == Switch::On
+    }
+    fn to_value(&self) -> Value {
+        let switch = if *self { Switch::On } else { Switch::Off };
+        switch.to_value()
+    }
+}
+
 impl Field for Duration {
     fn from_value(value: Value) -> Self {
         match value {

@@ -3,7 +3,7 @@
 //! One table ([`SETTINGS`]) says which there are, with kind, bounds, default and meaning. Reading,
 //! checking, [`explain`]ing and the documented `config/highwater.toml` derive from it.
 //!
-//! [`load`] puts a [`BrokerConfig`] together from the defaults, a file (TOML, or Kafka's
+//! [`load_extended`] puts an [`ExtendedBrokerConfig`] together from the defaults, a file (TOML, or Kafka's
 //! `server.properties`), the environment, `--set` and dedicated flags, each overriding those before
 //! it, and remembers where each value came from.
 //! It reports everything that is wrong at once: unknown names with a suggestion, bad values, values
@@ -53,15 +53,17 @@ pub use highwater_protocol::units;
 pub use address::AddressError;
 pub use audit::AuditConfig;
 pub use broker::{
-    AdminConfig, BrokerConfig, ClusterConfig, CompactionConfig, CoordinatorConfig, HealingConfig,
-    KafkaConfig, LogConfig, LogFormat, NetworkConfig, NewTopicConfig, ReplicationConfig,
-    SchemasConfig, StorageConfig, Switch,
+    AdminConfig, BrokerConfig, ClusterConfig, CompactionConfig, CoordinatorConfig,
+    ExtendedBrokerConfig, HealingConfig, KafkaConfig, LogConfig, LogFormat, NetworkConfig,
+    NewTopicConfig, ReplicationConfig, SchemasConfig, StorageConfig, Switch,
 };
 pub use console::{ConsoleAllow, ConsoleConfig};
 pub use environment::{ENVIRONMENT_PREFIX, variable};
 pub use error::{ConfigErrors, Fault};
 pub use explain::{Explanation, explain};
-pub use load::{ConfigFile, Flag, LoadOptions, Loaded, Origins, load, load_text};
+pub use load::{
+    ConfigFile, ExtendedLoaded, Flag, LoadOptions, Loaded, Origins, load, load_extended, load_text,
+};
 pub use login::{LoginConfig, OidcConfig};
 pub use origin::Origin;
 pub use reference::{reference_document, reference_file};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use highwater_protocol::variable::meant;
 
-use crate::broker::{BrokerConfig, KafkaConfig};
+use crate::broker::{BrokerConfig, ExtendedBrokerConfig, KafkaConfig};
 use crate::environment::{self, ENVIRONMENT_PREFIX, FILE_VARIABLE};
 use crate::error::{ConfigErrors, Fault};
 use crate::file::{self, Contents, Raw};
@@ -80,6 +80,39 @@ pub struct Loaded {
     pub warnings: Vec<String>,
 }
 
+/// A [`Loaded`] with all settings.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ExtendedLoaded {
+    /// The values.
+    pub config: ExtendedBrokerConfig,
+    /// Where each comes from.
+    pub origins: Origins,
+    /// What is allowed but probably not meant, one sentence each.
+    pub warnings: Vec<String>,
+}
+
+impl ExtendedLoaded {
+    /// Drops the extension. A program that starts a broker from the rest must learn which values that broker will not have.
+    fn into_base(mut self) -> Loaded {
+        let kept = ExtendedBrokerConfig::from(self.config.base.clone());
+        for setting in SETTINGS {
+            if setting.place.get(&self.config) != setting.place.get(&kept) {
+                self.origins.0.remove(setting.key);
+                self.warnings.push(format!(
+                    "`{}` is ignored, because this program does not use `load_extended`",
+                    setting.key
+                ));
+            }
+        }
+        Loaded {
+            config: kept.base,
+            origins: self.origins,
+            warnings: self.warnings,
+        }
+    }
+}
+
 /// Where each value comes from.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Origins(BTreeMap<&'static str, Origin>);
@@ -113,6 +146,14 @@ impl Origins {
 /// All faults of all layers, and those between values.
 pub fn load(options: &LoadOptions) -> Result<Loaded, ConfigErrors> {
     ConfigFile::read(options).load(options)
+}
+
+/// As [`load`], with the settings that a [`BrokerConfig`] has no fields for.
+///
+/// # Errors
+/// As [`load`].
+pub fn load_extended(options: &LoadOptions) -> Result<ExtendedLoaded, ConfigErrors> {
+    ConfigFile::read(options).load_extended(options)
 }
 
 /// The file of a configuration, already read. It can be loaded several times, even if it came from a pipe.
@@ -171,6 +212,14 @@ impl ConfigFile {
     /// # Errors
     /// As [`load`].
     pub fn load(&self, options: &LoadOptions) -> Result<Loaded, ConfigErrors> {
+        self.load_extended(options).map(ExtendedLoaded::into_base)
+    }
+
+    /// As [`load_extended`], with this file in place of that of the options.
+    ///
+    /// # Errors
+    /// As [`load`].
+    pub fn load_extended(&self, options: &LoadOptions) -> Result<ExtendedLoaded, ConfigErrors> {
         let mut builder = Builder::default();
         builder.contents(&self.path, &self.contents);
         builder.environment(&options.environment);
@@ -203,7 +252,7 @@ pub fn load_text(name: &Path, text: &str) -> Result<Loaded, ConfigErrors> {
 
 #[derive(Default)]
 struct Builder {
-    config: BrokerConfig,
+    config: ExtendedBrokerConfig,
     origins: Origins,
     faults: Vec<Fault>,
     warnings: Vec<String>,
@@ -265,7 +314,7 @@ impl Builder {
 
     /// Listeners in plain text are the operator's decision to run open, unless one of our own settings says otherwise.
     fn open_as_declared(&mut self, image: &KafkaImage) {
-        let config = &mut self.config;
+        let config = &mut self.config.base;
         let has_certificate =
             config.tls.node_certificate.is_some() || config.tls.certificate.is_some();
         let is_decided = (config.security.mode.is_some() || has_certificate)
@@ -413,7 +462,7 @@ impl Builder {
         }
     }
 
-    fn finish(mut self) -> Result<Loaded, ConfigErrors> {
+    fn finish(mut self) -> Result<ExtendedLoaded, ConfigErrors> {
         if *self.origins.of("cluster.seeds") == Origin::Default {
             self.faults.append(&mut self.without_seeds);
         }
@@ -442,7 +491,7 @@ impl Builder {
         ConfigErrors::check(self.faults)?;
         let mut warnings = self.warnings;
         warnings.extend(relations::warnings(&self.config));
-        Ok(Loaded {
+        Ok(ExtendedLoaded {
             config: self.config,
             origins: self.origins,
             warnings,

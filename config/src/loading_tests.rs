@@ -1,5 +1,6 @@
 //! Loading configurations as a broker's start does, with everything that can be wrong with them.
 
+mod extension;
 mod forms;
 mod kafka_image;
 mod layers;

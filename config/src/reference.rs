@@ -119,6 +119,7 @@ fn section_of(setting: &Setting) -> &'static str {
         Some("admin") => "Admin HTTP endpoint",
         Some("console") => "Console",
         Some("schemas") => "Schema registry",
+        Some("http") => "Producing over HTTP",
         Some("log") => "Logging",
         Some("audit") => "Audit",
         Some("security" | "broker" | "tls") => "Security",

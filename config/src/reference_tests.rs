@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use crate::{
-    BrokerConfig, SETTINGS, Setting, TopicConfig, explain, load_text, reference_document,
-    reference_file, topic_settings, variable,
+    BrokerConfig, ExtendedBrokerConfig, SETTINGS, Setting, TopicConfig, explain, load_text,
+    reference_document, reference_file, topic_settings, variable,
 };
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/highwater.toml");
@@ -74,14 +74,14 @@ fn every_setting_in_the_reference_file_is_preceded_by_a_comment() {
 
 #[test]
 fn every_default_value_round_trips_through_text_and_the_config_struct() {
-    let mut config = BrokerConfig::default();
+    let mut config = ExtendedBrokerConfig::default();
     for setting in SETTINGS {
         let value = setting.parse(setting.key, setting.default).unwrap();
         assert_eq!(setting.render(&value), setting.default, "{}", setting.key);
         setting.place.put(&mut config, value.clone());
         assert_eq!(setting.place.get(&config), value, "{}", setting.key);
     }
-    assert_eq!(config, BrokerConfig::default());
+    assert_eq!(config, ExtendedBrokerConfig::default());
     assert_eq!(config.topic_defaults, TopicConfig::default());
     config.validate().unwrap();
 }
@@ -113,7 +113,7 @@ fn assigning_a_value_to_one_setting_changes_no_other_setting() {
             Kind::Hosts => vec![Value::List(vec!["odd.example".to_owned()])],
         };
         for value in bounds {
-            let mut config = BrokerConfig::default();
+            let mut config = ExtendedBrokerConfig::default();
             setting.place.put(&mut config, value.clone());
             for other in SETTINGS {
                 let now = config.value(other.key).unwrap();
@@ -250,7 +250,7 @@ fn every_accepted_value_round_trips_through_its_text() {
                 let what = format!("{name} = {text:?} was written {written:?}");
                 assert_eq!(again, Ok(value.clone()), "{what}");
                 setting.check_range(&value).unwrap();
-                let mut config = BrokerConfig::default();
+                let mut config = ExtendedBrokerConfig::default();
                 setting.place.put(&mut config, value);
                 let _ = config.validate();
             }

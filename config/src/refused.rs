@@ -7,7 +7,8 @@ const UNCLEAN: &str = "no election loses committed records by itself; when it mu
 const FETCHERS: &str =
     "a broker has one fetcher for each broker that it follows; remove the setting";
 const THROTTLED: &str = "every replica that catches up is held to `replication.catchup.rate`";
-const FOLLOWER_READS: &str = "consumers read from leaders only; remove the setting";
+const FOLLOWER_READS: &str =
+    "use `follower.reads = on`, which does what Kafka's RackAwareReplicaSelector does";
 const REPLICA_TIMES: &str =
     "time limits between brokers follow from `cluster.session.timeout`; remove the setting";
 const SECURITY: &str =
@@ -65,10 +66,6 @@ const REFUSED: &[(&str, &str)] = &[
     ("compression.gzip.level", RECOMPRESSION),
     ("compression.lz4.level", RECOMPRESSION),
     ("compression.zstd.level", RECOMPRESSION),
-    (
-        "delete.topic.enable",
-        "topics can always be deleted; remove the setting",
-    ),
     ("unclean.leader.election.enable", UNCLEAN),
     ("num.replica.fetchers", FETCHERS),
     ("leader.replication.throttled.replicas", THROTTLED),

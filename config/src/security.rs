@@ -4,12 +4,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::address;
-use crate::broker::{BrokerConfig, KafkaConfig};
+use crate::broker::{BrokerConfig, ExtendedBrokerConfig, KafkaConfig};
 use crate::error::{ConfigErrors, Fault};
 use crate::relations::{is_loopback, is_wildcard};
 
 /// The port of the listener for brokers, unless `broker.listen` has another one.
 pub const BROKER_PORT: u16 = 7175;
+
+const CHOOSE_MODE: &str = "Either close the broker, with `highwater broker --secure` or, for a cluster, \
+    `highwater security init`; or say that it is open, with `--set security.mode=off`";
 
 /// Who gets in, and how.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -96,9 +99,7 @@ impl BrokerConfig {
         ConfigErrors::check(Vec::from_iter(open.map(|(key, address)| Fault::Relation {
             keys: &["security.mode"],
             problem: format!(
-                "`{key}` is {address}, so other machines could read, write and delete everything. Either close the \
-                 broker, with `highwater broker --secure` or, for a cluster, `highwater security init`; or say that \
-                 it is open, with `--set security.mode=off`"
+                "`{key}` is {address}, so other machines could read, write and delete everything. {CHOOSE_MODE}"
             ),
         })))
     }
@@ -145,6 +146,13 @@ impl BrokerConfig {
     /// The settings with an address that other machines can reach, and that address.
     #[must_use]
     pub fn beyond_loopback(&self) -> Vec<(&'static str, &str)> {
+        let mut all = self.listeners();
+        all.retain(|(_, address)| !is_loopback(address));
+        all
+    }
+
+    /// The settings with an address on which clients are served, and that address.
+    pub(crate) fn listeners(&self) -> Vec<(&'static str, &str)> {
         let kafka = self.kafka.listeners.iter().flatten();
         let kafka = kafka.map(|listener| ("kafka.listeners", KafkaConfig::split(listener).1));
         let admin = self.admin.listen.as_deref();
@@ -156,7 +164,7 @@ impl BrokerConfig {
             .chain(console.map(|console| ("console.listen", console)))
             .chain(kafka)
             .chain(schemas.map(|schemas| ("schemas.listen", schemas)));
-        all.filter(|(_, address)| !is_loopback(address)).collect()
+        all.collect()
     }
 
     /// The hosts under which this broker is reached, as far as the settings say: what its certificate has to name.
@@ -171,6 +179,44 @@ impl BrokerConfig {
         hosts.sort_unstable();
         hosts.dedup();
         hosts
+    }
+}
+
+impl ExtendedBrokerConfig {
+    /// As [`BrokerConfig::beyond_loopback`], with `http.listen`.
+    #[must_use]
+    pub fn beyond_loopback(&self) -> Vec<(&'static str, &str)> {
+        let mut all = self.base.beyond_loopback();
+        all.extend(
+            self.http_beyond_loopback()
+                .map(|address| ("http.listen", address)),
+        );
+        all
+    }
+
+    /// As [`BrokerConfig::check_mode_is_chosen`], for `http.listen`. It is a check of its own, because the exception that
+    /// brokers make for old data directories does not cover this listener.
+    ///
+    /// # Errors
+    /// There is no `security.mode`, and other machines can reach `http.listen`.
+    pub fn check_http_mode_is_chosen(&self) -> Result<(), ConfigErrors> {
+        match self.http_beyond_loopback() {
+            Some(address) if self.security.mode.is_none() => {
+                Err(ConfigErrors::one(Fault::Relation {
+                    keys: &["security.mode"],
+                    problem: format!(
+                        "`http.listen` is {address}, so other machines could write to every topic. {CHOOSE_MODE}"
+                    ),
+                }))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn http_beyond_loopback(&self) -> Option<&str> {
+        self.http_listen
+            .as_deref()
+            .filter(|address| !is_loopback(address))
     }
 }
 

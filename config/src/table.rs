@@ -9,7 +9,7 @@ use highwater_protocol::metadata_version::{
     APPEND_TIME, COMPACTION, KAFKA_SETTINGS, SCHEMA_VALIDATION, TIERED,
 };
 
-use crate::broker::BrokerConfig;
+use crate::broker::{BrokerConfig, ExtendedBrokerConfig};
 use crate::field::Field;
 use crate::setting::{Choice, Kind, Setting, Value};
 use crate::topic::{ExtendedTopicConfig, TopicConfig};
@@ -21,6 +21,11 @@ pub(crate) enum Place {
     Broker {
         put: fn(&mut BrokerConfig, Value),
         get: fn(&BrokerConfig) -> Value,
+    },
+    /// The extension of the broker's configuration.
+    Extended {
+        put: fn(&mut ExtendedBrokerConfig, Value),
+        get: fn(&ExtendedBrokerConfig) -> Value,
     },
     /// The configuration of a topic; the broker has the default of all topics.
     Topic {
@@ -36,18 +41,20 @@ pub(crate) enum Place {
 
 impl Place {
     /// The value in a broker's configuration. For a setting of topics it is the broker's default.
-    pub(crate) fn get(self, config: &BrokerConfig) -> Value {
+    pub(crate) fn get(self, config: &ExtendedBrokerConfig) -> Value {
         match self {
-            Self::Broker { get, .. } => get(config),
+            Self::Broker { get, .. } => get(&config.base),
+            Self::Extended { get, .. } => get(config),
             Self::Topic { get, .. } => get(&config.topic_defaults),
             Self::TopicOnly { get, .. } => get(&ExtendedTopicConfig::default()),
         }
     }
 
     /// Stores a value where [`Self::get`] finds it.
-    pub(crate) fn put(self, config: &mut BrokerConfig, value: Value) {
+    pub(crate) fn put(self, config: &mut ExtendedBrokerConfig, value: Value) {
         match self {
-            Self::Broker { put, .. } => put(config, value),
+            Self::Broker { put, .. } => put(&mut config.base, value),
+            Self::Extended { put, .. } => put(config, value),
             Self::Topic { put, .. } => put(&mut config.topic_defaults, value),
             // Loading refuses these settings.
             Self::TopicOnly { .. } => {}
@@ -256,6 +263,12 @@ pub static SETTINGS: &[Setting] = settings! {
     "rack" => Broker rack, Kind::Text, "none", none "none", aliases ["broker.rack"];
     "Location of this broker, such as a rack or an availability zone. The replicas of a partition are spread over as many racks as possible."
 
+    "follower.reads" => Extended follower_reads, Kind::Choice(SWITCH), "off";
+    "Lets a consumer that names its rack read from an in-sync follower in that rack instead of the leader. Set it on every broker, together with `rack`. It takes effect from `metadata.version` 11 on."
+
+    "delete.topic.enable" => Extended deletes_topics, Kind::Choice(SWITCH), "on";
+    "Whether topics can be deleted without a further step. With off, every topic is protected unless it has `protected = off`, and new topics get `protected = on`. The controller's value counts, so use the same on every broker."
+
     "data.dir" => Broker data_dir, Kind::Path, "./highwater-data", aliases ["log.dirs", "log.dir"];
     "Directory of all data of the broker. It is created if it is missing, locked while the broker runs, and must not be shared between brokers."
 
@@ -319,6 +332,12 @@ pub static SETTINGS: &[Setting] = settings! {
 
     "schemas.compatibility" => Broker schemas.compatibility, Kind::Choice(COMPATIBILITIES), "backward";
     "The compatibility level, unless the registry or the subject has its own. Use the same on every broker."
+
+    "http.listen" => Extended http_listen, Kind::Address { port_zero: true }, "off", none "off";
+    "Address at which producers can send records over HTTP, with the routes of Confluent's REST Proxy, whose port is 8082. Unless `security.mode` is on, everybody who reaches it may write to every topic. `admin.hosts` and `admin.request.timeout` also apply to it. With off there is no such listener."
+
+    "http.request.bytes.max" => Extended http_request_bytes_max, size(KIB, 64 * MIB), "8MiB";
+    "Maximum size of the body of a request to `http.listen`."
 
     "oidc.issuer" => Broker login.oidc.issuer, Kind::Text, "none", none "none";
     "The identity provider whose tokens clients may log in with (OAUTHBEARER, only over TLS), exactly as the claim iss has it."
@@ -543,6 +562,9 @@ pub static SETTINGS: &[Setting] = settings! {
 
     "balance.on.node.add" => Broker healing.balance_on_add, Kind::Choice(SWITCH), "on";
     "Whether a new broker gets its share of replicas automatically. With off, use `highwater balance run`."
+
+    "balance.disk.percent" => Extended balance_disk_percent, number(10, 99), "80", none "off";
+    "Replicas move by themselves off a disk that is fuller than this, to disks that stay below it. The space of `storage.min.free.bytes` does not count as part of the disk. Needs `metadata.version` 11."
 
     "leader.balance.interval" => Broker healing.leader_balance_interval, time(100, YEAR), "1m", none "off",
         aliases ["leader.imbalance.check.interval.seconds"];

@@ -256,7 +256,7 @@ impl TopicConfig {
         let setting = find(key)?;
         match setting.place {
             Place::Topic { get, .. } => Some(setting.render(&get(self))),
-            Place::Broker { .. } | Place::TopicOnly { .. } => None,
+            Place::Broker { .. } | Place::Extended { .. } | Place::TopicOnly { .. } => None,
         }
     }
 }
@@ -489,7 +489,7 @@ impl TopicOverrides {
             let (value, default) = match setting.place {
                 Place::Topic { get, .. } => (get(&config.base), get(defaults)),
                 Place::TopicOnly { get, .. } => (get(&config), setting.default_value()),
-                Place::Broker { .. } => continue,
+                Place::Broker { .. } | Place::Extended { .. } => continue,
             };
             let source =
                 if self.values.contains_key(setting.key) || implied.contains_key(setting.key) {

@@ -98,11 +98,15 @@ pub const QUEUE_HISTORY: MetadataVersion = MetadataVersion::new(9);
 /// append any record to such a topic.
 pub const SCHEMA_VALIDATION: MetadataVersion = MetadataVersion::new(10);
 
+/// The version that introduces protected topics, reads from followers, and moves off filling disks. An older controller would
+/// delete a protected topic, and an older follower would refuse the readers that are sent to it.
+pub const OPERATIONS: MetadataVersion = MetadataVersion::new(11);
+
 impl MetadataVersions {
     /// What this build knows.
     pub const KNOWN: Self = Self {
         lowest: MetadataVersion::FIRST,
-        highest: SCHEMA_VALIDATION,
+        highest: OPERATIONS,
     };
 
     /// Whether the build can work with this version.

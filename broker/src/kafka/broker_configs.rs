@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 
 use highwater_config::units::{parse_duration, parse_size};
-use highwater_config::{BrokerConfig, KafkaConfig, Kind, Setting, find};
+use highwater_config::{ExtendedBrokerConfig, KafkaConfig, Kind, Setting, find};
 use highwater_kafka::api::Request;
 use highwater_kafka::error::codes::{
     CLUSTER_AUTHORIZATION_FAILED, INVALID_CONFIG, INVALID_REQUEST, NONE,
@@ -192,7 +192,7 @@ fn configured(shared: &Shared) -> Vec<DescribeConfigsResourceResult> {
     let brokers = brokers.filter(|(_, broker)| broker.is_active() && !broker.draining);
     let replicas = topics.replicas_default(brokers.count());
     let isr_min = topics.isr_min(&shared.config.topic_defaults, replicas);
-    let defaults = BrokerConfig::default();
+    let defaults = ExtendedBrokerConfig::default();
     let described = CONFIGURED.iter().filter_map(|&(name, config_type, key)| {
         let (setting, ours) = (find(key)?, shared.config.value(key)?);
         let value = match key {
@@ -255,7 +255,11 @@ fn facts(handlers: &Handlers) -> [DescribeConfigsResourceResult; 9] {
     let facts = [
         ("advertised.listeners", STRING, advertised.join(",")),
         ("broker.id", INT, shared.node_id.to_string()),
-        ("delete.topic.enable", BOOLEAN, "true".to_owned()),
+        (
+            "delete.topic.enable",
+            BOOLEAN,
+            shared.config.deletes_topics.to_string(),
+        ),
         (
             "inter.broker.protocol.version",
             STRING,

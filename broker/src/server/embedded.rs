@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use highwater_config::{BrokerConfig, KafkaConfig, SecurityMode};
+use highwater_config::{BrokerConfig, ExtendedBrokerConfig, KafkaConfig, SecurityMode};
 use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::metadata_version::MetadataVersions;
 use socket2::Socket;
@@ -31,7 +31,7 @@ use crate::server::{Broker, Launch, RunningBroker, ShutdownError, StartError};
 #[derive(Debug)]
 pub struct EmbeddedBroker {
     running: Option<RunningBroker>,
-    config: BrokerConfig,
+    config: ExtendedBrokerConfig,
     known: MetadataVersions,
     data_dir: TempDir,
     /// The ports that a restart needs again.
@@ -65,7 +65,7 @@ pub(super) fn temporary() -> std::io::Result<TempDir> {
 }
 
 /// The settings with which an embedded broker begins.
-pub(super) fn config_in(data_dir: &TempDir) -> BrokerConfig {
+pub(super) fn config_in(data_dir: &TempDir) -> ExtendedBrokerConfig {
     let mut config = BrokerConfig {
         data_dir: data_dir.path().to_owned(),
         listen: "127.0.0.1:0".to_owned(),
@@ -77,7 +77,7 @@ pub(super) fn config_in(data_dir: &TempDir) -> BrokerConfig {
     // Tests start many brokers, and each journal takes its whole space when it begins.
     config.storage.journal_bytes = Some(4 << 20);
     config.kafka.listeners = Some(vec!["kafka://127.0.0.1:0".to_owned()]);
-    config
+    config.into()
 }
 
 /// Reserves the ports that a restart needs again, and writes them into the settings. A stopping broker closes its listeners first,
@@ -133,6 +133,27 @@ impl EmbeddedBroker {
         data_dir: TempDir,
         change: impl FnOnce(&mut BrokerConfig),
     ) -> Result<Self, EmbeddedError> {
+        Self::start_extended_in(data_dir, |config| change(&mut config.base)).await
+    }
+
+    /// Like [`Self::start_with`], with the settings that a [`BrokerConfig`] has no fields for.
+    ///
+    /// # Errors
+    /// [`EmbeddedError`].
+    pub async fn start_extended(
+        change: impl FnOnce(&mut ExtendedBrokerConfig),
+    ) -> Result<Self, EmbeddedError> {
+        Self::start_extended_in(temporary()?, change).await
+    }
+
+    /// Like [`Self::start_in`], with the settings that a [`BrokerConfig`] has no fields for.
+    ///
+    /// # Errors
+    /// [`EmbeddedError`].
+    pub async fn start_extended_in(
+        data_dir: TempDir,
+        change: impl FnOnce(&mut ExtendedBrokerConfig),
+    ) -> Result<Self, EmbeddedError> {
         Self::start_known(MetadataVersions::KNOWN, data_dir, change).await
     }
 
@@ -152,7 +173,7 @@ impl EmbeddedBroker {
     async fn start_known(
         known: MetadataVersions,
         data_dir: TempDir,
-        change: impl FnOnce(&mut BrokerConfig),
+        change: impl FnOnce(&mut ExtendedBrokerConfig),
     ) -> Result<Self, EmbeddedError> {
         let mut config = config_in(&data_dir);
         change(&mut config);
@@ -160,7 +181,7 @@ impl EmbeddedBroker {
     }
 
     pub(super) async fn launch(
-        mut config: BrokerConfig,
+        mut config: ExtendedBrokerConfig,
         known: MetadataVersions,
         data_dir: TempDir,
     ) -> Result<Self, EmbeddedError> {
@@ -275,6 +296,11 @@ impl EmbeddedBroker {
 
     /// Changes the settings for the next [`Self::restart`].
     pub fn configure(&mut self, change: impl FnOnce(&mut BrokerConfig)) {
+        change(&mut self.config.base);
+    }
+
+    /// Like [`Self::configure`], with the settings that a [`BrokerConfig`] has no fields for.
+    pub fn configure_extended(&mut self, change: impl FnOnce(&mut ExtendedBrokerConfig)) {
         change(&mut self.config);
     }
 

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use highwater_config::BrokerConfig;
+use highwater_config::{BrokerConfig, ExtendedBrokerConfig};
 use highwater_coordination::quorum_members::voters_of;
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_transport::free_loopback_addresses;
@@ -24,7 +24,7 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// The seeds, and the settings and the directory of each broker.
-type Plan = (Vec<String>, Vec<(BrokerConfig, TempDir)>);
+type Plan = (Vec<String>, Vec<(ExtendedBrokerConfig, TempDir)>);
 
 /// Brokers on the loopback interface that form one cluster.
 ///
@@ -69,11 +69,25 @@ impl EmbeddedCluster {
         brokers: usize,
         change: impl Fn(usize, &mut BrokerConfig),
     ) -> Result<Self, EmbeddedError> {
+        Self::start_extended(brokers, move |index, config| {
+            change(index, &mut config.base)
+        })
+        .await
+    }
+
+    /// Like [`Self::start_with`], with the settings that a [`BrokerConfig`] has no fields for.
+    ///
+    /// # Errors
+    /// [`EmbeddedError`].
+    pub async fn start_extended(
+        brokers: usize,
+        change: impl Fn(usize, &mut ExtendedBrokerConfig),
+    ) -> Result<Self, EmbeddedError> {
         let plan = Self::plan(brokers, &change)?;
         Self::launch(plan).await
     }
 
-    fn plan(brokers: usize, change: &dyn Fn(usize, &mut BrokerConfig)) -> io::Result<Plan> {
+    fn plan(brokers: usize, change: &dyn Fn(usize, &mut ExtendedBrokerConfig)) -> io::Result<Plan> {
         let addresses = free_loopback_addresses(brokers)?;
         let seeds: Vec<String> = addresses.iter().map(ToString::to_string).collect();
         let mut planned = Vec::with_capacity(brokers);
@@ -142,7 +156,7 @@ impl EmbeddedCluster {
         let address = free_loopback_addresses(1)?[0];
         let index = self.brokers.len();
         let seeds = self.seeds.clone();
-        let broker = EmbeddedBroker::start_with(|config| {
+        let broker = EmbeddedBroker::start_extended(|config| {
             Self::prepare(config, &seeds, index, &address);
             config.seeds = seeds.clone();
             change(config);

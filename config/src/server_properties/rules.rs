@@ -15,8 +15,8 @@ const LIMITS: &str =
     "the broker would run without this limit; remove the setting, and use `highwater quota set`";
 const PLUGIN: &str = "Java plug-ins do not run here, so nothing would enforce it; remove the setting, and use \
     `highwater acl` or `highwater quota set`";
-const DELETION: &str =
-    "topics can always be deleted; remove the setting, and deny `delete` with `highwater acl`";
+const SELECTOR: &str = "Java plug-ins do not run here; the only selector is \
+    org.apache.kafka.common.replica.RackAwareReplicaSelector, which means `follower.reads=on`";
 const CONTROLLER: &str =
     "there are no separate controllers: every node is a broker; use the file of a broker";
 pub(super) const CLIENT: &str =
@@ -122,7 +122,13 @@ pub(super) fn rule<'a>(key: &'a str, value: &str) -> Rule<'a> {
         "auto.leader.rebalance.enable" if is("false") => {
             Rule::Take("leader.balance.interval", "off".to_owned())
         }
-        "delete.topic.enable" if is("false") => Rule::Refuse(DELETION),
+        "replica.selector.class" => match value {
+            "org.apache.kafka.common.replica.RackAwareReplicaSelector" => {
+                Rule::Take("follower.reads", "on".to_owned())
+            }
+            "" => Rule::Take("follower.reads", "off".to_owned()),
+            _ => Rule::Refuse(SELECTOR),
+        },
         "process.roles" if is("controller") => Rule::Refuse(CONTROLLER),
         "process.roles" if is("broker") => Rule::NeedsSeeds,
         "controller.quorum.voters" | "controller.quorum.bootstrap.servers"

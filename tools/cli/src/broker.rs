@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use clap::Args;
 use highwater_broker::{Broker, RecentLog, StartProgress};
-use highwater_config::{ConfigFile, Flag, LoadOptions, Loaded, LogFormat, Origin, SecurityMode};
+use highwater_config::{
+    ConfigFile, ExtendedLoaded, Flag, LoadOptions, LogFormat, Origin, SecurityMode,
+};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
@@ -148,8 +150,8 @@ pub(crate) fn run(args: &BrokerArgs) -> Outcome {
     runtime.block_on(serve(loaded, secured, is_kafkas))
 }
 
-fn checked(file: &ConfigFile, options: &LoadOptions) -> Result<Loaded, Failure> {
-    file.load(options).map_err(|errors| {
+fn checked(file: &ConfigFile, options: &LoadOptions) -> Result<ExtendedLoaded, Failure> {
+    file.load_extended(options).map_err(|errors| {
         let faults = fault_lines(&errors);
         for fault in &faults {
             output::note(format_args!("fault: {fault}"));
@@ -162,7 +164,7 @@ fn checked(file: &ConfigFile, options: &LoadOptions) -> Result<Loaded, Failure> 
 }
 
 /// `is_kafkas` says that the container was written for Kafka's image.
-async fn serve(loaded: Loaded, secured: Option<Secured>, is_kafkas: bool) -> Outcome {
+async fn serve(loaded: ExtendedLoaded, secured: Option<Secured>, is_kafkas: bool) -> Outcome {
     let mut config = loaded.config;
     // Before the start, so that a signal during a long recovery does not kill the process.
     let mut signals = StopSignals::new()?;
@@ -183,7 +185,7 @@ async fn serve(loaded: Loaded, secured: Option<Secured>, is_kafkas: bool) -> Out
     let progress = StartProgress::default();
     let console = console::open(&mut config, &progress)?;
     let broker = tokio::select! {
-        started = Broker::start_with(config.clone(), loaded.origins, progress) => started.map_err(|error| {
+        started = Broker::start_extended(config.clone(), loaded.origins, progress) => started.map_err(|error| {
             Failure::new(Exit::Error, "start_failed", format!("the broker did not start: {}", chain(&error)))
         })?,
         never = systemd.keep_starting() => match never {},
@@ -306,7 +308,7 @@ fn log_filter(level: &str) -> String {
 
 /// A terminal is shared with the user's next commands, so it gets no routine lines unless the log is configured. The
 /// log for support bundles has them in any case.
-fn start_logging(loaded: &Loaded) -> Result<(), Failure> {
+fn start_logging(loaded: &ExtendedLoaded) -> Result<(), Failure> {
     let config = &loaded.config;
     let is_terminal = std::io::stderr().is_terminal();
     let is_quiet = is_terminal
