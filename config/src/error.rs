@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use highwater_protocol::messages::PROTECTED;
 use thiserror::Error;
 
 use crate::origin::Origin;
@@ -11,6 +12,8 @@ use crate::table::find;
 use crate::{refused, suggest, tier};
 
 const TOPIC_ONLY: &str = "only a topic can have it: use `highwater topic config NAME set`";
+const PROTECT_ALL: &str =
+    "only a topic can have it; `delete.topic.enable=false` protects all topics";
 
 /// One thing that is wrong.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -121,7 +124,12 @@ impl Fault {
     ) -> Self {
         let key = name.to_owned();
         let topic_only = find(name).filter(|setting| setting.is_topic_only());
-        match topic_only.map(|_| TOPIC_ONLY).or(refused::reason(name)) {
+        let advice = if name == PROTECTED {
+            PROTECT_ALL
+        } else {
+            TOPIC_ONLY
+        };
+        match topic_only.map(|_| advice).or(refused::reason(name)) {
             Some(reason) => Self::Refused {
                 origin,
                 key,

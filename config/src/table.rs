@@ -6,7 +6,7 @@ use highwater_protocol::limits::{
     BATCH_BYTES_MAX_LIMIT, FRAME_BYTES_MAX_LIMIT, PARTITIONS_PER_TOPIC_MAX,
 };
 use highwater_protocol::metadata_version::{
-    APPEND_TIME, COMPACTION, KAFKA_SETTINGS, SCHEMA_VALIDATION, TIERED,
+    APPEND_TIME, COMPACTION, KAFKA_SETTINGS, OPERATIONS, SCHEMA_VALIDATION, TIERED,
 };
 
 use crate::broker::{BrokerConfig, ExtendedBrokerConfig};
@@ -235,6 +235,9 @@ pub(crate) static TOPIC_ONLY_SETTINGS: &[Setting] = settings! {
 
     "value.schema.validation" => TopicOnly value_validation, Kind::Choice(VALIDATIONS), "none", since SCHEMA_VALIDATION;
     "What the topic demands of the values that producers send. none: nothing. id: the schema id of a version of the subject `TOPIC-value`. full: that id, and content that is valid under its schema. A tombstone passes."
+
+    "protected" => TopicOnly is_protected, Kind::Choice(SWITCH), "off", since OPERATIONS;
+    "Whether the cluster refuses to delete the topic, whoever asks. Trimming, retention and compaction still remove records. If the brokers have `delete.topic.enable = off`, the default is on."
 };
 
 /// All settings of a broker, in the order of the documentation.

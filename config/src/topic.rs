@@ -108,6 +108,8 @@ pub struct ExtendedTopicConfig {
     pub key_validation: SchemaValidation,
     /// `value.schema.validation`
     pub value_validation: SchemaValidation,
+    /// The topic's own value of `protected`. Without one, `delete.topic.enable` can protect the topic too.
+    pub is_protected: bool,
 }
 
 impl From<TopicConfig> for ExtendedTopicConfig {
@@ -116,6 +118,7 @@ impl From<TopicConfig> for ExtendedTopicConfig {
             base,
             key_validation: SchemaValidation::None,
             value_validation: SchemaValidation::None,
+            is_protected: false,
         }
     }
 }

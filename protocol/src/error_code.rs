@@ -99,6 +99,8 @@ error_codes! {
     InvalidConfig = 26, Fail;
     /// A topic or partition cannot have the replicas that the request names.
     InvalidReplicaAssignment = 27, Fail;
+    /// The topic cannot be deleted until its setting `protected` is off.
+    TopicProtected = 28, Fail;
 
     /// This broker does not lead the partition.
     NotLeader = 40, RefreshMetadata;

@@ -70,6 +70,7 @@ pub mod codes {
     pub const GROUP_ID_NOT_FOUND: i16 = 69;
     pub const FETCH_SESSION_ID_NOT_FOUND: i16 = 70;
     pub const INVALID_FETCH_SESSION_EPOCH: i16 = 71;
+    pub const TOPIC_DELETION_DISABLED: i16 = 73;
     pub const FENCED_LEADER_EPOCH: i16 = 74;
     pub const UNKNOWN_LEADER_EPOCH: i16 = 75;
     pub const UNSUPPORTED_COMPRESSION_TYPE: i16 = 76;
@@ -169,6 +170,8 @@ pub const fn code(error: ErrorCode, api: ApiKey, version: i16) -> i16 {
         | ApiKey::AlterPartitionReassignments
         | ApiKey::DescribeQuorum
         | ApiKey::ListPartitionReassignments => match error {
+            // DeleteTopics has a code for this only from version 3 on.
+            ErrorCode::TopicProtected if version < 3 => INVALID_REQUEST,
             // librdkafka reports NOT_CONTROLLER to the application.
             ErrorCode::NotLeader => REQUEST_TIMED_OUT,
             error => general(error),
@@ -452,6 +455,7 @@ const fn general(error: ErrorCode) -> i16 {
         ErrorCode::InvalidReplicationFactor => INVALID_REPLICATION_FACTOR,
         ErrorCode::InvalidConfig => INVALID_CONFIG,
         ErrorCode::InvalidReplicaAssignment => INVALID_REPLICA_ASSIGNMENT,
+        ErrorCode::TopicProtected => TOPIC_DELETION_DISABLED,
 
         ErrorCode::NotLeader => NOT_LEADER_OR_FOLLOWER,
         ErrorCode::FencedLeaderEpoch => FENCED_LEADER_EPOCH,

@@ -7,14 +7,15 @@ use std::sync::Arc;
 use highwater_config::kafka::{self, KafkaSetting, VALUE_BYTES_MAX};
 use highwater_config::{
     BrokerConfig, CleanupPolicy, ConfigErrors, Durability as ConfiguredDurability,
-    ExtendedTopicConfig, MIRROR_ID, RESTORE_ID, Tiered, TopicConfig, TopicOverrides, TopicSetting,
-    topic_settings,
+    ExtendedBrokerConfig, ExtendedTopicConfig, MIRROR_ID, RESTORE_ID, Tiered, TopicConfig,
+    TopicOverrides, TopicSetting, TopicSettingSource, topic_settings,
 };
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_coordination::controller::internal_topics::ISR_MIN_KEY;
 use highwater_protocol::ids::{MetadataVersion, TopicId};
 use highwater_protocol::limits::isr_min_auto;
-use highwater_protocol::messages::{ConfigChange, ConfigEntry};
+use highwater_protocol::messages::{ConfigChange, ConfigEntry, PROTECTED};
+use highwater_protocol::metadata_version::OPERATIONS;
 use highwater_storage::{CompactionOptions, Durability, LogOptions};
 use thiserror::Error;
 use tracing::{debug, error};
@@ -131,6 +132,7 @@ pub struct TopicSettings {
     cleanup_policy: CleanupPolicy,
     /// Of new topics.
     tiered: Tiered,
+    deletes_topics: bool,
     has_store: bool,
     has_private_store: bool,
     frame_bytes_max: u32,
@@ -139,8 +141,13 @@ pub struct TopicSettings {
 }
 
 impl TopicSettings {
-    /// Takes the defaults from the configuration of this broker.
+    /// As [`Self::of_extended`], with the built-in values for the settings of the extension.
     pub fn new(config: &BrokerConfig) -> Self {
+        Self::of_extended(&ExtendedBrokerConfig::from(config.clone()))
+    }
+
+    /// Takes the defaults from the configuration of this broker.
+    pub fn of_extended(config: &ExtendedBrokerConfig) -> Self {
         Self {
             defaults: TopicConfig {
                 cleanup_policy: CleanupPolicy::Delete,
@@ -149,12 +156,18 @@ impl TopicSettings {
             },
             cleanup_policy: config.topic_defaults.cleanup_policy,
             tiered: config.topic_defaults.tiered,
+            deletes_topics: config.deletes_topics,
             has_store: config.tier.store.is_some() || config.has_private_store(),
             has_private_store: config.has_private_store(),
             frame_bytes_max: config.network.frame_bytes_max,
             partitions: config.new_topics.partitions,
             replicas: config.new_topics.replicas,
         }
+    }
+
+    /// Whether a topic without its own value of `protected` can be deleted.
+    pub fn deletes_topics(&self) -> bool {
+        self.deletes_topics
     }
 
     /// Whether the store is a folder of this broker's data directory, which no other broker can read.
@@ -205,6 +218,17 @@ impl TopicSettings {
                 let key = key.to_owned();
                 entries.push(ConfigEntry { key, value });
             }
+        }
+        if in_force < OPERATIONS {
+            // No value can be stored yet. One that repeats the default, as in a backup of this cluster, need not be.
+            if overrides.extend(self.defaults.clone()).is_protected != self.deletes_topics {
+                overrides.change(PROTECTED, None)?;
+                entries.retain(|entry| entry.key != PROTECTED);
+            }
+        } else if !self.deletes_topics && !overrides.has(PROTECTED) {
+            // A later controller with another configuration must protect the topic too.
+            let (key, value) = (PROTECTED.to_owned(), "on".to_owned());
+            entries.push(ConfigEntry { key, value });
         }
         self.check(&overrides, Tiered::Off, in_force)
     }
@@ -378,10 +402,18 @@ impl TopicSettings {
 
     /// All settings of a topic as they are in force, each with its source.
     pub fn describe(&self, own: &BTreeMap<String, String>) -> Vec<TopicSetting> {
-        match readable(own) {
+        let mut settings = match readable(own) {
             (accepted, true) => accepted.describe(&self.defaults),
             (accepted, false) => accepted.describe(&self.of_unknown()),
+        };
+        if !self.deletes_topics
+            && !own.contains_key(PROTECTED)
+            && let Some(setting) = settings.iter_mut().find(|one| one.key == PROTECTED)
+        {
+            setting.value = "on".to_owned();
+            setting.source = TopicSettingSource::Broker;
         }
+        settings
     }
 
     /// As [`Self::describe`], with the `min.insync.replicas` in force where the default would suggest another: the
@@ -497,7 +529,7 @@ fn readable(own: &BTreeMap<String, String>) -> (TopicOverrides, bool) {
 
 #[cfg(test)]
 mod tests {
-    use highwater_protocol::metadata_version::{COMPACTION, MetadataVersions};
+    use highwater_protocol::metadata_version::{COMPACTION, MetadataVersions, SCHEMA_VALIDATION};
 
     use super::TopicSettingsError::{TooManyEntries, ValueTooLong};
     use super::*;
@@ -545,6 +577,35 @@ mod tests {
         now.complete_changes(&own(&entries), &mut changes, NEWEST)
             .unwrap();
         assert_eq!(changes, [change("durability", Some("replicated"))]);
+    }
+
+    #[test]
+    fn protection_is_stored_only_once_every_controller_knows_it() {
+        let stored = |deletes_topics: bool, asked: Option<&str>, in_force: MetadataVersion| {
+            let mut config = ExtendedBrokerConfig::default();
+            config.deletes_topics = deletes_topics;
+            let mut entries = Vec::from_iter(asked.map(|value| entry(PROTECTED, value)));
+            let completed =
+                TopicSettings::of_extended(&config).complete_new(&mut entries, in_force);
+            completed.map(|_| own(&entries).remove(PROTECTED))
+        };
+        assert_eq!(stored(true, None, OPERATIONS).unwrap(), None);
+        assert_eq!(stored(false, None, OPERATIONS).unwrap().unwrap(), "on");
+        assert_eq!(
+            stored(false, Some("off"), OPERATIONS).unwrap().unwrap(),
+            "off"
+        );
+
+        let old = SCHEMA_VALIDATION;
+        for (deletes_topics, default, other) in [(true, "off", "on"), (false, "on", "off")] {
+            assert_eq!(stored(deletes_topics, None, old).unwrap(), None);
+            assert_eq!(stored(deletes_topics, Some(default), old).unwrap(), None);
+            let refused = stored(deletes_topics, Some(other), old).unwrap_err();
+            assert!(refused.to_string().contains("metadata.version 11"));
+        }
+        let mut changes = vec![change(PROTECTED, Some("on"))];
+        let changed = settings(|_| {}).complete_changes(&BTreeMap::new(), &mut changes, old);
+        assert!(matches!(changed, Err(TopicSettingsError::TooNew { .. })));
     }
 
     #[test]

@@ -98,6 +98,7 @@ fn status(code: ErrorCode) -> StatusCode {
         | ErrorCode::GroupNotFound
         | ErrorCode::TransactionNotFound => StatusCode::NOT_FOUND,
         ErrorCode::TopicAlreadyExists
+        | ErrorCode::TopicProtected
         | ErrorCode::GroupNotEmpty
         | ErrorCode::QueueExists
         | ErrorCode::InconsistentGroupProtocol

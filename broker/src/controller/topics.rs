@@ -119,8 +119,10 @@ impl Controller {
         expected: Option<TopicId>,
     ) -> Result<(), ChangeError> {
         let asked = name.to_owned();
+        let deletes_topics = self.topic_settings.deletes_topics();
         let change = self.change_image(move |image| {
             let decision = decide::delete_topic(image, &asked)?;
+            decide::protection::check_default(image, &asked, deletes_topics)?;
             match expected.filter(|id| *id != decision.reply) {
                 Some(id) => Err(ControllerError::UnknownTopicId { id }),
                 None => Ok(decision),

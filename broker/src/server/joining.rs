@@ -193,7 +193,7 @@ impl Joining {
             let formed = tasks.run(form).await?;
             formed.map_err(|error| StartError::Quorum(error.to_string()))?;
         }
-        let topic_settings = Arc::new(TopicSettings::new(&config));
+        let topic_settings = Arc::new(TopicSettings::of_extended(&config));
         let partitions = Arc::new(Partitions::default());
         let beyond = config.beyond_loopback();
         let is_loopback =

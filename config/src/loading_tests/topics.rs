@@ -132,3 +132,9 @@ fn describe_lists_every_topic_setting_with_its_value_and_source() {
     assert_eq!(broker.value("retention.ms").as_deref(), Some("1d"));
     assert_eq!(broker.value("listen"), None);
 }
+
+#[test]
+fn a_broker_that_is_given_protected_names_the_setting_for_all_topics() {
+    let refused = load_sets(&["protected=on"]).unwrap_err().to_string();
+    assert!(refused.contains("delete.topic.enable=false"), "{refused}");
+}

@@ -33,3 +33,6 @@ wire_struct! {
         pub message: Option<String>;
     }
 }
+
+/// The setting of a topic that makes the controller refuse its deletion.
+pub const PROTECTED: &str = "protected";

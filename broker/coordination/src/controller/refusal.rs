@@ -33,6 +33,23 @@ pub enum ControllerError {
         /// The topic.
         name: String,
     },
+    /// The topic has `protected=on`.
+    #[error(
+        "topic {name} is protected; to delete it, first run `highwater topic config {name} set protected=off`"
+    )]
+    Protected {
+        /// The topic.
+        name: String,
+    },
+    /// The topic has no value of `protected`, and the controller has `delete.topic.enable=off`.
+    #[error(
+        "topic {name} is protected, because delete.topic.enable is off; to delete it, first run \
+         `highwater topic config {name} set protected=off`"
+    )]
+    DeletionDisabled {
+        /// The topic.
+        name: String,
+    },
     /// The controller chooses the replication factor of internal topics.
     #[error(
         "topic {name} is internal: the cluster gives it a replica on every broker, up to three"
@@ -461,6 +478,7 @@ impl ControllerError {
             Self::Name(_) | Self::InternalTopic { .. } | Self::InternalReplicas { .. } => {
                 ErrorCode::InvalidTopic
             }
+            Self::Protected { .. } | Self::DeletionDisabled { .. } => ErrorCode::TopicProtected,
             Self::NotInForce { .. } => ErrorCode::Unsupported,
             Self::Identity(error) => error.code(),
             Self::InvalidRule { .. } => ErrorCode::InvalidRequest,

@@ -16,7 +16,7 @@ use crate::placement::{candidates, place};
 use crate::reassignment::{ReassignmentError, check_takes_replicas};
 
 use super::internal_topics::{check_not_internal, check_settings};
-use super::{ControllerError, Decision, tier, topic};
+use super::{ControllerError, Decision, protection, tier, topic};
 
 /// A topic to create. The caller has checked the settings.
 #[derive(Debug, Clone)]
@@ -97,7 +97,7 @@ pub(super) fn create(
 /// Deletes a topic, and returns its id.
 ///
 /// # Errors
-/// [`ControllerError::UnknownTopic`], [`ControllerError::InternalTopic`].
+/// [`ControllerError::UnknownTopic`], [`ControllerError::InternalTopic`], [`ControllerError::Protected`].
 pub fn delete_topic(
     image: &ClusterImage,
     name: &str,
@@ -106,6 +106,7 @@ pub fn delete_topic(
         check_not_internal(name)?;
     }
     let topic = topic(image, name)?;
+    protection::check_own(topic)?;
     let mut records = vec![MetadataRecord::TopicDeleted { id: topic.id }];
     if topic.was_tiered() && !topic.is_being_recovered() {
         records.push(MetadataRecord::TierPurged {

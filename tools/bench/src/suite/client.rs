@@ -1,6 +1,6 @@
 //! A cluster as Kafka's clients see it: its leaders, its topics, and retries.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::task::Poll;
@@ -8,16 +8,22 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use highwater_kafka::api::Request;
-use highwater_kafka::error::codes::{TOPIC_ALREADY_EXISTS, UNKNOWN_TOPIC_OR_PARTITION};
+use highwater_kafka::error::codes::{
+    TOPIC_ALREADY_EXISTS, TOPIC_DELETION_DISABLED, UNKNOWN_TOPIC_OR_PARTITION,
+};
 use highwater_kafka::messages::create_topics::{
     CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
 };
 use highwater_kafka::messages::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
+use highwater_kafka::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
 use highwater_kafka::messages::init_producer_id::InitProducerIdRequest;
 use highwater_kafka::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
 use highwater_protocol::ids::{ProducerEpoch, ProducerId};
+use highwater_protocol::messages::PROTECTED;
 use highwater_terminal::exit::{Exit, Failure};
 use highwater_terminal::output::{note, short_duration};
 use parking_lot::Mutex;
@@ -170,15 +176,42 @@ impl Client {
             timeout_ms: REQUEST_TIMEOUT_MS,
             ..DeleteTopicsRequest::default()
         };
+        let is_protected = Cell::new(false);
         let outcome = |response: DeleteTopicsResponse| -> Result<()> {
             let topic = response.responses.first();
             let topic = topic.context("the response is empty")?;
+            is_protected.set(topic.error_code == TOPIC_DELETION_DISABLED);
             match topic.error_code {
                 UNKNOWN_TOPIC_OR_PARTITION => Ok(()),
                 code => check(code, topic.error_message.as_deref()),
             }
         };
-        self.for_each_topic(names, request, outcome).await?;
+        let mut deleted = self.for_each_topic(names, request, outcome).await;
+        if is_protected.get() {
+            self.lift_protection(names).await?;
+            deleted = self.for_each_topic(names, request, outcome).await;
+        }
+        deleted.map(drop)
+    }
+
+    /// The topics cannot be created unprotected, because Kafka refuses the setting. If it is refused here, the next deletion
+    /// reports the cause.
+    async fn lift_protection(&self, names: &[String]) -> Result<()> {
+        const TOPIC: i8 = 2;
+        const SET: i8 = 0;
+        let request = |name: &str| IncrementalAlterConfigsRequest {
+            resources: vec![AlterConfigsResource {
+                resource_type: TOPIC,
+                resource_name: name.to_owned(),
+                configs: vec![AlterableConfig {
+                    name: PROTECTED.to_owned(),
+                    config_operation: SET,
+                    value: Some("off".to_owned()),
+                }],
+            }],
+            validate_only: false,
+        };
+        self.for_each_topic(names, request, |_| Ok(())).await?;
         Ok(())
     }
 

@@ -138,6 +138,7 @@ impl Change {
                     .filter(|(key, _)| !follows_replicas || key.as_str() != ISR_MIN_KEY);
                 admin.validate_configs(name, pairs).await?;
             }
+            Self::DeleteTopic(name) => admin.validate_deletion(name).await?,
             Self::SetQueue(name, edit) => edit.validate(admin, name, earlier).await?,
             _ => {}
         }

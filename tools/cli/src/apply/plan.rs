@@ -12,13 +12,14 @@ use crate::exit::{Exit, Failure};
 use crate::output::{self, printable};
 
 /// Pruning leaves these settings alone. A reset of the first three stores a value again, and would never converge. A reset of
-/// the others can delete records.
-const NEVER_RESET: [&str; 5] = [
+/// the others can delete records, or allow the deletion of the topic.
+const NEVER_RESET: [&str; 6] = [
     "tiered",
     "durability",
     "cleanup.policy",
     "retention.ms",
     "retention.bytes",
+    "protected",
 ];
 
 #[derive(Debug, Default)]

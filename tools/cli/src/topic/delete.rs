@@ -20,6 +20,7 @@ const NAMES_MAX: usize = 20;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 On a terminal it asks first, and names the queues that use the topics; -y skips that.
+A protected topic is refused until `highwater topic config NAME set protected=off`.
 
 Examples:
   highwater topic delete orders
@@ -123,7 +124,7 @@ async fn refuse_patterns(names: &[String], session: &Session) -> Result<(), Fail
 async fn delete(name: &str, dry_run: bool, session: &Session) -> Result<(), AdminError> {
     let admin = session.admin();
     if dry_run {
-        admin.describe_topic(name).await.map(drop)
+        admin.validate_deletion(name).await
     } else {
         admin.delete_topic(name).await
     }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use highwater_client::{Admin, AdminError, ErrorCode, NewTopic};
-use highwater_protocol::metadata_version::QUEUES;
+use highwater_protocol::messages::PROTECTED;
+use highwater_protocol::metadata_version::{OPERATIONS, QUEUES};
 use highwater_verify::QueuesPlan;
 
 use super::run::{Part, RunArgs};
@@ -72,6 +73,9 @@ pub(super) async fn create(admin: &Admin, args: &RunArgs, seed: u64) -> Result<T
     let new = async |name: String, partitions: u32, own: &[(&str, &str)]| {
         let chosen = args.configs.iter();
         let chosen = chosen.map(|(key, value)| (key.as_str(), value.as_str()));
+        // The run deletes its topics, also where the brokers protect new ones.
+        let unprotected = (version >= OPERATIONS).then_some((PROTECTED, "off"));
+        let chosen = unprotected.into_iter().chain(chosen);
         let mut topic = NewTopic::new(&name).partitions(partitions);
         for (key, value) in BTreeMap::from_iter(chosen.chain(own.iter().copied())) {
             topic = topic.config(key, value);

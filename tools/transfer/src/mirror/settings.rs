@@ -10,6 +10,7 @@ use highwater_client::{ConfigDescription, ConfigSource};
 use highwater_config::kafka::{native_keys, to_native};
 use highwater_config::{MIRROR_ID, RESTORE_ID, TopicOverrides};
 use highwater_kafka::messages::describe_configs::DescribeConfigsResourceResult;
+use highwater_protocol::messages::PROTECTED;
 
 use super::target::hash;
 use crate::exit::{Exit, Failure};
@@ -176,7 +177,12 @@ impl SettingsArgs {
             if NEVER.contains(&name.as_str()) || kept.contains(name) || kept.contains(key) {
                 continue;
             }
+            // A copy gains the protection of its source, but never loses its own: it may be all that a mistake there leaves.
+            if key == PROTECTED && text != "true" {
+                continue;
+            }
             let is_copied = *origin == OF_TOPIC
+                || key == PROTECTED
                 || ALWAYS.contains(&name.as_str())
                 || (*origin != BUILT_IN && INHERITED.contains(&name.as_str()))
                 || (*origin != BUILT_IN && SCHEMA_VALIDATION.contains(&key));

@@ -1,14 +1,15 @@
 //! Creating, growing, replicating, trimming and deleting a topic.
 
-use highwater_client::{LoadQuery, NewTopic, Offset, PartitionId, sum_topics};
+use highwater_client::{ErrorCode, LoadQuery, NewTopic, Offset, PartitionId, sum_topics};
 use highwater_diagnosis::GroupScope;
-use maud::html;
+use highwater_protocol::messages::PROTECTED;
+use maud::{Markup, html};
 
 use super::{queues, readers};
 use crate::action::{self, Action, Plan};
 use crate::address;
 use crate::fields::parse;
-use crate::look::{self, Tone};
+use crate::look::{self, Page, Section, Tone};
 use crate::pages::{groups, load, places};
 use crate::visit::{Answer, Problem, Visit};
 
@@ -63,8 +64,30 @@ async fn creation(visit: &Visit) -> Result<Plan<'_>, Problem> {
     }))
 }
 
+/// What the page for deleting a topic shows in place of its form.
+fn protection(visit: &Visit, name: &str) -> Markup {
+    let configure = address::topic(name) + "/configure";
+    let lift = address::with(&configure, &[("key", PROTECTED)]);
+    html! {
+        section.empty {
+            h1 { (name) " is protected" }
+            p { "Nobody can delete this topic until its setting " code { (PROTECTED) } " is off." }
+            p { (look::button(visit, &lift, "Change the setting")) }
+            (look::command(&visit.command(&["topic", "config", name, "set", "protected=off"])))
+        }
+    }
+}
+
 pub(crate) async fn delete(visit: Visit) -> Answer {
     let name = visit.part("topic");
+    // A form that was sent goes to the controller, so that its refusal is audited.
+    if !visit.is_post {
+        let checked = visit.admin().validate_deletion(name).await;
+        if checked.is_err_and(|error| error.broker_code() == Some(ErrorCode::TopicProtected)) {
+            let page = Page::new(Section::Topics, name).still();
+            return Ok(page.render(&visit, protection(&visit, name)));
+        }
+    }
     let topic = visit.admin().describe_topic(name).await?;
     let survey = visit.survey_readers(GroupScope::Lag, GroupScope::All).await;
     let query = LoadQuery::new().replicas().only([name]);
