@@ -153,6 +153,17 @@ impl EmbeddedCluster {
         &mut self,
         change: impl FnOnce(&mut BrokerConfig),
     ) -> Result<usize, EmbeddedError> {
+        self.add_extended(|config| change(&mut config.base)).await
+    }
+
+    /// Like [`Self::add`], with the settings that a [`BrokerConfig`] has no fields for.
+    ///
+    /// # Errors
+    /// [`EmbeddedError`].
+    pub async fn add_extended(
+        &mut self,
+        change: impl FnOnce(&mut ExtendedBrokerConfig),
+    ) -> Result<usize, EmbeddedError> {
         let address = free_loopback_addresses(1)?[0];
         let index = self.brokers.len();
         let seeds = self.seeds.clone();
