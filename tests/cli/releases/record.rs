@@ -2,6 +2,8 @@
 //!
 //! The expected results are what the build returns before its data is packed. Nothing in a fixture may expire.
 
+mod protection;
+
 use std::io::Write as _;
 use std::path::Path;
 
@@ -734,7 +736,8 @@ fn record_history(release: &Path) {
 type Recorder = fn(&Path);
 
 /// Each fixture with what records it. That of `clean` also records `backup`.
-const RECORDERS: [(&str, Recorder); 12] = [
+const RECORDERS: [(&str, Recorder); 13] = [
+    ("protection", protection::record),
     ("validation", record_validation),
     ("letters", record_letters),
     ("schemas", record_schemas),
