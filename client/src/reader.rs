@@ -8,6 +8,7 @@ mod leaders;
 mod options;
 mod positions;
 mod selector;
+mod source;
 mod state;
 mod turns;
 

@@ -112,7 +112,8 @@ impl ConsumerBuilder {
         self
     }
 
-    /// The rack of this machine. The assignor prefers members in the racks of replicas.
+    /// The rack of this machine. The assignor prefers members in the racks of replicas, and the consumer fetches from
+    /// replicas in this rack [as a reader does](crate::ReaderBuilder::rack).
     pub fn rack(mut self, rack: impl Into<String>) -> Self {
         self.profile.rack = Some(rack.into());
         self
@@ -175,7 +176,8 @@ impl ConsumerBuilder {
                 return Err(ConsumeError::NothingToRead { group });
             }
             profile.member_id = IncarnationId::random().to_string();
-            let reader = ReaderCore::new(Arc::clone(&self.client), self.options);
+            let rack = profile.rack.clone();
+            let reader = ReaderCore::new(Arc::clone(&self.client), self.options, rack);
             let group = Group::new(self.client, reader, profile, self.start);
             let runtime = &group.client.runtime;
             runtime.spawn(heartbeats::run(Arc::clone(&group)));

@@ -4,10 +4,11 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_protocol::ids::{Offset, PartitionId, Timestamp, TopicName};
+use highwater_protocol::ids::{NodeId, Offset, PartitionId, Timestamp, TopicName};
 use highwater_protocol::record::{BatchRecords, Record, RecordIter, RecordRef, RecordRefs};
 use highwater_protocol::record_batch::BatchHeader;
 
+use super::source::Server;
 use super::state::Key;
 use crate::error::ReadError;
 
@@ -24,6 +25,7 @@ pub(super) struct Frame {
     /// Records from this offset on were not requested.
     pub(super) until: Option<Offset>,
     pub(super) high_watermark: Offset,
+    pub(super) server: Server,
     /// Whether its offsets count, but its records are not for the application.
     pub(super) is_hidden: bool,
 }
@@ -39,6 +41,7 @@ pub struct ReadBatch {
     from: Offset,
     until: Option<Offset>,
     high_watermark: Offset,
+    server: Server,
 }
 
 impl ReadBatch {
@@ -52,6 +55,7 @@ impl ReadBatch {
             from: frame.from,
             until: frame.until,
             high_watermark: frame.high_watermark,
+            server: frame.server,
         }
     }
 
@@ -96,6 +100,18 @@ impl ReadBatch {
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
+    }
+
+    /// The broker that sent the batch.
+    #[must_use]
+    pub fn broker(&self) -> NodeId {
+        self.server.node
+    }
+
+    /// Whether a follower in the reader's [rack](crate::ReaderBuilder::rack) sent the batch, and not the leader.
+    #[must_use]
+    pub fn is_from_follower(&self) -> bool {
+        self.server.is_follower
     }
 
     /// The batch as stored, including its header.

@@ -30,6 +30,7 @@ pub struct ReaderBuilder {
     /// Partitions with another start.
     starts: BTreeMap<TopicPartition, Start>,
     until: Until,
+    rack: Option<String>,
     options: ReaderOptions,
 }
 
@@ -43,6 +44,7 @@ impl ReaderBuilder {
             start: Start::Beginning,
             starts: BTreeMap::new(),
             until: Until::Never,
+            rack: None,
         }
     }
 
@@ -83,6 +85,14 @@ impl ReaderBuilder {
         self
     }
 
+    /// The rack of this machine, as the brokers' setting `rack` names it. If the brokers have `follower.reads=on`, the reader
+    /// fetches from in-sync replicas in this rack. While there is none, or it fails, the reader fetches from the leader.
+    /// Default: none, so only leaders are read.
+    pub fn rack(mut self, rack: impl Into<String>) -> Self {
+        self.rack = Some(rack.into());
+        self
+    }
+
     reading_options!();
 
     /// Looks up the first and last offsets, and starts to fetch.
@@ -102,7 +112,7 @@ impl ReaderBuilder {
         }
         let topics = assigned.iter().map(|at| (at.key.0, at.topic.clone()));
         let topics = topics.collect();
-        let core = ReaderCore::new(self.client, self.options);
+        let core = ReaderCore::new(self.client, self.options, self.rack);
         core.add(assigned);
         Ok(Reader::new(core, first, topics))
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use highwater_protocol::error_code::{ErrorCode, Remedy};
 use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset, TopicName};
 use highwater_protocol::messages::{
-    FetchPartition, FetchPartitionResult, FetchRequest, FetchTopic, Isolation,
+    ExtendedFetchRequest, FetchPartition, FetchPartitionResult, FetchRequest, FetchTopic, Isolation,
 };
 use highwater_transport::{Answer, Connection};
 use parking_lot::Mutex;
@@ -19,8 +19,9 @@ use tokio::time::Instant;
 
 use super::leaders::Leaders;
 use super::options::{OutOfRange, ReaderOptions};
+use super::source::Server;
 use super::state::{Assigned, Key, Next, State};
-use super::turns::{Due, Extent};
+use super::turns::{Due, Extent, Lane};
 use crate::client::ClientCore;
 use crate::error::{ReadError, RequestError};
 use crate::retry::may_have_moved;
@@ -34,6 +35,7 @@ const PUMP_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) struct ReaderCore {
     pub(super) client: Arc<ClientCore>,
     pub(crate) options: ReaderOptions,
+    rack: Option<String>,
     pub(super) state: Mutex<State>,
     /// Given when a response has arrived or a failure is resolved.
     pub(crate) arrived: Signal,
@@ -46,6 +48,7 @@ struct Asked {
     era: u64,
     from: Offset,
     epoch: LeaderEpoch,
+    server: Server,
     /// Generation of the metadata that names the leader.
     generation: u64,
     has_backlog: bool,
@@ -62,10 +65,15 @@ impl Due for Asked {
 }
 
 impl ReaderCore {
-    pub(crate) fn new(client: Arc<ClientCore>, options: ReaderOptions) -> Arc<Self> {
+    pub(crate) fn new(
+        client: Arc<ClientCore>,
+        options: ReaderOptions,
+        rack: Option<String>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             client,
             options,
+            rack,
             state: Mutex::new(State::new()),
             arrived: Signal::default(),
         })
@@ -111,7 +119,7 @@ impl ReaderCore {
     pub(super) fn pump(self: &Arc<Self>) {
         let now = Instant::now();
         let mut leaders = Leaders::new(&self.client.metadata);
-        let mut fetches: HashMap<NodeId, Vec<Asked>> = HashMap::new();
+        let mut fetches: HashMap<Lane, Vec<Asked>> = HashMap::new();
         let mut ask: Vec<TopicName> = Vec::new();
         {
             let mut state = self.state.lock();
@@ -121,7 +129,7 @@ impl ReaderCore {
             state.pumped_at = now;
             let room = self.has_room(&state);
             let busy = state.turns.iter().filter(|(_, turns)| !turns.may_fetch());
-            let busy: Vec<NodeId> = busy.map(|(node, _)| *node).collect();
+            let busy: Vec<Lane> = busy.map(|(lane, _)| *lane).collect();
             for (&key, partition) in state.iter_mut() {
                 let mut wants_metadata = || {
                     if ask.last() != Some(&partition.topic) {
@@ -144,33 +152,41 @@ impl ReaderCore {
                 if !room || !partition.may_fetch() {
                     continue;
                 }
-                match leaders.route(&partition.topic, key.1) {
-                    None => wants_metadata(),
-                    Some(route) if busy.contains(&route.node) => {}
-                    Some(route) => fetches.entry(route.node).or_default().push(Asked {
+                let Some(route) = leaders.route(&partition.topic, key.1) else {
+                    wants_metadata();
+                    continue;
+                };
+                let server = partition.source.choose(route.node, route.epoch, now);
+                let lane = Lane {
+                    node: server.node,
+                    hides_rack: partition.source.hides_rack(),
+                };
+                if !busy.contains(&lane) {
+                    fetches.entry(lane).or_default().push(Asked {
                         key,
                         era: partition.era,
                         from: partition.fetch_from,
                         epoch: route.epoch,
+                        server,
                         generation: route.generation,
                         has_backlog: partition.has_backlog,
-                    }),
+                    });
                 }
             }
         }
         for topic in ask {
             self.ask(topic);
         }
-        for (node, asked) in fetches {
-            self.fetch(node, asked);
+        for (lane, asked) in fetches {
+            self.fetch(lane, asked);
         }
     }
 
     /// Sends one fetch to a broker, if there is a connection and fewer fetches than the limit are
     /// in flight.
-    fn fetch(self: &Arc<Self>, node: NodeId, mut asked: Vec<Asked>) {
-        let Some(connection) = self.client.brokers.live(node) else {
-            return self.connect(node);
+    fn fetch(self: &Arc<Self>, lane: Lane, mut asked: Vec<Asked>) {
+        let Some(connection) = self.client.brokers.live(lane.node) else {
+            return self.connect(lane.node);
         };
         let extent = {
             let mut state = self.state.lock();
@@ -182,7 +198,7 @@ impl ReaderCore {
                 })
             });
             let is_wanted = !state.closed && !asked.is_empty();
-            let turns = state.turns.entry(node).or_default();
+            let turns = state.turns.entry(lane).or_default();
             if !is_wanted || !turns.may_fetch() {
                 return;
             }
@@ -194,13 +210,13 @@ impl ReaderCore {
             }
             extent
         };
-        self.submit(&connection, node, asked, extent);
+        self.submit(&connection, lane, asked, extent);
     }
 
     fn submit(
         self: &Arc<Self>,
         connection: &Connection,
-        node: NodeId,
+        lane: Lane,
         asked: Vec<Asked>,
         extent: Extent,
     ) {
@@ -217,10 +233,14 @@ impl ReaderCore {
             isolation: options.isolation,
             topics: by_topic(&asked, options.fetch_bytes_max),
         };
+        let mut request = ExtendedFetchRequest::from(request);
+        if !lane.hides_rack {
+            request.rack.clone_from(&self.rack);
+        }
         let request_timeout = self.client.request_timeout;
         let timeout = request_timeout.saturating_add(options.fetch_wait);
         let core = Arc::clone(self);
-        let completion = move |answer| core.on_answer(node, &asked, extent, answer);
+        let completion = move |answer| core.on_answer(lane, &asked, extent, answer);
         if let Err(away) = connection.submit(&request, timeout, Box::new(completion)) {
             (away.completion)(Err(away.error));
         }
@@ -229,21 +249,26 @@ impl ReaderCore {
     /// Processes a response. Runs in the connection's read task.
     fn on_answer(
         self: &Arc<Self>,
-        node: NodeId,
+        lane: Lane,
         asked: &[Asked],
         extent: Extent,
         answer: Result<Answer, RequestError>,
     ) {
-        let answer = answer.and_then(Answer::decode::<FetchRequest>);
+        let answer = answer.and_then(Answer::decode::<ExtendedFetchRequest>);
+        let now = Instant::now();
         {
             let mut state = self.state.lock();
             if state.closed {
                 return;
             }
             let mut results: HashMap<Key, FetchPartitionResult> = HashMap::new();
+            let mut redirects: HashMap<Key, NodeId> = HashMap::new();
             let failed = match answer {
                 Ok(answer) => {
-                    for topic in answer.topics {
+                    for to in answer.redirects {
+                        redirects.insert((to.topic_id, to.partition), to.node_id);
+                    }
+                    for topic in answer.base.topics {
                         let id = topic.topic_id;
                         let of_topic = topic.partitions.into_iter();
                         results.extend(of_topic.map(|result| ((id, result.partition), result)));
@@ -258,7 +283,24 @@ impl ReaderCore {
                     continue;
                 };
                 partition.fetching = false;
-                let error = match (&failed, results.remove(&asked.key)) {
+                let result = results.remove(&asked.key);
+                let is_served = result
+                    .as_ref()
+                    .is_some_and(|one| one.error == ErrorCode::None);
+                let redirect = redirects.get(&asked.key);
+                match (asked.server.is_follower, is_served, redirect) {
+                    // Only the leader's word may move the position, fail the reader, or send it elsewhere.
+                    (true, false, _) | (true, true, Some(_)) => {
+                        partition.source.return_to_leader();
+                        continue;
+                    }
+                    (false, true, Some(node)) => {
+                        partition.source.on_redirect(*node, asked.epoch, now);
+                    }
+                    (_, true, None) => partition.source.on_answer(asked.server, now),
+                    (false, false, _) => {}
+                }
+                let error = match (&failed, result) {
                     (None, Some(result)) => {
                         self.on_result(&mut state, asked, result);
                         continue;
@@ -272,12 +314,12 @@ impl ReaderCore {
                 };
                 let has_moved = failed.as_ref().is_some_and(may_have_moved);
                 let newer = has_moved.then_some(asked.generation);
-                partition.on_failure(error, newer, &self.client.backoff, Instant::now());
+                partition.on_failure(error, newer, &self.client.backoff, now);
             }
             // The first partition has had its turn.
             let mut later = asked.iter().skip(1).map(|asked| asked.key);
             let left_out = later.find(|key| state.get_mut(*key).is_some_and(|one| one.has_backlog));
-            state.turns.entry(node).or_default().end(extent, left_out);
+            state.turns.entry(lane).or_default().end(extent, left_out);
         }
         // Notify first, so that another thread can return the batches while this one sends the next
         // fetch.
@@ -297,10 +339,13 @@ impl ReaderCore {
         };
         match result.error {
             ErrorCode::None => {
-                let taken = state.on_records(asked.key, result, readable_end);
+                let taken = state.on_records(asked.key, result, readable_end, asked.server);
                 if let Err((offset, source)) = taken
                     && let Some(partition) = state.get_mut(asked.key)
                 {
+                    if asked.server.is_follower {
+                        return partition.source.return_to_leader();
+                    }
                     let error = ReadError::CorruptBatch {
                         topic,
                         partition: asked.key.1,
@@ -350,6 +395,15 @@ impl ReaderCore {
     /// Starts a partition over, in front of something damaged.
     pub(super) fn rewind(&self, key: Key, at: Offset) {
         self.state.lock().restart(key, at);
+    }
+
+    /// Starts a partition over at its leader, in front of something damaged that a follower has sent.
+    pub(super) fn reread_at_leader(&self, key: Key, at: Offset) {
+        let mut state = self.state.lock();
+        state.restart(key, at);
+        if let Some(partition) = state.get_mut(key) {
+            partition.source.return_to_leader();
+        }
     }
 
     /// Starts a partition over at an offset. `false` if it is not read.

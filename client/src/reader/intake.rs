@@ -117,7 +117,9 @@ impl Intake {
             } else {
                 match self.core.next(Instant::now())? {
                     Next::Frame(frame) if frame.is_hidden => {
-                        self.verify(&frame)?;
+                        if !self.verify(&frame)? {
+                            continue;
+                        }
                         return Poll::Ready(Ok(Step::Hidden {
                             key: frame.key,
                             tenure: frame.tenure,
@@ -136,10 +138,15 @@ impl Intake {
         }
     }
 
-    fn verify(&self, frame: &Frame) -> Result<(), ReadError> {
+    /// `false` if a follower's copy is damaged: the batch is fetched again from the leader, whose copy may be sound.
+    fn verify(&self, frame: &Frame) -> Result<bool, ReadError> {
         if self.core.options.check_crcs
             && let Err(source) = verify_batch(&frame.bytes)
         {
+            if frame.server.is_follower {
+                self.core.reread_at_leader(frame.key, frame.from);
+                return Ok(false);
+            }
             // A damaged header may be wrong about the start of the next batch, unless its numbers
             // agree.
             self.pass_or_rewind(frame, frame.header.has_every_offset());
@@ -150,13 +157,15 @@ impl Intake {
                 source,
             });
         }
-        Ok(())
+        Ok(true)
     }
 
-    /// Verifies and opens a batch; `None` if another thread does so, or if it has no record that was
-    /// asked for.
+    /// Verifies and opens a batch; `None` if another thread does so, if it is fetched again, or if it
+    /// has no record that was asked for.
     fn open(&mut self, frame: Frame) -> Result<Option<ReadBatch>, ReadError> {
-        self.verify(&frame)?;
+        if !self.verify(&frame)? {
+            return Ok(None);
+        }
         let limits = self.core.options.limits;
         if let Some(records) = open_if_quick(&frame.bytes, frame.header.compression, limits) {
             return self.finish(frame, records);
@@ -201,6 +210,10 @@ impl Intake {
                 let batch = ReadBatch::new(frame, records);
                 let is_empty = may_lack_all && batch.records().next().is_none();
                 Ok(Some(batch).filter(|_| !is_empty))
+            }
+            Err(_) if frame.server.is_follower => {
+                self.core.reread_at_leader(frame.key, frame.from);
+                Ok(None)
             }
             Err(source) => {
                 let is_sound = self.core.options.check_crcs || frame.header.has_every_offset();

@@ -1,11 +1,13 @@
 //! Finds the leaders of the partitions that are read: in the metadata cache, and by asking for newer
 //! metadata and connecting where that is necessary.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, TopicName};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::fetch::{ReaderCore, refused};
 use super::positions::lookup_failed;
@@ -13,7 +15,10 @@ use super::state::State;
 use crate::error::{ReadError, RequestError};
 use crate::metadata::{LookupError, Metadata, Topic};
 
-/// The destination of a partition's fetch.
+/// Longest wait for a connection to a follower. The attempt goes on after it, while the leaders are read.
+const FOLLOWER_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The leader of a partition.
 pub(super) struct Route {
     pub(super) node: NodeId,
     pub(super) epoch: LeaderEpoch,
@@ -87,7 +92,17 @@ impl ReaderCore {
                 core.pump();
                 core.arrived.give();
             };
-            let result = core.client.connect_or_learn(node, &topics, told).await;
+            let mut connecting = pin!(core.client.connect_or_learn(node, &topics, told));
+            let result = loop {
+                if let Ok(result) = timeout(FOLLOWER_WAIT_MAX, &mut connecting).await {
+                    break result;
+                }
+                core.leave_follower(node);
+                told();
+            };
+            if result.is_err() {
+                core.leave_follower(node);
+            }
             {
                 let mut state = core.state.lock();
                 state.connecting.remove(&node);
@@ -100,6 +115,14 @@ impl ReaderCore {
         });
     }
 
+    /// Gives up a follower to which there is no connection. It may be new or have another address, which the metadata tells.
+    fn leave_follower(self: &Arc<Self>, node: NodeId) {
+        let topic = self.state.lock().leave_follower(node);
+        if let Some(topic) = topic {
+            self.ask(topic);
+        }
+    }
+
     /// Marks the partitions of a broker as unreachable.
     fn cannot_connect(&self, state: &mut State, node: NodeId, error: &RequestError) {
         let now = Instant::now();
@@ -109,6 +132,7 @@ impl ReaderCore {
         for (key, partition) in state.iter_mut() {
             if let Some(route) = leaders.route(&partition.topic, key.1)
                 && route.node == node
+                && partition.source.follower().is_none()
                 && partition.may_fetch()
             {
                 let error = ReadError::request(&partition.topic, error.clone());

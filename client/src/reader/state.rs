@@ -12,7 +12,8 @@ use highwater_protocol::record_batch::{BatchError, BatchHeader, Batches};
 use tokio::time::Instant;
 
 use super::batch::Frame;
-use super::turns::Turns;
+use super::source::{Server, Source};
+use super::turns::{Lane, Turns};
 use crate::error::ReadError;
 use crate::retry::Backoff;
 
@@ -62,6 +63,7 @@ pub(super) struct Partition {
     /// Changes with every seek and is never used twice: answers to earlier fetches are dropped.
     pub(super) era: u64,
     pub(super) fetching: bool,
+    pub(super) source: Source,
     /// The last response ended before the end of the partition.
     pub(super) has_backlog: bool,
     paused: bool,
@@ -156,6 +158,7 @@ struct Chunk {
     era: u64,
     records: Bytes,
     aborted: Aborted,
+    server: Server,
     high_watermark: Offset,
 }
 
@@ -164,7 +167,7 @@ pub(super) struct State {
     partitions: BTreeMap<Key, Partition>,
     chunks: VecDeque<Chunk>,
     pub(super) buffered_bytes: usize,
-    pub(super) turns: HashMap<NodeId, Turns>,
+    pub(super) turns: HashMap<Lane, Turns>,
     pub(super) pumped_at: Instant,
     eras: u64,
     pub(super) connecting: HashSet<NodeId>,
@@ -205,6 +208,7 @@ impl State {
             tenure: assigned.tenure,
             era,
             fetching: false,
+            source: Source::default(),
             has_backlog: false,
             paused: false,
             high_watermark: None,
@@ -238,6 +242,7 @@ impl State {
         key: Key,
         result: FetchPartitionResult,
         readable_end: Offset,
+        server: Server,
     ) -> Result<(), (Offset, BatchError)> {
         let Some(partition) = self.partitions.get_mut(&key) else {
             return Ok(());
@@ -254,6 +259,7 @@ impl State {
                 era: partition.era,
                 records: result.records.slice(..sound),
                 aborted: Aborted::new(result.aborted),
+                server,
                 high_watermark,
             });
         }
@@ -341,6 +347,7 @@ impl State {
                 from,
                 until: partition.until,
                 high_watermark: chunk.high_watermark,
+                server: chunk.server,
             });
         }
         None
@@ -361,6 +368,18 @@ impl State {
         partition.restart(at, era);
         self.drop_chunks(key);
         true
+    }
+
+    /// Sends the partitions that are read from this follower back to their leaders. Returns one of their topics.
+    pub(super) fn leave_follower(&mut self, node: NodeId) -> Option<TopicName> {
+        let mut topic = None;
+        for partition in self.partitions.values_mut() {
+            if partition.source.follower() == Some(node) {
+                partition.source.return_to_leader();
+                topic = Some(partition.topic.clone());
+            }
+        }
+        topic
     }
 
     pub(super) fn set_paused(&mut self, key: Key, paused: bool) {

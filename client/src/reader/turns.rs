@@ -4,15 +4,24 @@
 //! work of both sides grows with the partitions that are named, even if the first few fill the response. So a reader with
 //! a backlog in many partitions names only some of them.
 
+use highwater_protocol::ids::NodeId;
+
 use super::state::Key;
 
-/// Maximum number of fetches in flight to one broker, so that partitions without new records do not delay others.
+/// Maximum number of fetches in flight in one lane, so that partitions without new records do not delay others.
 const IN_FLIGHT_MAX: usize = 8;
 
 /// A fetch names this many partitions with a backlog, or more if their backlogs are too small to fill a response.
 const BACKLOGS: usize = 64;
 
-/// The fetches of a reader from one broker.
+/// What the partitions of one fetch have in common. A request names the rack for all of its partitions, or for none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Lane {
+    pub(super) node: NodeId,
+    pub(super) hides_rack: bool,
+}
+
+/// The fetches of a reader in one lane.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     in_flight: usize,

@@ -18,6 +18,7 @@ mod failover;
 mod load;
 mod ordering;
 mod partitioning;
+mod racks;
 mod reading;
 mod reading_in_turns;
 mod refused_vectors;

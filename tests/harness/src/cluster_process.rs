@@ -90,10 +90,27 @@ impl ClusterProcess {
     /// When the namespaces cannot be created (this needs root), or the brokers do not serve.
     #[must_use]
     pub fn start_in_namespaces(brokers: usize, settings: &[&str]) -> Self {
+        Self::start_apart(brokers, settings, |_| Vec::new())
+    }
+
+    /// Like [`Self::start_in_namespaces`], with each broker in the rack `zone-INDEX`.
+    ///
+    /// # Panics
+    /// When the namespaces cannot be created, or the brokers do not serve.
+    #[must_use]
+    pub fn start_in_racks(brokers: usize, settings: &[&str]) -> Self {
+        Self::start_apart(brokers, settings, |index| {
+            vec!["env".to_owned(), format!("HIGHWATER_RACK=zone-{index}")]
+        })
+    }
+
+    /// `inside` gives the command prefix of a broker within its namespace.
+    fn start_apart(brokers: usize, settings: &[&str], inside: fn(usize) -> Vec<String>) -> Self {
         let namespaces = Namespaces::new(brokers);
         let address = |index| format!("{}:{PORT}", namespaces.address(index));
         let listen: Vec<_> = (0..brokers).map(address).collect();
-        let mut prefixes: Vec<_> = (0..brokers).map(|index| namespaces.enter(index)).collect();
+        let enter = |index| [namespaces.enter(index), inside(index)].concat();
+        let mut prefixes: Vec<_> = (0..brokers).map(enter).collect();
         let prefix = |index: usize, _: &Path| std::mem::take(&mut prefixes[index]);
         Self::start_at(&listen, settings, Some(namespaces), prefix)
     }

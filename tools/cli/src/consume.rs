@@ -85,6 +85,9 @@ pub(crate) struct ConsumeArgs {
     /// Also print records of transactions that are open or were aborted
     #[arg(long)]
     read_uncommitted: bool,
+    /// Read from replicas in this rack, if the brokers have follower.reads=on
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    rack: Option<String>,
     /// Format of a record [default: %v\n]
     #[arg(short = 'f', long, value_name = "FORMAT", value_parser = Format::parse, conflicts_with = "output")]
     format: Option<Format>,

@@ -92,7 +92,11 @@ fn hello(shared: &Shared, request: &m::HelloRequest, reply: &Reply) {
         return reply.refuse(ErrorCode::WrongCluster, &message);
     }
     let node = NodeId::new(shared.node);
-    let answer = responses::hello(cluster_id, node, &shared.apis.lock(), 64 << 20);
+    let mut answer = responses::hello(cluster_id, node, &shared.apis.lock(), 64 << 20);
+    if let Some((api, highest)) = *shared.version_limit.lock() {
+        let range = answer.apis.iter_mut().find(|range| range.api == api.code());
+        range.unwrap().version_max = highest;
+    }
     reply.send(&answer);
 }
 
@@ -250,9 +254,13 @@ fn refusal(partition: PartitionId, error: ErrorCode) -> m::ProducePartitionResul
     responses::produced(partition, Err(refused), Offset::ZERO)
 }
 
-fn fetch(shared: &Arc<Shared>, request: m::FetchRequest, reply: &Reply) {
+fn fetch(shared: &Arc<Shared>, request: m::ExtendedFetchRequest, reply: &Reply) {
     let named = request.topics.iter().map(|topic| topic.partitions.len());
     shared.named.fetch_add(named.sum(), Ordering::SeqCst);
+    let follower = *shared.redirects_to.lock();
+    if let (Some(follower), Some(_)) = (follower, &request.rack) {
+        return reply.send(&redirect(read(shared, &request).response, follower));
+    }
     let (shared, reply) = (Arc::clone(shared), reply.clone());
     let wait = Duration::from_millis(request.wait_ms_max.into());
     tokio::spawn(async move {
@@ -267,6 +275,23 @@ fn fetch(shared: &Arc<Shared>, request: m::FetchRequest, reply: &Reply) {
             let _ = tokio::time::timeout_at(deadline, appended).await;
         }
     });
+}
+
+/// Names a follower in place of the records.
+fn redirect(response: m::FetchResponse, follower: u32) -> m::ExtendedFetchResponse {
+    let mut response = m::ExtendedFetchResponse::from(response);
+    for topic in &mut response.base.topics {
+        let results = topic.partitions.iter_mut();
+        for result in results.filter(|result| result.error == ErrorCode::None) {
+            result.records = Bytes::new();
+            response.redirects.push(m::FetchRedirect {
+                topic_id: topic.topic_id,
+                partition: result.partition,
+                node_id: NodeId::new(follower),
+            });
+        }
+    }
+    response
 }
 
 /// The log of a partition, if this broker leads it.
@@ -285,10 +310,16 @@ fn led_log<'a>(
     }
 }
 
-fn read(shared: &Shared, request: &m::FetchRequest) -> Reading {
+fn read(shared: &Shared, request: &m::ExtendedFetchRequest) -> Reading {
     let topics = shared.world.topics.lock();
-    let mut reading = responses::fetch(request, |id, asked| {
-        led_log(shared, &topics, id, asked.partition)
+    let as_follower = shared.as_follower.lock().filter(|_| request.rack.is_some());
+    let mut reading = responses::fetch(&request.base, |id, asked| match as_follower {
+        None => led_log(shared, &topics, id, asked.partition),
+        Some(ErrorCode::None) => {
+            let topic = topics.values().find(|topic| topic.id == id).unwrap();
+            Ok(&topic.partitions[asked.partition.get() as usize].log)
+        }
+        Some(code) => Err(Refused::new(code, "refused by the script")),
     });
     let results = reading.response.topics.iter_mut();
     for result in results.flat_map(|topic| &mut topic.partitions) {

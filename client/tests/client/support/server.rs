@@ -75,6 +75,12 @@ pub(super) struct Shared {
     pub(super) apis: Mutex<Vec<ApiKey>>,
     hang_up: watch::Sender<u64>,
     pub(super) corrupt_fetches: Mutex<bool>,
+    /// The follower that this broker names to readers with a rack.
+    pub(super) redirects_to: Mutex<Option<u32>>,
+    /// What it answers readers with a rack, if it acts as their follower.
+    pub(super) as_follower: Mutex<Option<ErrorCode>>,
+    /// An API of which it lacks the later versions, and its highest one.
+    pub(super) version_limit: Mutex<Option<(ApiKey, u16)>>,
     /// Requests are neither read nor answered.
     frozen: Mutex<bool>,
     /// Everything but Hello is refused with `Busy`.
@@ -311,6 +317,21 @@ impl FakeBroker {
     /// Removes an API from the supported ones.
     pub fn drop_api(&self, api: ApiKey) {
         self.shared.apis.lock().retain(|offered| *offered != api);
+    }
+
+    /// Offers an API only up to this version, like an older broker.
+    pub fn limit_version(&self, api: ApiKey, highest: u16) {
+        *self.shared.version_limit.lock() = Some((api, highest));
+    }
+
+    /// Sends readers with a rack to this follower.
+    pub fn redirect_to(&self, follower: u32) {
+        *self.shared.redirects_to.lock() = Some(follower);
+    }
+
+    /// Answers readers with a rack as a follower: with records, or with this error.
+    pub fn answer_as_follower(&self, code: ErrorCode) {
+        *self.shared.as_follower.lock() = Some(code);
     }
 
     /// Hides a topic from this broker, or shows it again.

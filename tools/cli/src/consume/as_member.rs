@@ -46,11 +46,14 @@ pub(super) async fn run(
     let ends = ends.into_iter();
     let ends = ends.filter_map(|end| Some((named(end.partition), end.offset?)));
     let builder = client.consumer(group).topics([topic]).start(start);
-    let builder = builder
+    let mut builder = builder
         .commit(commit)
         .isolation(args.isolation())
         .skip_damaged(args.skip_damaged)
         .retry_timeout(args.connect.timeout);
+    if let Some(rack) = &args.rack {
+        builder = builder.rack(rack);
+    }
     let consumer = builder.build().await?;
     let mut member = Member {
         consumption: Consumption::new(args, BTreeMap::new(), io::stdout()),

@@ -31,6 +31,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
     let mut interrupt = Interrupt::listen()?;
     let client = connect(&args.connect).await?;
+    if let Some(rack) = &args.rack {
+        note_unknown_rack(&client.admin(), rack).await;
+    }
     match print_records(args, &client, &mut interrupt).await {
         Err(failure) if failure.exit == Exit::NotFound => {
             Err(match meant_topic(&client, args.topic.as_str()).await {
@@ -39,6 +42,20 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
             })
         }
         outcome => outcome,
+    }
+}
+
+/// A mistyped rack would otherwise go unnoticed, because the leaders serve such a reader.
+async fn note_unknown_rack(admin: &Admin, rack: &str) {
+    // A user who may not describe the cluster may still read.
+    let Ok(cluster) = admin.describe_cluster().await else {
+        return;
+    };
+    let mut brokers = cluster.brokers.iter();
+    if !brokers.any(|broker| broker.rack.as_deref() == Some(rack)) {
+        output::note(format_args!(
+            "no broker is in rack `{rack}`, so the leaders are read: `highwater node list` shows the racks"
+        ));
     }
 }
 
@@ -141,6 +158,9 @@ async fn open_reader(
         .retry_timeout(args.connect.timeout)
         .skip_damaged(args.skip_damaged)
         .isolation(args.isolation());
+    if let Some(rack) = &args.rack {
+        builder = builder.rack(rack);
+    }
     for span in spans.values() {
         let partition = PartitionName::new(args.topic.as_str(), span.partition);
         builder = builder.start_at(partition, Start::Offset(span.position));
