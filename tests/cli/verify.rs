@@ -108,6 +108,35 @@ fn verify_passes_a_run_with_kills_and_pauses_and_rejects_a_tampered_history() {
 }
 
 #[test]
+fn verify_passes_readers_in_racks_while_their_brokers_are_killed_and_paused() {
+    let faults = "--faults kill,pause --fault-every 1s --fault-for 2s --seed 5 --heal-within 2m";
+    let load = "--with group --rate 300 -d 4s";
+    let run = verify(&format!("run --spawn 3 --racks {faults} {load} -o json"));
+    run.stderr.assert_has("followers served");
+    assert_eq!(run.json()["outcome"], "valid");
+}
+
+#[test]
+fn verify_does_not_pass_a_run_with_racks_in_which_only_leaders_served() {
+    let run = verify("run --spawn 3 --racks --set follower.reads=off --with nothing -d 1s");
+    run.exits_with(6, "no follower served a record");
+}
+
+#[test]
+fn verify_and_consume_say_so_if_the_brokers_are_not_in_the_racks() {
+    let broker = Broker::start();
+    let refused = verify(&format!("run -b {} --racks", broker.address));
+    refused.fails_with(1, "at least two racks");
+    assert_eq!(len(&broker.json("topic list -o json")), 0);
+
+    broker.run("topic create t").ok();
+    broker.run_with("produce t", "one\n").ok();
+    let read = broker.run("consume t -e --rack nowhere");
+    read.stderr.assert_has("no broker is in rack `nowhere`");
+    assert_eq!(read.ok(), "one\n");
+}
+
+#[test]
 fn the_verify_command_deletes_the_topics_it_created_unless_told_to_keep_them() {
     let broker = Broker::start();
     let address = broker.address.as_str();

@@ -44,6 +44,29 @@ impl Brokers {
         settings: &[String],
         cleanup: &Cleanup,
     ) -> Result<Self, Failure> {
+        Self::start_with(verb, count, settings, cleanup, |_| Vec::new())
+    }
+
+    /// Like [`Self::start`], with the brokers spread over three racks, in which followers serve readers.
+    pub(crate) fn start_in_racks(
+        verb: &str,
+        count: u16,
+        settings: &[String],
+        cleanup: &Cleanup,
+    ) -> Result<Self, Failure> {
+        let settings = [&["follower.reads=on".to_owned()][..], settings].concat();
+        Self::start_with(verb, count, &settings, cleanup, |at| {
+            vec![format!("rack=zone-{}", at % 3 + 1)]
+        })
+    }
+
+    fn start_with(
+        verb: &str,
+        count: u16,
+        settings: &[String],
+        cleanup: &Cleanup,
+        own_settings: fn(usize) -> Vec<String>,
+    ) -> Result<Self, Failure> {
         let failed = |what: &str, error: std::io::Error| Failure::error(format!("{what}: {error}"));
         let dir = tempfile::Builder::new()
             .prefix(&format!("highwater-{verb}-"))
@@ -64,7 +87,8 @@ impl Brokers {
             seeds: &listen,
             settings: &settings,
         };
-        let launches = plan.launches().into_iter();
+        let launches = plan.launches().into_iter().enumerate();
+        let launches = launches.map(|(at, launch)| launch.settings(own_settings(at)));
         let launches = launches.map(Launch::in_own_process_group);
         let cluster = block_in_place(|| Cluster::start(launches.collect(), cleanup));
         let cluster = cluster.map_err(broker_failed)?;

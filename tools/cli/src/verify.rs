@@ -2,6 +2,7 @@
 
 mod check;
 mod faults;
+mod racks;
 mod report;
 mod run;
 mod topic;

@@ -81,6 +81,9 @@ pub(crate) fn is_whole(history: &History) -> bool {
     findings_of(&liveness::CHECK, history).total == 0
 }
 
+/// The name of a reader with a rack is this, followed by the rack.
+pub(crate) const READER_IN_RACK: &str = "reader-in-";
+
 /// Whether the copies are complete, as the check of them requires.
 pub(crate) fn is_copied(history: &History) -> bool {
     findings_of(&exactly_once::CHECK, history).total == 0

@@ -127,6 +127,8 @@ impl Target {
 #[derive(Debug)]
 struct Shared {
     plan: Plan,
+    /// The racks in which readers and members are.
+    racks: Vec<String>,
     recorder: Recorder,
     /// All partitions by their number in the history.
     targets: Vec<Target>,
@@ -141,6 +143,8 @@ struct Shared {
     refused: AtomicU64,
     /// Records that readers got.
     read: AtomicU64,
+    /// Records and copies that readers got from followers.
+    read_from_followers: AtomicU64,
     /// Copies that readers got.
     copied: AtomicU64,
     /// Acknowledged records by partition.
@@ -194,6 +198,19 @@ impl Workload {
     /// # Errors
     /// [`WorkloadError`] when no seed broker responds or the history cannot be written.
     pub async fn start_plan(seeds: &[String], plan: Plan) -> Result<Self, WorkloadError> {
+        Self::start_in_racks(seeds, plan, Vec::new()).await
+    }
+
+    /// Like [`Self::start_plan`], with one more reader in each of these racks, and with the members of the groups spread
+    /// over them. They read from followers if the brokers allow it.
+    ///
+    /// # Errors
+    /// [`WorkloadError`] when no seed broker responds or the history cannot be written.
+    pub async fn start_in_racks(
+        seeds: &[String],
+        plan: Plan,
+        racks: Vec<String>,
+    ) -> Result<Self, WorkloadError> {
         let header = Header {
             history: Header::VERSION,
             topics: plan.topics(),
@@ -211,6 +228,7 @@ impl Workload {
         let member_count: u32 = teams.iter().map(Team::members).sum();
         let shared = Arc::new(Shared {
             plan,
+            racks,
             recorder,
             targets,
             teams,
@@ -222,6 +240,7 @@ impl Workload {
             in_doubt: AtomicU64::new(0),
             refused: AtomicU64::new(0),
             read: AtomicU64::new(0),
+            read_from_followers: AtomicU64::new(0),
             copied: AtomicU64::new(0),
             gap_ms_max: AtomicU64::new(0),
             last_ack,
@@ -478,11 +497,14 @@ async fn start_readers(
     seeds: &[String],
 ) -> Result<JoinSet<()>, ConnectError> {
     let mut tasks = JoinSet::new();
-    for number in 0..shared.plan.readers {
+    let mut racks: Vec<Option<String>> = vec![None; shared.plan.readers as usize];
+    racks.extend(shared.racks.iter().cloned().map(Some));
+    for (number, rack) in racks.into_iter().enumerate() {
         let client = connect(seeds, &format!("verify-reader-{number}")).await?;
         for targets in shared.by_topic() {
             let (shared, client) = (Arc::clone(shared), client.clone());
-            tasks.spawn(readers::follow(shared, client, targets.to_vec(), number));
+            let reader = readers::follow(shared, client, targets.to_vec(), number, rack.clone());
+            tasks.spawn(reader);
         }
     }
     let client = connect(seeds, "verify-probe").await?;

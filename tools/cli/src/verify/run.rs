@@ -14,8 +14,8 @@ use highwater_verify::{
 use tokio::time::{Instant, sleep_until};
 
 use super::faults::{Fault, FaultKind, Faults};
-use super::report;
 use super::topic::{self, Topics};
+use super::{racks, report};
 use crate::connect::connect_with;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::interrupt::Interrupt;
@@ -107,6 +107,10 @@ pub(super) struct RunArgs {
     /// Number of readers; each follows all partitions
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(0..=1000))]
     readers: u32,
+    /// Check reads from followers: add a reader in each rack of the brokers, and give the members of
+    /// the groups racks. Started brokers get three racks
+    #[arg(long)]
+    racks: bool,
     /// Records per second of all producers together; each takes about 400 bytes of memory
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..))]
     rate: u64,
@@ -255,6 +259,9 @@ pub(super) async fn run(args: &RunArgs, connect_args: &ConnectArgs, json: bool) 
         now.map_or(0, |now| u64::try_from(now.as_nanos()).unwrap_or_default())
     });
     let mut brokers = match args.spawn {
+        Some(count) if args.racks => Some(Brokers::start_in_racks(
+            "verify", count, &args.set, &cleanup,
+        )?),
         Some(count) => Some(Brokers::start("verify", count, &args.set, &cleanup)?),
         None => None,
     };
@@ -266,10 +273,24 @@ pub(super) async fn run(args: &RunArgs, connect_args: &ConnectArgs, json: bool) 
     // For the many clients of the workload.
     config.clone().install();
     let client = connect_with(&config, connect_args.timeout).await?;
+    let racks = if args.racks {
+        racks::of_cluster(&client.admin()).await?
+    } else {
+        Vec::new()
+    };
     let topics = topic::create(&client.admin(), args, seed).await?;
     output::note(format_args!("topic {}, seed {seed}", topics.stream));
     let seeds = &config.bootstrap;
-    let verdict = judge(args, seeds, &topics, seed, brokers.as_mut(), interrupt).await;
+    let verdict = judge(
+        args,
+        seeds,
+        &topics,
+        racks,
+        seed,
+        brokers.as_mut(),
+        interrupt,
+    )
+    .await;
     let is_evidence = !matches!(&verdict, Ok(verdict) if verdict.outcome != Judged::Invalid);
     if is_evidence || args.keep {
         output::note(format_args!("topic {} is kept", topics.stream));
@@ -287,11 +308,12 @@ async fn judge(
     args: &RunArgs,
     seeds: &[String],
     topics: &Topics,
+    racks: Vec<String>,
     seed: u64,
     brokers: Option<&mut Brokers>,
     mut interrupt: Interrupt,
 ) -> Result<Verdict, Failure> {
-    let load = Workload::start_plan(seeds, args.plan(topics));
+    let load = Workload::start_in_racks(seeds, args.plan(topics), racks);
     let load = load.await.map_err(failure)?;
     break_things(args, &load, seed, brokers, &mut interrupt).await?;
     if args.acks != Acks::None {
@@ -303,10 +325,16 @@ async fn judge(
         };
         output::note(format_args!("{} {said}; reads all partitions", load.now()));
     }
+    let monitor = load.monitor();
     let stopped = load.stop().await.map_err(failure)?;
     // A cluster that cannot be read any more still gets a verdict.
     match stopped.check(seeds).await {
-        Ok(verdict) => Ok(verdict),
+        Ok(mut verdict) => {
+            if args.racks {
+                racks::demand_followers(&mut verdict, monitor.read_from_followers());
+            }
+            Ok(verdict)
+        }
         Err(
             error @ (WorkloadError::Connect(_)
             | WorkloadError::Ends { .. }

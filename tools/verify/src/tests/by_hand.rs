@@ -236,6 +236,15 @@ fn the_checker_detects_a_cluster_that_does_not_recover_after_faults_end() {
     let healed = || unread().polled((41, 42), 0, &[(0, "0:0")]);
     assert_eq!(described(50, &[2, 1], healed()).found(), [""; 0]);
     assert_eq!(described(50, &[1], healed()).found(), ["H15"]);
+    // A reader with a rack must recover in every partition, whatever other readers get.
+    let in_rack = |story: Story, partition: u32, value: &str| {
+        let read = poll(partition, Purpose::Follow, 0..1, &[(0, value)]);
+        story.ok("reader-in-a", (43, 44), read)
+    };
+    let stuck = || in_rack(healed(), 0, "0:0");
+    assert_eq!(described(50, &[2, 1], stuck()).found(), ["H15"]);
+    let recovered = in_rack(stuck(), 1, "7:0");
+    assert_eq!(described(50, &[2, 1], recovered).found(), [""; 0]);
     for (at, story, why) in [
         (29, healed(), "too early"),
         (30 + 1_000_000_001, healed(), "too late"),

@@ -334,7 +334,7 @@ impl Member {
 
     async fn join(self: &Arc<Self>, client: &Client) -> Result<Consumer, MemberError> {
         let member = Arc::clone(self);
-        let consumer = client
+        let mut consumer = client
             .consumer(&self.team.group.name)
             .topics([&*self.team.topic])
             .start(Start::Beginning)
@@ -344,9 +344,12 @@ impl Member {
             .on_rebalance(move |change| {
                 let member = Arc::clone(&member);
                 async move { member.follow(change).await }
-            })
-            .build();
-        Ok(consumer.await?)
+            });
+        let rack = self.shared.racks.iter().cycle().nth(self.number as usize);
+        if let Some(rack) = rack {
+            consumer = consumer.rack(rack);
+        }
+        Ok(consumer.build().await?)
     }
 
     /// The number of a partition in the history.

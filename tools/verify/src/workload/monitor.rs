@@ -55,6 +55,12 @@ impl Monitor {
         }
     }
 
+    /// Records that readers in racks got from followers so far, each reader counted.
+    #[must_use]
+    pub fn read_from_followers(&self) -> u64 {
+        self.0.read_from_followers.load(Ordering::Relaxed)
+    }
+
     /// The members of the consumer group.
     #[must_use]
     pub fn members(&self) -> Vec<MemberState> {

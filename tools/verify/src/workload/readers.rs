@@ -12,6 +12,7 @@ use highwater_client::{
 
 use super::producers::VALUE_HEADER;
 use super::{Shared, Target};
+use crate::checks::READER_IN_RACK;
 use crate::event::{Kind, Moment, Op, Purpose, TopicKind};
 use crate::value::Seen;
 
@@ -19,12 +20,24 @@ use crate::value::Seen;
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Follows a topic until it is aborted.
-pub(super) async fn follow(shared: Arc<Shared>, client: Client, targets: Vec<Target>, number: u32) {
-    let process = format!("reader-{number}");
+pub(super) async fn follow(
+    shared: Arc<Shared>,
+    client: Client,
+    targets: Vec<Target>,
+    number: usize,
+    rack: Option<String>,
+) {
+    let process = match &rack {
+        Some(rack) => format!("{READER_IN_RACK}{rack}"),
+        None => format!("reader-{number}"),
+    };
     let (topic, first) = (&*targets[0].topic, targets[0].number);
     let mut reader = loop {
         let partitions = targets.iter().map(|target| target.id);
-        let builder = client.reader(topic).partitions(partitions);
+        let mut builder = client.reader(topic).partitions(partitions);
+        if let Some(rack) = &rack {
+            builder = builder.rack(rack);
+        }
         match builder.start(Start::Beginning).build().await {
             Ok(reader) => break reader,
             Err(error) => {
@@ -49,6 +62,11 @@ pub(super) async fn follow(shared: Arc<Shared>, client: Client, targets: Vec<Tar
                     TopicKind::Stream | TopicKind::Table | TopicKind::Accounts => &shared.read,
                 };
                 read.fetch_add(records, Ordering::Relaxed);
+                if batch.is_from_follower() {
+                    shared
+                        .read_from_followers
+                        .fetch_add(records, Ordering::Relaxed);
+                }
                 match poll_of(first + partition, &batch, place, Purpose::Follow) {
                     Ok(op) => shared.recorder.record(&process, invoke, Kind::Ok, op),
                     Err(error) => note_error(&shared, &process, first, invoke, &error),
