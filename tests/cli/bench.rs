@@ -412,3 +412,12 @@ fn the_bench_tier_command_reports_its_results_as_ratios_to_a_baseline() {
         );
     }
 }
+
+#[test]
+fn bench_racks_reports_the_share_of_the_own_rack_and_the_delay_at_a_follower() {
+    let report = bench("racks --batches 30 --duration 300ms");
+    assert!(number(&report, "/figures/0/limit") > 9e6, "{report}");
+    // The leaders in a reader's rack have only a third of the bytes.
+    assert!(number(&report, "/figures/0/ratio") > 0.5, "{report}");
+    assert!(number(&report, "/figures/1/ratio") > 0.0, "{report}");
+}

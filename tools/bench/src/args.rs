@@ -19,6 +19,7 @@ use crate::kafka::mirror::MirrorArgs;
 use crate::partitions::PartitionsArgs;
 use crate::peer::PeerArgs;
 use crate::queue::QueueArgs;
+use crate::racks::RacksArgs;
 use crate::schema::SchemaArgs;
 use crate::suite::SuiteArgs;
 use crate::tier::TierArgs;
@@ -40,6 +41,7 @@ Examples:
   highwater bench groups --consumers 16
   highwater bench transactions --producers 16
   highwater bench queue leases order
+  highwater bench racks
   highwater bench schema
   highwater bench kafka --size 256MiB
   highwater bench mirror --size 500MB
@@ -90,6 +92,9 @@ pub(crate) enum BenchCommand {
     /// Lease and accept the records of a queue, also with order by key, failures and many workers;
     /// compared with a consumer that commits
     Queue(QueueArgs),
+    /// Read in three racks: the share of bytes from a reader's own rack, and the time of a lone
+    /// record to a follower's reader; compared with a leader's reader
+    Racks(RacksArgs),
     /// Look up, register and store schemas, and decode, encode and validate records; compared with
     /// /readyz, offset commits, their text, and records without these steps
     Schema(SchemaArgs),

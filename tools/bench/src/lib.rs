@@ -47,6 +47,7 @@ mod probe;
 mod produce;
 mod producer;
 mod queue;
+mod racks;
 mod rebalances;
 mod relay;
 mod report;
@@ -72,6 +73,7 @@ pub use crate::args::BenchArgs;
 use crate::args::BenchCommand;
 use crate::groups::{groups_text, measure_groups};
 use crate::queue::{measure_queue, queue_text};
+use crate::racks::{measure_racks, racks_text};
 use crate::schema::{measure_schema, schema_text};
 use crate::tier::{measure_tier, tier_text};
 
@@ -164,6 +166,7 @@ fn measure(args: BenchArgs, cleanup: &Cleanup, interrupt: &Interrupt) -> Result<
         }
         BenchCommand::Tier(args) => show(&measure_tier(&args, cleanup)?, tier_text, json),
         BenchCommand::Queue(args) => show(&measure_queue(&args, cleanup)?, queue_text, json),
+        BenchCommand::Racks(args) => show(&measure_racks(&args, cleanup)?, racks_text, json),
         BenchCommand::Schema(args) => show(&measure_schema(&args, cleanup)?, schema_text, json),
         BenchCommand::Transactions(args) => {
             let measured = transactions::measure_transactions(&args, cleanup)?;
