@@ -3,6 +3,7 @@
 
 pub(crate) mod compactor;
 pub(crate) mod coordinators;
+mod disk_reports;
 pub(crate) mod group_watch;
 pub(crate) mod housekeeping;
 pub(crate) mod idle_queues;

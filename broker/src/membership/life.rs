@@ -137,6 +137,10 @@ pub(crate) async fn send_heartbeats(shared: Arc<Shared>) {
         let (sent, term) = (BootTime::now(), shared.quorum.term());
         let mut request = ExtendedBrokerHeartbeatRequest::from(heartbeat(&shared));
         request.clock = Some(shared.clock.of_machine());
+        // After a failure the heartbeat stays small: a link that loses large packets must not cost the session.
+        if reported.is_none() {
+            request.disk = shared.disk.take_report();
+        }
         let mut pause = interval;
         // A later answer would renew the lease for hardly any time.
         let timeout = shared.config.cluster.session_timeout / 3;

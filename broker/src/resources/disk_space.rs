@@ -2,6 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use highwater_protocol::messages::DiskReport;
+use parking_lot::Mutex;
+
 use crate::mutant::{Mutant, is_on};
 
 /// Followers stop at this fraction of the producers' limit. The rest is for metadata, indexes and
@@ -56,6 +59,8 @@ pub(crate) struct DiskSpace {
     written: AtomicU64,
     /// Whether followers were stopped at the last measurement.
     followers_stopped: AtomicBool,
+    /// The report for the next heartbeat.
+    report: Mutex<Option<DiskReport>>,
 }
 
 impl DiskSpace {
@@ -72,6 +77,16 @@ impl DiskSpace {
         self.written.store(0, Ordering::Relaxed);
         self.total.store(total, Ordering::Relaxed);
         (before, self.writers())
+    }
+
+    /// Leaves a report for the next heartbeat.
+    pub(crate) fn put_report(&self, report: DiskReport) {
+        *self.report.lock() = Some(report);
+    }
+
+    /// Each report is sent once, so that the controller notices when the measurements stop.
+    pub(crate) fn take_report(&self) -> Option<DiskReport> {
+        self.report.lock().take()
     }
 
     /// Counts records that followers have written.

@@ -14,6 +14,7 @@ use crate::cluster::lease;
 use crate::resources::disk_space::{Writers, usable_blocks};
 use crate::resources::spawn;
 use crate::shared::Shared;
+use crate::tasks::disk_reports::DiskReports;
 use crate::telemetry::metrics::FetchSessionUsage;
 
 /// Interval at which free disk space is measured.
@@ -30,10 +31,12 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     }
     let mut sealed = 0;
+    let mut reports = DiskReports::new(&shared);
     loop {
         tokio::select! {
             _ = space.tick() => {
                 check_space(&shared);
+                reports.on_measured(&shared).await;
                 expire_fetch_sessions(&shared);
                 // A fast producer would otherwise exceed `retention.bytes` many times over between two checks. And its
                 // appends get the freed pages, before a virtual machine gives them back to its host.

@@ -26,6 +26,38 @@ wire_struct! {
     }
 }
 
+wire_struct! {
+    /// A broker's disk and the replicas on it, measured together.
+    pub struct DiskReport non_exhaustive {
+        /// Names the file system. Brokers that report the same name share their space.
+        pub file_system: String;
+        /// Size of the disk in bytes.
+        pub total_bytes: u64;
+        /// Its free bytes.
+        pub free_bytes: u64;
+        /// `storage.min.free.bytes`: with less free space the broker refuses writes.
+        pub free_bytes_min: u64;
+        /// Bytes of tiered topics that the broker will evict before it refuses writes.
+        pub evictable_bytes: u64;
+        /// The largest replicas.
+        pub replicas: Vec<ReplicaSize>;
+        /// Average bytes of the replicas that are not listed.
+        pub other_replica_bytes: u64;
+    }
+}
+
+wire_struct! {
+    /// The size of a replica.
+    pub struct ReplicaSize non_exhaustive {
+        /// The topic.
+        pub topic_id: TopicId;
+        /// The partition.
+        pub partition: PartitionId;
+        /// Bytes of its log, without those that can be evicted.
+        pub bytes: u64;
+    }
+}
+
 extended_struct! {
     /// A heartbeat of a broker.
     pub struct BrokerHeartbeatRequest {
@@ -54,6 +86,8 @@ extended_struct! {
     pub extension ExtendedBrokerHeartbeatRequest {
         /// Its wall clock when it sent the heartbeat.
         pub clock: Option<Timestamp>, since 2;
+        /// A new measurement of its disk, if it has made one since its last heartbeat.
+        pub disk: Option<DiskReport>, since 3;
     }
 }
 

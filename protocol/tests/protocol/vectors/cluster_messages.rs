@@ -202,6 +202,20 @@ fn broker_heartbeat_request_and_response_match_their_vectors() {
         is_complete: true,
     });
     check_in(ApiVersion(2), 64, &request, &response);
+    request.disk = Some(DiskReport {
+        file_system: "a:7".to_owned(),
+        total_bytes: 8_000_000_000,
+        free_bytes: 5_000_000_000,
+        free_bytes_min: 1 << 30,
+        evictable_bytes: 4096,
+        replicas: vec![ReplicaSize {
+            topic_id: topic_id(),
+            partition: PartitionId::new(4),
+            bytes: 1 << 20,
+        }],
+        other_replica_bytes: 512,
+    });
+    check_in(ApiVersion(3), 64, &request, &response);
 }
 
 #[test]
