@@ -132,6 +132,7 @@ fn refusal(code: ErrorCode, message: impl Into<String>) -> Refusal {
 pub(crate) struct ControllerSettings {
     pub(crate) cluster: highwater_config::ClusterConfig,
     pub(crate) healing: highwater_config::HealingConfig,
+    pub(crate) balance_disk_percent: Option<u32>,
     pub(crate) coordinators: highwater_config::CoordinatorConfig,
     /// Maximum size of a frame between brokers.
     pub(crate) frame_bytes_max: u32,
@@ -149,6 +150,7 @@ impl ControllerSettings {
                 disk_percent_max: self.healing.disk_percent_max,
             },
             balance_on_add: self.healing.balance_on_add == Switch::On,
+            balance_disk_percent: self.balance_disk_percent,
             leader_balance_ms: self.healing.leader_balance_interval.map(millis),
             isr_min_default: topics.isr_min_default(),
         }

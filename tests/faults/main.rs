@@ -7,6 +7,7 @@ mod bit_rot;
 mod detours;
 mod disk_full;
 mod exactly_once;
+mod filling_disks;
 mod full_disk_of_one;
 mod group_churn;
 mod hostile_peers;

@@ -19,6 +19,7 @@
 mod comparisons;
 mod copies;
 mod deaths;
+mod disks;
 mod heartbeats;
 mod joint_fencing;
 mod moves;
@@ -32,6 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_protocol::ids::{BrokerEpoch, IncarnationId, NodeId, TopicId};
+use highwater_protocol::metadata_version::OPERATIONS;
 
 use crate::balance::BalancePlan;
 use crate::broker_registry::BrokerRegistry;
@@ -82,6 +84,8 @@ pub struct PolicySettings {
     pub healing: HealingSettings,
     /// Whether balancing starts when there is a broker without replicas.
     pub balance_on_add: bool,
+    /// Replicas move off a disk that is fuller than this; `None`: they do not.
+    pub balance_disk_percent: Option<u32>,
     /// Interval at which leaderships return to the preferred leaders, in ms; `None`: never.
     pub leader_balance_ms: Option<u64>,
     /// `min.insync.replicas` of topics without one of their own; `None`: `auto`.
@@ -124,6 +128,8 @@ struct Memory {
     waits: comparisons::Waits,
     /// The leaders that are being replaced for lack of a team.
     teams: teams::Teams,
+    /// The reports about disks, and the moves off those that fill.
+    disks: disks::DiskMemory,
     /// The reasons for the moves under way.
     begun: MovesBegun,
     /// The balancing plan that is being carried out, in waves.
@@ -155,6 +161,7 @@ impl Memory {
             deferred_since_ms: None,
             waits: comparisons::Waits::new(),
             teams: teams::Teams::default(),
+            disks: disks::DiskMemory::default(),
             begun: MovesBegun::new(),
             balancing: None,
             safe_mode: SafeMode::at_activation(now_ms, session_ms),
@@ -239,6 +246,8 @@ impl ActiveController {
 
     /// The loads of the brokers, as far as they are known.
     fn loads(&self, now: &Situation<'_>) -> NodeLoads {
+        // A new build alone must not begin large moves, so bytes count only when the operator has completed the upgrade.
+        let weighs_bytes = now.image.metadata_version() >= OPERATIONS;
         let load = |node: NodeId| {
             let last = self.memory.registry.vitals(node);
             NodeLoad {
@@ -247,6 +256,11 @@ impl ActiveController {
                 disk_total_bytes: last.and_then(|vitals| vitals.disk_total_bytes).unwrap_or(0),
                 silent_ms: self.memory.registry.silent_ms(node, now.now_ms),
                 absent_since_ms: self.memory.absent_since.get(&node).copied(),
+                disk: self
+                    .disk_report(now, node)
+                    .filter(|_| weighs_bytes)
+                    .cloned(),
+                room_until_relief: None,
             }
         };
         let brokers = now.image.brokers();

@@ -1,4 +1,4 @@
-//! Balancing: gives every node its share of replicas and leaders.
+//! Balancing: gives every node its share of replicas, leaders and bytes.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,8 @@ impl BalanceMove {
 /// Plans moves that spread replicas and preferred leaders evenly over the brokers that are active and not being
 /// drained. Afterwards, no further move that the rule about racks allows would make them more even. Replicas also leave
 /// a rack that holds at least two more replicas of the partition than another rack that could take one. Between equal
-/// brokers, the one with more bytes gives, and the one with fewer takes.
+/// brokers, the one with more bytes gives, and the one with fewer takes. Brokers that have reported their disks also swap large
+/// replicas for small ones, until their bytes are about in proportion to their disks.
 ///
 /// Partitions stay as they are if they are being moved, have no leader, or have a replica on a broker that is inactive
 /// or being drained. No disk is filled beyond `disk_percent_max`.

@@ -1,7 +1,10 @@
 //! The search for moves that balance a cluster.
 //!
 //! Every step reduces, in this order of priority: the crowding of racks, the sum of the squares of the nodes' replica
-//! counts, and that of their leader counts. So the search ends, and another search finds nothing more to improve.
+//! counts, that of their leader counts, and that of their bytes. So the search ends, and another search finds nothing more
+//! to improve.
+
+mod swaps;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -30,6 +33,8 @@ pub(crate) struct Board<'a> {
     /// For each pair of nodes, the partition at which the next search starts. Those before it have moved already or
     /// could not, so they are tried last.
     searched: Vec<usize>,
+    /// Number of swaps that have evened out bytes.
+    swaps: usize,
 }
 
 /// Once a partition is found that can move, the search examines at most this many for one that also suits the leader
@@ -43,6 +48,8 @@ struct Node {
     replicas: u64,
     leaders: u64,
     bytes: u64,
+    /// Size of its disk in bytes; `None` if the sizes of its replicas are not known.
+    capacity: Option<u64>,
     /// Bytes that its disk may still take.
     room: u64,
 }
@@ -71,7 +78,8 @@ impl<'a> Board<'a> {
         let nodes: Vec<Node> = image
             .brokers()
             .map(|(id, broker)| {
-                let load = loads.get(&id).copied().unwrap_or_default();
+                let load = loads.get(&id).cloned().unwrap_or_default();
+                let capacity = load.disk.as_ref().map(|disk| disk.total_bytes.max(1));
                 let coming = coming.get(&id).copied().unwrap_or(0);
                 Node {
                     id,
@@ -79,8 +87,17 @@ impl<'a> Board<'a> {
                     open: broker.takes_replicas(),
                     replicas: 0,
                     leaders: 0,
-                    bytes: load.log_bytes.saturating_add(coming),
-                    room: load.room(disk_percent_max).saturating_sub(coming),
+                    // Known sizes are added up below, because a report may be older than the last move.
+                    bytes: if capacity.is_some() {
+                        0
+                    } else {
+                        load.log_bytes.saturating_add(coming)
+                    },
+                    capacity,
+                    room: load
+                        .room(disk_percent_max)
+                        .saturating_sub(coming)
+                        .min(load.room_until_relief.unwrap_or(u64::MAX)),
                 }
             })
             .collect();
@@ -90,6 +107,7 @@ impl<'a> Board<'a> {
             of_topic: vec![vec![0; nodes.len()]; image.topics().len()],
             closed: vec![false; nodes.len() * nodes.len()],
             searched: vec![0; nodes.len() * nodes.len()],
+            swaps: 0,
             partitions: Vec::new(),
             nodes,
         };
@@ -98,6 +116,7 @@ impl<'a> Board<'a> {
             while board.topics[topic].id != owner.id {
                 topic += 1;
             }
+            let size = sizes.of_partition(owner, partition, now);
             let replicas: Vec<Option<usize>> = now
                 .target()
                 .into_iter()
@@ -105,8 +124,12 @@ impl<'a> Board<'a> {
                 .collect();
             for (position, node) in replicas.iter().enumerate() {
                 if let Some(node) = *node {
-                    board.nodes[node].replicas += 1;
-                    board.nodes[node].leaders += u64::from(position == 0);
+                    let holder = &mut board.nodes[node];
+                    holder.replicas += 1;
+                    holder.leaders += u64::from(position == 0);
+                    if holder.capacity.is_some() {
+                        holder.bytes = holder.bytes.saturating_add(size);
+                    }
                     board.of_topic[topic][node] += 1;
                 }
             }
@@ -121,7 +144,7 @@ impl<'a> Board<'a> {
                 board.add(Partition {
                     topic,
                     partition,
-                    size: sizes.of_partition(owner, now),
+                    size,
                     before: replicas.clone(),
                     replicas,
                 });
@@ -152,7 +175,7 @@ impl<'a> Board<'a> {
         loop {
             self.even_replicas();
             self.even_leaders();
-            if !self.trade_leaders() {
+            if !self.trade_leaders() && !self.even_bytes() {
                 break;
             }
         }

@@ -381,7 +381,9 @@ impl Search<'_> {
     /// The partition's replicas after replacing those on nodes to leave and adding the missing ones; fewer if
     /// there are not enough other nodes.
     fn replacement(&mut self, need: &Need<'_>) -> Result<Vec<NodeId>, NoPlace> {
-        let size = self.sizes.of_partition(need.topic, need.now);
+        let size = self
+            .sizes
+            .of_partition(need.topic, need.partition, need.now);
         let mut replicas = need.target.clone();
         let mut no_place = NoPlace::Nodes;
         let mut found = 0;

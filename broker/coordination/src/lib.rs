@@ -18,7 +18,8 @@
 //! - [`throttles`] how fast the replicas that moves add may be copied
 //! - [`long_ids`] the length of group ids and transactional ids, and their weight in limits
 //! - [`healing`] rebuilds replicas of lost or drained nodes on other nodes
-//! - [`balance`] gives every node its share of replicas and leaders
+//! - [`balance`] gives every node its share of replicas, leaders and bytes
+//! - [`disk_relief`] moves replicas off disks that are filling
 //! - [`safe_mode`] holds back moves until the state of the brokers has settled
 //! - [`node_loads`] the load of each node, as far as the controller knows it
 //! - [`quorum_members`] the learners and voters of the metadata log
@@ -51,6 +52,7 @@ pub mod catch_up;
 pub mod cluster_image;
 pub mod cluster_time;
 pub mod controller;
+pub mod disk_relief;
 mod drain;
 mod failure_domains;
 pub mod groups;

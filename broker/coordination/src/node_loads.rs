@@ -1,11 +1,13 @@
 //! The loads of the nodes, as reported in their heartbeats. They are never written to the metadata log.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use highwater_protocol::ids::NodeId;
+use highwater_protocol::messages::DiskReport;
 
 /// The load of a node. Times are ms of the controller's monotonic clock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeLoad {
     /// Bytes of its record data.
     pub log_bytes: u64,
@@ -18,6 +20,10 @@ pub struct NodeLoad {
     /// Since when it has been both fenced and silent, in ms; `None` if it is not. For a node that was already fenced
     /// when this controller became active, the time of that activation.
     pub absent_since_ms: Option<u64>,
+    /// What is on its disk; `None` without a recent report.
+    pub disk: Option<Arc<DiskReport>>,
+    /// Bytes that balancing may bring to it before replicas would move away again; `None`: they would not.
+    pub room_until_relief: Option<u64>,
 }
 
 /// The nodes whose loads are known.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_protocol::ids::NodeId;
+use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
 
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
 use crate::node_loads::NodeLoads;
@@ -12,10 +12,12 @@ use crate::reassignment::partitions_of;
 /// receives later, it can evict when its disk runs low.
 const TAIL_BYTES_MAX: u64 = 256 << 20;
 
-/// Estimates the size of a replica as the average size of all replicas on the leader of its partition.
+/// A partition is as large as the largest of its replicas that a broker has reported: a new replica is still growing. Any
+/// other partition has the average size of the unreported replicas on its leader.
 #[derive(Debug, Clone)]
 pub(crate) struct ReplicaSizes {
     average: BTreeMap<NodeId, u64>,
+    reported: BTreeMap<(TopicId, PartitionId), u64>,
 }
 
 impl ReplicaSizes {
@@ -26,15 +28,35 @@ impl ReplicaSizes {
                 *replicas.entry(*node).or_default() += 1;
             }
         }
-        let average = replicas
-            .into_iter()
-            .filter_map(|(node, count)| Some((node, loads.get(&node)?.log_bytes / count.max(1))))
-            .collect();
-        Self { average }
+        let mut average = BTreeMap::new();
+        let mut reported: BTreeMap<(TopicId, PartitionId), u64> = BTreeMap::new();
+        for (node, load) in loads {
+            let Some(disk) = &load.disk else {
+                let count = replicas.get(node).copied().unwrap_or(1);
+                average.insert(*node, load.log_bytes / count);
+                continue;
+            };
+            average.insert(*node, disk.other_replica_bytes);
+            for replica in &disk.replicas {
+                let largest = reported
+                    .entry((replica.topic_id, replica.partition))
+                    .or_default();
+                *largest = replica.bytes.max(*largest);
+            }
+        }
+        Self { average, reported }
     }
 
     /// Estimated size of a new replica of the partition, in bytes.
-    pub(crate) fn of_partition(&self, topic: &TopicImage, partition: &PartitionImage) -> u64 {
+    pub(crate) fn of_partition(
+        &self,
+        topic: &TopicImage,
+        index: PartitionId,
+        partition: &PartitionImage,
+    ) -> u64 {
+        if let Some(bytes) = self.reported.get(&(topic.id, index)) {
+            return *bytes;
+        }
         let resumes = partition
             .tier
             .as_ref()
@@ -54,11 +76,12 @@ impl ReplicaSizes {
     /// Bytes that moves under way bring to each node. The part that has already arrived is counted again: it is better
     /// to place too little on a disk than too much.
     pub(crate) fn coming(&self, image: &ClusterImage) -> BTreeMap<NodeId, u64> {
-        let mut coming = BTreeMap::new();
-        for (topic, _, partition) in partitions_of(image) {
+        let mut coming: BTreeMap<NodeId, u64> = BTreeMap::new();
+        for (topic, index, partition) in partitions_of(image) {
             for node in &partition.adding {
                 if !partition.isr.contains(node) {
-                    *coming.entry(*node).or_default() += self.of_partition(topic, partition);
+                    let bytes = coming.entry(*node).or_default();
+                    *bytes = bytes.saturating_add(self.of_partition(topic, index, partition));
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! The clocks in heartbeats: the controller hears them, and answers with the cluster's time.
+//! The clocks and disk reports in heartbeats: the controller hears them, and answers with the cluster's time.
 
 use std::sync::Arc;
 
@@ -13,9 +13,14 @@ use crate::controller::client::{ControllerRequest, Outcome};
 impl ControllerRequest for ExtendedBrokerHeartbeatRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let (term, arrived) = (controller.term()?, lease::now());
-        let (node, clock) = (self.base.node_id, self.clock);
+        let (node, epoch, clock) = (self.base.node_id, self.base.broker_epoch, self.clock);
         // First, because the clock of a heartbeat that is refused must not count.
         let answer = self.base.carry_out(controller).await?;
+        if let Some(report) = self.disk {
+            controller
+                .ask_policy(move |policy, now| policy.on_disk_report(now, node, epoch, report))
+                .await;
+        }
         let image = controller.image();
         let mut heard = controller.heard_clocks.lock();
         heard.hear(term, node, clock, arrived);

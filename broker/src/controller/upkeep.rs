@@ -202,5 +202,17 @@ pub(super) fn log(event: &Event) {
             info!(?added, moves, "brokers were added: they get their share");
         }
         Event::BalancingDone => info!("balancing is done"),
+        Event::DisksFilling { nodes } => {
+            info!(?nodes, "disks are filling: replicas move to other brokers");
+        }
+        Event::DiskStuck { node } => {
+            warn!(%node, "a disk is above balance.disk.percent, and no other disk can take any of its replicas");
+        }
+        Event::ReliefCancelled { topic, partition } => {
+            info!(%topic, %partition, "a move off a filling disk is given up: its new broker is full or gone");
+        }
+        Event::DisksFull { nodes } => {
+            warn!(?nodes, "disks are full: other replicas lead in their place");
+        }
     }
 }

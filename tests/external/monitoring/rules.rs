@@ -36,6 +36,7 @@ const CASES: &[(&str, &str, &str)] = &[
     ("tier-behind", "tier_upload_overdue_seconds 600+60x", "tier_upload_overdue_seconds 700 760 30x"),
     ("disk-low", "disk_low 1x", "disk_low 0x"),
     ("disk-filling", "disk_free_bytes 100000-100x; disk_min_free_bytes 1000x", "disk_free_bytes 100000-10x; disk_min_free_bytes 1000x"),
+    ("disks-crowded", "disks_stuck 1x", "disks_stuck 1 1 0x"),
     ("replica-offline", "partitions_offline 1x", "partitions_offline 1 1 0x"),
     ("disk-errors", "scrub_damaged_segments_total 0 0 1x | sync_failures_total 0 0 1x", "scrub_damaged_segments_total 1x; sync_failures_total 1x"),
     ("slow-sync", "sync_duration_seconds_bucket{le='1'} 0+90x; sync_duration_seconds_bucket{le='4'} 0+100x; sync_duration_seconds_bucket{le='+Inf'} 0+100x", "sync_duration_seconds_bucket{le='1'} 0+999x; sync_duration_seconds_bucket{le='4'} 0+1000x; sync_duration_seconds_bucket{le='+Inf'} 0+1000x"),

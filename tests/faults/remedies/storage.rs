@@ -88,6 +88,31 @@ async fn doctor_reports_a_filling_disk_and_low_disk_space_until_space_is_freed()
     operator.sees_cured("disk-filling").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_reports_a_filling_disk_whose_replicas_cannot_move_until_space_is_freed() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(_disk) = SmallDisk::mount(dir.path(), 160) else {
+        return;
+    };
+    let other = tempfile::tempdir().unwrap();
+    let _other_disk = SmallDisk::mount(other.path(), 160).unwrap();
+    let (_cluster, patient) = Patient::cluster(2, |index, config| {
+        config.data_dir = [&dir, &other][index].path().join("data");
+        config.storage.min_free_bytes = 40 * MIB;
+        config.storage.journal_bytes = None;
+    })
+    .await;
+    patient.create_with("orders", 1, 2).await;
+    let filler = dir.path().join("filler");
+    std::fs::write(&filler, vec![1; 100 << 20]).unwrap();
+    let operator = &patient.operator;
+    let finding = operator.finds("disks-crowded", "1 filling broker").await;
+
+    finding.advises("Free space");
+    std::fs::remove_file(filler).unwrap();
+    operator.sees_cured("disks-crowded").await;
+}
+
 /// Damages the first of two segments of `prices`, whose second one begins at offset 11. Returns the log's directory.
 async fn damage_prices(patient: &Patient, broker: &EmbeddedBroker) -> PathBuf {
     create_prices(patient).await;

@@ -79,7 +79,7 @@ impl ActiveController {
         records
     }
 
-    fn begin_moves(
+    pub(super) fn begin_moves(
         &mut self,
         image: &ClusterImage,
         targets: Vec<ReplicaTarget>,
@@ -112,6 +112,9 @@ impl ActiveController {
         partition: PartitionId,
         reason: Option<MoveReason>,
     ) {
+        if reason.is_none() {
+            self.memory.disks.on_cancelled(topic, partition);
+        }
         match reason {
             Some(reason) => self.memory.begun.insert((topic, partition), reason),
             None => self.memory.begun.remove(&(topic, partition)),
@@ -160,7 +163,7 @@ impl ActiveController {
             return;
         }
         let disk_percent_max = self.settings.healing.disk_percent_max;
-        let plan = plan_balance(now.image, &self.loads(now), disk_percent_max);
+        let plan = plan_balance(now.image, &self.loads_for_balancing(now), disk_percent_max);
         if !plan.moves.is_empty() {
             let moves = plan.moves.len();
             events.push(Event::BalancingBegun { added, moves });
@@ -183,9 +186,11 @@ impl ActiveController {
         }
         memory.leaders_balanced_ms = now.now_ms;
         let settled_ms = SETTLED_MS.min(interval_ms);
+        let full = self.too_full_to_lead(now);
         let is_settled = |node: NodeId| {
-            let since = memory.active_since.get(&node);
+            let since = self.memory.active_since.get(&node);
             since.is_some_and(|since| now.now_ms.saturating_sub(*since) >= settled_ms)
+                && !full.contains(&node)
         };
         let mut leaders = preferred_leaders(now.image, is_settled, LEADERS_MAX);
         self.keep_sound_teams(now.image, &mut leaders);
@@ -198,20 +203,28 @@ impl ActiveController {
     #[must_use]
     pub fn plan_balancing(&mut self, now: &Situation<'_>) -> (BalanceResponse, BalancePlan) {
         let disk_percent_max = self.settings.healing.disk_percent_max;
-        let mut loads = self.loads(now);
+        let mut loads = self.loads_for_balancing(now);
         let plan = plan_balance(now.image, &loads, disk_percent_max);
+        let has_relief = loads.values().any(|load| load.room_until_relief.is_some());
         let mut without_room = 0;
         // An empty plan must not pass for a balanced cluster if only the disks are in the way.
         if plan.moves.is_empty() && !mutant::is_on(Mutant::NoRoomIsBalanced) {
             for load in loads.values_mut() {
                 (load.disk_free_bytes, load.disk_total_bytes) = (u64::MAX, u64::MAX);
+                (load.disk, load.room_until_relief) = (None, None);
             }
             without_room = plan_balance(now.image, &loads, 100).moves.len();
         }
         let full = (without_room > 0).then(|| {
+            let limit = match self.settings.balance_disk_percent {
+                Some(percent) if has_relief && percent < disk_percent_max => {
+                    format!("balance.disk.percent = {percent}")
+                }
+                _ => format!("heal.disk.max.percent = {disk_percent_max}"),
+            };
             format!(
                 "the disks of the brokers that could take replicas are too full, or not yet \
-                 reported (heal.disk.max.percent = {disk_percent_max})"
+                 reported ({limit})"
             )
         });
         let healing = self.healing_plan(now);
@@ -283,6 +296,7 @@ impl ActiveController {
             if *reason != MoveReason::Balance {
                 return true;
             }
+            self.memory.disks.on_cancelled(*topic, *partition);
             // A move that has just ended needs no cancelling.
             if let Ok(cancelled) = cancel_move(now.image, *topic, *partition) {
                 records.extend(cancelled.records);
@@ -294,7 +308,7 @@ impl ActiveController {
 }
 
 /// Moves leaderships. Returns the wanted leaders, and the records.
-fn hand_leaderships(
+pub(super) fn hand_leaderships(
     image: &ClusterImage,
     targets: &[LeaderTarget],
     events: &mut Vec<Event>,

@@ -13,6 +13,7 @@ use crate::controller::test_cluster::{TestCluster, directory, is_synced, node, n
 mod comparisons;
 mod copies;
 mod deaths;
+mod disks;
 mod silence;
 mod teams;
 mod voters;
@@ -30,6 +31,7 @@ fn settings() -> PolicySettings {
             disk_percent_max: 100,
         },
         balance_on_add: false,
+        balance_disk_percent: None,
         leader_balance_ms: None,
         isr_min_default: Some(1),
     }

@@ -43,6 +43,10 @@ enum Step {
     Grow,
     /// Rebuilds lost replicas, and empties brokers that are drained.
     Heal,
+    /// Replaces leaders whose disks are full.
+    FullLeaders,
+    /// Moves replicas off disks that are filling.
+    Relieve,
     /// Begins the next moves of the balancing.
     Balance,
     /// Gives leaderships back to the first replicas.
@@ -59,7 +63,9 @@ impl Step {
             Self::Newcomers => Self::Observe,
             Self::Observe => Self::Grow,
             Self::Grow => Self::Heal,
-            Self::Heal => Self::Balance,
+            Self::Heal => Self::FullLeaders,
+            Self::FullLeaders => Self::Relieve,
+            Self::Relieve => Self::Balance,
             Self::Balance => Self::Leaders,
             Self::Leaders => return None,
         })
@@ -175,6 +181,28 @@ pub enum Event {
     },
     /// The balancing is done.
     BalancingDone,
+    /// Replicas are moved off disks that are above the threshold.
+    DisksFilling {
+        /// The brokers of these disks.
+        nodes: Vec<NodeId>,
+    },
+    /// A disk is above the threshold, and no other disk can take any of its replicas.
+    DiskStuck {
+        /// Its broker.
+        node: NodeId,
+    },
+    /// A move off a disk was cancelled, because the broker of its new replica is full or gone.
+    ReliefCancelled {
+        /// The topic.
+        topic: TopicId,
+        /// The partition.
+        partition: PartitionId,
+    },
+    /// Leaderships were taken from brokers that refuse writes.
+    DisksFull {
+        /// The brokers whose disks are full.
+        nodes: Vec<NodeId>,
+    },
 }
 
 impl ActiveController {
@@ -224,6 +252,8 @@ impl ActiveController {
             }
             Step::Grow => self.grow_topics(now, events),
             Step::Heal => self.heal(now, events),
+            Step::FullLeaders => self.replace_full_leaders(now, events),
+            Step::Relieve => self.relieve_disks(now, events),
             Step::Balance => self.balance(now, events),
             Step::Leaders => self.give_leaders_back(now, events),
         })

@@ -84,7 +84,8 @@ fn keep_up(cluster: &mut TestCluster) -> usize {
         disk_total_bytes: 1 << 30,
         ..NodeLoad::default()
     };
-    let loads: NodeLoads = cluster.image.brokers().map(|(id, _)| (id, load)).collect();
+    let brokers = cluster.image.brokers();
+    let loads: NodeLoads = brokers.map(|(id, _)| (id, load.clone())).collect();
     let begun = MovesBegun::new();
     let plan = plan_healing(&cluster.image, &loads, &begun, &settings, 0, None);
     for one in &plan.begin {

@@ -2,6 +2,7 @@
 
 mod balance;
 mod cluster;
+mod disks;
 mod healing;
 mod placement;
 mod reassignment;

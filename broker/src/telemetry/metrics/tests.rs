@@ -167,6 +167,8 @@ fn the_metrics_output_includes_partition_storage_and_cluster_state() {
                 safe_mode: true,
                 moves_under_way: 5,
                 moves_waiting: 6,
+                disks_filling: 3,
+                disks_stuck: 2,
                 brokers_fenced: 1,
                 awaited: vec![AwaitedScrape {
                     node: NodeId::new(2),
@@ -274,6 +276,8 @@ fn the_metrics_output_includes_partition_storage_and_cluster_state() {
         ("safe_mode", "1"),
         ("moves_under_way", "5"),
         ("moves_waiting", "6"),
+        ("disks_filling", "3"),
+        ("disks_stuck", "2"),
         ("brokers_fenced", "1"),
         ("partitions_waiting{awaited=\"2\"}", "7"),
         ("partitions_waiting_left_seconds{awaited=\"2\"}", "1.5"),

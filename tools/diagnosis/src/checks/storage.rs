@@ -54,6 +54,22 @@ pub(super) const CHECKS: &[Check] = &[
         ..WARNING
     },
     Check {
+        code: "disks-crowded",
+        title: "Replicas cannot leave a filling disk",
+        meaning: "A disk is fuller than `balance.disk.percent`, and no other broker can take any of its replicas: they are too full themselves, have these partitions already, or are in the wrong racks.",
+        remedy: "Free space, enlarge the disks, or add brokers. With racks, add them to the rack of the full disk.",
+        command: Some("highwater node list"),
+        see: Some("operating/DISKS.md#when-nothing-can-move"),
+        alert: alert("highwater_disks_stuck > 0", 15),
+        judge: Judge::Broker(|reading| {
+            let brokers = count(reading.present("disks_stuck")?, "filling broker");
+            Some(format!(
+                "is the controller, and finds no room for the replicas of {brokers}"
+            ))
+        }),
+        ..WARNING
+    },
+    Check {
         code: "replica-offline",
         effect: State::Degraded,
         title: "Replicas are damaged",

@@ -97,7 +97,7 @@ impl Cluster {
                 disk_free_bytes: 1 << 40,
                 disk_total_bytes: 1 << 41,
                 silent_ms: Some(0),
-                absent_since_ms: None,
+                ..NodeLoad::default()
             },
         );
     }

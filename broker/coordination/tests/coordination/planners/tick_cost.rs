@@ -59,6 +59,7 @@ impl Bed {
                 disk_percent_max: 90,
             },
             balance_on_add: true,
+            balance_disk_percent: Some(80),
             leader_balance_ms: Some(5000),
             isr_min_default: None,
         };

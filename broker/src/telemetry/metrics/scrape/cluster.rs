@@ -58,6 +58,10 @@ pub(crate) struct ControllerScrape {
     pub(crate) moves_under_way: u64,
     /// Moves that wait for their turn.
     pub(crate) moves_waiting: u64,
+    /// Brokers whose disks stay above `balance.disk.percent` after the moves under way.
+    pub(crate) disks_filling: u64,
+    /// Those of them for whose replicas no other disk has room.
+    pub(crate) disks_stuck: u64,
     /// Registered brokers that are fenced.
     pub(crate) brokers_fenced: u64,
     /// Every broker, with the partitions without a leader that wait for its log. A series exists before its first fault.
@@ -143,6 +147,10 @@ impl ControllerScrape {
         encoder.gauge("moves_under_way", help, self.moves_under_way)?;
         let help = "Replica moves that wait for their turn; only on the controller";
         encoder.gauge("moves_waiting", help, self.moves_waiting)?;
+        let help = "Brokers whose disks stay above balance.disk.percent after the moves in progress; only on the controller";
+        encoder.gauge("disks_filling", help, self.disks_filling)?;
+        let help = "Brokers with a filling disk for whose replicas no other disk has room; only on the controller";
+        encoder.gauge("disks_stuck", help, self.disks_stuck)?;
         let help = "Fenced brokers; only on the controller";
         encoder.gauge("brokers_fenced", help, self.brokers_fenced)?;
         let help =
