@@ -275,6 +275,10 @@ impl Member {
                 Phase::Joining => Next::Retry,
                 Phase::Leaving | Phase::Over => self.on_answer_while_leaving(),
             },
+            // The successor may join before a repeated leave arrives. For a member that stays, the error is final.
+            Some(ErrorCode::FencedInstance) if self.phase == Phase::Leaving => {
+                self.on_answer_while_leaving()
+            }
             // After a crash, the session of the earlier process has to end first.
             _ if self.has_tried_to_leave(now) => {
                 self.phase = Phase::Over;

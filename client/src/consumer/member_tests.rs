@@ -347,3 +347,24 @@ fn a_leaving_member_does_not_mistake_an_earlier_response_for_the_leave_response(
     member.on_response(left, Instant::now());
     assert!(member.is_over());
 }
+
+#[test]
+fn a_replaced_static_member_stops_and_fails_unless_it_was_leaving() {
+    let fenced = RequestError::Refused {
+        code: ErrorCode::FencedInstance,
+        message: String::new(),
+    };
+    for is_leaving in [false, true] {
+        let mut world = World::new(0);
+        let mut member = world.client().member;
+        let joined = world.exchange(&mut member);
+        member.on_response(joined, world.now);
+        if is_leaving {
+            member.leave(world.now);
+        }
+        member.heartbeat(world.now).unwrap();
+        let next = member.on_error(&fenced, world.now);
+        assert!(member.is_over());
+        assert_eq!(next == Next::Fail, !is_leaving);
+    }
+}

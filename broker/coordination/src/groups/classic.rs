@@ -371,7 +371,7 @@ pub(super) fn rebalance_in_progress() -> ShardRefusal {
     )
 }
 
-fn fenced() -> ShardRefusal {
+pub(super) fn fenced() -> ShardRefusal {
     refusal(
         ErrorCode::FencedInstance,
         "another member has taken over the instance id",

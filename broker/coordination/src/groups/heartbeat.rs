@@ -70,6 +70,12 @@ pub(super) fn heartbeat(
     turn: &mut Turn<'_>,
 ) -> Result<(), ShardRefusal> {
     check_name("member id", &request.member_id)?;
+    // At `UnknownMember`, a replaced static member would join again, and compete with its successor.
+    let is_member = stored.members.contains_key(request.member_id.as_str());
+    if !is_member && request.intent != GroupIntent::Join {
+        let instance_id = request.instance_id.as_deref();
+        classic::check_instance(stored, live, &request.member_id, instance_id)?;
+    }
     let mut draft = Draft::new(group_id, stored);
     let is_upgrade = stored.engine() == Some(GroupEngine::Classic)
         || classic::state(stored, live) == ClassicState::Preparing;
@@ -174,7 +180,7 @@ fn join(
     draft.put_target(&id, target);
     if let Some((holder, _)) = &predecessor {
         draft.put_member(holder, None);
-        live.end_session(holder, turn, GroupReply::Refused(unknown_member()));
+        live.end_session(holder, turn, GroupReply::Refused(classic::fenced()));
     }
     let is_first = !draft.has_members();
     draft.value.engine = GroupEngine::Consumer;

@@ -352,6 +352,41 @@ fn a_static_member_comes_back_without_a_rebalance() {
     assert_eq!(host.describe(GROUP).members.len(), 1);
 }
 
+#[test]
+fn every_request_of_a_replaced_static_member_is_fenced() {
+    let mut host = Host::new(&[("a", 1)]);
+    host.beat_now(fixed(join("old")));
+    host.beat_now(fixed(heartbeat("old", GroupIntent::LeaveForNow, 1)));
+    host.beat_now(fixed(join("new")));
+    host.fail_over(&mut Random::new(1));
+    for intent in [
+        GroupIntent::Stay,
+        GroupIntent::Leave,
+        GroupIntent::LeaveForNow,
+    ] {
+        let late = fixed(heartbeat("old", intent, 1));
+        assert_eq!(host.refused(late), ErrorCode::FencedInstance, "{intent:?}");
+    }
+    let plain = commit(at("a", 0), 7, Some(member("old", 1, 0)));
+    for request in [plain.clone(), transactional("t", 0, plain)] {
+        let late = GroupRequest::CommitClassic {
+            request,
+            removed: Default::default(),
+            instance_id: Some("pod-7".to_owned()),
+            verified_from: None,
+        };
+        assert_eq!(host.code(late), ErrorCode::FencedInstance);
+    }
+    assert_eq!(host.describe(GROUP).members[0].member_id, "new");
+
+    // Without a successor, the member may join again.
+    host.beat_now(fixed(leave("new")));
+    assert_eq!(
+        host.refused(fixed(stay("old", 1))),
+        ErrorCode::UnknownMember
+    );
+}
+
 /// A member that takes over an instance id gives up its own place: the partitions of both need a new assignment.
 #[test]
 fn a_member_that_takes_over_an_instance_id_leaves_no_partition_unassigned() {

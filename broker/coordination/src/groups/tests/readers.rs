@@ -245,7 +245,9 @@ impl Reader {
                 }
             }
             GroupReply::Refused(refusal) => match refusal.code {
-                ErrorCode::UnknownMember | ErrorCode::FencedMemberEpoch => self.drop_all(),
+                ErrorCode::UnknownMember
+                | ErrorCode::FencedMemberEpoch
+                | ErrorCode::FencedInstance => self.drop_all(),
                 ErrorCode::CoordinatorUnavailable
                 | ErrorCode::InstanceInUse
                 | ErrorCode::RequestTimedOut => self.reported = None,
