@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use highwater_coordination::groups::GroupUse;
 use highwater_coordination::long_ids;
-use highwater_protocol::ids::{LeaderEpoch, Timestamp};
+use highwater_protocol::ids::{LeaderEpoch, Timestamp, TopicName};
 use highwater_protocol::messages::OffsetSpec;
 use highwater_replica::key::Key;
 use tokio::runtime::Handle;
@@ -79,6 +79,7 @@ struct Chosen {
     groups: Vec<Arc<str>>,
     origins: Vec<(Key, OffsetSpec)>,
     idle: Vec<(Arc<str>, Duration)>,
+    left_topics: Vec<(Arc<str>, TopicName)>,
     left_out: u64,
 }
 
@@ -91,6 +92,7 @@ fn choose(shared: &Shared) -> Chosen {
     uses.sort_by_key(|(_, group)| rank(group));
     let (mut chosen, mut room) = (Chosen::default(), LAGS_MAX);
     let now = shared.clock.stamp().millis();
+    let image = shared.metadata.image();
     let mut measured = Vec::new();
     for (shard, group) in uses {
         let id = group.group_id;
@@ -106,6 +108,13 @@ fn choose(shared: &Shared) -> Chosen {
             chosen.origins.push(committed(commit));
         }
         if taken > 0 {
+            let left = shard.look(|groups| groups.left_topics(&id, &image));
+            let left = left.unwrap_or_default().into_iter().take(taken);
+            for topic in left.filter_map(|topic| image.topic_by_id(topic)) {
+                chosen
+                    .left_topics
+                    .push((Arc::clone(&id), topic.name.clone()));
+            }
             let since = group.idle_since.map_or(now, Timestamp::millis);
             let idle_ms = u64::try_from(now.saturating_sub(since)).unwrap_or(0);
             measured.push((Arc::clone(&id), commits));
@@ -113,7 +122,6 @@ fn choose(shared: &Shared) -> Chosen {
         }
     }
     // Last, so that groups that read a few partitions of large topics displace no committed offset.
-    let image = shared.metadata.image();
     for (id, commits) in &measured {
         let others = uncommitted(commits, &image);
         for origin in others.take_while(|_| take_room(&mut room, id, 1) > 0) {
@@ -145,6 +153,7 @@ async fn look(shared: &Shared, client: &ClusterClient) -> GroupLags {
     GroupLags {
         lags: lags.collect(),
         idle: chosen.idle,
+        left_topics: chosen.left_topics,
         left_out: chosen.left_out,
         queues,
         queues_left_out,

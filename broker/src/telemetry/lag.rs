@@ -45,6 +45,8 @@ pub(crate) struct GroupLags {
     pub(crate) lags: Vec<GroupLag>,
     /// For each of these groups: how long it has had neither a member nor a commit.
     pub(crate) idle: Vec<(Arc<str>, Duration)>,
+    /// Groups, each with a topic in which it has offsets but which its members do not read.
+    pub(crate) left_topics: Vec<(Arc<str>, TopicName)>,
     /// Committed offsets beyond the maximum.
     pub(crate) left_out: u64,
     /// The queues.

@@ -151,6 +151,35 @@ async fn doctor_reports_stuck_lagging_out_of_range_and_abandoned_groups() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_group_that_has_left_a_topic_is_not_stuck_and_can_forget_it() {
+    let (broker, patient) = Patient::start(one_coordinator).await;
+    let (admin, operator) = (patient.client.admin(), &patient.operator);
+    for topic in ["orders", "invoices"] {
+        patient.create(NewTopic::new(topic)).await;
+    }
+    patient.write("orders", 10).await;
+    commit_three(&patient, "billing").await;
+    let member = patient.client.consumer("billing").topics(["invoices"]);
+    let _member = member.build().await.unwrap();
+
+    broker.running().jump_clock(21 * MINUTE_MS);
+    let evidence = "has offsets in orders, which none of its members reads";
+    let left = operator.finds("group-left-topic", evidence).await;
+    operator.sees_cured("group-stuck").await;
+    operator.sees_cured("group-behind").await;
+    let cluster = admin.describe_cluster().await.unwrap();
+    let series = "highwater_group_topic_left{group=\"billing\",topic=\"orders\"} 1";
+    let is_marked = || async {
+        let (_, dump) = admin.dump_diagnostics(&cluster, DEADLINE).await.remove(0);
+        String::from_utf8_lossy(&dump.unwrap().metrics).contains(series)
+    };
+    highwater_tests::waiting::eventually("the metrics mark the topic", is_marked).await;
+
+    left.fix().await;
+    operator.sees_cured("group-left-topic").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn doctor_reports_group_members_whose_sessions_keep_expiring() {
     let (broker, patient) = Patient::start(one_coordinator).await;
     patient.create(NewTopic::new("orders")).await;

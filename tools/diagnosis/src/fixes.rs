@@ -44,6 +44,7 @@ pub(crate) fn fixes(code: &str, subjects: &[Subject], survey: &Survey) -> Vec<Fi
         "leader-skew" => ("To spread the leaders", case.spread_leaders()),
         "group-abandoned" => ("If the group is no longer used", case.each("group delete")),
         "queue-abandoned" => ("If the queue is no longer used", case.each("queue delete")),
+        "group-left-topic" => ("If the group has left for good", case.forget_topics()),
         "group-overtaken" => ("To go on with the oldest record", case.reset_groups()),
         "transaction-stuck" => ("To discard its records", case.each("txn abort")),
         _ => return Vec::new(),
@@ -194,6 +195,20 @@ impl Case<'_> {
     fn each(&self, words: &str) -> Vec<String> {
         let one = |subject: &Subject| command(words, &[subject.to_string()]);
         self.subjects.iter().filter_map(one).collect()
+    }
+
+    fn forget_topics(&self) -> Vec<String> {
+        let mut commands = Vec::new();
+        for group in self.survey.all_groups() {
+            if !self.subjects.contains(&Subject::Group(group.name.clone())) {
+                continue;
+            }
+            for topic in &group.left_topics {
+                let words = format!("group forget --topic={}", quote(topic));
+                commands.extend(command(&words, &[&group.name]));
+            }
+        }
+        commands
     }
 
     /// Names only the overtaken partitions, because the others would be read again. A group with members cannot be reset.

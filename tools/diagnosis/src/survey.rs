@@ -6,6 +6,7 @@
 mod addresses;
 mod faults;
 mod groups;
+mod left_topics;
 mod queues;
 pub(crate) mod tiers;
 mod transactions;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::{GroupValue, TopicPartition};
-use highwater_protocol::ids::{GroupEpoch, Offset, Timestamp};
+use highwater_protocol::ids::{GroupEpoch, Offset, Timestamp, TopicId};
 use highwater_protocol::messages::{
     GroupDescription, GroupEngine, GroupMemberDescription, GroupState, GroupSubscription,
     ListedGroup,
@@ -20,6 +20,7 @@ use super::rebalances::Rebalances;
 use super::stored::{StoredGroup, owned_by};
 use super::turn::{GroupId, Turn};
 use super::{Group, Groups, assignment};
+use crate::cluster_image::ClusterImage;
 use crate::shard::ShardRefusal;
 
 /// A group with committed offsets, and when it was last in use.
@@ -80,6 +81,37 @@ impl Groups {
                 idle_since: group.stored.members.is_empty().then_some(last_use),
             })
         })
+    }
+
+    /// The topics in which a group has committed offsets, although its members read only others. If the members own no
+    /// partition, nothing is known of what the group reads, and no topic counts as left.
+    #[must_use]
+    pub fn left_topics(&self, group_id: &str, cluster: &ClusterImage) -> BTreeSet<TopicId> {
+        let Some(Group { stored, .. }) = self.groups.get(group_id) else {
+            return BTreeSet::new();
+        };
+        let is_classic = stored
+            .value
+            .as_ref()
+            .is_some_and(|value| value.protocol_type == "consumer");
+        let mut read = BTreeSet::new();
+        for (id, member) in stored.all_members() {
+            if is_classic {
+                let owned = classic::consumer_protocol::assigned(&member.assignment, cluster);
+                read.extend(owned.into_iter().flatten().map(|at| at.topic_id));
+            } else {
+                read.extend(owned_by(member).map(|owned| owned.at.topic_id));
+                let target = stored.targets.get(id).into_iter().flatten();
+                read.extend(target.map(|at| at.topic_id));
+            }
+        }
+        if read.is_empty() {
+            return BTreeSet::new();
+        }
+        let names = stored.all_members().flat_map(|(_, member)| &member.topics);
+        read.extend(names.filter_map(|name| Some(cluster.topic(name.as_str())?.id)));
+        let committed = stored.offsets.keys().map(|at| at.topic_id);
+        committed.filter(|topic| !read.contains(topic)).collect()
     }
 
     /// The committed offsets of a group with their times, in order. They may be ahead of the high watermark by what was

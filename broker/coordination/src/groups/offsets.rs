@@ -447,7 +447,8 @@ pub(super) fn fetch(
 /// Deletes offsets, except in topics that members subscribe to.
 ///
 /// # Errors
-/// `GroupNotFound`, or `GroupNotEmpty` for a classic group: in Kafka's protocol only if its members are not consumers.
+/// `GroupNotFound`, or `GroupNotEmpty` for a classic group whose members are not consumers. Highwater's protocol also gets
+/// that error if classic members subscribe to one of the topics.
 pub(super) fn delete(
     group: Option<(&GroupId, &StoredGroup, &mut LiveGroup)>,
     request: &OffsetDeleteRequest,
@@ -463,10 +464,15 @@ pub(super) fn delete(
             Classic::new((group_id, stored, live), turn).subscribed()?
         }
         Dialect::Own if is_classic => {
-            return Err(refusal(
-                ErrorCode::GroupNotEmpty,
-                "the group has members of the classic protocol: stop them first",
-            ));
+            let subscribed = Classic::new((group_id, stored, live), turn).subscribed()?;
+            let is_in_use = |id| subscribed.as_ref().is_none_or(|ids| ids.contains(&id));
+            if request.topics.iter().any(|topic| is_in_use(topic.topic_id)) {
+                return Err(refusal(
+                    ErrorCode::GroupNotEmpty,
+                    "members of the classic protocol may read the topic: stop them first",
+                ));
+            }
+            subscribed
         }
         Dialect::Own | Dialect::Kafka => {
             let draft = Draft::new(group_id, stored);

@@ -68,6 +68,9 @@ pub(super) async fn page(visit: Visit) -> Answer {
             @if let Some(note) = &group.note { (look::notice(Tone::Warning, look::sentence(note))) }
             @if let Some(Err(gap)) = listed.map(|listed| &listed.positions) { (look::missing("the offsets", gap)) }
             @if listed.is_none() { (groups::gaps(&survey)) }
+            @if let Some(listed) = listed.filter(|listed| !listed.left_topics.is_empty()) {
+                (look::notice(Tone::Quiet, format!("No member reads {}, so the group is not stuck there. That lag counts until the group forgets the topic.", look::joined(&listed.left_topics, ", "))))
+            }
             @if uncommitted > 0 {
                 (look::notice(Tone::Quiet, format!("In {} without a committed offset, only records since the group's last commit in the topic count.", look::count(uncommitted, "partition"))))
             }

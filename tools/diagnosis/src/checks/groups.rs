@@ -67,13 +67,13 @@ pub(super) const CHECKS: &[Check] = &[
         code: "group-stuck",
         title: "A group is stuck",
         meaning: "A group is in use, but has not moved in a partition for 5 minutes while records wait.",
-        remedy: "Look at the member that owns the partition: it hangs, fails on one record, or does not commit. An open transaction also holds back readers of committed records.",
+        remedy: "Look at the member that owns the partition: it hangs, fails on one record, or does not commit. An open transaction also holds back readers of committed records. If consumers that assign partitions themselves have given up the topic, use `highwater group forget NAME --topic TOPIC`.",
         command: Some("highwater group list"),
         see: Some("operating/TOPICS.md#consumer-groups"),
         // The age of the next record grows as fast as time passes, so it is still the same record. The wait must have been
         // too long while the group was in use: the alert outlasts the last member, but a pause does not raise it.
         alert: alert(
-            "max by (job, group, topic) (highwater_group_lag_seconds > 300 and delta(highwater_group_lag_seconds[5m]) > 280 unless highwater_group_lag_seconds - on (job, instance, group) group_left () highwater_group_idle_seconds <= 300)",
+            "max by (job, group, topic) (highwater_group_lag_seconds > 300 and delta(highwater_group_lag_seconds[5m]) > 280 unless highwater_group_lag_seconds - on (job, instance, group) group_left () highwater_group_idle_seconds <= 300) unless on (job, group, topic) highwater_group_topic_left",
             2,
         ),
         judge: Judge::Survey(|survey| groups(survey, |group| stuck(survey, group))),
@@ -87,7 +87,7 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater group list"),
         see: Some("operating/TOPICS.md#consumer-groups"),
         alert: alert(
-            "max by (job, group, topic) (highwater_group_lag_seconds > 900 unless highwater_group_lag_seconds - on (job, instance, group) group_left () highwater_group_idle_seconds <= 900)",
+            "max by (job, group, topic) (highwater_group_lag_seconds > 900 unless highwater_group_lag_seconds - on (job, instance, group) group_left () highwater_group_idle_seconds <= 900) unless on (job, group, topic) highwater_group_topic_left",
             15,
         ),
         judge: Judge::Survey(|survey| {
@@ -119,6 +119,23 @@ pub(super) const CHECKS: &[Check] = &[
                 let records = count(records.into_iter().reduce(u64::saturating_add)?, "record");
                 let partitions = listed(partitions.iter());
                 let predicate = format!("has missed up to {records} of {partitions}");
+                Some(seen(group, &predicate))
+            })
+        }),
+        ..NOTE
+    },
+    Check {
+        code: "group-left-topic",
+        title: "A group has left a topic",
+        meaning: "A group has offsets in a topic that none of its members reads. Its lag there grows, but it does not count as stuck or behind.",
+        remedy: "If the group should read the topic, start a consumer for it. Otherwise delete the offsets with `highwater group forget NAME --topic TOPIC`; the members can keep running.",
+        command: Some("highwater group list"),
+        see: Some("operating/TOPICS.md#consumer-groups"),
+        judge: Judge::Survey(|survey| {
+            groups(survey, |group| {
+                let left = Some(&group.left_topics).filter(|left| !left.is_empty())?;
+                let topics = listed(left.iter());
+                let predicate = format!("has offsets in {topics}, which none of its members reads");
                 Some(seen(group, &predicate))
             })
         }),
@@ -188,7 +205,11 @@ pub(super) const CHECKS: &[Check] = &[
 
 fn groups(survey: &Survey, judge: impl Fn(&Group) -> Option<Seen>) -> Part<Option<Seen>> {
     let all = survey.groups.as_ref()?;
-    despite(Seen::fold(all.groups.iter().filter_map(judge)), all.gap())
+    let seen = all
+        .groups
+        .iter()
+        .filter_map(|group| judge(&group.without_left_topics()));
+    despite(Seen::fold(seen), all.gap())
 }
 
 /// `predicate` is the rest of a sentence that begins with the group.

@@ -1,6 +1,7 @@
 //! Consumer groups with their lag, in five round trips to each broker: the groups, their committed offsets, the first new
 //! records of partitions without one, the ends of the partitions, and the age of the first records that wait.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use highwater_client::{
 };
 use highwater_protocol::messages as m;
 
-use super::{Gap, GroupScope, Part, Scope, coordinators_gap, of_each, responses};
+use super::{Gap, GroupScope, Part, Scope, coordinators_gap, left_topics, of_each, responses};
 use crate::lag::{Lag, Pace};
 use crate::text::count;
 
@@ -66,6 +67,8 @@ pub struct Group {
     pub positions: Part<Vec<GroupPosition>>,
     /// All partitions of the topics in `positions`, also those that the survey had no room for.
     pub partitions: usize,
+    /// The topics in `positions` that its members do not read. They are looked for only if records have waited for long.
+    pub left_topics: BTreeSet<String>,
     /// Known from the second survey on.
     pub pace: Option<Pace>,
 }
@@ -85,6 +88,18 @@ impl Group {
         let all = self.positions.as_deref().ok()?;
         let is_measured = all.iter().all(|one| one.waiting.is_some());
         (is_measured && all.len() >= self.partitions).then_some(all)
+    }
+
+    /// The group with only the positions that its members are expected to move.
+    pub(crate) fn without_left_topics(&self) -> Cow<'_, Self> {
+        if self.left_topics.is_empty() {
+            return Cow::Borrowed(self);
+        }
+        let mut group = self.clone();
+        if let Ok(positions) = &mut group.positions {
+            positions.retain(|one| !self.left_topics.contains(&one.partition.topic));
+        }
+        Cow::Owned(group)
     }
 
     /// The topics in which the group has committed offsets, by name.
@@ -122,6 +137,7 @@ pub(super) async fn list(admin: &Admin, nodes: &[NodeId], scope: &Scope) -> Part
                 coordinator,
                 positions: Err(Gap::NotAsked),
                 partitions: 0,
+                left_topics: BTreeSet::new(),
                 pace: None,
             }));
     }
@@ -158,11 +174,12 @@ pub(super) async fn locate(
             for groups in chosen.chunks_mut(MEASURED_MAX) {
                 find_committed(admin, groups, topics, &mut room, scope.deadline).await;
                 let mut positions = Vec::new();
-                for group in groups {
+                for group in &mut *groups {
                     positions.extend(group.positions.iter_mut().flatten());
                 }
                 leaders.find_origins(&mut positions).await;
                 leaders.find_ends(positions).await;
+                left_topics::find(admin, groups, topics, scope.deadline).await;
             }
         }
         Err(gap) => {

@@ -11,11 +11,12 @@ use crate::{Gap, Groups, Report, Scope, State, Subject, Survey, TopicLimits};
 
 const LATE: Gap = Gap::TimedOut(Duration::from_secs(2));
 
-const OF_GROUPS: [&str; 4] = [
+const OF_GROUPS: [&str; 5] = [
     "group-abandoned",
     "group-stuck",
     "group-behind",
     "group-overtaken",
+    "group-left-topic",
 ];
 
 /// The checks that are not made after a change.

@@ -32,7 +32,7 @@ pub(super) struct Host {
     /// Responses that wait for the next commit.
     parked: Vec<(Ticket, GroupReply)>,
     answers: BTreeMap<Ticket, GroupReply>,
-    cluster: ClusterImage,
+    pub(super) cluster: ClusterImage,
     cluster_index: u64,
     pub(super) now: u64,
     /// How far the wall clock was set forward, in ms.

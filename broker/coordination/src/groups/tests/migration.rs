@@ -9,6 +9,7 @@ use highwater_protocol::random::Random;
 
 use super::classic::{join, sender};
 use super::host::{Host, at, seeds};
+use super::offsets::deletion;
 use super::readers::{GROUP, commit, heartbeat, joining, member, request};
 use crate::groups::classic::{ClassicJoin, ClassicMember, ClassicSender, ClassicSync};
 use crate::groups::hand_over::{by_topic, flat};
@@ -295,8 +296,14 @@ fn a_static_member_keeps_its_partitions_across_protocol_upgrade_and_downgrade() 
         rejoin(&mut host, classic("y")),
         (2, assignment(&[0, 1, 2, 3]))
     );
+    let late = GroupHeartbeatRequest {
+        instance_id: instance_id(),
+        ..heartbeat("m", GroupIntent::Stay, 1)
+    };
+    assert_eq!(host.code(request(late.clone())), ErrorCode::FencedInstance);
     host.pass(200);
     assert_eq!(host.describe(GROUP).engine, GroupEngine::Classic);
+    assert_eq!(host.code(request(late)), ErrorCode::FencedInstance);
     host.check(&mut Random::new(1));
 }
 
@@ -545,4 +552,25 @@ fn join_group_with_an_unauthorized_topic_is_refused_only_if_the_group_uses_kip_8
     let mut host = classic_group(consumer("x", &[]), assignment(&[0, 1, 2, 3]));
     assert_eq!(host.code(join()), ErrorCode::None);
     assert_eq!(upgraded().code(join()), ErrorCode::NotAuthorized);
+}
+
+#[test]
+fn a_topic_that_classic_members_do_not_read_counts_as_left_and_can_be_forgotten() {
+    let mut host = classic_group(consumer("x", &[]), assignment(&[0, 1, 2, 3]));
+    host.create_topic("old", 1);
+    let (read, left) = (at("a", 0), at("old", 0));
+    for at in [read, left] {
+        let stored = host.commit_offsets(commit(at, 5, Some(member("x", 1, 0))));
+        assert_eq!(stored, [ErrorCode::None]);
+    }
+    let found = host.groups.left_topics(GROUP, &host.cluster);
+    assert_eq!(Vec::from_iter(found), [left.topic_id]);
+
+    let forget = |at| GroupRequest::DeleteOffsets(deletion(&[at]));
+    assert_eq!(host.code(forget(read)), ErrorCode::GroupNotEmpty);
+    assert_eq!(host.code(forget(left)), ErrorCode::None);
+    assert_eq!(
+        [read, left].map(|at| host.fetch(GROUP, at)),
+        [Some(5), None]
+    );
 }

@@ -61,6 +61,7 @@ impl GroupScrape {
         let GroupLags {
             lags,
             idle,
+            left_topics,
             left_out,
             queues,
             queues_left_out,
@@ -86,6 +87,12 @@ impl GroupScrape {
         for (group, time) in shown(idle, is_brief, |(_, time)| *time) {
             let labels = [("group", &**group)];
             ConstGauge::new(time.as_secs_f64()).encode(family.encode_family(&labels)?)?;
+        }
+        let help = "1 for a topic in which a group has offsets, while its members read only others";
+        let mut family = encoder.gauges("group_topic_left", help)?;
+        for (group, topic) in shown(left_topics, is_brief, |_| 1) {
+            let labels = [("group", &**group), ("topic", topic.as_str())];
+            ConstGauge::new(1u64).encode(family.encode_family(&labels)?)?;
         }
         let help = "Committed offsets whose lag is not in the metrics, because there are too many";
         encoder.gauge("group_lag_left_out", help, *left_out)
