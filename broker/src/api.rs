@@ -40,6 +40,7 @@ mod kafka_fetch_tests;
 #[cfg(test)]
 mod kafka_session_tests;
 mod list_offsets;
+pub(crate) mod log_level;
 pub(crate) mod login;
 mod metadata;
 pub(crate) mod nodes;

@@ -17,6 +17,7 @@
 
 mod acls;
 mod broker_configs;
+mod broker_loggers;
 mod cluster;
 mod config_resources;
 mod configs;

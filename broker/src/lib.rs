@@ -55,4 +55,5 @@ pub use server::embedded_cluster::EmbeddedCluster;
 pub use server::opening::check_security_mode;
 pub use server::{Broker, RunningBroker, ShutdownError, StartError, check_store};
 pub use shared::readiness::StartProgress;
+pub use telemetry::log_level::allow_log_level_changes;
 pub use telemetry::recent_log::RecentLog;

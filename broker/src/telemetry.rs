@@ -3,5 +3,7 @@
 pub(crate) mod foreign;
 pub(crate) mod lag;
 pub(crate) mod load;
+pub(crate) mod log_filter;
+pub(crate) mod log_level;
 pub(crate) mod metrics;
 pub(crate) mod recent_log;

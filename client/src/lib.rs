@@ -139,9 +139,9 @@ pub use admin::{
 };
 pub use admin::{
     ApiLoad, BrokerDiagnostics, BrokerLoad, CertificateExpiry, ClusterRates, ClusterSettings,
-    ComparedSetting, FollowerLag, Latency, LoadPeriod, LoadQuery, MetricValue, MoveProgress,
-    PerBroker, ReplicaLoad, SettingValue, TopicLoad, TopicTotals, sum_current, sum_history,
-    sum_topics,
+    ComparedSetting, FollowerLag, Latency, LoadPeriod, LoadQuery, LogLevel, MetricValue,
+    MoveProgress, PerBroker, ReplicaLoad, SettingValue, TopicLoad, TopicTotals, sum_current,
+    sum_history, sum_topics,
 };
 pub use admin::{
     DeadLetter, DeadLetters, Discarded, LetterSelection, NewQueue, Peek, Peeked, QueueList,

@@ -266,7 +266,8 @@ apis! {
     DescribeLoad = 15, versions 1..=1, DescribeLoadRequest => DescribeLoadResponse,
         asked by Both, answered by AnyBroker, repeat Freely, needs Hello;
     /// The settings of one broker.
-    DescribeSettings = 16, versions 1..=1, DescribeSettingsRequest => DescribeSettingsResponse,
+    DescribeSettings = 16, versions 1..=2, DescribeSettingsRequest => DescribeSettingsResponse,
+        extended ExtendedDescribeSettingsRequest => ExtendedDescribeSettingsResponse,
         asked by Clients, answered by AnyBroker, repeat Freely, needs Hello;
     /// The last log lines and all metrics of one broker.
     DumpDiagnostics = 17, versions 1..=1, DumpDiagnosticsRequest => DumpDiagnosticsResponse,

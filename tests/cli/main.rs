@@ -21,6 +21,7 @@ mod import;
 mod inspection;
 mod journal;
 mod kafka_scripts;
+mod log_level;
 mod manual;
 mod mirror;
 mod naive_client;

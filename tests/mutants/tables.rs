@@ -568,6 +568,7 @@ pub(crate) fn of_broker_internals(mutant: InternalMutant) -> &'static [&'static 
     use InternalMutant::*;
     match mutant {
         ShareSessionsShared => &["another_principal_cannot_use_close_or_replace_a_share_session"],
+        ReaderChangesLogLevel => &["every_native_api_requires_exactly_the_expected_acls"],
         NewSchemaRefused => &["a_version_passes_as_soon_as_it_is_registered"],
         ValidatedBatchOvertaken => {
             &["pipelined_batches_keep_their_order_while_a_schema_is_looked_up"]

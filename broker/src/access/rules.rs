@@ -16,7 +16,7 @@ use highwater_replica::refusal::Refusal;
 use serde_json::json;
 
 use super::{CLUSTER, Guard, Guarded, Rights};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, internal, is_on};
 
 /// `Request, Request => |request, rights| check;`
 macro_rules! whole {
@@ -51,7 +51,12 @@ whole! {
         true => rights.check_node(None),
         false => rights.check(Describe, CLUSTER),
     };
-    DescribeSettingsRequest => |_, rights| rights.check(DescribeConfigs, CLUSTER);
+    ExtendedDescribeSettingsRequest => |request, rights| match &request.log_level {
+        Some(change) if !internal::is_on(internal::Mutant::ReaderChangesLogLevel) => {
+            rights.check_change(&json!({ "log_level": change }))
+        }
+        _ => rights.check(DescribeConfigs, CLUSTER),
+    };
     AlterThrottlesRequest => |request, rights| rights.check_settings_change(&Json(request));
     // Log lines name every topic, user and client, whatever the rules say. The audit log records who has read them.
     DumpDiagnosticsRequest => |request, rights| rights.check_change(&Json(request));

@@ -3,7 +3,8 @@
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use highwater_protocol::messages::{
-    DescribeLoadRequest, DescribeSettingsRequest, DescribeTierRequest, LOAD_STEP_MS, LoadDetail,
+    DescribeLoadRequest, DescribeSettingsRequest, DescribeTierRequest,
+    ExtendedDescribeSettingsRequest, LOAD_STEP_MS, LoadDetail,
 };
 use serde::Deserialize;
 
@@ -54,7 +55,8 @@ pub(super) async fn load(
 
 pub(super) async fn settings(visit: Extension<Visit>) -> Reply {
     let request = DescribeSettingsRequest { reserved: false };
-    Ok(Json(visit.ask(request).await?).into_response())
+    let request = ExtendedDescribeSettingsRequest::from(request);
+    Ok(Json(visit.ask(request).await?.base).into_response())
 }
 
 pub(super) async fn tier(app: AppState, visit: Extension<Visit>) -> Reply {

@@ -8,14 +8,14 @@ use highwater_kafka::messages::list_config_resources::{
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::ListQueuesRequest;
 
+use super::broker_loggers::BROKER_LOGGER;
 use super::cluster::{Entrance, endpoints};
 use super::configs::{BROKER, GROUP, TOPIC};
 use super::share_groups::check_upgraded;
 use super::{Deferred, Handlers};
 use crate::api::cluster_client::ClusterClient;
 
-/// The other types of resources.
-const BROKER_LOGGER: i8 = 8;
+/// The remaining type of resources.
 const CLIENT_METRICS: i8 = 16;
 const TYPES: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 

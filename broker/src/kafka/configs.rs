@@ -14,6 +14,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages as m;
 use highwater_protocol::metadata_version::{KAFKA_SETTINGS, TIERED};
 
+use super::broker_loggers::{self, BROKER_LOGGER};
 use super::topics::Refused;
 use super::{Deferred, Handlers, broker_configs, group_configs};
 use crate::api::configs::config_description;
@@ -215,6 +216,7 @@ pub(super) async fn describe(
             .await
             .map(|natives| of_existing(shared, name, &natives)),
         BROKER => broker_configs::describe(handlers, name),
+        BROKER_LOGGER => broker_loggers::describe(handlers, name),
         GROUP => group_configs::describe(handlers, name).await,
         _ => Err((
             INVALID_REQUEST,
@@ -314,6 +316,11 @@ impl Deferred for change::IncrementalAlterConfigsRequest {
             if resource.resource_type == BROKER {
                 responses
                     .push(broker_configs::increment(handlers, resource, self.validate_only).await);
+                continue;
+            }
+            if resource.resource_type == BROKER_LOGGER {
+                responses
+                    .push(broker_loggers::increment(handlers, resource, self.validate_only).await);
                 continue;
             }
             let name = resource.resource_name;

@@ -5,6 +5,8 @@ highwater_protocol::mutants! {
     ShareSessionsShared,
     /// A schema id is refused by a list of versions that is older than the request.
     NewSchemaRefused,
+    /// The right to read the settings is enough to change the log level.
+    ReaderChangesLogLevel,
     /// A connection goes on with its next request while the schemas of a batch are checked.
     ValidatedBatchOvertaken,
 }

@@ -1,20 +1,30 @@
-//! DescribeSettings: the settings with which one broker runs.
+//! DescribeSettings: the settings with which one broker runs, and temporary changes of its log level.
 
-use crate::codec::wire_struct;
+use crate::codec::{extended_struct, wire_struct};
 
-wire_struct! {
+extended_struct! {
     /// Describes the settings of the broker that receives the request.
     pub struct DescribeSettingsRequest {
         /// Reserved, false.
         pub reserved: bool;
     }
+
+    pub extension ExtendedDescribeSettingsRequest {
+        /// Changes the log level of this broker. The response then has no `settings`.
+        pub log_level: Option<LogLevelChange>, since 2;
+    }
 }
 
-wire_struct! {
+extended_struct! {
     /// The settings.
     pub struct DescribeSettingsResponse {
         /// All of them, in the order of the documentation.
         pub settings: Vec<BrokerSetting>;
+    }
+
+    pub extension ExtendedDescribeSettingsResponse {
+        /// The log level, after the change. It is always present.
+        pub log_level: Option<LogLevel>, since 2;
     }
 }
 
@@ -33,5 +43,27 @@ wire_struct! {
         pub doc: String;
         /// Whether brokers normally differ in it, as in their addresses, paths and racks.
         pub is_individual: bool;
+    }
+}
+
+wire_struct! {
+    /// A temporary filter for the log, which replaces an earlier one.
+    pub struct LogLevelChange {
+        /// A level, or a list of `target=level`. Absent: the broker returns to its setting `log.level`.
+        pub filter: Option<String>;
+        /// The time after which the filter ends, in ms; from 1 ms to 24 hours.
+        pub duration_ms: u32;
+    }
+}
+
+wire_struct! {
+    /// What a broker logs.
+    pub struct LogLevel non_exhaustive {
+        /// The setting `log.level`.
+        pub configured: String;
+        /// The filter that applies on top of it.
+        pub temporary: Option<String>;
+        /// The time until that filter ends, in ms; 0 without one.
+        pub left_ms: u32;
     }
 }

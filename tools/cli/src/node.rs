@@ -3,6 +3,7 @@
 mod describe;
 mod drain;
 mod list;
+mod log_level;
 mod remove;
 mod replace;
 
@@ -35,6 +36,8 @@ Examples:
     List,
     /// Show a broker and its partitions
     Describe(describe::DescribeArgs),
+    /// Show the log level of brokers, or change it for a while
+    LogLevel(log_level::LogLevelArgs),
     /// Move all replicas and the vote to other brokers, so that a broker may stop
     Drain(drain::DrainArgs),
     /// Allow new replicas on a broker again
@@ -59,6 +62,7 @@ pub(crate) async fn run(args: &NodeArgs) -> Outcome {
     match &args.verb {
         NodeVerb::List => list::run(&session).await,
         NodeVerb::Describe(args) => describe::run(args, &session).await,
+        NodeVerb::LogLevel(args) => log_level::run(args, &session).await,
         NodeVerb::Drain(args) => drain::run(args, &session).await,
         NodeVerb::Undrain(args) => drain::end(args, &session).await,
         NodeVerb::Remove(args) => remove::run(args, &session).await,

@@ -74,6 +74,7 @@ pub(crate) const ACTIONS: &[[Route; 2]] = actions! {
     "/register-schema" => schemas::register::register,
     "/brokers/{node}/drain" => broker::actions::drain,
     "/brokers/{node}/undrain" => broker::actions::undrain,
+    "/brokers/{node}/log-level" => broker::log_level::change,
     "/brokers/{node}/remove" => broker::actions::remove,
     "/changes/balance" => changes::actions::balance,
     "/changes/cancel" => changes::actions::cancel,

@@ -323,7 +323,7 @@ impl Protocol for Native {
                 let of_client = (of_cluster(Describe), example.clone());
                 return vec![of_client, (Rule::Node(OTHER), example)];
             }
-            ApiKey::DescribeSettings => (of_cluster(DescribeConfigs), example),
+            ApiKey::DescribeSettings => return settings_and_log_level(),
             ApiKey::DropTier | ApiKey::CheckTier | ApiKey::RecoverTier | ApiKey::RecoverTopic => {
                 (of_cluster(Alter), example)
             }
@@ -392,6 +392,19 @@ impl Protocol for Native {
             | ApiKey::Forward => (Rule::Node(sender.unwrap_or(OTHER)), example),
         }]
     }
+}
+
+fn settings_and_log_level() -> Vec<(Rule, Bytes)> {
+    let look: m::ExtendedDescribeSettingsRequest = vector();
+    let mut change = look.clone();
+    change.log_level = Some(m::LogLevelChange {
+        filter: Some("debug".to_owned()),
+        duration_ms: 1000,
+    });
+    vec![
+        needs(&[(DescribeConfigs, Cluster)], &look),
+        needs(&[(Alter, Cluster)], &change),
+    ]
 }
 
 fn lease_and_peek(names: Names, at: TopicPartition) -> Vec<(Rule, Bytes)> {

@@ -61,6 +61,7 @@ pub(crate) fn scrape(shared: &Shared) -> Scrape {
         disk_total_bytes: shared.disk.total_bytes(),
         disk_min_free_bytes: shared.config.storage.min_free_bytes,
         audit_is_failing: shared.audit.is_failing(),
+        log_level_is_temporary: crate::telemetry::log_level::temporary().is_some(),
         clock_seconds: shared.clock.of_machine().millis() as f64 / 1000.0,
         expiry_is_suspended: shared.clock.expiry().is_suspended(),
         storage: Some(storage(&shared.engine.stats())),

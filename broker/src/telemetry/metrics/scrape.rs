@@ -50,6 +50,8 @@ pub(crate) struct Scrape {
     pub(crate) expiry_is_suspended: bool,
     /// Whether the audit log cannot be written.
     pub(crate) audit_is_failing: bool,
+    /// Whether a temporary log level is in force.
+    pub(crate) log_level_is_temporary: bool,
     /// The storage engine, once it is open.
     pub(crate) storage: Option<StorageScrape>,
     /// The cluster as this broker sees it, after it has joined.
@@ -171,6 +173,9 @@ impl Collector for Scrape {
         encoder.gauge("disk_min_free_bytes", help, self.disk_min_free_bytes)?;
         let help = "Whether the audit log cannot be written";
         encoder.gauge("audit_failing", help, u64::from(self.audit_is_failing))?;
+        let help = "Whether a temporary log level is in force";
+        let is_temporary = u64::from(self.log_level_is_temporary);
+        encoder.gauge("log_level_temporary", help, is_temporary)?;
         let help = "The broker's wall clock, in seconds since the Unix epoch";
         encoder.gauge("clock_seconds", help, self.clock_seconds)?;
         let help = "Whether this broker deletes nothing because of its age, since the cluster's clocks are in doubt";

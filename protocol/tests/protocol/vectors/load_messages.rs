@@ -129,6 +129,20 @@ fn describe_settings_request_and_response_match_their_vectors() {
         }],
     };
     check(16, &request, &response);
+
+    let mut request = ExtendedDescribeSettingsRequest::from(request);
+    request.log_level = Some(LogLevelChange {
+        filter: Some("debug".into()),
+        duration_ms: 60_000,
+    });
+    let mut response = ExtendedDescribeSettingsResponse::from(response);
+    response.base.settings.clear();
+    response.log_level = Some(LogLevel {
+        configured: "info".into(),
+        temporary: Some("debug".into()),
+        left_ms: 60_000,
+    });
+    check_in(ApiVersion(2), 16, &request, &response);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! One broker: its load, its requests and its partitions.
 
 pub(super) mod actions;
+pub(super) mod log_level;
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -34,6 +35,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
     let at = |page: &str| format!("{}/{page}", address::broker(node));
     let buttons = html! {
         @if broker.draining { (look::button(&visit, &at("undrain"), "Undrain")) } @else { (look::button(&visit, &at("drain"), "Drain")) }
+        (look::button(&visit, &at("log-level"), "Log level"))
         (look::button(&visit, &at("remove"), "Remove"))
     };
     let reading = survey.loads.get(&node);

@@ -218,6 +218,10 @@ async fn cluster_pages_and_admin_actions_work_while_a_broker_is_down() {
     browser.sees(&resize(1), "from 2 to 1 replica").await;
     admin.delete_topic("resized").await.unwrap();
     let dead = cluster.broker(2).running().node_id();
+    let address = format!("/brokers/{dead}/log-level?filter=debug&all=1");
+    browser.sees(&address, "Configured").await;
+    browser.sees(&address, "log-level all debug").await;
+    browser.post(&address, &[]).await.says(400, "is embedded");
     let address = format!("/brokers/{dead}/drain");
     browser.does(&address, "replica").await;
     browser.sees("/brokers", "draining").await;

@@ -1,0 +1,41 @@
+//! The part of DescribeSettings that shows and changes the log level.
+
+use std::time::Duration;
+
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::messages::{LogLevel, LogLevelChange};
+
+use super::{Refusal, refusal};
+use crate::shared::Shared;
+use crate::telemetry::log_filter::LogFilter;
+use crate::telemetry::log_level;
+
+const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
+
+pub(crate) fn describe(shared: &Shared) -> LogLevel {
+    let (filter, left) = log_level::temporary().unzip();
+    LogLevel {
+        configured: shared.config.log.level.clone(),
+        temporary: filter.as_ref().map(ToString::to_string),
+        left_ms: u32::try_from(left.unwrap_or_default().as_millis()).unwrap_or(u32::MAX),
+    }
+}
+
+pub(super) fn change(change: &LogLevelChange) -> Result<(), Refusal> {
+    let filter = change.filter.as_deref().map(LogFilter::parse).transpose();
+    let filter = filter.map_err(|message| refusal(ErrorCode::InvalidConfig, message))?;
+    let duration = Duration::from_millis(change.duration_ms.into());
+    if filter.is_some() && (duration.is_zero() || duration > DURATION_MAX) {
+        let message = "a temporary log level lasts from 1ms to 24h; for longer, set log.level";
+        return Err(refusal(ErrorCode::InvalidConfig, message));
+    }
+    let Some(control) = log_level::control() else {
+        let message = "the broker is embedded in a program, which sets the log level";
+        return Err(refusal(ErrorCode::PreconditionFailed, message));
+    };
+    match filter {
+        Some(filter) => control.set(filter, duration),
+        None => control.reset(),
+    }
+    Ok(())
+}
