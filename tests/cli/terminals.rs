@@ -44,13 +44,14 @@ const LISTINGS: [&str; 18] = [
     "log dump DATA --decode transaction",
 ];
 
-const OTHER_LISTINGS: [&str; 15] = [
+const OTHER_LISTINGS: [&str; 16] = [
     "topic list",
     "topic describe t",
     "topic offsets t",
     "partition list",
     "node list",
     "node describe 1",
+    "node log-level",
     "cluster info",
     "cluster health",
     "cluster quorum",
@@ -181,6 +182,63 @@ fn commands_that_list_resources_escape_control_characters_in_names() {
     let mut watch = hostile.command("group describe NAME --watch");
     assert_eq!(status(watch.stdout(closed_pipe())), Some(0));
     runtime.block_on(async { drop(member) });
+}
+
+#[test]
+fn lists_print_as_csv_in_which_names_stay_text() {
+    let hostile = Hostile::start();
+    hostile.run("consume t -e -g @SUM(1,2)").ok();
+    hostile.run("topic create 007 -p 1").ok();
+    for (line, part) in [
+        ("group list", "\n\"'@SUM(1,2)\","),
+        ("group describe NAME", "\n\"t\",0,"),
+        ("group describe NAME --members", "id\n"),
+        ("topic list", "\n\"'007\","),
+        (
+            "topic offsets t",
+            "partition,end_offset,records,start_offset\n0,",
+        ),
+        ("topic config t", "\n\"retention.ms\","),
+        ("partition list", "\n\"t\",0,"),
+        ("node list", "\n1,"),
+        ("cluster quorum", "\n1,"),
+        ("cluster settings", "\n\"log.level\","),
+        ("queue list", "\n\"qa\\u001b"),
+        ("txn list", "\n\"a\\u001b"),
+        ("user list", "\n\"u\\u202eforged\","),
+        ("token list", "\n\"u\\u202eforged\","),
+        ("acl list", "forged\","),
+        ("quota list", ",100000"),
+        ("backup show BACKUP", "\n\"t\","),
+        ("doctor --list", "\n\"group-stuck\","),
+    ] {
+        hostile.run(&format!("{line} -o csv")).ok().assert_has(part);
+    }
+    let error = hostile.run("topic offsets missing -o csv").fails(5);
+    assert!(error.starts_with("error: "), "{error}");
+    for line in [
+        "topic delete t -y",
+        "consume t -e",
+        "balance status --watch",
+    ] {
+        hostile
+            .run(&format!("{line} --output csv"))
+            .fails(64)
+            .assert_has("CSV is");
+    }
+    hostile.run("topic describe t").ok();
+}
+
+#[test]
+fn a_verb_of_rpk_or_a_script_of_kafka_gets_our_verb_as_a_hint() {
+    for (line, hint) in [
+        ("group seek billing --to start", "`highwater group reset`"),
+        ("kafka-topics.sh --list", "`highwater topic list`"),
+    ] {
+        run_command(&mut command(line), b"")
+            .fails(64)
+            .assert_has(hint);
+    }
 }
 
 #[test]

@@ -27,10 +27,12 @@ mod demo;
 mod doctor;
 mod escape;
 mod examples;
+mod foreign_verbs;
 mod group;
 mod hangup;
 mod health;
 mod kafka_script;
+mod lists;
 mod log;
 mod manual;
 mod monitoring;
@@ -59,6 +61,7 @@ use std::pin::Pin;
 use std::process::ExitCode;
 
 use clap::FromArgMatches as _;
+use clap::error::ErrorKind;
 use highwater_client::moment;
 use highwater_terminal::{
     acks, age, client_failure, connect, exit, interrupt, lost_jobs, markers, options, output,
@@ -81,15 +84,24 @@ pub fn main() -> ExitCode {
     let parsed = examples::command()
         .color(color)
         .try_get_matches()
-        .and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches));
-    let cli = match parsed {
-        Ok(cli) => cli,
+        .and_then(|mut matches| {
+            let csv = lists::csv_layout(&matches);
+            Cli::from_arg_matches_mut(&mut matches).map(|cli| (cli, csv))
+        });
+    let (cli, csv) = match parsed {
+        Ok(parsed) => parsed,
         Err(error) if error.use_stderr() => {
             print_usage_error(&error);
+            hint_at_our_verb(&error);
             return Exit::Usage.into();
         }
         Err(help) => return status(output::finish(help.print()).map(|()| Exit::Ok), false),
     };
+    match csv {
+        Ok(Some(layout)) => output::use_csv(layout),
+        Ok(None) => {}
+        Err(failure) => return status(Err(failure), false),
+    }
     let json = cli.verb.reports_json();
     status(run(cli.verb), json)
 }
@@ -104,6 +116,22 @@ fn print_usage_error(error: &clap::Error) {
     } else {
         // If stderr is closed, the message cannot be printed.
         let _ = error.print();
+    }
+}
+
+fn hint_at_our_verb(error: &clap::Error) {
+    if !matches!(
+        error.kind(),
+        ErrorKind::InvalidSubcommand | ErrorKind::UnknownArgument
+    ) {
+        return;
+    }
+    let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
+    let words: Vec<&str> = arguments.iter().filter_map(|word| word.to_str()).collect();
+    if let Some(verbs) = foreign_verbs::ours(&words) {
+        output::note(format_args!(
+            "hint: the nearest command is `highwater {verbs}`; its --help has examples"
+        ));
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use crate::options;
-use crate::output::{note_json, one_line};
+use crate::output::{is_csv, note_json, one_line};
 
 /// Exit statuses. They are part of the interface, because scripts depend on them.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -123,7 +123,7 @@ impl Failure {
 
     /// Writes it to stderr: `error: …` and `hint: …`, or one JSON object.
     pub fn report(&self, json: bool) {
-        if json {
+        if json && !is_csv() {
             return note_json(&self.to_json());
         }
         let mut stderr = io::stderr().lock();

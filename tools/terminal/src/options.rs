@@ -65,9 +65,9 @@ pub struct OutputArgs {
 }
 
 impl OutputArgs {
-    /// Whether the format is JSON.
+    /// Whether the verb gives its result as JSON. The output module makes CSV from that.
     pub fn json(&self) -> bool {
-        self.output == OutputFormat::Json
+        self.output != OutputFormat::Table
     }
 }
 
@@ -79,6 +79,8 @@ pub enum OutputFormat {
     Table,
     // For programs.
     Json,
+    // For spreadsheets. Only lists have it.
+    Csv,
 }
 
 /// Parses a duration.

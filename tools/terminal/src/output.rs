@@ -1,23 +1,38 @@
-//! Results on stdout: a table for people, JSON for programs.
+//! Results on stdout: a table for people, JSON for programs, CSV for spreadsheets.
 //!
 //! Verbs print only through this module, which replaces what could control a terminal. In a text of several lines it cannot
 //! tell a name's line feed from the verb's own: there a name belongs in a table, or in [`printable`].
 
+mod csv;
 mod escape;
 
 use std::fmt::{self, Display};
 use std::io::{self, Write as _};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use comfy_table::{CellAlignment, ContentArrangement, presets};
 pub use highwater_diagnosis::text::{bytes, count, short_duration};
 use serde::Serialize;
 
+pub use self::csv::CsvLayout;
 pub(crate) use self::escape::one_line;
 pub use self::escape::{escaped, escaped_lines, is_unprintable, printable, printable_lines};
 use crate::exit::Failure;
 
 static IS_CLOSED: AtomicBool = AtomicBool::new(false);
+
+static CSV: OnceLock<CsvLayout> = OnceLock::new();
+
+/// Makes [`print_json`] write the list in its value as CSV, for the rest of the process.
+pub fn use_csv(layout: CsvLayout) {
+    CSV.get_or_init(|| layout);
+}
+
+/// Whether results are written as CSV. Errors are text then.
+pub(crate) fn is_csv() -> bool {
+    CSV.get().is_some()
+}
 
 /// A column and how it is aligned.
 #[derive(Debug, Clone, Copy)]
@@ -162,11 +177,23 @@ pub fn is_closed() -> bool {
     IS_CLOSED.load(Ordering::Relaxed)
 }
 
-/// Writes a value to stdout as JSON, indented.
+/// Writes a value to stdout as JSON, indented, or after [`use_csv`] as CSV.
 pub fn print_json(value: &impl Serialize) -> Result<(), Failure> {
     let text = serde_json::to_string_pretty(value)
         .map_err(|error| Failure::error(format!("cannot write JSON: {error}")))?;
-    print(escaped_lines(&text) + "\n")
+    match CSV.get() {
+        Some(layout) => print_csv(layout, &text),
+        None => print(escaped_lines(&text) + "\n"),
+    }
+}
+
+/// Takes the JSON as text, so that no second serializer is compiled for each type of result.
+fn print_csv(layout: &CsvLayout, json: &str) -> Result<(), Failure> {
+    let result: serde_json::Value = serde_json::from_str(json)
+        .map_err(|error| Failure::error(format!("cannot write CSV: {error}")))?;
+    print(layout.render(&result))?;
+    csv::remarks(&result).into_iter().for_each(note);
+    Ok(())
 }
 
 /// Writes the value to stdout if `json` is set, and otherwise the text.
