@@ -24,6 +24,8 @@ pub struct PartitionFollower {
     high_watermark: Offset,
     /// The leader's high watermark in the last answer that found the logs in agreement.
     leader_high_watermark: Option<Offset>,
+    /// See [`Self::is_confirmed`].
+    is_confirmed: bool,
 }
 
 /// The local log at one moment.
@@ -136,6 +138,7 @@ impl PartitionFollower {
             is_unclean,
             high_watermark,
             leader_high_watermark: None,
+            is_confirmed: false,
         }
     }
 
@@ -179,6 +182,18 @@ impl PartitionFollower {
     #[must_use]
     pub fn has_agreed(&self) -> bool {
         self.leader_high_watermark.is_some()
+    }
+
+    /// Whether the last fetch had an answer that agrees with the local log. Only then may consumers read that log: otherwise it
+    /// may have records that the leader lacks, or its high watermark may stand still while the leader commits.
+    #[must_use]
+    pub fn is_confirmed(&self) -> bool {
+        self.is_confirmed
+    }
+
+    /// A fetch had no usable answer.
+    pub fn on_unanswered(&mut self) {
+        self.is_confirmed = false;
     }
 
     /// Whether the leader and the end of the log are still those of a request.
@@ -276,6 +291,7 @@ impl PartitionFollower {
 
     /// The records of an answer in agreement are appended, or there were none.
     pub fn on_appended(&mut self, log_end: Offset) {
+        self.is_confirmed = true;
         self.high_watermark = self
             .high_watermark
             .max(self.leader_high_watermark.unwrap_or_default().min(log_end));
@@ -283,11 +299,13 @@ impl PartitionFollower {
 
     /// The log was truncated and now ends at `log_end`.
     pub fn on_cut(&mut self, log_end: Offset) {
+        self.is_confirmed = false;
         self.high_watermark = self.high_watermark.min(log_end);
     }
 
     /// The log was emptied and now starts at `at`.
     pub fn on_restarted(&mut self, at: Offset) {
+        self.is_confirmed = false;
         self.high_watermark = at;
     }
 }

@@ -7,6 +7,7 @@
 //!
 //! - `follower` the leader's knowledge of one follower; `isr` changes of the in-sync replicas
 //! - `team` followers whose link or disk is in trouble
+//! - `readers` followers that serve consumers
 //! - `handover` former leaders that are still running; `trim` deleted records; `tier` logs that begin in the tier
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +23,7 @@ use crate::mutant::{self, Mutant};
 mod follower;
 mod handover;
 mod isr;
+mod readers;
 mod team;
 mod tier;
 mod trim;

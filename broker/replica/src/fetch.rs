@@ -1,4 +1,4 @@
-//! A leader's answers to fetches, of consumers and of followers.
+//! A broker's answers to fetches, of consumers and of followers.
 //!
 //! ```text
 //! Fetches::answer ─▶ Fetch ─ is_enough ─▶ bring_in, if records are not in memory ─▶ finish
@@ -9,14 +9,18 @@
 //! The long poll is the caller's: nothing here waits, except [`Fetch::bring_in`] for the disk.
 //!
 //! - `look` reads the partitions of a request once
+//! - `route` whether the leader or a follower serves a consumer
 //! - `session` fetch sessions: a follower only sends the partitions that changed
 //! - `tier` offsets that only the tier has
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_coordination::locality::Locality;
 use highwater_coordination::moment::Moment;
-use highwater_protocol::messages::{FetchRequest, FetchTopicResult};
+use highwater_protocol::messages::{
+    ExtendedFetchRequest, FetchRedirect, FetchRequest, FetchTopicResult,
+};
 use highwater_storage::FileRange;
 
 use crate::dirty_keys::DirtyKeys;
@@ -25,11 +29,15 @@ use crate::partition::Partition;
 use crate::refusal::Refusal;
 
 pub(crate) mod look;
+mod route;
+#[cfg(test)]
+mod route_tests;
 mod session;
 #[cfg(test)]
 mod tests;
 mod tier;
 
+pub use route::Route;
 pub use session::FetchSessions;
 pub use tier::{TierRead, TierReads};
 
@@ -65,6 +73,7 @@ pub struct Fetches<'a> {
 pub struct Fetch {
     /// The request; within a session, without its topics.
     request: FetchRequest,
+    locality: Locality,
     session: Option<Box<Session>>,
     found: Found,
 }
@@ -76,6 +85,12 @@ pub struct Answer {
     pub topics: Vec<FetchTopicResult>,
     /// Record bytes in all results.
     pub bytes: usize,
+    /// The part of them that this broker serves as a follower.
+    pub follower_bytes: usize,
+    /// The partitions that the consumer should read from a follower.
+    pub redirects: Vec<FetchRedirect>,
+    /// Where the consumer is.
+    pub locality: Locality,
     /// Where the records of large results are in their files, in the order of the results. May include records that were
     /// left out of the results.
     pub files: Vec<FileRange>,
@@ -92,7 +107,22 @@ impl Fetches<'_> {
     ///
     /// # Errors
     /// The request does not continue the follower's session, which is over.
-    pub fn answer(&self, mut request: FetchRequest, now: Moment) -> Result<Fetch, Refusal> {
+    pub fn answer(&self, request: FetchRequest, now: Moment) -> Result<Fetch, Refusal> {
+        self.answer_from(request.into(), Locality::Unknown, now)
+    }
+
+    /// Like [`Self::answer`], with reads from followers. `locality` stands for the rack in the request.
+    ///
+    /// # Errors
+    /// Those of [`Self::answer`].
+    pub fn answer_from(
+        &self,
+        request: ExtendedFetchRequest,
+        locality: Locality,
+        now: Moment,
+    ) -> Result<Fetch, Refusal> {
+        self.note_readers(&request, now);
+        let mut request = request.base;
         request.bytes_max = request.bytes_max.min(self.bytes_max);
         request.bytes_min = request.bytes_min.min(request.bytes_max);
         if let Some(replica) = &request.replica
@@ -107,12 +137,28 @@ impl Fetches<'_> {
             let session = self.sessions.take(replica, asked, now)?;
             return session.answer(self, request, now);
         }
-        let found = self.look(&request, Some(now));
+        let found = self.look(&request, &locality, Some(now));
         Ok(Fetch {
             request,
+            locality,
             session: None,
             found,
         })
+    }
+
+    /// Records the partitions that consumers read from the follower that sends this request.
+    fn note_readers(&self, request: &ExtendedFetchRequest, now: Moment) {
+        let Some(replica) = &request.replica else {
+            return;
+        };
+        for topic in &request.with_readers {
+            for number in &topic.partitions {
+                let key = (topic.topic_id, *number);
+                if let Some(partition) = self.leaders.partitions.online_one(key) {
+                    partition.on_readers_at(replica.node_id, Some(now));
+                }
+            }
+        }
     }
 }
 
@@ -155,7 +201,7 @@ impl Fetch {
     pub fn look_again(&mut self, fetches: &Fetches<'_>) {
         self.found = match &mut self.session {
             Some(session) => session.look_again(fetches, &self.request),
-            None => fetches.look(&self.request, None),
+            None => fetches.look(&self.request, &self.locality, None),
         };
     }
 
@@ -185,12 +231,16 @@ impl Fetch {
     pub fn finish(mut self, sessions: &FetchSessions) -> Answer {
         if let Some(mut session) = self.session.take() {
             let is_full = self.found.bytes >= self.request.bytes_max as usize;
+            session.repeat_ends(&self.found.announced);
             session.keep_news(&mut self.found.topics, is_full);
             sessions.keep(session);
         }
         Answer {
             topics: self.found.topics,
             bytes: self.found.bytes,
+            follower_bytes: self.found.follower_bytes,
+            redirects: self.found.redirects,
+            locality: self.locality,
             files: self.found.files,
         }
     }

@@ -21,7 +21,7 @@ use highwater_coordination::backlog::Answered;
 use highwater_coordination::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp};
-use highwater_protocol::messages::{FetchPartitionResult, FetchRequest, FetchResponse};
+use highwater_protocol::messages::{ExtendedFetchRequest, FetchPartitionResult, FetchResponse};
 use tracing::{debug, error, warn};
 
 use crate::following::{Source, Standing};
@@ -96,7 +96,7 @@ pub struct Situation {
 #[derive(Debug)]
 pub enum Next {
     /// Send this request.
-    Fetch(FetchRequest, Sent),
+    Fetch(Box<ExtendedFetchRequest>, Sent),
     /// There is nothing to request for so many ms, unless other partitions are followed.
     Pause(u64),
 }
@@ -126,6 +126,8 @@ pub struct Applied {
     answer: Answered,
     /// The replica is not in sync, and has reached the high watermark of the answer.
     is_caught_up: bool,
+    /// The answer has moved the high watermark of the replica.
+    pub has_committed: bool,
     /// The outcome.
     pub outcome: Followed,
 }
@@ -175,7 +177,7 @@ impl Fetcher {
 
     fn send(draft: Draft, session: Option<Session>) -> Next {
         let (request, asked) = draft.into_parts();
-        Next::Fetch(request, Sent { asked, session })
+        Next::Fetch(Box::new(request), Sent { asked, session })
     }
 
     /// Whether the last request left out partitions because replicas that are not in sync may get no more
@@ -359,6 +361,11 @@ impl Fetcher {
 
     /// A request had no usable answer. Returns how long to wait before the next, in ms.
     pub fn on_failure(&mut self, random: u64) -> u64 {
+        if self.failures == 0 {
+            for (_, followed) in self.source.partitions() {
+                followed.partition.on_unanswered(self.source.leader());
+            }
+        }
         let wait = pause_ms(self.failures, random);
         self.failures = self.failures.saturating_add(1);
         wait
@@ -384,6 +391,7 @@ impl Received {
     /// Applies the answer to the replica.
     pub fn apply(&self, now: Timestamp) -> Applied {
         let Asked { partition, ask, .. } = &self.asked;
+        let committed = partition.high_watermark();
         let outcome = partition.on_followed(ask, &self.result, now);
         let end = partition.log().end();
         let is_caught_up = self.standing() != Standing::InSync
@@ -400,6 +408,7 @@ impl Received {
                 bytes: self.result.records.len() as u64,
             },
             is_caught_up,
+            has_committed: partition.high_watermark() > committed,
             outcome,
         }
     }

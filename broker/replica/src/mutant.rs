@@ -107,6 +107,12 @@ highwater_protocol::mutants! {
     TieredLogExpiresAlone,
     /// A leader delivers a queue's jobs by settings that may have been changed.
     OldSettingsUsed,
+    /// A follower serves consumers up to its log end.
+    FollowerServesLogEnd,
+    /// A follower serves consumers although no answer of its leader has confirmed its log.
+    FollowerServesBeforeAgreement,
+    /// A leader sends a consumer to a follower that has deleted the records, and that sends it back.
+    RedirectedBelowFollowerStart,
 }
 
 impl Mutant {
@@ -122,7 +128,7 @@ impl Mutant {
     /// - `MarkerInAnyEpoch`: a partition must change its leader twice while one marker is on its way.
     /// - `FillsMixed`: two leaders that have compacted to different offsets must fill one replica, one after the other.
     /// - `LostMarkerAwaited`: replicas must have forgotten a silent producer at different times.
-    pub const IN_SIMULATION: [Self; 9] = [
+    pub const IN_SIMULATION: [Self; 12] = [
         Self::GrowthNotFetched,
         Self::ProgressNotFetched,
         Self::LostReportForgotten,
@@ -132,5 +138,8 @@ impl Mutant {
         Self::MarkerRepeatedAtOnce,
         Self::OvertakenMarkerWritten,
         Self::StaleLogContinued,
+        Self::FollowerServesLogEnd,
+        Self::FollowerServesBeforeAgreement,
+        Self::RedirectedBelowFollowerStart,
     ];
 }

@@ -10,6 +10,7 @@
 //!
 //! - `follow` how a follower handles the answers of its leader
 //! - `lead` what a leader does for producers, followers and the controller
+//! - `readers` what leader and follower do for consumers that read from the follower
 //! - `tier` its pointer into the tier, and eviction; `resume` how a follower skips what the tier has
 //! - `traffic` counts of its appends
 //! - `transactions` what it does for transactions, and how far they let readers of committed records read
@@ -48,6 +49,7 @@ mod compaction_tests;
 mod duplicate_tests;
 mod follow;
 mod lead;
+mod readers;
 mod resume;
 #[cfg(test)]
 mod tests;
@@ -77,13 +79,14 @@ pub struct Partition {
     log: Arc<Log>,
     config: ArcSwap<ExtendedTopicConfig>,
     tier: tier::Tier,
+    readers: readers::Readers,
     transition: Mutex<()>,
     state: Mutex<State>,
     /// The high watermark, published for readers; written under the state's lock.
     high_watermark: AtomicU64,
     /// Requests that wait for the high watermark, the durable end or the role to change.
     progress: Progress,
-    /// Followers that wait for the log to grow.
+    /// Followers that wait for the log to grow, or for a commit if they serve consumers.
     appended: Progress,
     /// Where leaders announce that they propose other in-sync replicas.
     proposals: Arc<DirtyKeys>,
@@ -183,6 +186,7 @@ impl Partition {
             log,
             config: ArcSwap::new(opened.config),
             tier: tier::Tier::default(),
+            readers: readers::Readers::default(),
             transition: Mutex::new(()),
             state: Mutex::new(State {
                 role: Role::Idle,
@@ -260,6 +264,7 @@ impl Partition {
         }
         state.epoch = follow.epoch;
         state.give_up_role();
+        state.volume.begin(self.log.size_bytes(), self.log.end());
         state.role = Role::Follower(PartitionFollower::new(
             follow.leader,
             follow.epoch,
@@ -311,8 +316,8 @@ impl Partition {
             Role::Leader(leader) => {
                 leader.on_durable(end);
                 let high_watermark = leader.high_watermark();
+                self.publish_as(leader);
                 state.volume.on_committed(high_watermark);
-                self.publish(high_watermark);
             }
             Role::Follower(_) => {
                 if let Some(reports) = &state.reports {

@@ -1,13 +1,13 @@
 //! Counts the bytes of a partition that consumers can read, for long polls that wait for many bytes.
 //!
-//! A leader counts bytes when it appends them, and consumers can read them when they are committed. How many bytes
+//! A replica counts bytes when it appends them, and consumers can read them when they are committed. How many bytes
 //! lie below the high watermark is known only at offsets for which the count was stored: the log end, and one earlier log
 //! end. The number of readable bytes is therefore a lower bound. It lags by the records of one or two acknowledgement
 //! times, and is exact when all records are committed.
 
 use highwater_protocol::ids::Offset;
 
-/// The bytes that this broker has appended as the leader since its start.
+/// The bytes that this broker has appended since its start.
 #[derive(Debug, Default)]
 pub(crate) struct Volume {
     /// At least this many are readable.
@@ -18,7 +18,7 @@ pub(crate) struct Volume {
 }
 
 impl Volume {
-    /// This broker becomes leader with a log of `log_bytes`, an unknown part of which is not committed.
+    /// This broker takes a role with a log of `log_bytes`, an unknown part of which is not committed.
     pub(crate) fn begin(&mut self, log_bytes: u64, log_end: Offset) {
         self.last = (log_end, self.appended() + log_bytes);
         self.next = self.last;

@@ -8,10 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use highwater_coordination::locality::Locality;
 use highwater_protocol::codec::{ApiVersion, is_shared};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
-    FetchRequest, FetchResponse, FetchTopicResult, Isolation, QuotaLimit,
+    ExtendedFetchRequest, ExtendedFetchResponse, FetchRequest, FetchResponse, FetchTopicResult,
+    Isolation, QuotaLimit,
 };
 use highwater_replica::dirty_keys::DirtyKeys;
 use highwater_replica::fetch::{Fetch, Fetches};
@@ -54,7 +56,7 @@ const PARTITION_BYTES: usize = 512;
 /// The first version whose responses list aborted transactions.
 const ABORTED_FROM: ApiVersion = ApiVersion(2);
 
-impl Handle for FetchRequest {
+impl Handle for ExtendedFetchRequest {
     fn handle(self, mut call: Call<'_, Self>) -> Answer {
         call.reply.payers = call.peer.payers.clone();
         fetch(call.shared, call.peer, self, call.reply)
@@ -64,15 +66,21 @@ impl Handle for FetchRequest {
 fn fetch(
     shared: &Arc<Shared>,
     peer: &Peer,
-    mut request: FetchRequest,
-    reply: Reply<FetchRequest>,
+    mut request: ExtendedFetchRequest,
+    reply: Reply<ExtendedFetchRequest>,
 ) -> Answer {
     let mut wait = Wait::of(&request, peer);
     if wait.longest.is_zero() && !wait.is_for_follower {
         // Only for a load, and only until there is any record.
-        (request.wait_ms_max, request.bytes_min) = (1, request.bytes_min.min(1));
+        request.base.wait_ms_max = 1;
+        request.base.bytes_min = request.bytes_min.min(1);
     }
-    let mut fetch = match wait.fetches(shared).answer(request, lease::now()) {
+    let rack = request.rack.as_deref().filter(|_| !wait.is_for_follower);
+    let locality = locality(shared, peer, rack.unwrap_or_default());
+    let mut fetch = match wait
+        .fetches(shared)
+        .answer_from(request, locality, lease::now())
+    {
         Ok(fetch) => fetch,
         Err(refusal) => return Answer::Now(reply.refuse(shared, refusal)),
     };
@@ -111,6 +119,16 @@ fn fetch(
         bring_in(shared, fetch, wait.is_for_follower, had_lease, reply).await
     };
     Answer::Later(Box::pin(answer), held)
+}
+
+/// Where a consumer is that names this rack, which may be empty.
+pub(crate) fn locality(shared: &Shared, peer: &Peer, rack: &str) -> Locality {
+    let image = shared.metadata.published().load();
+    Locality::of(&image, shared.node_id, rack, |broker| {
+        // A client of Kafka knows only the brokers that have its listener, and asks the leader again about any other.
+        let has_listener = |name: &str| broker.listeners().iter().any(|one| one.name == name);
+        shared.config.follower_reads && peer.kafka_listener.as_deref().is_none_or(has_listener)
+    })
 }
 
 /// How a request waits for records.
@@ -291,7 +309,7 @@ async fn bring_in(
     mut fetch: Fetch,
     is_for_follower: bool,
     had_lease: bool,
-    reply: Reply<FetchRequest>,
+    reply: Reply<ExtendedFetchRequest>,
 ) -> Response {
     if !fetch.is_resident() {
         let work = tokio::task::spawn_blocking(move || {
@@ -315,7 +333,7 @@ fn respond(
     fetch: Fetch,
     is_for_follower: bool,
     had_lease: bool,
-    reply: Reply<FetchRequest>,
+    reply: Reply<ExtendedFetchRequest>,
 ) -> Response {
     let mut answer = fetch.finish(&shared.fetch_sessions);
     // Check the lease after reading, so that a broker that was suspended in between sends nothing stale.
@@ -323,6 +341,8 @@ fn respond(
     if !is_for_follower && !has_lease {
         fence(&mut answer.topics);
         answer.bytes = 0;
+        answer.follower_bytes = 0;
+        answer.redirects.clear();
     }
     let mut results = answer.topics.iter().flat_map(|topic| &topic.partitions);
     if !reply.has_version(ABORTED_FROM) && results.any(|result| !result.aborted.is_empty()) {
@@ -333,11 +353,13 @@ fn respond(
         true => shared.metrics.replication().sent(answer.bytes),
         false => shared.metrics.fetched(answer.bytes),
     }
+    shared.metrics.racks().fetched(&answer);
     reply.payers.charge(QuotaLimit::FetchBytes, answer.bytes);
-    let response = FetchResponse {
+    let mut response = ExtendedFetchResponse::from(FetchResponse {
         throttle_ms: reply.payers.throttle_ms(QuotaLimit::FetchBytes),
         topics: answer.topics,
-    };
+    });
+    response.redirects = answer.redirects;
     let records = response
         .topics
         .iter()

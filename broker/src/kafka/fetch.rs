@@ -1,6 +1,7 @@
 //! Fetch: reads record batches, which are not copied.
 
 mod in_session;
+mod read_replicas;
 
 use std::sync::Arc;
 
@@ -11,11 +12,12 @@ use highwater_kafka::messages::fetch::{
     PartitionData,
 };
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{LeaderEpoch, Offset};
+use highwater_protocol::ids::{LeaderEpoch, Offset, TopicId};
 use highwater_protocol::messages as m;
 use highwater_replica::refusal::Refusal;
 
-use super::cluster::Entrance;
+use self::read_replicas::ReadReplicas;
+use super::cluster::{Entrance, node_number};
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::{Plan, Topic, Use, by_topic};
 use super::{Call, Recipient, Translate, known, offset_number, throttle_time};
@@ -62,7 +64,15 @@ impl Translate for FetchRequest {
         if plan.has_unknown() {
             limits.wait_ms_max = 0;
         }
-        read(call.shared, call.peer, call.to, limits, plan, None)
+        read(
+            call.shared,
+            call.peer,
+            call.to,
+            limits,
+            self.rack_id,
+            plan,
+            None,
+        )
     }
 }
 
@@ -82,6 +92,7 @@ fn read(
     peer: &mut Peer,
     to: Recipient,
     limits: Limits,
+    rack: String,
     plan: Plan<Asked>,
     session: Option<Box<Session>>,
 ) -> Answer {
@@ -99,14 +110,20 @@ fn read(
             },
         ),
     };
+    let has_rack = !rack.is_empty();
+    let mut request = m::ExtendedFetchRequest::from(request);
+    request.rack = has_rack.then_some(rack);
     let held = plan.bytes();
     let entrance = Entrance::of(peer);
     translated(shared, peer, held, request, move |shared, result| {
+        let redirects = result.iter().flat_map(|found| &found.redirects);
+        let replicas = has_rack.then(|| ReadReplicas::new(shared, redirects));
+        let result = result.map(|found| found.base);
         let mut response = FetchResponse {
             throttle_time_ms: throttle_time(
                 result.as_ref().map_or(0, |response| response.throttle_ms),
             ),
-            responses: translate(to, plan, limits.isolation, result),
+            responses: translate(to, plan, limits.isolation, replicas.as_ref(), result),
             ..FetchResponse::default()
         };
         if let Some(mut session) = session {
@@ -155,18 +172,29 @@ fn translate(
     to: Recipient,
     plan: Plan<Asked>,
     isolation: m::Isolation,
+    replicas: Option<&ReadReplicas>,
     result: Result<m::FetchResponse, Refusal>,
 ) -> Vec<FetchableTopicResponse> {
+    let with_ids = |topic: m::FetchTopicResult| {
+        let ids = std::iter::repeat(topic.topic_id);
+        ids.zip(topic.partitions).collect::<Vec<_>>()
+    };
     plan.respond(
-        by_topic(result.map(|found| found.topics), |topic| topic.partitions),
-        |partition_index, _, result: Result<m::FetchPartitionResult, ErrorCode>| {
-            let result = match result {
+        by_topic(result.map(|found| found.topics), with_ids),
+        |partition_index, asked, result: Result<(TopicId, m::FetchPartitionResult), ErrorCode>| {
+            let preferred = match (replicas, &result) {
+                (Some(replicas), Ok((id, result))) => replicas.preferred(*id, &asked, result),
+                _ => None,
+            };
+            let preferred_read_replica = preferred.map_or(-1, node_number);
+            let result = match result.map(|(_, result)| result) {
                 Ok(result) if result.error == ErrorCode::None => result,
                 Ok(m::FetchPartitionResult { error, .. }) | Err(error) => {
                     return PartitionData {
                         partition_index,
                         error_code: to.code::<FetchRequest>(error),
                         high_watermark: -1,
+                        preferred_read_replica,
                         records: Some(bytes::Bytes::new()),
                         ..PartitionData::default()
                     };
@@ -189,6 +217,7 @@ fn translate(
                 last_stable_offset: offset_number(result.last_stable),
                 log_start_offset: offset_number(result.log_start),
                 aborted_transactions: (isolation == m::Isolation::ReadCommitted).then(aborted),
+                preferred_read_replica,
                 records: Some(result.records),
                 ..PartitionData::default()
             }

@@ -2,9 +2,11 @@
 
 use bytes::Bytes;
 
-use crate::codec::{wire_enum, wire_struct};
+use crate::codec::{extended_struct, wire_enum, wire_struct};
 use crate::error_code::ErrorCode;
 use crate::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, ProducerId, TopicId};
+
+use super::PartitionsOfTopic;
 
 wire_enum! {
     /// The records that a consumer can read.
@@ -16,7 +18,7 @@ wire_enum! {
     }
 }
 
-wire_struct! {
+extended_struct! {
     /// Reads from any number of partitions.
     pub struct FetchRequest {
         /// Set by followers, which read up to the log end. Consumers omit it.
@@ -31,6 +33,13 @@ wire_struct! {
         pub isolation: Isolation;
         /// One element for each topic.
         pub topics: Vec<FetchTopic>;
+    }
+
+    pub extension ExtendedFetchRequest {
+        /// For consumers: their rack. A leader in another rack may send them to a follower in this one.
+        pub rack: Option<String>, since 3;
+        /// For followers: the partitions of this request that consumers read from them.
+        pub with_readers: Vec<PartitionsOfTopic>, since 3;
     }
 }
 
@@ -89,13 +98,30 @@ wire_struct! {
     }
 }
 
-wire_struct! {
+extended_struct! {
     /// The records.
     pub struct FetchResponse {
         /// Time for which the client should pause before the next request, in ms.
         pub throttle_ms: u32;
         /// In the order of the request.
         pub topics: Vec<FetchTopicResult>;
+    }
+
+    pub extension ExtendedFetchResponse {
+        /// The partitions that the consumer should read from a follower. Their results have no records and no error.
+        pub redirects: Vec<FetchRedirect>, since 3;
+    }
+}
+
+wire_struct! {
+    /// Sends a consumer to a follower in its rack.
+    pub struct FetchRedirect {
+        /// The topic.
+        pub topic_id: TopicId;
+        /// The partition.
+        pub partition: PartitionId;
+        /// The follower.
+        pub node_id: NodeId;
     }
 }
 

@@ -23,6 +23,13 @@ pub(super) struct Follower {
     mark: Option<(Offset, Moment)>,
     /// The start of the follower's log, as it reported in this leader epoch.
     pub(super) log_start: Offset,
+    /// The highest start that it has reported for its log. A fetch session repeats an old start after a report has named a
+    /// later one, and consumers must not be sent there for the records in between.
+    pub(super) readable_start: Offset,
+    /// Until then it counts as serving consumers.
+    pub(super) readers_until: Moment,
+    /// The last high watermark that has ended the wait of one of its fetches.
+    pub(super) announced: Option<Offset>,
 }
 
 /// The progress that a follower's last fetch reported.
@@ -46,6 +53,9 @@ impl Follower {
             last_caught_up,
             mark: None,
             log_start: Offset::ZERO,
+            readable_start: Offset::ZERO,
+            readers_until: Moment::default(),
+            announced: None,
         }
     }
 
@@ -118,6 +128,8 @@ impl Follower {
         });
         if is_another {
             self.log_start = Offset::ZERO;
+            self.readable_start = Offset::ZERO;
+            self.announced = None;
             self.last_caught_up = None;
             self.mark = None;
         } else if let Some(before) = self.progress {

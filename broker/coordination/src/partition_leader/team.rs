@@ -40,7 +40,7 @@ impl PartitionLeader {
             || condition < self.team_condition()
     }
 
-    fn condition_of(&self, node: NodeId) -> Condition {
+    pub(super) fn condition_of(&self, node: NodeId) -> Condition {
         let condition = self.conditions.troubled.get(&node);
         condition.copied().unwrap_or(Condition::Sound)
     }

@@ -6,18 +6,20 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_coordination::locality::Locality;
 use highwater_coordination::moment::Moment;
 use highwater_coordination::partition_leader::{FetchAnswer, FetchRefusal, FollowerFetch};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{
-    AbortedBatches, FetchPartition, FetchPartitionResult, FetchReplica, FetchRequest,
-    FetchTopicResult, Isolation,
+    AbortedBatches, FetchPartition, FetchPartitionResult, FetchRedirect, FetchReplica,
+    FetchRequest, FetchTopicResult, Isolation,
 };
 use highwater_protocol::record_batch::BatchError;
 use highwater_storage::{DamageKind, FileRange, ReadError, ReadSlice};
 
 use super::Fetches;
+use super::route::{Route, back_to_leader};
 use super::tier::Offer;
 use crate::key::Key;
 use crate::mutant::{Mutant, is_on};
@@ -46,8 +48,13 @@ pub(super) struct Found {
     pub(super) files: Vec<FileRange>,
     /// Bytes of records and lists of aborted transactions, including records that are not in memory yet.
     pub(super) bytes: usize,
-    /// The answer must not wait: it has an error, a diverging log or a slice that cannot grow, or no partition will bring
-    /// more.
+    /// See [`super::Answer::follower_bytes`].
+    pub(super) follower_bytes: usize,
+    pub(super) redirects: Vec<FetchRedirect>,
+    /// The partitions whose high watermarks a follower needs at once, for its consumers.
+    pub(super) announced: Vec<Key>,
+    /// The answer must not wait: it has an error, a redirect, an announcement, a diverging log or a slice that cannot grow, or no
+    /// partition will bring more.
     pub(super) is_final: bool,
 }
 
@@ -60,6 +67,7 @@ pub(super) struct Cold {
     place: (usize, usize),
     /// See [`Bounds::checks_batches`].
     checks_batches: bool,
+    is_at_follower: bool,
 }
 
 /// The limits of a read.
@@ -72,6 +80,8 @@ pub(super) struct Bounds {
     /// The reader is a consumer of Highwater's own protocol, which verifies each checksum and can skip a batch that fails. So it
     /// gets such a batch from a log that has no other copy, and would otherwise never get past it.
     checks_batches: bool,
+    /// The reader is a consumer, and this broker is a follower.
+    is_at_follower: bool,
     /// How often the read may begin again behind batches without records.
     skips: u32,
     /// How many more bytes fit into the answer.
@@ -99,14 +109,19 @@ impl Bounds {
 impl Fetches<'_> {
     /// Reads all partitions of a request once. `seen` is the time of a follower's progress, `None` if it was
     /// recorded before.
-    pub(super) fn look(&self, request: &FetchRequest, seen: Option<Moment>) -> Found {
+    pub(super) fn look(
+        &self,
+        request: &FetchRequest,
+        locality: &Locality,
+        seen: Option<Moment>,
+    ) -> Found {
         let mut found = Found {
             topics: Vec::with_capacity(request.topics.len()),
             ..Found::default()
         };
         for topic in &request.topics {
             let partitions = topic.partitions.iter().map(|asked| (asked, seen));
-            found.read_topic(self, request, topic.topic_id, partitions);
+            found.read_topic(self, request, locality, topic.topic_id, partitions);
         }
         found.is_final |= found.partitions.is_empty();
         found
@@ -120,6 +135,7 @@ impl Found {
         &mut self,
         fetches: &Fetches<'_>,
         request: &FetchRequest,
+        locality: &Locality,
         topic_id: TopicId,
         partitions: impl Iterator<Item = (&'a FetchPartition, Option<Moment>)>,
     ) {
@@ -129,7 +145,9 @@ impl Found {
             let place = (self.topics.len(), results.len());
             let left = (request.bytes_max as usize).saturating_sub(self.bytes);
             let read = match &request.replica {
-                None => self.read(fetches, key, (asked, request.isolation), left, place),
+                None => fetches.route(key, asked, locality).and_then(|routed| {
+                    self.read(fetches, routed, (asked, request.isolation), left, place)
+                }),
                 Some(replica) => {
                     let fetch = ByFollower::new(request, replica, asked, seen, left);
                     self.read_for_follower(fetches, key, &fetch, place)
@@ -149,29 +167,39 @@ impl Found {
     fn read(
         &mut self,
         fetches: &Fetches<'_>,
-        key: Key,
+        (partition, route): (Arc<Partition>, Route),
         (asked, isolation): (&FetchPartition, Isolation),
         left: usize,
         place: (usize, usize),
     ) -> Result<FetchPartitionResult, Refusal> {
-        let partition = fetches.leaders.find(key, asked.leader_epoch)?;
-        // A committed offset may be beyond the part that is restored so far, and the consumer would reset it.
-        partition.check_live(ErrorCode::OffsetNotAvailable)?;
         let high_watermark = partition.high_watermark();
         let last_stable = partition.log().last_stable(high_watermark);
         let log_start = partition.log_start();
         let mut result = without_records(asked.partition, high_watermark, last_stable, log_start);
+        if let Route::Redirect(node_id) = route {
+            self.redirects.push(FetchRedirect {
+                topic_id: partition.topic_id(),
+                partition: asked.partition,
+                node_id,
+            });
+            self.is_final = true;
+            return Ok(result);
+        }
+        let is_at_follower = route == Route::Follower;
         let is_committed =
             isolation == Isolation::ReadCommitted && !is_on(Mutant::OpenTransactionReadable);
         let bounds = Bounds {
             offset: asked.offset,
             end: if is_committed {
                 last_stable
+            } else if is_at_follower && is_on(Mutant::FollowerServesLogEnd) {
+                partition.log().end()
             } else {
                 high_watermark
             },
             is_committed,
-            checks_batches: fetches.is_for_own_consumer(),
+            checks_batches: fetches.is_for_own_consumer() && !is_at_follower,
+            is_at_follower,
             skips: if fetches.skips_empty_batches {
                 SKIPS_MAX
             } else {
@@ -182,14 +210,12 @@ impl Found {
         };
         let out_of_range = |requested| {
             let (start, end) = (partition.log_start(), partition.log().end());
-            read_refusal(
-                &partition,
-                &ReadError::OutOfRange {
-                    requested,
-                    start,
-                    end,
-                },
-            )
+            let error = ReadError::OutOfRange {
+                requested,
+                start,
+                end,
+            };
+            unreadable(&partition, &error, is_at_follower)
         };
         let mut next = Some(bounds).filter(|bounds| self.has_room(bounds));
         while let Some(bounds) = next {
@@ -200,13 +226,15 @@ impl Found {
             next = match self.read_records(&partition, bounds, place, &mut result) {
                 Ok(next) => next,
                 // Decided after the read, which an eviction may have overtaken.
-                Err(ReadError::OutOfRange { .. }) if partition.is_evicted(bounds.offset) => {
+                Err(ReadError::OutOfRange { .. })
+                    if !is_at_follower && partition.is_evicted(bounds.offset) =>
+                {
                     self.read_tier(fetches, &partition, bounds, &mut result)
                 }
                 Err(ReadError::OutOfRange { requested, .. }) => {
                     return Err(out_of_range(requested));
                 }
-                Err(error) => return Err(read_refusal(&partition, &error)),
+                Err(error) => return Err(unreadable(&partition, &error, is_at_follower)),
             };
         }
         self.partitions.push(partition);
@@ -239,7 +267,11 @@ impl Found {
         if let Some(after) = bounds.skipping(slice.empty_until) {
             return Ok(Some(after));
         }
-        self.bytes += slice.records.len() + aborted.len() * size_of::<AbortedBatches>();
+        let bytes = slice.records.len() + aborted.len() * size_of::<AbortedBatches>();
+        self.bytes += bytes;
+        if bounds.is_at_follower {
+            self.follower_bytes += bytes;
+        }
         let aborted = aborted.iter().map(|one| AbortedBatches {
             producer_id: one.producer,
             first_offset: one.first,
@@ -258,6 +290,7 @@ impl Found {
                 slice,
                 place,
                 checks_batches: bounds.checks_batches,
+                is_at_follower: bounds.is_at_follower,
             });
         }
         Ok(None)
@@ -287,12 +320,21 @@ impl Found {
                     result.records = cold.slice.records;
                 }
                 Err(error) => {
-                    let refusal = read_refusal(&cold.partition, &error);
+                    let refusal = unreadable(&cold.partition, &error, cold.is_at_follower);
                     result.error = refusal.code;
                     result.message = Some(refusal.message);
                 }
             }
         }
+    }
+}
+
+/// The refusal for a read that has failed. What a follower cannot read, the leader may still have.
+fn unreadable(partition: &Partition, error: &ReadError, is_at_follower: bool) -> Refusal {
+    let refusal = read_refusal(partition, error);
+    match is_at_follower {
+        true => back_to_leader(&refusal.message),
+        false => refusal,
     }
 }
 
@@ -415,11 +457,18 @@ impl Found {
                     self.is_final |= start < result.log_start.min(result.high_watermark);
                 }
                 if let Some(left) = fetch.left {
+                    if found.has_readers
+                        && partition.announce(reported.follower, found.high_watermark)
+                    {
+                        self.announced.push(key);
+                        self.is_final = true;
+                    }
                     let bounds = Bounds {
                         offset: asked.offset,
                         end: found.log_end,
                         is_committed: false,
                         checks_batches: false,
+                        is_at_follower: false,
                         skips: 0,
                         left,
                         bytes_max: asked.bytes_max,

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
+use highwater_coordination::locality::Locality;
 use highwater_coordination::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
@@ -210,6 +211,7 @@ impl Session {
         });
         let mut fetch = Fetch {
             request,
+            locality: Locality::Unknown,
             session: None,
             found,
         };
@@ -285,7 +287,7 @@ impl Session {
                 let entry = self.entries.get(key)?;
                 Some((&entry.asked, seen(key)))
             });
-            found.read_topic(fetches, request, keys[0].0, asked);
+            found.read_topic(fetches, request, &Locality::Unknown, keys[0].0, asked);
         }
         found
     }
@@ -314,6 +316,16 @@ impl Session {
         kept.extend(found.cold_keys());
         self.examined.order.retain(|key| kept.contains(key));
         self.examined.known = self.examined.order.iter().copied().collect();
+    }
+
+    /// Keeps these partitions in the answer even without news: a follower serves consumers only after an answer that agrees
+    /// with its log, and the last one may have had the same ends without agreeing.
+    pub(super) fn repeat_ends(&mut self, keys: &[Key]) {
+        for key in keys {
+            if let Some(entry) = self.entries.get_mut(key) {
+                entry.sent = None;
+            }
+        }
     }
 
     /// Keeps only the results that the follower does not know yet. `is_full`: the answer had no room for more

@@ -79,7 +79,7 @@ impl Pair {
     fn plan(&mut self) -> (FetchRequest, Sent) {
         self.rounds += 1;
         match self.fetcher.next(&self.situation()) {
-            Next::Fetch(request, sent) => (request, sent),
+            Next::Fetch(request, sent) => (request.base, sent),
             Next::Pause(millis) => panic!("nothing to fetch for {millis} ms"),
         }
     }
@@ -189,7 +189,7 @@ fn time_to_catch_up(growth: usize) -> (u64, u64) {
             let Next::Fetch(request, sent) = pair.fetcher.next(&situation) else {
                 break;
             };
-            let response = pair.answer(request).unwrap();
+            let response = pair.answer(request.base).unwrap();
             let received = pair.fetcher.on_answer(sent, response).unwrap();
             let stamp = Timestamp::from_millis(2);
             let applied: Vec<_> = received.iter().map(|one| one.apply(stamp)).collect();
@@ -238,7 +238,7 @@ fn a_new_replica_still_detects_its_growing_lag_while_the_reassignment_throttle_b
         let Next::Fetch(look, sent) = pair.fetcher.next(&used_up) else {
             panic!("the replica does not ask for the high watermark");
         };
-        let response = pair.answer(look).unwrap();
+        let response = pair.answer(look.base).unwrap();
         let received = pair.fetcher.on_answer(sent, response).unwrap();
         let applied = [received[0].apply(Timestamp::from_millis(2))];
         pair.fetcher.on_applied(&applied, used_up.now, 0);
@@ -395,7 +395,7 @@ fn an_incremental_fetch_does_not_make_the_leader_forget_how_far_a_follower_has_c
     assert!(pair.follower.compact(Timestamp::from_millis(5)));
     let keys = pair.source.reports().take();
     let report = pair.source.report(&keys, &pair.situation()).unwrap();
-    pair.answer(report).unwrap();
+    pair.answer(report.base).unwrap();
     assert_eq!(clean_end(&pair), Some(Offset::new(3)));
 
     let (request, _sent) = pair.plan();
@@ -471,7 +471,7 @@ fn a_recreated_empty_replica_on_a_full_disk_stays_out_of_the_isr() {
     let Next::Fetch(report, _) = pair.fetcher.next(&full_disk) else {
         panic!("a follower reports while its disk is full");
     };
-    pair.answer(report).unwrap();
+    pair.answer(report.base).unwrap();
     assert_eq!(pair.known_end(), Some(Offset::ZERO));
     assert!(pair.leader.partition.take_proposal().is_none());
 }

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use highwater_coordination::partition_follower::Ask;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{
-    FetchPartition, FetchPartitionResult, FetchReplica, FetchRequest, FetchResponse, FetchSession,
-    FetchTopic, Isolation,
+    ExtendedFetchRequest, FetchPartition, FetchPartitionResult, FetchReplica, FetchRequest,
+    FetchResponse, FetchSession, FetchTopic, Isolation,
 };
 
 use super::{Received, Situation};
+use crate::by_topic;
 use crate::following::Standing;
 use crate::key::Key;
 use crate::partition::Partition;
@@ -34,6 +35,8 @@ pub(super) struct Asked {
 pub(super) struct Draft {
     request: FetchRequest,
     asked: Vec<Asked>,
+    /// The requested partitions that consumers read from this broker.
+    with_readers: Vec<Key>,
 }
 
 impl Draft {
@@ -53,6 +56,7 @@ impl Draft {
                 topics: Vec::new(),
             },
             asked: Vec::new(),
+            with_readers: Vec::new(),
         }
     }
 
@@ -90,6 +94,9 @@ impl Draft {
                 partitions: vec![entry],
             }),
         }
+        if asked.partition.has_readers() {
+            self.with_readers.push((topic_id, partition));
+        }
         self.asked.push(asked);
     }
 
@@ -113,8 +120,10 @@ impl Draft {
             .all(|asked| asked.standing == Standing::InSync)
     }
 
-    pub(super) fn into_parts(self) -> (FetchRequest, Vec<Asked>) {
-        (self.request, self.asked)
+    pub(super) fn into_parts(self) -> (ExtendedFetchRequest, Vec<Asked>) {
+        let mut request = ExtendedFetchRequest::from(self.request);
+        request.with_readers = by_topic::partitions(self.with_readers);
+        (request, self.asked)
     }
 }
 

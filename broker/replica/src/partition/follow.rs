@@ -283,10 +283,13 @@ impl Partition {
         if lacks_marker {
             return Ok(false);
         }
-        self.on_follower(|follower| follower.on_appended(end));
         if !result.records.is_empty() {
-            self.state.lock().traffic.replicated_bytes += result.records.len() as u64;
+            let bytes = result.records.len() as u64;
+            let mut state = self.state.lock();
+            state.traffic.replicated_bytes += bytes;
+            state.volume.on_appended(bytes, end);
         }
+        self.on_follower(|follower| follower.on_appended(end));
         if !result.records.is_empty() && self.log.options().durability == Durability::Synced {
             self.log.request_durable();
         }
@@ -301,9 +304,15 @@ impl Partition {
     /// role cannot have changed since the answer was found to be current.
     pub(super) fn on_follower(&self, change: impl FnOnce(&mut PartitionFollower)) {
         let mut state = self.state.lock();
-        if let Role::Follower(follower) = &mut state.role {
-            change(follower);
-            self.publish(follower.high_watermark());
+        let Role::Follower(follower) = &mut state.role else {
+            return;
+        };
+        change(follower);
+        let high_watermark = follower.high_watermark();
+        state.volume.on_committed(high_watermark);
+        if self.publish(high_watermark) && self.readers.on_commit() {
+            drop(state);
+            self.grown();
         }
     }
 }

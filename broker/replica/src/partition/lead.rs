@@ -96,6 +96,8 @@ pub struct ForFollower {
     pub log_end: Offset,
     /// How far all replicas have compacted their logs; `None` if the topic is not compacted and never was.
     pub settled_end: Option<Offset>,
+    /// Consumers read from the follower.
+    pub has_readers: bool,
 }
 
 /// Why a follower's fetch is refused.
@@ -465,6 +467,12 @@ impl Partition {
             leader.check_fetch(fetch, log_start, epoch_end)
         };
         let answer = answer.map_err(FollowerRefusal::Fetch)?;
+        if let Some(start) = follower_start
+            && is_new
+            && answer == FetchAnswer::Records
+        {
+            leader.on_readable_start(fetch.follower, start);
+        }
         let compacts = self.config().cleanup_policy.compacts();
         if compacts {
             self.settle(leader);
@@ -479,6 +487,7 @@ impl Partition {
             answer,
             log_end: self.log.end(),
             settled_end,
+            has_readers: leader.has_readers_at(fetch.follower),
         };
         if is_new && self.after_leader_event(state) {
             self.grown();
@@ -554,8 +563,8 @@ impl Partition {
         };
         let high_watermark = leader.high_watermark();
         let proposes = leader.has_proposal();
+        let moved = self.publish_as(leader);
         state.volume.on_committed(high_watermark);
-        let moved = self.publish(high_watermark);
         drop(state);
         if proposes {
             self.proposals.mark(self.key());

@@ -78,14 +78,14 @@ fn unread(partition: PartitionId, refusal: &Refusal) -> m::FetchPartitionResult 
     }
 }
 
-impl Guarded for m::FetchRequest {
-    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::FetchResponse> {
+impl Guarded for m::ExtendedFetchRequest {
+    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::ExtendedFetchResponse> {
         if let Some(replica) = &self.replica {
             return rights.check_node(Some(replica.node_id)).map(|()| None);
         }
         let refused = sift(
             rights,
-            &mut self.topics,
+            &mut self.base.topics,
             |topic| rights.check_topic(Read, topic.topic_id),
             |topic, refusal| {
                 let partitions = topic
@@ -99,21 +99,23 @@ impl Guarded for m::FetchRequest {
             },
         );
         if !refused.is_empty() {
-            self.wait_ms_max = 0;
+            self.base.wait_ms_max = 0;
         }
         let checked_at = rights.index();
         Ok(Some(Box::new(move |rights, response| {
             // A fetch can wait for minutes. A caller that has lost the right meanwhile gets no records.
             if rights.index() != checked_at && !is_on(Mutant::WaitingFetchKeepsRight) {
-                for topic in &mut response.topics {
+                for topic in &mut response.base.topics {
                     if let Err(refusal) = rights.check_topic(Read, topic.topic_id) {
+                        let redirects = &mut response.redirects;
+                        redirects.retain(|redirect| redirect.topic_id != topic.topic_id);
                         for result in &mut topic.partitions {
                             *result = unread(result.partition, &refusal);
                         }
                     }
                 }
             }
-            refused.merge(&mut response.topics);
+            refused.merge(&mut response.base.topics);
         })))
     }
 }

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::{Limits, asked, read};
 use crate::access::Rights;
-use crate::api::{Answer, Peer, Response, pause};
+use crate::api::{Answer, Peer, Response, locality, pause};
 use crate::cluster::lease;
 use crate::kafka::partitions::{Plan, Topic, Use};
 use crate::kafka::{Call, Recipient};
@@ -85,6 +85,7 @@ pub(super) fn answer(
     limits: Limits,
     mut session: Box<Session>,
 ) -> Answer {
+    let rack = request.rack_id.clone();
     update(&mut session, request, &call, limits);
     if !call.shared.kafka_sessions.resize(&session) {
         return match session.size().partitions {
@@ -93,15 +94,15 @@ pub(super) fn answer(
         };
     }
     if is_due(call.shared, call.peer.connection, &mut session, limits) || limits.wait_ms_max == 0 {
-        return read_pending(call.shared, call.peer, call.to, limits, session);
+        return read_pending(call.shared, call.peer, call.to, limits, rack, session);
     }
-    let held = session.size().bytes;
+    let held = session.size().bytes + rack.len();
     let hurried = Arc::clone(&call.peer.waiting_fetches);
     let (shared, to) = (Arc::clone(call.shared), call.to);
     let mut peer = call.peer.for_one_request();
     let answer = async move {
         wait(&shared, peer.connection, &mut session, limits, &hurried).await;
-        let answer = read_pending(&shared, &mut peer, to, limits, session);
+        let answer = read_pending(&shared, &mut peer, to, limits, rack, session);
         match answer {
             Answer::Now(response) | Answer::Last(response) => response,
             Answer::Later(response, _) => response.await,
@@ -123,6 +124,7 @@ fn update(session: &mut Session, request: FetchRequest, call: &Call<'_>, limits:
         rules: call.shared.quorum.applied().index,
         caller: Arc::clone(&call.origin.caller),
         isolation: limits.isolation,
+        locality: locality(call.shared, call.peer, &request.rack_id),
     };
     let (image, rights) = (call.shared.metadata.image(), call.rights());
     let readable = |topic: &TopicRef| topic_of(topic).find_readable(&image, &rights);
@@ -182,6 +184,7 @@ fn read_pending(
     peer: &mut Peer,
     to: Recipient,
     limits: Limits,
+    rack: String,
     mut session: Box<Session>,
 ) -> Answer {
     // The client has to hear of every partition that another broker may lead it by now.
@@ -200,5 +203,5 @@ fn read_pending(
         bytes_min: 0,
         ..limits
     };
-    read(shared, peer, to, limits, plan, Some(session))
+    read(shared, peer, to, limits, rack, plan, Some(session))
 }

@@ -105,7 +105,7 @@ impl Task<'_> {
             deps.counters.falling_behind(before, falling_behind);
         }
         let (request, sent) = match next {
-            Next::Fetch(request, sent) => (request, sent),
+            Next::Fetch(request, sent) => (*request, sent),
             Next::Pause(millis) => return Some(Duration::from_millis(millis)),
         };
         let began = Instant::now();
@@ -123,7 +123,7 @@ impl Task<'_> {
             () = outdated => return Some(GATHER),
         };
         let received = match answer {
-            Ok(response) => self.fetcher.on_answer(sent, response),
+            Ok(response) => self.fetcher.on_answer(sent, response.base),
             Err(error) => {
                 debug!(leader = %self.source.leader(), %error, "fetch from leader failed");
                 None
@@ -142,7 +142,8 @@ impl Task<'_> {
             return Some(DISK_FULL);
         }
         let rest = EMPTY_ROUND_MIN.checked_sub(began.elapsed());
-        rest.filter(|_| !is_due)
+        // A follower with consumers gets an answer for each commit, and the next records must not wait because of it.
+        rest.filter(|_| !is_due && !applied.iter().any(|one| one.has_committed))
     }
 
     /// The bytes that the throttles of moves allow now, and the time until they allow more, in ms.
@@ -247,7 +248,7 @@ pub(super) async fn report(shared: Arc<Shared>, source: Arc<Source>) {
         tokio::select! {
             () = shared.stop.cancelled() => return,
             answer = call => {
-                source.on_reported(&keys, answer.as_ref().ok());
+                source.on_reported(&keys, answer.as_deref().ok());
                 if let Err(error) = answer {
                     debug!(leader = %source.leader(), %error, "report to leader failed");
                     tokio::time::sleep(REPORT_PAUSE).await;

@@ -10,7 +10,7 @@ use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, Offset};
-use highwater_protocol::messages::{Acks, FetchRequest, FetchResponse};
+use highwater_protocol::messages::{Acks, ExtendedFetchResponse, FetchRequest, FetchResponse};
 use highwater_replica::following::Standing;
 use highwater_replica::partition::Acknowledgement;
 use highwater_replica::refusal::Refusal;
@@ -45,7 +45,12 @@ impl Network {
         let network = Arc::clone(self);
         Arc::new(move |node, request, _| {
             let network = Arc::clone(&network);
-            Box::pin(async move { network.fetch(node, request).await })
+            Box::pin(async move {
+                network
+                    .fetch(node, request.base)
+                    .await
+                    .map(ExtendedFetchResponse::from)
+            })
         })
     }
 

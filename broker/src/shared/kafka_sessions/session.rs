@@ -7,14 +7,14 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
 
+use highwater_coordination::locality::Locality;
 use highwater_coordination::moment::Moment;
 use highwater_kafka::error::codes::NONE;
 use highwater_kafka::messages::fetch::FetchableTopicResponse;
-use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use highwater_protocol::messages as m;
 use highwater_replica::dirty_keys::DirtyKeys;
-use highwater_replica::fetch::Fetches;
+use highwater_replica::fetch::{Fetches, Route};
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
 use highwater_replica::progress::Watch;
@@ -86,6 +86,7 @@ pub(crate) struct Circumstances {
     pub(crate) rules: u64,
     pub(crate) caller: Arc<Caller>,
     pub(crate) isolation: m::Isolation,
+    pub(crate) locality: Locality,
 }
 
 /// The broker's side of a session.
@@ -135,11 +136,18 @@ impl Entry {
         (self.key, self.sent, self.watched) = (key, None, None);
     }
 
-    /// The partition, whose progress is marked from now on. `None`: reading it gives an error.
-    fn watch(&mut self, fetches: &Fetches<'_>, marks: &Arc<DirtyKeys>) -> Option<Arc<Partition>> {
-        let found = fetches.leaders.find(self.key?, self.asked.leader_epoch);
-        let partition = found.ok()?;
-        partition.check_live(ErrorCode::OffsetNotAvailable).ok()?;
+    /// The partition, whose progress is marked from now on. `None`: reading it gives an error or a redirect.
+    fn watch(
+        &mut self,
+        fetches: &Fetches<'_>,
+        locality: &Locality,
+        marks: &Arc<DirtyKeys>,
+    ) -> Option<Arc<Partition>> {
+        let key = self.key?;
+        let (partition, route) = fetches.route(key, &self.asked.of(key.1), locality).ok()?;
+        if matches!(route, Route::Redirect(_)) {
+            return None;
+        }
         // The replica may have been opened anew.
         self.watched
             .take_if(|(known, _)| known.as_ptr() != Arc::as_ptr(&partition));
@@ -264,7 +272,7 @@ impl Session {
         }
     }
 
-    /// Brings the pending partitions up to date. Returns whether they have `bytes_min` bytes or an error for the client.
+    /// Brings the pending partitions up to date. Returns whether they have `bytes_min` bytes, an error or a redirect.
     pub(crate) fn is_due(
         &mut self,
         fetches: &Fetches<'_>,
@@ -274,12 +282,16 @@ impl Session {
     ) -> bool {
         // Take the marks before looking: later progress marks the partition again.
         self.take_marks();
+        let locality = match &self.reviewed {
+            Some((_, circumstances)) => circumstances.locality.clone(),
+            None => Locality::Unknown,
+        };
         let (mut is_due, mut unread) = (bytes_min == 0, Vec::new());
         self.pending.retain(|_, place| {
             let Some(entry) = self.entries.get_mut(&*place) else {
                 return false;
             };
-            let Some(partition) = entry.watch(fetches, &self.marks) else {
+            let Some(partition) = entry.watch(fetches, &locality, &self.marks) else {
                 is_due = true;
                 return true;
             };
@@ -309,7 +321,7 @@ impl Session {
         if is_due || unread.is_empty() {
             return is_due;
         }
-        match fetches.answer(trial(&unread, isolation, bytes_min), now) {
+        match fetches.answer_from(trial(&unread, isolation, bytes_min).into(), locality, now) {
             Ok(fetch) if !fetch.is_enough() => {
                 self.doze(&unread, isolation, fetch.missing_bytes());
                 false
@@ -350,7 +362,7 @@ impl Session {
         topics
     }
 
-    /// Keeps those results for [`Self::pending`] that have records, an error, or offsets that the client does not know.
+    /// Keeps those results for [`Self::pending`] that have records, an error, a redirect, or offsets that the client does not know.
     pub(crate) fn keep_news(&mut self, topics: &mut Vec<FetchableTopicResponse>) {
         let mut places = std::mem::take(&mut self.pending).into_values();
         topics.retain_mut(|topic| {
@@ -368,7 +380,8 @@ impl Session {
                 }
                 // Only the next request tells whether the client has taken the records.
                 self.pending.insert(entry.turn, place);
-                let ends = (result.error_code == NONE).then_some([
+                let is_served = result.error_code == NONE && result.preferred_read_replica < 0;
+                let ends = is_served.then_some([
                     result.high_watermark,
                     result.last_stable_offset,
                     result.log_start_offset,

@@ -1,0 +1,93 @@
+//! Decides which replica serves a consumer (KIP-392).
+//!
+//! A follower refuses only with `NotLeader`. Clients reset their offsets at `OffsetOutOfRange`, and a follower cannot know whether
+//! the leader has the records that it lacks.
+
+use std::sync::Arc;
+
+use highwater_coordination::cluster_image::PartitionImage;
+use highwater_coordination::locality::Locality;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::NodeId;
+use highwater_protocol::messages::FetchPartition;
+
+use super::Fetches;
+use crate::key::Key;
+use crate::partition::Partition;
+use crate::refusal::Refusal;
+
+/// Who serves a consumer of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Route {
+    /// This broker, as the leader.
+    Leader,
+    /// This broker, as a follower.
+    Follower,
+    /// This broker leads, and sends the consumer to that follower.
+    Redirect(NodeId),
+}
+
+impl Fetches<'_> {
+    /// The local replica that a consumer asks for, and who serves the consumer. The caller checks the lease.
+    ///
+    /// # Errors
+    /// The reason for the consumer, which may have to ask another broker.
+    pub fn route(
+        &self,
+        key: Key,
+        asked: &FetchPartition,
+        locality: &Locality,
+    ) -> Result<(Arc<Partition>, Route), Refusal> {
+        if *locality == Locality::SameRack {
+            let image = self.leaders.image.load();
+            let topic = image.topic_by_id(key.0);
+            if let Some(known) = topic.and_then(|topic| topic.partition(key.1))
+                && known.leader != Some(self.leaders.node)
+            {
+                let followed = self.followed(key, asked, known).map_err(back_to_leader)?;
+                return Ok((followed, Route::Follower));
+            }
+        }
+        let partition = self.leaders.find(key, asked.leader_epoch)?;
+        // A committed offset may be beyond the part that is restored so far, and the consumer would reset it.
+        partition.check_live(ErrorCode::OffsetNotAvailable)?;
+        let follower = match locality {
+            Locality::OtherRack(nearby) => partition.redirect(nearby, asked.offset),
+            Locality::Unknown | Locality::SameRack => None,
+        };
+        Ok((partition, follower.map_or(Route::Leader, Route::Redirect)))
+    }
+
+    /// The replica, if this broker may serve the consumer as a follower. `known` is the partition in the metadata.
+    fn followed(
+        &self,
+        key: Key,
+        asked: &FetchPartition,
+        known: &PartitionImage,
+    ) -> Result<Arc<Partition>, &'static str> {
+        if !known.isr.contains(&self.leaders.node) {
+            return Err("it has no replica that is in sync");
+        }
+        if asked
+            .leader_epoch
+            .is_some_and(|epoch| epoch != known.leader_epoch)
+        {
+            return Err("it knows another leader epoch");
+        }
+        let partition = self.leaders.partitions.online_one(key);
+        let partition = partition.ok_or("its replica is offline")?;
+        if partition.check_live(ErrorCode::NotLeader).is_err() {
+            return Err("the topic is being restored");
+        }
+        partition.admit_reader(known.leader_epoch, asked.offset)?;
+        Ok(partition)
+    }
+}
+
+/// The refusal of a follower.
+pub(super) fn back_to_leader(reason: &str) -> Refusal {
+    let message = format!(
+        "this broker does not lead the partition, and cannot serve it as a follower: {reason}"
+    );
+    Refusal::new(ErrorCode::NotLeader, message)
+}

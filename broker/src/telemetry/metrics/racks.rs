@@ -1,0 +1,58 @@
+//! The counters of consumers that name their rack.
+
+use highwater_coordination::locality::Locality;
+use highwater_replica::fetch::Answer;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::registry::Registry;
+
+#[derive(Debug)]
+pub(crate) struct RackCounters {
+    follower_bytes: Counter,
+    same_rack_bytes: Counter,
+    other_rack_bytes: Counter,
+    redirects: Counter,
+}
+
+impl RackCounters {
+    /// Registers the metrics with `registry`.
+    pub(super) fn new(registry: &mut Registry) -> Self {
+        let mut counter = |name: &str, help: &str| {
+            let counter = Counter::default();
+            registry.register(name, help, counter.clone());
+            counter
+        };
+        Self {
+            follower_bytes: counter(
+                "follower_fetched_bytes",
+                "Bytes of record batches sent to readers as a follower",
+            ),
+            same_rack_bytes: counter(
+                "same_rack_fetched_bytes",
+                "Bytes of record batches sent to readers that name this broker's rack",
+            ),
+            other_rack_bytes: counter(
+                "other_rack_fetched_bytes",
+                "Bytes of record batches sent to readers that name another rack",
+            ),
+            redirects: counter(
+                "fetch_redirects",
+                "Times that a reader of a partition was sent to a follower in its rack",
+            ),
+        }
+    }
+
+    /// Counts an answer that is sent.
+    pub(crate) fn fetched(&self, answer: &Answer) {
+        match answer.locality {
+            Locality::Unknown => {}
+            Locality::SameRack => {
+                self.same_rack_bytes.inc_by(answer.bytes as u64);
+                self.follower_bytes.inc_by(answer.follower_bytes as u64);
+            }
+            Locality::OtherRack(_) => {
+                self.other_rack_bytes.inc_by(answer.bytes as u64);
+                self.redirects.inc_by(answer.redirects.len() as u64);
+            }
+        }
+    }
+}
