@@ -23,6 +23,7 @@ use crate::coordinators::Coordinators;
 use crate::message::Message;
 use crate::node::{Node, Process, Renewal, Wish, incarnation, node_id};
 use crate::plan::Coordinated;
+use crate::racks::rack_of;
 use crate::replicas::{Replicas, settings};
 use crate::schedule::{Event, Timer};
 
@@ -111,7 +112,7 @@ impl Cluster {
             start: engine.start_number(),
             listeners: vec![Listener::for_clients(format!("host{node}"), 7171)],
             metadata_versions: MetadataVersions::KNOWN,
-            rack: None,
+            rack: self.plan.has_racks.then(|| rack_of(node)),
             version: "1".to_owned(),
             session_end: evidence.end,
             last_broker_epoch: evidence.last_broker_epoch,

@@ -25,6 +25,7 @@ use crate::invariants::Writer;
 use crate::members::Member;
 use crate::message::{CLIENTS, Envelope, Message, Name};
 use crate::plan::Coordinated;
+use crate::racks::RackReader;
 use crate::schedule::Event;
 use crate::transactor::Transactor;
 use crate::workers::{QueueOperator, QueueWorker};
@@ -48,7 +49,7 @@ pub(crate) enum Keys {
     Mixed,
 }
 /// A client retries if it gets no response within this time, in ms.
-const PATIENCE_MS: u64 = 250;
+pub(crate) const PATIENCE_MS: u64 = 250;
 
 /// A batch without an acknowledgement.
 #[derive(Debug, Clone)]
@@ -128,6 +129,7 @@ pub(crate) enum Client {
         acks: Acks,
     },
     Reader(Reader),
+    RackReader(RackReader),
     Counter(CounterClient),
     Member(Box<Member>),
     Transactor(Box<Transactor>),
@@ -182,6 +184,7 @@ impl Cluster {
             self.clients.push(client);
         }
         self.add_queue_clients();
+        self.add_rack_readers(&keys);
         for number in 0..self.clients.len() {
             self.schedule
                 .at(self.now + 1 + number as u64, Event::Client(number));
@@ -242,6 +245,7 @@ impl Cluster {
                 self.produce(number, lane);
             }
             Client::Reader(_) => self.read(number),
+            Client::RackReader(_) => self.rack_reader_acts(number),
             Client::Counter(_) => self.count(number),
             Client::Member(_) => self.member_acts(number),
             Client::Transactor(_) => self.transactor_acts(number),
@@ -370,6 +374,7 @@ impl Cluster {
             Client::Transactor(_) => return self.transactor_hears(envelope),
             Client::Worker(_) => return self.worker_hears(envelope),
             Client::Operator(_) => return self.operator_hears(envelope),
+            Client::RackReader(_) => return self.rack_reader_hears(envelope),
             _ => {}
         }
         match envelope.body {

@@ -166,6 +166,9 @@ impl Cluster {
             if has_tiers && !self.oracle.is_broken() {
                 self.check_tiers();
             }
+            if self.plan.has_racks && !self.oracle.is_broken() {
+                self.check_rack_readers();
+            }
         }
     }
 
@@ -392,6 +395,7 @@ impl Cluster {
             Message::Read(key, offset, isolation) => {
                 self.on_read(node, sender, key, offset, isolation);
             }
+            Message::ReadInRack(read) => self.on_read_in_rack(node, sender, read),
             Message::Count(request) => {
                 let name = request.name().to_owned();
                 self.on_coordinated::<Counters>(node, sender, &name, request);
@@ -431,6 +435,7 @@ impl Cluster {
             }
             Message::ToStore(_)
             | Message::Records(_)
+            | Message::RackRecords(_)
             | Message::Counted(_)
             | Message::Leased(_)
             | Message::Settled(_) => {}

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_coordination::locality::Locality;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::messages::{FetchRequest, FetchResponse};
+use highwater_protocol::messages::{ExtendedFetchRequest, FetchRequest, FetchResponse};
 use highwater_replica::fetch::Fetch;
 use highwater_replica::fetcher::{Fetcher, Next, Received, Sent, Situation};
 use highwater_replica::following::Source;
@@ -124,7 +125,7 @@ impl Cluster {
         }
         link.due = None;
         let (request, sent) = match link.fetcher.next(&situation) {
-            Next::Fetch(request, sent) => (request, sent),
+            Next::Fetch(request, sent) => (*request, sent),
             Next::Pause(millis) => return self.plan_fetch(node, leader, millis.max(1)),
         };
         let followed = link.source.partitions().into_iter();
@@ -161,7 +162,7 @@ impl Cluster {
         self.link(node, leader).reporting = Some(Reporting {
             call,
             keys,
-            request,
+            request: request.base,
         });
     }
 
@@ -251,6 +252,12 @@ impl Cluster {
             self.oracle.tier_use.resumes +=
                 usize::from(one.result.error == ErrorCode::OffsetTiered && start > before);
             let took = took && one.result.error != ErrorCode::OffsetTiered;
+            if took && one.result.error == ErrorCode::None && one.result.diverging.is_none() {
+                process
+                    .replicas
+                    .agreed
+                    .insert(key, replica.leader_epoch().get());
+            }
             let taken_in = TakenIn {
                 restarted: start < before || (start == end && (start != before || may_begin_anew)),
                 records: if took {
@@ -281,16 +288,16 @@ impl Cluster {
 
     // ---- leaders ----
 
-    pub(crate) fn on_fetch(&mut self, node: usize, from: Sender, request: FetchRequest) {
+    pub(crate) fn on_fetch(&mut self, node: usize, from: Sender, request: ExtendedFetchRequest) {
         let now = self.moment(node);
         let process = self.nodes[node].running();
         let fetches = process.replicas.fetches(&self.plan, node);
-        match fetches.answer(request.clone(), now) {
+        match fetches.answer_from(request.clone(), Locality::Unknown, now) {
             Ok(fetch) => {
                 let poll = Poll {
                     from,
                     until: self.now + u64::from(request.wait_ms_max),
-                    request,
+                    request: request.base,
                     fetch,
                 };
                 // A fetch of a session applies to all partitions of the session, whether it names them or not.

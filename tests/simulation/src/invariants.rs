@@ -176,6 +176,8 @@ pub(crate) struct Oracle {
     pub(crate) grouped: usize,
     /// Number of records that compaction has removed from replicas.
     pub(crate) compacted: u64,
+    /// Number of answers with records that readers got from followers.
+    pub(crate) follower_reads: usize,
     /// Number of times that retention deleted records.
     pub(crate) expired: usize,
     /// Number of decisions to fence a broker early.

@@ -12,6 +12,7 @@
 //! - `broker` the life cycle of brokers; `deaths` their reports after a restart; `replicas` their replicas; `fetching` replication between leaders and
 //!   followers; `replication` ISR proposals of leaders to the controller; `client` producers and readers, `serving` their
 //!   requests at the leader
+//! - `racks` readers that read from followers
 //! - `witnesses` pings, vouches and early fencings
 //! - `probes` the verdicts about links and disks; `ailments` faults that last; `trials` the part of a run that has them
 //! - `transactor` producers with transactions; `verification` the leaders' questions to coordinators; `markers` the ends of
@@ -51,6 +52,7 @@ pub mod plan;
 mod probes;
 mod queues;
 mod quorum;
+mod racks;
 mod replicas;
 mod replication;
 mod schedule;
@@ -111,6 +113,8 @@ pub struct Outcome {
     pub replaced: usize,
     /// For how long writes were demanded while faults lasted, in ms.
     pub promised_ms: u64,
+    /// Number of answers with records that readers got from followers.
+    pub follower_reads: usize,
     /// Number of times that retention deleted records.
     pub expired: usize,
     /// Number of damages to the wrong disk.
@@ -183,6 +187,7 @@ pub fn run_plan(seed: u64, plan: Plan, is_printed: bool) -> Outcome {
         fenced_early: cluster.oracle.fenced_early,
         replaced: cluster.oracle.replaced,
         promised_ms: cluster.oracle.promised_ms,
+        follower_reads: cluster.oracle.follower_reads,
         expired: cluster.oracle.expired,
         damages: cluster.wrong_disk.damages,
         overruled: cluster.wrong_disk.overruled,

@@ -9,9 +9,10 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{
     Acks, AlterPartitionRequest, AlterPartitionResponse, CommitInTransaction, CommitTierRequest,
-    ExtendedBrokerHeartbeatRequest, ExtendedBrokerHeartbeatResponse, FencedMarkersRequest,
-    FetchRequest, FetchResponse, Isolation, LeaseResponse, LostRange, RegisterBrokerRequest,
-    RegisterBrokerResponse, ReportDeathRequest, ReportDeathResponse, WriteMarkersResponse,
+    ExtendedBrokerHeartbeatRequest, ExtendedBrokerHeartbeatResponse, ExtendedFetchRequest,
+    FencedMarkersRequest, FetchResponse, Isolation, LeaseResponse, LostRange,
+    RegisterBrokerRequest, RegisterBrokerResponse, ReportDeathRequest, ReportDeathResponse,
+    WriteMarkersResponse,
 };
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::counters::{CounterReply, CounterRequest};
@@ -21,6 +22,7 @@ use highwater_replica::queues::Worker;
 use crate::comparisons::Answered;
 use crate::probes::ProbeCall;
 use crate::queues::Work;
+use crate::racks::{RackAnswer, RackRead};
 use crate::store;
 use crate::witnesses::{Ping, Question, Testimony};
 
@@ -59,7 +61,7 @@ pub(crate) type Sender = (usize, u64, u64);
 /// See the module.
 #[derive(Debug, Clone)]
 pub(crate) enum Message {
-    Fetch(FetchRequest),
+    Fetch(ExtendedFetchRequest),
     Fetched(Result<FetchResponse, ErrorCode>),
     Register(Box<RegisterBrokerRequest>),
     Registered(Result<RegisterBrokerResponse, ErrorCode>),
@@ -83,6 +85,8 @@ pub(crate) enum Message {
     Read(Key, Offset, Isolation),
     /// Records, and the log start.
     Records(Result<(Bytes, Offset), ErrorCode>),
+    ReadInRack(RackRead),
+    RackRecords(Box<RackAnswer>),
     /// A request to a coordinator.
     Count(CounterRequest),
     Counted(Result<CounterReply, ErrorCode>),
@@ -161,6 +165,8 @@ impl Message {
             Self::Produced(_) => "produced",
             Self::Read(..) => "read",
             Self::Records(_) => "records",
+            Self::ReadInRack(_) => "read with a rack",
+            Self::RackRecords(_) => "records for a rack",
             Self::Count(_) => "count",
             Self::Counted(_) => "counted",
             Self::Group { request, .. } => match **request {

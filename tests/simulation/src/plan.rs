@@ -45,6 +45,8 @@ pub struct Plan {
     pub producers: usize,
     /// Number of readers.
     pub readers: usize,
+    /// Each broker has a rack of its own, with one more reader in it. Only [`Focus::Racks`] has that.
+    pub has_racks: bool,
     /// A producer pauses for up to this long between two batches, in ms.
     pub produce_pause_ms: u64,
     /// What coordinators do.
@@ -270,6 +272,8 @@ pub enum Focus {
     WrongBroker,
     /// Default timings, and faults outside a healthy core that last or keep returning.
     Liveness,
+    /// Readers that read from the followers in their racks, while leaders change, replicas move and logs are trimmed.
+    Racks,
 }
 
 impl Plan {
@@ -315,6 +319,7 @@ impl Plan {
             journal_bytes: [0, 0, 32 << 10, 128 << 10][of_journal.below(4) as usize],
             producers: 1 + dice.below(2) as usize,
             readers: dice.below(3) as usize,
+            has_racks: false,
             produce_pause_ms: 10 + dice.below(60),
             coordinated,
             shards: 1 + of_shards.below(2) as u32,
@@ -456,6 +461,7 @@ impl Plan {
             Focus::Tiers => plan.focus_on_tiers(seed, &mut dice),
             Focus::Queues => plan.add_queue(seed, &mut dice),
             Focus::NoWitnesses => {}
+            Focus::Racks => plan.add_racks(&mut dice),
             Focus::Liveness => return Self::of_trial(seed, Trial::drawn(&mut dice)),
             Focus::WrongBroker => {
                 plan.add_wrong_broker(seed);
@@ -470,6 +476,15 @@ impl Plan {
             }
         }
         plan
+    }
+
+    fn add_racks(&mut self, dice: &mut Dice) {
+        self.has_racks = true;
+        // Only leaders serve compacted topics.
+        self.topics[0].is_compacted = false;
+        self.faults.election_every = 200 + dice.below(600);
+        self.faults.move_every = [0, 800][dice.below(2) as usize];
+        self.faults.trim_every = [0, 600][dice.below(2) as usize];
     }
 
     fn add_handovers(&mut self, dice: &mut Dice) {

@@ -38,6 +38,8 @@ pub(crate) struct Replicas {
     logs: BTreeMap<Key, Arc<Log>>,
     /// The leader epochs in which this process leads partitions, as the oracle knows them.
     led: BTreeMap<Key, u32>,
+    /// The last leader epochs in which an answer of the leader has agreed with the logs of this process.
+    pub(crate) agreed: BTreeMap<Key, u32>,
     /// The fetch sessions of followers at this leader.
     pub(crate) sessions: FetchSessions,
     /// The metadata that has been fully applied.
@@ -69,6 +71,7 @@ impl Replicas {
             reconcile,
             logs: BTreeMap::new(),
             led: BTreeMap::new(),
+            agreed: BTreeMap::new(),
             sessions: FetchSessions::default(),
             published: ArcSwap::default(),
             tiering: plan.tiering.map(|plan| Tiering::new(plan, node, life)),

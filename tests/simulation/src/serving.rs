@@ -184,7 +184,7 @@ impl Cluster {
     }
 }
 
-fn read_request(
+pub(crate) fn read_request(
     (topic_id, partition): Key,
     offset: Offset,
     isolation: Isolation,

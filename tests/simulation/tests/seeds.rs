@@ -18,6 +18,8 @@ const SEEDS_PER_FOCUSED: u64 = 25;
 const SEEDS_PER_TIERED: u64 = 30;
 /// One in this many is run with a queue.
 const SEEDS_PER_QUEUED: u64 = 30;
+/// One in this many is run with readers in racks.
+const SEEDS_PER_RACKED: u64 = 30;
 /// One in this many is run with faults that last.
 const SEEDS_PER_LASTING: u64 = 8;
 
@@ -213,6 +215,17 @@ fn a_simulated_queue_violates_no_invariant_for_any_seed() {
     let first = outcomes.iter().min_by_key(|one| one.seed).unwrap();
     let again = run_plan(first.seed, plan_of(first.seed), false);
     assert_eq!(first.trace_hash, again.trace_hash);
+}
+
+#[test]
+fn simulated_reads_from_followers_violate_no_invariant_for_any_seed() {
+    let seeds = seeds();
+    let count = ((seeds.end - seeds.start) / SEEDS_PER_RACKED).max(10);
+    let plan_of = |seed| Plan::with(seed, Focus::Racks);
+    let outcomes = run_all(seeds.start..seeds.start + count, plan_of, " --focus racks");
+    let reads: usize = outcomes.iter().map(|one| one.follower_reads).sum();
+    println!("{count} seeds with racks: {reads} answers of followers had records");
+    assert!(reads as u64 > 2 * count);
 }
 
 #[test]
