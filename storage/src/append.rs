@@ -9,13 +9,16 @@ use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, Batches, stamp};
 
 use crate::background::{FlushReason, Maintenance};
+use crate::disk::DiskFile;
 use crate::error::{AppendError, IoError, OfflineReason};
 use crate::identity::COMPACTION_FORMAT;
 use crate::layout::SegmentFileKind;
 use crate::log::{Active, Log, Writer};
+use crate::map::MapWriter;
 use crate::options::SyncLimits;
 use crate::segment::BatchPlace;
-use crate::tail::to_usize;
+use crate::tail::{Tail, to_usize};
+use crate::tail_file::REOPEN;
 
 /// The result of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,22 +48,44 @@ impl Drop for Unfinished<'_> {
 
 impl Active {
     /// Puts batches after the published end. Those at the places `unstamped` get their offset and epoch on the way.
-    fn store(&mut self, batches: &[u8], unstamped: &[BatchPlace]) -> io::Result<()> {
+    fn store(&mut self, batches: &[u8], unstamped: &[BatchPlace]) -> Result<(), IoError> {
+        let (tail, writer) = (&self.tail, &mut self.writer);
+        let path = || self.segment.path(SegmentFileKind::Log);
+        let stored = match tail.file.kept() {
+            Some(file) => tail.store(file, writer, batches, unstamped),
+            None => {
+                let file = tail.file.open(&path(), &tail.map)?;
+                let stored = tail.store(&*file, writer, batches, unstamped);
+                stored.inspect_err(|_| tail.file.keep(file))
+            }
+        };
+        stored.map_err(|source| IoError::on("append to", &path())(source))
+    }
+}
+
+impl Tail {
+    /// The part of [`Active::store`] that needs the open file.
+    fn store(
+        &self,
+        file: &dyn DiskFile,
+        writer: &mut MapWriter,
+        batches: &[u8],
+        unstamped: &[BatchPlace],
+    ) -> io::Result<()> {
         let stamp_as = |header: &mut [u8], place: &BatchPlace| {
             let epoch = place.header.leader_epoch.unwrap_or_default();
             stamp(header, place.header.base_offset, epoch);
         };
-        let file = &self.tail.file;
-        if !self.tail.has_large_appends() {
+        if !self.has_large_appends() {
             let stamp_all = |copy: &mut [u8]| {
                 for place in unstamped {
                     stamp_as(&mut copy[to_usize(place.position)..], place);
                 }
             };
-            return file.store(&mut self.writer, batches, Some(&stamp_all));
+            return file.store(writer, batches, Some(&stamp_all));
         }
         if unstamped.is_empty() {
-            return file.write_pieces(&mut self.writer, &mut [IoSlice::new(batches)]);
+            return file.write_pieces(writer, &mut [IoSlice::new(batches)]);
         }
         // Stamping through the map would cost a write fault, and the next sync a flush of the TLB.
         let mut headers = vec![[0; BATCH_HEADER_BYTES]; unstamped.len()];
@@ -72,7 +97,7 @@ impl Active {
             stamp_as(header, place);
             pieces.extend([IoSlice::new(header), IoSlice::new(records)]);
         }
-        file.write_pieces(&mut self.writer, &mut pieces)
+        file.write_pieces(writer, &mut pieces)
     }
 }
 
@@ -187,9 +212,7 @@ impl Log {
         let start = active.position;
         active.tail.note_append(bytes);
         let unstamped = if stamped { &writer.places[..] } else { &[] };
-        if let Err(source) = active.store(batches, unstamped) {
-            let path = active.segment.path(SegmentFileKind::Log);
-            let error = IoError::on("append to", &path)(source);
+        if let Err(error) = active.store(batches, unstamped) {
             return Err(self.store_failed(error, bytes));
         }
         let unfinished = Unfinished { log: self };
@@ -233,11 +256,11 @@ impl Log {
         })
     }
 
-    /// Handles a failed append, of which nothing was published. After a full disk, appends may succeed later; after any
-    /// other failure the file cannot be trusted. A flush thread notifies the waiters, because the caller may hold
-    /// locks.
+    /// Handles a failed append, of which nothing was published. After a lack of space or descriptors, appends may succeed
+    /// later; after any other failure the file cannot be trusted. A flush thread notifies the waiters, because the caller
+    /// may hold locks.
     fn store_failed(&self, error: IoError, bytes: u64) -> AppendError {
-        if error.is_disk_full() {
+        if error.is_disk_full() || (error.action == REOPEN && error.is_shortage()) {
             return self.refused(error, bytes);
         }
         let reason = self.set_offline(OfflineReason::Io(error)).0;

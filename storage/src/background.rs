@@ -32,6 +32,7 @@ use crate::session;
 use crate::shrink::Deleted;
 use crate::stats::Counters;
 use crate::tail::Sizes;
+use crate::tail_file::Descriptors;
 
 mod flush_queue;
 
@@ -65,6 +66,7 @@ pub(crate) struct Shared {
     /// The newest version of the formats that may be written.
     format: AtomicU16,
     open_files: Arc<()>,
+    descriptors: Descriptors,
 }
 
 impl std::fmt::Debug for Shared {
@@ -95,6 +97,7 @@ impl Shared {
         let maps = MapCache::new(options.mapped_segments_max);
         let producers = Arc::new(ProducerBudget::new(options.producers_max));
         let journal = Journal::new(options.journal_bytes);
+        let descriptors = Descriptors::new(options.descriptors_max);
         Arc::new(Self {
             options,
             counters: Counters::default(),
@@ -111,6 +114,7 @@ impl Shared {
             prepared_numbers: AtomicU64::new(0),
             format: AtomicU16::new(0),
             open_files: Arc::new(()),
+            descriptors,
         })
     }
 
@@ -151,6 +155,7 @@ impl Shared {
     pub(crate) fn sizes(&self) -> Sizes {
         Sizes {
             _open_file: Arc::clone(&self.open_files),
+            descriptors: self.descriptors.clone(),
             allocation_min: self.options.allocation_bytes_min.max(1),
             allocation_max: self.options.allocation_bytes_max,
             // With large folios, one fault serves many appends.

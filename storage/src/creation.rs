@@ -11,6 +11,7 @@ use crate::background::Shared;
 use crate::deletion::remove_dir;
 use crate::engine::{Engine, key};
 use crate::error::{IoError, StorageError};
+use crate::inodes;
 use crate::journal::fence::Fence;
 use crate::layout::{self, SegmentFileKind};
 use crate::log::{Log, LogParts};
@@ -45,6 +46,9 @@ impl Engine {
             // A later replay would write the entries of a deleted log into its successor.
             self.replay_once()?;
         }
+        let existing = self.logs.lock().len();
+        let new = partitions.iter().map(|(meta, _)| meta);
+        inodes::check_new_logs(self.disk(), self.dir(), new, existing)?;
         let mut made = Vec::with_capacity(partitions.len());
         // On one thread: the file system locks the data directory for each new name.
         let created = partitions

@@ -57,6 +57,18 @@ pub struct DirEntry {
     pub is_dir: bool,
 }
 
+/// How many files and directories a file system can hold.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Inodes {
+    /// How many more.
+    pub free: u64,
+    /// How many in all.
+    pub total: u64,
+}
+
+/// XFS and ZFS make inodes from free space. With less than this, they lack space and not inodes.
+const FULL_DISK_BYTES: u64 = 4 << 20;
+
 /// The locks of a directory, held until the value is dropped.
 #[derive(Debug)]
 pub struct Lock {
@@ -96,6 +108,10 @@ pub trait Disk: fmt::Debug + Send + Sync {
     }
     /// Opens a file that is about to be removed, if its space can then be freed in steps.
     fn open_to_shrink(&self, _path: &Path) -> Option<File> {
+        None
+    }
+    /// The inodes of a directory's file system. `None` if it has no such limit, or if it is full anyway.
+    fn inodes(&self, _dir: &Path) -> Option<Inodes> {
         None
     }
     /// Size of a file.
@@ -236,6 +252,16 @@ fn create_file(path: &Path, truncate: bool) -> io::Result<File> {
     options.create(true).truncate(truncate).open(path)
 }
 
+/// Opens the file of a map again for writing.
+pub(crate) fn reopen(path: &Path, map: &Map) -> io::Result<Arc<dyn DiskFile>> {
+    let file = OpenOptions::new().read(true).write(true).open(path)?;
+    if !map.is_of(&file) && !is_on(Mutant::ReopenedFileNotCompared) {
+        let reason = "another file has taken its name";
+        return Err(io::Error::new(io::ErrorKind::NotFound, reason));
+    }
+    Ok(FsFile::shared(file))
+}
+
 /// Whether a file is on ext4 or XFS. There a lock is advisory, and a map keeps it after the file is closed.
 pub(crate) fn is_local(file: &File) -> bool {
     rustix::fs::fstatfs(file).is_ok_and(|found| [EXT4, XFS].contains(&found.f_type))
@@ -271,6 +297,13 @@ impl Disk for FsDisk {
     fn open_to_shrink(&self, path: &Path) -> Option<File> {
         let file = OpenOptions::new().write(true).open(path).ok()?;
         is_local(&file).then_some(file)
+    }
+
+    fn inodes(&self, dir: &Path) -> Option<Inodes> {
+        let found = rustix::fs::statvfs(dir).ok()?;
+        let has_space = found.f_bavail.saturating_mul(found.f_frsize) >= FULL_DISK_BYTES;
+        let (free, total) = (found.f_ffree, found.f_files);
+        (total > 0 && has_space).then_some(Inodes { free, total })
     }
 
     fn file_bytes(&self, path: &Path) -> io::Result<u64> {

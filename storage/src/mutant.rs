@@ -4,6 +4,8 @@ highwater_protocol::mutants! {
     /// A sync covers the bytes of a segment but not its name: a power loss may remove the file after its records
     /// counted as durable.
     DirectoryNotSynced,
+    /// A segment without a descriptor writes to whatever file has its name, while reads and syncs go to the mapped one.
+    ReopenedFileNotCompared,
     /// The recovery point passes the start of an epoch that is not in the epoch file: after a crash its records are taken
     /// for records of the epoch before.
     CheckpointBeforeEpochs,

@@ -151,6 +151,8 @@ pub struct EngineOptions {
     /// The number of open segment files beyond which a log with several finished segments waits for their seals before
     /// it begins another one. Each log may always have two finished segments that are not sealed yet.
     pub open_segments_max: usize,
+    /// The number of those segments that keep a file descriptor. The others open their file for each write.
+    pub descriptors_max: usize,
     /// How far ahead of the published end of a busy log pages are prefaulted, before Linux 6.16.
     pub prefault_ahead_bytes: u64,
     /// The first allocation of disk space for a segment.
@@ -177,6 +179,7 @@ impl Default for EngineOptions {
             recovery_threads: 0,
             mapped_segments_max: 8192,
             open_segments_max: 8192,
+            descriptors_max: usize::MAX,
             prefault_ahead_bytes: 8 << 20,
             allocation_bytes_min: 64 << 10,
             allocation_bytes_max: 64 << 20,

@@ -31,7 +31,14 @@ pub fn for_each<T: Sync, A: Send>(
     };
     std::thread::scope(|scope| {
         for _ in 0..threads {
-            scope.spawn(run);
+            if std::thread::Builder::new()
+                .spawn_scoped(scope, run)
+                .is_err()
+            {
+                // The process may have no more threads. This one helps those that have started.
+                run();
+                break;
+            }
         }
     });
     let mut answers = answers.into_inner();

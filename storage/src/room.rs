@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use highwater_protocol::ids::{Offset, Timestamp};
 
 use crate::error::{AppendError, IoError, OfflineReason, StorageError};
+use crate::inodes;
 use crate::layout::{self, SegmentFileKind};
 use crate::log::{Active, Log, Writer};
 use crate::map::MapWriter;
@@ -61,6 +62,9 @@ impl Log {
                 let source = std::io::Error::from_raw_os_error(libc::EMFILE);
                 return Err(AppendError::Io(IoError::on(action, &self.dir)(source)));
             }
+            let (disk, segments) = (self.shared.disk(), self.segment_list().len());
+            inodes::check_new_segment(disk, &self.dir, self.meta(), segments)
+                .map_err(AppendError::Io)?;
             self.begin_segment(writer, bytes)?;
         }
         let active = writer.active.as_ref().expect("just made");

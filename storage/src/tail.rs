@@ -21,6 +21,7 @@ use crate::folios;
 use crate::map::{Map, page_bytes};
 use crate::mutant::{Mutant, is_on};
 use crate::pages::allocation_end;
+use crate::tail_file::{Descriptors, REOPEN, TailFile};
 
 /// Pages are prefaulted in steps of this size, so that one busy log does not delay others.
 const PREFAULT_STEP: u64 = 2 << 20;
@@ -43,6 +44,7 @@ const SMALL_IN_A_ROW: u8 = 4;
 pub(crate) struct Sizes {
     /// Every open file holds a clone, so the number of references counts them.
     pub(crate) _open_file: Arc<()>,
+    pub(crate) descriptors: Descriptors,
     pub(crate) allocation_min: u64,
     pub(crate) allocation_max: u64,
     pub(crate) prefault_ahead: u64,
@@ -51,7 +53,7 @@ pub(crate) struct Sizes {
 /// An open segment file and its map.
 #[derive(Debug)]
 pub(crate) struct Tail {
-    pub(crate) file: Arc<dyn DiskFile>,
+    pub(crate) file: TailFile,
     pub(crate) map: Arc<Map>,
     sizes: Sizes,
     /// The log is known to be busy: allocate the maximal size at once.
@@ -116,9 +118,10 @@ impl Tail {
         busy: bool,
     ) -> Result<Self, IoError> {
         let map = file.map(to_usize(capacity), to_usize(published));
+        let map = map.map_err(IoError::on("map", path))?;
         Ok(Self {
-            file,
-            map: map.map_err(IoError::on("map", path))?,
+            file: TailFile::new(file, &map, &sizes.descriptors),
+            map,
             sizes,
             busy,
             writes_left: AtomicU8::new(0),
@@ -232,9 +235,10 @@ impl Tail {
         }
         let round = |end: u64| allocation_end(end, page_bytes()).min(self.capacity());
         let (least, wanted) = (round(least), round(wanted).max(round(least)));
-        let end = match self.file.allocate(allocated..wanted) {
+        let file = self.file.open(path, &self.map)?;
+        let end = match file.allocate(allocated..wanted) {
             Err(error) if is_disk_full(&error) && least < wanted => {
-                self.file.allocate(allocated..least).map(|()| least)
+                file.allocate(allocated..least).map(|()| least)
             }
             answer => answer.map(|()| wanted),
         };
@@ -254,7 +258,8 @@ impl Tail {
                 let step = self.next_step(ahead, Instant::now());
                 match self.grow(path, published + ahead / 2, published + step) {
                     Ok(()) => {}
-                    Err(error) if error.is_disk_full() => {}
+                    // The file cannot be opened if its segment has left the log meanwhile.
+                    Err(error) if error.is_transient() || error.action == REOPEN => {}
                     Err(error) => return Err(error),
                 }
             }
@@ -319,7 +324,7 @@ impl Tail {
         if self.uses_map() && range.len() >= UNMAPPED_BYTES_MIN {
             self.map.unmap_pages(folios::around(&range));
         }
-        self.file.sync_mapped(&self.map, range)
+        self.file.sync(&self.map, range)
     }
 
     /// Ends appends to the file and frees the space after `length`.
@@ -328,12 +333,14 @@ impl Tail {
         if *is_closed {
             return Ok(());
         }
-        *is_closed = true;
         if (self.map.published() as u64) > length {
             // A suffix was truncated, and readers may still use it.
+            *is_closed = true;
             return Ok(());
         }
-        self.file.set_len(length).map_err(IoError::on("cut", path))
+        let file = self.file.open(path, &self.map)?;
+        *is_closed = true;
+        file.set_len(length).map_err(IoError::on("cut", path))
     }
 }
 
