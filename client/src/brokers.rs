@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use highwater_protocol::ids::{ClusterId, NodeId};
-use highwater_transport::{Connection, Dialer};
+use highwater_transport::{Connection, Dialer, Holds};
 use parking_lot::{Mutex, RwLock};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::debug;
@@ -36,6 +36,9 @@ pub(crate) struct Brokers {
     /// broker, a client sees its own changes.
     favourite: Mutex<Option<NodeId>>,
     asked_in_vain: Mutex<WithoutNews>,
+    /// Stays empty unless the client waits for quotas.
+    pub(crate) holds: Arc<Holds>,
+    pub(crate) waits_for_quotas: bool,
 }
 
 /// Brokers that had no newer leader when the metadata was requested again. Perhaps there is none
@@ -91,7 +94,16 @@ impl Brokers {
             slots: Mutex::default(),
             favourite: Mutex::default(),
             asked_in_vain: Mutex::default(),
+            holds: Arc::default(),
+            waits_for_quotas: false,
         }
+    }
+
+    /// With `holds`, the connections add to it the time for which quotas hold them back.
+    pub(crate) fn with_holds(mut self, holds: Option<Arc<Holds>>) -> Self {
+        self.waits_for_quotas = holds.is_some();
+        self.holds = holds.unwrap_or_default();
+        self
     }
 
     /// Records a broker's response to a repeated metadata request.
@@ -335,7 +347,8 @@ impl Brokers {
     async fn open(&self, address: &Arc<str>) -> Result<Connection, ConnectError> {
         let mut dialer = self.dialer.clone();
         dialer.cluster_id = self.cluster();
-        let connection = dialer.open(address).await?;
+        let holds = self.waits_for_quotas.then(|| Arc::clone(&self.holds));
+        let connection = dialer.open_with(address, holds).await?;
         let mut cluster = self.cluster.write();
         let expected = *cluster.get_or_insert(connection.cluster_id());
         if expected != connection.cluster_id() {

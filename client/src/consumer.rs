@@ -29,7 +29,7 @@ mod tails;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
@@ -474,7 +474,10 @@ impl Consumer {
             given_up.store(0, Ordering::Relaxed);
             self.group.member.lock().close();
         }
-        let _ = timeout_at(deadline, poll_fn(|cx| self.poll_changes(cx))).await;
+        let holds = Arc::clone(&self.group.client.brokers.holds);
+        let mark = holds.mark();
+        let changes = poll_fn(|cx| self.poll_changes(cx));
+        let _ = holds.timeout_at(deadline, mark, pin!(changes)).await;
         let uncommitted = self.group.uncommitted();
         let uncommitted = uncommitted + self.group.given_up_uncommitted.load(Ordering::Relaxed);
         self.is_closed = true;
@@ -482,7 +485,7 @@ impl Consumer {
         let mut progress = self.group.progress.subscribe();
         let left = progress.wait_for(|progress| *progress == Progress::Over);
         // If the coordinator does not respond, the session ends by itself.
-        let _ = timeout_at(deadline, left).await;
+        let _ = timeout_at(deadline + holds.since(mark), left).await;
         match uncommitted {
             0 => Ok(()),
             partitions => Err(ConsumeError::ClosedUncommitted {

@@ -16,11 +16,12 @@ mod transactional;
 mod upkeep;
 
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::Instant;
 
 use self::core::{Hurry, ProducerCore};
 use crate::client::ClientCore;
@@ -31,6 +32,9 @@ pub use builder::ProducerBuilder;
 pub use partitioner::{KeyHashPartitioner, Partitioner};
 pub use record::{ProducerRecord, RecordSlices};
 pub use transactional::{Transaction, TransactionalProducer, TransactionalProducerBuilder};
+
+/// As good as no time limit. `Duration::MAX` cannot be added to a moment.
+const CLOSE_MAX: Duration = Duration::from_hours(10 * 365 * 24);
 
 /// Sends records. Clones share the buffer and the order.
 ///
@@ -263,7 +267,12 @@ impl Producer {
     pub async fn close(&self, within: Duration) -> Result<(), CloseError> {
         self.core.closed.store(true, Ordering::Release);
         self.core.close_buffer();
-        if timeout(within, self.flush()).await.is_ok() {
+        let holds = &self.core.options.holds;
+        let (deadline, mark) = (Instant::now() + within.min(CLOSE_MAX), holds.mark());
+        let flushed = holds.timeout_at(deadline, mark, pin!(self.flush())).await;
+        if flushed.is_ok() {
+            let read = pin!(self.core.until_read());
+            let _ = holds.timeout_at(deadline, mark, read).await;
             return Ok(());
         }
         let mut undelivered = Vec::new();

@@ -7,6 +7,7 @@
 //! completed with [`RequestError::ConnectionLost`], and later ones are rejected.
 
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -22,10 +23,11 @@ use highwater_protocol::ids::{ClusterId, CorrelationId, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use crate::dialer::{Dialer, Greeting, Line, OnSilence, malformed};
 use crate::error::RequestError;
+use crate::holds::Holds;
 use crate::pending::{Entry, PendingRequests};
 use crate::reader;
 use crate::silence::ASK_AFTER;
@@ -126,6 +128,8 @@ pub(crate) struct Inner {
     renewal: Mutex<Option<AbortHandle>>,
     /// Whether this end is a broker. Brokers answer other requests of brokers than of clients.
     pub(crate) is_broker: bool,
+    /// The holds of all connections of the client, if it has asked for notices of them.
+    pub(crate) client_holds: Option<Arc<Holds>>,
 }
 
 /// An encoded request.
@@ -155,7 +159,12 @@ impl Drop for Connection {
 
 impl Connection {
     /// Starts the tasks of a connection.
-    pub(crate) fn start(greeting: Greeting, line: Line, dialer: &Dialer) -> Self {
+    pub(crate) fn start(
+        greeting: Greeting,
+        line: Line,
+        dialer: &Dialer,
+        client_holds: Option<Arc<Holds>>,
+    ) -> Self {
         static NEXT_ID: AtomicU64 = AtomicU64::new(1);
         let places = greeting.requests_max.min(Semaphore::MAX_PERMITS);
         let inner = Arc::new(Inner {
@@ -172,6 +181,7 @@ impl Connection {
             on_silence: dialer.on_silence.clone(),
             renewal: Mutex::new(None),
             is_broker: dialer.node_id.is_some(),
+            client_holds,
         });
         reader::spawn(&inner, line.incoming, line.receiver, dialer.spins);
         Self { inner }
@@ -318,7 +328,10 @@ impl Connection {
         deadline: Instant,
     ) -> Result<Answer, RequestError> {
         let (inner, after) = (&*self.inner, timeout);
-        let room = timeout_at(deadline, inner.room(encoded.bytes)).await;
+        let holds = &inner.pending.holds;
+        let mark = holds.mark();
+        let room = pin!(inner.room(encoded.bytes));
+        let room = holds.timeout_at(deadline, mark, room).await;
         let (place, memory) = room.map_err(|_| RequestError::NotSent {
             address: Arc::clone(inner.address()),
             api,
@@ -335,13 +348,15 @@ impl Connection {
             version: encoded.version,
             timeout,
             deadline,
+            mark,
             // With a short `silence_max`, the read task must see the expiry at once.
             may_expire_late: inner.silence_max > ASK_AFTER,
             completion,
         };
         let sent = inner.send(encoded, entry, Some(Box::new(move |_| drop(memory))));
         sent.map_err(|turned_away| turned_away.error)?;
-        match timeout_at(deadline, receiver).await {
+        let receiver = pin!(receiver);
+        match holds.timeout_at(deadline, mark, receiver).await {
             Ok(Ok(answer)) => answer,
             // The completion was dropped without a call, because the runtime of its task was shut
             // down.
@@ -367,6 +382,7 @@ impl Inner {
             version: encoded.version,
             timeout,
             deadline: Instant::now() + timeout,
+            mark: self.pending.holds.mark(),
             may_expire_late: false,
             completion,
         };

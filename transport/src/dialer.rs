@@ -10,6 +10,7 @@ use highwater_protocol::api_key::{ApiKey, Needs, Request};
 use highwater_protocol::codec::{ApiVersion, DecodeError, Decoder};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{decode_response_header, encode_request};
+use highwater_protocol::hold_notice;
 use highwater_protocol::ids::{ClusterId, CorrelationId, NodeId};
 use highwater_protocol::limits::FRAME_BYTES_MAX_DEFAULT;
 use highwater_protocol::messages::{ApiRange, HELLO_MAGIC, HelloRequest, HelloResponse};
@@ -19,6 +20,7 @@ use tokio::time::timeout;
 use crate::connection::{Answer, Connection};
 use crate::encryption::tls_failure;
 use crate::error::{ConnectError, RequestError};
+use crate::holds::Holds;
 use crate::login::Credentials;
 use crate::receiver::{ReceiveError, Receiver};
 use crate::stream::{Chain, Incoming, Outgoing, dial};
@@ -97,15 +99,32 @@ impl Dialer {
     /// # Errors
     /// [`ConnectError`]
     pub async fn open(&self, address: &Arc<str>) -> Result<Connection, ConnectError> {
+        self.open_with(address, None).await
+    }
+
+    /// Like [`Self::open`]. With `holds`, the broker is asked to say when a quota holds the connection back. That time is
+    /// added to `holds`, and does not count towards the time limits of requests.
+    ///
+    /// # Errors
+    /// [`ConnectError`]
+    pub async fn open_with(
+        &self,
+        address: &Arc<str>,
+        holds: Option<Arc<Holds>>,
+    ) -> Result<Connection, ConnectError> {
         let after = self.connect_timeout;
-        let connected = timeout(after, self.connect(address)).await;
+        let connected = timeout(after, self.connect(address, holds)).await;
         connected.map_err(|_| ConnectError::TimedOut {
             address: Arc::clone(address),
             after,
         })?
     }
 
-    async fn connect(&self, address: &Arc<str>) -> Result<Connection, ConnectError> {
+    async fn connect(
+        &self,
+        address: &Arc<str>,
+        holds: Option<Arc<Holds>>,
+    ) -> Result<Connection, ConnectError> {
         let io = |source| failed(address, source);
         let foreign = |reason: String| ConnectError::NotHighwater {
             address: Arc::clone(address),
@@ -113,10 +132,11 @@ impl Dialer {
         };
         let line = Line::open(address, self.tls.as_ref(), self.frame_bytes_max);
         let mut line = line.await.map_err(io)?;
+        let wish = holds.as_ref().map_or("", |_| hold_notice::WANTED);
         let hello = HelloRequest {
             magic: HELLO_MAGIC,
             client_name: self.name.to_string(),
-            client_version: env!("CARGO_PKG_VERSION").to_owned(),
+            client_version: [env!("CARGO_PKG_VERSION"), wish].concat(),
             cluster_id: self.cluster_id,
             node_id: self.node_id,
         };
@@ -148,7 +168,7 @@ impl Dialer {
             other => foreign(other.to_string()),
         })?;
         let greeting = self.greet(address, hello, std::mem::take(&mut line.chain))?;
-        let connection = Connection::start(greeting, line, self);
+        let connection = Connection::start(greeting, line, self, holds);
         if let Some(credentials) = &self.credentials {
             let is_encrypted = self.tls.is_some();
             credentials.log_in(&connection.inner, is_encrypted).await?;

@@ -11,8 +11,10 @@
 //!   +- receiver        splits the received bytes into frames
 //!   +- pending         requests without a response yet
 //!   +- reader          the task that matches responses to requests and expires requests
+//!   +- holds           the time for which quotas have held requests back
 //!   +- silence         decides when to give up a broker that no longer responds
 //! spin           waits awake for the next message while that pays; for clients and for a broker's network threads
+//! runtimes       for servers: runtimes that outlast a limit of threads
 //! accepted, timed_stream    for servers: limits on the connections of strangers, and on writes that nobody reads
 //! ```
 //!
@@ -26,12 +28,14 @@ mod connection;
 mod dialer;
 mod encryption;
 mod error;
+mod holds;
 mod login;
 mod loopback;
 mod pending;
 mod platform;
 mod reader;
 mod receiver;
+mod runtimes;
 mod silence;
 mod spacers;
 mod spin;
@@ -46,8 +50,11 @@ pub use connection::{Answer, Completion, Connection, TurnedAway, Written};
 pub use dialer::{Dialer, OnSilence, Tls, ask};
 pub use encryption::{CIPHERTEXT_BYTES_MAX, Encryption, tls_failure};
 pub use error::{ConnectError, RequestError};
+pub use holds::{HoldMark, Holds};
 pub use login::Credentials;
 #[doc(hidden)]
 pub use loopback::free_loopback_addresses;
+#[doc(hidden)]
+pub use runtimes::build_runtime;
 pub use spin::Activity;
 pub use timed_stream::TimedStream;

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::connection::Completion;
+use crate::holds::{HoldMark, Holds};
 use crate::silence::{ASK_AFTER, LOOK_PAUSE};
 
 /// A request without a response yet.
@@ -20,6 +21,8 @@ pub(crate) struct Entry {
     pub(crate) version: ApiVersion,
     pub(crate) timeout: Duration,
     pub(crate) deadline: Instant,
+    /// The holds after this mark postpone the deadline, once the request is pending.
+    pub(crate) mark: HoldMark,
     /// The caller notices the deadline itself, so the read task need not wake for it. The request then counts as in flight
     /// for up to [`ASK_AFTER`] longer.
     pub(crate) may_expire_late: bool,
@@ -45,6 +48,8 @@ pub(crate) struct Expired {
 pub(crate) struct PendingRequests {
     last_id: AtomicU32,
     table: Mutex<Table>,
+    /// Changes only under the lock of the table, so that each request is postponed once for each hold.
+    pub(crate) holds: Holds,
 }
 
 #[derive(Default)]
@@ -75,13 +80,14 @@ impl PendingRequests {
     pub(crate) fn insert(
         &self,
         id: CorrelationId,
-        entry: Entry,
+        mut entry: Entry,
     ) -> Result<bool, (Arc<str>, Box<Entry>)> {
         let mut table = self.table.lock();
         if let Some(reason) = &table.closed {
             return Err((Arc::clone(reason), Box::new(entry)));
         }
         let began = entry.deadline - entry.timeout;
+        entry.deadline += self.holds.since(entry.mark);
         if table.entries.is_empty() {
             table.pending_since = Some(began);
         }
@@ -90,6 +96,15 @@ impl PendingRequests {
         let next = Some(alarm.map_or(latest, |alarm| alarm.min(latest)));
         table.entries.insert(id, entry);
         Ok(std::mem::replace(&mut table.next_look, next) != next)
+    }
+
+    /// Postpones the deadlines, because a quota holds the connection back for this much longer.
+    pub(crate) fn on_hold(&self, hold: Duration) {
+        let mut table = self.table.lock();
+        let added = self.holds.announce(hold);
+        for entry in table.entries.values_mut() {
+            entry.deadline += added;
+        }
     }
 
     /// Removes the request of a response. `None` if it has expired.
@@ -178,6 +193,7 @@ mod tests {
                 version: ApiVersion(1),
                 timeout: Duration::from_millis(timeout_ms),
                 deadline: at(timeout_ms),
+                mark: pending.holds.mark(),
                 may_expire_late,
                 completion: Box::new(|_| {}),
             };

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{decode_error_message, decode_response_header};
+use highwater_protocol::hold_notice;
 use highwater_protocol::ids::CorrelationId;
 use highwater_protocol::messages::{DescribeClusterRequest, MetadataRequest};
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -133,6 +134,15 @@ fn on_frame(inner: &Inner, frame: Bytes) -> Result<(), String> {
             let code = header.error;
             return Err(format!("the broker reported an error: {message} ({code})"));
         }
+        if header.correlation == CorrelationId::ZERO
+            && let Some(client_holds) = &inner.client_holds
+        {
+            let hold = hold_notice::decode(body)
+                .map_err(|error| format!("an invalid notice of a hold: {error}"))?;
+            inner.pending.on_hold(hold);
+            client_holds.announce(hold);
+            return Ok(());
+        }
         debug!(correlation = %header.correlation, error = %header.error, "response to an expired request");
         return Ok(());
     };
@@ -150,6 +160,9 @@ fn look(inner: &Inner, silence: &mut Silence, now: Instant) -> Result<(), String
         return Ok(());
     };
     let last_sign = inner.last_sign_of_life();
+    // The broker owes no sign of life before the end of a hold.
+    let held_until = inner.pending.holds.until();
+    let last_sign = held_until.map_or(last_sign, |until| until.max(last_sign));
     let seen = Seen {
         last_sign,
         pending_since: expired.pending_since,

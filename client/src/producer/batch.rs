@@ -5,6 +5,7 @@ use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::{PartitionId, Timestamp, TopicName};
 use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, ProducerStamp};
+use highwater_transport::HoldMark;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -20,10 +21,17 @@ pub(super) struct OpenBatch {
     /// Bytes of its records that count towards the buffer limit.
     pub(super) charged: usize,
     pub(super) opened_at: Instant,
+    /// The same moment among the holds of quotas.
+    pub(super) mark: HoldMark,
 }
 
 impl OpenBatch {
-    pub(super) fn new(builder: BatchBuilder, topic: TopicName, partition: PartitionId) -> Self {
+    pub(super) fn new(
+        builder: BatchBuilder,
+        topic: TopicName,
+        partition: PartitionId,
+        mark: HoldMark,
+    ) -> Self {
         let ticket = Ticket {
             state: BatchState::new(topic, partition),
             sent: false,
@@ -33,6 +41,7 @@ impl OpenBatch {
             ticket,
             charged: 0,
             opened_at: Instant::now(),
+            mark,
         }
     }
 
@@ -80,6 +89,7 @@ impl OpenBatch {
             ticket: self.ticket,
             charged: self.charged,
             opened_at: self.opened_at,
+            mark: self.mark,
             attempts: 0,
             may_be_appended: false,
             in_doubt: false,
@@ -106,6 +116,8 @@ pub(super) struct Batch {
     pub(super) ticket: Ticket,
     pub(super) charged: usize,
     pub(super) opened_at: Instant,
+    /// The same moment among the holds of quotas.
+    pub(super) mark: HoldMark,
     pub(super) attempts: u32,
     /// Whether one of the attempts may have been appended.
     pub(super) may_be_appended: bool,

@@ -88,6 +88,7 @@ impl ProducerCore {
             },
             linger: builder.linger,
             delivery_timeout: builder.delivery_timeout,
+            holds: Arc::clone(&builder.client.brokers.holds),
             numbering,
             acks_all: builder.acks == Acks::All,
             retry_in_doubt: builder.retry_in_doubt,

@@ -12,7 +12,8 @@ use std::time::Duration;
 use highwater_protocol::error_code::{ErrorCode, Remedy};
 use highwater_protocol::ids::{NodeId, TopicId};
 use highwater_protocol::messages::{
-    Acks, ProducePartition, ProducePartitionResult, ProduceRequest, ProduceResponse, ProduceTopic,
+    Acks, MetadataRequest, ProducePartition, ProducePartitionResult, ProduceRequest,
+    ProduceResponse, ProduceTopic,
 };
 use highwater_transport::{Answer, Connection};
 use parking_lot::Mutex;
@@ -250,6 +251,24 @@ impl ProducerCore {
         }
         lane.state.lock().waiting.extend(again);
         load
+    }
+
+    /// Waits until the brokers have read the requests that get no response. A quota may still hold them back, and they would
+    /// be lost with the connection.
+    pub(super) async fn until_read(&self) {
+        let brokers = &self.client.brokers;
+        if self.acks != Acks::None || !brokers.waits_for_quotas {
+            return;
+        }
+        let nodes: Vec<NodeId> = self.lanes.lock().keys().copied().collect();
+        let topics = Some(Vec::new());
+        let request = MetadataRequest { topics };
+        for node in nodes {
+            if let Some(connection) = brokers.live(node) {
+                // Without acknowledgements, no failure is reported.
+                let _ = connection.call(&request, self.request_timeout).await;
+            }
+        }
     }
 
     /// Assigns a usable producer id to a partition, if there is one.

@@ -35,6 +35,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, ProducerId, Timestamp, TopicId, TopicName};
+use highwater_transport::{HoldMark, Holds};
 use tokio::time::Instant;
 
 use super::ack::{BatchState, Outcome, Segment};
@@ -50,6 +51,8 @@ pub(super) struct QueueOptions {
     pub(super) limits: BatchLimits,
     pub(super) linger: Duration,
     pub(super) delivery_timeout: Duration,
+    /// The time that does not count towards it.
+    pub(super) holds: Arc<Holds>,
     /// How batches are numbered, so that the broker appends each only once.
     pub(super) numbering: Numbering,
     /// Whether an acknowledged batch is on all in-sync replicas.
@@ -57,6 +60,13 @@ pub(super) struct QueueOptions {
     /// Whether to retry batches that may have been appended already.
     pub(super) retry_in_doubt: bool,
     pub(super) backoff: Backoff,
+}
+
+impl QueueOptions {
+    /// When a batch that was opened at this moment is given up.
+    fn deadline(&self, opened_at: Instant, mark: HoldMark) -> Instant {
+        opened_at + self.delivery_timeout + self.holds.since(mark)
+    }
 }
 
 /// Whether a partition has something to send.
@@ -198,7 +208,7 @@ impl PartitionQueue {
         }
         let open = match &mut self.open {
             Some(open) => open,
-            None => self.open_batch(builders),
+            None => self.open_batch(options, builders),
         };
         let index = open.push(record, timestamp, charge);
         self.charged += charge;
@@ -222,7 +232,7 @@ impl PartitionQueue {
     ) -> Run {
         let open = match &mut self.open {
             Some(open) => open,
-            None => self.open_batch(builders),
+            None => self.open_batch(options, builders),
         };
         let first_index = open.builder.count();
         let room_before = *room;
@@ -263,9 +273,9 @@ impl PartitionQueue {
     }
 
     #[cold]
-    fn open_batch(&mut self, builders: &Builders) -> &mut OpenBatch {
+    fn open_batch(&mut self, options: &QueueOptions, builders: &Builders) -> &mut OpenBatch {
         let (builder, topic) = (builders.take(self.large), self.topic.clone());
-        let open = OpenBatch::new(builder, topic, self.partition);
+        let open = OpenBatch::new(builder, topic, self.partition, options.holds.mark());
         self.open.insert(open)
     }
 
@@ -465,7 +475,7 @@ impl PartitionQueue {
         let sent = Sent {
             number: batch.number,
             bytes: batch.bytes.clone(),
-            deadline: batch.opened_at + options.delivery_timeout,
+            deadline: options.deadline(batch.opened_at, batch.mark),
         };
         self.in_flight.push_back(batch);
         Some(sent)
@@ -505,9 +515,12 @@ impl PartitionQueue {
     /// The deadline of the oldest batch that is not in flight.
     pub(super) fn next_deadline(&self, options: &QueueOptions) -> Option<Instant> {
         let closed = self.ready.iter().chain(&self.returned);
-        let open = self.open.as_ref().map(|open| open.opened_at);
-        let opened = closed.map(|batch| batch.opened_at).chain(open).min()?;
-        Some(opened + options.delivery_timeout)
+        let open = self.open.as_ref().map(|open| (open.opened_at, open.mark));
+        let all = closed
+            .map(|batch| (batch.opened_at, batch.mark))
+            .chain(open);
+        let (opened_at, mark) = all.min_by_key(|(opened_at, _)| *opened_at)?;
+        Some(options.deadline(opened_at, mark))
     }
 
     /// All unresolved batches, for callers that wait for them.

@@ -11,6 +11,7 @@ pub(super) fn options() -> QueueOptions {
         },
         linger: Duration::ZERO,
         delivery_timeout: Duration::from_secs(60),
+        holds: Arc::default(),
         numbering: Numbering::None,
         acks_all: true,
         retry_in_doubt: true,

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
-use std::sync::OnceLock;
+use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
 use highwater_client::{Admin, Client, ClientConfig, ClientConfigError, ClientSettings};
@@ -135,6 +135,15 @@ impl From<ClientConfigError> for Failure {
     }
 }
 
+/// Says once that a quota slows the command down, when that has cost a second.
+pub fn note_quota(waited: Duration) {
+    static NOTED: Once = Once::new();
+    if waited >= Duration::from_secs(1) {
+        let text = "a quota slows this command down; `highwater quota list` shows the quotas";
+        NOTED.call_once(|| note(text));
+    }
+}
+
 /// Connects to the first broker that responds.
 pub async fn connect(args: &ConnectArgs) -> Result<Client, Failure> {
     connect_with(&args.config()?, args.timeout).await
@@ -146,6 +155,7 @@ pub async fn connect_with(config: &ClientConfig, timeout: Duration) -> Result<Cl
         .config(config.clone())
         .client_name("highwater-cli")
         .request_timeout(timeout)
+        .wait_for_quotas(note_quota)
         .connect();
     match tokio::time::timeout(timeout, connecting).await {
         Ok(client) => Ok(client?),

@@ -223,14 +223,20 @@ impl PartitionQueue {
         if deadline.is_none_or(|deadline| deadline > now) {
             return Vec::new();
         }
-        let late = |opened_at: Instant| opened_at + options.delivery_timeout <= now;
-        if self.open.as_ref().is_some_and(|open| late(open.opened_at)) {
+        let late = |opened_at, mark| options.deadline(opened_at, mark) <= now;
+        if self
+            .open
+            .as_ref()
+            .is_some_and(|open| late(open.opened_at, open.mark))
+        {
             self.close_open();
         }
-        let (mut expired, left): (VecDeque<Batch>, _) =
-            self.ready.drain(..).partition(|b| late(b.opened_at));
+        let (mut expired, left): (VecDeque<Batch>, _) = self
+            .ready
+            .drain(..)
+            .partition(|b| late(b.opened_at, b.mark));
         self.ready = left;
-        expired.extend(self.returned.extract_if(.., |b| late(b.opened_at)));
+        expired.extend(self.returned.extract_if(.., |b| late(b.opened_at, b.mark)));
         let mut finished = Vec::new();
         for batch in expired {
             let error = self.timed_out(&batch, options);
