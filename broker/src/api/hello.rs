@@ -2,8 +2,11 @@
 
 use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::hold_notice;
 use highwater_protocol::legacy_cluster::is_legacy_client;
-use highwater_protocol::messages::{ApiRange, HELLO_MAGIC, HelloRequest, HelloResponse};
+use highwater_protocol::messages::{
+    ApiRange, HELLO_MAGIC, HelloRequest, HelloResponse, QuotaLimit,
+};
 use highwater_replica::queues::STORE_BYTES_MAX;
 
 use super::{Answer, Call, Client, Handle, Peer, Reply};
@@ -14,6 +17,11 @@ use crate::shared::Shared;
 /// Clients' names and versions are cut to this length, because they are logged.
 const NAME_BYTES_MAX: usize = 256;
 
+/// The names of the operator's tools, which may exceed the limits of connections. Any client can take such a name, so it
+/// gives no rights, and only one of a few places that are taken away again for newer connections.
+const COMMAND_LINE: &str = "highwater-cli";
+const TOOLS: [&str; 2] = [COMMAND_LINE, "highwater-console"];
+
 impl Handle for HelloRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         greet(call.shared, call.peer, &self, call.reply)
@@ -21,6 +29,34 @@ impl Handle for HelloRequest {
 }
 
 impl Peer {
+    /// Whether it says that it is the console or the command line.
+    pub(crate) fn is_tool(&self) -> bool {
+        let client = self.client.as_ref();
+        self.kafka_listener.is_none()
+            && client.is_some_and(|client| TOOLS.contains(&client.name.as_str()))
+    }
+
+    pub(crate) fn is_command_line(&self) -> bool {
+        let client = self.client.as_ref();
+        client.is_some_and(|client| client.name == COMMAND_LINE)
+    }
+
+    /// Whether it has asked to be told when a quota holds it back.
+    pub(crate) fn wants_hold_notices(&self) -> bool {
+        let client = self.client.as_ref();
+        self.kafka_listener.is_none()
+            && client.is_some_and(|client| client.version.ends_with(hold_notice::WANTED))
+    }
+
+    /// A client that waits for quotas fetches one second's allowance at a time. After a larger response, the heartbeats of
+    /// its group could be held back for longer than its session lasts.
+    pub(crate) fn fetch_bytes_max(&self) -> u32 {
+        let rate = self.payers.lowest(QuotaLimit::FetchBytes);
+        let rate = rate.filter(|_| self.wants_hold_notices());
+        rate.and_then(|rate| u32::try_from(rate).ok())
+            .unwrap_or(u32::MAX)
+    }
+
     /// The size limit of its requests. Brokers cannot split the write of a queue's partition.
     pub(crate) fn frame_bytes_max(&self, shared: &Shared) -> u32 {
         let least = self.node_id().map_or(0, |_| STORE_BYTES_MAX);
@@ -71,9 +107,11 @@ fn greet(
             peer.audit_refusal(shared, ApiKey::Hello.name(), NOT_THIS_NODE);
             return Answer::Last(reply.refuse(shared, refusal));
         }
-        shared.metrics.connection_refused();
-        let message = "too many connections, in total or from this address";
-        return Answer::Last(reply.error(shared, ErrorCode::Busy, message));
+        if !TOOLS.contains(&request.client_name.as_str()) {
+            shared.metrics.connection_refused();
+            let message = "too many connections, in total or from this address";
+            return Answer::Last(reply.error(shared, ErrorCode::Busy, message));
+        }
     }
     if request.node_id.is_none() && !peer.is_encrypted && shared.certificates.is_some() {
         shared.metrics.tls().plain_text_connections.inc();

@@ -581,6 +581,9 @@ impl Connection<'_> {
             return Ok(None);
         };
         let passed = self.throttle.pass(self.shared, &mut self.peer, frame);
+        if let Some(notice) = self.throttle.notice(&self.peer) {
+            self.outbox.push(notice);
+        }
         Ok(passed.unwrap_or_else(|last| {
             self.outbox.push(last);
             self.is_closing = true;
@@ -696,6 +699,11 @@ impl Connection<'_> {
             return Some(End::Closed);
         }
         self.throttle.on_tick(self.shared, &self.peer);
+        if self.outbox.is_empty()
+            && let Some(notice) = self.throttle.notice(&self.peer)
+        {
+            self.outbox.push(notice);
+        }
         // A producer without acknowledgements closes when it has sent all. Its requests are still handled after a short wait.
         let waits_long =
             |until: tokio::time::Instant| until.into_std() > Instant::now() + HALF_CLOSED_MAX;

@@ -15,6 +15,7 @@ use crate::mutant::{Mutant, is_on};
 use crate::net::connection::Dialect;
 use crate::net::network_thread::NetworkThread;
 use crate::net::slots::Slots;
+use crate::resources::seldom::Seldom;
 use crate::shared::Shared;
 
 /// Pause after a failed accept, which means that file descriptors or memory ran out.
@@ -63,6 +64,7 @@ pub(crate) async fn accept(
     threads: Vec<NetworkThread>,
 ) -> Vec<NetworkThread> {
     let slots = Slots::new(&shared);
+    let warning = Seldom::<10>::default();
     let mut turn = 0;
     loop {
         let accepted = tokio::select! {
@@ -73,7 +75,9 @@ pub(crate) async fn accept(
         let (stream, address, dialect) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                warn!(%error, "cannot accept a connection");
+                if warning.is_due() {
+                    warn!(%error, "cannot accept a connection");
+                }
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }

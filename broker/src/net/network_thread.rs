@@ -14,7 +14,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use highwater_config::{BrokerConfig, Switch};
-use highwater_transport::{Activity, Pending};
+use highwater_transport::{Activity, Pending, build_runtime};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -66,11 +66,12 @@ impl NetworkThread {
         shared: Arc<Shared>,
         stop: CancellationToken,
     ) -> io::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder
             .enable_all()
             .max_blocking_threads(BLOCKING_THREADS_MAX)
-            .thread_name(format!("hw-net-{index}-block"))
-            .build()?;
+            .thread_name(format!("hw-net-{index}-block"));
+        let runtime = build_runtime(&mut builder, 0)?;
         shared.witness.add_network_thread(runtime.handle().clone());
         let (connections, mut accepted) = mpsc::channel(HANDOVERS_MAX);
         let builder = std::thread::Builder::new().name(format!("hw-net-{index}"));

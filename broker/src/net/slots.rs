@@ -1,8 +1,8 @@
 //! Limits the number of connections, in total and from one address.
 //!
 //! A connection takes a slot before it has said Hello. If all slots are taken, a few more connections are accepted as
-//! pending (`PendingConnections`): a broker of the cluster may stay, a client is refused. So clients cannot lock other
-//! brokers out.
+//! pending (`PendingConnections`): a broker of the cluster may stay, the operator's tools may stay until newer connections
+//! need their places, and other clients are refused. So clients lock out neither other brokers nor the operator.
 //!
 //! Connections to the listener for brokers take no slot. They are pending until they have shown the certificate of a node.
 
@@ -16,9 +16,11 @@ pub(crate) use highwater_security::failures::origin;
 use highwater_transport::{Pending, PendingConnections};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tracing::warn;
 
 use crate::net::connection::Dialect;
 use crate::resources::admission::Share;
+use crate::resources::seldom::Seldom;
 use crate::shared::Shared;
 
 /// Maximum number of TLS handshakes of one address that are in progress. Further ones wait.
@@ -30,6 +32,10 @@ pub(crate) struct Slots {
     shared: Arc<Shared>,
     taken: Mutex<Taken>,
     pending: Arc<PendingConnections>,
+    /// For the clients' port of a closed cluster, whose connections must not displace those of brokers.
+    pending_clients: Arc<PendingConnections>,
+    search_for_busiest: Seldom<1>,
+    warning: Seldom<60>,
 }
 
 /// The slots that are taken. Connections beyond the limits have none.
@@ -65,26 +71,35 @@ impl Slots {
             shared: Arc::clone(shared),
             taken: Mutex::default(),
             pending: PendingConnections::new(shared.limits.connections_beyond_max),
+            pending_clients: PendingConnections::new(
+                shared.limits.connections_beyond_max.div_ceil(4),
+            ),
+            search_for_busiest: Seldom::default(),
+            warning: Seldom::default(),
         })
     }
 
     /// Takes a slot for a connection from this address. Returns `None` if the connection must be closed.
     pub(crate) fn take(self: &Arc<Self>, address: IpAddr, dialect: &Dialect) -> Option<Slot> {
         let (shared, origin) = (&self.shared, origin(address));
-        let (taken, may_be_broker) = match dialect {
-            Dialect::Brokers => (None, true),
-            Dialect::Native => (
-                self.taken.lock().take(shared, origin),
-                shared.config.security_mode() != SecurityMode::On,
-            ),
-            Dialect::Kafka(_) => (self.taken.lock().take(shared, origin), false),
+        let is_closed = shared.config.security_mode() == SecurityMode::On;
+        let (taken, beyond) = match dialect {
+            Dialect::Brokers => (None, Some(&self.pending)),
+            Dialect::Native if is_closed => {
+                (self.take_or_report(origin), Some(&self.pending_clients))
+            }
+            Dialect::Native => (self.take_or_report(origin), Some(&self.pending)),
+            Dialect::Kafka(_) => (self.take_or_report(origin), None),
         };
         let (share, handshakes, pending) = match taken {
             Some((share, handshakes)) => (share, Some(handshakes), None),
-            None if !may_be_broker => return None,
             None => {
-                let pending = self.pending.register(origin)?;
-                (shared.budgets.clients.share(), None, Some(pending))
+                let pending = beyond?.register(origin)?;
+                (
+                    self.share_beyond_limits(origin, dialect),
+                    None,
+                    Some(pending),
+                )
             }
         };
         shared.connections.fetch_add(1, Ordering::AcqRel);
@@ -96,6 +111,37 @@ impl Slots {
             handshakes,
             pending,
         })
+    }
+
+    /// Connections beyond the limits give an address no more memory.
+    fn share_beyond_limits(&self, origin: IpAddr, dialect: &Dialect) -> Share {
+        match (dialect, self.taken.lock().by_origin.get(&origin)) {
+            (Dialect::Native, Some(known)) => known.share.clone(),
+            _ => self.shared.budgets.clients.share(),
+        }
+    }
+
+    /// Like [`Taken::take`]. At a limit, it names the address with the most connections, which need not be the refused one.
+    fn take_or_report(&self, origin: IpAddr) -> Option<(Share, Arc<Semaphore>)> {
+        let mut taken = self.taken.lock();
+        let slot = taken.take(&self.shared, origin);
+        if slot.is_some() || !self.search_for_busiest.is_due() {
+            return slot;
+        }
+        let all = taken.by_origin.iter();
+        let (connections, address) = all.map(|(address, of)| (of.connections, *address)).max()?;
+        drop(taken);
+        let resources = self.shared.metrics.resources();
+        resources.set_busiest_address(address, connections);
+        if self.warning.is_due() {
+            let limits = &self.shared.limits;
+            warn!(
+                limit_per_address = limits.connections_per_ip_max,
+                limit = limits.connections_max,
+                "connections are refused: {address} has {connections} open"
+            );
+        }
+        None
     }
 }
 

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_replica::refusal::Refusal;
+use highwater_transport::build_runtime;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Mutex, Semaphore};
 
@@ -36,10 +37,11 @@ impl DiskTurns {
     /// # Errors
     /// The runtime cannot be created.
     pub(crate) fn new() -> io::Result<Self> {
-        let threads = Builder::new_current_thread()
+        let mut builder = Builder::new_current_thread();
+        builder
             .max_blocking_threads(TURNS_MAX)
-            .thread_name("hw-disk-turn")
-            .build()?;
+            .thread_name("hw-disk-turn");
+        let threads = build_runtime(&mut builder, 0)?;
         Ok(Self {
             turns: Arc::new(Semaphore::new(TURNS_MAX)),
             threads: Some(threads),

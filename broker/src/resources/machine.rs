@@ -19,6 +19,9 @@ const MEMORY_ASSUMED: u64 = 1 << 30;
 /// to other brokers.
 const DESCRIPTORS_RESERVED: (u64, u64) = (1, 4);
 
+/// At least so many are reserved, up to half of all: the runtimes and listeners need theirs under any limit.
+const DESCRIPTORS_RESERVED_MIN: u64 = 128;
+
 /// Maximum number of connections from other brokers that are accepted beyond the limits. Each broker has two. At most
 /// half of the reserved descriptors are used for them and for those that they replace.
 const CONNECTIONS_BEYOND_MAX: u64 = 64;
@@ -29,6 +32,16 @@ const DESCRIPTORS_FOR_SEGMENTS: u64 = 8;
 
 /// More are of no use, and each is a map, too, of which the kernel allows 65,530.
 const OPEN_SEGMENTS_MAX: u64 = 8192;
+
+/// A sealed segment has up to three maps, and these may be half of what the kernel allows. The other half is for open
+/// segments, stacks and the heap: an allocation that gets no map ends the process.
+const MAPPINGS_PER_SEALED_SEGMENT: u64 = 3 * 2;
+
+/// One idempotent producer is remembered for so many bytes of memory. It takes about a tenth of them.
+const MEMORY_PER_PRODUCER: u64 = 4096;
+
+/// The keys of a compaction may use this fraction of the memory (1/n).
+const MEMORY_FOR_COMPACTION: u64 = 4;
 
 /// Connections may use this fraction of the memory (1/n) for their free allowances.
 const MEMORY_FOR_CONNECTIONS: u64 = 4;
@@ -108,6 +121,21 @@ impl Machine {
         (self.descriptors / DESCRIPTORS_FOR_SEGMENTS).min(OPEN_SEGMENTS_MAX) as usize
     }
 
+    /// The number of open segments that keep a file descriptor.
+    pub(crate) fn segment_descriptors_max(self) -> usize {
+        (self.descriptors / DESCRIPTORS_FOR_SEGMENTS) as usize
+    }
+
+    /// The number of idempotent producers that fit into the memory.
+    pub(crate) fn producers_max(self) -> usize {
+        (self.memory_bytes / MEMORY_PER_PRODUCER) as usize
+    }
+
+    /// The part of `compaction.memory` that fits into the memory, in bytes.
+    pub(crate) fn compaction_bytes(self, configured: u64) -> usize {
+        configured.min(self.memory_bytes / MEMORY_FOR_COMPACTION) as usize
+    }
+
     /// Maximum size of the groups of one of so many coordinators, in bytes.
     pub(crate) fn group_bytes_max(self, coordinators: u32) -> usize {
         let share = self.memory_bytes / MEMORY_FOR_GROUPS / u64::from(coordinators.max(1));
@@ -120,7 +148,8 @@ impl Limits {
     pub(crate) fn of(machine: Machine, network: &NetworkConfig) -> Self {
         let (part, of) = DESCRIPTORS_RESERVED;
         let reserved = machine.descriptors / of * part;
-        let by_descriptors = machine.descriptors - reserved;
+        let least = DESCRIPTORS_RESERVED_MIN.min(machine.descriptors / 2);
+        let by_descriptors = machine.descriptors - reserved.max(least);
         let held = (FREE_BYTES + FREE_RESPONSE_BYTES) as u64;
         let by_memory = machine.memory_bytes / MEMORY_FOR_CONNECTIONS / held;
         let possible = usize::try_from(by_descriptors.min(by_memory)).unwrap_or(usize::MAX);
@@ -149,6 +178,27 @@ pub(crate) fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
+/// The number of memory mappings that the kernel allows a process.
+pub(crate) fn mappings_max() -> Option<u64> {
+    number_in(Path::new("/proc/sys/vm/max_map_count"))
+}
+
+/// The part of `storage.mapped.segments.max` that fits into so many mappings.
+pub(crate) fn mapped_segments_max(configured: usize, mappings: Option<u64>) -> usize {
+    let possible = mappings.unwrap_or(u64::MAX) / MAPPINGS_PER_SEALED_SEGMENT;
+    configured.min(possible as usize)
+}
+
+/// The threads and their limit, for each control group that limits those of this process.
+pub(crate) fn threads_of_groups(root: &Path) -> Vec<(u64, u64)> {
+    let of_group = |dir: PathBuf| {
+        let limit = number_in(&dir.join("pids.max"))?;
+        Some((number_in(&dir.join("pids.current"))?, limit))
+    };
+    let groups = groups(root, "pids").into_iter();
+    groups.filter_map(of_group).collect()
+}
+
 /// The memory of the machine, or the lowest limit of this process's control group and its
 /// ancestors. `root` contains `/proc` and `/sys`.
 fn memory_bytes(root: &Path) -> u64 {
@@ -157,31 +207,39 @@ fn memory_bytes(root: &Path) -> u64 {
         let kib = line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB")?;
         kib.parse::<u64>().ok()?.checked_mul(1024)
     });
-    let (groups, mount) = (read("proc/self/cgroup"), root.join("sys/fs/cgroup"));
-    let limits = groups
-        .lines()
-        .filter_map(|line| limit_of_group(&mount, line));
+    let limits = groups(root, "memory")
+        .into_iter()
+        .flat_map(|dir| ["memory.max", "memory.limit_in_bytes"].map(|file| dir.join(file)))
+        .filter_map(|file| number_in(&file));
     limits.chain(installed).min().unwrap_or(MEMORY_ASSUMED)
 }
 
-/// The lowest limit of a control group and its ancestors. `line` has the form ID:CONTROLLERS:PATH;
+/// The number in a file of the kernel. "max" means no limit and does not parse.
+fn number_in(file: &Path) -> Option<u64> {
+    std::fs::read_to_string(file).ok()?.trim().parse().ok()
+}
+
+/// The directories of this process's control group and its ancestors. A line of the list has the form ID:CONTROLLERS:PATH;
 /// in version 2 the controllers are empty. In a container the path may be that of the host and not
 /// exist here; then the mount point itself is the container's group.
-fn limit_of_group(mount: &Path, line: &str) -> Option<u64> {
-    let mut parts = line.splitn(3, ':').skip(1);
-    let (controllers, path) = (parts.next()?, parts.next()?.trim_start_matches('/'));
-    let (mount, file) = if controllers.is_empty() {
-        (mount.to_owned(), "memory.max")
-    } else if controllers.split(',').any(|name| name == "memory") {
-        (mount.join("memory"), "memory.limit_in_bytes")
-    } else {
-        return None;
-    };
-    let group: PathBuf = mount.join(path);
-    let dirs = group.ancestors().take_while(|dir| dir.starts_with(&mount));
-    let texts = dirs.filter_map(|dir| std::fs::read_to_string(dir.join(file)).ok());
-    // "max" means no limit and does not parse.
-    texts.filter_map(|text| text.trim().parse().ok()).min()
+fn groups(root: &Path, controller: &str) -> Vec<PathBuf> {
+    let list = std::fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
+    let entries = list
+        .lines()
+        .filter_map(|line| line.split_once(':')?.1.split_once(':'));
+    let mut dirs = Vec::new();
+    for (controllers, path) in entries {
+        let mut mount = root.join("sys/fs/cgroup");
+        if controllers.split(',').any(|name| name == controller) {
+            mount.push(controller);
+        } else if !controllers.is_empty() {
+            continue;
+        }
+        let group = mount.join(path.trim_start_matches('/'));
+        let ancestors = group.ancestors().take_while(|dir| dir.starts_with(&mount));
+        dirs.extend(ancestors.map(Path::to_owned));
+    }
+    dirs
 }
 
 #[cfg(test)]
@@ -253,5 +311,35 @@ mod tests {
         let limit = "sys/fs/cgroup/memory/here/memory.limit_in_bytes";
         write(limit, "3000000\n");
         assert_eq!(memory_bytes(root.path()), 3_000_000);
+    }
+
+    #[test]
+    fn the_limit_of_threads_is_found_in_an_ancestor_of_the_control_group() {
+        let root = tempfile::tempdir().unwrap();
+        for (path, text) in [
+            ("proc/self/cgroup", "0::/pod/broker\n"),
+            ("sys/fs/cgroup/pod/broker/pids.max", "max\n"),
+            ("sys/fs/cgroup/pod/broker/pids.current", "40\n"),
+            ("sys/fs/cgroup/pod/pids.max", "100\n"),
+            ("sys/fs/cgroup/pod/pids.current", "95\n"),
+        ] {
+            let path = root.path().join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        }
+        assert_eq!(threads_of_groups(root.path()), [(95, 100)]);
+    }
+
+    #[test]
+    fn the_limits_of_storage_shrink_with_descriptors_memory_and_mappings() {
+        let small = with(256, 128 << 20);
+        assert_eq!(small.connections_max, 128);
+        assert_eq!(small.machine.segment_descriptors_max(), 32);
+        assert_eq!(small.machine.producers_max(), 32_768);
+        assert_eq!(small.machine.compaction_bytes(64 << 20), 32 << 20);
+        assert_eq!(small.machine.compaction_bytes(1 << 20), 1 << 20);
+        assert_eq!(mapped_segments_max(16_384, Some(65_530)), 10_921);
+        assert_eq!(mapped_segments_max(16_384, Some(1 << 20)), 16_384);
+        assert_eq!(mapped_segments_max(16_384, None), 16_384);
     }
 }

@@ -17,6 +17,8 @@ use highwater_replica::refusal::Refusal;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::resources::seldom::Seldom;
+
 /// Accounts without connections are kept while they are in debt, so that connecting again does not help; but only up to this
 /// number of accounts.
 const ACCOUNTS_MAX: usize = 100_000;
@@ -103,7 +105,11 @@ impl Account {
 
 /// The accounts of a broker.
 #[derive(Debug, Default)]
-pub(crate) struct Accounts(Mutex<Ledger>);
+pub(crate) struct Accounts {
+    ledger: Mutex<Ledger>,
+    /// The log line about a client that is held back.
+    pub(crate) hold_line: Seldom<60>,
+}
 
 #[derive(Debug, Default)]
 struct Ledger {
@@ -115,7 +121,7 @@ struct Ledger {
 impl Accounts {
     /// Counts a connection for an entity with these limits.
     pub(crate) fn enter(&self, holder: (QuotaEntity, String), limits: Limits) -> Seat {
-        let mut ledger = self.0.lock();
+        let mut ledger = self.ledger.lock();
         if ledger.accounts.len() >= ledger.sweep_at {
             let (now, has_room) = (Instant::now(), ledger.accounts.len() < ACCOUNTS_MAX);
             ledger.accounts.retain(|_, account| {
@@ -184,6 +190,14 @@ impl Payers {
         debts.max().unwrap_or_default()
     }
 
+    /// The lowest value of a limit.
+    pub(crate) fn lowest(&self, limit: QuotaLimit) -> Option<u64> {
+        let accounts = self.accounts().iter();
+        accounts
+            .filter_map(|account| account.state.lock().limits[limit as usize])
+            .min()
+    }
+
     /// Takes a charge back.
     pub(crate) fn refund(&self, limit: QuotaLimit, amount: usize) {
         for account in self.accounts() {
@@ -246,7 +260,7 @@ mod tests {
         }
         // The first second is allowed at once, and the last request is paid for afterwards.
         assert_eq!(start.elapsed().as_millis(), 100_000 - 1000 - 100);
-        assert!(accounts.0.lock().accounts.len() < 100);
+        assert!(accounts.ledger.lock().accounts.len() < 100);
 
         let payers = Payers::of(&[seat(&accounts, "alice", 1000)]);
         payers.charge(QuotaLimit::ProduceBytes, 4900);

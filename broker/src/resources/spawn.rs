@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
+use highwater_transport::build_runtime;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::{JoinError, JoinHandle};
 
@@ -89,12 +90,12 @@ impl Threads {
                 _ = rustix::process::setpriority_process(None, own + nice);
             });
         }
-        let runtime = builder
+        builder
             .worker_threads(workers)
             .max_blocking_threads(blocking_max)
             .enable_all()
-            .thread_name(name)
-            .build()?;
+            .thread_name(name);
+        let runtime = build_runtime(&mut builder, workers)?;
         Ok(Self {
             handle: runtime.handle().clone(),
             runtime: Some(runtime),

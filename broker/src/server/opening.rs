@@ -22,7 +22,7 @@ use tracing::{error, info, warn};
 use crate::cluster::identity::{Identity, Stage};
 use crate::membership::mending::{NotMended, mend_identity, remedy};
 use crate::membership::stale_copy;
-use crate::resources::machine::Machine;
+use crate::resources::machine::{Machine, mapped_segments_max, mappings_max};
 use crate::server::StartError;
 use crate::shared::readiness::{Phase, Readiness};
 
@@ -284,14 +284,17 @@ fn opened_partition(meta: PartitionMeta, result: Opened) -> OpenedPartition {
 
 fn engine_options(config: &BrokerConfig) -> EngineOptions {
     let storage = &config.storage;
+    let (machine, defaults) = (Machine::take(), EngineOptions::default());
     EngineOptions {
         flush_threads: storage.flush_threads,
         recovery_threads: storage.recovery_threads.unwrap_or(0),
-        mapped_segments_max: storage.mapped_segments_max,
-        open_segments_max: Machine::take().open_segments_max(),
+        mapped_segments_max: mapped_segments_max(storage.mapped_segments_max, mappings_max()),
+        open_segments_max: machine.open_segments_max(),
+        descriptors_max: machine.segment_descriptors_max(),
+        producers_max: defaults.producers_max.min(machine.producers_max()),
         prefault_ahead_bytes: storage.prefault_ahead_bytes,
         journal_bytes: storage.journal_bytes.unwrap_or(0),
-        ..EngineOptions::default()
+        ..defaults
     }
 }
 

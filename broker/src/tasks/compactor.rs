@@ -268,7 +268,7 @@ fn pass(
     let config = &shared.config.compaction;
     let rate = config.rate.max(1);
     let step_bytes = (rate / STEPS_A_SECOND).clamp(1, STEP_BYTES_MAX);
-    let memory_bytes = usize::try_from(config.memory_bytes).unwrap_or(usize::MAX);
+    let memory_bytes = shared.limits.machine.compaction_bytes(config.memory_bytes);
     let begun = if reclaims {
         partition.log().begin_reclaim(shared.clock.stamp())?
     } else {

@@ -10,17 +10,32 @@ use highwater_coordination::quotas::{Limits, Quotas, address_name};
 use highwater_kafka::api::ApiKey as KafkaKey;
 use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::codec::Decoder;
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::decode_request_header;
+use highwater_protocol::hold_notice;
 use highwater_protocol::messages::{QuotaEntity, QuotaLimit};
 use highwater_protocol::principal::Principal;
 use highwater_replica::refusal::Refusal;
 use tokio::time::Instant;
+use tracing::info;
 
 use crate::api::{Peer, Response};
 use crate::auth::caller::Caller;
 use crate::mutant::{Mutant, is_on};
 use crate::resources::quotas::{Payers, Seat};
 use crate::shared::Shared;
+
+/// A notice announces at most this much of a hold, and is repeated at each tick of the connection. So a client soon notices
+/// a broker that dies during a long hold.
+const NOTICE_MAX: Duration = super::TICK.saturating_mul(2);
+
+/// The requests with which a command does the work of an application.
+const WITH_RECORDS: [ApiKey; 4] = [
+    ApiKey::Produce,
+    ApiKey::Fetch,
+    ApiKey::RestoreBatches,
+    ApiKey::Lease,
+];
 
 /// See the module.
 #[derive(Default)]
@@ -88,6 +103,29 @@ fn refused(peer: &Peer, frame: Bytes, refusal: &Refusal) -> Response {
     }
 }
 
+/// Beyond the limits of connections, commands may look and repair. Those that move records would stay, and take the places
+/// of the others.
+fn check_beyond_limits(peer: &Peer, frame: &[u8]) -> Result<(), Refusal> {
+    let is_asked = |api: &ApiKey| frame.starts_with(&api.code().to_be_bytes());
+    if peer.is_command_line() && WITH_RECORDS.iter().any(is_asked) {
+        return Err(Refusal {
+            code: ErrorCode::Busy,
+            message: "too many connections: in total, from this address, or for a quota".to_owned(),
+        });
+    }
+    Ok(())
+}
+
+/// Counts a request that is held back, and now and then names its client.
+fn report_hold(shared: &Shared, peer: &Peer, wait: Duration) {
+    shared.metrics.access().quota_delayed();
+    if shared.accounts.hold_line.is_due() {
+        let client = peer.client.as_ref().map(|client| client.name.as_str());
+        let address = peer.remote.map(tracing::field::display);
+        info!(client, principal = %peer.caller.principal, address, ?wait, "a quota slows a client down");
+    }
+}
+
 /// A request that was never carried out costs nothing. Otherwise a client that gives up and tries again would wait ever longer.
 impl Drop for Throttle {
     fn drop(&mut self) {
@@ -111,9 +149,18 @@ impl Throttle {
             Ok(wait) => wait,
             Err(refusal) => {
                 shared.metrics.access().quota_refused();
+                if let Some(address) = peer.remote {
+                    shared.foreign.note(address, &refusal.message);
+                }
                 return Err(refused(peer, frame, &refusal));
             }
         };
+        if peer.is_beyond_limits
+            && let Err(refusal) = check_beyond_limits(peer, &frame)
+        {
+            shared.metrics.connection_refused();
+            return Err(refused(peer, frame, &refusal));
+        }
         if self.seats.is_empty() {
             return Ok(Some(frame));
         }
@@ -141,7 +188,7 @@ impl Throttle {
         if wait.is_zero() || is_on(Mutant::QuotaOnlyAnnounced) {
             return Ok(Some(frame));
         }
-        shared.metrics.access().quota_delayed();
+        report_hold(shared, peer, wait);
         let appended = if appends { frame.len() } else { 0 };
         self.charged = vec![
             (QuotaLimit::Requests, 1),
@@ -176,10 +223,15 @@ impl Throttle {
         self.known = Some((Arc::clone(quotas), Arc::clone(&peer.caller)));
         peer.payers = Payers::of(&self.seats);
         self.had_name = peer.client.is_some();
+        // Without logins no administrator is exempt, and a used-up quota of connections could not even be raised.
+        let is_operator = peer.is_tool() && matches!(peer.caller.principal, Principal::Anonymous);
         let mut wait = Duration::ZERO;
         for seat in self.seats.iter().filter(|_| !is_same_caller) {
             if !before.iter().any(|old| old.is_in_same_account(seat)) {
-                wait = wait.max(seat.admit(Instant::now())?);
+                match seat.admit(Instant::now()) {
+                    Err(_) if is_operator => peer.is_beyond_limits = true,
+                    admitted => wait = wait.max(admitted?),
+                }
             }
         }
         Ok(wait)
@@ -188,6 +240,13 @@ impl Throttle {
     /// The time until which a request is held back.
     pub(super) fn until(&self) -> Option<Instant> {
         self.until
+    }
+
+    /// Tells the client that a request is held back, if one is and the client wants to know.
+    pub(super) fn notice(&self, peer: &Peer) -> Option<Response> {
+        let until = self.until.filter(|_| peer.wants_hold_notices())?;
+        let rest = until.saturating_duration_since(Instant::now());
+        Some(Response::new(hold_notice::encode(rest.min(NOTICE_MAX))))
     }
 
     /// Bytes of the request that was held back.

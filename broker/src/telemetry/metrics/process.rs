@@ -126,6 +126,17 @@ pub(crate) fn cpu_ms() -> Option<u64> {
     Some((stat.cpu_seconds * 1000.0).round() as u64)
 }
 
+/// The threads of this process, and the bytes of its address space.
+pub(crate) fn threads_and_virtual_bytes() -> Option<(u64, u64)> {
+    let stat = parse_stat(&fs::read_to_string("/proc/self/stat").ok()?)?;
+    Some((stat.threads, stat.virtual_bytes))
+}
+
+/// The memory of this process that the kernel cannot reclaim, in bytes.
+pub(crate) fn anonymous_bytes() -> Option<u64> {
+    parse_status(&fs::read_to_string("/proc/self/status").ok()?).resident_anonymous_bytes
+}
+
 /// Newer kernels tell the number as the size of the directory, older ones make one count.
 pub(crate) fn open_fds() -> Option<u64> {
     let directory = "/proc/self/fd";

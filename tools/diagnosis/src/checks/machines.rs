@@ -7,6 +7,7 @@ use crate::finding::Subject;
 use crate::reading::Reading;
 use crate::survey::{Part, Survey};
 use crate::text::{count, short_duration};
+use crate::usage::{Usage, only_label};
 
 /// Clocks may differ by this much.
 const SKEW_MAX: Duration = Duration::from_secs(2);
@@ -33,7 +34,7 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         code: "file-limit",
         title: "A broker is short of file descriptors",
-        meaning: "The limit is below 8,192, or more than 80% of it is used. The broker accepts fewer connections, and may fail to create segments.",
+        meaning: "The limit is below 8,192, or more than 80% of it is used. The broker accepts fewer connections, and partitions beyond an eighth of the limit open their file for each write.",
         remedy: "Raise the hard limit (`ulimit -Hn`, or `LimitNOFILE` with systemd) to 65536 or more, and restart the broker.",
         see: Some("operating/OPERATIONS.md#limits-for-clients"),
         alert: alert(
@@ -55,8 +56,39 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Find the client that opens them, or raise `network.connections.max` or `network.connections.per.ip.max`. `GET /v1/limits` shows the limits in force.",
         see: Some("operating/OPERATIONS.md#limits-for-clients"),
         alert: alert("increase(highwater_connections_refused_total[10m]) > 0", 0),
-        judge: Judge::Recent(|r| grown(r, "connections_refused", 1, ("has refused", "connection"))),
+        judge: Judge::Recent(connections_refused),
         ..WARNING
+    },
+    Check {
+        code: "resource-short",
+        title: "A broker is running out of a resource",
+        meaning: "It uses 90% of the threads, mappings, inodes, memory or address space that it may have, or new replicas wait for inodes, disk space or file descriptors. No records are lost, and what waits goes on when there is enough again.",
+        remedy: "Raise the limit: `TasksMax` or `ulimit -u` for threads, `vm.max_map_count` for mappings, that of the container for memory, `ulimit -v` for address space. For inodes, enlarge the file system, or delete topics with many partitions or tiny segments. The broker's log says what new replicas wait for.",
+        see: Some("reference/LIMITS.md#when-a-resource-runs-out"),
+        alert: alert(
+            "highwater_resource_used{resource!=\"descriptors\"} >= 0.9 * highwater_resource_limit or highwater_replicas_waiting > 0",
+            5,
+        ),
+        judge: Judge::Broker(resource_short),
+        ..WARNING
+    },
+    Check {
+        code: "quota-reached",
+        title: "Clients have reached a quota",
+        meaning: "A quota slows clients down, or refuses their connections. Other clients are not affected.",
+        remedy: "The broker's log names the clients. If they need more, raise their quota.",
+        command: Some("highwater quota list"),
+        see: Some("reference/QUOTAS.md#rates"),
+        alert: alert(
+            "rate(highwater_quota_delayed_requests_total[5m]) > 0 or rate(highwater_quota_refused_connections_total[5m]) > 0",
+            10,
+        ),
+        judge: Judge::Recent(|reading| {
+            let (refused, held) = (("has refused", "connection"), ("has held back", "request"));
+            grown(reading, "quota_refused_connections", 1, refused)
+                .or_else(|| grown(reading, "quota_delayed_requests", 1, held))
+        }),
+        ..NOTE
     },
     Check {
         code: "overloaded",
@@ -93,6 +125,33 @@ pub(super) const CHECKS: &[Check] = &[
         ..NOTE
     },
 ];
+
+fn connections_refused(reading: &Reading) -> Option<String> {
+    let words = ("has refused", "connection");
+    let refused = grown(reading, "connections_refused", 1, words)?;
+    let mut busiest = reading.load.metric("busiest_address_connections");
+    let named = busiest.find_map(|series| {
+        let (address, open) = (only_label(series)?, series.number());
+        Some(format!("{refused}, while {address} had {open} open"))
+    });
+    Some(named.unwrap_or(refused))
+}
+
+fn resource_short(reading: &Reading) -> Option<String> {
+    let usages = Usage::all(&reading.load).into_iter();
+    let mut parts: Vec<String> = usages
+        // Those have the finding `file-limit`.
+        .filter(|usage| usage.is_short() && usage.resource != "descriptors")
+        .map(|usage| format!("is short of {} ({usage} used)", usage.resource))
+        .collect();
+    if let Some(waiting) = reading.present("replicas_waiting") {
+        let waiting = count(waiting, "new replica");
+        parts.push(format!(
+            "lacks inodes, disk space or file descriptors for {waiting}"
+        ));
+    }
+    (!parts.is_empty()).then(|| parts.join(", and "))
+}
 
 /// The offset of a broker's clock and whether it is ahead, if the round trip cannot explain it.
 fn skew(reading: &Reading) -> Option<(Duration, bool)> {
