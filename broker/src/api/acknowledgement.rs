@@ -19,8 +19,19 @@ use crate::shared::Shared;
 const LEASE_STEP: Duration = Duration::from_millis(2);
 
 /// Why an append without a lease is not acknowledged.
-pub(super) const OVER_AFTER_APPEND: &str =
+pub(crate) const OVER_AFTER_APPEND: &str =
     "this broker's lease has expired; the records were appended, but may be lost";
+
+/// Why an append of an earlier leadership is not acknowledged.
+pub(crate) const DEPOSED_AFTER_APPEND: &str =
+    "appended, but this broker no longer leads the partition; the records may be lost";
+
+/// Whether refused batches may be in the log all the same. For `NotLeader` only the message tells. It can come from a broker
+/// with another build, so the two texts above must not change.
+pub(crate) fn may_have_appended(refusal: &Refusal) -> bool {
+    refusal.code.may_have_committed()
+        || [OVER_AFTER_APPEND, DEPOSED_AFTER_APPEND].contains(&refusal.message.as_str())
+}
 
 /// An append that is not acknowledged yet.
 #[derive(Debug, Clone)]
@@ -161,11 +172,9 @@ impl<P> Wait<P> {
                  the records may still be committed"
                     .to_owned(),
             ),
-            Acknowledgement::NotLeader => failed(
-                ErrorCode::NotLeader,
-                "appended, but this broker no longer leads the partition; the records may be lost"
-                    .to_owned(),
-            ),
+            Acknowledgement::NotLeader => {
+                failed(ErrorCode::NotLeader, DEPOSED_AFTER_APPEND.to_owned())
+            }
         }
     }
 }

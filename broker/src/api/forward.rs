@@ -14,14 +14,27 @@ use highwater_replica::refusal::Refusal;
 
 use super::{Answer, Call, Handle, Peer, dispatch, refusal};
 use crate::auth::caller::Caller;
-use crate::cluster::forwarding::is_wrapped;
+use crate::cluster::forwarding::{RECORDS_LINK, is_wrapped};
+use crate::resources::admission::Budget;
+use crate::shared::Shared;
 
 fn invalid(message: impl Into<String>) -> Refusal {
     refusal(ErrorCode::InvalidRequest, message)
 }
 
+impl Peer {
+    /// The memory budget of a connection from another broker. Forwarded records are those of clients, and must not take the
+    /// memory that replication needs to acknowledge them.
+    pub(crate) fn budget_as_broker(&self, shared: &Shared) -> Budget {
+        match &self.client {
+            Some(client) if client.name == RECORDS_LINK => shared.budgets.clients.clone(),
+            _ => shared.budgets.brokers.clone(),
+        }
+    }
+}
+
 impl Handle for ForwardRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, mut call: Call<'_, Self>) -> Answer {
         let header = decode_request_header(&mut Decoder::new(self.request.clone()));
         let api = header.ok().and_then(|header| ApiKey::from_code(header.api));
         let Some(api) = api.filter(|api| is_wrapped(*api)) else {
@@ -49,6 +62,10 @@ impl Handle for ForwardRequest {
             client.node_id = None;
         }
         let answer = dispatch(call.shared, &mut peer, self.request, Instant::now());
+        if let (ApiKey::Produce, Answer::Later(_, held)) = (api, &answer) {
+            // Batches that are in the log no longer take memory.
+            call.held = *held;
+        }
         call.later(async move {
             let response = match answer {
                 Answer::Now(response) | Answer::Last(response) => response,

@@ -17,12 +17,15 @@ use highwater_transport::RequestError;
 use crate::auth::caller::Origin;
 use crate::cluster::peers::Peers;
 
-/// Whether a broker wraps the requests of this API when it passes them on: those for the controller, and the changes that the
-/// admin endpoint asks of coordinators and leaders.
+/// The name in the Hello of a connection on which a broker forwards the records of its clients.
+pub(crate) const RECORDS_LINK: &str = "forwarded records";
+
+/// Whether a broker wraps the requests of this API when it passes them on: those for the controller, the changes that the
+/// admin endpoint asks of coordinators and leaders, and the records that arrive over HTTP.
 pub(crate) const fn is_wrapped(api: ApiKey) -> bool {
     use ApiKey::{
         AbortHangingTransaction, AbortTransaction, AlterQueue, CallRegistry, DeleteGroups,
-        JoinCluster, OffsetCommit,
+        JoinCluster, OffsetCommit, Produce,
     };
     matches!(
         (api.asked_by(), api.answered_by()),
@@ -36,6 +39,7 @@ pub(crate) const fn is_wrapped(api: ApiKey) -> bool {
             | CallRegistry
             | AbortTransaction
             | AbortHangingTransaction
+            | Produce
     )
 }
 
