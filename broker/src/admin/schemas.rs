@@ -7,32 +7,22 @@ use axum::body::{Body, BodyDataStream, Bytes, HttpBody};
 use axum::http::request::Parts;
 use axum::http::{Method, Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use futures_util::StreamExt;
-use highwater_config::SecurityMode;
-use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::CallRegistryRequest;
 use highwater_schemas::rest::Failure;
 use highwater_security::hosts::AllowedHosts;
-use highwater_security::sasl::{Mechanism, write_bearer};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::backend::Backend;
-use super::{AdminBackend, AdminError, Visit, Visitor, routes};
-use crate::access::Rights;
-use crate::api::{self, Peer, login};
-use crate::auth::caller::Origin;
-use crate::resources::spawn;
-use crate::shared::Shared;
+use super::{Visitor, applications};
+use crate::api;
 
 const BODY_BYTES_MAX: usize = 4 << 20;
 /// Memory for the bodies of all requests and unread responses.
 pub(crate) const MEMORY_BYTES: usize = 64 << 20;
 /// The part of each body that is not counted, so that large ones cannot keep ordinary ones out.
 const FREE_BYTES: usize = 32 << 10;
-/// How long the body of a refused request is discarded. Many clients read no response until they have sent it all.
-const DISCARD_FOR: Duration = Duration::from_secs(5);
 
 /// What the requests to the listener share.
 pub(crate) struct Registry {
@@ -83,8 +73,7 @@ impl Registry {
             text,
             warning,
         } = answer.unwrap_or_else(|failure| {
-            let discard = async move { while let Some(Ok(_)) = body.next().await {} };
-            spawn::here(async { _ = timeout(DISCARD_FOR, discard).await });
+            applications::discard(body);
             let text = serde_json::to_vec(&failure).unwrap_or_default();
             Answered {
                 status: failure.status(),
@@ -93,8 +82,7 @@ impl Registry {
             }
         });
         self.backend.metrics.schema_request(status);
-        let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"highwater\"")];
-        let challenge = (status == 401).then_some(challenge);
+        let challenge = (status == 401).then_some([applications::challenge()]);
         let json = "application/vnd.schemaregistry.v1+json";
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
         let kind = [
@@ -111,15 +99,8 @@ impl Registry {
         body: &mut BodyDataStream,
         visitor: &Visitor,
     ) -> Result<Answered, Failure> {
-        routes::check_host(&self.hosts, &head.uri, &head.headers)?;
-        routes::check_origin(&head.method, &head.headers)?;
-        let shared = self.backend.shared();
-        let shared = shared.filter(|shared| shared.check_serves_clients().is_ok());
-        let shared = shared.ok_or_else(|| Failure::new(50301, "the broker is starting"))?;
-        let origin = self.identify(&shared, head, visitor).await?;
-        let rights = Rights::of(&shared, &origin, "CallRegistry").check_logged_in();
-        let remedy = "log in with a user and a password (Basic), a token (Bearer) or a certificate";
-        rights.map_err(|_| Failure::new(40101, remedy))?;
+        let (shared, origin) =
+            applications::admit(&self.backend, &self.hosts, head, visitor, "CallRegistry").await?;
 
         let too_large = || Failure::new(42201, "the request is larger than 4 MiB");
         if HttpBody::size_hint(body).lower() > BODY_BYTES_MAX as u64 {
@@ -160,48 +141,5 @@ impl Registry {
         let counted = bytes.saturating_sub(FREE_BYTES).min(MEMORY_BYTES) as u32;
         let reserved = Arc::clone(&self.memory).try_acquire_many_owned(counted);
         reserved.map_err(|_| Failure::new(50301, "too many large requests at once; try again"))
-    }
-
-    /// Passwords and the provider's tokens are judged as SASL logins, with their limits, audit and memory.
-    async fn identify(
-        &self,
-        shared: &Arc<Shared>,
-        head: &Parts,
-        visitor: &Visitor,
-    ) -> Result<Origin, Failure> {
-        let shown = head.headers.get(header::AUTHORIZATION);
-        let Some(shown) = shown.filter(|_| shared.config.security_mode() != SecurityMode::Off)
-        else {
-            return Ok(self.backend.identify(visitor, None)?.origin());
-        };
-        if !visitor.is_encrypted && !visitor.remote.ip().to_canonical().is_loopback() {
-            return Err(Failure::new(40101, "a login needs https:// or loopback"));
-        }
-        let mut words = shown.to_str().unwrap_or_default().split_whitespace();
-        let scheme = words.next().unwrap_or_default().to_ascii_lowercase();
-        let (mechanism, message) = match (&*scheme, words.next()) {
-            ("basic", Some(pair)) => {
-                let pair = Masked::new(BASE64_STANDARD.decode(pair).unwrap_or_default());
-                let parts = pair.expose().splitn(2, |byte| *byte == b':');
-                let message = Vec::from_iter(parts.flat_map(|part| [&[0][..], part])).concat();
-                (Mechanism::Plain, Masked::new(message))
-            }
-            // The cluster's own tokens have no dots.
-            ("bearer", Some(token)) if token.contains('.') && shared.logins.provider.is_some() => {
-                (Mechanism::OAuthBearer, write_bearer(&token.into()))
-            }
-            ("bearer", token @ Some(_)) => {
-                return Ok(self.backend.identify(visitor, token)?.origin());
-            }
-            _ => return Err(Failure::new(40101, "a login must be Basic or Bearer")),
-        };
-        let mut peer = Peer {
-            remote: Some(visitor.remote),
-            ..Peer::default()
-        };
-        let judged = login::step(shared, &mut peer, mechanism, message).await;
-        judged.map_err(AdminError::from)?;
-        let caller = peer.login.settle().unwrap_or_default();
-        Ok(Visit::new(Arc::clone(shared), caller, visitor.remote).origin())
     }
 }

@@ -1,4 +1,4 @@
-//! Accepts connections to the admin endpoint or the schema registry, and limits their number (`slots.rs`), size and time.
+//! Accepts connections to one of the HTTP listeners, and limits their number (`slots.rs`), size and time.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::entrance::Entrance;
+use super::produce::{self, Gateway, Session};
 use super::routes;
 use super::schemas::Registry;
 use super::slots::Slots;
@@ -44,10 +45,18 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a server answers.
-#[derive(Clone)]
 pub(crate) enum Site {
     Admin(Router),
     Schemas(Arc<Registry>),
+    Produce(Arc<Gateway>),
+}
+
+/// A [`Site`], with what it keeps for one connection.
+#[derive(Clone)]
+enum Opened {
+    Admin(Router),
+    Schemas(Arc<Registry>),
+    Produce(Arc<Session>),
 }
 
 impl Site {
@@ -55,6 +64,16 @@ impl Site {
         Self::Admin(routes::router(backend, config, at))
     }
 
+    fn open(&self) -> Opened {
+        match self {
+            Self::Admin(router) => Opened::Admin(router.clone()),
+            Self::Schemas(registry) => Opened::Schemas(Arc::clone(registry)),
+            Self::Produce(gateway) => Opened::Produce(Arc::new(Session::open(Arc::clone(gateway)))),
+        }
+    }
+}
+
+impl Opened {
     async fn serve(
         self,
         mut request: Request<Incoming>,
@@ -75,15 +94,29 @@ impl Site {
                 TowerToHyperService::new(router).call(request).await
             }
             Self::Schemas(registry) => {
-                let admitted = match admitted {
-                    Ok(()) if has_slot.await => Ok(visitor),
-                    Ok(()) => Err(Failure::new(50301, "too many connections; try again")),
-                    Err(refused) => Err(refused.into()),
-                };
+                let admitted = verdict(visitor, admitted, has_slot).await;
                 let request = request.map(Body::new);
                 Ok(registry.serve(request, admitted, timeout).await)
             }
+            Self::Produce(session) => {
+                let admitted = verdict(visitor, admitted, has_slot).await;
+                let request = request.map(Body::new);
+                Ok(Box::pin(produce::serve(&session, request, admitted, timeout)).await)
+            }
         }
+    }
+}
+
+/// Whether the connection of an application may make a request.
+async fn verdict(
+    visitor: Visitor,
+    admitted: Result<(), AdminError>,
+    has_slot: impl Future<Output = bool>,
+) -> Result<Visitor, Failure> {
+    match admitted {
+        Ok(()) if has_slot.await => Ok(visitor),
+        Ok(()) => Err(Failure::new(50301, "too many connections; try again")),
+        Err(refused) => Err(refused.into()),
     }
 }
 
@@ -203,7 +236,7 @@ impl Acceptor {
         let (stop, timeout) = (self.stop.clone(), self.timeout);
         let (slot, close) = self.slots.register(address.ip())?;
         let slots = Arc::clone(&self.slots);
-        let site = self.site.clone();
+        let site = self.site.open();
         let opening = Entrance::open(stream, address, self.certificates.clone());
         let serve = move |entrance: &Entrance, request: Request<Incoming>| {
             let (slots, slot) = (Arc::clone(&slots), Arc::clone(&slot));

@@ -1,26 +1,89 @@
-//! Starts the admin endpoint and the listener of the schema registry.
+//! Starts the admin endpoint, and the HTTP listeners of the schema registry and of producers.
 
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use highwater_config::{AdminConfig, BrokerConfig};
+use highwater_config::{AdminConfig, BrokerConfig, ExtendedBrokerConfig, SecurityMode};
 use highwater_security::hosts::AllowedHosts;
 use rustix::process::{Resource, getrlimit};
+use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
-use tracing::warn;
+use tracing::{error, warn};
 
-use super::{StartError, bind, listen_error};
+use super::{Ending, RunningBroker, StartError, bind, listen_error};
 use crate::admin::backend::Backend;
+use crate::admin::produce::Gateway;
 use crate::admin::schemas::{MEMORY_BYTES, Registry};
 use crate::admin::{AdminServer, Site};
 use crate::auth::certificates::Certificates;
+use crate::net::network_thread::NetworkThread;
+use crate::resources::machine::cores;
+use crate::resources::spawn::Threads;
 
-/// Returns them in that order. The registry binds last: its default port yields to every configured listener.
+/// Threads on which the passwords and the schemas of producers are checked.
+const BLOCKING_THREADS_MAX: usize = 4;
+/// Time for which a stop waits for these threads.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The listeners for applications. They stop before the admin endpoint.
+pub(super) struct Services {
+    schemas: Option<AdminServer>,
+    produce: Option<(AdminServer, Threads)>,
+}
+
+/// Where the [`Services`] listen.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Addresses {
+    pub(super) schemas: Option<SocketAddr>,
+    produce: Option<SocketAddr>,
+}
+
+impl Services {
+    pub(super) fn addresses(&self) -> Addresses {
+        Addresses {
+            schemas: self.schemas.as_ref().map(AdminServer::address),
+            produce: self.produce.as_ref().map(|(server, _)| server.address()),
+        }
+    }
+
+    pub(super) async fn stop(self, ending: Ending) {
+        let (produce, threads) = self.produce.unzip();
+        for server in [produce, self.schemas] {
+            if let Some(server) = server.filter(|_| ending == Ending::Orderly) {
+                server.shutdown().await;
+            }
+        }
+        // Their tasks would keep the data directory locked.
+        if let Some(threads) = threads
+            && threads.stop(STOP_TIMEOUT).await.is_err()
+        {
+            error!("the threads of http.listen could not be stopped");
+        }
+    }
+}
+
+impl RunningBroker {
+    /// The URL at which this broker takes records over HTTP, unless `http.listen` is off.
+    #[must_use]
+    pub fn http_url(&self) -> Option<String> {
+        Some(self.url_of(self.started.services.produce?))
+    }
+
+    pub(super) fn url_of(&self, address: SocketAddr) -> String {
+        let is_closed = self.started.shared.config.security_mode() == SecurityMode::On;
+        let scheme = if is_closed { "https" } else { "http" };
+        format!("{scheme}://{address}")
+    }
+}
+
+/// The registry binds last: its default port yields to every configured listener.
 pub(super) async fn start(
-    config: &BrokerConfig,
+    config: &ExtendedBrokerConfig,
     backend: &Arc<Backend>,
     certificates: Option<Arc<Certificates>>,
-) -> Result<[Option<AdminServer>; 2], StartError> {
+) -> Result<(Option<AdminServer>, Services), StartError> {
     let mut admin = None;
     if let Some(listen) = &config.admin.listen {
         let (listener, at) = bind(config, "admin.listen", listen).await?;
@@ -29,8 +92,50 @@ pub(super) async fn start(
         let server = AdminServer::start(listener, site, &own, certificates.clone());
         admin = Some(server.map_err(listen_error("admin.listen", listen))?);
     }
+    let produce = start_produce(config, backend, certificates.clone()).await?;
+    let schemas = start_schemas(config, backend, certificates).await?;
+    Ok((admin, Services { schemas, produce }))
+}
+
+/// Stops the listeners of a broker whose start has failed.
+pub(super) async fn stop(admin: Option<AdminServer>, services: Services) {
+    services.stop(Ending::Orderly).await;
+    if let Some(admin) = admin {
+        admin.shutdown().await;
+    }
+}
+
+/// It has threads of its own, so that records delay neither health checks nor new connections.
+async fn start_produce(
+    config: &ExtendedBrokerConfig,
+    backend: &Arc<Backend>,
+    certificates: Option<Arc<Certificates>>,
+) -> Result<Option<(AdminServer, Threads)>, StartError> {
+    let Some(listen) = &config.http_listen else {
+        return Ok(None);
+    };
+    let (listener, at) = bind(config, "http.listen", listen).await?;
+    let (own, hosts) = for_applications(config, listen, at);
+    let gateway = Gateway::new(Arc::clone(backend), hosts, own.connections_max);
+    let workers = NetworkThread::count(config, cores());
+    let threads =
+        Threads::start("hw-http", workers, BLOCKING_THREADS_MAX).map_err(StartError::Thread)?;
+    let server = listener.into_std().and_then(|listener| {
+        let _runtime = threads.handle().enter();
+        let site = Site::Produce(Arc::new(gateway));
+        AdminServer::start(TcpListener::from_std(listener)?, site, &own, certificates)
+    });
+    let server = server.map_err(listen_error("http.listen", listen))?;
+    Ok(Some((server, threads)))
+}
+
+async fn start_schemas(
+    config: &BrokerConfig,
+    backend: &Arc<Backend>,
+    certificates: Option<Arc<Certificates>>,
+) -> Result<Option<AdminServer>, StartError> {
     let Some(listen) = &config.schemas.listen else {
-        return Ok([admin, None]);
+        return Ok(None);
     };
     let (listener, at) = match bind(config, "schemas.listen", listen).await {
         Err(StartError::Listen { source, .. })
@@ -40,22 +145,33 @@ pub(super) async fn start(
             warn!(
                 "the schema registry's port, {listen}, is in use; set schemas.listen to another port, or to off"
             );
-            return Ok([admin, None]);
+            return Ok(None);
         }
         bound => bound?,
     };
-    let mut own = with_own_hosts(config, listen);
-    // Every application is a client, but the logs need file descriptors, too.
-    let descriptors = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
-    own.connections_max = (descriptors / 32).clamp(8, 1024) as usize;
+    let (own, hosts) = for_applications(config, listen, at);
     let site = Site::Schemas(Arc::new(Registry {
         backend: Arc::clone(backend),
-        hosts: AllowedHosts::new([own.hosts.clone(), config.hosts()].concat(), at.ip()),
+        hosts,
         memory: Arc::new(Semaphore::new(MEMORY_BYTES)),
     }));
     let server = AdminServer::start(listener, site, &own, certificates);
     let server = server.map_err(listen_error("schemas.listen", listen))?;
-    Ok([admin, Some(server)])
+    Ok(Some(server))
+}
+
+/// The limits and the host names of a listener for applications.
+fn for_applications(
+    config: &BrokerConfig,
+    listen: &str,
+    at: SocketAddr,
+) -> (AdminConfig, AllowedHosts) {
+    let mut own = with_own_hosts(config, listen);
+    // Every application is a client, but the logs need file descriptors, too.
+    let descriptors = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    own.connections_max = (descriptors / 32).clamp(8, 1024) as usize;
+    let hosts = AllowedHosts::new([own.hosts.clone(), config.hosts()].concat(), at.ip());
+    (own, hosts)
 }
 
 /// The addresses of this broker are also valid host names for its endpoints.

@@ -1,0 +1,248 @@
+//! Produce over HTTP, with the routes of Confluent's REST Proxy.
+//!
+//! ```text
+//! route.rs      the path and the content type
+//! session.rs    the caller's quotas; the body, within the clients' memory budget
+//! v2.rs, v3.rs  the JSON, whose keys and values (data.rs) stay slices of the body
+//! batches.rs    one copy of each record, into the batches of its partition
+//! delivery.rs   a Produce request of the caller to each leader
+//! ```
+//!
+//! The whole body is checked before anything is appended. The status is 200 only if every record was acknowledged: Fluent Bit
+//! and Grafana's v2 look at nothing else, and would lose records in silence.
+
+mod batches;
+mod codes;
+mod data;
+mod delivery;
+mod list;
+mod route;
+mod session;
+mod v2;
+mod v3;
+
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use axum::body::{Body, BodyDataStream, Bytes};
+use axum::http::request::Parts;
+use axum::http::{Request, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
+use highwater_protocol::ids::TopicName;
+use highwater_protocol::messages::{AclOperation, ResourceKind};
+use highwater_protocol::metadata_version::OPERATIONS;
+use highwater_schemas::rest::Failure;
+use highwater_security::hosts::AllowedHosts;
+use serde::Serialize;
+use tokio::time::{Instant, timeout_at};
+
+use self::batches::Batcher;
+use self::delivery::Delivery;
+use self::route::{Route, Version};
+pub(super) use self::session::Session;
+use super::backend::Backend;
+use super::{Visitor, applications};
+use crate::access::Rights;
+use crate::auth::caller::Origin;
+use crate::cluster::peers::Peers;
+use crate::mutant::internal::{Mutant, is_on};
+use crate::resources::admission::{Reservation, Share};
+use crate::shared::Shared;
+
+/// The name of these requests in the audit log and in the metrics of refusals.
+const API: &str = "Produce";
+/// Time for which a request waits for its topic, which may just have been created through another broker.
+const NEW_TOPIC_WAIT: Duration = Duration::from_millis(500);
+
+/// What the connections to the listener share.
+pub(crate) struct Gateway {
+    backend: Arc<Backend>,
+    hosts: AllowedHosts,
+    connections_max: usize,
+    /// Includes those that wait for a slot.
+    connections: AtomicUsize,
+    requests: AtomicU32,
+    /// All requests together have the share of one address, so the other protocols keep memory.
+    memory: OnceLock<Share>,
+    links: OnceLock<Arc<Peers>>,
+}
+
+/// A status and its JSON.
+struct Reply {
+    status: u16,
+    text: Vec<u8>,
+    /// Held until the client has read the text.
+    memory: Option<Reservation>,
+}
+
+impl Reply {
+    fn new(status: u16, body: &impl Serialize) -> Self {
+        Self {
+            status,
+            text: serde_json::to_vec(body).unwrap_or_default(),
+            memory: None,
+        }
+    }
+}
+
+impl AsRef<[u8]> for Reply {
+    fn as_ref(&self) -> &[u8] {
+        &self.text
+    }
+}
+
+impl Gateway {
+    pub(crate) fn new(backend: Arc<Backend>, hosts: AllowedHosts, connections_max: usize) -> Self {
+        Self {
+            backend,
+            hosts,
+            connections_max,
+            connections: AtomicUsize::new(0),
+            requests: AtomicU32::new(0),
+            memory: OnceLock::new(),
+            links: OnceLock::new(),
+        }
+    }
+}
+
+/// Answers a request. `admitted` is the verdict on its connection.
+pub(super) async fn serve(
+    session: &Session,
+    request: Request<Body>,
+    admitted: Result<Visitor, Failure>,
+    within: Duration,
+) -> Response {
+    let gateway = &session.gateway;
+    let (head, body) = request.into_parts();
+    let mut body = body.into_data_stream();
+    let answered = match admitted {
+        Ok(visitor) => answer(session, &head, &mut body, &visitor, within).await,
+        Err(failure) => Err(failure),
+    };
+    // Strangers keep no slot, and producers take turns while there are more of them than slots.
+    let is_crowded = gateway.connections.load(Ordering::Relaxed) > gateway.connections_max;
+    let close = (answered.is_err() || is_crowded).then_some([(header::CONNECTION, "close")]);
+    let reply = answered.unwrap_or_else(|failure| {
+        applications::discard(body);
+        Reply::new(failure.status(), &failure)
+    });
+    gateway.backend.metrics.http().answered(reply.status);
+    let advice = match reply.status {
+        401 => Some([applications::challenge()]),
+        405 => Some([(header::ALLOW, "POST")]),
+        429 | 503 => Some([(header::RETRY_AFTER, "1")]),
+        _ => None,
+    };
+    let kind = [
+        (header::CONTENT_TYPE, route::response_type(&head)),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    ];
+    let status = StatusCode::from_u16(reply.status).unwrap_or(StatusCode::BAD_GATEWAY);
+    let text = Body::from(Bytes::from_owner(reply));
+    (status, kind, close, advice, text).into_response()
+}
+
+async fn answer(
+    session: &Session,
+    head: &Parts,
+    body: &mut BodyDataStream,
+    visitor: &Visitor,
+    within: Duration,
+) -> Result<Reply, Failure> {
+    let gateway = &session.gateway;
+    let deadline = Instant::now() + within;
+    let admitting = applications::admit(&gateway.backend, &gateway.hosts, head, visitor, API);
+    let (shared, origin) = before(deadline, admitting).await??;
+    let Route::Produce { topic, version } = Route::of(head, shared.cluster_id)? else {
+        return Ok(v3::clusters(shared.cluster_id));
+    };
+    let topic = writable_topic(&shared, &origin, topic).await?;
+    let receiving = session.receive(&shared, &origin, body, within / 2);
+    let (text, mut memory) = before(deadline, receiving).await??;
+
+    let turn = gateway.requests.fetch_add(1, Ordering::Relaxed);
+    let mut batcher = Batcher::new(&shared, &topic, turn, text.len());
+    let single = match version {
+        Version::V2 { format, partition } => {
+            v2::read(&text, format, partition, &mut batcher)?;
+            None
+        }
+        Version::V3 => Some(v3::read(&text, &mut batcher)?),
+    };
+    drop(text);
+    let batches = batcher.finish();
+    // Before the append, after which the response must not fail.
+    let budget = &shared.budgets.clients;
+    before(deadline, budget.reserve(&mut memory, batches.memory())).await?;
+
+    let delivery = Delivery {
+        shared: &shared,
+        links: gateway.links.get_or_init(|| delivery::links(&shared)),
+        origin: &origin,
+        topic_id: topic.id,
+        patience: within / 2,
+    };
+    let outcomes = delivery.run(batches.partitions).await;
+    let places = batches.places;
+    let failed = places
+        .iter()
+        .filter(|place| outcomes[&place.partition].is_err())
+        .count();
+    shared
+        .metrics
+        .http()
+        .delivered(places.len() - failed, failed);
+    let mut reply = match single {
+        Some(record) => {
+            let partition = places[0].partition;
+            record.reply(
+                shared.cluster_id,
+                &topic.name,
+                partition,
+                &outcomes[&partition],
+            )
+        }
+        None => v2::reply(&head.headers, &places, &outcomes),
+    };
+    reply.memory = Some(memory);
+    Ok(reply)
+}
+
+/// Limits the time of a step that precedes the append.
+async fn before<T>(deadline: Instant, step: impl Future<Output = T>) -> Result<T, Failure> {
+    let late = "the request has not arrived, or has not got memory, within admin.request.timeout; nothing was written";
+    let done = timeout_at(deadline, step).await;
+    done.map_err(|_| Failure::new(codes::TIMEOUT, late))
+}
+
+/// The leaders check the right again. This check keeps a caller without it from taking memory, and from learning which topics
+/// exist.
+async fn writable_topic(
+    shared: &Shared,
+    origin: &Origin,
+    name: &str,
+) -> Result<Arc<TopicImage>, Failure> {
+    TopicName::new(name).map_err(|error| Failure::new(codes::BAD_REQUEST, error))?;
+    if !is_on(Mutant::HttpRightsNotChecked) {
+        let rights = Rights::of(shared, origin, API);
+        let checked = rights.check(AclOperation::Write, (ResourceKind::Topic, name));
+        checked.map_err(|refusal| codes::failure(&refusal))?;
+    }
+    // An older leader refuses a Produce request that another broker forwards.
+    if shared.metadata.image().metadata_version() < OPERATIONS {
+        let message = format!(
+            "producing over HTTP needs metadata.version {OPERATIONS}: upgrade all brokers, then run `highwater cluster upgrade`"
+        );
+        return Err(Failure::new(codes::UNAVAILABLE, message));
+    }
+    let exists = |image: &ClusterImage| image.topic(name).is_some();
+    shared.metadata.wait_for(exists, NEW_TOPIC_WAIT).await;
+    let topic = shared.metadata.image().topic(name).cloned();
+    topic.ok_or_else(|| {
+        let message =
+            format!("there is no topic {name}; `highwater topic create {name}` creates it");
+        Failure::new(codes::TOPIC_NOT_FOUND, message)
+    })
+}

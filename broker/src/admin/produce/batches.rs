@@ -1,0 +1,179 @@
+//! Sorts the records of a request into batches for their partitions.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use highwater_config::TimestampPolicy;
+use highwater_coordination::cluster_image::TopicImage;
+use highwater_protocol::batch_builder::{BatchBuilder, HeaderPair};
+use highwater_protocol::compression::Compression;
+use highwater_protocol::ids::{PartitionId, Timestamp};
+use highwater_protocol::partitioner::partition_for_key;
+use highwater_schemas::rest::Failure;
+
+use super::codes;
+use crate::shared::Shared;
+
+/// Memory for the place of a record, and for its entry in the response.
+const RECORD_BYTES: usize = 160;
+/// Memory for the result of a partition, whose message is also in the response.
+const PARTITION_BYTES: usize = 256 + 2 * codes::MESSAGE_BYTES_MAX;
+
+pub(super) struct NewRecord<'a> {
+    pub(super) partition: Option<i64>,
+    pub(super) timestamp: Timestamp,
+    pub(super) key: Option<&'a [u8]>,
+    pub(super) value: Option<&'a [u8]>,
+    pub(super) headers: &'a [HeaderPair<'a>],
+}
+
+/// Where a record went.
+#[derive(Clone, Copy)]
+pub(super) struct Place {
+    pub(super) partition: PartitionId,
+    /// Its position among the request's records for that partition.
+    pub(super) index: u32,
+}
+
+/// The records of a request, ready to be sent.
+pub(super) struct Batches {
+    pub(super) partitions: BTreeMap<PartitionId, Bytes>,
+    /// In the order of the request.
+    pub(super) places: Vec<Place>,
+}
+
+impl Batches {
+    /// Bytes that the request holds until it is answered. Forwarding makes a copy of the batches.
+    pub(super) fn memory(&self) -> usize {
+        let partitions = self.partitions.values();
+        let of_partitions = partitions.map(|records| 2 * records.len() + PARTITION_BYTES);
+        of_partitions.sum::<usize>() + self.places.len() * RECORD_BYTES
+    }
+}
+
+/// The records for one partition so far.
+struct Filling {
+    full_batches: Vec<u8>,
+    builder: BatchBuilder,
+    records: u32,
+}
+
+impl Filling {
+    fn finish(mut self) -> Bytes {
+        let last = self.builder.build();
+        if self.full_batches.is_empty() {
+            return last;
+        }
+        self.full_batches.extend_from_slice(&last);
+        self.full_batches.into()
+    }
+}
+
+pub(super) struct Batcher {
+    /// The timestamp of records that bring none.
+    pub(super) now: Timestamp,
+    /// Whether the leader leaves the timestamps as they are.
+    pub(super) keeps_timestamps: bool,
+    partition_count: u32,
+    /// All records without a key go to one partition, so that they keep their order and share a batch.
+    for_keyless: PartitionId,
+    batch_bytes_max: usize,
+    body_bytes: usize,
+    partitions: BTreeMap<PartitionId, Filling>,
+    places: Vec<Place>,
+}
+
+impl Batcher {
+    /// `turn` differs from request to request.
+    pub(super) fn new(shared: &Shared, topic: &TopicImage, turn: u32, body_bytes: usize) -> Self {
+        let config = shared.topic_settings.in_force(&topic.configs);
+        let of_frame = shared.config.network.batch_bytes_max();
+        // Cannot truncate: at most PARTITIONS_PER_TOPIC_MAX.
+        let partition_count = topic.partitions.len() as u32;
+        // Hashed, because requests that alternate between topics would otherwise skip partitions.
+        let drawn = partition_for_key(&turn.to_le_bytes(), partition_count);
+        let with_leader = (drawn.get()..partition_count)
+            .chain(0..drawn.get())
+            .map(PartitionId::new)
+            .find(|id| topic.partition(*id).is_some_and(|one| one.leader.is_some()));
+        Self {
+            now: shared.clock.stamp(),
+            keeps_timestamps: config.timestamp == TimestampPolicy::Create,
+            partition_count,
+            for_keyless: with_leader.unwrap_or(drawn),
+            batch_bytes_max: config.max_message_bytes.min(of_frame) as usize,
+            body_bytes,
+            partitions: BTreeMap::new(),
+            places: Vec::new(),
+        }
+    }
+
+    pub(super) fn push(&mut self, record: &NewRecord<'_>) -> Result<(), Failure> {
+        let NewRecord {
+            timestamp,
+            key,
+            value,
+            headers,
+            ..
+        } = *record;
+        let even_share = self.body_bytes / self.partition_count as usize;
+        let (partition, expected_bytes) = match (record.partition, key) {
+            (Some(number), _) => (self.existing(number)?, even_share),
+            (None, Some(key)) => (partition_for_key(key, self.partition_count), even_share),
+            (None, None) => (self.for_keyless, self.body_bytes),
+        };
+        let limit = self.batch_bytes_max;
+        let filling = self.partitions.entry(partition).or_insert_with(|| Filling {
+            full_batches: Vec::new(),
+            builder: BatchBuilder::with_chunk_bytes(
+                Compression::None,
+                None,
+                expected_bytes.min(limit),
+            ),
+            records: 0,
+        });
+        let builder = &mut filling.builder;
+        if builder.len_with(timestamp, key, value, headers) > limit {
+            filling.full_batches.extend_from_slice(&builder.build());
+            let alone = builder.len_with(timestamp, key, value, headers);
+            if alone > limit {
+                let message = format!(
+                    "record {} takes {alone} bytes, but the topic allows {limit} (max.message.bytes)",
+                    self.places.len()
+                );
+                return Err(Failure::new(codes::TOO_LARGE, message));
+            }
+        }
+        builder.push(timestamp, key, value, headers);
+        self.places.push(Place {
+            partition,
+            index: filling.records,
+        });
+        filling.records += 1;
+        Ok(())
+    }
+
+    fn existing(&self, number: i64) -> Result<PartitionId, Failure> {
+        match u32::try_from(number) {
+            Ok(number) if number < self.partition_count => Ok(PartitionId::new(number)),
+            _ => {
+                let message = format!(
+                    "record {} is for partition {number}, but the topic has the partitions 0 to {}",
+                    self.places.len(),
+                    self.partition_count - 1
+                );
+                Err(Failure::new(codes::PARTITION_NOT_FOUND, message))
+            }
+        }
+    }
+
+    pub(super) fn finish(self) -> Batches {
+        let partitions = self.partitions.into_iter();
+        Batches {
+            partitions: partitions
+                .map(|(id, filling)| (id, filling.finish()))
+                .collect(),
+            places: self.places,
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! Brings batches to the leaders of their partitions, as Produce requests of the caller with `acks=all`.
+//!
+//! The batches have no sequence numbers. So they are sent again only after a refusal which proves that nothing was appended,
+//! and one request never stores a record twice.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{NodeId, Offset, PartitionId, TopicId};
+use highwater_protocol::messages::{
+    Acks, ProducePartition, ProducePartitionResult, ProduceRequest, ProduceResponse, ProduceTopic,
+};
+use highwater_replica::refusal::Refusal;
+use highwater_transport::RequestError;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep};
+
+use crate::api::acknowledgement::may_have_appended;
+use crate::api::{Peer, carry_out, refusal};
+use crate::auth::caller::Origin;
+use crate::cluster::forwarding::{RECORDS_LINK, forward};
+use crate::cluster::peers::{self, Peers};
+use crate::mutant::internal::{Mutant, is_on};
+use crate::shared::Shared;
+
+/// The pause before the first repetition. It doubles with each further one.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Time for the way to a leader and back.
+const TRANSIT: Duration = Duration::from_secs(1);
+
+/// The offset of the first record for a partition, or why its records are not acknowledged.
+pub(super) type Outcome = Result<Offset, Failed>;
+pub(super) type Outcomes = BTreeMap<PartitionId, Outcome>;
+
+pub(super) struct Failed {
+    pub(super) refusal: Refusal,
+    /// The indexes of the records that caused it, in order. Empty if it is about all.
+    pub(super) at_fault: Vec<u32>,
+}
+
+impl From<Refusal> for Failed {
+    fn from(refusal: Refusal) -> Self {
+        Self {
+            refusal,
+            at_fault: Vec::new(),
+        }
+    }
+}
+
+/// Connections to the other brokers on the current runtime. They carry only these records, so they delay no heartbeat.
+pub(super) fn links(shared: &Shared) -> Arc<Peers> {
+    let mut dialer = peers::dialer(shared.node_id, shared.identity.quorum_id());
+    dialer.name = RECORDS_LINK.into();
+    let (addresses, dialing) = (shared.addresses.book(), shared.dialing.clone());
+    Peers::with_dialer(dialer, addresses, dialing, Handle::current())
+}
+
+/// The delivery of one request.
+pub(super) struct Delivery<'a> {
+    pub(super) shared: &'a Arc<Shared>,
+    pub(super) links: &'a Arc<Peers>,
+    pub(super) origin: &'a Origin,
+    pub(super) topic_id: TopicId,
+    /// The time for repetitions, and again for the acknowledgement.
+    pub(super) patience: Duration,
+}
+
+impl Delivery<'_> {
+    /// Returns an outcome for every partition.
+    pub(super) async fn run(&self, mut pending: BTreeMap<PartitionId, Bytes>) -> Outcomes {
+        let deadline = Instant::now() + self.patience;
+        let mut outcomes = Outcomes::new();
+        let mut pause = PAUSE_MIN;
+        loop {
+            let mut sending = Vec::new();
+            for (leader, partitions) in self.by_leader(&pending) {
+                sending.push(self.send(leader, partitions));
+            }
+            let answers = join_all(sending).await;
+            outcomes.extend(answers.into_iter().flatten());
+            pending.retain(
+                |id, _| matches!(&outcomes[id], Err(failed) if is_repeated(&failed.refusal)),
+            );
+            let is_over = Instant::now() + pause >= deadline || self.shared.draining.is_cancelled();
+            if pending.is_empty() || is_over || self.is_topic_deleted() {
+                return outcomes;
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    fn is_topic_deleted(&self) -> bool {
+        self.shared
+            .metadata
+            .image()
+            .topic_by_id(self.topic_id)
+            .is_none()
+    }
+
+    fn by_leader(
+        &self,
+        pending: &BTreeMap<PartitionId, Bytes>,
+    ) -> BTreeMap<Option<NodeId>, Vec<ProducePartition>> {
+        let image = self.shared.metadata.image();
+        let topic = image.topic_by_id(self.topic_id);
+        let mut leaders: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (&partition, records) in pending {
+            let leader = topic.and_then(|topic| topic.partition(partition)?.leader);
+            leaders.entry(leader).or_default().push(ProducePartition {
+                partition,
+                leader_epoch: None,
+                records: records.clone(),
+            });
+        }
+        leaders
+    }
+
+    async fn send(&self, leader: Option<NodeId>, partitions: Vec<ProducePartition>) -> Outcomes {
+        let asked: Vec<PartitionId> = partitions.iter().map(|one| one.partition).collect();
+        let answer = match leader {
+            Some(leader) => self.produce(leader, partitions).await,
+            None if self.is_topic_deleted() => {
+                Err(refusal(ErrorCode::UnknownTopicId, "the topic was deleted"))
+            }
+            None => Err(refusal(
+                ErrorCode::NotLeader,
+                "the partition has no leader; `highwater doctor` says why",
+            )),
+        };
+        let (topics, of_others) = match answer {
+            Ok(response) => {
+                let missing = "the leader's response lacks the partition";
+                (response.topics, refusal(ErrorCode::Internal, missing))
+            }
+            Err(refused) => (Vec::new(), refused),
+        };
+        let results = topics.into_iter().flat_map(|topic| topic.partitions);
+        let mut outcomes: Outcomes = results
+            .map(|result| (result.partition, outcome_of(result)))
+            .collect();
+        for partition in asked {
+            outcomes
+                .entry(partition)
+                .or_insert_with(|| Err(of_others.clone().into()));
+        }
+        outcomes
+    }
+
+    async fn produce(
+        &self,
+        leader: NodeId,
+        partitions: Vec<ProducePartition>,
+    ) -> Result<ProduceResponse, Refusal> {
+        let request = ProduceRequest {
+            acks: if is_on(Mutant::HttpAcknowledgedByLeader) {
+                Acks::Leader
+            } else {
+                Acks::All
+            },
+            timeout_ms: u32::try_from(self.patience.as_millis()).unwrap_or(u32::MAX),
+            topics: vec![ProduceTopic {
+                topic_id: self.topic_id,
+                partitions,
+            }],
+            transactional_id: None,
+        };
+        let mut origin = self.origin.clone();
+        if is_on(Mutant::HttpDeliveredAsAdministrator) {
+            Arc::make_mut(&mut origin.caller).is_local_administrator = true;
+        }
+        if leader != self.shared.node_id {
+            let timeout = self.patience + TRANSIT;
+            let answer = forward(self.links, leader, Some(&origin), &request, timeout).await;
+            return answer.map_err(|error| refusal_of(leader, error));
+        }
+        let peer = Peer {
+            remote: origin.address,
+            caller: origin.caller,
+            ..Peer::default()
+        };
+        let began = Instant::now();
+        let answer = carry_out(self.shared, peer, request).await;
+        self.shared
+            .metrics
+            .request_answered(ApiKey::Produce, began.elapsed());
+        answer
+    }
+}
+
+/// A storage quota stays used up for longer than a request can wait.
+fn is_repeated(refused: &Refusal) -> bool {
+    refused.code.is_retriable()
+        && refused.code != ErrorCode::QuotaExceeded
+        && !may_have_appended(refused)
+}
+
+fn outcome_of(result: ProducePartitionResult) -> Outcome {
+    if let (ErrorCode::None, Some(offset)) = (result.error, result.base_offset) {
+        return Ok(offset);
+    }
+    let mut at_fault = result.rejected;
+    at_fault.sort_unstable();
+    Err(Failed {
+        refusal: refusal(result.error, result.message.unwrap_or_default()),
+        at_fault,
+    })
+}
+
+fn refusal_of(leader: NodeId, error: RequestError) -> Refusal {
+    match error {
+        RequestError::Refused { code, message } => Refusal { code, message },
+        error @ RequestError::TooLarge { .. } => {
+            refusal(ErrorCode::FrameTooLarge, error.to_string())
+        }
+        error if error.may_have_committed() => refusal(
+            ErrorCode::RequestTimedOut,
+            format!("broker {leader} has not answered, and may have written the records: {error}"),
+        ),
+        error => refusal(
+            ErrorCode::NotLeader,
+            format!("broker {leader}, which leads the partition, cannot be reached: {error}"),
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::acknowledgement::{DEPOSED_AFTER_APPEND, OVER_AFTER_APPEND};
+
+    #[test]
+    fn batches_from_http_are_sent_again_only_if_they_cannot_have_been_appended() {
+        let lost = |sent| {
+            let error = RequestError::ConnectionLost {
+                address: "127.0.0.1:1".into(),
+                reason: "reset".into(),
+                sent,
+            };
+            refusal_of(NodeId::new(2), error)
+        };
+        for (refused, expected) in [
+            (lost(false), true),
+            (refusal(ErrorCode::NotLeader, "broker 3 leads it"), true),
+            (refusal(ErrorCode::NotEnoughReplicas, ""), true),
+            (lost(true), false),
+            (refusal(ErrorCode::NotLeader, OVER_AFTER_APPEND), false),
+            (refusal(ErrorCode::NotLeader, DEPOSED_AFTER_APPEND), false),
+            (refusal(ErrorCode::NotEnoughReplicasAfterAppend, ""), false),
+            (refusal(ErrorCode::RequestTimedOut, ""), false),
+        ] {
+            assert_eq!(is_repeated(&refused), expected, "{refused:?}");
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! What a connection may use. It counts in the same accounts and the same memory budget as one with another protocol.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use axum::body::{BodyDataStream, HttpBody};
+use futures_util::StreamExt;
+use highwater_protocol::messages::QuotaLimit;
+use highwater_schemas::rest::Failure;
+use parking_lot::Mutex;
+
+use super::list::ELEMENTS_MAX;
+use super::{Gateway, codes};
+use crate::api::{Client, Peer};
+use crate::auth::caller::Origin;
+use crate::mutant::internal::{Mutant, is_on};
+use crate::net::connection::memory_quotas;
+use crate::net::connection::throttle::Throttle;
+use crate::resources::admission::Reservation;
+use crate::resources::quotas::Payers;
+use crate::shared::Shared;
+
+/// The client name under which quotas know these connections.
+const CLIENT_NAME: &str = "http";
+/// A buffer of up to this size is allocated for a body that has only been announced.
+const FIRST_BUFFER_BYTES_MAX: usize = 256 << 10;
+/// The shortest record is `{},`.
+const RECORD_TEXT_BYTES_MIN: usize = 3;
+/// Memory of an empty record in its batch, and of its place.
+const EMPTY_RECORD_BYTES: usize = 16;
+
+/// One connection.
+pub(in crate::admin) struct Session {
+    pub(super) gateway: Arc<Gateway>,
+    quotas: Mutex<(Throttle, Peer)>,
+}
+
+impl Session {
+    pub(in crate::admin) fn open(gateway: Arc<Gateway>) -> Self {
+        gateway.connections.fetch_add(1, Ordering::Relaxed);
+        let peer = Peer {
+            client: Some(Client {
+                name: CLIENT_NAME.to_owned(),
+                version: String::new(),
+                node_id: None,
+            }),
+            ..Peer::default()
+        };
+        Self {
+            gateway,
+            quotas: Mutex::new((Throttle::default(), peer)),
+        }
+    }
+
+    /// Reads a body when the caller's quotas allow it. The wait comes first, so that it holds no memory. The connection has to
+    /// end after an error.
+    pub(super) async fn receive(
+        &self,
+        shared: &Shared,
+        origin: &Origin,
+        body: &mut BodyDataStream,
+        wait_max: Duration,
+    ) -> Result<(String, Reservation), Failure> {
+        let announced = HttpBody::size_hint(body).lower();
+        check_size(shared, announced)?;
+        let announced = announced as usize;
+        let budget = &shared.budgets.clients;
+        let mut memory = Reservation::empty(self.gateway.memory.get_or_init(|| budget.share()));
+        let (payers, wait_as_new) = self.follow_quotas(shared, origin, &mut memory)?;
+        if !is_on(Mutant::HttpQuotaIgnored) {
+            wait_for_turn(shared, &payers, announced, wait_as_new, wait_max).await?;
+        }
+        let mut bytes = Vec::with_capacity(announced.min(FIRST_BUFFER_BYTES_MAX));
+        while let Some(part) = body.next().await {
+            let part = part.map_err(|error| Failure::new(codes::BAD_REQUEST, error))?;
+            shared.metrics.bytes_in(part.len());
+            if announced == 0 {
+                // A chunked body has no length. Later requests wait for it.
+                payers.charge(QuotaLimit::ProduceBytes, part.len());
+            }
+            let size = bytes.len() + part.len();
+            check_size(shared, size as u64)?;
+            // Only what has arrived counts, so that idle uploads keep nobody out.
+            budget.reserve(&mut memory, memory_for(size)).await;
+            bytes.extend_from_slice(&part);
+        }
+        let text = String::from_utf8(bytes).map_err(|error| {
+            Failure::new(
+                codes::BAD_REQUEST,
+                format!("the body must be UTF-8: {error}"),
+            )
+        })?;
+        Ok((text, memory))
+    }
+
+    /// Counts the connection for this caller, since each request has its own login. Returns the accounts, and the time for
+    /// which a new connection has to wait.
+    fn follow_quotas(
+        &self,
+        shared: &Shared,
+        origin: &Origin,
+        memory: &mut Reservation,
+    ) -> Result<(Payers, Duration), Failure> {
+        let mut quotas = self.quotas.lock();
+        let (throttle, peer) = &mut *quotas;
+        peer.remote = origin.address;
+        // The throttle looks the quotas up again when the pointer changes.
+        if peer.caller != origin.caller {
+            peer.caller = Arc::clone(&origin.caller);
+        }
+        let wait = throttle.follow(shared, peer).map_err(|refusal| {
+            shared.metrics.access().quota_refused();
+            codes::failure(&refusal)
+        })?;
+        memory.limit_by(&memory_quotas::shares(shared, peer));
+        Ok((peer.payers.clone(), wait))
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.gateway.connections.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Charges a request, and holds it back. One that would outwait its client is refused, and costs nothing.
+async fn wait_for_turn(
+    shared: &Shared,
+    payers: &Payers,
+    bytes: usize,
+    wait_as_new: Duration,
+    wait_max: Duration,
+) -> Result<(), Failure> {
+    let wait = wait_as_new
+        .max(payers.charge(QuotaLimit::Requests, 1))
+        .max(payers.charge(QuotaLimit::ProduceBytes, bytes));
+    if wait > wait_max {
+        payers.refund(
+            QuotaLimit::NewConnections,
+            usize::from(!wait_as_new.is_zero()),
+        );
+        payers.refund(QuotaLimit::Requests, 1);
+        payers.refund(QuotaLimit::ProduceBytes, bytes);
+        shared.metrics.access().quota_refused();
+        let message = format!(
+            "a quota allows the next request in {} s; `highwater quota list` shows the quotas",
+            wait.as_secs() + 1
+        );
+        return Err(Failure::new(codes::OVER_QUOTA, message));
+    }
+    if !wait.is_zero() {
+        shared.metrics.access().quota_delayed();
+        tokio::time::sleep(wait).await;
+    }
+    Ok(())
+}
+
+/// The records must also fit into a frame to their leader.
+fn check_size(shared: &Shared, bytes: u64) -> Result<(), Failure> {
+    let own = (
+        shared.config.http_request_bytes_max,
+        "http.request.bytes.max",
+    );
+    let of_frame = u64::from(shared.config.network.batch_bytes_max());
+    let (limit, setting) = own.min((of_frame, "network.frame.bytes.max"));
+    if bytes <= limit {
+        return Ok(());
+    }
+    let message = format!(
+        "the body has more than the {limit} bytes that {setting} allows; send fewer records at once"
+    );
+    Err(Failure::new(codes::TOO_LARGE, message))
+}
+
+/// Memory for a body and the batches that are made of it.
+fn memory_for(body_bytes: usize) -> usize {
+    let records_max = (body_bytes / RECORD_TEXT_BYTES_MIN).min(ELEMENTS_MAX);
+    2 * body_bytes + records_max * EMPTY_RECORD_BYTES
+}
