@@ -16,7 +16,7 @@ use crate::median::median;
 use crate::warm::warm_memory;
 
 /// The name of each figure, its place in the JSON of a workload, its unit there, and the digits that are shown.
-const FIGURES: [(&str, &str, f64, usize); 12] = [
+const FIGURES: [(&str, &str, f64, usize); 16] = [
     ("records/s", "/records_per_s", 1.0, 0),
     ("MB/s", "/bytes_per_s", 1e6, 0),
     ("p50 µs", "/latency_us/p50", 1.0, 1),
@@ -34,6 +34,15 @@ const FIGURES: [(&str, &str, f64, usize); 12] = [
         0,
     ),
     ("broker memory MB", "/broker_memory_bytes", 1e6, 0),
+    ("written/stored", "/written_per_stored", 1.0, 2),
+    ("CPU over the bare server", "/cpu_over_bare", 1.0, 2),
+    ("p50 µs without readers", "/without_readers_p50_us", 1.0, 1),
+    (
+        "p50 over that without readers",
+        "/p50_over_without_readers",
+        1.0,
+        2,
+    ),
 ];
 
 /// Arguments of `bench compare`.

@@ -1,4 +1,4 @@
-//! CPU time, page faults and private memory of a process, from `/proc`.
+//! CPU time, page faults, writes and private memory of a process, from `/proc`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -44,6 +44,15 @@ impl ThreadTimes {
 /// Page faults of all threads that needed no disk: mostly first touches of new memory or of a map.
 pub(crate) fn minor_faults(pid: u32) -> Option<u64> {
     parse_minor_faults(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+}
+
+/// Bytes that the process has written to a disk directly, or has made dirty in the page cache.
+pub(crate) fn written_bytes(pid: u32) -> Option<u64> {
+    let text = fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
+    let count = text
+        .lines()
+        .find_map(|line| line.strip_prefix("write_bytes:"))?;
+    count.trim().parse().ok()
 }
 
 /// CPU time of this process.

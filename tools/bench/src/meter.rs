@@ -1,11 +1,11 @@
-//! CPU time, page faults and memory that a run took, of brokers and client apart.
+//! CPU time, page faults, writes and memory that a run took, of brokers and client apart.
 
 use std::iter::Sum;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::cpu::{cpu_time, minor_faults, own_cpu_time, resident_anonymous};
+use crate::cpu::{cpu_time, minor_faults, own_cpu_time, resident_anonymous, written_bytes};
 
 /// Counting since the start of a run.
 #[derive(Debug)]
@@ -13,6 +13,7 @@ pub(crate) struct Meter {
     brokers: Vec<u32>,
     brokers_before: Option<Duration>,
     faults_before: Option<u64>,
+    written_before: Option<u64>,
     client_before: Duration,
     memory_max: Option<u64>,
 }
@@ -24,6 +25,8 @@ pub(crate) struct Usage {
     pub(crate) broker_cpu: Option<Duration>,
     /// Minor page faults, likewise.
     pub(crate) broker_faults: Option<u64>,
+    /// Bytes written to disks, likewise.
+    pub(crate) broker_written: Option<u64>,
     pub(crate) client_cpu: Duration,
     /// Most memory that a broker was seen to have besides its mapped files.
     pub(crate) broker_memory: Option<u64>,
@@ -36,6 +39,7 @@ impl Meter {
             brokers: brokers.to_vec(),
             brokers_before: sum_of(brokers, cpu_time),
             faults_before: sum_of(brokers, minor_faults),
+            written_before: sum_of(brokers, written_bytes),
             client_before: own()?,
             memory_max: None,
         })
@@ -56,9 +60,13 @@ impl Meter {
         let broker_faults = sum_of(&self.brokers, minor_faults)
             .zip(self.faults_before)
             .map(|(after, before)| after.saturating_sub(before));
+        let broker_written = sum_of(&self.brokers, written_bytes)
+            .zip(self.written_before)
+            .map(|(after, before)| after.saturating_sub(before));
         Ok(Usage {
             broker_cpu,
             broker_faults,
+            broker_written,
             client_cpu: own()?.saturating_sub(self.client_before),
             broker_memory: self.memory_max,
         })

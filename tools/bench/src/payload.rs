@@ -34,6 +34,27 @@ impl Payload {
         }
     }
 
+    /// Values of `length` bytes that consist of words in a random order. Unlike those of [`Payload::new`], they have
+    /// repetitions that are long enough for LZ4.
+    pub(crate) fn of_words(length: usize) -> Payload {
+        const WORD_BYTES: usize = 12;
+        let words = patterned_bytes(256 * WORD_BYTES);
+        let mut pool = Vec::<u8>::new();
+        for choice in patterned_bytes(POOL_BYTES.max(2 * length) / WORD_BYTES) {
+            let at = usize::from(choice) * WORD_BYTES;
+            pool.extend(
+                words[at..at + WORD_BYTES]
+                    .iter()
+                    .map(|byte| b'a' + byte % 26),
+            );
+        }
+        Payload {
+            pool: Bytes::from(pool),
+            length,
+            next: 0,
+        }
+    }
+
     /// The next value.
     pub(crate) fn next(&mut self) -> Bytes {
         let at = self.next;

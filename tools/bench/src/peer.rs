@@ -19,6 +19,7 @@ use highwater_storage::map::Map;
 use crate::payload::Payload;
 use crate::relay;
 use crate::scratch::Scratch;
+use crate::suite::bare;
 use crate::tls::{self, Stream};
 
 /// Bytes that are handed to the kernel at once; fits into the second level cache.
@@ -58,6 +59,8 @@ pub(crate) enum Role {
     Store,
     /// Returns every message of `bytes` bytes.
     Echo,
+    /// Answers the clients of a crowd from memory.
+    Bare,
 }
 
 /// Runs as the child. A connection that the parent closed is the normal end.
@@ -97,6 +100,7 @@ pub(crate) fn run_peer(args: &PeerArgs) -> Result<()> {
                 // The parent still needs the CPU time of this process.
                 .and_then(|()| wait_for_go(&mut stream))
         }
+        Role::Bare => return bare::serve(&socket),
         Role::Echo => wait_for_go(&mut stream).and_then(|()| echo(&mut stream, args.bytes)),
     };
     match outcome.and_then(|()| stream.flush()) {

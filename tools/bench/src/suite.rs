@@ -2,9 +2,15 @@
 //!
 //! [`workloads`] is the fixed set, and [`run`] has the steps of each. The [`producer`] and the [`reader`] use only standard
 //! APIs, through [`client`] and [`connection`]; [`topic`] checks that the reader finds what was acknowledged.
+//! A [`crowd`] has many clients instead, and the [`bare`] server as its limit.
 
+pub(crate) mod bare;
 mod client;
+mod commits;
 mod connection;
+mod crowd;
+mod crowd_clients;
+mod descriptors;
 mod producer;
 mod reader;
 pub(crate) mod report;
@@ -26,12 +32,14 @@ use highwater_terminal::interrupt::Interrupt;
 use highwater_terminal::output::{count, note};
 
 use self::client::Client;
+use self::crowd::Stage;
 use self::report::{Reference, Row, SuiteReport};
 use self::run::Run;
 use self::workloads::{Kind, WORKLOADS, Workload, choose};
 use crate::args::parse_bytes;
 use crate::clients::local_runtime;
 use crate::cluster::ClusterArgs;
+use crate::cpu::cpu_time;
 use crate::limit::{Limit, one_at_a_time};
 use crate::limits::PIPELINE_BYTES;
 use crate::scratch::Scratch;
@@ -51,7 +59,7 @@ Examples:
   highwater bench compare --pairs 7 ./highwater-0.2 ./highwater -- suite small-batches")]
 pub(crate) struct SuiteArgs {
     /// Workloads to run [default: all; with --bootstrap, those that the cluster has enough brokers for, without
-    /// few-topics and many-topics]
+    /// few-topics, many-topics and those that --clients applies to]
     #[arg(value_name = "WORKLOAD",
           value_parser = PossibleValuesParser::new(WORKLOADS.map(|workload| workload.name)))]
     workloads: Vec<String>,
@@ -59,6 +67,10 @@ pub(crate) struct SuiteArgs {
     #[arg(short = 'b', long, value_name = "HOST:PORT", value_delimiter = ',',
           conflicts_with_all = ["binary", "settings"])]
     bootstrap: Vec<String>,
+    /// The processes of the brokers of --bootstrap, if they run on this machine: measure their CPU time, memory and writes
+    #[arg(long, value_name = "PID", value_delimiter = ',', requires = "bootstrap",
+          conflicts_with_all = ["binary", "settings"])]
+    broker_pid: Vec<u32>,
     /// Start the brokers with this build of Highwater [default: this one]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
@@ -75,6 +87,10 @@ pub(crate) struct SuiteArgs {
     #[arg(long, default_value_t = 5000, value_name = "N",
           value_parser = clap::value_parser!(u32).range(10..=100_000))]
     topics: u32,
+    /// Clients of a workload that has many [default: fleet: 2000; fan-out: 500; many-groups: 1000; compressed-lz4 and
+    /// compressed-zstd: 24; idle-connections: 10000]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    clients: Option<u32>,
     /// Time limit for each workload, in addition to its duration
     #[arg(long, default_value = "5m", value_name = "TIME", value_parser = parse_duration)]
     timeout: Duration,
@@ -103,11 +119,24 @@ pub(crate) fn measure_suite(
     cleanup: &Cleanup,
     interrupt: &Interrupt,
 ) -> Result<SuiteReport> {
+    for &pid in &args.broker_pid {
+        ensure!(
+            cpu_time(pid).is_some(),
+            "--broker-pid: this machine has no process {pid}"
+        );
+    }
     let brokers = match args.bootstrap.is_empty() {
         true => None,
         false => Some(count_brokers(args)?),
     };
-    let chosen = choose(&args.workloads, brokers)?;
+    let mut chosen = choose(&args.workloads, brokers)?;
+    for workload in &mut chosen {
+        if let (Kind::Crowd(crowd), Some(clients)) = (&mut workload.kind, args.clients) {
+            crowd.resize(clients as usize);
+        }
+    }
+    let are_named = !args.workloads.is_empty();
+    let chosen = descriptors::fitting(chosen, descriptors::raise_limit(), are_named)?;
     if args.warm {
         let sizes = chosen.iter().map(|workload| args.bounds(workload.kind).1);
         warm_memory_for(sizes.max().unwrap_or(0));
@@ -167,6 +196,11 @@ fn measure(
         false => (None, args.bootstrap.clone()),
     };
     let processes = own.iter().flat_map(Cluster::processes);
+    let processes = processes.map(BrokerProcess::pid);
+    let stage = match workload.kind {
+        Kind::Crowd(_) => Some(Stage::start(&scratch, own.is_some())?),
+        _ => None,
+    };
     let topics = match workload.kind {
         Kind::Topics { divisor } => args.topics / divisor,
         _ => 1,
@@ -179,8 +213,9 @@ fn measure(
         rate,
         reference,
         client: Arc::new(Client::new(seeds)),
-        processes: processes.map(BrokerProcess::pid).collect(),
+        processes: processes.chain(args.broker_pid.iter().copied()).collect(),
         topics: (0..topics).map(|at| format!("{prefix}-{at}")).collect(),
+        stage,
     };
     let (client, runtime) = (&run.client, local_runtime()?);
     let row = runtime.block_on(async {
@@ -192,10 +227,9 @@ fn measure(
     if own.is_some() {
         return row;
     }
-    let deleting = client.within(args.timeout, "the deletion", client.delete(&run.topics));
-    let deleted = runtime.block_on(deleting);
+    let deleted = runtime.block_on(run.delete(args.timeout));
     if deleted.is_err() {
-        note(format!("Topics named {prefix}-* may be left."));
+        note(format!("Topics or groups named {prefix}-* may be left."));
     }
     row.and_then(|row| deleted.map(|()| row))
 }
@@ -210,7 +244,7 @@ fn reference(
     let duration = (duration / 5).clamp(Duration::from_millis(50), Duration::from_secs(3));
     let size = size.clamp(1 << 20, PIPELINE_BYTES);
     let (limit, (bytes_per_s, latency)) = match workload.kind {
-        Kind::Topics { .. } => return Ok(None),
+        Kind::Topics { .. } | Kind::Crowd(_) => return Ok(None),
         Kind::Consume => {
             let source = pipelines::source(scratch, size)?;
             (Limit::Source, (source.bytes_per_s, None))

@@ -4,6 +4,7 @@
 
 use std::fmt;
 use std::io::{self, IoSlice};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
@@ -13,8 +14,8 @@ use highwater_kafka::client::{frame_length, response_to};
 use highwater_kafka::error::codes;
 use highwater_kafka::messages::api_versions::{ApiVersion, ApiVersionsRequest};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
 /// The time that a request gives the broker: the default of `request.timeout.ms`.
@@ -88,6 +89,10 @@ fn version(api: ApiKey, offered: &[ApiVersion]) -> Result<i16> {
         // Older versions may create the topics that they name.
         ApiKey::Metadata => (4, 12),
         ApiKey::ListOffsets => (1, 7),
+        // The versions that name one group, and topics by their names.
+        ApiKey::FindCoordinator => (1, 3),
+        ApiKey::OffsetCommit => (2, 8),
+        ApiKey::OffsetFetch => (2, 7),
         _ => api.versions().into_inner(),
     };
     let theirs = offered.iter().find(|one| one.api_key == api.number());
@@ -115,6 +120,19 @@ impl Connection {
     /// Connects, and asks for the broker's versions.
     pub(super) async fn open(address: &str) -> Result<Connection> {
         let stream = on_socket(address, TcpStream::connect(address)).await?;
+        Connection::greet(stream, address).await
+    }
+
+    /// Like [`Self::open`], from the local address `source` to a numeric IPv4 address.
+    pub(super) async fn open_from(source: Ipv4Addr, address: &str) -> Result<Connection> {
+        let target: SocketAddr = address.parse()?;
+        let socket = TcpSocket::new_v4()?;
+        socket.bind(SocketAddr::from((source, 0)))?;
+        let stream = on_socket(address, socket.connect(target)).await?;
+        Connection::greet(stream, address).await
+    }
+
+    async fn greet(stream: TcpStream, address: &str) -> Result<Connection> {
         stream.set_nodelay(true)?;
         let (input, output) = stream.into_split();
         let mut connection = Connection {

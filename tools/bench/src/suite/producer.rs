@@ -93,6 +93,22 @@ pub(super) async fn produce(client: &Client, topic: &Topic, plan: Plan) -> Resul
     Ok(producer.work.into_inner())
 }
 
+pub(super) fn produce_request(
+    topic: &str,
+    partition_data: Vec<PartitionProduceData>,
+) -> ProduceRequest {
+    ProduceRequest {
+        transactional_id: None,
+        acks: -1,
+        timeout_ms: REQUEST_TIMEOUT_MS,
+        topic_data: vec![TopicProduceData {
+            name: topic.to_owned(),
+            partition_data,
+            ..TopicProduceData::default()
+        }],
+    }
+}
+
 struct Producer<'a> {
     topic: &'a Topic,
     plan: Plan,
@@ -140,16 +156,7 @@ impl Producer<'_> {
                 return Ok(());
             };
             let batches = partition_data.len();
-            let request = ProduceRequest {
-                transactional_id: None,
-                acks: -1,
-                timeout_ms: REQUEST_TIMEOUT_MS,
-                topic_data: vec![TopicProduceData {
-                    name: topic.name.clone(),
-                    partition_data,
-                    ..TopicProduceData::default()
-                }],
-            };
+            let request = produce_request(&topic.name, partition_data);
             let ticket = requests.send(&request).await?;
             // The receiver only ends early with an error, which ends this as well.
             let _ = sent.send((ticket, batches, permit));
@@ -197,6 +204,7 @@ impl Producer<'_> {
             builder.push(time, key, Some(value), &[]);
         }
         let batch = builder.build();
+        self.work.borrow_mut().stored_bytes += batch.len() as u64;
         topic.with(index, |partition| {
             partition.next += shape.batch_records;
             partition.pending.push_back((batch.clone(), due));

@@ -74,6 +74,29 @@ async fn read(client: &Client, topic: &Topic, lag: Option<u64>) -> Result<Work> 
     Ok(reader.work.into_inner())
 }
 
+pub(super) fn fetch_request(topic: &str, partitions: Vec<FetchPartition>) -> FetchRequest {
+    FetchRequest {
+        max_wait_ms: WAIT_MS,
+        min_bytes: 1,
+        max_bytes: FETCH_BYTES,
+        topics: vec![FetchTopic {
+            topic: topic.to_owned(),
+            partitions,
+            ..FetchTopic::default()
+        }],
+        ..FetchRequest::default()
+    }
+}
+
+pub(super) fn fetch_from(index: usize, position: u64) -> FetchPartition {
+    FetchPartition {
+        partition: index as i32,
+        fetch_offset: position as i64,
+        partition_max_bytes: PARTITION_BYTES,
+        ..FetchPartition::default()
+    }
+}
+
 struct Reader<'a> {
     topic: &'a Topic,
     /// With a lag the reader never ends.
@@ -93,17 +116,7 @@ impl Reader<'_> {
                 sleep(PAUSE).await;
                 continue;
             }
-            let request = FetchRequest {
-                max_wait_ms: WAIT_MS,
-                min_bytes: 1,
-                max_bytes: FETCH_BYTES,
-                topics: vec![FetchTopic {
-                    topic: self.topic.name.clone(),
-                    partitions,
-                    ..FetchTopic::default()
-                }],
-                ..FetchRequest::default()
-            };
+            let request = fetch_request(&self.topic.name, partitions);
             let sent = Instant::now();
             let response = connection.ask(&request).await?;
             self.work.borrow_mut().latencies.record(sent.elapsed());
@@ -122,12 +135,7 @@ impl Reader<'_> {
 
     fn wanted(&self, index: usize) -> Option<FetchPartition> {
         let (position, end) = self.topic.with(index, |one| (one.read, one.acknowledged));
-        (position + self.lag.unwrap_or(0) < end).then(|| FetchPartition {
-            partition: index as i32,
-            fetch_offset: position as i64,
-            partition_max_bytes: PARTITION_BYTES,
-            ..FetchPartition::default()
-        })
+        (position + self.lag.unwrap_or(0) < end).then(|| fetch_from(index, position))
     }
 
     fn take(&self, index: usize, data: &PartitionData) -> Result<()> {

@@ -16,6 +16,8 @@ use crate::report::{limit_name, megabytes};
 #[derive(Debug)]
 pub(super) struct Work {
     pub(super) records: u64,
+    /// The bytes of the batches or commits that were sent.
+    pub(super) stored_bytes: u64,
     pub(super) requests: u64,
     pub(super) latencies: Latencies,
 }
@@ -24,6 +26,7 @@ impl Work {
     pub(super) fn new() -> Work {
         Work {
             records: 0,
+            stored_bytes: 0,
             requests: 0,
             latencies: Latencies::new(),
         }
@@ -57,6 +60,16 @@ pub(super) struct Sustained {
     pub(super) missed_bytes: u64,
 }
 
+/// The figures of the bare server under the same crowd.
+#[derive(Debug, Clone, Copy, Serialize)]
+struct Bare {
+    requests_per_s: f64,
+    latency_us: Percentiles,
+    without_readers_p50_us: Option<f64>,
+    cpu_us_per_request: Option<f64>,
+    memory_bytes: Option<u64>,
+}
+
 /// The figures of one workload. They have the names of those of `bench produce`, so that `bench compare` finds them.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Row {
@@ -74,7 +87,7 @@ pub(super) struct Row {
     limit_bytes_per_s: Option<f64>,
     limit_latency_us: Option<Percentiles>,
     ratio: Option<f64>,
-    /// Of all brokers together, if the benchmark has started them.
+    /// Of all brokers together, if their processes are known.
     broker_cpu_s: Option<f64>,
     broker_cpu_us_per_request: Option<f64>,
     broker_cpu_s_per_gb: Option<f64>,
@@ -82,7 +95,17 @@ pub(super) struct Row {
     client_cpu_s_per_gb: Option<f64>,
     /// The most resident memory of a broker besides its mapped files.
     broker_memory_bytes: Option<u64>,
+    /// Of all replicas together.
+    stored_bytes: u64,
+    broker_written_bytes: Option<u64>,
+    written_per_stored: Option<f64>,
     pub(super) sustained: Option<Sustained>,
+    /// This figure and the following ones are those of a crowd.
+    connections: Option<usize>,
+    bare: Option<Bare>,
+    cpu_over_bare: Option<f64>,
+    without_readers_p50_us: Option<f64>,
+    p50_over_without_readers: Option<f64>,
 }
 
 impl Row {
@@ -94,6 +117,8 @@ impl Row {
     ) -> Row {
         let (work, usage, elapsed) = (&measured.work, measured.usage, measured.elapsed);
         let moved = work.records * record_bytes;
+        let stored_bytes = work.stored_bytes * u64::from(workload.replicas);
+        let written = usage.broker_written.map(|written| written as f64);
         let per = |cpu: Option<Duration>, count: u64, unit: f64| {
             let cpu = cpu.filter(|_| count > 0)?;
             Some(cpu.as_secs_f64() * unit / count as f64)
@@ -119,9 +144,43 @@ impl Row {
             client_cpu_us_per_request: per(Some(usage.client_cpu), work.requests, 1e6),
             client_cpu_s_per_gb: per(Some(usage.client_cpu), moved, 1e9),
             broker_memory_bytes: usage.broker_memory,
+            stored_bytes,
+            broker_written_bytes: usage.broker_written,
+            written_per_stored: quotient(written, Some(stored_bytes as f64)),
             sustained: None,
+            connections: None,
+            bare: None,
+            cpu_over_bare: None,
+            without_readers_p50_us: None,
+            p50_over_without_readers: None,
         }
     }
+
+    /// Adds the latency that the producer of a fan-out had alone.
+    pub(super) fn without_readers(&mut self, latency: Option<Percentiles>) {
+        let alone = latency.map(|latency| latency.p50);
+        self.without_readers_p50_us = alone;
+        self.p50_over_without_readers = quotient(Some(self.latency_us.p50), alone);
+    }
+
+    /// Adds the figures of the same crowd against the bare server.
+    pub(super) fn beside_bare(&mut self, bare: &Row, connections: usize) {
+        let cpu_us_per_request = bare.broker_cpu_us_per_request;
+        self.connections = Some(connections);
+        self.limit_latency_us = Some(bare.latency_us);
+        self.cpu_over_bare = quotient(self.broker_cpu_us_per_request, cpu_us_per_request);
+        self.bare = Some(Bare {
+            requests_per_s: bare.requests_per_s,
+            latency_us: bare.latency_us,
+            without_readers_p50_us: bare.without_readers_p50_us,
+            cpu_us_per_request,
+            memory_bytes: bare.broker_memory_bytes,
+        });
+    }
+}
+
+fn quotient(dividend: Option<f64>, divisor: Option<f64>) -> Option<f64> {
+    Some(dividend? / divisor.filter(|divisor| *divisor > 0.0)?)
 }
 
 /// The JSON object of `bench suite`.
@@ -150,7 +209,39 @@ fn figure(value: Option<f64>, digits: usize) -> String {
     or_dash(value.map(|value| format!("{value:.digits$}")))
 }
 
-/// Rates, latencies and costs, as three tables.
+/// The crowds beside the bare server, or nothing if there are none.
+fn crowds_text(rows: &[Row]) -> String {
+    let crowds: Vec<(&Row, Bare)> = rows
+        .iter()
+        .filter_map(|row| Some((row, row.bare?)))
+        .collect();
+    if crowds.is_empty() {
+        return String::new();
+    }
+    let table = Table::of(&crowds)
+        .text("WORKLOAD", |(row, _)| row.workload.to_owned())
+        .number("CONNECTIONS", |(row, _)| or_dash(row.connections))
+        .figure("BARE REQUESTS/s", 0, |(_, bare)| bare.requests_per_s)
+        .number("µs/REQUEST", |(_, bare)| {
+            figure(bare.cpu_us_per_request, 1)
+        })
+        .number("MEMORY", |(_, bare)| or_dash(bare.memory_bytes.map(bytes)))
+        .number("BROKERS CPU/BARE", |(row, _)| figure(row.cpu_over_bare, 2));
+    let mut text = format!("\n{table}");
+    for (row, bare) in &crowds {
+        if let Some((alone, bare_alone)) =
+            row.without_readers_p50_us.zip(bare.without_readers_p50_us)
+        {
+            text.push_str(&format!(
+                "\nIn `{}`, the p50 of an acknowledgement was {:.0} µs with the readers and {alone:.0} µs without. The bare server had {:.0} and {bare_alone:.0} µs.\n",
+                row.workload, row.latency_us.p50, bare.latency_us.p50,
+            ));
+        }
+    }
+    text
+}
+
+/// Rates, latencies, costs and crowds, each as a table.
 pub(crate) fn suite_text(report: &SuiteReport) -> String {
     let table = || Table::of(&report.workloads).text("WORKLOAD", |row| row.workload.to_owned());
     let rates = table()
@@ -182,11 +273,13 @@ pub(crate) fn suite_text(report: &SuiteReport) -> String {
         })
         .number("s/GB", |row| figure(row.broker_cpu_s_per_gb, 2))
         .number("MEMORY", |row| or_dash(row.broker_memory_bytes.map(bytes)))
+        .number("WRITTEN/STORED", |row| figure(row.written_per_stored, 2))
         .number("CLIENT CPU µs/REQUEST", |row| {
             figure(row.client_cpu_us_per_request, 0)
         })
         .number("s/GB", |row| figure(row.client_cpu_s_per_gb, 2));
     let mut text = format!("{rates}\n{latencies}\n{costs}");
+    text.push_str(&crowds_text(&report.workloads));
     if let Some(sustained) = report.workloads.iter().find_map(|row| row.sustained) {
         text.push_str(&format!(
             "\nThe intended rate of `sustained` was {} MB/s. Retention deleted {}, of which the reader missed {}.\n",

@@ -10,11 +10,13 @@ use highwater_terminal::output::{bytes, note};
 use tokio::time::timeout;
 
 use super::client::Client;
+use super::commits::Groups;
+use super::crowd::Stage;
 use super::producer::{Plan, produce};
 use super::reader::{read_behind, read_to_end};
 use super::report::{Measured, Reference, Row, Sustained, Work};
 use super::topic::Topic;
-use super::workloads::{Kind, LARGE, Shape, Workload};
+use super::workloads::{Activity, Kind, LARGE, Shape, Workload};
 use crate::meter::Meter;
 use crate::pace::Schedule;
 
@@ -23,7 +25,6 @@ const RETENTION_DIVISOR: u64 = 4;
 /// The interval at which the brokers' memory is sampled.
 const SAMPLE_EVERY: Duration = Duration::from_millis(500);
 
-#[derive(Debug)]
 pub(super) struct Run {
     pub(super) workload: Workload,
     pub(super) duration: Duration,
@@ -33,10 +34,12 @@ pub(super) struct Run {
     pub(super) rate: Option<u64>,
     pub(super) reference: Option<Reference>,
     pub(super) client: Arc<Client>,
-    /// The process ids of the brokers, if the benchmark has started them.
+    /// The process ids of the brokers, if they are known.
     pub(super) processes: Vec<u32>,
     /// The names of the topics to create: at least one.
     pub(super) topics: Vec<String>,
+    /// Only a crowd has one.
+    pub(super) stage: Option<Stage>,
 }
 
 impl Run {
@@ -55,11 +58,43 @@ impl Run {
                 let measured = self.metered(read_to_end(&self.client, &topic)).await?;
                 (measured, LARGE.record_bytes())
             }
+            Kind::Crowd(crowd) => {
+                let stage = self
+                    .stage
+                    .as_ref()
+                    .context("the bare server does not run")?;
+                return Box::pin(stage.measure(self, crowd)).await;
+            }
             Kind::Sustained => return self.sustain().await,
             Kind::Topics { .. } => (self.metered(self.create(1, None)).await?, 0),
         };
         let row = Row::new(&self.workload, &measured, record_bytes, self.reference);
         Ok(row)
+    }
+
+    /// The groups of the workload, if it has any.
+    pub(super) fn groups(&self) -> Option<Groups<'_>> {
+        match self.workload.kind {
+            Kind::Crowd(crowd) if crowd.activity == Activity::Commit => Some(Groups {
+                client: &self.client,
+                topic: &self.topics[0],
+                count: crowd.senders,
+            }),
+            _ => None,
+        }
+    }
+
+    /// Deletes what the workload has created. The topics are deleted even if the groups cannot be.
+    pub(super) async fn delete(&self, limit: Duration) -> Result<()> {
+        let client = &self.client;
+        let of_groups = match self.groups() {
+            Some(groups) => client.within(limit, "the deletion", groups.delete()).await,
+            None => Ok(()),
+        };
+        client
+            .within(limit, "the deletion", client.delete(&self.topics))
+            .await?;
+        of_groups
     }
 
     async fn sustain(&self) -> Result<Row> {
@@ -104,13 +139,14 @@ impl Run {
         self.client.until_ready(replicas, &self.topics).await?;
         Ok(Work {
             records: 0,
+            stored_bytes: 0,
             requests: latencies.count(),
             latencies,
         })
     }
 
     /// Creates the only topic, and writes the first batch of each partition.
-    async fn open(&self, shape: Shape, retention_bytes: Option<u64>) -> Result<Topic> {
+    pub(super) async fn open(&self, shape: Shape, retention_bytes: Option<u64>) -> Result<Topic> {
         self.create(shape.partitions, retention_bytes).await?;
         let producer = self.client.new_producer().await?;
         let topic = Topic::new(&self.topics[0], shape, retention_bytes.is_some(), producer);
@@ -127,8 +163,16 @@ impl Run {
     }
 
     async fn metered(&self, working: impl Future<Output = Result<Work>>) -> Result<Measured> {
+        self.metered_on(&self.processes, working).await
+    }
+
+    pub(super) async fn metered_on(
+        &self,
+        processes: &[u32],
+        working: impl Future<Output = Result<Work>>,
+    ) -> Result<Measured> {
         let mut working = pin!(working);
-        let mut meter = Meter::start(&self.processes)?;
+        let mut meter = Meter::start(processes)?;
         let (retries, began) = (self.client.retries(), Instant::now());
         let work = loop {
             match timeout(SAMPLE_EVERY, working.as_mut()).await {
