@@ -10,12 +10,14 @@
 //! responses.
 
 mod acls;
+mod applications;
 pub(crate) mod backend;
 mod entrance;
 mod error;
 mod groups;
 mod identities;
 mod inspection;
+pub(crate) mod produce;
 mod queues;
 mod quotas;
 mod routes;

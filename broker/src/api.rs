@@ -9,7 +9,7 @@
 //! thread costs more than the work itself.
 
 mod abort_hanging;
-mod acknowledgement;
+pub(crate) mod acknowledgement;
 mod acls;
 pub(crate) mod append_times;
 mod authenticate;
@@ -50,6 +50,8 @@ mod produce;
 mod producer_turns;
 pub(crate) mod queues;
 pub(crate) mod quotas;
+#[cfg(test)]
+mod rack_verify_tests;
 mod raft;
 mod reload_certificates;
 mod replica_logs;
@@ -94,7 +96,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::append_times::AppendTimes;
 use self::controlled::Asker;
-pub(crate) use self::fetch::{WAIT_MS_MAX, pause};
+pub(crate) use self::fetch::{WAIT_MS_MAX, locality, pause};
 use self::gaps::Gaps;
 use self::login::Login;
 pub(crate) use self::metadata::{kafka_cluster_id, knows_leaders, reachable_host};
@@ -143,7 +145,7 @@ pub(crate) struct Peer {
     pub(crate) remote: Option<SocketAddr>,
     /// The number of the connection. Those that were opened later have higher ones.
     pub(crate) connection: u64,
-    /// The connection exceeds the limits: only another broker is accepted.
+    /// The connection exceeds the limits: only another broker or a tool of the operator is accepted.
     pub(crate) is_beyond_limits: bool,
     /// What the other end has proved about itself.
     pub(crate) caller: Arc<Caller>,

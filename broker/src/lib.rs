@@ -21,7 +21,7 @@
 //! | `replication` | follower fetches and ISR proposals |
 //! | `tasks` | background work: coordinators, retention, compaction, scrubbing |
 //! | `membership` | forming or joining a cluster, registration, heartbeats, pings, recovery of a lost quorum |
-//! | `admin` | the HTTP endpoint |
+//! | `admin` | the HTTP listeners: the admin endpoint, the schema registry, producers |
 //! | `server` | start and shutdown; embedded brokers |
 #![forbid(unsafe_code)]
 

@@ -7,4 +7,5 @@ pub(crate) mod disk_space;
 pub(crate) mod disk_turns;
 pub(crate) mod machine;
 pub(crate) mod quotas;
+pub(crate) mod seldom;
 pub(crate) mod spawn;

@@ -5,6 +5,7 @@
 //!   |          and keeps house
 //!   +- hw-net-0..n    one runtime each: connections (connection.rs), requests (api)
 //!   |    +- hw-net-i-block   short-lived: cold reads, changes of topics
+//!   +- hw-http        one runtime, with http.listen: producers that use HTTP (admin/produce.rs)
 //!   +- hw-disk-turn   up to four threads: look-ups of timestamps, trims (resources/disk_turns.rs)
 //!   +- hw-cluster     one runtime: Raft, the controller, heartbeats, what images change here
 //!   |                 (cluster_tasks.rs)
@@ -71,6 +72,7 @@ use crate::shared::tier::store::TierStore;
 use crate::tasks::compactor::Compactor;
 use crate::tasks::coordinators::CoordinatorTasks;
 use crate::tasks::housekeeping::{self, checkpoint_high_watermarks};
+use crate::tasks::shortages::watch_resources;
 use crate::tasks::storage_quotas::watch_storage;
 use crate::tasks::{journal, scrubber, tier};
 use crate::telemetry::metrics::Metrics;
@@ -212,7 +214,7 @@ pub struct RunningBroker {
 struct Started {
     address: SocketAddr,
     admin_address: Option<SocketAddr>,
-    schemas_address: Option<SocketAddr>,
+    services: http::Addresses,
     broker_address: Option<SocketAddr>,
     kafka_addresses: Vec<SocketAddr>,
     shared: Arc<Shared>,
@@ -331,9 +333,7 @@ impl RunningBroker {
     /// The URL of the schema registry, if this broker serves it over HTTP.
     #[must_use]
     pub fn schemas_url(&self) -> Option<String> {
-        let is_closed = self.started.shared.config.security_mode() == SecurityMode::On;
-        let scheme = if is_closed { "https" } else { "http" };
-        Some(format!("{scheme}://{}", self.started.schemas_address?))
+        Some(self.url_of(self.started.services.schemas?))
     }
 
     /// The addresses for clients with Kafka's protocol, in the order of `kafka.listeners`.
@@ -424,11 +424,12 @@ fn control_thread(
     report: Report,
     ending: watch::Receiver<Option<Ending>>,
 ) -> Result<(), ShutdownError> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder
         .enable_all()
         .max_blocking_threads(8)
-        .thread_name("hw-control-block")
-        .build();
+        .thread_name("hw-control-block");
+    let runtime = highwater_transport::build_runtime(&mut builder, 0);
     let runtime = match runtime {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -491,7 +492,7 @@ struct Control {
     cluster: ClusterTasks,
     coordinators: Option<CoordinatorTasks>,
     admin: Option<admin::AdminServer>,
-    schemas: Option<admin::AdminServer>,
+    services: http::Services,
 }
 
 impl Control {
@@ -528,7 +529,7 @@ impl Control {
         };
         let backend = Backend::new(Arc::clone(&readiness), Arc::clone(&metrics), &config);
         let backend = Arc::new(backend);
-        let [admin, schemas] = http::start(&config, &backend, certificates.clone()).await?;
+        let (admin, services) = http::start(&config, &backend, certificates.clone()).await?;
         let admin_address = admin.as_ref().map(admin::AdminServer::address);
 
         let node = joining::Joining {
@@ -545,9 +546,7 @@ impl Control {
         let joined = match node.join(asked).await {
             Ok(joined) => joined,
             Err(error) => {
-                for server in admin.into_iter().chain(schemas) {
-                    server.shutdown().await;
-                }
+                http::stop(admin, services).await;
                 return Err(error);
             }
         };
@@ -578,7 +577,7 @@ impl Control {
             cluster: joined.tasks,
             coordinators: None,
             admin,
-            schemas,
+            services,
         });
         control.cluster.join_cluster(&shared).await?;
         first_user::wait(&shared).await?;
@@ -591,6 +590,7 @@ impl Control {
             spawn::here(scrubber::run(Arc::clone(&shared))),
             spawn::here(tier::run(Arc::clone(&shared))),
             spawn::here(watch_storage(Arc::clone(&shared))),
+            spawn::here(watch_resources(Arc::clone(&shared))),
             spawn::here(login::keep_keys(Arc::clone(&shared))),
         ];
         shared.readiness.set(Phase::Serving);
@@ -606,7 +606,7 @@ impl Control {
         Ok(Started {
             address,
             admin_address,
-            schemas_address: control.schemas.as_ref().map(admin::AdminServer::address),
+            services: control.services.addresses(),
             broker_address,
             kafka_addresses,
             shared,
@@ -621,9 +621,7 @@ impl Control {
         }
         shared.readiness.set(Phase::Stopping);
         shared.draining.cancel();
-        if let Some(schemas) = self.schemas.filter(|_| ending == Ending::Orderly) {
-            schemas.shutdown().await;
-        }
+        self.services.stop(ending).await;
         if ending == Ending::Orderly {
             drain(&shared).await;
         }

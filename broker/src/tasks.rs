@@ -10,5 +10,6 @@ pub(crate) mod idle_queues;
 pub(crate) mod journal;
 pub(crate) mod markers;
 pub(crate) mod scrubber;
+pub(crate) mod shortages;
 pub(crate) mod storage_quotas;
 pub(crate) mod tier;

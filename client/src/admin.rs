@@ -10,6 +10,7 @@ mod groups;
 mod handovers;
 mod identities;
 mod load;
+mod log_level;
 mod offsets;
 mod peek;
 mod queues;
@@ -42,7 +43,7 @@ pub use descriptions::{
 };
 pub use groups::GroupList;
 pub use highwater_protocol::messages::{
-    GroupEngine, GroupState, ListedGroup, ListedTransaction, Listener, ListenerSecurity,
+    GroupEngine, GroupState, ListedGroup, ListedTransaction, Listener, ListenerSecurity, LogLevel,
     RaiseMetadataVersionResponse, ReloadCertificatesResponse, SetReplicasResponse,
 };
 pub use highwater_protocol::transaction_record::TransactionState;

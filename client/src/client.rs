@@ -11,7 +11,7 @@ use highwater_protocol::ids::{ClusterId, NodeId, TopicName};
 use highwater_protocol::limits::{FRAME_BYTES_MAX_LIMIT, PORT_DEFAULT};
 use highwater_protocol::messages::{BrokerEndpoint, MetadataRequest, MetadataResponse};
 use highwater_security::tls::ClientTls;
-use highwater_transport::{Connection, Credentials, Dialer};
+use highwater_transport::{Connection, Credentials, Dialer, Holds};
 use tokio::time::Instant;
 
 use crate::address::{explain, parse_list};
@@ -72,6 +72,7 @@ pub struct ClientBuilder {
     request_timeout: Duration,
     backoff: Backoff,
     spins: bool,
+    holds: Option<Arc<Holds>>,
     cluster: Option<ClusterId>,
     config: ClientConfig,
 }
@@ -85,6 +86,7 @@ impl Default for ClientBuilder {
             request_timeout: Duration::from_secs(30),
             backoff: Backoff::default(),
             spins: true,
+            holds: None,
             cluster: None,
             config: ClientConfig::installed(),
         }
@@ -129,6 +131,16 @@ impl ClientBuilder {
     /// Time limit for the response to a request. Default: 30 s.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
+        self
+    }
+
+    /// Makes the client slow down under a quota instead of failing, which suits work in bulk. The time for which a broker
+    /// holds its requests back then does not count towards the time limits of requests, of deliveries, and of closing a
+    /// producer or a consumer. Default: it counts.
+    ///
+    /// `on_wait` gets the sum of these times whenever a broker announces one. It must be short and must not block.
+    pub fn wait_for_quotas(mut self, on_wait: impl Fn(Duration) + Send + Sync + 'static) -> Self {
+        self.holds = Some(Arc::new(Holds::new(on_wait)));
         self
     }
 
@@ -205,7 +217,7 @@ impl ClientBuilder {
                     tls: tls.map(|tls| Arc::new(move || tls.config()) as _),
                 };
                 ClientCore {
-                    brokers: Brokers::new(seeds, dialer, self.backoff),
+                    brokers: Brokers::new(seeds, dialer, self.backoff).with_holds(self.holds),
                     metadata: Metadata::default(),
                     coordinators: Coordinators::default(),
                     request_timeout: self.request_timeout,

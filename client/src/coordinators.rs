@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use highwater_protocol::messages::{
 };
 use highwater_transport::Connection;
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use crate::client::{CONNECT_DELAY_MAX, ClientCore, address_of};
 use crate::error::RequestError;
@@ -255,20 +256,22 @@ impl ClientCore {
         mut refused: impl FnMut(&R::Response) -> Option<ErrorCode>,
     ) -> Result<R::Response, RequestError> {
         let deadline = Instant::now() + self.request_timeout;
+        let holds = &self.brokers.holds;
+        let mark = holds.mark();
         // A lost response leaves time for further attempts.
         let patience = self.request_timeout / ATTEMPTS_WITHOUT_RESPONSE;
         let mut failures = 0;
         let mut last_error = None;
         loop {
             let request = request();
-            let attempt = self.ask_coordinator_once(subject, &request, patience);
-            let Ok(result) = timeout_at(deadline, attempt).await else {
+            let attempt = pin!(self.ask_coordinator_once(subject, &request, patience));
+            let Ok(result) = holds.timeout_at(deadline, mark, attempt).await else {
                 let timed_out = || subject.timed_out(R::API, self.request_timeout);
                 return Err(last_error.unwrap_or_else(timed_out));
             };
             failures += 1;
             let pause = self.backoff.wait(failures);
-            let is_over = Instant::now() + pause >= deadline;
+            let is_over = Instant::now() + pause >= deadline + holds.since(mark);
             match result {
                 Ok(answer) => match refused(&answer).filter(|code| code.is_retriable()) {
                     Some(code) if !is_over => {

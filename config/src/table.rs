@@ -452,7 +452,7 @@ pub static SETTINGS: &[Setting] = settings! {
 
     "network.connections.max" => Broker network.connections_max, number(1, 1_000_000), "20000",
         aliases ["max.connections"];
-    "Maximum number of client connections. Further connections are refused, except those of other brokers. The limit is reduced if it would need more than three quarters of the file descriptors (hard limit, see `ulimit -Hn`) or a quarter of the memory; one address can then use at most 60% of the connections. The broker logs the limits in force at its start."
+    "Maximum number of client connections. Further connections are refused, except those of other brokers, and a few of the console and the command line. The limit is reduced if it would need more than three quarters of the file descriptors (hard limit, see `ulimit -Hn`) or a quarter of the memory; one address can then use at most 60% of the connections. The broker logs the limits in force at its start."
 
     "network.connections.per.ip.max" => Broker network.connections_per_ip_max, number(1, 1_000_000),
         "12000", aliases ["max.connections.per.ip"];
@@ -473,7 +473,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "Number of threads that sync partitions to disk. Each syncs one partition at a time, for all requests that wait for it."
 
     "storage.mapped.segments.max" => Broker storage.mapped_segments_max, number(64, 1_000_000), "16384";
-    "Maximum number of segment files that are mapped into memory. Beyond it the oldest are unmapped, and mapped again when they are read. A mapped file needs no file descriptor. Keep it below the kernel's vm.max_map_count, which is 65530 by default."
+    "Maximum number of segment files that are mapped into memory. Beyond it the oldest are unmapped, and mapped again when they are read. A mapped file needs no file descriptor. It counts only up to a sixth of the kernel's vm.max_map_count, which is 65530 by default."
 
     "storage.prefault.ahead.bytes" => Broker storage.prefault_ahead_bytes, size(64 * KIB, GIB), "16MiB";
     "Memory that is prepared ahead of the end of a partition, so that appends never wait for it. It costs about this much memory for every partition that is written to. From Linux 6.16 on, none is prepared."

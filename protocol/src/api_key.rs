@@ -227,7 +227,8 @@ apis! {
     Produce = 2, versions 1..=3, ProduceRequest => ProduceResponse,
         asked by Clients, answered by Leader, repeat Never, needs Recovery;
     /// Read record batches, and optionally wait for them.
-    Fetch = 3, versions 1..=2, FetchRequest => FetchResponse,
+    Fetch = 3, versions 1..=3, FetchRequest => FetchResponse,
+        extended ExtendedFetchRequest => ExtendedFetchResponse,
         asked by Both(replica?.node_id), answered by Leader, repeat Freely, needs Recovery;
     /// Find offsets by position or timestamp.
     ListOffsets = 4, versions 1..=2, ListOffsetsRequest => ListOffsetsResponse,
@@ -334,7 +335,7 @@ apis! {
     RegisterBroker = 42, versions 1..=1, RegisterBrokerRequest => RegisterBrokerResponse,
         asked by Brokers(node_id), answered by Controller, repeat Harmless, needs Hello;
     /// Between brokers: a heartbeat, which renews the lease.
-    BrokerHeartbeat = 43, versions 1..=2, BrokerHeartbeatRequest => BrokerHeartbeatResponse,
+    BrokerHeartbeat = 43, versions 1..=3, BrokerHeartbeatRequest => BrokerHeartbeatResponse,
         extended ExtendedBrokerHeartbeatRequest => ExtendedBrokerHeartbeatResponse,
         asked by Brokers(node_id), answered by Controller, repeat Harmless, needs Hello;
     /// Between brokers: a leader's ISR proposals.

@@ -35,6 +35,7 @@ pub mod expiry_time;
 pub mod frame;
 pub mod fuzzing;
 pub mod group_record;
+pub mod hold_notice;
 pub mod ids;
 pub mod internal_topics;
 pub mod legacy_cluster;

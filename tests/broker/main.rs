@@ -18,6 +18,7 @@ mod newcomer;
 mod operations;
 mod process_kill;
 mod queues;
+mod redirects;
 mod relocation;
 mod schema_validation;
 mod security;

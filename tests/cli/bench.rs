@@ -268,6 +268,16 @@ fn bench_compaction_reports_produce_latency_during_and_after_compaction() {
 }
 
 #[test]
+fn bench_http_compares_json_and_binary_records_with_the_kafka_protocol() {
+    let report = bench("http --size 1MiB --warm=false");
+    assert_eq!(len(&report["figures"]), 2, "{report}");
+    for figure in report["figures"].as_array().unwrap() {
+        assert!(number(figure, "/limit") > 0.0, "{figure}");
+        assert!(number(figure, "/ratio") > 0.0, "{figure}");
+    }
+}
+
+#[test]
 fn bench_kafka_compares_the_kafka_protocol_with_the_native_protocol() {
     let report = bench("kafka --size 4MiB --duration 100ms --warm=false --repeat 2");
     let loads = report["loads"].as_array().unwrap();

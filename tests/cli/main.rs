@@ -29,6 +29,7 @@ mod offline;
 mod output;
 mod produce;
 mod profiles;
+mod protection;
 mod queues;
 mod quotas;
 mod rejoin;

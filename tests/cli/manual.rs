@@ -33,6 +33,7 @@ use tempfile::TempDir;
 /// The pages whose commands are run.
 const PAGES: &[&str] = &[
     guides::CONSUMING,
+    guides::HTTP,
     guides::PRODUCING,
     guides::QUEUES,
     guides::QUEUE_RECIPES,

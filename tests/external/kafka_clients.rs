@@ -18,6 +18,7 @@ mod logins;
 mod manual;
 mod mirror;
 mod queues;
+mod racks;
 mod resume;
 mod schemas;
 mod system_calls;

@@ -20,6 +20,7 @@ mod partitions;
 mod pauses;
 mod procedures;
 mod quorum_recovery;
+mod racks;
 mod remedies;
 mod seed_name;
 mod self_healing;

@@ -10,6 +10,7 @@ mod links;
 mod memory;
 mod placement;
 mod queues;
+mod resources;
 mod security;
 mod storage;
 mod tier;

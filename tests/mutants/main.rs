@@ -10,6 +10,7 @@
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
 mod health;
+mod protection;
 mod queues;
 mod tables;
 mod tier;
@@ -21,6 +22,7 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 use highwater_broker::mutant::Mutant as BrokerMutant;
 use highwater_broker::mutant::internal::Mutant as InternalMutant;
 use highwater_config::mutant::Mutant as ConfigMutant;
+use highwater_coordination::controller::protection::mutant::Mutant as ProtectionMutant;
 use highwater_coordination::controller::tier::mutant::Mutant as PointerMutant;
 use highwater_coordination::groups::mutant::Mutant as GroupMutant;
 use highwater_coordination::health::mutant::Mutant as HealthMutant;
@@ -217,4 +219,10 @@ fn unit_tests_catch_every_broker_health_mutant() {
 #[test]
 fn unit_tests_catch_every_configuration_mutant() {
     hunt("highwater_config", &ConfigMutant::ALL, tables::of_config);
+}
+
+#[test]
+fn unit_tests_catch_every_protection_mutant() {
+    let mutants = &ProtectionMutant::ALL;
+    hunt("highwater_coordination", mutants, protection::tests_of);
 }

@@ -21,6 +21,9 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         MarkerNotRepeated => {
             &["with_transaction_version_1_a_marker_is_appended_even_without_an_open_transaction"]
         }
+        ReopenedFileNotCompared => {
+            &["an_append_never_goes_to_another_file_that_has_taken_the_name_of_its_segment"]
+        }
         DirectoryNotSynced => &["the_log_recovers_from_a_crash_at_any_disk_operation"],
         CheckpointBeforeEpochs => {
             &["leader_epochs_below_the_recovery_point_survive_a_crash_at_any_step"]
@@ -315,6 +318,13 @@ pub(crate) fn of_replica(mutant: ReplicaMutant) -> &'static [&'static str] {
         NeededReplicaThrottled => &["only_a_new_replica_that_is_not_in_sync_is_throttled"],
         CaughtUpReplicaThrottled => &["a_replica_is_not_throttled_while_it_is_caught_up"],
         DeletedTopicLed => &["the_leadership_of_a_deleted_topic_is_given_up"],
+        FollowerServesLogEnd => &["a_follower_serves_only_below_its_own_high_watermark"],
+        FollowerServesBeforeAgreement => {
+            &["a_follower_serves_only_while_its_leader_answers_in_this_epoch"]
+        }
+        RedirectedBelowFollowerStart => {
+            &["a_follower_that_has_deleted_the_offset_refuses_once_and_is_not_chosen_again"]
+        }
         OfflineLeaderAnswers => {
             &["a_coordinator_whose_log_is_offline_responds_with_not_coordinator"]
         }
@@ -569,7 +579,17 @@ pub(crate) fn of_broker_internals(mutant: InternalMutant) -> &'static [&'static 
     match mutant {
         ShareSessionsShared => &["another_principal_cannot_use_close_or_replace_a_share_session"],
         ReaderChangesLogLevel => &["every_native_api_requires_exactly_the_expected_acls"],
+        FollowerOmitsAborted => &["verify_finds_nothing_wrong_with_what_followers_serve"],
         NewSchemaRefused => &["a_version_passes_as_soon_as_it_is_registered"],
+        HttpRightsNotChecked | HttpDeliveredAsAdministrator => {
+            &["http_producers_need_a_login_and_the_right_to_write_at_every_leader"]
+        }
+        HttpAcknowledgedByLeader => {
+            &["http_records_are_acknowledged_only_when_replicated_and_outwait_a_failover"]
+        }
+        HttpQuotaIgnored => {
+            &["a_quota_delays_http_requests_and_refuses_those_that_would_wait_too_long"]
+        }
         ValidatedBatchOvertaken => {
             &["pipelined_batches_keep_their_order_while_a_schema_is_looked_up"]
         }

@@ -20,6 +20,7 @@
 //! - [`tier`] pointers to the records in the store
 //! - [`replication_factor`] the number of replicas of a topic
 //! - [`producer_ids`] blocks of producer ids
+//! - [`protection`] topics that must not be deleted
 //! - [`quorum_recovery`] the metadata of a new quorum when the old one is lost permanently
 
 use highwater_protocol::ids::{BrokerEpoch, NodeId, PartitionId, TopicId};
@@ -40,6 +41,7 @@ pub mod metadata_version;
 pub mod moves;
 pub mod nodes;
 pub mod producer_ids;
+pub mod protection;
 pub mod quorum_recovery;
 pub mod quotas;
 mod refusal;

@@ -29,6 +29,7 @@
 //! - [`backlog`] what a replica that is not in sync lacks, and how fast it may fetch that
 //! - [`partition_leader`] the leader's view of a partition: ends, high watermark, in-sync replicas
 //! - [`partition_follower`] the follower's view: where its log diverges from the leader's
+//! - [`locality`] whether a consumer is in the rack of a broker, and which brokers are in its rack
 //! - [`lease`] until when a broker may answer clients
 //! - [`witness`] when a broker vouches for another one, and when it gives it up
 //! - [`health`] which links and disks work, and what a broker does that is half alive
@@ -62,6 +63,7 @@ pub mod identities;
 pub mod image_changes;
 mod leader_spread;
 pub mod lease;
+pub mod locality;
 pub mod log_comparison;
 pub mod long_ids;
 pub mod moment;

@@ -292,6 +292,16 @@ impl Partitions {
         online.collect()
     }
 
+    /// Number of replicas whose storage has failed or is damaged.
+    pub fn failed_count(&self) -> usize {
+        self.unusable(Hosted::is_offline).len()
+    }
+
+    /// Number of new replicas whose logs cannot be created yet.
+    pub fn waiting_count(&self) -> usize {
+        self.unusable(|one| matches!(one, Hosted::Waiting(_))).len()
+    }
+
     /// Whether any replica is offline.
     pub fn has_offline(&self) -> bool {
         !self.offline().is_empty()

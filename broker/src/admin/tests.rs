@@ -4,6 +4,7 @@ mod callers;
 mod fake;
 mod hostile;
 mod openapi;
+mod produce;
 mod schemas;
 
 use std::net::SocketAddr;

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use super::{Answer, Call, Handle, Peer, Reply, Response};
 use crate::cluster::lease;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, internal, is_on};
 use crate::shared::Shared;
 
 /// Longest time in ms for which a fetch may wait. Clients wait for seconds, and a wrong value must not keep a
@@ -69,6 +69,7 @@ fn fetch(
     mut request: ExtendedFetchRequest,
     reply: Reply<ExtendedFetchRequest>,
 ) -> Answer {
+    request.base.bytes_max = request.bytes_max.min(peer.fetch_bytes_max());
     let mut wait = Wait::of(&request, peer);
     if wait.longest.is_zero() && !wait.is_for_follower {
         // Only for a load, and only until there is any record.
@@ -336,6 +337,12 @@ fn respond(
     reply: Reply<ExtendedFetchRequest>,
 ) -> Response {
     let mut answer = fetch.finish(&shared.fetch_sessions);
+    if internal::is_on(internal::Mutant::FollowerOmitsAborted) && answer.follower_bytes > 0 {
+        let topics = answer.topics.iter_mut();
+        for result in topics.flat_map(|topic| &mut topic.partitions) {
+            result.aborted.clear();
+        }
+    }
     // Check the lease after reading, so that a broker that was suspended in between sends nothing stale.
     let has_lease = had_lease && shared.lease.is_valid();
     if !is_for_follower && !has_lease {

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use highwater_config::{ExtendedBrokerConfig, Kind, Origin, Origins, SETTINGS, Setting};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
-    BrokerSetting, DescribeLoadRequest, DescribeSettingsRequest, DescribeSettingsResponse,
-    DumpDiagnosticsRequest, DumpDiagnosticsResponse,
+    BrokerSetting, DescribeLoadRequest, DescribeSettingsResponse, DumpDiagnosticsRequest,
+    DumpDiagnosticsResponse, ExtendedDescribeSettingsRequest, ExtendedDescribeSettingsResponse,
 };
 
 use self::scrape::scrape;
-use super::{Answer, Call, Handle, Refusal, refusal};
+use super::{Answer, Call, Handle, Refusal, log_level, refusal};
 use crate::resources::spawn;
 use crate::shared::Shared;
 use crate::telemetry::recent_log::RecentLog;
@@ -26,10 +26,18 @@ impl Handle for DescribeLoadRequest {
     }
 }
 
-impl Handle for DescribeSettingsRequest {
+impl Handle for ExtendedDescribeSettingsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let settings = settings(&call.shared.config, &call.shared.origins);
-        call.now(DescribeSettingsResponse { settings })
+        let settings = match self.log_level.as_ref().map(log_level::change) {
+            None => settings(&call.shared.config, &call.shared.origins),
+            // The right to change the level does not include that to read the settings.
+            Some(Ok(())) => Vec::new(),
+            Some(Err(refusal)) => return call.refuse(refusal),
+        };
+        let base = DescribeSettingsResponse { settings };
+        let mut response = ExtendedDescribeSettingsResponse::from(base);
+        response.log_level = Some(log_level::describe(call.shared));
+        call.now(response)
     }
 }
 

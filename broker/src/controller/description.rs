@@ -201,6 +201,8 @@ impl Controller {
             safe_mode,
             moves_under_way: moves.moves.len() as u64,
             moves_waiting: moves.waiting.into(),
+            disks_filling: policy.disks_filling() as u64,
+            disks_stuck: policy.disks_stuck() as u64,
             brokers_fenced: brokers_fenced.count() as u64,
             awaited: awaited.collect(),
         })

@@ -3,10 +3,20 @@
 highwater_protocol::mutants! {
     /// A client continues, replaces or closes the share session of another principal.
     ShareSessionsShared,
+    /// A follower does not tell its readers which transactions were aborted.
+    FollowerOmitsAborted,
     /// A schema id is refused by a list of versions that is older than the request.
     NewSchemaRefused,
     /// The right to read the settings is enough to change the log level.
     ReaderChangesLogLevel,
     /// A connection goes on with its next request while the schemas of a batch are checked.
     ValidatedBatchOvertaken,
+    /// The listener for HTTP producers looks a topic up for a caller who may not write to it.
+    HttpRightsNotChecked,
+    /// Records from HTTP reach their leaders with an administrator's rights.
+    HttpDeliveredAsAdministrator,
+    /// Records from HTTP are acknowledged as soon as the leader has them.
+    HttpAcknowledgedByLeader,
+    /// A request over HTTP does not wait for its quotas.
+    HttpQuotaIgnored,
 }

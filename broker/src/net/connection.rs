@@ -10,9 +10,9 @@
 mod in_flight;
 mod inbox;
 mod lockstep;
-mod memory_quotas;
+pub(crate) mod memory_quotas;
 mod outbox;
-mod throttle;
+pub(crate) mod throttle;
 mod wire;
 
 use std::io;
@@ -506,7 +506,7 @@ impl Connection<'_> {
                     if let Some(pending) = self.slot.pending() {
                         pending.keep();
                     }
-                    self.budget = self.shared.budgets.brokers.clone();
+                    self.budget = self.peer.budget_as_broker(self.shared);
                     let share = self.budget.share();
                     self.reservation = Reservation::empty(&share);
                     self.inbox.use_share(&share);

@@ -70,7 +70,7 @@ impl EmbeddedCluster {
         change: impl Fn(usize, &mut BrokerConfig),
     ) -> Result<Self, EmbeddedError> {
         Self::start_extended(brokers, move |index, config| {
-            change(index, &mut config.base)
+            change(index, &mut config.base);
         })
         .await
     }

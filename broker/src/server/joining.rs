@@ -208,6 +208,7 @@ impl Joining {
             ControllerSettings {
                 cluster: config.cluster.clone(),
                 healing: config.healing.clone(),
+                balance_disk_percent: config.balance_disk_percent,
                 coordinators: config.coordinators.clone(),
                 frame_bytes_max: config.network.frame_bytes_max,
                 first_user_password_file: config.login.first_user_password_file.clone(),

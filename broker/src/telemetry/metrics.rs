@@ -9,11 +9,14 @@ mod compaction;
 mod coordinators;
 mod families;
 mod histogram;
+mod http;
 mod kafka;
 mod logins;
 pub(crate) mod process;
+mod racks;
 mod readings;
 mod replication;
+mod resources;
 mod scrape;
 mod tls;
 mod validation;
@@ -40,11 +43,14 @@ pub(crate) use self::coordinators::CoordinatorMetrics;
 use self::families::Families;
 pub(crate) use self::histogram::BOUNDS_US;
 use self::histogram::DurationHistogram;
+use self::http::HttpCounters;
 pub(crate) use self::kafka::FetchSessionUsage;
 use self::kafka::KafkaMetrics;
 use self::logins::LoginCounters;
+use self::racks::RackCounters;
 pub(crate) use self::readings::{ApiDurations, Totals};
 pub(crate) use self::replication::ReplicationCounters;
+use self::resources::ResourceGauges;
 pub(crate) use self::scrape::{
     AwaitedScrape, ClusterScrape, CompactionScrape, ControllerScrape, CoordinatorScrape,
     DurationBuckets, GroupScrape, HealthScrape, PartitionScrape, PeerScrape, Scrape, StorageScrape,
@@ -74,6 +80,7 @@ pub(crate) struct Metrics {
     scrubbed_bytes: Counter,
     scrubbed_segments: Counter,
     scrub_damaged_segments: Counter,
+    racks: RackCounters,
     replication: Arc<ReplicationCounters>,
     coordinators: Arc<CoordinatorMetrics>,
     kafka: Arc<KafkaMetrics>,
@@ -81,7 +88,9 @@ pub(crate) struct Metrics {
     logins: LoginCounters,
     tls: Arc<TlsMetrics>,
     access: AccessCounters,
+    resources: ResourceGauges,
     validation: ValidationCounters,
+    http: HttpCounters,
     schema_requests: Family<[(&'static str, u16); 1], Counter>,
 }
 
@@ -98,7 +107,9 @@ impl Metrics {
         let logins = LoginCounters::new(&mut registry);
         let tls = Arc::new(TlsMetrics::new(&mut registry));
         let access = AccessCounters::new(&mut registry);
+        let resources = ResourceGauges::new(&mut registry);
         let validation = ValidationCounters::new(&mut registry);
+        let http = HttpCounters::new(&mut registry);
         let schema_requests = Family::default();
         let help = "HTTP requests to the schema registry";
         registry.register("schema_requests", help, schema_requests.clone());
@@ -134,6 +145,7 @@ impl Metrics {
                 "scrub_damaged_segments",
                 "Scrubbed segments that were damaged",
             ),
+            racks: RackCounters::new(&mut registry),
             replication: Arc::new(ReplicationCounters::new(&mut registry)),
             connections: gauge(&mut registry, "connections", "Open connections"),
             disk_free_bytes: gauge(
@@ -149,7 +161,9 @@ impl Metrics {
             logins,
             tls,
             access,
+            resources,
             validation,
+            http,
             schema_requests,
         }
     }
@@ -159,9 +173,24 @@ impl Metrics {
         &self.validation
     }
 
+    /// The gauges of resources that can run out.
+    pub(crate) fn resources(&self) -> &ResourceGauges {
+        &self.resources
+    }
+
+    /// The counters of producers that use HTTP.
+    pub(crate) fn http(&self) -> &HttpCounters {
+        &self.http
+    }
+
     /// The counters of refusals.
     pub(crate) fn access(&self) -> &AccessCounters {
         &self.access
+    }
+
+    /// The counters of consumers that name their rack.
+    pub(crate) fn racks(&self) -> &RackCounters {
+        &self.racks
     }
 
     /// The replication counters.

@@ -68,6 +68,31 @@ impl Admin {
         check(name, result.error, result.message)
     }
 
+    /// Checks that a topic exists and is not protected, without deleting it. It checks no right to delete, and sees the
+    /// protection only if the caller may describe the topic's settings.
+    ///
+    /// # Errors
+    /// [`AdminError`], with [`ErrorCode::TopicProtected`] for a protected topic.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only discards the response.
+    pub async fn validate_deletion(&self, name: &str) -> Result<(), AdminError> {
+        self.describe_topic(name).await?;
+        // All settings are requested, because an older broker refuses the name of this one.
+        let settings = match self.describe_configs(name, None).await {
+            Err(error) if error.broker_code() == Some(ErrorCode::NotAuthorized) => return Ok(()),
+            described => described?,
+        };
+        let protects = |one: &ConfigDescription| one.key == m::PROTECTED && one.value == "on";
+        if !settings.iter().any(protects) {
+            return Ok(());
+        }
+        let message = format!(
+            "topic {name} is protected; to delete it, first run `highwater topic config {name} set protected=off`"
+        );
+        check(name, ErrorCode::TopicProtected, Some(message))
+    }
+
     /// Gives a topic more partitions, `total` in all.
     ///
     /// # Errors

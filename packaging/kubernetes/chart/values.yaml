@@ -70,6 +70,7 @@ zones:
   strict: false
   # Whether a broker's `rack` is its zone. With more brokers than zones, only this spreads the replicas over the zones. It needs
   # a cluster that copies the label topology.kubernetes.io/zone from nodes to their pods.
+  # With `follower.reads: "on"` in `settings`, consumers can then read in their own zone (docs/guides/RACKS.md).
   asRacks: false
 
 nodeSelector:

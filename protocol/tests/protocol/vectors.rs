@@ -15,6 +15,7 @@ mod load_messages;
 mod messages;
 mod metadata_records;
 mod queue_messages;
+mod rack_messages;
 mod schema_messages;
 mod tier_messages;
 mod transaction_messages;

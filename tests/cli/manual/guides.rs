@@ -5,6 +5,7 @@ use crate::output::{Text as _, json_lines};
 
 pub(super) const PRODUCING: &str = "docs/guides/PRODUCING.md";
 pub(super) const CONSUMING: &str = "docs/guides/CONSUMING.md";
+pub(super) const HTTP: &str = "docs/guides/HTTP.md";
 pub(super) const TRANSACTIONS: &str = "docs/guides/TRANSACTIONS.md";
 pub(super) const QUEUES: &str = "docs/guides/QUEUES.md";
 pub(super) const QUEUE_RECIPES: &str = "docs/guides/QUEUE-RECIPES.md";
@@ -110,4 +111,16 @@ fn the_commands_in_the_schema_guide_work_as_documented() {
     page.step("schema diff")
         .assert_has_all(&["sales-value version 2", "price", "FULL"]);
     page.step("schema delete").assert_has(sale);
+}
+
+#[test]
+fn the_curl_commands_in_the_http_guide_write_the_records_that_it_shows() {
+    let mut page = Page::open(HTTP);
+    // The addresses of the test are not among the usual exceptions of a proxy.
+    page.run("export no_proxy='*'");
+    page.step("http.listen");
+    page.step("kafka.json.v2");
+    page.step("kafka.binary.v2").assert_has(r#""offset":1"#);
+    page.step("/v3/clusters").assert_has(r#""error_code":200"#);
+    page.step("consume events");
 }

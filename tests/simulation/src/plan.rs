@@ -594,6 +594,7 @@ fn policy(seed: u64, session_ms: u64) -> PolicySettings {
             disk_percent_max: 100,
         },
         balance_on_add: some(0, 1).is_some(),
+        balance_disk_percent: None,
         leader_balance_ms: some(100, 1500),
         // The plan and its faults choose the minimum of every topic.
         isr_min_default: Some(1),

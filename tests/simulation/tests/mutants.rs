@@ -164,6 +164,9 @@ fn the_simulation_catches_every_mutant_within_200_seeds() {
             ReplicaMutant::MarkerRepeatedAtOnce => Some(Focus::OlderBrokers),
             ReplicaMutant::OvertakenMarkerWritten => Some(Focus::OlderTransactions),
             ReplicaMutant::StaleLogContinued => Some(Focus::Exiles),
+            ReplicaMutant::FollowerServesLogEnd
+            | ReplicaMutant::FollowerServesBeforeAgreement
+            | ReplicaMutant::RedirectedBelowFollowerStart => Some(Focus::Racks),
             _ => None,
         };
         unnoticed.extend(survivor(mutant, replica::switch_on, focus));

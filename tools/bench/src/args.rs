@@ -15,6 +15,7 @@ use crate::compare::CompareArgs;
 use crate::failover::FailoverArgs;
 use crate::groups::GroupsArgs;
 use crate::kafka::KafkaArgs;
+use crate::kafka::http::HttpArgs;
 use crate::kafka::mirror::MirrorArgs;
 use crate::partitions::PartitionsArgs;
 use crate::peer::PeerArgs;
@@ -44,6 +45,7 @@ Examples:
   highwater bench racks
   highwater bench schema
   highwater bench kafka --size 256MiB
+  highwater bench http --size 256MiB
   highwater bench mirror --size 500MB
   highwater bench tier --size 256MiB
   highwater bench compare ./highwater-0.1 ./highwater -- produce --records 1000000")]
@@ -100,6 +102,8 @@ pub(crate) enum BenchCommand {
     Schema(SchemaArgs),
     /// Write and read with Kafka's protocol; compared with Highwater's own
     Kafka(KafkaArgs),
+    /// Write JSON and binary records over HTTP; compared with the same batches in Kafka's protocol
+    Http(HttpArgs),
     /// Copy a topic with `highwater mirror`; compared with a reader of the source and a producer of
     /// the target
     Mirror(MirrorArgs),

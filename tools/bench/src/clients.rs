@@ -21,6 +21,7 @@ pub(crate) fn background_runtime() -> Result<Runtime> {
 /// Connects a client of its own.
 pub(crate) async fn connect(seeds: &[String]) -> Result<Client> {
     let client = Client::builder().seeds(seeds.iter().cloned());
+    let client = client.wait_for_quotas(highwater_terminal::connect::note_quota);
     Ok(client.client_name(CLIENT_NAME).connect().await?)
 }
 

@@ -3,6 +3,7 @@
 //! Both get the same batches over one connection from the same simple client, so that only the protocols differ.
 
 mod client;
+pub(crate) mod http;
 pub(crate) mod idle;
 pub(crate) mod mirror;
 

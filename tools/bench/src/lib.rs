@@ -72,6 +72,7 @@ use serde::Serialize;
 pub use crate::args::BenchArgs;
 use crate::args::BenchCommand;
 use crate::groups::{groups_text, measure_groups};
+use crate::kafka::http::{http_text, measure_http};
 use crate::queue::{measure_queue, queue_text};
 use crate::racks::{measure_racks, racks_text};
 use crate::schema::{measure_schema, schema_text};
@@ -160,6 +161,7 @@ fn measure(args: BenchArgs, cleanup: &Cleanup, interrupt: &Interrupt) -> Result<
             let measured = kafka::measure_kafka(&args, cleanup)?;
             show(&measured, kafka::kafka_text, json)
         }
+        BenchCommand::Http(args) => show(&measure_http(&args, cleanup)?, http_text, json),
         BenchCommand::Mirror(args) => {
             let measured = kafka::mirror::measure_mirror(&args, cleanup)?;
             show(&measured, kafka::mirror::mirror_text, json)

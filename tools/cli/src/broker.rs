@@ -1,6 +1,7 @@
 //! `highwater broker`: runs a broker until a signal stops it.
 
 mod container;
+mod log_level;
 mod log_lines;
 
 use std::io::IsTerminal as _;
@@ -209,11 +210,12 @@ async fn serve(loaded: ExtendedLoaded, secured: Option<Secured>, is_kafkas: bool
         url = console.url();
     }
     output::print(format_args!(
-        "highwater broker {} ready: client {} admin {admin} console {url} kafka {} schemas {} data {}\n",
+        "highwater broker {} ready: client {} admin {admin} console {url} kafka {} schemas {}{} data {}\n",
         broker.node_id(),
         broker.address(),
         one_word(broker.kafka_addresses()),
         broker.schemas_url().as_deref().unwrap_or("off"),
+        http_pair(&broker),
         data_dir.display(),
     ))?;
     if is_kafkas {
@@ -254,6 +256,12 @@ async fn serve(loaded: ExtendedLoaded, secured: Option<Secured>, is_kafkas: bool
     })?;
     tracing::info!("stopped");
     Ok(Exit::Ok)
+}
+
+/// What the ready line says about `http.listen`, which is nothing if that is off.
+fn http_pair(broker: &highwater_broker::RunningBroker) -> String {
+    let pair = broker.http_url().map(|url| format!(" http {url}"));
+    pair.unwrap_or_default()
 }
 
 /// Addresses as a value of the ready line.
@@ -316,6 +324,7 @@ fn start_logging(loaded: &ExtendedLoaded) -> Result<(), Failure> {
         && *loaded.origins.of("log.level") == Origin::Default;
     let is_shown = move |line: &Metadata<'_>| {
         !is_quiet
+            || log_level::is_temporary()
             || *line.level() <= Level::WARN
             || [HINT_TARGET, AUDIT_TARGET].contains(&line.target())
     };
@@ -328,8 +337,17 @@ fn start_logging(loaded: &ExtendedLoaded) -> Result<(), Failure> {
         .with_ansi(is_terminal && options::may_color())
         .with_writer(stderr.with_filter(is_shown).and(RecentLog::default));
     let installed = match config.log.format {
-        LogFormat::Text => builder.fmt_fields(log_lines::fields()).try_init(),
-        LogFormat::Json => builder.json().try_init(),
+        LogFormat::Text => {
+            let builder = builder.fmt_fields(log_lines::fields());
+            let builder = builder.with_filter_reloading();
+            log_level::allow_changes(builder.reload_handle(), config.log.level.clone());
+            builder.try_init()
+        }
+        LogFormat::Json => {
+            let builder = builder.json().with_filter_reloading();
+            log_level::allow_changes(builder.reload_handle(), config.log.level.clone());
+            builder.try_init()
+        }
     };
     installed.map_err(|error| Failure::error(format!("cannot start logging: {error}")))
 }

@@ -209,11 +209,12 @@ impl Console {
         let serving = Arc::clone(&state);
         // The runtime is made and dropped on its thread, because the caller may be inside another runtime.
         let run = move || {
-            let opened = tokio::runtime::Builder::new_current_thread()
+            let mut builder = tokio::runtime::Builder::new_current_thread();
+            builder
                 .enable_all()
                 .max_blocking_threads(32)
-                .thread_name(format!("{THREAD_NAME}-work"))
-                .build()
+                .thread_name(format!("{THREAD_NAME}-work"));
+            let opened = highwater_transport::build_runtime(&mut builder, 0)
                 .and_then(|runtime| {
                     let entered = runtime.enter();
                     let listener = tokio::net::TcpListener::from_std(listener)?;

@@ -27,6 +27,7 @@ pub(crate) const PAGES: &[Route] = &[
     route!(GET "/topics/{topic}/partitions", Overview, topic::partitions::page),
     route!(GET "/topics/{topic}/groups", Overview, topic::groups),
     route!(GET "/topics/{topic}/settings", Overview, topic::settings::page),
+    route!(GET "/topics/{topic}/http", Overview, topic::http::page),
     route!(GET "/groups", Overview, groups::page),
     route!(GET "/groups/{group}", Overview, group::page),
     route!(GET "/queues", Overview, queues::list),

@@ -1,6 +1,7 @@
 //! The console over HTTP, against real brokers.
 
 mod guards;
+mod http;
 mod logins;
 mod pages;
 mod queues;

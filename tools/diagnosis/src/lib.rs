@@ -33,6 +33,7 @@ mod survey;
 #[cfg(test)]
 mod tests;
 pub mod text;
+pub mod usage;
 
 pub use check::{Alert, Check, Severity};
 pub use checks::checks;

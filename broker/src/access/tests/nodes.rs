@@ -43,7 +43,7 @@ pub(crate) async fn closed_pair(pki: &Pki) -> (EmbeddedCluster, usize) {
     (cluster, controller)
 }
 
-fn close(config: &mut BrokerConfig, mode: SecurityMode, pki: &Pki) {
+pub(crate) fn close(config: &mut BrokerConfig, mode: SecurityMode, pki: &Pki) {
     let listen = std::mem::replace(&mut config.listen, "127.0.0.1:0".to_owned());
     config.tls.broker_listen = Some(listen);
     secure(config, mode, pki);

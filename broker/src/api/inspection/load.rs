@@ -59,7 +59,7 @@ pub(crate) fn describe(shared: &Shared, request: &DescribeLoadRequest) -> Descri
         open_files_max: (descriptors != u64::MAX).then_some(descriptors),
         connections_max: count(shared.limits.connections_max),
         replicas: count(figures.replicas),
-        replicas_offline: count(shared.partitions.offline_count()),
+        replicas_offline: count(shared.partitions.failed_count()),
         replicas_max: REPLICAS_PER_BROKER_MAX,
         leaders: figures.leaders,
         current: figures.current,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_coordination::controller::replicas_on;
+use highwater_coordination::controller::{protection, replicas_on};
 use highwater_coordination::groups::Groups;
 use highwater_coordination::partition_health::PartitionHealth;
 use highwater_coordination::schemas::Schemas;
@@ -34,6 +34,7 @@ pub(crate) fn counters(shared: &Shared) -> Scrape {
 
 pub(crate) fn scrape(shared: &Shared) -> Scrape {
     let online = shared.partitions.online();
+    let protected = protection::count(&shared.metadata.image(), shared.config.deletes_topics);
     let partitions = online.iter().map(|partition| {
         let log = partition.log();
         PartitionScrape {
@@ -52,8 +53,9 @@ pub(crate) fn scrape(shared: &Shared) -> Scrape {
         is_brief: false,
         tier: crate::api::tier::scrape(shared),
         topics: shared.metadata.image().topics().len() as u64,
+        topics_protected: protected as u64,
         partitions: partitions.collect(),
-        partitions_offline: shared.partitions.offline_count() as u64,
+        partitions_offline: shared.partitions.failed_count() as u64,
         in_flight_bytes: shared.budgets.clients.used_bytes(),
         in_flight_bytes_max: shared.limits.in_flight_bytes_max,
         admission_waiting: shared.budgets.waiting() as u64,

@@ -17,7 +17,7 @@ use crate::shared::Shared;
 const USER_PART: u64 = 4;
 
 /// The shares from which the connection reserves, the narrowest first.
-pub(super) fn shares(shared: &Shared, peer: &Peer) -> Vec<Arc<QuotaShare>> {
+pub(crate) fn shares(shared: &Shared, peer: &Peer) -> Vec<Arc<QuotaShare>> {
     let image = shared.metadata.published().load();
     let quotas = image.security().quotas();
     let is_closed = shared.config.security_mode() == SecurityMode::On;

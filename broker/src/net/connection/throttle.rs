@@ -39,7 +39,7 @@ const WITH_RECORDS: [ApiKey; 4] = [
 
 /// See the module.
 #[derive(Default)]
-pub(super) struct Throttle {
+pub(crate) struct Throttle {
     /// The quotas and the caller for which the seats were taken.
     known: Option<(Arc<Quotas>, Arc<Caller>)>,
     seats: Vec<Seat>,
@@ -201,7 +201,7 @@ impl Throttle {
 
     /// Takes new seats if the quotas or the caller have changed. Returns the time for which a new connection has to wait. One
     /// that is in use stays, whatever the new quotas are.
-    fn follow(&mut self, shared: &Shared, peer: &mut Peer) -> Result<Duration, Refusal> {
+    pub(crate) fn follow(&mut self, shared: &Shared, peer: &mut Peer) -> Result<Duration, Refusal> {
         let image = shared.metadata.published().load();
         let quotas = image.security().quotas();
         let known = self.known.as_ref();

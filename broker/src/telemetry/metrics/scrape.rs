@@ -28,6 +28,8 @@ pub(crate) struct Scrape {
     pub(crate) is_brief: bool,
     /// Number of topics.
     pub(crate) topics: u64,
+    /// Number of topics that are protected against deletion.
+    pub(crate) topics_protected: u64,
     /// Online partitions on this broker.
     pub(crate) partitions: Vec<PartitionScrape>,
     /// Partitions whose storage failed or is damaged.
@@ -155,6 +157,8 @@ impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let encoder = &mut encoder;
         encoder.gauge("topics", "Number of topics", self.topics)?;
+        let help = "Topics that are protected against deletion";
+        encoder.gauge("topics_protected", help, self.topics_protected)?;
         let help = "Online partitions on this broker";
         encoder.gauge("partitions", help, self.partitions.len() as u64)?;
         let help = "Partitions whose storage failed or is damaged";

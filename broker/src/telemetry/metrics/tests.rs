@@ -124,6 +124,7 @@ fn the_metrics_output_includes_partition_storage_and_cluster_state() {
     let scrape = Scrape {
         is_brief: false,
         topics: 1,
+        topics_protected: 1,
         partitions: vec![PartitionScrape {
             topic: TopicName::new("orders").unwrap(),
             partition: 7,
@@ -144,6 +145,7 @@ fn the_metrics_output_includes_partition_storage_and_cluster_state() {
         clock_seconds: 1.5,
         expiry_is_suspended: true,
         audit_is_failing: false,
+        log_level_is_temporary: false,
         in_flight_bytes: 10,
         in_flight_bytes_max: 20,
         admission_waiting: 4,

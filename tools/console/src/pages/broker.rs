@@ -2,6 +2,7 @@
 
 pub(super) mod actions;
 pub(super) mod log_level;
+mod racks;
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -58,6 +59,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
             section { h2 { "About" } (about(broker, &cluster, known.map(|known| &known.load))) }
             @if let Some(known) = known { section { h2 { "Requests of the last 10 minutes" } (requests(&known.load)) } }
         }
+        div { @if let Some(known) = known { (racks::readers(&known.load)) } }
         (partitions(&visit, &survey, node))
     };
     Ok(Page::new(Section::Brokers, title).render(&visit, body))
@@ -126,6 +128,9 @@ fn about(
             @if let Some(load) = load {
                 dt { "Security" } dd { (load.security_mode) }
                 @for one in &load.certificates { dt { "Certificate " (one.certificate) } dd { "until " (look::time(one.expires.millis())) } }
+                @for usage in highwater_diagnosis::usage::Usage::all(load) {
+                    @if usage.resource != "descriptors" { dt { "Use of " (usage.resource) } dd { (usage.to_string()) } }
+                }
                 @if let Some((open, max)) = load.open_files.zip(load.open_files_max) {
                     dt { "Open files" } dd { (look::number(open)) " of " (look::number(max)) }
                 }

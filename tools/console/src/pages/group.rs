@@ -124,7 +124,7 @@ fn members(group: &GroupDescription) -> Markup {
         @for member in group.members.iter().take(MEMBERS_SHOWN) {
             tr {
                 td.text title=(member.id) { (label(member)) }
-                td { (member.client_host) }
+                td { (member.client_host) @if let Some(rack) = member.rack.as_ref().filter(|rack| !rack.is_empty()) { " " span.tag title="Rack" { (rack) } } }
                 td.text { (look::joined(member.topics.iter().take(10), ", ")) @if let Some(pattern) = &member.pattern { " " code { (pattern) } } }
                 td.n {
                     (member.partitions.len())

@@ -1,9 +1,10 @@
 //! The settings of all brokers, side by side.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use highwater_client::{ComparedSetting, SettingValue};
+use highwater_client::{ClusterDescription, ClusterSettings, ComparedSetting, SettingValue};
 use highwater_diagnosis::Scope;
 use maud::{Markup, html};
 
@@ -14,15 +15,23 @@ use crate::visit::{Answer, PART_TIMEOUT, Visit};
 /// Settings change only with a restart.
 const LIFETIME: Duration = Duration::from_secs(5);
 
+pub(super) async fn of_all_brokers(
+    visit: &Visit,
+    cluster: &ClusterDescription,
+) -> Arc<ClusterSettings> {
+    let admin = visit.admin();
+    let fetch = admin.cluster_settings(cluster, PART_TIMEOUT);
+    let fetch = fetch.map(|all| (all, LIFETIME));
+    visit.cached("settings", fetch.boxed()).await
+}
+
 pub(super) async fn page(visit: Visit) -> Answer {
     let survey = visit.survey(Scope::BASIC).await;
-    let (admin, listing) = (visit.admin(), Listing::new(&visit));
+    let listing = Listing::new(&visit);
     let content = match &survey.cluster {
         Err(gap) => look::missing("the settings", gap),
         Ok(cluster) => {
-            let fetch = admin.cluster_settings(cluster, PART_TIMEOUT);
-            let fetch = fetch.map(|all| (all, LIFETIME));
-            let all = visit.cached("settings", fetch.boxed()).await;
+            let all = of_all_brokers(&visit, cluster).await;
             let is_wanted = |one: &&ComparedSetting| {
                 (listing.matches(&one.key) || listing.matches(&one.doc))
                     && (!visit.fields.has("changed") || one.is_changed())

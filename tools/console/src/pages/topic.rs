@@ -1,6 +1,7 @@
 //! What the tabs of a topic share, and the tab with its groups and queues.
 
 pub(super) mod actions;
+pub(super) mod http;
 pub(super) mod partitions;
 mod queues;
 pub(super) mod settings;
@@ -21,6 +22,7 @@ pub(crate) enum Tab {
     Partitions,
     Groups,
     Settings,
+    Http,
 }
 
 pub(super) async fn page(visit: Visit) -> Answer {
@@ -48,6 +50,7 @@ pub(crate) fn head(visit: &Visit, name: &str, current: Tab) -> Markup {
         (at("partitions"), "Partitions"),
         (at("groups"), "Groups"),
         (at("settings"), "Settings"),
+        (at("http"), "HTTP"),
     ];
     let shown = &tabs[usize::from(!visit.allows(Allow::Records))..];
     html! { (look::heading(Section::Topics, name, buttons)) (look::tabs(shown, tabs[current as usize].1)) }

@@ -347,3 +347,20 @@ async fn the_pages_of_a_topic_name_the_queues_that_read_it() {
     browser.sees("/topics/refunds/groups", "no workers05").await;
     browser.sees("/topics/failed/groups", "No group has").await;
 }
+
+#[tokio::test]
+async fn the_console_deletes_a_protected_topic_only_after_its_setting_is_changed() {
+    let (broker, client) = one_broker().await;
+    create(&client, NewTopic::new("ledger").config("protected", "on")).await;
+    let console = console_of([broker.address()]);
+    let browser = Browser::new(&console);
+    let address = "/topics/ledger/delete";
+    browser.get(address).await.says(200, "ledger is protected");
+    let sent = browser.post(address, &[("confirm", "ledger")]).await;
+    sent.says(400, "ledger is protected");
+
+    let lift = "/topics/ledger/configure?key=protected&value=off";
+    browser.does(lift, "changes from").await;
+    browser.confirms(address, "1 partition", "ledger").await;
+    assert!(client.admin().list_topics().await.unwrap().is_empty());
+}

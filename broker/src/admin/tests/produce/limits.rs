@@ -113,7 +113,7 @@ async fn http_bodies_take_half_of_the_clients_memory_at_most_and_wait_for_it() {
 #[tokio::test]
 async fn an_http_body_that_stalls_is_given_up() {
     let stage = Stage::start(1, |_, config| {
-        config.admin.request_timeout = Duration::from_secs(2)
+        config.admin.request_timeout = Duration::from_secs(2);
     })
     .await;
     stage.change(&create_topic("logs", 1, &[])).await;

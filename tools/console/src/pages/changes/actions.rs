@@ -21,7 +21,7 @@ pub(crate) async fn balance(visit: Visit) -> Answer {
         } @else if moves.is_empty() {
             p { "Every broker has its share of the replicas, so nothing would move." }
         } @else {
-            p { "With " b { (look::count(moves.len(), "move")) } " every broker gets its share. Clients can read and write all the time." }
+            p { "With " b { (look::count(moves.len(), "move")) } " every broker gets its share of replicas and bytes. Clients can read and write all the time." }
             (look::table(&["Partition", "Brokers"], rows))
             (places::more(moves.len()))
         }

@@ -28,6 +28,10 @@ pub(in crate::monitoring) fn cluster() -> Vec<Row> {
             .per_broker("rate(highwater_produced_bytes_total{@}[])"),
         graph("Read", "binBps")
             .per_broker("rate(highwater_fetched_bytes_total{@}[])"),
+        graph("Read, by the reader's rack", "binBps")
+            .series("same rack", "sum(rate(highwater_same_rack_fetched_bytes_total{@}[]))")
+            .series("of that, from followers", "sum(rate(highwater_follower_fetched_bytes_total{@}[]))")
+            .series("other racks", "sum(rate(highwater_other_rack_fetched_bytes_total{@}[]))"),
         graph("Records and batches written", "ops")
             .series("records", "sum(rate(highwater_produced_records_total{@}[]))")
             .series("batches", "sum(rate(highwater_produced_batches_total{@}[]))"),
@@ -93,6 +97,9 @@ pub(in crate::monitoring) fn cluster() -> Vec<Row> {
         graph("Memory for requests used", "percentunit")
             .per_broker("highwater_in_flight_bytes{@} / highwater_in_flight_bytes_limit{@}"),
         graph("Connections", "short").per_broker("highwater_connections{@}"),
+        graph("Scarcest resource used", "percentunit").per_broker(
+            "max without (resource) (highwater_resource_used{@} / highwater_resource_limit{@})",
+        ),
         graph("File descriptors used", "percentunit")
             .per_broker("process_open_fds{@} / process_max_fds{@}"),
     ];
