@@ -2,7 +2,7 @@
 //!
 //! They are a sorted vector without indexes, which would double its memory. Searches scan it, guided by the counts.
 
-use std::collections::{BTreeMap, BTreeSet, btree_map};
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 use std::ops::Range;
 
@@ -180,6 +180,7 @@ impl Entries {
     }
 
     /// Adds an entry. If it is not the last by offset, it must have no key, and [`Self::sort`] must follow.
+    #[inline]
     pub(super) fn push(&mut self, mut entry: Entry) {
         if let Some(key) = entry.key.filter(|key| !self.keys.insert(*key)) {
             *self.followers.entry(key).or_default() += 1;
@@ -190,8 +191,8 @@ impl Entries {
         if self.list.len() == self.list.capacity() {
             self.list.reserve_exact(self.list.len() / 8 + 16);
         }
-        self.enter(&mut entry);
         self.list.push(entry);
+        self.enter(self.list.len() - 1);
     }
 
     pub(super) fn sort(&mut self) {
@@ -199,8 +200,9 @@ impl Entries {
     }
 
     /// Changes an entry, but not its offset or key.
+    #[inline]
     pub(super) fn change(&mut self, index: usize, change: impl FnOnce(&mut Entry)) {
-        let mut entry = self.list[index];
+        let entry = &mut self.list[index];
         self.counts[entry.state as usize] -= 1;
         if let (State::Leased, Some(holder)) = (entry.state, entry.holder) {
             decrement(&mut self.leases, holder);
@@ -209,10 +211,9 @@ impl Entries {
             }
         }
         let may_follow = matches!(entry.state, State::Blocked | State::Dead);
-        change(&mut entry);
+        change(entry);
         self.has_done_out_of_turn |= may_follow && entry.state == State::Done;
-        self.enter(&mut entry);
-        self.list[index] = entry;
+        self.enter(index);
     }
 
     /// Lets no record of the present keys become ready before this time.
@@ -234,7 +235,10 @@ impl Entries {
         !self.held.is_empty()
     }
 
-    fn enter(&mut self, entry: &mut Entry) {
+    /// Counts an entry in its new state. Every record passes here three times, so the entry is changed in place.
+    #[inline]
+    fn enter(&mut self, index: usize) {
+        let entry = &mut self.list[index];
         let is_early = entry.state == State::Ready
             || entry.state == State::Waiting && entry.due < self.held_until;
         if is_early
@@ -254,9 +258,9 @@ impl Entries {
             self.next_due = self.next_due.min(entry.due);
         }
         if let (State::Leased, Some(holder)) = (entry.state, entry.holder) {
-            *self.leases.entry(holder).or_default() += 1;
+            increment(&mut self.leases, holder);
             if entry.is_alone {
-                *self.lone_leases.entry(holder).or_default() += 1;
+                increment(&mut self.lone_leases, holder);
             }
         }
     }
@@ -316,14 +320,21 @@ impl Entries {
     }
 }
 
+fn increment(counts: &mut BTreeMap<Holder, u32>, holder: Holder) {
+    match counts.get_mut(&holder) {
+        Some(count) => *count += 1,
+        None => _ = counts.insert(holder, 1),
+    }
+}
+
 /// Returns whether the count was above zero.
-fn decrement<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) -> bool {
-    let btree_map::Entry::Occupied(mut count) = counts.entry(key) else {
+fn decrement<K: Ord + Copy>(counts: &mut BTreeMap<K, u32>, key: K) -> bool {
+    let Some(count) = counts.get_mut(&key) else {
         return false;
     };
-    *count.get_mut() -= 1;
-    if *count.get() == 0 {
-        count.remove();
+    *count -= 1;
+    if *count == 0 {
+        counts.remove(&key);
     }
     true
 }

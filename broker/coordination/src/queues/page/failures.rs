@@ -46,6 +46,8 @@ impl LastFailure {
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
     by_offset: BTreeMap<Offset, Arc<LastFailure>>,
+    /// No record from this offset on has failed. Most records are accepted there, and need no look-up.
+    end: u64,
     /// Records mostly fail for a few reasons, and share them.
     distinct: BTreeSet<Arc<LastFailure>>,
     bytes: usize,
@@ -60,10 +62,18 @@ impl Failures {
     }
 
     pub(crate) fn insert(&mut self, offset: Offset, worker: &str, reason: &str) {
+        let (worker, reason) = (shorten(worker), shorten(reason));
+        if self
+            .get(offset)
+            .is_some_and(|last| (&*last.worker, &*last.reason) == (worker, reason))
+        {
+            return;
+        }
         self.remove(offset);
+        self.end = self.end.max(offset.get() + 1);
         let new = LastFailure {
-            worker: shorten(worker).into(),
-            reason: shorten(reason).into(),
+            worker: worker.into(),
+            reason: reason.into(),
         };
         let shared = match self.distinct.get(&new) {
             Some(known) => Arc::clone(known),
@@ -78,7 +88,11 @@ impl Failures {
         self.by_offset.insert(offset, shared);
     }
 
+    #[inline]
     pub(crate) fn remove(&mut self, offset: Offset) {
+        if offset.get() >= self.end {
+            return;
+        }
         // The two references are this one and that in `distinct`.
         if let Some(failure) = self.by_offset.remove(&offset)
             && Arc::strong_count(&failure) == 2
@@ -94,20 +108,26 @@ impl Failures {
         let free = (room as usize * BYTES_PER_ROOM).saturating_sub(self.stored_bytes);
         let (base, start) = (number * OFFSETS, out.len());
         let offsets = Offset::new(base)..=Offset::new(base + OFFSETS - 1);
-        let mut grouped = BTreeMap::<&Arc<LastFailure>, Vec<u16>>::new();
+        let mut grouped = Vec::<(&Arc<LastFailure>, Vec<u16>)>::new();
+        // Equal failures have the same address, which is quicker to compare than their texts.
+        let mut indexes = BTreeMap::new();
         let mut bytes = 1;
         for (offset, failure) in self.by_offset.range(offsets) {
-            let is_new = !grouped.contains_key(failure);
+            let index = *indexes.entry(Arc::as_ptr(failure)).or_insert(grouped.len());
+            let is_new = index == grouped.len();
             bytes += 2 + usize::from(is_new) * (6 + failure.text_bytes());
             if bytes > free.min(PAGE_BYTES_MAX) {
                 break;
             }
-            let places = grouped.entry(failure).or_default();
-            places.push((offset.get() - base) as u16);
+            if is_new {
+                grouped.push((failure, Vec::new()));
+            }
+            grouped[index].1.push((offset.get() - base) as u16);
         }
         if grouped.is_empty() {
             return;
         }
+        grouped.sort_unstable();
         out.put_u8(FAILURES);
         for (failure, places) in grouped {
             put_text(out, &failure.worker);
