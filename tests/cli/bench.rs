@@ -15,7 +15,7 @@ use crate::output::{Outcome as _, len};
 
 /// Runs a workload with few records, in a directory that must be empty again afterwards.
 #[track_caller]
-fn bench(line: &str) -> Value {
+pub(crate) fn bench(line: &str) -> Value {
     let workload: Vec<_> = line.split_whitespace().collect();
     let dir = tempfile::tempdir().unwrap();
     let data_dir = dir.path().to_str().unwrap();
@@ -37,13 +37,13 @@ fn bench(line: &str) -> Value {
 }
 
 #[track_caller]
-fn number(report: &Value, field: &str) -> f64 {
+pub(crate) fn number(report: &Value, field: &str) -> f64 {
     let value = report.pointer(field).and_then(Value::as_f64);
     value.unwrap_or_else(|| panic!("no {field} in {report}"))
 }
 
 #[track_caller]
-fn has_numbers(report: &Value, fields: &[&str]) {
+pub(crate) fn has_numbers(report: &Value, fields: &[&str]) {
     for field in fields {
         assert!(number(report, field) >= 0.0, "{field} in {report}");
     }

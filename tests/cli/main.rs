@@ -5,6 +5,7 @@ mod acls;
 mod apply;
 mod backup;
 mod bench;
+mod bench_crowds;
 mod broker_process;
 mod cluster;
 mod conformance;

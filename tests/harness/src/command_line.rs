@@ -304,6 +304,12 @@ impl Broker {
         &self.data_dir
     }
 
+    /// The id of its process.
+    #[must_use]
+    pub fn pid(&self) -> u32 {
+        self.process.as_ref().expect("the broker runs").pid()
+    }
+
     /// Shuts the broker down cleanly, and keeps its directory.
     #[track_caller]
     pub fn stop(&mut self) {

@@ -71,7 +71,7 @@ impl Client {
         })
     }
 
-    async fn retry<T, F: Future<Output = Result<T>>>(&self, attempt: impl Fn() -> F) -> Result<T> {
+    pub(super) async fn retry<T, F: Future<Output = Result<T>>>(&self, attempt: impl Fn() -> F) -> Result<T> {
         let mut failures = 0;
         loop {
             let reason = match attempt().await {
@@ -93,7 +93,7 @@ impl Client {
     }
 
     /// A connection to the first seed that responds.
-    async fn seed(&self) -> Result<Connection> {
+    pub(super) async fn seed(&self) -> Result<Connection> {
         let mut failure = anyhow!("there is no address of a broker");
         for seed in &self.seeds {
             match Connection::open(seed).await {
@@ -104,7 +104,7 @@ impl Client {
         Err(failure)
     }
 
-    async fn metadata(&self, topics: &[String]) -> Result<MetadataResponse> {
+    pub(super) async fn metadata(&self, topics: &[String]) -> Result<MetadataResponse> {
         let topics = topics.iter().map(|name| MetadataRequestTopic {
             name: Some(name.clone()),
             ..MetadataRequestTopic::default()
@@ -281,7 +281,7 @@ async fn try_join_all<F: Future<Output = Result<()>>>(futures: Vec<F>) -> Result
     all.await
 }
 
-fn address_of(metadata: &MetadataResponse, node: i32) -> Result<String> {
+pub(super) fn address_of(metadata: &MetadataResponse, node: i32) -> Result<String> {
     let broker = metadata.brokers.iter().find(|one| one.node_id == node);
     let broker = broker.ok_or_else(|| retriable("no available broker has this role".to_owned()))?;
     Ok(match broker.host.contains(':') {
@@ -291,7 +291,7 @@ fn address_of(metadata: &MetadataResponse, node: i32) -> Result<String> {
 }
 
 /// The partitions of the only topic in the response, by the address of their leader.
-fn leaders(metadata: &MetadataResponse, partitions: usize) -> Result<BTreeMap<String, Vec<usize>>> {
+pub(super) fn leaders(metadata: &MetadataResponse, partitions: usize) -> Result<BTreeMap<String, Vec<usize>>> {
     let topic = metadata.topics.first().context("Metadata has no topic")?;
     check(topic.error_code, None).context("looking for the topic")?;
     let mut leaders = BTreeMap::<String, Vec<usize>>::new();
