@@ -11,6 +11,7 @@ mod handovers;
 mod identities;
 mod load;
 mod log_level;
+mod lost_answers;
 mod offsets;
 mod peek;
 mod queues;
@@ -52,6 +53,7 @@ pub use highwater_protocol::views::{
 };
 pub use identities::UserChange;
 pub use load::{ClusterRates, LoadQuery, TopicTotals, sum_current, sum_history, sum_topics};
+pub(crate) use lost_answers::leaves_doubt;
 pub use peek::{Peek, Peeked, QueuedJob};
 pub use queues::{NewQueue, QueueList};
 pub use settings::{ClusterSettings, ComparedSetting, SettingValue};
@@ -84,7 +86,8 @@ pub use types::{
 ///
 /// Read requests are retried after a pause while that is useful, for at most the client's request
 /// timeout. Changes are only retried if they were certainly not made, or if repeating them has no
-/// further effect.
+/// further effect. A creation or deletion whose answer was lost is finished if the client has seen
+/// what existed before. Otherwise the error's [`AdminError::may_have_committed`] is true.
 #[derive(Debug, Clone)]
 pub struct Admin {
     core: Arc<ClientCore>,

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use highwater_protocol::api_key::{ApiKey, Repeat, Request};
+use highwater_protocol::api_key::{AnsweredBy, ApiKey, Repeat, Request};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ClusterId, NodeId, TopicName};
 use highwater_protocol::limits::{FRAME_BYTES_MAX_LIMIT, PORT_DEFAULT};
@@ -15,7 +15,7 @@ use highwater_transport::{Connection, Credentials, Dialer, Holds};
 use tokio::time::Instant;
 
 use crate::address::{explain, parse_list};
-use crate::admin::Admin;
+use crate::admin::{Admin, leaves_doubt};
 use crate::brokers::Brokers;
 use crate::config::ClientConfig;
 use crate::consumer::ConsumerBuilder;
@@ -388,7 +388,7 @@ impl ClientCore {
                 Err(error) => Err(error.into()),
             };
             if !turns.goes_on(result.as_ref().map(|(_, answer)| refused(answer))) {
-                return result;
+                return result.map_err(|last| turns.failure(last));
             }
         }
     }
@@ -516,6 +516,8 @@ struct Turns<'a> {
     deadline: Instant,
     failures: u32,
     pause: Option<Duration>,
+    /// The failure of an attempt that may have made a change.
+    doubt: Option<RequestError>,
 }
 
 impl<'a> Turns<'a> {
@@ -527,6 +529,7 @@ impl<'a> Turns<'a> {
             deadline: Instant::now() + core.request_timeout,
             failures: 0,
             pause: None,
+            doubt: None,
         }
     }
 
@@ -535,6 +538,14 @@ impl<'a> Turns<'a> {
         Box::pin(async move {
             if let Some(pause) = self.pause {
                 tokio::time::sleep(pause).await;
+            }
+            if self.failures == 0
+                && self.api.answered_by() == AnsweredBy::Controller
+                && self.api.repeat() != Repeat::Freely
+            {
+                // The only seed may be the controller, and die during the change.
+                let seed = self.core.brokers.any(&self.avoid).await?;
+                self.core.learn_brokers(&seed).await;
             }
             let mut connection = self.core.brokers.any(&self.avoid).await?;
             if self.avoid.contains(&connection.node_id())
@@ -552,8 +563,23 @@ impl<'a> Turns<'a> {
         })
     }
 
+    /// The error of the whole request. It must not say that nothing was changed if an earlier attempt is in doubt.
+    fn failure(&mut self, last: RequestError) -> RequestError {
+        let doubt = self
+            .doubt
+            .take()
+            .filter(|_| leaves_doubt(last.broker_code()));
+        doubt.unwrap_or(last)
+    }
+
     /// Whether another attempt follows. `Ok(true)` stands for a response with a temporary refusal.
     fn goes_on(&mut self, outcome: Result<bool, &RequestError>) -> bool {
+        if let Err(error) = outcome
+            && error.may_have_committed()
+            && self.api.repeat() == Repeat::Harmless
+        {
+            self.doubt = Some(error.clone());
+        }
         self.failures += 1;
         let pause = *self.pause.insert(self.core.backoff.wait(self.failures));
         let may_repeat = self.api.repeat() != Repeat::Never;

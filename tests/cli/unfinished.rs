@@ -185,6 +185,7 @@ fn commands_waiting_for_a_partition_reassignment_fail_if_it_is_cancelled() {
     let moving = at.start("partition move t/0=2 --wait");
     at.ok("partition move --cancel t/0");
     fails_with(moving, "t/0 is not moved");
+    at.prints("partition move --cancel t/0", "t/0 is not being moved");
 
     let balancing = at.start("balance run -w");
     at.ok("balance cancel");

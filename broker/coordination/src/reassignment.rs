@@ -3,6 +3,7 @@
 //! During a move, a partition has its old and its new replicas. The target is `replicas` without `removing`,
 //! and the origin is `replicas` without `adding`. No replica is removed before all added ones are in sync.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use highwater_protocol::error_code::ErrorCode;
@@ -271,6 +272,7 @@ pub struct MoveProgress {
 /// The moves that are under way, by topic and partition.
 #[must_use]
 pub fn under_way(image: &ClusterImage, begun: &MovesBegun) -> Vec<MoveProgress> {
+    let held = LazyCell::new(|| replicas_before_moves(image));
     partitions_of(image)
         .filter(|(_, _, now)| now.is_moving())
         .map(|(topic, partition, now)| MoveProgress {
@@ -289,7 +291,7 @@ pub fn under_way(image: &ClusterImage, begun: &MovesBegun) -> Vec<MoveProgress> 
             reason: begun
                 .get(&(topic.id, partition))
                 .copied()
-                .unwrap_or_else(|| likely_reason(image, now)),
+                .unwrap_or_else(|| likely_reason(image, now, &held)),
         })
         .collect()
 }
@@ -312,7 +314,33 @@ pub(crate) fn partitions_of(
     })
 }
 
-fn likely_reason(image: &ClusterImage, partition: &PartitionImage) -> MoveReason {
+/// How many replicas each broker has, without those that moves are adding.
+fn replicas_before_moves(image: &ClusterImage) -> BTreeMap<NodeId, usize> {
+    let mut held = BTreeMap::new();
+    for node in partitions_of(image).flat_map(|(_, _, now)| origin_of(now)) {
+        *held.entry(node).or_default() += 1;
+    }
+    held
+}
+
+/// Whether a move exchanges replicas so that the brokers' numbers of replicas come closer to each other.
+fn evens_out(partition: &PartitionImage, held: &BTreeMap<NodeId, usize>) -> bool {
+    let sum = |nodes: &[NodeId]| {
+        nodes
+            .iter()
+            .filter_map(|node| held.get(node))
+            .sum::<usize>()
+    };
+    partition.adding.len() == partition.removing.len()
+        && sum(&partition.removing) > sum(&partition.adding) + partition.adding.len()
+}
+
+/// The metadata has no reasons, so a controller judges the moves of its predecessor by their effect.
+fn likely_reason(
+    image: &ClusterImage,
+    partition: &PartitionImage,
+    held: &BTreeMap<NodeId, usize>,
+) -> MoveReason {
     let all = |is: &dyn Fn(NodeId) -> bool| {
         !partition.removing.is_empty() && partition.removing.iter().all(|node| is(*node))
     };
@@ -320,6 +348,8 @@ fn likely_reason(image: &ClusterImage, partition: &PartitionImage) -> MoveReason
         MoveReason::Drain
     } else if all(&|node| !image.broker(node).is_some_and(BrokerImage::is_active)) {
         MoveReason::Heal
+    } else if evens_out(partition, held) {
+        MoveReason::Balance
     } else {
         MoveReason::Operator
     }

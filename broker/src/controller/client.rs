@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use highwater_config::SecurityMode;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::controller::{ControllerError, open_members};
-use highwater_protocol::api_key::{ApiKey, Repeat, Request};
+use highwater_protocol::api_key::{ApiKey, AskedBy, Repeat, Request};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{MetadataVersion, NodeId};
 use highwater_protocol::principal::Principal;
@@ -157,14 +157,22 @@ impl ControllerClient {
         timeout: Duration,
     ) -> Result<Erased, Refusal> {
         let deadline = Instant::now() + timeout;
-        let mut last = None;
+        let api = request.api();
+        let is_change = api.asked_by() == AskedBy::Clients && api.repeat() == Repeat::Harmless;
+        let mut last: Option<Refusal> = None;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return Err(last.unwrap_or_else(|| nobody("no controller is known")));
             }
+            let is_in_doubt = is_change
+                && last
+                    .as_ref()
+                    .is_some_and(|last| last.code.may_have_committed());
             match self.attempt(origin, request, left).await {
                 Attempt::Done(outcome) => return outcome,
+                // `NotController` would tell the client that nothing was changed.
+                Attempt::Again(_) if is_in_doubt => {}
                 Attempt::Again(refusal) => last = Some(refusal),
             }
             tokio::time::sleep(RETRY_PAUSE.min(left)).await;

@@ -138,6 +138,11 @@ impl ControllerRequest for AlterVotersRequest {
             return Err(refusal(ErrorCode::PreconditionFailed, message));
         }
         match controller.quorum.set_voters(&voters).await {
+            // A new controller first completes the change that its predecessor has begun.
+            Err(ProposeError::Members(reason)) if controller.quorum.is_changing_voters() => {
+                return Err(refusal(ErrorCode::Busy, reason));
+            }
+            Err(ProposeError::Unknown(reason)) => return Err(ChangeError::InDoubt(reason).into()),
             Err(ProposeError::Members(reason)) => {
                 return Err(refusal(ErrorCode::PreconditionFailed, reason));
             }

@@ -123,6 +123,14 @@ impl ControllerRequest for ElectLeadersRequest {
         }
         Ok(ElectLeadersResponse { results })
     }
+
+    /// A repeated unclean election is refused, and its client looks for the winner of the first. So the broker catches up.
+    fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<ElectLeadersResponse>> {
+        if self.kind != ElectionKind::Unclean {
+            return None;
+        }
+        Some(Box::new(|_, _| true))
+    }
 }
 
 impl Controller {

@@ -203,10 +203,20 @@ impl Translate for AlterPartitionReassignmentsRequest {
                     }
                     let result = results.next();
                     let failed = result.as_ref().map_or(error, |result| result.error);
+                    // A move that was there when the request came may have been cancelled by an earlier attempt.
+                    let index = named("", asked.partition_index).partition;
+                    let before = image
+                        .topic(&topic.name)
+                        .and_then(|one| one.partition(index));
+                    let had_no_move = before.is_none_or(|one| !one.is_moving())
+                        && result.as_ref().is_some_and(|one| one.message.is_some());
                     let is_cancelled = asked.replicas.is_none();
                     ReassignablePartitionResponse {
                         partition_index: asked.partition_index,
                         error_code: match failed {
+                            ErrorCode::None if is_cancelled && had_no_move => {
+                                NO_REASSIGNMENT_IN_PROGRESS
+                            }
                             ErrorCode::PreconditionFailed if is_cancelled => {
                                 NO_REASSIGNMENT_IN_PROGRESS
                             }

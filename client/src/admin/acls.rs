@@ -3,6 +3,7 @@
 use highwater_protocol::messages::{self as m, Acl, AclFilter};
 
 use super::Admin;
+use super::lost_answers::Repetition;
 use crate::error::AdminError;
 
 impl Admin {
@@ -36,9 +37,35 @@ impl Admin {
         filters: impl IntoIterator<Item = AclFilter>,
     ) -> Result<Vec<Acl>, AdminError> {
         let filters = filters.into_iter().collect();
-        let request = m::DeleteAclsRequest { filters };
-        let deleted = self.core.ask_any(&request).await?.filters;
-        Ok(deleted.into_iter().flat_map(|filter| filter.acls).collect())
+        let request = &m::DeleteAclsRequest { filters };
+        let before = self.glance_at_acls(&request.filters).await;
+        let repetition = if before.is_some() {
+            Repetition::Accepted
+        } else {
+            Repetition::Forbidden
+        };
+        let before = before.as_deref().unwrap_or_default();
+        let attempt = move |is_repeated: bool| async move {
+            let filters = self.core.ask_any(request).await?.filters;
+            let deleted: Vec<Acl> = filters.into_iter().flat_map(|filter| filter.acls).collect();
+            if is_repeated && deleted.is_empty() {
+                return Ok::<_, AdminError>(before.to_vec());
+            }
+            Ok(deleted)
+        };
+        let deleted = self.until_certain(repetition, attempt).await?;
+        Ok(deleted.unwrap_or_default())
+    }
+
+    /// The rules that any of the filters selects.
+    async fn glance_at_acls(&self, filters: &[AclFilter]) -> Option<Vec<Acl>> {
+        let filter = match filters {
+            [only] => only.clone(),
+            _ => AclFilter::ALL,
+        };
+        let mut acls = self.glance(&m::DescribeAclsRequest { filter }).await?.acls;
+        acls.retain(|acl| filters.iter().any(|filter| filter.selects(acl)));
+        Some(acls)
     }
 
     /// The rules that the filter selects, by principal.

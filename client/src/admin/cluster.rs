@@ -1,5 +1,8 @@
 //! The cluster: its brokers, its metadata quorum, and where replicas and leaders are.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{MetadataVersion, NodeId};
 use highwater_protocol::messages as m;
 use highwater_protocol::messages::{BalanceAction, ElectionKind};
@@ -9,6 +12,17 @@ use super::{
     QuorumDescription, RaiseMetadataVersionResponse, ReloadCertificatesResponse, ReplicaMove,
 };
 use crate::error::AdminError;
+
+/// Whether a move has left its partition with other replicas than those that it began with.
+fn has_completed(before: &m::PartitionMetadata, after: &m::PartitionMetadata) -> bool {
+    let origin = before
+        .replicas
+        .iter()
+        .filter(|node| !before.adding.contains(node));
+    let origin: BTreeSet<&NodeId> = origin.collect();
+    let now: BTreeSet<&NodeId> = after.replicas.iter().collect();
+    before.is_moving() && !after.is_moving() && origin != now
+}
 
 impl Admin {
     /// The cluster and its brokers.
@@ -115,7 +129,8 @@ impl Admin {
     }
 
     /// Begins or gives up moves of replicas. They go on by themselves: the `adding` and `removing` of
-    /// [`Admin::describe_topic`] show how far. The outcomes are in the order of the moves.
+    /// [`Admin::describe_topic`] show how far. The outcomes are in the order of the moves. Giving up a move that is not
+    /// under way succeeds, with a message, unless the move has completed during this call.
     ///
     /// # Errors
     /// [`AdminError`] when the whole request failed; a refused move is an outcome.
@@ -126,9 +141,48 @@ impl Admin {
         &self,
         moves: Vec<ReplicaMove>,
     ) -> Result<Vec<PartitionOutcome>, AdminError> {
+        let cancelled: BTreeSet<String> = moves
+            .iter()
+            .filter(|one| one.replicas.is_none())
+            .map(|one| one.topic.clone())
+            .collect();
+        let before = self.glance_at_partitions(&cancelled).await;
         let request = m::MoveReplicasRequest { moves };
         let answer = self.ask(&request, |a| a.results.first().map(|result| result.error));
-        Ok(answer.await?.results.into_iter().map(Into::into).collect())
+        let mut results = answer.await?.results;
+        let after = self.glance_at_partitions(&cancelled).await;
+        for result in &mut results {
+            // The controller has found no move: either an earlier attempt has cancelled it, or it has completed.
+            if result.error == ErrorCode::None
+                && result.message.is_some()
+                && let Some((before, after)) = before.get(&result.name).zip(after.get(&result.name))
+                && has_completed(before, after)
+            {
+                result.error = ErrorCode::PreconditionFailed;
+                result.message =
+                    Some("its move has completed before it could be cancelled".to_owned());
+            }
+        }
+        Ok(results.into_iter().map(Into::into).collect())
+    }
+
+    /// The partitions of these topics, by their names in outcomes.
+    async fn glance_at_partitions(
+        &self,
+        topics: &BTreeSet<String>,
+    ) -> BTreeMap<String, m::PartitionMetadata> {
+        let mut found = BTreeMap::new();
+        if topics.is_empty() {
+            return found;
+        }
+        let topics = Some(topics.iter().cloned().collect());
+        let answer = self.glance(&m::MetadataRequest { topics }).await;
+        for topic in answer.map_or_else(Vec::new, |answer| answer.topics) {
+            for one in topic.partitions {
+                found.insert(format!("{}/{}", topic.name, one.partition), one);
+            }
+        }
+        found
     }
 
     /// Elects leaders of some partitions, in their order, or of all: then the outcomes are of those
@@ -154,8 +208,28 @@ impl Admin {
             node_id,
             partitions: partitions.map(<[_]>::to_vec),
         };
+        let unclean = partitions.filter(|_| kind == ElectionKind::Unclean);
+        let unclean: BTreeSet<String> = unclean
+            .unwrap_or_default()
+            .iter()
+            .map(|one| one.topic.clone())
+            .collect();
+        let before = self.glance_at_partitions(&unclean).await;
         let answer = self.ask(&request, |a| a.results.first().map(|result| result.error));
-        Ok(answer.await?.results.into_iter().map(Into::into).collect())
+        let mut results = answer.await?.results;
+        let after = self.glance_at_partitions(&unclean).await;
+        for result in &mut results {
+            // An unclean election that was repeated for a new controller is refused, because of its own winner.
+            if result.error == ErrorCode::PreconditionFailed
+                && let Some((before, after)) = before.get(&result.name).zip(after.get(&result.name))
+                && before.isr.is_empty()
+                && !before.is_leader_unknown()
+                && after.leader.is_some()
+            {
+                (result.error, result.message) = (ErrorCode::None, None);
+            }
+        }
+        Ok(results.into_iter().map(Into::into).collect())
     }
 
     /// The moves that would give every node its share.
@@ -191,7 +265,7 @@ impl Admin {
         self.balance(BalanceAction::Status).await
     }
 
-    /// Gives up every move that balancing began.
+    /// Gives up every move that balancing began, unless its partition needs the new replicas. Returns the moves that go on.
     ///
     /// # Errors
     /// [`AdminError`]; see its `may_have_committed` if there was no response.
@@ -199,7 +273,32 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future discards the response; moves may be given up nevertheless.
     pub async fn cancel_balance(&self) -> Result<BalanceStatus, AdminError> {
-        self.balance(BalanceAction::Cancel).await
+        let mut begun = match self.balance_status().await {
+            Err(error) if error.broker_code() == Some(ErrorCode::NotAuthorized) => Vec::new(),
+            status => status?.moves,
+        };
+        begun.retain(|one| one.reason == m::MoveReason::Balance);
+        let status = self.balance(BalanceAction::Cancel).await?;
+        // A controller that has taken over meanwhile can only guess who began a move, so the others are named.
+        let mut left = Vec::new();
+        for one in begun {
+            if status
+                .moves
+                .iter()
+                .any(|now| now.name() == one.name() && now.to == one.to)
+            {
+                left.push(ReplicaMove {
+                    topic: one.topic,
+                    partition: one.partition,
+                    replicas: None,
+                });
+            }
+        }
+        if left.is_empty() {
+            return Ok(status);
+        }
+        self.move_replicas(left).await?;
+        self.balance_status().await
     }
 
     async fn balance(&self, action: BalanceAction) -> Result<BalanceStatus, AdminError> {

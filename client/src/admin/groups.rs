@@ -406,6 +406,7 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future discards the response; the group may be deleted nevertheless.
     pub async fn delete_group(&self, name: &str) -> Result<(), AdminError> {
+        let existed = self.is_known_group(name).await?;
         let subject = Coordinated::group(name);
         let request = || m::DeleteGroupsRequest {
             groups: vec![name.to_owned()],
@@ -413,7 +414,19 @@ impl Admin {
         let refused = |answer: &m::DeleteGroupsResponse| error_of(answer.groups.first()?.error);
         let answer = self.core.ask_coordinator(&subject, request, refused);
         let result = only(answer.await?.groups, name)?;
+        if existed && result.error == ErrorCode::GroupNotFound {
+            return Ok(());
+        }
         check(name, result.error, result.message)
+    }
+
+    /// Whether the coordinator shows the group. A deletion that is repeated for a new coordinator does not find the group
+    /// any more, and only this tells that from a wrong name.
+    async fn is_known_group(&self, name: &str) -> Result<bool, AdminError> {
+        match self.describe_group(name).await {
+            Err(error) if error.is_retriable() => Err(error),
+            described => Ok(described.is_ok()),
+        }
     }
 
     /// Deletes the offsets of a group in some partitions. No member may subscribe to their topics.
@@ -438,14 +451,20 @@ impl Admin {
                 partitions: of_topic.iter().map(|at| at.partition).collect(),
             });
         }
+        let existed = self.is_known_group(name).await?;
         let request = || m::OffsetDeleteRequest {
             group_id: name.to_owned(),
             topics: topics.clone(),
         };
         let subject = Coordinated::group(name);
         let refused = |answer: &m::OffsetDeleteResponse| first_error(&answer.topics).map(|e| e.1);
-        let answer = self.core.ask_coordinator(&subject, request, refused);
-        self.check_partitions(answer.await?.topics).await
+        match self.core.ask_coordinator(&subject, request, refused).await {
+            // A group may end with its last offset.
+            Err(error) if existed && error.broker_code() == Some(ErrorCode::GroupNotFound) => {
+                Ok(())
+            }
+            answer => self.check_partitions(answer?.topics).await,
+        }
     }
 
     /// The error of the first partition that was refused.

@@ -2,6 +2,7 @@
 //! brokers keep.
 
 use futures_util::future::BoxFuture;
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::messages::{
     AlterUserRequest, CreateTokenRequest, DeleteUserRequest, DescribeTokensRequest,
@@ -11,6 +12,7 @@ use highwater_protocol::messages::{
 use highwater_security::{Secret, scram, token};
 
 use super::Admin;
+use super::lost_answers::Repetition;
 use crate::error::AdminError;
 
 /// A new user, or what changes for one. Whatever is not named stays as it is.
@@ -98,8 +100,22 @@ impl Admin {
     /// # Errors
     /// [`AdminError`]; `IdentityNotFound`, or `PreconditionFailed` for the last administrator.
     pub async fn delete_user(&self, name: impl Into<String>) -> Result<u32, AdminError> {
-        let request = DeleteUserRequest { name: name.into() };
-        Ok(self.ask(&request, |_| None).await?.tokens)
+        let request = &DeleteUserRequest { name: name.into() };
+        let before = self.count_tokens(&request.name).await;
+        let repetition = Repetition::if_known(before.is_some(), ErrorCode::IdentityNotFound);
+        let attempt = move |_| self.ask(request, |_| None);
+        let deleted = self.until_certain(repetition, attempt).await?;
+        let tokens = deleted.map(|answer| answer.tokens).or(before);
+        tokens.ok_or_else(|| AdminError::incomplete(request.name.as_str()))
+    }
+
+    /// The number of a user's tokens, if a glance shows that the user exists.
+    async fn count_tokens(&self, name: &str) -> Option<u32> {
+        let names = Some(vec![name.to_owned()]);
+        let users = self.glance(&DescribeUsersRequest { names }).await?.users;
+        let user = Some(users.into_iter().next()?.name);
+        let tokens = self.glance(&DescribeTokensRequest { user }).await?.tokens;
+        u32::try_from(tokens.len()).ok()
     }
 
     /// All users, by name.
@@ -140,8 +156,15 @@ impl Admin {
         &self,
         name: impl Into<String>,
     ) -> Result<TokenDescription, AdminError> {
-        let request = RevokeTokenRequest { name: name.into() };
-        Ok(self.ask(&request, |_| None).await?.token)
+        let request = &RevokeTokenRequest { name: name.into() };
+        let listed = self.glance(&DescribeTokensRequest { user: None }).await;
+        let tokens = listed.map_or_else(Vec::new, |answer| answer.tokens);
+        let before = tokens.into_iter().find(|token| token.name == request.name);
+        let repetition = Repetition::if_known(before.is_some(), ErrorCode::IdentityNotFound);
+        let attempt = move |_| self.ask(request, |_| None);
+        let revoked = self.until_certain(repetition, attempt).await?;
+        let token = revoked.map(|answer| answer.token).or(before);
+        token.ok_or_else(|| AdminError::incomplete(request.name.as_str()))
     }
 
     /// All tokens by name, including those that have expired.

@@ -16,6 +16,7 @@ use highwater_protocol::views::{QueuePartitionView, QueueView};
 use tokio::time::{Instant, sleep};
 
 use super::handovers::Leaders;
+use super::lost_answers::leaves_doubt;
 use super::offsets::topic_name;
 use super::{Admin, NewTopic, PartitionName, TopicDescription};
 use crate::coordinators::Coordinated;
@@ -210,7 +211,8 @@ impl Admin {
     /// Sends a change of a queue as it is, and returns the settings after it.
     ///
     /// # Errors
-    /// [`AdminError`]. A creation, reset or deletion is not repeated if it [may have been made](AdminError::may_have_committed).
+    /// [`AdminError`]. A change of positions is not repeated if it [may have been made](AdminError::may_have_committed), because
+    /// jobs that were done meanwhile would run again.
     pub fn alter_queue(&self, request: AlterQueueRequest) -> Call<'_, QueueDefinition> {
         Box::pin(async move {
             // The coordinator's refusal of an unknown topic would be retried until the time limit.
@@ -222,6 +224,13 @@ impl Admin {
                 || request.positions.is_empty()
                     && !matches!(request.action, QueueAction::Create | QueueAction::Delete);
             let deadline = Instant::now() + core.request_timeout;
+            let refusal_if_made = match request.action {
+                QueueAction::Create => Some(ErrorCode::QueueExists),
+                QueueAction::Delete => Some(ErrorCode::GroupNotFound),
+                _ => None,
+            };
+            // The failure of an attempt that may have made the change, and the result of its dry run.
+            let mut doubt: Option<(RequestError, QueueDefinition)> = None;
             loop {
                 // A dry run finds a coordinator that is ready. `NotCoordinator` would leave the change itself in doubt.
                 let first = || {
@@ -232,17 +241,32 @@ impl Admin {
                     }
                 };
                 let mut result = core.ask_coordinator(&subject, first, |_| None).await;
-                if result.is_ok() && !is_repeatable {
+                if !is_repeatable && let Ok(planned) = &result {
+                    let planned = planned.definition.clone();
                     result = core
                         .ask_coordinator_once(&subject, &request, core.request_timeout)
                         .await;
+                    if let Err(error) = &result
+                        && error.may_have_committed()
+                        && refusal_if_made.is_some()
+                    {
+                        doubt = Some((error.clone(), planned));
+                    }
                 }
-                let is_in_time = Instant::now() + core.backoff.max < deadline;
-                match result {
+                let error = match result {
                     Ok(answer) => return Ok(answer.definition),
-                    Err(error)
-                        if is_in_time && error.is_retriable() && !error.may_have_committed() => {}
-                    Err(error) => return Err(about(&request.queue, error)),
+                    Err(error) => error,
+                };
+                let goes_on = Instant::now() + core.backoff.max < deadline
+                    && error.is_retriable()
+                    && (doubt.is_some() || !error.may_have_committed());
+                if !goes_on {
+                    let code = error.broker_code();
+                    return match doubt {
+                        Some((_, planned)) if code == refusal_if_made => Ok(planned),
+                        Some((lost, _)) if leaves_doubt(code) => Err(about(&request.queue, lost)),
+                        _ => Err(about(&request.queue, error)),
+                    };
                 }
                 sleep(core.backoff.wait(2)).await;
             }

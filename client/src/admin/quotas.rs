@@ -21,7 +21,21 @@ impl Admin {
         let request = m::AlterQuotasRequest {
             quotas: quotas.into_iter().collect(),
         };
-        Ok(self.core.ask_any(&request).await?.changed)
+        let describe = m::DescribeQuotasRequest { reserved: false };
+        let before = self.glance(&describe).await;
+        let changed = self.core.ask_any(&request).await?.changed;
+        // A request that was repeated for a new controller finds its own changes, and counts none.
+        let Some(before) = before.filter(|_| changed == 0) else {
+            return Ok(changed);
+        };
+        let differs = |new: &&Quota| {
+            let is_same = |old: &&Quota| {
+                old.entity == new.entity && old.name == new.name && old.limit == new.limit
+            };
+            before.quotas.iter().find(is_same).and_then(|old| old.value) != new.value
+        };
+        let changed = request.quotas.iter().filter(differs).count();
+        Ok(u32::try_from(changed).unwrap_or(u32::MAX))
     }
 
     /// All quotas, and the prefixes of topics whose storage is used up.

@@ -5,6 +5,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::messages as m;
 
+use super::lost_answers::Repetition;
 use super::{Admin, ConfigDescription, CreatedTopic, NewTopic, TopicDescription, check, only};
 use crate::error::AdminError;
 
@@ -22,31 +23,56 @@ impl Admin {
 
     fn creating_topic(&self, topic: NewTopic) -> BoxFuture<'_, Result<CreatedTopic, AdminError>> {
         Box::pin(async move {
-            let name = topic.topic.name.clone();
-            let if_not_exists = topic.if_not_exists;
-            let request = m::CreateTopicsRequest {
-                topics: vec![topic.topic],
+            let name = topic.topic.name.as_str();
+            let exists = ErrorCode::TopicAlreadyExists;
+            let was_absent = !topic.validate_only
+                && self
+                    .glance_at_topic(name)
+                    .await
+                    .is_some_and(|before| before.error == ErrorCode::UnknownTopicOrPartition);
+            let repetition = if !was_absent && (topic.validate_only || topic.if_not_exists) {
+                Repetition::Accepted
+            } else {
+                Repetition::if_known(was_absent, exists)
+            };
+            let request = &m::CreateTopicsRequest {
+                topics: vec![topic.topic.clone()],
                 validate_only: topic.validate_only,
             };
-            let answer = self.ask(&request, |a| a.topics.first().map(|t| t.error));
-            let result = only(answer.await?.topics, &name)?;
-            if result.error == ErrorCode::TopicAlreadyExists && if_not_exists {
-                let there = self.describe_topic(&name).await?;
-                return Ok(CreatedTopic {
-                    name,
-                    topic_id: Some(there.topic_id),
-                    partitions: u32::try_from(there.partitions.len()).unwrap_or(u32::MAX),
-                    replicas: there.replication_factor(),
-                    created: false,
-                });
+            let attempt = move |_| async move {
+                let answer = self.ask(request, |a| a.topics.first().map(|t| t.error));
+                let result = only(answer.await?.topics, name)?;
+                check(name, result.error, result.message)?;
+                Ok::<_, AdminError>(CreatedTopic {
+                    name: name.to_owned(),
+                    topic_id: result.topic_id,
+                    partitions: result.partitions,
+                    replicas: result.replicas,
+                    created: true,
+                })
+            };
+            let is_new = match self.until_certain(repetition, attempt).await {
+                Ok(Some(created)) => return Ok(created),
+                Ok(None) => true,
+                Err(error) if topic.if_not_exists && error.broker_code() == Some(exists) => false,
+                Err(error) => return Err(error),
+            };
+            let there = self.describe_topic(name).await?;
+            let partitions = u32::try_from(there.partitions.len()).unwrap_or(u32::MAX);
+            let replicas = there.replication_factor();
+            let created = is_new
+                && topic.topic.partitions.is_none_or(|own| own == partitions)
+                && topic.topic.replicas.is_none_or(|own| own == replicas);
+            if !created && !topic.if_not_exists {
+                let message = format!("another client has created topic {name} meanwhile");
+                return Err(AdminError::refused(name, exists, Some(message)));
             }
-            check(&name, result.error, result.message)?;
             Ok(CreatedTopic {
-                name,
-                topic_id: result.topic_id,
-                partitions: result.partitions,
-                replicas: result.replicas,
-                created: true,
+                name: name.to_owned(),
+                topic_id: Some(there.topic_id),
+                partitions,
+                replicas,
+                created,
             })
         })
     }
@@ -59,13 +85,20 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future discards the response; the topic may be deleted nevertheless.
     pub async fn delete_topic(&self, name: &str) -> Result<(), AdminError> {
-        let request = m::DeleteTopicsRequest {
-            topics: vec![name.to_owned()],
-            ids: Vec::new(),
+        let before = self.glance_at_topic(name).await;
+        let id = before.and_then(|topic| topic.topic_id);
+        let attempt = move |is_repeated: bool| async move {
+            let request = m::DeleteTopicsRequest {
+                topics: vec![name.to_owned()],
+                // The id spares a topic that has got the name since the first attempt.
+                ids: if is_repeated { vec![id] } else { Vec::new() },
+            };
+            let answer = self.ask(&request, |a| a.topics.first().map(|t| t.error));
+            let result = only(answer.await?.topics, name)?;
+            check(name, result.error, result.message)
         };
-        let answer = self.ask(&request, |a| a.topics.first().map(|t| t.error));
-        let result = only(answer.await?.topics, name)?;
-        check(name, result.error, result.message)
+        let repetition = Repetition::if_known(id.is_some(), ErrorCode::UnknownTopicOrPartition);
+        self.until_certain(repetition, attempt).await.map(drop)
     }
 
     /// Checks that a topic exists and is not protected, without deleting it. It checks no right to delete, and sees the
@@ -121,13 +154,17 @@ impl Admin {
             total,
             assigned: Vec::new(),
         }];
-        let request = m::CreatePartitionsRequest {
+        let request = &m::CreatePartitionsRequest {
             topics,
             validate_only,
         };
-        let answer = self.ask(&request, |a| a.topics.first().map(|t| t.error));
-        let result = only(answer.await?.topics, name)?;
-        check(name, result.error, result.message)
+        let attempt = move |_| async move {
+            let answer = self.ask(request, |a| a.topics.first().map(|t| t.error));
+            let result = only(answer.await?.topics, name)?;
+            check(name, result.error, result.message)
+        };
+        self.until_certain(Repetition::Accepted, attempt).await?;
+        Ok(())
     }
 
     /// Changes the replication factor of a topic. The controller adds or removes the replicas afterwards:
@@ -291,12 +328,16 @@ impl Admin {
             name: name.to_owned(),
             changes: changes.collect(),
         }];
-        let request = m::AlterConfigsRequest {
+        let request = &m::AlterConfigsRequest {
             topics,
             validate_only,
         };
-        let answer = self.ask(&request, |a| a.topics.first().map(|t| t.error));
-        let result = only(answer.await?.topics, name)?;
-        check(name, result.error, result.message)
+        let attempt = move |_| async move {
+            let answer = self.ask(request, |a| a.topics.first().map(|t| t.error));
+            let result = only(answer.await?.topics, name)?;
+            check(name, result.error, result.message)
+        };
+        self.until_certain(Repetition::Accepted, attempt).await?;
+        Ok(())
     }
 }

@@ -82,7 +82,9 @@ pub(crate) async fn run(args: &BalanceArgs) -> Outcome {
             if args.watch {
                 watch(&session, is_finished).await?;
                 // A plan ends early if it is cancelled, if a broker leaves, and with the controller that has made it.
-                expect_balanced(&admin.plan_balance().await?)?;
+                let plan = admin.plan_balance().await?;
+                expect_balanced(&plan)?;
+                expect_all_planned(&plan)?;
             } else {
                 print(&begun, "begun", session.json)?;
                 if begun.moves.is_empty() {
@@ -138,11 +140,12 @@ async fn unthrottle(session: &Session) -> Result<(), Failure> {
     for throttle in &mut throttles {
         throttle.bytes_per_second = None;
     }
-    let removed = match throttles.is_empty() {
-        true => 0,
-        false => session.admin().alter_throttles(throttles).await?,
-    };
-    let text = format!("{} removed\n", output::count(removed.into(), "throttle"));
+    // The controller's count is 0 if the request had to be repeated.
+    let removed = throttles.len() as u64;
+    if removed > 0 {
+        session.admin().alter_throttles(throttles).await?;
+    }
+    let text = format!("{} removed\n", output::count(removed, "throttle"));
     output::print_result(
         session.json,
         &serde_json::json!({ "removed": removed }),
@@ -163,6 +166,19 @@ pub(crate) fn expect_balanced(plan: &BalanceStatus) -> Result<(), Failure> {
     Err(Failure::new(Exit::Error, "NotBalanced", message).hint(hint))
 }
 
+/// A plan leaves out the partitions of a broker that is gone, such as the last controller. Then an empty one proves nothing.
+pub(crate) fn expect_all_planned(plan: &BalanceStatus) -> Result<(), Failure> {
+    let Some(gone) = plan.absent.iter().find(|node| node.replicas > 0) else {
+        return Ok(());
+    };
+    let message = format!(
+        "the balancing has ended without the partitions of node {}, which is gone",
+        gone.node_id
+    );
+    let hint = "the same command continues when the node is back or its replicas are rebuilt";
+    Err(Failure::new(Exit::Error, "NotBalanced", message).hint(hint))
+}
+
 /// A move cannot be cancelled if the partition depends on its new replicas.
 async fn cancel(session: &Session) -> Outcome {
     let admin = session.admin();
@@ -173,7 +189,14 @@ async fn cancel(session: &Session) -> Outcome {
     let is_same = |a: &PlannedMove, b: &PlannedMove| a.name() == b.name() && a.to == b.to;
     let goes_on = |now: &&PlannedMove| begun.iter().any(|one| is_same(one, now));
     match status.moves.iter().filter(goes_on).count() {
-        0 => Ok(Exit::Ok),
+        0 => {
+            if !session.json && !status.moves.is_empty() {
+                output::note(
+                    "these moves go on; `highwater partition move --cancel TOPIC/N` cancels one",
+                );
+            }
+            Ok(Exit::Ok)
+        }
         left => {
             let moves = output::count(left as u64, "move");
             let message = format!("{moves} of the balancing could not be cancelled");
@@ -373,6 +396,14 @@ all   sending    2.0 MiB/s
         assert!(expect_balanced(&plan).is_err());
         plan.waiting = 0;
         assert!(expect_balanced(&plan).is_ok());
+    }
+
+    #[test]
+    fn a_plan_is_incomplete_while_a_broker_with_replicas_is_gone() {
+        let mut plan = sample();
+        assert!(expect_all_planned(&plan).is_err());
+        plan.absent.clear();
+        assert!(expect_all_planned(&plan).is_ok());
     }
 
     #[test]

@@ -214,13 +214,12 @@ impl Console {
                 .enable_all()
                 .max_blocking_threads(32)
                 .thread_name(format!("{THREAD_NAME}-work"));
-            let opened = highwater_transport::build_runtime(&mut builder, 0)
-                .and_then(|runtime| {
-                    let entered = runtime.enter();
-                    let listener = tokio::net::TcpListener::from_std(listener)?;
-                    drop(entered);
-                    Ok((runtime, listener))
-                });
+            let opened = highwater_transport::build_runtime(&mut builder, 0).and_then(|runtime| {
+                let entered = runtime.enter();
+                let listener = tokio::net::TcpListener::from_std(listener)?;
+                drop(entered);
+                Ok((runtime, listener))
+            });
             match opened {
                 Ok((runtime, listener)) => {
                     drop(report);

@@ -128,6 +128,13 @@ impl From<AdminError> for Problem {
             },
             other => other.to_string(),
         };
+        let message = if error.may_have_committed() && error.is_retriable() {
+            format!(
+                "{message}; if you asked for a change, look whether it was made before you repeat it"
+            )
+        } else {
+            message
+        };
         let status = match error.broker_code() {
             Some(ErrorCode::NotAuthorized) => StatusCode::FORBIDDEN,
             Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupNotFound) => {

@@ -61,6 +61,10 @@ impl Api for Registry {
                 answer.map_err(|error| {
                     let code = match error.code() {
                         "UnsupportedVersion" => NO_REGISTRY,
+                        _ if error.may_have_committed() && method != "GET" => {
+                            let message = format!("{error}; the change may have been made");
+                            return Failure::new(OUTCOME_UNKNOWN, message);
+                        }
                         _ if error.may_have_committed() => OUTCOME_UNKNOWN,
                         _ => UNAVAILABLE,
                     };

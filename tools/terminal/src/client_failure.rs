@@ -15,6 +15,9 @@ use crate::exit::{Exit, Failure};
 
 const START_ONE: &str = "is a broker running there? start one with `highwater broker`, or name another with -b HOST:PORT";
 
+const IN_DOUBT: &str =
+    "if the command changes something, the change may have been made: look before you repeat it";
+
 const CHECK_LOGIN: &str = "check the user and its password or token. If the brokers log that the cluster has no administrator, \
     restart them with security.first.user.password.file, which creates `admin` in a cluster that has never had a user, \
     or use admin.token (docs/operating/ADMIN.md)";
@@ -88,8 +91,9 @@ impl From<RequestError> for Failure {
 impl From<AdminError> for Failure {
     fn from(error: AdminError) -> Self {
         let code = error.code();
-        let failure = match error {
-            AdminError::Request(error) => return error.into(),
+        let is_in_doubt = error.may_have_committed() && error.is_retriable();
+        let mut failure = match error {
+            AdminError::Request(error) => Self::from(error),
             AdminError::Refused {
                 ref subject,
                 code,
@@ -105,6 +109,10 @@ impl From<AdminError> for Failure {
             }
             _ => Self::error(error.to_string()),
         };
+        if is_in_doubt {
+            let own = failure.hint.take().map(|hint| format!("{hint}; "));
+            failure = failure.hint(own.unwrap_or_default() + IN_DOUBT);
+        }
         failure.code(code)
     }
 }

@@ -292,6 +292,12 @@ impl ActiveController {
         self.take_turn(now)?;
         self.memory.balancing = None;
         let mut records = Vec::new();
+        // This includes the moves that an earlier controller has begun.
+        for moving in under_way(now.image, &self.memory.begun) {
+            if moving.reason == MoveReason::Balance {
+                self.move_begun(moving.topic_id, moving.partition, Some(moving.reason));
+            }
+        }
         self.memory.begun.retain(|(topic, partition), reason| {
             if *reason != MoveReason::Balance {
                 return true;

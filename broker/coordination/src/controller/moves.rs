@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
 use highwater_protocol::messages::{MoveReason, ReplicaMove, TopicResult};
 
@@ -57,6 +58,8 @@ pub fn cancel_move(
 /// Decides about the moves that an operator requested. Each is accepted or refused on its own; the reply has
 /// the results in order. A second move of the same partition is refused. A move to fewer replicas can lower the
 /// topic's [replication factor](super::replication_factor); `isr_min_default` is as there.
+///
+/// Cancelling succeeds, with a message, where there is no move: the request may be repeated for a new controller.
 #[must_use]
 pub fn move_replicas(
     image: &ClusterImage,
@@ -86,7 +89,12 @@ pub fn move_replicas(
                 }
             }
         });
-        results.push(result(&wanted.topic, index, moved.err()));
+        let has_no_move = matches!(moved, Err(ControllerError::NoMove { .. }));
+        let mut outcome = result(&wanted.topic, index, moved.err());
+        if has_no_move {
+            outcome.error = ErrorCode::None;
+        }
+        results.push(outcome);
     }
     let changes = changes.into_values();
     Decision {

@@ -1,9 +1,10 @@
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::PartitionId;
-use highwater_protocol::messages::SessionEnd;
+use highwater_protocol::messages::{MoveReason, SessionEnd};
 
 use super::super::test_cluster::{TestCluster, node, nodes, wanted};
 use super::super::*;
+use crate::reassignment::{MovesBegun, under_way};
 
 const ZERO: PartitionId = PartitionId::ZERO;
 
@@ -145,6 +146,39 @@ fn changing_a_running_reassignment_keeps_the_replicas_that_are_still_wanted() {
 }
 
 #[test]
+fn a_cancellation_that_is_sent_again_succeeds_and_changes_nothing() {
+    let mut cluster = TestCluster::of(3).with_topic("a", &[1, 2], 1);
+    cluster.move_to("a", &[1, 3]);
+    let cancel = [wanted("a", 0, None)];
+    let first = cluster.apply(Ok(move_replicas(&cluster.image, &cancel, None)));
+    assert_eq!(first[0].error, ErrorCode::None);
+    assert_eq!(first[0].message, None);
+    let again = move_replicas(&cluster.image, &cancel, None);
+    assert!(again.records.is_empty());
+    assert_eq!(again.reply[0].error, ErrorCode::None);
+    assert!(again.reply[0].message.is_some());
+}
+
+#[test]
+fn a_new_controller_counts_a_move_as_balancing_only_if_it_evens_the_replicas() {
+    let mut cluster = TestCluster::of(3)
+        .with_topic("a", &[1], 1)
+        .with_topic("b", &[1], 1)
+        .with_topic("c", &[2], 1);
+    cluster.move_to("a", &[3]);
+    cluster.move_to("c", &[1]);
+    let inherited = under_way(&cluster.image, &MovesBegun::new());
+    let reason = |name: &str| {
+        inherited
+            .iter()
+            .find(|one| one.topic.as_str() == name)
+            .map(|one| one.reason)
+    };
+    assert_eq!(reason("a"), Some(MoveReason::Balance));
+    assert_eq!(reason("c"), Some(MoveReason::Operator));
+}
+
+#[test]
 fn an_invalid_reassignment_does_not_fail_the_other_reassignments_in_the_request() {
     let mut cluster = TestCluster::of(3);
     cluster.topic("a", &[1, 2], 2);
@@ -156,7 +190,7 @@ fn an_invalid_reassignment_does_not_fail_the_other_reassignments_in_the_request(
         (wanted("a", 0, Some(&[1, 1])), ErrorCode::InvalidRequest),
         (wanted("a", 0, Some(&[3])), wrong_number),
         (wanted("a", 0, Some(&[1, 9])), ErrorCode::UnknownNode),
-        (wanted("a", 0, None), ErrorCode::PreconditionFailed),
+        (wanted("a", 1, None), unknown),
         (wanted("x", 0, Some(&[1])), unknown),
     ];
     for (one, code) in bad {

@@ -71,7 +71,10 @@ impl Client {
         })
     }
 
-    pub(super) async fn retry<T, F: Future<Output = Result<T>>>(&self, attempt: impl Fn() -> F) -> Result<T> {
+    pub(super) async fn retry<T, F: Future<Output = Result<T>>>(
+        &self,
+        attempt: impl Fn() -> F,
+    ) -> Result<T> {
         let mut failures = 0;
         loop {
             let reason = match attempt().await {
@@ -291,7 +294,10 @@ pub(super) fn address_of(metadata: &MetadataResponse, node: i32) -> Result<Strin
 }
 
 /// The partitions of the only topic in the response, by the address of their leader.
-pub(super) fn leaders(metadata: &MetadataResponse, partitions: usize) -> Result<BTreeMap<String, Vec<usize>>> {
+pub(super) fn leaders(
+    metadata: &MetadataResponse,
+    partitions: usize,
+) -> Result<BTreeMap<String, Vec<usize>>> {
     let topic = metadata.topics.first().context("Metadata has no topic")?;
     check(topic.error_code, None).context("looking for the topic")?;
     let mut leaders = BTreeMap::<String, Vec<usize>>::new();

@@ -22,10 +22,10 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 const VOTES_WITHIN: Duration = Duration::from_secs(10);
 
 /// A plan can end early, for example with its controller, so another one may be needed.
-const PLANS_MAX: u32 = 3;
+const PLANS_MAX: u32 = 5;
 
 /// A wait that fails after `--timeout` without progress.
-struct Wait<'a> {
+pub(crate) struct Wait<'a> {
     session: &'a Session,
     /// Where to look if it fails.
     advice: &'static str,
@@ -34,7 +34,7 @@ struct Wait<'a> {
 }
 
 impl<'a> Wait<'a> {
-    fn new(session: &'a Session, advice: &'static str) -> Self {
+    pub(crate) fn new(session: &'a Session, advice: &'static str) -> Self {
         Self {
             session,
             advice,
@@ -43,7 +43,7 @@ impl<'a> Wait<'a> {
         }
     }
 
-    async fn pause(&mut self, reason: &str) -> Result<(), Failure> {
+    pub(crate) async fn pause(&mut self, reason: &str) -> Result<(), Failure> {
         if self.progressed.elapsed() >= self.session.timeout {
             let timeout = format_duration(self.session.timeout);
             let message = format!("no progress for {timeout}: {reason}");
@@ -72,6 +72,10 @@ pub(crate) async fn until_online(
     let mut wait = Wait::new(session, advice);
     loop {
         let reason = match session.admin().describe_cluster().await {
+            // Such an answer comes from the metadata of one broker, which may be old.
+            Ok(cluster) if cluster.controller_id.is_none() => {
+                Some("a controller has to be elected".to_owned())
+            }
             Ok(cluster) => missing(&online(&cluster.brokers)),
             Err(error) if error.is_retriable() => Some(error.to_string()),
             Err(error) => return Err(error.into()),
@@ -86,14 +90,19 @@ pub(crate) async fn until_online(
 /// Waits until the cluster is healthy, and gives every broker its share of replicas and leaderships.
 pub(crate) async fn spread(session: &Session) -> Result<(), Failure> {
     let admin = session.admin();
-    until_quiet(session).await?;
-    for _ in 0..PLANS_MAX {
-        if admin.run_balance().await?.moves.is_empty() {
-            break;
-        }
+    for round in 0..=PLANS_MAX {
         until_quiet(session).await?;
+        let plan = admin.plan_balance().await?;
+        match balance::expect_balanced(&plan).and_then(|()| balance::expect_all_planned(&plan)) {
+            Ok(()) => break,
+            Err(failure) if round == PLANS_MAX => return Err(failure),
+            // A new controller may not have heard of all disks yet.
+            Err(_) if plan.moves.is_empty() => sleep(PERIOD).await,
+            Err(_) => {
+                admin.run_balance().await?;
+            }
+        }
     }
-    balance::expect_balanced(&admin.plan_balance().await?)?;
     admin.elect_leaders(Election::Preferred, None).await?;
     let began = Instant::now();
     while lacks_voters(&admin.describe_cluster().await?.brokers) {
@@ -103,7 +112,8 @@ pub(crate) async fn spread(session: &Session) -> Result<(), Failure> {
         }
         sleep(PERIOD).await;
     }
-    Ok(())
+    // A broker may have failed since the last look.
+    until_quiet(session).await
 }
 
 /// Says what [`spread`] has achieved. An election skips preferred leaders that cannot lead yet, so the leaders are counted.

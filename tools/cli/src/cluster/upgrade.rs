@@ -40,7 +40,8 @@ pub(super) async fn run(args: &UpgradeArgs, session: &Session) -> Outcome {
         connect::confirm(&question, args.yes)?;
     }
     let raised = admin.raise_metadata_version(Some(wanted)).await?;
-    let (before, after) = (raised.before, raised.now);
+    // A request that was repeated for a new controller finds the version that it has raised itself.
+    let (before, after) = (raised.before.min(now), raised.now);
     let text = match before == after {
         true => format!("metadata.version {after} is in force: nothing to raise\n"),
         false => format!("metadata.version raised from {before} to {after}\n"),

@@ -161,7 +161,10 @@ async fn wait(node: NodeId, mut before: Left, session: &Session) -> Result<Left,
         answered = Instant::now();
         let broker = &cluster.brokers[super::place_of(&cluster, node)?];
         if !broker.draining {
-            if marked.elapsed() > METADATA_LAG_MAX {
+            if cluster.controller_id.is_none() {
+                // Only a controller can tell a cancelled drain from one that this broker has not heard of.
+                marked = answered;
+            } else if marked.elapsed() > METADATA_LAG_MAX {
                 let message = format!("the drain of node {node} was cancelled");
                 return Err(Failure::error(message));
             }

@@ -89,6 +89,8 @@ pub(super) async fn remove(node: NodeId, force: bool, session: &Session) -> Resu
                     let refused = Some(ErrorCode::PreconditionFailed);
                     match admin.remove_node(node, force).await {
                         Err(error) if may_pass && error.broker_code() == refused => {}
+                        // A removal that was repeated for a new controller counts no replicas.
+                        Ok(0) if force => return Ok(broker.replicas),
                         result => return Ok(result?),
                     }
                 }

@@ -1,7 +1,9 @@
 //! `highwater node replace`
 
 use clap::Args;
-use highwater_client::{PartitionDescription, PartitionName, TopicDescription};
+use highwater_client::{
+    AdminError, BrokerDescription, PartitionDescription, PartitionName, TopicDescription,
+};
 use highwater_protocol::ids::NodeId;
 use serde_json::json;
 
@@ -70,10 +72,65 @@ pub(super) async fn run(args: &ReplaceArgs, session: &Session) -> Outcome {
     check_room(&admin.list_topics().await?, args, stay.count())?;
     let lost = remove::remove(old, true, session).await?;
     settle::spread(session).await?;
+    until_replaced(args, session).await?;
     let conclusion = settle::conclusion(session).await;
     let result = json!({ "node_id": old.get(), "new_node_id": new.get(), "replicas_lost": lost });
     let text = format!("node {new} has replaced node {old}; {conclusion}\n");
     session.reply(&result, &text)
+}
+
+/// A cluster can also be healthy without the new broker, so this waits until the metadata shows the replacement itself.
+async fn until_replaced(args: &ReplaceArgs, session: &Session) -> Result<(), Failure> {
+    let mut wait = settle::Wait::new(session, "`highwater doctor` shows what is wrong");
+    loop {
+        match look(args, session).await {
+            Ok(None) => return Ok(()),
+            Ok(Some(reason)) => wait.pause(&reason).await?,
+            Err(error) if error.is_retriable() => wait.pause(&error.to_string()).await?,
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+async fn look(args: &ReplaceArgs, session: &Session) -> Result<Option<String>, AdminError> {
+    let topics = session.admin().list_all_topics().await?;
+    let cluster = session.admin().describe_cluster().await?;
+    if cluster.controller_id.is_none() {
+        return Ok(Some("a controller has to be elected".to_owned()));
+    }
+    Ok(unfinished(args, &cluster.brokers, &topics))
+}
+
+/// What the replacement still lacks.
+fn unfinished(
+    args: &ReplaceArgs,
+    brokers: &[BrokerDescription],
+    topics: &[TopicDescription],
+) -> Option<String> {
+    let (old, new) = (args.node, args.with);
+    let state = |node: NodeId| {
+        brokers
+            .iter()
+            .find(|one| one.node_id == node)
+            .map(super::state)
+    };
+    if state(old).is_some() {
+        return Some(format!("node {old} is still in the cluster"));
+    }
+    if state(new) != Some("online") {
+        return Some(format!(
+            "node {old} is removed, but node {new} is not online"
+        ));
+    }
+    topics.iter().find_map(|topic| {
+        let mut partitions = topic.partitions.iter();
+        let lacking =
+            partitions.find(|one| one.replicas.contains(&old) || one.is_under_replicated())?;
+        let name = PartitionName::new(&topic.name, lacking.partition);
+        Some(format!(
+            "node {old} is removed, but {name} lacks a replica in sync"
+        ))
+    })
 }
 
 /// A removal cannot be undone, so it is refused if the brokers that stay are too few to rebuild the replicas of the old node.
@@ -139,6 +196,29 @@ mod tests {
         );
         check_room(&topics, &replace(2), 3).unwrap();
         check_room(&topics, &replace(4), 2).unwrap();
+    }
+
+    #[test]
+    fn a_replacement_is_finished_only_with_the_new_node_and_all_replicas() {
+        let args = ReplaceArgs {
+            node: NodeId::new(2),
+            with: NodeId::new(3),
+            yes: true,
+        };
+        let lacks = |nodes: &[u32], replicas: &[u32], isr: &[u32]| {
+            let brokers: Vec<_> = nodes.iter().copied().map(crate::node::sample).collect();
+            let topic = TopicDescription {
+                name: "t".to_owned(),
+                topic_id: TopicId::from_bytes([1; 16]),
+                partitions: vec![sample(0, replicas, isr)],
+            };
+            unfinished(&args, &brokers, &[topic]).unwrap_or_default()
+        };
+        assert_eq!(lacks(&[1, 3], &[1, 3], &[1, 3]), "");
+        assert!(lacks(&[1, 2, 3], &[1, 3], &[1, 3]).contains("node 2 is still"));
+        assert!(lacks(&[1, 4], &[1, 4], &[1, 4]).contains("node 3 is not online"));
+        assert!(lacks(&[1, 3], &[1, 3], &[1]).contains("t/0 lacks"));
+        assert!(lacks(&[1, 3], &[1, 2], &[1, 2]).contains("t/0 lacks"));
     }
 
     #[test]

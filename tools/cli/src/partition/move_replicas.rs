@@ -83,9 +83,16 @@ pub(super) async fn run(args: &MoveArgs, session: &Session) -> Outcome {
         .filter(|outcome| outcome.error != ErrorCode::None)
         .map(|outcome| outcome.name.clone())
         .collect();
+    let without_move: BTreeSet<String> = outcomes
+        .iter()
+        .filter(|outcome| outcome.error == ErrorCode::None && outcome.message.is_some())
+        .map(|outcome| outcome.name.clone())
+        .collect();
     let given_up: BTreeSet<String> = args.cancel.iter().map(ToString::to_string).collect();
     let exit = super::report(outcomes, session, |partition| {
-        if given_up.contains(partition) {
+        if without_move.contains(partition) {
+            "is not being moved"
+        } else if given_up.contains(partition) {
             "is not moved any more"
         } else if unchanged.contains(partition) {
             "already has these replicas"
@@ -178,7 +185,8 @@ async fn wait(mut moving: Vec<Awaited>, session: &Session) -> Result<Option<Exit
                     now.iter().flat_map(|now| &now.replicas).copied().collect();
                 let target = one.replicas.as_ref();
                 let is_reached = target.is_none_or(|target| *target == replicas);
-                if now.is_some_and(PartitionDescription::is_moving) {
+                // A broker that has lost touch with the controller may not have heard of the move.
+                if now.is_some_and(|now| now.is_moving() || now.is_leader_unknown()) {
                     one.seen = Instant::now();
                     moving.push(one);
                 } else if is_reached {

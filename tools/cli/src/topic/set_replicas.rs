@@ -103,7 +103,14 @@ pub(crate) async fn wait(
     loop {
         match admin.describe_topic(name).await {
             Ok(topic) if is_replaced(&topic, replicas) => {
-                if confirmed_at.elapsed() > OUTDATED_MAX {
+                if topic
+                    .partitions
+                    .iter()
+                    .any(PartitionDescription::is_leader_unknown)
+                {
+                    // This broker has lost touch with the controller, and may not have heard of the change.
+                    confirmed_at = Instant::now();
+                } else if confirmed_at.elapsed() > OUTDATED_MAX {
                     return Err(replaced(name, replicas));
                 }
             }

@@ -43,8 +43,14 @@ pub(crate) async fn cancel(visit: Visit) -> Answer {
         p { "Balancing ends, and gives up " b { (look::count(running, "move")) } ". Completed moves stay; healing and draining go on." }
     };
     let plan = Plan::new(effect, visit.command(&["balance", "cancel"]), async {
-        visit.admin().cancel_balance().await?;
-        Ok(visit.done("/changes", "Balancing is cancelled."))
+        let note = match visit.admin().cancel_balance().await?.moves.len() {
+            0 => "Balancing is cancelled.".to_owned(),
+            left => format!(
+                "Balancing is cancelled. Still under way: {}.",
+                look::count(left, "move")
+            ),
+        };
+        Ok(visit.done("/changes", note))
     });
     let action = Action::new("Cancel balancing?", "Cancel balancing", "/changes");
     action.run(&visit, Ok(plan)).await

@@ -1,0 +1,190 @@
+"""Kills the controller at each step of each verb that changes something. The verb must finish, or say truly what stands.
+
+A round is named SCENE/MOMENT/STEP, and SCENE/MOMENT stands for all its steps. The exit status is 0 if every round has passed,
+1 if one has not or a verb is not classified, and 2 if the sweep could not do its work.
+"""
+
+import argparse
+import re
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from concurrent.futures import ProcessPoolExecutor
+from contextlib import ExitStack
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from functools import partial
+from itertools import count
+from pathlib import Path
+
+from brokers import until
+from sweep import enter_worker
+from verb_cases import FILES, NOT_SWEPT, SCENES, Case
+from verb_cluster import VOTERS, Cluster
+from verb_relay import Command, Moment, Trap
+from wire import Refused
+
+SERIES = [f"{scene}/{moment.value}" for moment in Moment for scene in SCENES]
+# A part has one round for each moment. These are the steps that take turns in it.
+STEPS_IN_PARTS = {Moment.BEFORE: 6, Moment.AFTER: 2, Moment.RELAYED: 1}
+# How long the metadata of a broker may lag behind a command that has succeeded.
+LAG_SECONDS = 10
+
+
+@dataclass(frozen=True)
+class Setup:
+    binary: Path
+    patience: float
+
+
+def verbs_under(binary: Path, *words: str) -> Iterator[str]:
+    text = subprocess.run([binary, "help", *words], capture_output=True, text=True, check=True).stdout
+    listed = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
+    names = [name for name in re.findall(r"(?m)^  ([a-z][\w-]*)", listed) if name != "help"]
+    if not names:
+        yield " ".join(words)
+    for name in names:
+        yield from verbs_under(binary, *words, name)
+
+
+def misclassified(binary: Path) -> list[str]:
+    verbs = set(verbs_under(binary))
+    swept = {case.verb for cases in SCENES.values() for case in cases}
+    patterns = swept | {name.strip() for names in NOT_SWEPT.values() for name in names.split(",")}
+    missing = [verb for verb in sorted(verbs) if not any(fnmatchcase(verb, pattern) for pattern in patterns)]
+    return [f"`{verb}` is in neither SCENES nor NOT_SWEPT" for verb in missing] + [f"`{verb}` is no verb" for verb in sorted(swept - verbs)]
+
+
+def matches(pattern: str, text: str) -> bool:
+    return bool(re.search(pattern.removeprefix("!"), text)) != pattern.startswith("!")
+
+
+def stands(cluster: Cluster, case: Case) -> bool:
+    status, shown = cluster.run(case.look)
+    # Status 5 says that the thing does not exist.
+    is_answer = status == 0 or (status == 5 and case.shows.startswith("!"))
+    return is_answer and matches(cluster.expand(case.shows), shown)
+
+
+def judge(cluster: Cluster, case: Case, status: int, said: str) -> str:
+    """Returns what is wrong, if anything."""
+    if status == 0 and not matches(case.says, said):
+        return f"succeeds with other words than /{case.says}/: {said}"
+    if status != 0:
+        if not case.admits or not matches(case.admits, said):
+            return f"exits with {status}: {said}"
+        if not until(lambda: stands(cluster, case) or cluster.run(case.line)[0] == 0, cluster.patience):
+            return f"does not finish when it is repeated: {cluster.read('output')}"
+    if not until(lambda: stands(cluster, case), LAG_SECONDS):
+        return f"succeeds, but `{case.look}` does not show /{case.shows}/: {cluster.read('output')}"
+    return ""
+
+
+def prepare(cluster: Cluster, cases: list[Case]) -> int:
+    """Returns the controller. It also leads all that it can, so that coordinators and leaders die with it."""
+    for name, text in FILES.items():
+        (cluster.root / name).write_text(text)
+    cluster.form()
+    for need in dict.fromkeys(need for case in cases for need in case.needs):
+        if isinstance(need, str):
+            cluster.must(need)
+        else:
+            need(cluster)
+    controller = cluster.controller()
+    cluster.variables["OTHER"] = str(next(node for node in VOTERS if node != controller))
+    partitions = [f"{one['topic']}/{one['partition']}" for one in cluster.ask("partition list") if controller in one["isr"]]
+    if partitions:
+        cluster.must(f"partition elect {' '.join(partitions)} --to {controller}")
+    return controller
+
+
+def play(cluster: Cluster, cases: list[Case]) -> tuple[list[Case], list[str]]:
+    """Returns the cases that have reached the step, and the findings."""
+    controller, trap = prepare(cluster, cases), cluster.trap
+    first = int(cluster.variables["OTHER"]) if trap.moment is Moment.RELAYED else controller
+    processes = []
+    for number, case in enumerate(cases):
+        with trap.lock:
+            processes.append(cluster.spawn(case.line, f"case{number}", first))
+            trap.commands.append(Command(processes[-1].pid))
+    pairs = list(zip(trap.commands, processes, strict=True))
+    cluster.expect(lambda: all(command.held_at or process.poll() is not None for command, process in pairs), "all are held or have ended")
+    reached = [case for case, command in zip(cases, trap.commands, strict=True) if command.held_at]
+    if reached:
+        cluster.kill(controller)
+        trap.sprung.set()
+        cluster.expect(lambda: cluster.controller() != controller, "another broker is the controller")
+        cluster.start(controller)
+    trap.sprung.set()
+    findings = []
+    for number, (case, (command, process)) in enumerate(zip(cases, pairs, strict=True)):
+        if wrong := judge(cluster, case, process.wait(cluster.patience), cluster.read(f"case{number}")):
+            findings.append(f"`{case.line}`, held at {command.held_at or 'nothing'}, {' '.join(wrong.split())[:600]}")
+    return reached, findings
+
+
+def run_series(setup: Setup, name: str) -> int:
+    """Each round has a new cluster. A case leaves the series when it has no further step."""
+    scene, moment, *only = name.split("/")
+    cases, status = SCENES[scene], 0
+    for step in map(int, only) if only else count(1):
+        title, trap = f"{scene}/{moment}/{step}", Trap(Moment(moment), step)
+        # In memory, so that a disk that stalls elects no controller.
+        with tempfile.TemporaryDirectory(prefix="highwater-verbs-", dir="/dev/shm") as root, ExitStack() as cleanup:
+            cleanup.callback(trap.sprung.set)
+            try:
+                cases, findings = play(Cluster(setup.binary, Path(root), trap, setup.patience, cleanup), cases)
+                if step == 1 and not cases:
+                    raise Refused("no command was held")
+            except (Refused, OSError, subprocess.SubprocessError) as error:
+                print(f"{title:<26} COULD NOT RUN: {error}", flush=True)
+                return 2
+        print(f"{title:<26} {'FAILED' if findings else 'passed'}  commands held: {len(cases)}", *findings, sep="\n    ", flush=True)
+        status = max(status, int(bool(findings)))
+        if not cases:
+            break
+    return status
+
+
+def part(number: int) -> list[str]:
+    scenes, turn = list(SCENES), number // len(SCENES)
+    return [
+        f"{scenes[(number + 3 * at) % len(scenes)]}/{moment.value}/{turn % STEPS_IN_PARTS[moment] + 1}" for at, moment in enumerate(Moment)
+    ]
+
+
+def named(pattern: str) -> list[str]:
+    if step := re.fullmatch(r"(.*)/([1-9]\d*)", pattern):
+        return [f"{name}/{step[2]}" for name in SERIES if fnmatchcase(name, step[1])]
+    return [name for name in SERIES if pattern == "all" or fnmatchcase(name, pattern)]
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog=".ci/verbs", description=__doc__)
+    parser.add_argument("names", nargs="*", metavar="ROUND", help="all, or names of rounds, in which * stands for any text")
+    parser.add_argument("--binary", type=Path, required=True, help="the build of highwater to test")
+    parser.add_argument("--part", type=int, default=0, help="the number of the part that runs if no round is named")
+    parser.add_argument("--jobs", type=int, default=6, help="the clusters that run side by side")
+    parser.add_argument("--patience", type=float, default=90, help="the seconds to wait for a cluster or a command")
+    parser.add_argument("--list", action="store_true", help="print the names, and run nothing")
+    arguments = parser.parse_args()
+    if arguments.jobs < 1:
+        parser.error("--jobs must be at least 1")
+    for pattern in arguments.names:
+        if not named(pattern):
+            parser.error(f"no round matches {pattern}; `all --list` shows their names")
+    names = list(dict.fromkeys(name for pattern in arguments.names for name in named(pattern))) or part(arguments.part)
+    if arguments.list:
+        print("\n".join(names))
+        return 0
+    setup = Setup(arguments.binary.resolve(), arguments.patience)
+    if wrong := misclassified(setup.binary):
+        print("tests/sweep/verb_cases.py is out of date:", *wrong, sep="\n    ")
+        return 1
+    with ProcessPoolExecutor(arguments.jobs, initializer=enter_worker) as workers:
+        return max(workers.map(partial(run_series, setup), names))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
