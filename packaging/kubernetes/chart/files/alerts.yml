@@ -282,6 +282,18 @@ groups:
           remedy: "Reduce `retention.ms` or `retention.bytes`, enlarge the disk, or add brokers. The finding can outlast its cause by up to an hour."
           command: "highwater node list"
           documentation: "docs/operating/FAILURES.md#disk-full"
+      - alert: HighwaterDisksCrowded
+        expr: "highwater_disks_stuck > 0"
+        for: 15m
+        labels:
+          severity: warning
+          code: disks-crowded
+        annotations:
+          summary: "Replicas cannot leave a filling disk{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          description: "A disk is fuller than `balance.disk.percent`, and no other broker can take any of its replicas: they are too full themselves, have these partitions already, or are in the wrong racks."
+          remedy: "Free space, enlarge the disks, or add brokers. With racks, add them to the rack of the full disk."
+          command: "highwater node list"
+          documentation: "docs/operating/DISKS.md#when-nothing-can-move"
       - alert: HighwaterReplicaOffline
         expr: "highwater_partitions_offline > 0"
         for: 5m
@@ -379,7 +391,7 @@ groups:
           code: file-limit
         annotations:
           summary: "A broker is short of file descriptors{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
-          description: "The limit is below 8,192, or more than 80% of it is used. The broker accepts fewer connections, and may fail to create segments."
+          description: "The limit is below 8,192, or more than 80% of it is used. The broker accepts fewer connections, and partitions beyond an eighth of the limit open their file for each write."
           remedy: "Raise the hard limit (`ulimit -Hn`, or `LimitNOFILE` with systemd) to 65536 or more, and restart the broker."
           documentation: "docs/operating/OPERATIONS.md#limits-for-clients"
       - alert: HighwaterConnectionsRefused
@@ -393,6 +405,29 @@ groups:
           description: "There are more connections than `network.connections.max`, or too many from one address."
           remedy: "Find the client that opens them, or raise `network.connections.max` or `network.connections.per.ip.max`. `GET /v1/limits` shows the limits in force."
           documentation: "docs/operating/OPERATIONS.md#limits-for-clients"
+      - alert: HighwaterResourceShort
+        expr: "highwater_resource_used{resource!=\"descriptors\"} >= 0.9 * highwater_resource_limit or highwater_replicas_waiting > 0"
+        for: 5m
+        labels:
+          severity: warning
+          code: resource-short
+        annotations:
+          summary: "A broker is running out of a resource{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          description: "It uses 90% of the threads, mappings, inodes, memory or address space that it may have, or new replicas wait for inodes, disk space or file descriptors. No records are lost, and what waits goes on when there is enough again."
+          remedy: "Raise the limit: `TasksMax` or `ulimit -u` for threads, `vm.max_map_count` for mappings, that of the container for memory, `ulimit -v` for address space. For inodes, enlarge the file system, or delete topics with many partitions or tiny segments. The broker's log says what new replicas wait for."
+          documentation: "docs/reference/LIMITS.md#when-a-resource-runs-out"
+      - alert: HighwaterQuotaReached
+        expr: "rate(highwater_quota_delayed_requests_total[5m]) > 0 or rate(highwater_quota_refused_connections_total[5m]) > 0"
+        for: 10m
+        labels:
+          severity: info
+          code: quota-reached
+        annotations:
+          summary: "Clients have reached a quota{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          description: "A quota slows clients down, or refuses their connections. Other clients are not affected."
+          remedy: "The broker's log names the clients. If they need more, raise their quota."
+          command: "highwater quota list"
+          documentation: "docs/reference/QUOTAS.md#rates"
       - alert: HighwaterOverloaded
         expr: "highwater_admission_waiting > 0"
         for: 10m
@@ -449,7 +484,7 @@ groups:
           command: "highwater group list --state empty"
           documentation: "docs/operating/TOPICS.md#consumer-groups"
       - alert: HighwaterGroupStuck
-        expr: "max by (job, group, topic) (highwater_group_lag_seconds > 300 and delta(highwater_group_lag_seconds[5m]) > 280 unless highwater_group_lag_seconds - on (job, instance, group) group_left () highwater_group_idle_seconds <= 300)"
+        expr: "max by (job, group, topic) (highwater_group_lag_seconds > 300 and delta(highwater_group_lag_seconds[5m]) > 280 unless highwater_group_lag_seconds - on (job, instance, group) group_left () highwater_group_idle_seconds <= 300) unless on (job, group, topic) highwater_group_topic_left"
         for: 2m
         labels:
           severity: warning
@@ -457,11 +492,11 @@ groups:
         annotations:
           summary: "A group is stuck{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "A group is in use, but has not moved in a partition for 5 minutes while records wait."
-          remedy: "Look at the member that owns the partition: it hangs, fails on one record, or does not commit. An open transaction also holds back readers of committed records."
+          remedy: "Look at the member that owns the partition: it hangs, fails on one record, or does not commit. An open transaction also holds back readers of committed records. If consumers that assign partitions themselves have given up the topic, use `highwater group forget NAME --topic TOPIC`."
           command: "highwater group list"
           documentation: "docs/operating/TOPICS.md#consumer-groups"
       - alert: HighwaterGroupBehind
-        expr: "max by (job, group, topic) (highwater_group_lag_seconds > 900 unless highwater_group_lag_seconds - on (job, instance, group) group_left () highwater_group_idle_seconds <= 900)"
+        expr: "max by (job, group, topic) (highwater_group_lag_seconds > 900 unless highwater_group_lag_seconds - on (job, instance, group) group_left () highwater_group_idle_seconds <= 900) unless on (job, group, topic) highwater_group_topic_left"
         for: 15m
         labels:
           severity: info
