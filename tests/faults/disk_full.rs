@@ -130,9 +130,7 @@ fn a_topic_with_replicated_durability_survives_a_full_disk() {
 #[test]
 fn a_broker_starts_on_a_full_disk() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(_disk) = SmallDisk::mount(dir.path(), 48) else {
-        return;
-    };
+    let _disk = SmallDisk::require(dir.path(), 48);
     let settings = ["storage.min.free.bytes=0", "segment.bytes=8MiB"];
     // Removing this file makes room for a segment, however little space was left.
     let filler = dir.path().join("filler");

@@ -185,9 +185,7 @@ async fn a_segment_that_cannot_be_mapped_holds_up_only_its_own_producer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_for_which_there_are_too_few_inodes_waits_and_leaves_the_rest_to_others() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(_disk) = SmallDisk::mount(dir.path(), 8192) else {
-        return;
-    };
+    let _disk = SmallDisk::require(dir.path(), 8192);
     let remount = format!("mount {} -o remount,nr_inodes", dir.path().display());
     shell(&format!("{remount}=700")).await.ok();
     let scene = Scene::start(dir.path(), "exec", &[]).await;

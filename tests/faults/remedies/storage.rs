@@ -50,9 +50,7 @@ fn free_bytes(survey: &Survey) -> Option<u64> {
 async fn doctor_reports_a_filling_disk_and_low_disk_space_until_space_is_freed() {
     const RESERVE: u64 = 64 * MIB;
     let dir = tempfile::tempdir().unwrap();
-    let Some(_disk) = SmallDisk::mount(dir.path(), 160) else {
-        return;
-    };
+    let _disk = SmallDisk::require(dir.path(), 160);
     let (broker, patient) = Patient::start(|config| {
         config.data_dir = dir.path().join("data");
         config.storage.min_free_bytes = RESERVE;
@@ -91,11 +89,9 @@ async fn doctor_reports_a_filling_disk_and_low_disk_space_until_space_is_freed()
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_reports_a_filling_disk_whose_replicas_cannot_move_until_space_is_freed() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(_disk) = SmallDisk::mount(dir.path(), 160) else {
-        return;
-    };
+    let _disk = SmallDisk::require(dir.path(), 160);
     let other = tempfile::tempdir().unwrap();
-    let _other_disk = SmallDisk::mount(other.path(), 160).unwrap();
+    let _other_disk = SmallDisk::require(other.path(), 160);
     let (_cluster, patient) = Patient::cluster(2, |index, config| {
         config.data_dir = [&dir, &other][index].path().join("data");
         config.storage.min_free_bytes = 40 * MIB;

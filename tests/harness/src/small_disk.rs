@@ -10,6 +10,16 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
+    /// Like [`Self::mount`], for a test that can check nothing without the disk.
+    ///
+    /// # Panics
+    /// If this user may not mount.
+    #[must_use]
+    #[track_caller]
+    pub fn require(path: &Path, mib: u32) -> Self {
+        Self::mount(path, mib).expect("this test needs root, to mount a tmpfs")
+    }
+
     /// Mounts a tmpfs of `mib` MiB on a directory. Returns `None`, with a note, if this user may
     /// not mount. Then use a limit of the file size ([`crate::broker_process::file_limit`]).
     #[must_use]
