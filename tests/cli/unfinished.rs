@@ -246,4 +246,6 @@ async fn cluster_upgrade_fails_and_names_the_broker_that_still_runs_an_old_build
     let _new = new.await.unwrap();
     at.refuses("cluster upgrade -y", 2, "the new build on node 1");
     at.ok("cluster upgrade -y --to 1");
+    // The warning comes before the request, which the old broker makes fail.
+    at.refuses("cluster upgrade -y --to 11", 1, "balance.disk.percent");
 }
