@@ -1,6 +1,7 @@
 //! Brokers on small disks of their own: replicas leave a disk before it is full, and leaderships when it is.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use highwater_client::{Admin, ProducerRecord, TopicDescription};
@@ -30,28 +31,24 @@ struct Site {
 }
 
 impl Site {
-    /// `None` if this user may not mount.
-    async fn start(brokers: usize, settings: &[&'static str]) -> Option<Self> {
+    async fn start(brokers: usize, settings: &[&'static str]) -> Self {
         let mut disks = Vec::new();
         let cluster =
             ClusterProcess::start_prepared(brokers, &quick_but(settings), |_, dir: &Path| {
-                disks.extend(SmallDisk::mount(dir, DISK_MIB));
+                disks.push(SmallDisk::require(dir, DISK_MIB));
                 Vec::new()
             });
-        if disks.len() < brokers {
-            return None;
-        }
         let health = Health::of(cluster.seeds(), DEADLINE).await;
         let admin = health.client().admin();
         eventually("all disks are measured", || async {
             free_bytes(&admin).await.len() == brokers
         })
         .await;
-        Some(Self {
+        Self {
             _disks: disks,
             cluster,
             health,
-        })
+        }
     }
 }
 
@@ -132,9 +129,7 @@ async fn six_small_disks_with_uneven_partitions_fill_to_70_percent_without_disk_
         "cluster.session.timeout=3s",
         PATIENT_QUORUM,
     ];
-    let Some(site) = Site::start(6, &settings).await else {
-        return;
-    };
+    let site = Site::start(6, &settings).await;
     let admin = site.health.client().admin();
     admin
         .create_topic(new_topic("t", 24, 2, CONFIGS))
@@ -196,9 +191,7 @@ async fn a_full_broker_hands_its_leaderships_over_and_gets_them_back_with_space(
         "storage.min.free.bytes=64MiB",
         "leader.balance.interval=500ms",
     ];
-    let Some(site) = Site::start(3, &settings).await else {
-        return;
-    };
+    let site = Site::start(3, &settings).await;
     let health = &site.health;
     health.create("t", 1, CONFIGS).await;
     let preferred = health.led("t", 0).await.replicas[0];
@@ -220,6 +213,27 @@ async fn a_full_broker_hands_its_leaderships_over_and_gets_them_back_with_space(
         .send(ProducerRecord::new("t", "after"))
         .await
         .unwrap();
+
+    // The controller looks at the disks only now and then, so the first topics may come too early.
+    let admin = health.client().admin();
+    let tries = AtomicU32::new(0);
+    eventually("new partitions avoid the full disk", || async {
+        let name = format!("new{}", tries.fetch_add(1, Ordering::Relaxed));
+        admin
+            .create_topic(new_topic(&name, 3, 1, CONFIGS))
+            .await
+            .unwrap();
+        admin.add_partitions(&name, 6).await.unwrap();
+        let topic = health
+            .until(&name, "it has grown", |topic| topic.partitions.len() == 6)
+            .await;
+        admin.delete_topic(&name).await.unwrap();
+        topic
+            .partitions
+            .iter()
+            .all(|one| !one.replicas.contains(&preferred))
+    })
+    .await;
 
     std::fs::remove_file(filler).unwrap();
     health.until("t", "it leads again", leads).await;

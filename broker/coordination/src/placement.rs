@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use highwater_protocol::ids::NodeId;
+use highwater_protocol::limits::{PARTITIONS_PER_TOPIC_MAX, REPLICAS_PER_BROKER_MAX};
 
 use crate::cluster_image::ClusterImage;
 use crate::failure_domains::FailureDomains;
@@ -54,6 +55,39 @@ pub fn place(
         sets.push((first, set));
     }
     Some(spread.order(sets))
+}
+
+/// Places new partitions on the brokers whose disks are not `filling`.
+///
+/// Returns `None` if they are to be placed as usual: no disk is filling, or most are, so that a few brokers would get all the load;
+/// the other brokers cannot hold the replicas; or racks would be more crowded.
+#[must_use]
+pub fn place_beside_filling(
+    image: &ClusterImage,
+    filling: &[NodeId],
+    count: usize,
+    replicas: u16,
+) -> Option<Vec<Vec<NodeId>>> {
+    let all = candidates(image);
+    let mut others = all.clone();
+    others.retain(|node| !filling.contains(node));
+    let avoided = all.len() - others.len();
+    if avoided == 0 || avoided > others.len() || count > PARTITIONS_PER_TOPIC_MAX as usize {
+        return None;
+    }
+    let (loads, domains) = (NodeLoads::new(), FailureDomains::of(image));
+    let crowding = |set: &[NodeId]| -> usize {
+        let used = set.iter().filter_map(|node| domains.domain(*node));
+        used.map(|domain| domains.inside(domain, set)).sum()
+    };
+    let usual = place(image, &loads, &all, 1, replicas)?.pop()?;
+    let placed = place(image, &loads, &others, count, replicas)?;
+    let is_spread = placed.iter().all(|set| crowding(set) <= crowding(&usual));
+    let fits = others.iter().all(|node| {
+        let new = placed.iter().filter(|set| set.contains(node)).count();
+        image.held_by(*node).replicas as usize + new <= REPLICAS_PER_BROKER_MAX as usize
+    });
+    (is_spread && fits).then_some(placed)
 }
 
 /// The replicas and leaderships of each candidate, including those that a plan has given it so far.

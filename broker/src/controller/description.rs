@@ -175,6 +175,18 @@ impl ControllerRequest for BalanceRequest {
             BalanceAction::Cancel => {
                 let end = controller.change_by_policy(ActiveController::decide_end_of_balancing);
                 end.await?;
+                let left = controller
+                    .ask_copy(|policy, now| policy.moves_in_doubt(now))
+                    .await;
+                if let Some(first) = left.first() {
+                    let message = format!(
+                        "the balancing has ended, but moves of an earlier controller go on, because an operator may have begun \
+                         them ({} in all); `highwater balance status` lists them, and `highwater partition move --cancel {first}` \
+                         cancels the first",
+                        left.len()
+                    );
+                    return Err(refusal(ErrorCode::PreconditionFailed, message));
+                }
                 Ok(controller.moves_under_way().await)
             }
         }
@@ -240,6 +252,7 @@ impl Controller {
     }
 
     async fn run_balancing(&self) -> BalanceResponse {
+        when_free(&self.policy, ActiveController::resume_relief).await;
         let (response, plan) = self.ask_copy(ActiveController::plan_balancing).await;
         if !plan.moves.is_empty() {
             info!(moves = plan.moves.len(), "balancing on request");

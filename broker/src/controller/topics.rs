@@ -6,6 +6,7 @@ use highwater_config::{Durability, Tiered, TopicConfig};
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_coordination::controller::internal_topics::ISR_MIN_KEY;
 use highwater_coordination::controller::{self as decide, ControllerError, CreateTopic, Decision};
+use highwater_coordination::placement::place_beside_filling;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{MetadataVersion, NodeId, TopicId};
 use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
@@ -65,7 +66,7 @@ impl Controller {
                 replicas,
                 isr_min: settings.isr_min(&config, replicas),
                 configs: asked.configs.clone(),
-                assigned,
+                assigned: this.assign(image, assigned, partitions, replicas),
             };
             let decision = match &lost {
                 Some(lost) => decide::tier_recovery::recover_topic(image, &command, lost)?,
@@ -85,6 +86,21 @@ impl Controller {
             info!(topic = request.name, id = %created.id, partitions = created.partitions, replicas = created.replicas, "topic created");
         }
         Ok(created)
+    }
+
+    /// The replicas of new partitions: those of the request, or else some that avoid filling disks. Empty: they are placed as usual.
+    fn assign(
+        &self,
+        image: &ClusterImage,
+        requested: Vec<Vec<NodeId>>,
+        partitions: u32,
+        replicas: u16,
+    ) -> Vec<Vec<NodeId>> {
+        if !requested.is_empty() {
+            return requested;
+        }
+        let filling = self.policy.lock().filling_brokers();
+        place_beside_filling(image, &filling, partitions as usize, replicas).unwrap_or_default()
     }
 
     fn check_store(
@@ -141,10 +157,14 @@ impl Controller {
         let (asked, this) = (request.clone(), Arc::clone(self));
         self.change(move |situation| {
             let (name, total) = (&asked.name, asked.total);
-            let decision = decide::add_partitions(situation.image, name, total, &asked.assigned)?;
-            if !validate_only && let Ok(topic) = known(situation.image, name) {
+            let (added, replicas) = known(situation.image, name).map_or((0, 0), |topic| {
                 let added = number((total as usize).saturating_sub(topic.partitions.len()));
-                this.limit_creation_rate(added, topic.replication_factor(), situation.now_ms)?;
+                (added, topic.replication_factor())
+            });
+            let assigned = this.assign(situation.image, asked.assigned.clone(), added, replicas);
+            let decision = decide::add_partitions(situation.image, name, total, &assigned)?;
+            if !validate_only {
+                this.limit_creation_rate(added, replicas, situation.now_ms)?;
             }
             Ok(validated(decision, validate_only))
         })

@@ -268,7 +268,8 @@ impl Admin {
     /// Gives up every move that balancing began, unless its partition needs the new replicas. Returns the moves that go on.
     ///
     /// # Errors
-    /// [`AdminError`]; see its `may_have_committed` if there was no response.
+    /// [`AdminError`]; see its `may_have_committed` if there was no response. `PreconditionFailed` means that the balancing has ended,
+    /// but moves of an earlier controller go on that may have been a part of it.
     ///
     /// # Cancel safety
     /// Dropping the future discards the response; moves may be given up nevertheless.
@@ -278,7 +279,15 @@ impl Admin {
             status => status?.moves,
         };
         begun.retain(|one| one.reason == m::MoveReason::Balance);
-        let status = self.balance(BalanceAction::Cancel).await?;
+        let (status, is_in_doubt) = match self.balance(BalanceAction::Cancel).await {
+            Err(error)
+                if !begun.is_empty()
+                    && error.broker_code() == Some(ErrorCode::PreconditionFailed) =>
+            {
+                (self.balance_status().await?, true)
+            }
+            status => (status?, false),
+        };
         // A controller that has taken over meanwhile can only guess who began a move, so the others are named.
         let mut left = Vec::new();
         for one in begun {
@@ -294,11 +303,12 @@ impl Admin {
                 });
             }
         }
-        if left.is_empty() {
+        if !left.is_empty() {
+            self.move_replicas(left).await?;
+        } else if !is_in_doubt {
             return Ok(status);
         }
-        self.move_replicas(left).await?;
-        self.balance_status().await
+        self.balance(BalanceAction::Cancel).await
     }
 
     async fn balance(&self, action: BalanceAction) -> Result<BalanceStatus, AdminError> {

@@ -186,6 +186,11 @@ async fn cancel(session: &Session) -> Outcome {
     begun.retain(|one| one.reason == MoveReason::Balance);
     let status = admin.cancel_balance().await?;
     print(&status, UNDER_WAY, session.json)?;
+    if !session.json {
+        output::note(
+            "no move off a filling disk begins for 10 minutes, unless you run `highwater balance run` or the controller changes",
+        );
+    }
     let is_same = |a: &PlannedMove, b: &PlannedMove| a.name() == b.name() && a.to == b.to;
     let goes_on = |now: &&PlannedMove| begun.iter().any(|one| is_same(one, now));
     match status.moves.iter().filter(goes_on).count() {

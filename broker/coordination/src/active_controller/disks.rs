@@ -22,7 +22,7 @@ use crate::reassignment::{LeaderTarget, partitions_of};
 /// An older report does not count, in ms. Brokers report at least every 10 s.
 pub(super) const REPORT_AGE_MS_MAX: u64 = 30_000;
 
-/// For this long after an operator has cancelled a move off a disk, no such move begins, in ms.
+/// For this long after an operator has cancelled the balancing or a move off a disk, no such move begins, in ms.
 pub(super) const CANCELLED_MS: u64 = 600_000;
 
 /// The disks are looked at this often per session: once a second by default.
@@ -58,8 +58,12 @@ impl DiskMemory {
     /// An operator has cancelled this move. If it relieves a disk, the next look must not begin it again.
     pub(super) fn on_cancelled(&mut self, topic: TopicId, partition: PartitionId) {
         if self.begun.remove(&(topic, partition)) {
-            self.paused_until_ms = self.looked_at_ms.saturating_add(CANCELLED_MS);
+            self.pause(self.looked_at_ms);
         }
+    }
+
+    pub(super) fn pause(&mut self, now_ms: u64) {
+        self.paused_until_ms = now_ms.saturating_add(CANCELLED_MS);
     }
 }
 
@@ -107,6 +111,30 @@ impl ActiveController {
     #[must_use]
     pub fn disks_stuck(&self) -> usize {
         self.memory.disks.stuck.len()
+    }
+
+    /// The brokers that [`Self::disks_filling`] counts.
+    #[must_use]
+    pub fn filling_brokers(&self) -> Vec<NodeId> {
+        self.memory.disks.filling_since_ms.keys().copied().collect()
+    }
+
+    /// Ends the pause that follows an operator's cancellation.
+    pub fn resume_relief(&mut self) {
+        self.memory.disks.paused_until_ms = 0;
+    }
+
+    /// A balancing may take hours. Drops its moves to disks that have passed the threshold since it was planned.
+    pub(super) fn spare_filling_disks(&mut self) {
+        let filling = self.filling_brokers();
+        if !filling.is_empty()
+            && let Some(plan) = &mut self.memory.balancing
+        {
+            Arc::make_mut(plan).moves.retain(|one| {
+                let mut target = one.target.replicas.iter();
+                target.all(|node| one.from.contains(node) || !filling.contains(node))
+            });
+        }
     }
 
     /// The loads for balancing, which must not bring back what has just been moved off a disk.

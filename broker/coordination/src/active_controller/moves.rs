@@ -127,6 +127,7 @@ impl ActiveController {
         events: &mut Vec<Event>,
     ) -> Vec<MetadataRecord> {
         self.plan_for_added(now, events);
+        self.spare_filling_disks();
         let is_held = self.safe_mode_reason().is_some();
         let Some(plan) = self.memory.balancing.as_ref().filter(|_| !is_held) else {
             return Vec::new();
@@ -164,7 +165,9 @@ impl ActiveController {
         }
         let disk_percent_max = self.settings.healing.disk_percent_max;
         let plan = plan_balance(now.image, &self.loads_for_balancing(now), disk_percent_max);
-        if !plan.moves.is_empty() {
+        // A broker that stays empty, as with a full disk, must not keep the others balancing unasked.
+        let mut takers = plan.moves.iter().flat_map(|one| &one.target.replicas);
+        if takers.any(|node| added.contains(node)) {
             let moves = plan.moves.len();
             events.push(Event::BalancingBegun { added, moves });
             self.memory.balancing = Some(Arc::new(plan));
@@ -303,13 +306,32 @@ impl ActiveController {
                 return true;
             }
             self.memory.disks.on_cancelled(*topic, *partition);
-            // A move that has just ended needs no cancelling.
-            if let Ok(cancelled) = cancel_move(now.image, *topic, *partition) {
-                records.extend(cancelled.records);
-            }
+            // The move may just have ended, or its partition may need the new replicas.
+            let Ok(cancelled) = cancel_move(now.image, *topic, *partition) else {
+                return true;
+            };
+            records.extend(cancelled.records);
             false
         });
+        // Also if nothing was cancelled: the request may come between two moves, or be repeated for a new controller.
+        self.memory.disks.pause(now.now_ms);
         Ok(Decision { records, reply: () })
+    }
+
+    /// The moves of an earlier controller that may be an operator's or swaps of a balancing, each as `TOPIC/N`.
+    #[must_use]
+    pub fn moves_in_doubt(&self, now: &Situation<'_>) -> Vec<String> {
+        let begun = &self.memory.begun;
+        let mut moves = under_way(now.image, begun);
+        moves.retain(|one| {
+            one.reason == MoveReason::Operator
+                && one.from.len() == one.to.len()
+                && !begun.contains_key(&(one.topic_id, one.partition))
+        });
+        let names = moves
+            .iter()
+            .map(|one| format!("{}/{}", one.topic, one.partition));
+        names.collect()
     }
 }
 

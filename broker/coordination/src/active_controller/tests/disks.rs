@@ -296,3 +296,63 @@ fn a_full_broker_hands_over_to_an_in_sync_replica_with_space_and_leads_again_whe
     site.pass(SESSION);
     assert_eq!(site.leader(), 1);
 }
+
+#[test]
+fn a_cancellation_that_is_repeated_for_a_new_controller_pauses_it_until_the_operator_resumes() {
+    let mut site = Site::moving();
+    let decision = site.bed.ask(ActiveController::decide_end_of_balancing);
+    site.bed.cluster.apply(decision);
+    (site.bed.term, site.bed.idle_since_ms) = (Some(2), None);
+    site.pass(TICK);
+    let decision = site.bed.ask(ActiveController::decide_end_of_balancing);
+    site.bed.cluster.apply(decision);
+    assert_eq!(moves_in(&site.pass(5 * SESSION)), 0);
+    site.bed.policy.resume_relief();
+    assert_eq!(moves_in(&site.pass(SESSION)), 1);
+}
+
+#[test]
+fn a_controller_names_the_inherited_moves_that_may_be_swaps() {
+    let mut site = Site::with_topic(&[1], Some(80));
+    let bed = &mut site.bed;
+    bed.cluster.topic("grows", &[3], 1);
+    bed.cluster.move_to("grows", &[3, 4]);
+    bed.cluster.move_to("t", &[2]);
+    assert_eq!(bed.ask(|policy, now| policy.moves_in_doubt(now)), ["t/0"]);
+    let id = bed.cluster.id("t");
+    bed.policy
+        .move_begun(id, PartitionId::ZERO, Some(MoveReason::Operator));
+    assert!(bed.ask(|policy, now| policy.moves_in_doubt(now)).is_empty());
+}
+
+/// Broker 1 has three small replicas, broker 2 has one, and any other has none.
+fn uneven_site(brokers: u32) -> Site {
+    let mut site = Site::new(brokers, Some(80));
+    for (name, id) in [("a", 1), ("b", 1), ("c", 1), ("d", 2)] {
+        site.bed.cluster.topic(name, &[id], 1);
+        site.sizes.insert(name.to_owned(), MIB);
+    }
+    site
+}
+
+#[test]
+fn an_empty_broker_without_room_starts_no_balancing_among_the_others() {
+    let mut site = uneven_site(3);
+    site.bed.policy.settings.balance_on_add = true;
+    site.fill(3, 900);
+    assert_eq!(moves_in(&site.pass(4 * SESSION)), 0);
+    site.fill(3, 0);
+    assert!(moves_in(&site.pass(2 * SESSION)) > 0);
+}
+
+#[test]
+fn a_balancing_drops_its_moves_to_a_disk_that_has_filled_since_the_plan() {
+    let mut site = uneven_site(2);
+    site.pass(2 * SESSION);
+    let (_, plan) = site.bed.ask(ActiveController::plan_balancing);
+    assert!(!plan.moves.is_empty());
+    site.fill(2, 900);
+    site.pass(3 * TICK);
+    site.bed.policy.run_balancing(plan);
+    assert_eq!(site.pass(TICK), [Event::BalancingDone]);
+}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use highwater_coordination::balance::plan_balance;
 use highwater_coordination::disk_relief::{Disks, ReliefPlan};
 use highwater_coordination::healing::HealingSettings;
+use highwater_coordination::placement::place_beside_filling;
 use highwater_protocol::ids::PartitionId;
 use highwater_protocol::messages::{DiskReport, ReplicaSize};
 use proptest::prelude::*;
@@ -213,4 +214,18 @@ proptest! {
             prop_assert!(cluster.is_spread(&partition.replicas));
         }
     }
+}
+
+#[test]
+fn new_partitions_avoid_filling_disks_unless_that_crowds_racks_or_a_few_brokers() {
+    let cluster = Cluster::of(&[Some("a"), Some("a"), Some("b"), Some("c")]);
+    let place = |filling: &[u32], replicas: u16| {
+        place_beside_filling(&cluster.image, &nodes(filling), 8, replicas)
+    };
+    let placed = place(&[1], 3).unwrap();
+    assert_eq!(placed.len(), 8);
+    assert!(placed.iter().all(|set| !set.contains(&node(1))));
+    assert_eq!(place(&[1], 4), None, "too few brokers are left");
+    assert_eq!(place(&[4], 3), None, "two replicas would share a rack");
+    assert_eq!(place(&[1, 2, 3], 1), None, "most disks are filling");
 }
