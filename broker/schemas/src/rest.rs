@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use highwater_protocol::reserved_json::has_reserved_key;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use crate::SchemaType;
 
@@ -58,10 +59,19 @@ pub struct Entry {
     pub schema: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deleted: Option<bool>,
-    #[serde(skip_serializing_if = "Value::is_null")]
+    #[serde(skip_serializing_if = "Value::is_null", deserialize_with = "guarded")]
     pub metadata: Value,
-    #[serde(skip_serializing_if = "Value::is_null")]
+    #[serde(skip_serializing_if = "Value::is_null", deserialize_with = "guarded")]
     pub rule_set: Value,
+}
+
+/// Reads a field that takes any JSON. A backup cannot be checked as a whole, because the names of groups are keys in it.
+fn guarded<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Value, D::Error> {
+    let json = Box::<RawValue>::deserialize(deserializer)?;
+    if has_reserved_key(json.get().as_bytes()) {
+        return Err(D::Error::custom("a schema's version has a reserved key"));
+    }
+    serde_json::from_str(json.get()).map_err(D::Error::custom)
 }
 
 impl Entry {
@@ -121,7 +131,8 @@ pub trait Api: Sync {
                     format!("the registry answers {method} {target} with {what}"),
                 )
             };
-            if has_reserved_key(&body) {
+            // The state has subjects as keys, and one user's subject must not make it unreadable. It is never read as a `Value`.
+            if target != STATE && has_reserved_key(&body) {
                 return Err(odd(502, "a reserved key".to_owned()));
             }
             match status {

@@ -9,8 +9,9 @@ mod reading;
 mod settings;
 
 use highwater_protocol::schema_record::{SCHEMA_ID_MAX, SCHEMA_IDS_SKIPPED};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 pub use self::copying::{Copied, CopyOptions, copy};
 pub use self::left_behind::{Item, LeftBehind};
@@ -142,5 +143,47 @@ async fn raise(api: &impl Api, dump: &Dump, skipped: u32) -> Result<(), Failure>
 
 async fn raise_to(api: &impl Api, next_id: u32) -> Result<(), Failure> {
     let body = json!({"nextId": next_id.min(SCHEMA_ID_MAX)});
-    api.call::<Value>("PUT", STATE, body).await.map(drop)
+    api.call::<IgnoredAny>("PUT", STATE, body).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Poll, Waker};
+
+    use bytes::Bytes;
+    use serde_json::Value;
+
+    use super::*;
+
+    struct Answering(&'static str);
+
+    impl Api for Answering {
+        async fn send(&self, _: &str, _: &str, _: Bytes) -> Result<(u16, Bytes), Failure> {
+            Ok((200, Bytes::from(self.0)))
+        }
+    }
+
+    #[test]
+    fn a_subject_with_the_name_of_the_reserved_json_key_leaves_the_state_readable() {
+        let api = Answering(r#"{"normalize": {"$serde_json::private::RawValue": true}}"#);
+        let asking = pin!(api.get::<State>(STATE));
+        let answer = asking.poll(&mut Context::from_waker(Waker::noop()));
+        assert!(matches!(answer, Poll::Ready(Ok(state)) if state.normalize.len() == 1));
+    }
+
+    #[test]
+    fn a_dump_may_have_the_reserved_json_key_only_as_a_name() {
+        let key = "$serde_json::private::RawValue";
+        let read = |version: Value| {
+            let dump = json!({"state": {"normalize": {key: true}}, "versions": [version]});
+            serde_json::from_str::<Dump>(&dump.to_string())
+        };
+        for field in ["metadata", "ruleSet"] {
+            let error = read(json!({field: [{key: "1"}]})).unwrap_err();
+            assert!(error.to_string().contains("reserved key"), "{error}");
+        }
+        let dump = read(json!({"metadata": {"a": 1}, "ruleSet": null})).unwrap();
+        assert_eq!(dump.versions[0].metadata, json!({"a": 1}));
+    }
 }

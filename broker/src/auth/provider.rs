@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use highwater_config::OidcConfig;
 use highwater_protocol::ids::Timestamp;
+use highwater_protocol::reserved_json::has_reserved_key;
 use highwater_protocol::text;
 use highwater_security::jwt::{self, Claims, Expected, KeySet, TokenError};
 use tracing::{info, warn};
@@ -182,7 +183,11 @@ async fn read_file(path: PathBuf) -> io::Result<Vec<u8>> {
 
 /// The keys in a document, or the reason why it is not a set of keys.
 fn parse(json: &[u8]) -> io::Result<KeySet> {
-    let document: serde_json::Value = serde_json::from_str(&text::decode(json)?)?;
+    let decoded = text::decode(json)?;
+    if has_reserved_key(decoded.as_bytes()) {
+        return Err(Error::other("its JSON has a reserved key"));
+    }
+    let document: serde_json::Value = serde_json::from_str(&decoded)?;
     if let Some(address) = document["jwks_uri"].as_str() {
         return Err(Error::other(format!(
             "it is the provider's discovery document; the keys are at {address:?}"
@@ -215,6 +220,7 @@ mod tests {
             ("{\n\"keys\": [,]}", "line 2"),
             (r#"{"jwks_uri": "https://idp/certs"}"#, "https://idp/certs"),
             ("[]", "not a JSON Web Key Set"),
+            (r#"{"$serde_json::private::RawValue": "1"}"#, "reserved key"),
         ] {
             let error = parse(document.as_bytes()).unwrap_err();
             assert!(error.to_string().contains(words), "{error}");

@@ -1,5 +1,6 @@
 //! The public keys of an identity provider: a JSON Web Key Set (RFC 7517).
 
+use highwater_protocol::reserved_json::has_reserved_key;
 use highwater_protocol::text::decode as decode_text;
 use ring::signature::{
     self as algorithms, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey,
@@ -63,6 +64,9 @@ impl KeySet {
     /// [`KeySetError`] if the document is not a set.
     pub fn parse_allowing_empty(json: &[u8]) -> Result<Self, KeySetError> {
         let json = decode_text(json).map_err(|_| KeySetError)?;
+        if has_reserved_key(json.as_bytes()) {
+            return Err(KeySetError);
+        }
         let document: Value = serde_json::from_str(&json).map_err(|_| KeySetError)?;
         let listed = document["keys"].as_array().ok_or(KeySetError)?;
         let objects = listed.iter().filter_map(Value::as_object);

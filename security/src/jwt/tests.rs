@@ -185,3 +185,13 @@ fn jwt_verification_uses_signing_keys_but_not_encryption_keys_from_a_large_jwks(
         assert_eq!(checked.map(|_| ()), expected);
     }
 }
+
+#[test]
+fn a_key_set_with_the_reserved_json_key_is_refused_in_utf_8_and_utf_16() {
+    let json = r#"{"keys": {"$serde_json::private::RawValue": "[]"}}"#;
+    let marked = format!("\u{feff}{json}");
+    let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for document in [json.as_bytes(), wide.as_slice()] {
+        assert_eq!(KeySet::parse_allowing_empty(document), Err(KeySetError));
+    }
+}
