@@ -1,6 +1,7 @@
 //! Produce over HTTP, with the routes of Confluent's REST Proxy.
 //!
 //! ```text
+//! crowd.rs      the connections of each address
 //! route.rs      the path and the content type
 //! session.rs    the caller's quotas; the body, within the clients' memory budget
 //! v2.rs, v3.rs  the JSON, whose keys and values (data.rs) stay slices of the body
@@ -13,6 +14,7 @@
 
 mod batches;
 mod codes;
+mod crowd;
 mod data;
 mod delivery;
 mod list;
@@ -21,7 +23,7 @@ mod session;
 mod v2;
 mod v3;
 
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -31,6 +33,7 @@ use axum::http::{Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_protocol::ids::TopicName;
+use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::{AclOperation, ResourceKind};
 use highwater_protocol::metadata_version::OPERATIONS;
 use highwater_schemas::rest::Failure;
@@ -39,6 +42,7 @@ use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 
 use self::batches::Batcher;
+pub(crate) use self::crowd::Crowd;
 use self::delivery::Delivery;
 use self::route::{Route, Version};
 pub(super) use self::session::Session;
@@ -48,7 +52,7 @@ use crate::access::Rights;
 use crate::auth::caller::Origin;
 use crate::cluster::peers::Peers;
 use crate::mutant::internal::{Mutant, is_on};
-use crate::resources::admission::{Reservation, Share};
+use crate::resources::admission::{Budget, Reservation, Share};
 use crate::shared::Shared;
 
 /// The name of these requests in the audit log and in the metrics of refusals.
@@ -60,12 +64,9 @@ const NEW_TOPIC_WAIT: Duration = Duration::from_millis(500);
 pub(crate) struct Gateway {
     backend: Arc<Backend>,
     hosts: AllowedHosts,
-    connections_max: usize,
-    /// Includes those that wait for a slot.
-    connections: AtomicUsize,
+    crowd: Arc<Crowd>,
     requests: AtomicU32,
-    /// All requests together have the share of one address, so the other protocols keep memory.
-    memory: OnceLock<Share>,
+    memory: OnceLock<(Budget, Share)>,
     links: OnceLock<Arc<Peers>>,
 }
 
@@ -94,16 +95,22 @@ impl AsRef<[u8]> for Reply {
 }
 
 impl Gateway {
-    pub(crate) fn new(backend: Arc<Backend>, hosts: AllowedHosts, connections_max: usize) -> Self {
+    pub(crate) fn new(backend: Arc<Backend>, hosts: AllowedHosts, crowd: Crowd) -> Self {
         Self {
             backend,
             hosts,
-            connections_max,
-            connections: AtomicUsize::new(0),
+            crowd: Arc::new(crowd),
             requests: AtomicU32::new(0),
             memory: OnceLock::new(),
             links: OnceLock::new(),
         }
+    }
+
+    /// All requests together have the share of one address and an overdraft of their own, so the other protocols keep memory.
+    fn memory(&self, shared: &Shared) -> &(Budget, Share) {
+        let clients = &shared.budgets.clients;
+        self.memory
+            .get_or_init(|| (clients.with_own_overdraft(), clients.share()))
     }
 }
 
@@ -122,7 +129,7 @@ pub(super) async fn serve(
         Err(failure) => Err(failure),
     };
     // Strangers keep no slot, and producers take turns while there are more of them than slots.
-    let is_crowded = gateway.connections.load(Ordering::Relaxed) > gateway.connections_max;
+    let is_crowded = session.member.is_crowded();
     let close = (answered.is_err() || is_crowded).then_some([(header::CONNECTION, "close")]);
     let reply = answered.unwrap_or_else(|failure| {
         applications::discard(body);
@@ -164,17 +171,19 @@ async fn answer(
 
     let turn = gateway.requests.fetch_add(1, Ordering::Relaxed);
     let mut batcher = Batcher::new(&shared, &topic, turn, text.len());
+    // Editors on Windows put a byte order mark before the text of a file.
+    let json = text.trim_start_matches('\u{feff}');
     let single = match version {
         Version::V2 { format, partition } => {
-            v2::read(&text, format, partition, &mut batcher)?;
+            v2::read(json, format, partition, &mut batcher)?;
             None
         }
-        Version::V3 => Some(v3::read(&text, &mut batcher)?),
+        Version::V3 => Some(v3::read(json, &mut batcher)?),
     };
     drop(text);
     let batches = batcher.finish();
     // Before the append, after which the response must not fail.
-    let budget = &shared.budgets.clients;
+    let (budget, _) = gateway.memory(&shared);
     before(deadline, budget.reserve(&mut memory, batches.memory())).await?;
 
     let delivery = Delivery {
@@ -229,6 +238,10 @@ async fn writable_topic(
         let rights = Rights::of(shared, origin, API);
         let checked = rights.check(AclOperation::Write, (ResourceKind::Topic, name));
         checked.map_err(|refusal| codes::failure(&refusal))?;
+    }
+    if is_internal(name) {
+        let message = format!("topic {name} is internal, so only the brokers write to it");
+        return Err(Failure::new(codes::INVALID_PAYLOAD, message));
     }
     // An older leader refuses a Produce request that another broker forwards.
     if shared.metadata.image().metadata_version() < OPERATIONS {

@@ -64,11 +64,13 @@ impl Site {
         Self::Admin(routes::router(backend, config, at))
     }
 
-    fn open(&self) -> Opened {
+    fn open(&self, address: IpAddr) -> Opened {
         match self {
             Self::Admin(router) => Opened::Admin(router.clone()),
             Self::Schemas(registry) => Opened::Schemas(Arc::clone(registry)),
-            Self::Produce(gateway) => Opened::Produce(Arc::new(Session::open(Arc::clone(gateway)))),
+            Self::Produce(gateway) => {
+                Opened::Produce(Arc::new(Session::open(Arc::clone(gateway), address)))
+            }
         }
     }
 }
@@ -99,6 +101,7 @@ impl Opened {
                 Ok(registry.serve(request, admitted, timeout).await)
             }
             Self::Produce(session) => {
+                let has_slot = async { session.take_turn(timeout).await && has_slot.await };
                 let admitted = verdict(visitor, admitted, has_slot).await;
                 let request = request.map(Body::new);
                 Ok(Box::pin(produce::serve(&session, request, admitted, timeout)).await)
@@ -236,7 +239,7 @@ impl Acceptor {
         let (stop, timeout) = (self.stop.clone(), self.timeout);
         let (slot, close) = self.slots.register(address.ip())?;
         let slots = Arc::clone(&self.slots);
-        let site = self.site.open();
+        let site = self.site.open(address.ip());
         let opening = Entrance::open(stream, address, self.certificates.clone());
         let serve = move |entrance: &Entrance, request: Request<Incoming>| {
             let (slots, slot) = (Arc::clone(&slots), Arc::clone(&slot));

@@ -237,6 +237,14 @@ impl Budget {
         }
     }
 
+    /// The same memory with a separate overdraft, for requests that must not take the one that the others rely on.
+    pub(crate) fn with_own_overdraft(&self) -> Self {
+        Self {
+            overdraft: Arc::new(Semaphore::new(1)),
+            ..self.clone()
+        }
+    }
+
     /// A share for an address that has no connection yet.
     pub(crate) fn share(&self) -> Share {
         Share {

@@ -14,7 +14,7 @@ use tracing::{error, warn};
 
 use super::{Ending, RunningBroker, StartError, bind, listen_error};
 use crate::admin::backend::Backend;
-use crate::admin::produce::Gateway;
+use crate::admin::produce::{Crowd, Gateway};
 use crate::admin::schemas::{MEMORY_BYTES, Registry};
 use crate::admin::{AdminServer, Site};
 use crate::auth::certificates::Certificates;
@@ -116,7 +116,8 @@ async fn start_produce(
     };
     let (listener, at) = bind(config, "http.listen", listen).await?;
     let (own, hosts) = for_applications(config, listen, at);
-    let gateway = Gateway::new(Arc::clone(backend), hosts, own.connections_max);
+    let crowd = Crowd::new(own.connections_max, config.network.connections_per_ip_max);
+    let gateway = Gateway::new(Arc::clone(backend), hosts, crowd);
     let workers = NetworkThread::count(config, cores());
     let threads =
         Threads::start("hw-http", workers, BLOCKING_THREADS_MAX).map_err(StartError::Thread)?;

@@ -1,15 +1,17 @@
 //! What a connection may use. It counts in the same accounts and the same memory budget as one with another protocol.
 
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::body::{BodyDataStream, HttpBody};
 use futures_util::StreamExt;
 use highwater_protocol::messages::QuotaLimit;
 use highwater_schemas::rest::Failure;
 use parking_lot::Mutex;
+use tokio::time::timeout;
 
+use super::crowd::Member;
 use super::list::ELEMENTS_MAX;
 use super::{Gateway, codes};
 use crate::api::{Client, Peer};
@@ -17,7 +19,8 @@ use crate::auth::caller::Origin;
 use crate::mutant::internal::{Mutant, is_on};
 use crate::net::connection::memory_quotas;
 use crate::net::connection::throttle::Throttle;
-use crate::resources::admission::Reservation;
+use crate::net::pace::{Direction, Pace};
+use crate::resources::admission::{Budget, FREE_BYTES, Reservation};
 use crate::resources::quotas::Payers;
 use crate::shared::Shared;
 
@@ -29,16 +32,19 @@ const FIRST_BUFFER_BYTES_MAX: usize = 256 << 10;
 const RECORD_TEXT_BYTES_MIN: usize = 3;
 /// Memory of an empty record in its batch, and of its place.
 const EMPTY_RECORD_BYTES: usize = 16;
+/// How often the rate of a body that has stalled is checked.
+const PACE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// One connection.
 pub(in crate::admin) struct Session {
     pub(super) gateway: Arc<Gateway>,
+    pub(super) member: Member,
     quotas: Mutex<(Throttle, Peer)>,
 }
 
 impl Session {
-    pub(in crate::admin) fn open(gateway: Arc<Gateway>) -> Self {
-        gateway.connections.fetch_add(1, Ordering::Relaxed);
+    pub(in crate::admin) fn open(gateway: Arc<Gateway>, address: IpAddr) -> Self {
+        let member = gateway.crowd.join(address);
         let peer = Peer {
             client: Some(Client {
                 name: CLIENT_NAME.to_owned(),
@@ -49,8 +55,14 @@ impl Session {
         };
         Self {
             gateway,
+            member,
             quotas: Mutex::new((Throttle::default(), peer)),
         }
+    }
+
+    /// Waits until the connection is within the limit of its address. Returns whether it is.
+    pub(in crate::admin) async fn take_turn(&self, within: Duration) -> bool {
+        self.member.take_turn(within).await
     }
 
     /// Reads a body when the caller's quotas allow it. The wait comes first, so that it holds no memory. The connection has to
@@ -65,14 +77,21 @@ impl Session {
         let announced = HttpBody::size_hint(body).lower();
         check_size(shared, announced)?;
         let announced = announced as usize;
-        let budget = &shared.budgets.clients;
-        let mut memory = Reservation::empty(self.gateway.memory.get_or_init(|| budget.share()));
+        let (budget, share) = self.gateway.memory(shared);
+        let mut memory = Reservation::empty(share);
         let (payers, wait_as_new) = self.follow_quotas(shared, origin, &mut memory)?;
         if !is_on(Mutant::HttpQuotaIgnored) {
             wait_for_turn(shared, &payers, announced, wait_as_new, wait_max).await?;
         }
         let mut bytes = Vec::with_capacity(announced.min(FIRST_BUFFER_BYTES_MAX));
-        while let Some(part) = body.next().await {
+        let mut pace = Pace::new(Direction::Sending);
+        loop {
+            check_pace(&mut pace, budget, &memory, bytes.len())?;
+            let part = match timeout(PACE_INTERVAL, body.next()).await {
+                Ok(Some(part)) => part,
+                Ok(None) => break,
+                Err(_) => continue,
+            };
             let part = part.map_err(|error| Failure::new(codes::BAD_REQUEST, error))?;
             shared.metrics.bytes_in(part.len());
             if announced == 0 {
@@ -81,8 +100,13 @@ impl Session {
             }
             let size = bytes.len() + part.len();
             check_size(shared, size as u64)?;
+            let arrived = Instant::now();
             // Only what has arrived counts, so that idle uploads keep nobody out.
             budget.reserve(&mut memory, memory_for(size)).await;
+            if arrived.elapsed() >= PACE_INTERVAL {
+                // The client has waited for the broker.
+                pace.restart();
+            }
             bytes.extend_from_slice(&part);
         }
         let text = String::from_utf8(bytes).map_err(|error| {
@@ -118,10 +142,21 @@ impl Session {
     }
 }
 
-impl Drop for Session {
-    fn drop(&mut self) {
-        self.gateway.connections.fetch_sub(1, Ordering::Relaxed);
+/// A body must keep the same minimum rates as a frame of the other protocols.
+fn check_pace(
+    pace: &mut Pace,
+    budget: &Budget,
+    memory: &Reservation,
+    received: usize,
+) -> Result<(), Failure> {
+    let (now, held) = (Instant::now(), memory_for(received));
+    let others_wait = held > FREE_BYTES && budget.is_short_for_others(memory, 0, now);
+    if pace.is_too_slow(received as u64, held, others_wait, now) {
+        let message =
+            "the body arrives too slowly for the memory that it holds; nothing was written";
+        return Err(Failure::new(codes::TIMEOUT, message));
     }
+    Ok(())
 }
 
 /// Charges a request, and holds it back. One that would outwait its client is refused, and costs nothing.

@@ -353,3 +353,18 @@ async fn a_partly_failed_http_request_says_which_records_were_written() {
         assert!(metrics.contains(&format!("highwater_{line}\n")), "{line}");
     }
 }
+
+#[tokio::test]
+async fn an_http_body_may_begin_with_a_byte_order_mark() {
+    let stage = Stage::with_logs(1, &[]).await;
+    let saved = format!("\u{feff}{ONE_RECORD}\r\n");
+    stage.send(&saved).await.assert_written();
+    assert_eq!(stage.values(0).await, ["1"]);
+}
+
+#[tokio::test]
+async fn an_http_producer_is_not_told_to_create_an_internal_topic() {
+    let stage = Stage::start(1, |_, _| {}).await;
+    let answer = stage.post("/topics/__offsets", V2_JSON, ONE_RECORD).await;
+    answer.assert_refused(42206, "is internal");
+}

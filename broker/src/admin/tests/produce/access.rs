@@ -4,6 +4,7 @@ use highwater_config::SecurityMode;
 use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::metadata_version::OPERATIONS;
 use highwater_security::scram::new_keys;
+use highwater_security::tls::ClientTls;
 
 use super::*;
 use crate::access::tests::authority;
@@ -67,6 +68,40 @@ async fn http_producers_need_a_login_and_the_right_to_write_at_every_leader() {
     assert_eq!(answer.column("error_code"), json!([40301, 40301]));
     assert_eq!(stage.values(0).await, ["1"]);
     assert_eq!(stage.values(1).await, ["2"]);
+}
+
+#[tokio::test]
+async fn a_closed_broker_takes_records_over_https_only_after_a_login() {
+    let (_certificates, pki) = authority();
+    let stage = Stage::start(1, |_, config| close(config, SecurityMode::On, &pki)).await;
+    stage.change(&create_topic("logs", 1, &[])).await;
+    let user = m::AlterUserRequest {
+        name: "shop".to_owned(),
+        presence: m::UserPresence::Any,
+        administrator: Some(true),
+        set: new_keys(&"secret".into()),
+        remove: Vec::new(),
+    };
+    stage.change(&user).await;
+    let trust = pki.broker_files(NodeId::new(1)).node_trust;
+    let tls = ClientTls::from_files(trust, None).unwrap();
+    let tls = tokio_rustls::TlsConnector::from(tls.config());
+    for (login, status) in [(String::new(), 401), (basic("shop:secret"), 200)] {
+        let post = format!(
+            "POST /topics/logs HTTP/1.1\r\n{V2_JSON}{login}Connection: close\r\nContent-Length: {}\r\n\r\n{ONE_RECORD}",
+            ONE_RECORD.len()
+        );
+        let stream = TcpStream::connect(stage.address(0)).await.unwrap();
+        let host = "127.0.0.1".try_into().unwrap();
+        let mut stream = in_time(tls.connect(host, stream)).await.unwrap();
+        stream.write_all(post.as_bytes()).await.unwrap();
+        stream.flush().await.unwrap();
+        let mut bytes = Vec::new();
+        let _ = in_time(stream.read_to_end(&mut bytes)).await;
+        let answer = Answer::parse(&String::from_utf8_lossy(&bytes));
+        assert_eq!(answer.status, status, "{answer:?}");
+    }
+    assert_eq!(stage.values(0).await, ["1"]);
 }
 
 #[tokio::test]

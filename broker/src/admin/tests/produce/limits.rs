@@ -2,7 +2,12 @@
 
 use std::time::Instant;
 
+use futures_util::FutureExt as _;
+
 use super::*;
+use crate::resources::admission::Reservation;
+
+const BUDGET: u64 = 4 << 20;
 
 async fn set_quota(stage: &Stage, limit: m::QuotaLimit, value: u64) {
     let quotas = vec![m::Quota {
@@ -79,9 +84,8 @@ async fn an_http_request_may_fill_many_batches_but_not_exceed_its_limits() {
     assert_eq!(stage.records(0).await.len(), 50);
 }
 
-#[tokio::test]
-async fn http_bodies_take_half_of_the_clients_memory_at_most_and_wait_for_it() {
-    const BUDGET: u64 = 4 << 20;
+/// A broker on which an upload has stalled with all the memory for HTTP.
+async fn with_stalled_upload(body: &str) -> (Stage, TcpStream) {
     let stage = Stage::start(1, |_, config| {
         config.network.frame_bytes_max = 4 << 20;
         config.network.connection_in_flight_bytes_max = BUDGET;
@@ -90,7 +94,6 @@ async fn http_bodies_take_half_of_the_clients_memory_at_most_and_wait_for_it() {
     .await;
     stage.change(&create_topic("logs", 1, &[])).await;
     let budgets = &stage.shared(0).budgets;
-    let body = records_of(1, 400_000);
     let mut stalled = stage.announce("", 2 * body.len()).await;
     assert_eq!(budgets.clients.used_bytes(), 0);
     stalled.write_all(body.as_bytes()).await.unwrap();
@@ -98,11 +101,20 @@ async fn http_bodies_take_half_of_the_clients_memory_at_most_and_wait_for_it() {
         budgets.clients.used_bytes() == BUDGET / 2
     })
     .await;
+    (stage, stalled)
+}
 
+#[tokio::test]
+async fn http_bodies_take_half_of_the_clients_memory_at_most_and_wait_for_it() {
+    let body = records_of(1, 400_000);
+    let (stage, stalled) = with_stalled_upload(&body).await;
+    let budgets = &stage.shared(0).budgets;
+    // A single request uses the overdraft, and nobody waits for the stalled one.
+    stage.send(&body).await.assert_written();
+    assert_eq!(budgets.clients.used_bytes(), BUDGET / 2);
     for answer in futures_util::future::join_all((0..4).map(|_| stage.send(&body))).await {
         answer.assert_written();
     }
-    assert_eq!(budgets.clients.used_bytes(), BUDGET / 2);
     drop(stalled);
     eventually("the memory is free", async || {
         budgets.clients.used_bytes() == 0
@@ -122,4 +134,47 @@ async fn an_http_body_that_stalls_is_given_up() {
     stream.shutdown().await.ok();
     let answer = Answer::read(&mut stream).await;
     answer.assert_refused(408, "nothing was written");
+}
+
+#[tokio::test]
+async fn stalled_http_uploads_leave_other_clients_their_overdraft_and_yield_to_waiting_requests() {
+    let body = records_of(1, 400_000);
+    let (stage, _with_share) = with_stalled_upload(&body).await;
+    let budgets = &stage.shared(0).budgets;
+    // One of these gets the overdraft, and the other waits.
+    let mut stalled = Vec::new();
+    for _ in 0..2 {
+        let mut stream = stage.announce("", body.len()).await;
+        stream.write_all(&body.as_bytes()[..30_000]).await.unwrap();
+        stalled.push(stream);
+    }
+    stage.send(ONE_RECORD).await.assert_written();
+
+    let share = budgets.clients.share();
+    let mut frames = [Reservation::empty(&share), Reservation::empty(&share)];
+    for frame in &mut frames {
+        let reserving = budgets.clients.reserve(frame, BUDGET as usize);
+        assert!(reserving.now_or_never().is_some());
+    }
+    assert!(frames[1].is_overdrawn());
+    drop(frames);
+
+    let began = Instant::now();
+    stage.send(&body).await.assert_written();
+    assert!(began.elapsed() < DEADLINE / 3);
+    drop(stalled);
+}
+
+#[tokio::test]
+async fn http_connections_beyond_the_limit_of_their_address_wait_for_their_turn() {
+    let stage = Stage::start(1, |_, config| config.network.connections_per_ip_max = 4).await;
+    stage.change(&create_topic("logs", 1, &[])).await;
+    let mut open = Vec::new();
+    for _ in 0..4 {
+        open.push(stage.announce("", 100).await);
+    }
+    let mut sending = Box::pin(stage.send(ONE_RECORD));
+    assert!(timeout(Duration::from_secs(1), &mut sending).await.is_err());
+    drop(open);
+    sending.await.assert_written();
 }
