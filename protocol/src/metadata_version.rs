@@ -98,8 +98,9 @@ pub const QUEUE_HISTORY: MetadataVersion = MetadataVersion::new(9);
 /// append any record to such a topic.
 pub const SCHEMA_VALIDATION: MetadataVersion = MetadataVersion::new(10);
 
-/// The version that introduces protected topics, reads from followers, and moves off filling disks. An older controller would
-/// delete a protected topic, and an older follower would refuse the readers that are sent to it.
+/// The version that introduces protected topics, reads from followers, moves off filling disks, and forwarded Produce
+/// requests. An older controller would delete a protected topic, an older follower would refuse the readers that are sent to it,
+/// and an older leader would refuse the forwarded records.
 pub const OPERATIONS: MetadataVersion = MetadataVersion::new(11);
 
 impl MetadataVersions {
