@@ -53,7 +53,9 @@ impl IoError {
     /// Whether the process or the machine lacked some resource while a file was being opened. The operation was not
     /// attempted, so it is not known to have failed.
     pub(crate) fn is_shortage(&self) -> bool {
-        is_short(&self.source)
+        // A write-back can fail for lack of memory. The kernel reports that once, so a second sync would prove nothing.
+        let has_failed = self.action == "sync" && self.source.raw_os_error() == Some(libc::ENOMEM);
+        is_short(&self.source) && !has_failed
     }
 
     /// See [`is_transient`].

@@ -87,6 +87,7 @@ mod seal;
 mod segment;
 mod session;
 mod set_aside;
+mod shortage;
 mod shrink;
 #[cfg(feature = "testing")]
 pub mod sim_disk;

@@ -26,6 +26,7 @@ use crate::layout::{self, parse_producer_snapshot_name, parse_segment_name};
 use crate::log::{IndexWritten, Log};
 use crate::mutant::{Mutant, is_on};
 use crate::producer_tracking::ProducersAt;
+use crate::shortage::outlast;
 use crate::small_file::{self, Fields, Kind, SmallFileError};
 use crate::trim::remove_if_there;
 
@@ -60,7 +61,7 @@ fn carry_out(
     start: &ProducersAt,
     sequence: u64,
 ) -> Result<Checkpoint, IoError> {
-    let mut files = disk.names_in(dir)?;
+    let mut files = outlast(|| disk.names_in(dir))?;
     files.retain(|name| {
         parse_segment_name(name).is_some() || parse_producer_snapshot_name(name).is_some()
     });
@@ -73,13 +74,13 @@ fn carry_out(
         remove_if_there(disk, &dir.join(layout::CLEANED))?;
     }
     if !start.is_none() {
-        start.0.write(disk, dir)?;
+        outlast(|| start.0.write(disk, dir))?;
     }
     let mut checkpoint = Checkpoint::of_empty_log(start.offset(), sequence);
     // This also syncs the directory, so removed files stay removed.
-    checkpoint::write_both(disk, &dir.join(layout::CHECKPOINT), &mut checkpoint)?;
+    outlast(|| checkpoint::write_both(disk, &dir.join(layout::CHECKPOINT), &mut checkpoint))?;
     remove_if_there(disk, &dir.join(layout::RESTART))?;
-    disk.sync_names(dir)?;
+    outlast(|| disk.sync_names(dir))?;
     Ok(checkpoint)
 }
 

@@ -62,6 +62,8 @@ struct Sim {
     before_removal: Option<Interruption>,
     before_sync: Option<Interruption>,
     is_out_of_descriptors: bool,
+    /// The numbers of the operations that get no descriptor.
+    without_descriptors: Range<u64>,
     /// The sync of a directory makes no names of other directories durable.
     has_no_journal: bool,
 }
@@ -99,7 +101,7 @@ impl Sim {
     /// Like [`Self::step`], for an operation that opens a file.
     fn step_to_open(&mut self) -> io::Result<()> {
         self.step()?;
-        if self.is_out_of_descriptors {
+        if self.is_out_of_descriptors || self.without_descriptors.contains(&self.operations) {
             return Err(io::Error::from_raw_os_error(libc::EMFILE));
         }
         Ok(())
@@ -313,6 +315,11 @@ impl SimDisk {
     /// Sets whether the process has run out of file descriptors: then it can open neither files nor directories.
     pub fn set_out_of_descriptors(&self, is_out: bool) {
         self.0.lock().is_out_of_descriptors = is_out;
+    }
+
+    /// Lets the operations with these numbers open no file.
+    pub fn lack_descriptors_during(&self, operations: Range<u64>) {
+        self.0.lock().without_descriptors = operations;
     }
 
     /// From now on, the sync of a directory makes only its own names durable, which is all that POSIX promises.

@@ -35,7 +35,8 @@ impl Descriptors {
 #[derive(Debug)]
 pub(crate) struct TailFile {
     kept: OnceLock<Arc<dyn DiskFile>>,
-    _counted: Option<Weak<()>>,
+    /// `None` if the descriptor from which the map was made has been closed.
+    counted: Option<Weak<()>>,
 }
 
 impl TailFile {
@@ -44,14 +45,14 @@ impl TailFile {
         if Arc::weak_count(&descriptors.kept) < descriptors.max || !map.has_file() {
             return Self {
                 kept: OnceLock::from(file),
-                _counted: Some(Arc::downgrade(&descriptors.kept)),
+                counted: Some(Arc::downgrade(&descriptors.kept)),
             };
         }
         // A refused store would divert pages of the map, and a sync through the map would skip them.
         map.end_stores();
         Self {
             kept: OnceLock::new(),
-            _counted: None,
+            counted: None,
         }
     }
 
@@ -75,10 +76,12 @@ impl TailFile {
 
     /// Makes a published range durable.
     pub(crate) fn sync(&self, map: &Map, range: Range<usize>) -> io::Result<()> {
-        match self.kept() {
-            Some(file) => file.sync_mapped(map, range),
-            None => map.sync_range(range),
+        if self.counted.is_none() {
+            // A descriptor that was opened later misses an error of the write-back that anyone else has been told before.
+            map.sync_range(range.clone())?;
         }
+        self.kept()
+            .map_or(Ok(()), |file| file.sync_mapped(map, range))
     }
 }
 

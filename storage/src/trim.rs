@@ -27,6 +27,7 @@ use crate::producer_tracking::Derived;
 use crate::retention::{self, SegmentInfo};
 use crate::seal::Seal;
 use crate::segment::{Segment, SegmentIndex, SegmentState, Walk, newest_ms};
+use crate::shortage::{outlast, outlast_in_log};
 use crate::shrink::Deleted;
 use crate::small_file;
 use crate::stats::count;
@@ -353,20 +354,20 @@ impl Log {
         removed: &[Arc<Segment>],
     ) -> Result<(), StorageError> {
         // Before any append: these snapshots would not include its records.
-        self.remove_truncated_producers(sync, cut.end)?;
+        outlast(|| self.remove_truncated_producers(sync, cut.end))?;
         for segment in removed.iter().rev() {
             self.remove_files(segment);
         }
         // The next segment may reuse the name of a removed one, and has no index files yet.
         sync.index_written = IndexWritten::default();
         let disk = self.shared.disk();
-        disk.sync_names(&self.dir)?;
+        outlast(|| disk.sync_names(&self.dir))?;
         if let Some(kept) = &cut.kept {
-            self.seal_segment(&kept.segment)?;
+            outlast_in_log(|| self.seal_segment(&kept.segment))?;
             if kept.segment.release_map() {
                 // No reader uses the truncated bytes, so their space can be freed now.
                 let path = kept.segment.path(SegmentFileKind::Log);
-                let file = disk.open_to_write(&path)?;
+                let file = outlast(|| disk.open_to_write(&path))?;
                 file.set_len(kept.log_bytes)
                     .map_err(IoError::on("cut", &path))?;
             }

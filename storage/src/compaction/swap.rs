@@ -10,6 +10,7 @@ use crate::log::Log;
 use crate::mutant::{Mutant, is_on};
 use crate::seal::Seal;
 use crate::segment::{SavedTime, Segment, SegmentState};
+use crate::shortage::outlast;
 use crate::trim::remove_if_there;
 
 /// A segment as it was when its copy began.
@@ -88,7 +89,8 @@ impl Log {
         };
         // The seal may be there all the same. If the log went on with the old segments, the next start would undo
         // whatever happens to them from now on.
-        let undone = remove_if_there(disk, &path).and_then(|()| disk.sync_names(&self.dir));
+        let undone =
+            remove_if_there(disk, &path).and_then(|()| outlast(|| disk.sync_names(&self.dir)));
         match undone {
             Ok(()) => Err(self.failed(error)),
             Err(_) => Err(self.failed_half_way(error)),
