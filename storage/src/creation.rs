@@ -24,7 +24,7 @@ impl Engine {
     /// Creates an empty log. Its directory is durable when this returns.
     ///
     /// # Errors
-    /// The log exists already; the disk is full or failing.
+    /// The log exists already; the disk is full or failing; there are `logs_max` logs.
     pub fn create_log(
         &self,
         meta: PartitionMeta,
@@ -48,6 +48,12 @@ impl Engine {
         }
         let existing = self.logs.lock().len();
         let new = partitions.iter().map(|(meta, _)| meta);
+        let counted = new.clone().filter(|meta| !inodes::is_exempt(meta)).count();
+        if counted > self.shared.options.logs_max.saturating_sub(existing) {
+            let action = "fit more logs into the memory than are in";
+            let source = std::io::Error::from_raw_os_error(libc::ENOMEM);
+            return Err(IoError::on(action, self.dir())(source).into());
+        }
         inodes::check_new_logs(self.disk(), self.dir(), new, existing)?;
         let mut made = Vec::with_capacity(partitions.len());
         // On one thread: the file system locks the data directory for each new name.
@@ -140,4 +146,26 @@ fn write_files(
     }
     let first = layout::segment_path(dir, Offset::ZERO, SegmentFileKind::Log);
     disk.create_file(&first).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::options::EngineOptions;
+    use crate::sim_disk::SimDisk;
+    use crate::testing::{self, partition};
+
+    #[test]
+    fn a_log_that_does_not_fit_into_the_memory_waits_until_another_is_deleted() {
+        let options = EngineOptions {
+            logs_max: 1,
+            ..testing::simulated(&SimDisk::new())
+        };
+        let engine = Engine::open(Path::new("/data"), options).unwrap();
+        testing::create(&engine, partition(0));
+        let refused = engine.create_log(partition(1), LogOptions::default());
+        assert!(refused.is_err_and(|error| error.is_transient()));
+        engine.delete_log(&partition(0)).unwrap();
+        testing::create(&engine, partition(1));
+    }
 }

@@ -52,7 +52,8 @@ pub(crate) fn check_new_segment(
     check(disk, dir, RESERVE).map_err(IoError::on("begin a segment in", dir))
 }
 
-fn is_exempt(meta: &PartitionMeta) -> bool {
+/// Whether a log is one of the cluster's own, which no budget holds up.
+pub(crate) fn is_exempt(meta: &PartitionMeta) -> bool {
     let topic = meta.topic.as_str();
     topic == "__metadata" || is_internal(topic)
 }

@@ -153,6 +153,8 @@ pub struct EngineOptions {
     pub open_segments_max: usize,
     /// The number of those segments that keep a file descriptor. The others open their file for each write.
     pub descriptors_max: usize,
+    /// The number of logs that fit into the memory. Beyond it, only the cluster's own are created. Existing logs always open.
+    pub logs_max: usize,
     /// How far ahead of the published end of a busy log pages are prefaulted, before Linux 6.16.
     pub prefault_ahead_bytes: u64,
     /// The first allocation of disk space for a segment.
@@ -180,6 +182,7 @@ impl Default for EngineOptions {
             mapped_segments_max: 8192,
             open_segments_max: 8192,
             descriptors_max: usize::MAX,
+            logs_max: usize::MAX,
             prefault_ahead_bytes: 8 << 20,
             allocation_bytes_min: 64 << 10,
             allocation_bytes_max: 64 << 20,

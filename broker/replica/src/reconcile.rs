@@ -550,7 +550,11 @@ impl Reconcile {
         match made {
             Ok(log) => self.host(topic, settings, log),
             Err(error) if error.is_transient() => {
-                warn!(topic = %topic.name, %partition, %error, "the log of a new partition cannot be made yet");
+                // Thousands may wait, and each is tried every second.
+                let before = self.deps.partitions.get((topic.id, partition));
+                if !matches!(before, Some(Hosted::Waiting(_))) {
+                    warn!(topic = %topic.name, %partition, %error, "the log of a new partition cannot be made yet");
+                }
                 self.unfinished.lock().insert((topic.id, partition));
                 Hosted::Waiting(error.to_string().into())
             }

@@ -40,6 +40,9 @@ const MAPPINGS_PER_SEALED_SEGMENT: u64 = 3 * 2;
 /// One idempotent producer is remembered for so many bytes of memory. It takes about a tenth of them.
 const MEMORY_PER_PRODUCER: u64 = 4096;
 
+/// One replica is created for so many bytes of memory. A quiet one takes over a third of them, with what the kernel needs for it.
+const MEMORY_PER_REPLICA: u64 = 32 << 10;
+
 /// The keys of a compaction may use this fraction of the memory (1/n).
 const MEMORY_FOR_COMPACTION: u64 = 4;
 
@@ -129,6 +132,11 @@ impl Machine {
     /// The number of idempotent producers that fit into the memory.
     pub(crate) fn producers_max(self) -> usize {
         (self.memory_bytes / MEMORY_PER_PRODUCER) as usize
+    }
+
+    /// The number of replicas that fit into the memory.
+    pub(crate) fn replicas_max(self) -> usize {
+        (self.memory_bytes / MEMORY_PER_REPLICA) as usize
     }
 
     /// The part of `compaction.memory` that fits into the memory, in bytes.
@@ -336,6 +344,7 @@ mod tests {
         assert_eq!(small.connections_max, 128);
         assert_eq!(small.machine.segment_descriptors_max(), 32);
         assert_eq!(small.machine.producers_max(), 32_768);
+        assert_eq!(small.machine.replicas_max(), 4096);
         assert_eq!(small.machine.compaction_bytes(64 << 20), 32 << 20);
         assert_eq!(small.machine.compaction_bytes(1 << 20), 1 << 20);
         assert_eq!(mapped_segments_max(16_384, Some(65_530)), 10_921);

@@ -291,6 +291,7 @@ fn engine_options(config: &BrokerConfig) -> EngineOptions {
         mapped_segments_max: mapped_segments_max(storage.mapped_segments_max, mappings_max()),
         open_segments_max: machine.open_segments_max(),
         descriptors_max: machine.segment_descriptors_max(),
+        logs_max: machine.replicas_max(),
         producers_max: defaults.producers_max.min(machine.producers_max()),
         prefault_ahead_bytes: storage.prefault_ahead_bytes,
         journal_bytes: storage.journal_bytes.unwrap_or(0),

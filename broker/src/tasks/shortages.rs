@@ -66,7 +66,7 @@ impl Watch {
         for (resource, usage) in [
             ("descriptors", descriptors),
             ("threads", threads),
-            ("memory", process::anonymous_bytes().zip(memory)),
+            ("memory", process::unreclaimable_bytes().zip(memory)),
             ("address-space", address_space.zip(limit(Resource::As))),
             ("inodes", inodes),
         ] {

@@ -30,6 +30,14 @@ struct Status {
     resident_bytes: Option<u64>,
     resident_anonymous_bytes: Option<u64>,
     resident_file_bytes: Option<u64>,
+    page_table_bytes: Option<u64>,
+}
+
+impl Status {
+    /// The map of each partition has page tables, and they count towards the limit of a container.
+    fn unreclaimable_bytes(&self) -> Option<u64> {
+        Some(self.resident_anonymous_bytes? + self.page_table_bytes.unwrap_or(0))
+    }
 }
 
 impl Collector for ProcessCollector {
@@ -107,6 +115,7 @@ fn parse_status(text: &str) -> Status {
         resident_bytes: field("VmRSS:"),
         resident_anonymous_bytes: field("RssAnon:"),
         resident_file_bytes: field("RssFile:"),
+        page_table_bytes: field("VmPTE:"),
     }
 }
 
@@ -133,8 +142,8 @@ pub(crate) fn threads_and_virtual_bytes() -> Option<(u64, u64)> {
 }
 
 /// The memory of this process that the kernel cannot reclaim, in bytes.
-pub(crate) fn anonymous_bytes() -> Option<u64> {
-    parse_status(&fs::read_to_string("/proc/self/status").ok()?).resident_anonymous_bytes
+pub(crate) fn unreclaimable_bytes() -> Option<u64> {
+    parse_status(&fs::read_to_string("/proc/self/status").ok()?).unreclaimable_bytes()
 }
 
 /// Newer kernels tell the number as the size of the directory, older ones make one count.
@@ -172,6 +181,8 @@ mod tests {
         assert_eq!(status.resident_bytes, Some(2 << 20));
         assert_eq!(status.resident_anonymous_bytes, Some(1 << 20));
         assert_eq!(status.resident_file_bytes, None);
+        let status = parse_status("RssAnon:\t1024 kB\nVmPTE:\t 2048 kB\n");
+        assert_eq!(status.unreclaimable_bytes(), Some(3 << 20));
         let limits = "Limit  Soft Limit  Hard Limit  Units\nMax open files  1024  524288  files\n";
         assert_eq!(parse_max_fds(limits), Some(1024));
         let unlimited = "Max open files unlimited unlimited files";

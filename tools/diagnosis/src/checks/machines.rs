@@ -62,7 +62,7 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         code: "resource-short",
         title: "A broker is running out of a resource",
-        meaning: "It uses 90% of the threads, mappings, inodes, memory or address space that it may have, or new replicas wait for inodes, disk space or file descriptors. No records are lost, and what waits goes on when there is enough again.",
+        meaning: "It uses 90% of the threads, mappings, inodes, memory or address space that it may have, or new replicas wait for inodes, memory, disk space or file descriptors. No records are lost, and what waits goes on when there is enough again.",
         remedy: "Raise the limit: `TasksMax` or `ulimit -u` for threads, `vm.max_map_count` for mappings, that of the container for memory, `ulimit -v` for address space. For inodes, enlarge the file system, or delete topics with many partitions or tiny segments. The broker's log says what new replicas wait for.",
         see: Some("reference/LIMITS.md#when-a-resource-runs-out"),
         alert: alert(
@@ -147,7 +147,7 @@ fn resource_short(reading: &Reading) -> Option<String> {
     if let Some(waiting) = reading.present("replicas_waiting") {
         let waiting = count(waiting, "new replica");
         parts.push(format!(
-            "lacks inodes, disk space or file descriptors for {waiting}"
+            "lacks inodes, memory, disk space or file descriptors for {waiting}"
         ));
     }
     (!parts.is_empty()).then(|| parts.join(", and "))
