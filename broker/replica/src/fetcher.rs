@@ -393,6 +393,10 @@ impl Received {
         let Asked { partition, ask, .. } = &self.asked;
         let committed = partition.high_watermark();
         let outcome = partition.on_followed(ask, &self.result, now);
+        if matches!(outcome, Followed::Refused(_) | Followed::Failed(_)) {
+            // Its high watermark stands still, maybe behind the leader's, and it stays in the ISR while the partition needs it.
+            partition.on_unanswered(ask.leader);
+        }
         let end = partition.log().end();
         let is_caught_up = self.standing() != Standing::InSync
             && matches!(outcome, Followed::Took)

@@ -110,13 +110,19 @@ impl Scene {
 
     /// The follower fetches, and applies the answer. Returns whether the leader has answered without waiting.
     fn replicate(&mut self) -> bool {
+        self.replicate_with(|_| {})
+    }
+
+    /// Like [`Self::replicate`], with an answer that is changed on its way.
+    fn replicate_with(&mut self, change: impl FnOnce(&mut FetchResponse)) -> bool {
         let (mut fetch, sent) = self.poll();
         let is_prompt = fetch.is_enough();
         fetch.bring_in();
-        let response = FetchResponse {
+        let mut response = FetchResponse {
             throttle_ms: 0,
             topics: fetch.finish(self.leader.fetches().sessions).topics,
         };
+        change(&mut response);
         let received = self.fetcher.on_answer(sent, response).unwrap();
         let stamp = Timestamp::from_millis(2);
         let applied: Vec<_> = received.iter().map(|one| one.apply(stamp)).collect();
@@ -231,6 +237,23 @@ fn a_follower_serves_only_while_its_leader_answers_in_this_epoch() {
     assert_eq!((scene.redirects(0), scene.read(0)), (false, REFUSED));
     scene.follower.pull(&scene.leader);
     assert_eq!((scene.redirects(0), scene.read(0)), (true, Ok(3)));
+}
+
+#[test]
+fn a_follower_that_is_refused_or_cannot_append_sends_its_consumers_to_the_leader() {
+    for error in [ErrorCode::StaleBrokerEpoch, ErrorCode::None] {
+        let mut scene = Scene::new();
+        assert_eq!(scene.read(0), Ok(3));
+        scene.append();
+        scene.replicate_with(|response| {
+            let result = &mut response.topics[0].partitions[0];
+            result.error = error;
+            result.records.truncate(10);
+        });
+        assert_eq!(scene.read(0), REFUSED, "{error}");
+        scene.follower.pull(&scene.leader);
+        assert_eq!(scene.read(0), Ok(3), "{error}");
+    }
 }
 
 #[test]
