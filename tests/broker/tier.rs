@@ -2,6 +2,7 @@
 
 mod life;
 mod owners;
+mod racks;
 mod reads;
 mod settings;
 
