@@ -156,7 +156,7 @@ async fn a_broker_that_gets_no_more_threads_works_with_those_that_it_has() {
     scene.serves_others_and_has_no_damage().await;
     scene.logs("short of threads");
     let finding = scene.operator.finds("resource-short", "of threads").await;
-    finding.advises("`ulimit -u` for threads");
+    finding.advises("ulimit -u for threads");
     shell(&format!("{limit}={}:", before.trim())).await.ok();
     scene.operator.sees_cured("resource-short").await;
 }
