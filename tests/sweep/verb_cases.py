@@ -123,7 +123,7 @@ SCENES = {
         case("USER CREATE ann --generate ann.password", "is created", "user list", "ann .*SCRAM"),
         case("USER PASSWORD bob --generate bob.password", "new password", "user list", "bob .*SCRAM", user("bob")),
         case("USER PROMOTE cat", "is an admin", "user list", "cat +yes", user("cat")),
-        case("USER DEMOTE dan", "is no admin", "user list", "dan +no", user("dan", "--administrator"), user("root", "--administrator")),
+        case("USER DEMOTE dan", "is no admin", "user list", "dan +no", user("dan", "--administrator"), "user create root --administrator"),
         case("USER DELETE eve -y", "with 1 token", "user list", "!eve", user("eve"), "token create own --for eve"),
         case("TOKEN CREATE fresh --for bob", r"\w{8}", "token list", "fresh", user("bob")),
         case("TOKEN REVOKE stale", "is revoked", "token list", "!stale", user("bob"), "token create stale --for bob"),
@@ -135,7 +135,9 @@ SCENES = {
         case("CLUSTER UPGRADE -y", "is in force", "cluster upgrade -y", "nothing to raise"),
     ],
     "coordinated": [
-        case("GROUP RESET moved --topic jobs --to end -y", "jobs", "group describe moved -o json", '"lag": ?0', *group("moved")),
+        case(
+            "GROUP RESET moved --topic jobs --to end -y", "jobs", "group describe moved -o json", '"committed_offset": ?1', *group("moved")
+        ),
         case("GROUP DELETE gone -y", "gone deleted", "group list", "!gone", *group("gone")),
         case("GROUP FORGET blank --topic jobs -y", "1 offset", "group describe blank", "!jobs", *group("blank")),
         case("TXN ABORT open -y", "is aborted", "txn describe open", "(?i)abort", topic("paid"), open_transaction),
@@ -144,8 +146,8 @@ SCENES = {
         case("SCHEMA DELETE spare -y", "spare", "schema list", "!spare", schema("spare"), admits=IN_DOUBT),
         case("QUEUE CREATE made --topic jobs", "created", "queue list", "made", *queue("q")),
         case("QUEUE DELETE done -y", "done deleted", "queue list", "!done", *queue("done")),
-        case("QUEUE PAUSE q", "paused", "queue describe q", "paused", *queue("q")),
-        case("QUEUE RESUME r", "resumed", "queue describe r", "!paused", *queue("r"), "queue pause r"),
+        case("QUEUE PAUSE q", "paused", "queue describe q", "q +yes", *queue("q")),
+        case("QUEUE RESUME r", "resumed", "queue describe r", "r +no", *queue("r"), "queue pause r"),
         case("QUEUE CONFIG q SET attempts=77", "77", "queue config q get", "77", *queue("q")),
         case("QUEUE CONFIG r UNSET attempts", "!77", "queue config r get", "!77", *queue("r"), "queue config r set attempts=77"),
         case("QUEUE CONFIG q ADD-TOPIC extra", "extra", "queue describe q", "extra", *queue("q"), topic("extra"), admits=IN_DOUBT),
@@ -171,7 +173,7 @@ SCENES = {
             *in_source("saved"),
             "backup create saved --topic saved -b $SOURCE",
         ),
-        case("IMPORT taken --from $KAFKA", "", "consume taken -e", ONE_RECORD, *in_source("taken")),
+        case("IMPORT taken --from $KAFKA", "", "consume taken -e", ONE_RECORD, *in_source("taken"), topic("taken")),
         case("MIRROR RUN twin --once --from $KAFKA", "", "consume twin -e", ONE_RECORD, *in_source("twin")),
         case(
             "MIRROR PROMOTE heir --quiet 1ms --from $KAFKA",
@@ -238,7 +240,7 @@ SCENES = {
     ],
 }
 
-# The verbs that the sweep does not run, by the reason. NAME * stands for all verbs under NAME.
+# The verbs that the sweep does not run, by the reason. A name includes all verbs under it.
 NOT_SWEPT = {
     "they only read": """
         acl list, backup create, balance plan, balance status, cluster health, cluster info, cluster quorum, cluster settings, doctor,
@@ -247,9 +249,12 @@ NOT_SWEPT = {
         tier status, token list, top, topic config get, topic describe, topic list, topic offsets, txn describe, txn hanging, txn list,
         user list""",
     "they work on local files": """
-        backup show, backup verify, completion, config *, log *, manual, monitoring *, profile *, quorum recover, quorum rejoin,
+        backup show, backup verify, completion, config, log, manual, monitoring, profile, quorum recover, quorum rejoin,
         security check, security init, security issue, security renew, security revoke""",
     "they change only the memory of single brokers": "node log-level, security reload",
     "they are servers or workloads, which run until they are stopped": "broker, console, consume, queue work",
-    "they are tests themselves": "bench *, conformance *, demo, verify *",
+    "they speak Kafka's protocol, which the relays do not read": "kafka-script",
+    "they are tests themselves": "bench, conformance, demo, verify",
 }
+CLASSIFIED = {one.verb for cases in SCENES.values() for one in cases}
+CLASSIFIED |= {name.strip() for names in NOT_SWEPT.values() for name in names.split(",")}

@@ -7,22 +7,20 @@ import shlex
 import socket
 import struct
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, TypeVar
 
 from brokers import MORTAL, SETTINGS, until
-from verb_relay import Relay, Trap, frames
+from verb_relay import Command, Relay, Trap, frames
 from wire import Refused, persist, string
 
 T = TypeVar("T")
 
 VOTERS = (1, 2, 3)
 QUICK = (
-    "cluster.election.timeout=400ms",
-    "cluster.heartbeat.interval=150ms",
-    "cluster.session.timeout=2s",
+    "cluster.session.timeout=3s",
     "balance.on.node.add=off",
     "heal.disk.max.percent=100",
 )
@@ -46,9 +44,9 @@ class Cluster:
     def expand(self, text: str) -> str:
         return re.sub(r"\$([A-Z]+)", lambda name: self.variables[name[1]], text)
 
-    def spawn(self, line: str, output: str, first: int = 1, is_endless: bool = False) -> subprocess.Popen[bytes]:
-        """Starts `highwater LINE`, with one record as its input. It tries the broker `first` before the others."""
-        seeds = ",".join(self.relays[node].address for node in sorted(self.relays, key=lambda node: node != first))
+    def spawn(self, line: str, output: str, relays: Sequence[Relay] = (), is_endless: bool = False) -> subprocess.Popen[bytes]:
+        """Starts `highwater LINE`, with one record as its input. It tries the `relays` in their order."""
+        seeds = ",".join(relay.address for relay in relays or self.relays.values())
         environment = {"PATH": os.environ["PATH"], "HOME": str(self.root)}
         if not line.startswith("broker "):
             environment["HIGHWATER_BOOTSTRAP"] = seeds
@@ -64,6 +62,15 @@ class Cluster:
         self.cleanup.callback(process.wait)
         self.cleanup.callback(process.kill)
         return process
+
+    def spawn_watched(self, line: str, output: str, seeds: Sequence[int]) -> tuple[Command, subprocess.Popen[bytes]]:
+        """Starts a command that the trap can hold."""
+        command = Command()
+        own = {node: Relay(common.port, self.trap, command) for node, common in self.relays.items()}
+        for node, relay in own.items():
+            self.cleanup.callback(relay.close)
+            command.endpoints[self.relays[node].endpoint] = relay.endpoint
+        return command, self.spawn(line, output, [own[node] for node in seeds])
 
     def read(self, output: str) -> str:
         return (self.root / output).read_text(errors="replace")

@@ -1,7 +1,6 @@
 """Relays the frames of Highwater's protocol, and holds commands at a chosen step until the controller is dead."""
 
 import json
-import os
 import socket
 import struct
 import threading
@@ -10,6 +9,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
+
+from wire import string
 
 APIS = {api["api"]: api for api in json.loads((Path(__file__).parents[2] / "protocol/schema.json").read_text())["apis"]}
 # The actions Plan and Status of Balance.
@@ -31,11 +32,17 @@ class Moment(Enum):
 class Command:
     """A running command. A request that it repeats is a new step only if it has made a change in between."""
 
-    pid: int
+    # Each command has its own relays, so that its requests can be told from others. Answers name them instead of the common ones.
+    endpoints: dict[bytes, bytes] = field(default_factory=dict)
     steps: set[tuple[str, bytes, int]] = field(default_factory=set)
     changes: set[tuple[str, bytes]] = field(default_factory=set)
     # The API at which it is held.
     held_at: str = ""
+
+    def readdress(self, answer: bytes) -> bytes:
+        for common, own in self.endpoints.items():
+            answer = answer.replace(common, own)
+        return answer
 
     def is_new_step(self, frame: bytes, moment: Moment) -> bool:
         api = APIS[int.from_bytes(frame[4:6], "big")]
@@ -50,32 +57,14 @@ class Command:
         self.steps.add(step)
         return True
 
-    def owns(self, sockets: set[str]) -> bool:
-        with suppress(OSError):
-            for descriptor in Path(f"/proc/{self.pid}/fd").iterdir():
-                with suppress(OSError):
-                    if os.readlink(descriptor) in sockets:
-                        return True
-        return False
-
 
 class Trap:
     def __init__(self, moment: Moment, step: int) -> None:
         self.moment, self.step = moment, step
         self.lock = threading.Lock()
-        self.commands: list[Command] = []
         # The requests that a broker is about to pass on, by API and body.
         self.passed_on: dict[bytes, Command] = {}
         self.sprung = threading.Event()
-
-    def command_at(self, port: int) -> Command | None:
-        with self.lock:
-            commands = list(self.commands)
-        if not commands or self.sprung.is_set():
-            return None
-        rows = (line.split() for line in Path("/proc/self/net/tcp").read_text().splitlines() if f":{port:04X} " in line)
-        sockets = {f"socket:[{row[9]}]" for row in rows if row[1].endswith(f":{port:04X}")}
-        return next((command for command in commands if command.owns(sockets)), None)
 
     def catches(self, sender: Command | None, frame: bytes) -> Command | None:
         """Returns the command that is to be held at this request, or at its answer."""
@@ -107,15 +96,14 @@ def frames(connection: socket.socket) -> Iterator[bytes]:
 class Link:
     """One connection through a relay."""
 
-    def __init__(self, near: socket.socket, far: socket.socket, trap: Trap) -> None:
-        self.near, self.far, self.trap = near, far, trap
+    def __init__(self, near: socket.socket, far: socket.socket, trap: Trap, sender: Command | None) -> None:
+        self.near, self.far, self.trap, self.sender = near, far, trap, sender
         # The requests whose answers get lost, by correlation id.
         self.doomed: dict[bytes, tuple[Command, bytes]] = {}
 
     def pass_requests(self) -> None:
-        sender = self.trap.command_at(self.near.getpeername()[1])
         for frame in frames(self.near):
-            if not self.trap.sprung.is_set() and (command := self.trap.catches(sender, frame)):
+            if not self.trap.sprung.is_set() and (command := self.trap.catches(self.sender, frame)):
                 if self.trap.moment is Moment.BEFORE:
                     self.trap.hold(command, frame)
                     self.trap.sprung.wait()
@@ -130,7 +118,7 @@ class Link:
                 self.trap.hold(*doomed)
                 threading.Thread(target=self.close_after, args=(self.trap.sprung.wait,), daemon=True).start()
             else:
-                self.near.sendall(frame)
+                self.near.sendall(self.sender.readdress(frame) if self.sender else frame)
 
     def close_after(self, work: Callable[[], object]) -> None:
         with suppress(OSError):
@@ -141,12 +129,13 @@ class Link:
 
 
 class Relay:
-    """The advertised address of one broker."""
+    """An address of one broker: the one that it advertises, or the one for a single command."""
 
-    def __init__(self, port: int, trap: Trap) -> None:
-        self.port, self.trap = port, trap
+    def __init__(self, port: int, trap: Trap, sender: Command | None = None) -> None:
+        self.port, self.trap, self.sender = port, trap, sender
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.address = f"127.0.0.1:{self.listener.getsockname()[1]}"
+        self.endpoint = string("127.0.0.1") + struct.pack(">H", self.listener.getsockname()[1])
         threading.Thread(target=self.accept, daemon=True).start()
 
     def accept(self) -> None:
@@ -158,7 +147,7 @@ class Relay:
         with suppress(OSError), near, socket.create_connection(("127.0.0.1", self.port)) as far:
             for end in (near, far):
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            link = Link(near, far, self.trap)
+            link = Link(near, far, self.trap, self.sender)
             answers = threading.Thread(target=link.close_after, args=(link.pass_answers,), daemon=True)
             answers.start()
             link.close_after(link.pass_requests)

@@ -5,12 +5,13 @@ A round is named SCENE/MOMENT/STEP, and SCENE/MOMENT stands for all its steps. T
 """
 
 import argparse
+import multiprocessing
 import re
+import signal
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
-from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
@@ -20,13 +21,13 @@ from pathlib import Path
 
 from brokers import until
 from sweep import enter_worker
-from verb_cases import FILES, NOT_SWEPT, SCENES, Case
+from verb_cases import CLASSIFIED, FILES, IN_DOUBT, SCENES, Case
 from verb_cluster import VOTERS, Cluster
-from verb_relay import Command, Moment, Trap
+from verb_relay import Moment, Trap
 from wire import Refused
 
 SERIES = [f"{scene}/{moment.value}" for moment in Moment for scene in SCENES]
-# A part has one round for each moment. These are the steps that take turns in it.
+# A part has one round for each moment. This many steps take turns in it; later ones run only with `all`.
 STEPS_IN_PARTS = {Moment.BEFORE: 6, Moment.AFTER: 2, Moment.RELAYED: 1}
 # How long the metadata of a broker may lag behind a command that has succeeded.
 LAG_SECONDS = 10
@@ -36,24 +37,20 @@ LAG_SECONDS = 10
 class Setup:
     binary: Path
     patience: float
+    root: Path
 
 
-def verbs_under(binary: Path, *words: str) -> Iterator[str]:
+def unclassified(binary: Path, *words: str) -> Iterator[str]:
+    """The verbs under these words, as the help lists them, that have neither a case nor a reason."""
+    if " ".join(words) in CLASSIFIED:
+        return
     text = subprocess.run([binary, "help", *words], capture_output=True, text=True, check=True).stdout
     listed = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
     names = [name for name in re.findall(r"(?m)^  ([a-z][\w-]*)", listed) if name != "help"]
     if not names:
-        yield " ".join(words)
+        yield " ".join(("highwater", *words))
     for name in names:
-        yield from verbs_under(binary, *words, name)
-
-
-def misclassified(binary: Path) -> list[str]:
-    verbs = set(verbs_under(binary))
-    swept = {case.verb for cases in SCENES.values() for case in cases}
-    patterns = swept | {name.strip() for names in NOT_SWEPT.values() for name in names.split(",")}
-    missing = [verb for verb in sorted(verbs) if not any(fnmatchcase(verb, pattern) for pattern in patterns)]
-    return [f"`{verb}` is in neither SCENES nor NOT_SWEPT" for verb in missing] + [f"`{verb}` is no verb" for verb in sorted(swept - verbs)]
+        yield from unclassified(binary, *words, name)
 
 
 def matches(pattern: str, text: str) -> bool:
@@ -72,7 +69,9 @@ def judge(cluster: Cluster, case: Case, status: int, said: str) -> str:
     if status == 0 and not matches(case.says, said):
         return f"succeeds with other words than /{case.says}/: {said}"
     if status != 0:
-        if not case.admits or not matches(case.admits, said):
+        # A command that was held before it could see what exists may have to leave its outcome open.
+        may_doubt = cluster.trap.moment is Moment.BEFORE and IN_DOUBT in said
+        if not may_doubt and not (case.admits and matches(case.admits, said)):
             return f"exits with {status}: {said}"
         if not until(lambda: stands(cluster, case) or cluster.run(case.line)[0] == 0, cluster.patience):
             return f"does not finish when it is repeated: {cluster.read('output')}"
@@ -102,15 +101,11 @@ def prepare(cluster: Cluster, cases: list[Case]) -> int:
 def play(cluster: Cluster, cases: list[Case]) -> tuple[list[Case], list[str]]:
     """Returns the cases that have reached the step, and the findings."""
     controller, trap = prepare(cluster, cases), cluster.trap
-    first = int(cluster.variables["OTHER"]) if trap.moment is Moment.RELAYED else controller
-    processes = []
-    for number, case in enumerate(cases):
-        with trap.lock:
-            processes.append(cluster.spawn(case.line, f"case{number}", first))
-            trap.commands.append(Command(processes[-1].pid))
-    pairs = list(zip(trap.commands, processes, strict=True))
+    others = [node for node in VOTERS if node != controller]
+    seeds = others if trap.moment is Moment.RELAYED else [controller, *others]
+    pairs = [cluster.spawn_watched(case.line, f"case{number}", seeds) for number, case in enumerate(cases)]
     cluster.expect(lambda: all(command.held_at or process.poll() is not None for command, process in pairs), "all are held or have ended")
-    reached = [case for case, command in zip(cases, trap.commands, strict=True) if command.held_at]
+    reached = [case for case, (command, _) in zip(cases, pairs, strict=True) if command.held_at]
     if reached:
         cluster.kill(controller)
         trap.sprung.set()
@@ -130,12 +125,11 @@ def run_series(setup: Setup, name: str) -> int:
     cases, status = SCENES[scene], 0
     for step in map(int, only) if only else count(1):
         title, trap = f"{scene}/{moment}/{step}", Trap(Moment(moment), step)
-        # In memory, so that a disk that stalls elects no controller.
-        with tempfile.TemporaryDirectory(prefix="highwater-verbs-", dir="/dev/shm") as root, ExitStack() as cleanup:
+        with tempfile.TemporaryDirectory(dir=setup.root) as root, ExitStack() as cleanup:
             cleanup.callback(trap.sprung.set)
             try:
                 cases, findings = play(Cluster(setup.binary, Path(root), trap, setup.patience, cleanup), cases)
-                if step == 1 and not cases:
+                if step == 1 and not cases and not findings:
                     raise Refused("no command was held")
             except (Refused, OSError, subprocess.SubprocessError) as error:
                 print(f"{title:<26} COULD NOT RUN: {error}", flush=True)
@@ -165,7 +159,7 @@ def main() -> int:
     parser.add_argument("names", nargs="*", metavar="ROUND", help="all, or names of rounds, in which * stands for any text")
     parser.add_argument("--binary", type=Path, required=True, help="the build of highwater to test")
     parser.add_argument("--part", type=int, default=0, help="the number of the part that runs if no round is named")
-    parser.add_argument("--jobs", type=int, default=6, help="the clusters that run side by side")
+    parser.add_argument("--jobs", type=int, default=3, help="the clusters that run side by side")
     parser.add_argument("--patience", type=float, default=90, help="the seconds to wait for a cluster or a command")
     parser.add_argument("--list", action="store_true", help="print the names, and run nothing")
     arguments = parser.parse_args()
@@ -178,12 +172,17 @@ def main() -> int:
     if arguments.list:
         print("\n".join(names))
         return 0
-    setup = Setup(arguments.binary.resolve(), arguments.patience)
-    if wrong := misclassified(setup.binary):
-        print("tests/sweep/verb_cases.py is out of date:", *wrong, sep="\n    ")
+    binary = arguments.binary.resolve()
+    if wrong := list(unclassified(binary)):
+        print("tests/sweep/verb_cases.py has these verbs in neither SCENES nor NOT_SWEPT:", *wrong, sep="\n    ")
         return 1
-    with ProcessPoolExecutor(arguments.jobs, initializer=enter_worker) as workers:
-        return max(workers.map(partial(run_series, setup), names))
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(130))
+    # The files are in memory, so that a disk that stalls elects no controller.
+    with (
+        tempfile.TemporaryDirectory(prefix="highwater-verbs-", dir="/dev/shm") as root,
+        multiprocessing.get_context("fork").Pool(arguments.jobs, enter_worker) as workers,
+    ):
+        return max(workers.imap_unordered(partial(run_series, Setup(binary, arguments.patience, Path(root))), names))
 
 
 if __name__ == "__main__":
