@@ -254,8 +254,9 @@ async fn offset_delete_succeeds_for_a_topic_that_an_active_classic_group_does_no
     assert_eq!(client.ask(&joining(), 3).error_code, NONE);
     let (group_id, topics) = (GROUP.to_owned(), Vec::new());
     let own = m::OffsetDeleteRequest { group_id, topics };
-    let refused = RawClient::hello(broker.address()).call(&own).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::GroupNotEmpty);
+    let answered = RawClient::hello(broker.address()).call(&own).unwrap();
+    assert!(answered.topics.is_empty());
+    assert_eq!(committed(&mut client), 5);
     let name = TOPIC.to_owned();
     let partitions = vec![OffsetDeleteRequestPartition { partition_index: 0 }];
     let request = OffsetDeleteRequest {
