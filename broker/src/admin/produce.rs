@@ -18,6 +18,7 @@ mod crowd;
 mod data;
 mod delivery;
 mod list;
+mod object;
 mod route;
 mod session;
 mod v2;

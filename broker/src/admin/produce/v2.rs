@@ -10,6 +10,7 @@ use super::batches::{Batcher, NewRecord, Place};
 use super::data::{Field, Format};
 use super::delivery::{Failed, Outcomes};
 use super::list::List;
+use super::object::Object;
 use super::{Reply, codes};
 
 const FORM: &str = r#"JSON such as {"records":[{"value":...}]}"#;
@@ -19,10 +20,10 @@ const FLUENT_BIT_OFFSETS_MAX: usize = 20;
 
 /// Confluent's proxy, too, ignores the schemas of JSON and binary records.
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object")]
+#[serde(deny_unknown_fields)]
 struct Request<'a> {
     #[serde(borrow)]
-    records: List<Record<'a>>,
+    records: List<Object<Record<'a>>>,
     #[serde(rename = "key_schema")]
     _key_schema: Option<IgnoredAny>,
     #[serde(rename = "key_schema_id")]
@@ -35,7 +36,7 @@ struct Request<'a> {
 
 /// Unknown fields are refused, because a mistyped `value` would make a tombstone.
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object")]
+#[serde(deny_unknown_fields)]
 struct Record<'a> {
     #[serde(borrow)]
     key: Option<&'a RawValue>,
@@ -51,14 +52,14 @@ pub(super) fn read(
     partition: Option<i64>,
     batcher: &mut Batcher,
 ) -> Result<(), Failure> {
-    let request: Request<'_> =
+    let Object(request): Object<Request<'_>> =
         serde_json::from_str(body).map_err(|error| codes::unreadable(&error, FORM))?;
     let List(records) = request.records;
     if records.is_empty() {
         return Err(codes::invalid("records", "must not be empty"));
     }
     let (mut keys, mut values) = (Field::for_keys(), Field::for_values());
-    for (number, record) in records.iter().enumerate() {
+    for (number, Object(record)) in records.iter().enumerate() {
         let invalid =
             |field: &str, cause: &str| codes::invalid(format!("records[{number}].{field}"), cause);
         let key = keys.decode(format, record.key);

@@ -12,26 +12,27 @@ use super::batches::{Batcher, NewRecord};
 use super::data::{Field, Format};
 use super::delivery::Outcome;
 use super::list::List;
+use super::object::Object;
 use super::{Reply, codes};
 use crate::api::kafka_cluster_id;
 
 const FORM: &str = r#"one record without a schema, such as {"value":{"type":"JSON","data":...}}"#;
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object")]
+#[serde(deny_unknown_fields)]
 struct Request<'a> {
     partition_id: Option<i64>,
     #[serde(borrow)]
-    headers: Option<List<Header<'a>>>,
+    headers: Option<List<Object<Header<'a>>>>,
     #[serde(borrow)]
-    key: Option<Data<'a>>,
+    key: Option<Object<Data<'a>>>,
     #[serde(borrow)]
-    value: Option<Data<'a>>,
+    value: Option<Object<Data<'a>>>,
     timestamp: Option<String>,
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object")]
+#[serde(deny_unknown_fields)]
 struct Header<'a> {
     name: String,
     #[serde(borrow)]
@@ -39,7 +40,7 @@ struct Header<'a> {
 }
 
 #[derive(Clone, Copy, Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object with type and data")]
+#[serde(deny_unknown_fields)]
 struct Data<'a> {
     #[serde(rename = "type")]
     format: Format,
@@ -79,11 +80,11 @@ struct Response<'a> {
 
 /// Adds the record of a body.
 pub(super) fn read(body: &str, batcher: &mut Batcher) -> Result<Summary, Failure> {
-    let request: Request<'_> =
+    let Object(request): Object<Request<'_>> =
         serde_json::from_str(body).map_err(|error| codes::unreadable(&error, FORM))?;
     let (mut keys, mut values) = (Field::for_keys(), Field::for_values());
     let mut headers = Vec::new();
-    for header in request.headers.into_iter().flat_map(|list| list.0) {
+    for Object(header) in request.headers.into_iter().flat_map(|list| list.0) {
         let value = values.decode(Format::Binary, header.value);
         let value = value.map_err(|cause| codes::invalid("the value of a header", cause))?;
         headers.push((header.name, value.map(<[u8]>::to_vec)));
@@ -116,9 +117,9 @@ pub(super) fn read(body: &str, batcher: &mut Batcher) -> Result<Summary, Failure
 fn decode<'a>(
     field: &'a mut Field,
     name: &str,
-    sent: Option<Data<'a>>,
+    sent: Option<Object<Data<'a>>>,
 ) -> Result<Option<&'a [u8]>, Failure> {
-    let Some(Data { format, data }) = sent else {
+    let Some(Object(Data { format, data })) = sent else {
         return Ok(None);
     };
     field
@@ -126,8 +127,8 @@ fn decode<'a>(
         .map_err(|cause| codes::invalid(name, cause))
 }
 
-fn summarize(sent: Option<Data<'_>>, stored: Option<&[u8]>) -> Option<DataSummary> {
-    sent.map(|sent| DataSummary {
+fn summarize(sent: Option<Object<Data<'_>>>, stored: Option<&[u8]>) -> Option<DataSummary> {
+    sent.map(|Object(sent)| DataSummary {
         format: sent.format,
         size: stored.map_or(0, <[u8]>::len),
     })

@@ -268,6 +268,28 @@ async fn a_record_of_v3_keeps_its_partition_headers_and_timestamp() {
 }
 
 #[tokio::test]
+async fn an_array_does_not_pass_for_an_object_in_an_http_request() {
+    let stage = Stage::with_logs(1, &[]).await;
+    for body in [r#"{"records":[[1,2,0]]}"#, "[[{}],null,null,null,null]"] {
+        let answer = stage.send(body).await;
+        answer.assert_refused(42206, "expected an object");
+    }
+    let v3 = stage.v3_path().await;
+    for body in [
+        "[0,null,null,null,null]",
+        r#"{"key":["JSON",1]}"#,
+        r#"{"value":["JSON",1]}"#,
+        r#"{"headers":[["a","YQ=="]]}"#,
+    ] {
+        let answer = stage.post(&v3, JSON, body).await;
+        answer.assert_refused(42206, "expected an object");
+    }
+    let answer = stage.send(r#"{"records":[{"value":[1,2,0]}]}"#).await;
+    answer.assert_written();
+    assert_eq!(stage.values(0).await, ["[1,2,0]"]);
+}
+
+#[tokio::test]
 async fn a_bad_http_request_names_its_fault_and_writes_nothing() {
     let stage = Stage::with_logs(1, &[]).await;
     for (second, code, cause) in [
