@@ -214,12 +214,15 @@ impl Controller {
                 left: until_ms.map(|ms| Duration::from_millis(ms.saturating_sub(now_ms))),
             }
         });
+        let disks_stuck = image
+            .brokers()
+            .map(|(node, _)| (node, policy.is_disk_stuck(node)));
         Some(ControllerScrape {
             safe_mode,
             moves_under_way: moves.moves.len() as u64,
             moves_waiting: moves.waiting.into(),
             disks_filling: policy.disks_filling() as u64,
-            disks_stuck: policy.disks_stuck() as u64,
+            disks_stuck: disks_stuck.collect(),
             brokers_fenced: brokers_fenced.count() as u64,
             awaited: awaited.collect(),
         })

@@ -93,7 +93,7 @@ async fn doctor_reports_a_filling_disk_whose_replicas_cannot_move_until_space_is
     let other = tempfile::tempdir().unwrap();
     let _other_disk = SmallDisk::require(other.path(), 160);
     let (_cluster, patient) = Patient::cluster(2, |index, config| {
-        config.data_dir = [&dir, &other][index].path().join("data");
+        config.data_dir = [&other, &dir][index].path().join("data");
         config.storage.min_free_bytes = 40 * MIB;
         config.storage.journal_bytes = None;
     })
@@ -102,7 +102,8 @@ async fn doctor_reports_a_filling_disk_whose_replicas_cannot_move_until_space_is
     let filler = dir.path().join("filler");
     std::fs::write(&filler, vec![1; 100 << 20]).unwrap();
     let operator = &patient.operator;
-    let finding = operator.finds("disks-crowded", "1 filling broker").await;
+    // Broker 1 is the controller, which reports it.
+    let finding = operator.finds("disks-crowded", "Broker 2 has").await;
 
     finding.advises("Free space");
     std::fs::remove_file(filler).unwrap();

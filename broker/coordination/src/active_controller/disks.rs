@@ -107,10 +107,10 @@ impl ActiveController {
         self.memory.disks.filling_since_ms.len()
     }
 
-    /// The number of those for whose replicas no other disk has room.
+    /// Whether a broker is one of those, and no other disk has room for its replicas.
     #[must_use]
-    pub fn disks_stuck(&self) -> usize {
-        self.memory.disks.stuck.len()
+    pub fn is_disk_stuck(&self, node: NodeId) -> bool {
+        self.memory.disks.stuck.contains(&node)
     }
 
     /// The brokers that [`Self::disks_filling`] counts.

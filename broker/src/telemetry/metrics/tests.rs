@@ -170,7 +170,7 @@ fn the_metrics_output_includes_partition_storage_and_cluster_state() {
                 moves_under_way: 5,
                 moves_waiting: 6,
                 disks_filling: 3,
-                disks_stuck: 2,
+                disks_stuck: vec![(NodeId::new(2), true)],
                 brokers_fenced: 1,
                 awaited: vec![AwaitedScrape {
                     node: NodeId::new(2),
@@ -279,7 +279,7 @@ fn the_metrics_output_includes_partition_storage_and_cluster_state() {
         ("moves_under_way", "5"),
         ("moves_waiting", "6"),
         ("disks_filling", "3"),
-        ("disks_stuck", "2"),
+        ("disks_stuck{broker=\"2\"}", "1"),
         ("brokers_fenced", "1"),
         ("partitions_waiting{awaited=\"2\"}", "7"),
         ("partitions_waiting_left_seconds{awaited=\"2\"}", "1.5"),

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use crate::check::{CRITICAL, Check, Judge, NOTE, WARNING, alert, grown};
+use crate::check::{CRITICAL, Check, Judge, NOTE, Seen, WARNING, alert, despite, grown};
 use crate::report::State;
 use crate::text::{bytes, count, short_duration};
+use crate::usage::only_label;
 
 /// The forecast warns this long before a disk is full.
 const FORECAST: Duration = Duration::from_secs(24 * 3600);
@@ -61,11 +62,16 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater node list"),
         see: Some("operating/DISKS.md#when-nothing-can-move"),
         alert: alert("highwater_disks_stuck > 0", 15),
-        judge: Judge::Broker(|reading| {
-            let brokers = count(reading.present("disks_stuck")?, "filling broker");
-            Some(format!(
-                "is the controller, and finds no room for the replicas of {brokers}"
-            ))
+        judge: Judge::Survey(|survey| {
+            survey.require_loads()?;
+            let predicate = "has a filling disk, and no other broker can take its replicas";
+            let cases = survey
+                .readings()
+                .flat_map(|(_, reading)| reading.load.metric("disks_stuck"))
+                .filter(|series| series.number() > 0.0)
+                .filter_map(|series| only_label(series)?.parse().ok())
+                .map(|node| Seen::broker(node, predicate));
+            despite(Seen::fold(cases), survey.loads_gap())
         }),
         ..WARNING
     },

@@ -271,10 +271,11 @@ fn the_controller_says_once_that_no_disk_can_take_the_replicas_of_a_filling_one(
     let mut site = Site::with_topic(&[1, 2, 3, 4], Some(80));
     site.fill(1, 700);
     assert_eq!(site.pass(3 * SESSION), [Event::DiskStuck { node: node(1) }]);
-    assert_eq!(site.bed.policy.disks_stuck(), 1);
+    assert!(site.bed.policy.is_disk_stuck(node(1)));
+    assert!(!site.bed.policy.is_disk_stuck(node(2)));
     site.fill(1, 0);
     site.pass(SESSION);
-    assert_eq!(site.bed.policy.disks_stuck(), 0);
+    assert!(!site.bed.policy.is_disk_stuck(node(1)));
 }
 
 #[test]

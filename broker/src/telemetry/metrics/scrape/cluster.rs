@@ -60,8 +60,8 @@ pub(crate) struct ControllerScrape {
     pub(crate) moves_waiting: u64,
     /// Brokers whose disks stay above `balance.disk.percent` after the moves under way.
     pub(crate) disks_filling: u64,
-    /// Those of them for whose replicas no other disk has room.
-    pub(crate) disks_stuck: u64,
+    /// Every broker, and whether it is one of them for whose replicas no other disk has room.
+    pub(crate) disks_stuck: Vec<(NodeId, bool)>,
     /// Registered brokers that are fenced.
     pub(crate) brokers_fenced: u64,
     /// Every broker, with the partitions without a leader that wait for its log. A series exists before its first fault.
@@ -149,8 +149,12 @@ impl ControllerScrape {
         encoder.gauge("moves_waiting", help, self.moves_waiting)?;
         let help = "Brokers whose disks stay above balance.disk.percent after the moves in progress; only on the controller";
         encoder.gauge("disks_filling", help, self.disks_filling)?;
-        let help = "Brokers with a filling disk for whose replicas no other disk has room; only on the controller";
-        encoder.gauge("disks_stuck", help, self.disks_stuck)?;
+        let help = "Whether a broker has a filling disk for whose replicas no other disk has room; only on the controller";
+        let mut family = encoder.gauges("disks_stuck", help)?;
+        for (node, is_stuck) in &self.disks_stuck {
+            let label = [("broker", node.get())];
+            ConstGauge::new(u64::from(*is_stuck)).encode(family.encode_family(&label)?)?;
+        }
         let help = "Fenced brokers; only on the controller";
         encoder.gauge("brokers_fenced", help, self.brokers_fenced)?;
         let help =
