@@ -105,6 +105,7 @@ ONE_RECORD = r"\Afirst-record\n(?!first)"
 UNEVEN = (topic("uneven", "-p 3 -r 1"), "partition move uneven/0=2 uneven/1=2 uneven/2=2 --wait")
 ON_FOURTH = (add_fourth, topic("held"), "partition move held/0=2,3,4 --wait")
 RULE = "read --topic orders"
+ADDED = r"[1-9] new rules? added"
 QUOTA = "produce-bytes=1MiB"
 
 # The cases of a scene run side by side in one cluster, and share one death of its controller.
@@ -113,7 +114,7 @@ SCENES = {
         case("TOPIC CREATE new -p 1 -r 2", "new created", "topic list", "new"),
         case("TOPIC DELETE old -y", "old deleted", "topic list", "!old", topic("old")),
         case("TOPIC ADD-PARTITIONS wide --to 2", "has 2", "partition list wide", r"wide\W+1", topic("wide", "-p 1 -r 2")),
-        case("TOPIC SET-REPLICAS thin --to 2", "has 2", "partition list thin", r"!\d,\d,\d", topic("thin")),
+        case("TOPIC SET-REPLICAS thin --to 2", "has 2 .*before: 3", "partition list thin", r"!\d,\d,\d", topic("thin")),
         case("TOPIC CONFIG a SET retention.ms=3d", "3d", "topic config a get retention.ms", "3d", topic("a")),
         case("TOPIC CONFIG b UNSET retention.ms", "!3d", "topic config b get retention.ms", "!3d", topic("b", "-p 1 -c retention.ms=3d")),
         case("TOPIC TRIM jobs --before end -y", "DELETED", "consume jobs -e", "!first-record", *JOBS),
@@ -127,8 +128,8 @@ SCENES = {
         case("USER DELETE eve -y", "with 1 token", "user list", "!eve", user("eve"), "token create own --for eve"),
         case("TOKEN CREATE fresh --for bob", r"\w{8}", "token list", "fresh", user("bob")),
         case("TOKEN REVOKE stale", "is revoked", "token list", "!stale", user("bob"), "token create stale --for bob"),
-        case(f"ACL ALLOW ann {RULE}", "ann", "acl list", "ann"),
-        case(f"ACL DENY bob {RULE}", "bob", "acl list", "bob"),
+        case(f"ACL ALLOW ann {RULE}", ADDED, "acl list", "ann"),
+        case(f"ACL DENY bob {RULE}", ADDED, "acl list", "bob"),
         case("ACL DELETE fay -y", "fay", "acl list", "!fay", f"acl allow fay {RULE}"),
         case(f"QUOTA SET --for-user ann {QUOTA}", "1 quota", "quota list", "ann"),
         case("QUOTA DELETE --for-user bob", "1 quota", "quota list", "!bob", f"quota set --for-user bob {QUOTA}"),

@@ -16,7 +16,7 @@ APIS = {api["api"]: api for api in json.loads((Path(__file__).parents[2] / "prot
 # The actions Plan and Status of Balance.
 READING_ACTIONS = (b"\0", b"\2")
 # These APIs carry reads or dry runs as well as changes, so each different request is a step.
-MIXED = ("Balance", "AlterQueue", "CallRegistry", "CreateTopics", "AlterConfigs")
+MIXED = ("Balance", "AlterQueue", "CallRegistry", "CreateTopics", "AlterConfigs", "SetReplicas")
 
 
 class Moment(Enum):

@@ -6,9 +6,18 @@ use super::Admin;
 use super::lost_answers::Repetition;
 use crate::error::AdminError;
 
+/// The number of different rules in `wanted` that are not in `before`.
+fn count_new(wanted: &[Acl], before: &[Acl]) -> u32 {
+    let mut count = 0;
+    for (at, acl) in wanted.iter().enumerate() {
+        count += u32::from(!before.contains(acl) && !wanted[..at].contains(acl));
+    }
+    count
+}
+
 impl Admin {
     /// Adds rules, all or none, and returns how many of them are new. They are stored in every security mode, and enforced
-    /// in the mode `on`.
+    /// in the mode `on`. If an answer was lost, new rules for several principals at once may be counted as 0.
     ///
     /// # Errors
     /// [`AdminError`]: a rule is not valid, or the caller may not alter the cluster. See its `may_have_committed` if there
@@ -22,7 +31,25 @@ impl Admin {
     ) -> Result<u32, AdminError> {
         let acls = acls.into_iter().collect();
         let request = m::CreateAclsRequest { acls };
-        Ok(self.core.ask_any(&request).await?.created)
+        let before = self.glance_at_principal(&request.acls).await;
+        let created = self.core.ask_any(&request).await?.created;
+        // A request that was repeated for a new controller finds its own rules, and counts none.
+        Ok(match before {
+            Some(before) if created == 0 => count_new(&request.acls, &before),
+            _ => created,
+        })
+    }
+
+    /// The rules of the principal that all of `acls` are for. An import for many principals would have to read all rules of
+    /// the cluster before each of its requests.
+    async fn glance_at_principal(&self, acls: &[Acl]) -> Option<Vec<Acl>> {
+        let principal = &acls.first()?.principal;
+        if acls.iter().any(|acl| acl.principal != *principal) {
+            return None;
+        }
+        let mut filter = AclFilter::ALL;
+        filter.principal = Some(principal.clone());
+        self.glance_at_acls(&[filter]).await
     }
 
     /// Removes the rules that any of the filters selects, and returns them.
@@ -78,5 +105,24 @@ impl Admin {
     pub async fn describe_acls(&self, filter: AclFilter) -> Result<Vec<Acl>, AdminError> {
         let request = m::DescribeAclsRequest { filter };
         Ok(self.core.ask_any(&request).await?.acls)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_counts_as_new_once_and_only_if_it_did_not_exist() {
+        let wanted = ["old", "new", "new"].map(|name| Acl {
+            principal: "User:ann".to_owned(),
+            permission: m::AclPermission::Allow,
+            operation: m::AclOperation::Read,
+            resource: m::ResourceKind::Topic,
+            pattern: m::AclPattern::Literal,
+            name: name.to_owned(),
+        });
+        assert_eq!(count_new(&wanted, &wanted[..1]), 1);
+        assert_eq!(count_new(&wanted, &wanted), 0);
     }
 }

@@ -50,11 +50,11 @@ pub(super) struct SetReplicasArgs {
 
 pub(super) async fn run(args: &SetReplicasArgs, session: &Session) -> Outcome {
     let (admin, name) = (session.admin(), args.name.as_str());
-    let set = if args.dry_run {
-        admin.validate_replicas(name, args.to).await?
-    } else {
-        admin.set_replicas(name, args.to).await?
-    };
+    // A request that is repeated for a new controller finds its own number, so the earlier one comes from the check.
+    let mut set = admin.validate_replicas(name, args.to).await?;
+    if !args.dry_run {
+        set.partitions = admin.set_replicas(name, args.to).await?.partitions;
+    }
     let waits = !args.dry_run && !args.no_wait;
     if waits {
         wait(&admin, name, args.to, session.timeout, session.json).await?;
