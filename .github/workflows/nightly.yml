@@ -27,10 +27,11 @@ jobs:
     with:
       command: MUTANTS_THIRD=all .ci/run mutants
 
-  slow-suites:
+  all-steps:
     uses: ./.github/workflows/job.yml
     with:
-      command: .ci/run build faults kafka limits
+      command: TESTS_THIRD=all .ci/run
+      minutes: 180
 
   fuzz:
     uses: ./.github/workflows/job.yml
