@@ -14,6 +14,7 @@ use crate::{ProposeError, snapshot_file};
 
 #[allow(
     unreachable_pub,
+    dead_code,
     reason = "it is public in the crate that it is borrowed from"
 )]
 #[path = "../../../../tests/harness/src/small_disk.rs"]
