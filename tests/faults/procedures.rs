@@ -37,6 +37,7 @@ const GROWTH: &[Step] = &[
     ("Change a broker's setting", changes::change_setting),
     ("Topics and rights in a file", daily::apply),
     ("Compacted topics", daily::compact),
+    ("Protected topics", daily::protect),
     ("Consumer groups", daily::groups),
     ("Disk full", daily::free_space),
 ];

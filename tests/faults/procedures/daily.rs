@@ -47,6 +47,22 @@ pub(super) fn compact(site: &mut Site, script: &mut Script) {
     }
 }
 
+pub(super) fn protect(site: &mut Site, script: &mut Script) {
+    let set = |site: &mut Site, script: &mut Script, value: &str| {
+        site.run(&script.take(&format!("protected={value}")));
+        site.until("topic config ledger get protected", |settings| {
+            settings[0]["value"] == value
+        });
+    };
+    site.run("highwater topic create ledger");
+    set(site, script, "on");
+    let delete = script.take("topic delete");
+    let refusal = site.attempt(&delete, "").fails(1);
+    assert!(refusal.contains("is protected"), "{refusal}");
+    set(site, script, "off");
+    site.run(&format!("{delete} --yes"));
+}
+
 /// `billing` has read the first records, while the cluster had one broker.
 pub(super) fn groups(site: &mut Site, script: &mut Script) {
     let shown = site.run_all(&script.rest());

@@ -413,7 +413,7 @@ groups:
           code: resource-short
         annotations:
           summary: "A broker is running out of a resource{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
-          description: "It uses 90% of the threads, mappings, inodes, memory or address space that it may have, or new replicas wait for inodes, disk space or file descriptors. No records are lost, and what waits goes on when there is enough again."
+          description: "It uses 90% of the threads, mappings, inodes, memory or address space that it may have, or new replicas wait for inodes, memory, disk space or file descriptors. No records are lost, and what waits goes on when there is enough again."
           remedy: "Raise the limit: `TasksMax` or `ulimit -u` for threads, `vm.max_map_count` for mappings, that of the container for memory, `ulimit -v` for address space. For inodes, enlarge the file system, or delete topics with many partitions or tiny segments. The broker's log says what new replicas wait for."
           documentation: "docs/reference/LIMITS.md#when-a-resource-runs-out"
       - alert: HighwaterQuotaReached
