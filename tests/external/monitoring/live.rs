@@ -192,6 +192,9 @@ fn every_prometheus_query_returns_data_and_injected_faults_fire_their_alerts() {
     admin("queue create mail --topic orders");
     admin("queue pause mail");
     as_user(&user, "produce orders -K :", b"a:1\nb:2\nc:3\n").ok();
+    // The group leaves this topic, because its later member reads only `orders`.
+    as_user(&user, "produce strict", b"hello\n").ok();
+    admin("consume strict --group billing -o start -e");
     let in_background = |line: &str| {
         let mut command = command(line);
         command.env("HIGHWATER_CLIENT_CONFIG", user.join("client.toml"));
