@@ -237,7 +237,7 @@ pub(crate) static TOPIC_ONLY_SETTINGS: &[Setting] = settings! {
     "What the topic demands of the values that producers send. none: nothing. id: the schema id of a version of the subject `TOPIC-value`. full: that id, and content that is valid under its schema. A tombstone passes."
 
     "protected" => TopicOnly is_protected, Kind::Choice(SWITCH), "off", since OPERATIONS;
-    "Whether the cluster refuses to delete the topic, whoever asks. Trimming, retention and compaction still remove records. If the brokers have `delete.topic.enable = off`, the default is on."
+    "Prevents the deletion of the topic, even by an administrator. Trimming, retention and compaction still remove records. If the brokers have `delete.topic.enable = off`, the default is on."
 };
 
 /// All settings of a broker, in the order of the documentation.

@@ -69,8 +69,8 @@ impl Admin {
         answer.controller.and(answer.topics.into_iter().next())
     }
 
-    /// Makes attempts until the outcome of a change is known, or the request timeout has passed. `attempt` is told whether
-    /// an earlier one may have made the change. Returns `None` if a refusal has shown that it has.
+    /// Retries a change until its outcome is known or the request times out. The argument of `attempt` says whether
+    /// an earlier attempt may have made the change. Returns `None` if a refusal has shown that it has.
     pub(super) async fn until_certain<T, F>(
         &self,
         repetition: Repetition,

@@ -96,7 +96,7 @@ pub(crate) async fn spread(session: &Session) -> Result<(), Failure> {
         match balance::expect_balanced(&plan).and_then(|()| balance::expect_all_planned(&plan)) {
             Ok(()) => break,
             Err(failure) if round == PLANS_MAX => return Err(failure),
-            // A new controller may not have heard of all disks yet.
+            // A new controller may not have received all disk reports yet.
             Err(_) if plan.moves.is_empty() => sleep(PERIOD).await,
             Err(_) => {
                 admin.run_balance().await?;

@@ -162,7 +162,7 @@ async fn wait(node: NodeId, mut before: Left, session: &Session) -> Result<Left,
         let broker = &cluster.brokers[super::place_of(&cluster, node)?];
         if !broker.draining {
             if cluster.controller_id.is_none() {
-                // Only a controller can tell a cancelled drain from one that this broker has not heard of.
+                // Without a controller, stale metadata looks the same as a cancelled drain.
                 marked = answered;
             } else if marked.elapsed() > METADATA_LAG_MAX {
                 let message = format!("the drain of node {node} was cancelled");

@@ -185,7 +185,7 @@ async fn wait(mut moving: Vec<Awaited>, session: &Session) -> Result<Option<Exit
                     now.iter().flat_map(|now| &now.replicas).copied().collect();
                 let target = one.replicas.as_ref();
                 let is_reached = target.is_none_or(|target| *target == replicas);
-                // A broker that has lost touch with the controller may not have heard of the move.
+                // The metadata of a broker that is disconnected from the controller may lack the move.
                 if now.is_some_and(|now| now.is_moving() || now.is_leader_unknown()) {
                     one.seen = Instant::now();
                     moving.push(one);

@@ -108,7 +108,7 @@ pub(crate) async fn wait(
                     .iter()
                     .any(PartitionDescription::is_leader_unknown)
                 {
-                    // This broker has lost touch with the controller, and may not have heard of the change.
+                    // This broker is disconnected from the controller, so its metadata may lack the change.
                     confirmed_at = Instant::now();
                 } else if confirmed_at.elapsed() > OUTDATED_MAX {
                     return Err(replaced(name, replicas));
