@@ -24,6 +24,8 @@ const BACKOFF_MAX: u32 = 10;
 #[derive(Debug, Default)]
 pub struct Activity {
     turns: AtomicU64,
+    /// The first turn after which the thread spins again. Earlier ones do not even wake the task that spins.
+    next_chance: AtomicU64,
     began: Notify,
     expected_until: Mutex<Option<Instant>>,
 }
@@ -31,8 +33,10 @@ pub struct Activity {
 impl Activity {
     /// A connection has a turn.
     pub fn note(&self) {
-        self.turns.fetch_add(1, Ordering::Relaxed);
-        self.began.notify_waiters();
+        let turn = self.turns.fetch_add(1, Ordering::Relaxed);
+        if turn >= self.next_chance.load(Ordering::Relaxed) {
+            self.began.notify_waiters();
+        }
     }
 
     /// A turn is expected by this deadline. Spins last until then, and share the core with the threads that cause the turn.
@@ -45,13 +49,11 @@ impl Activity {
         let mut backoff = Backoff::default();
         loop {
             self.began.notified().await;
-            if backoff.skips() {
-                continue;
-            }
             while self.finds_work(window).await {
                 backoff.on_hit();
             }
-            backoff.on_miss();
+            let next_chance = self.turns.load(Ordering::Relaxed) + u64::from(backoff.on_miss());
+            self.next_chance.store(next_chance, Ordering::Relaxed);
         }
     }
 
@@ -84,24 +86,18 @@ struct Backoff {
     hits: u32,
     /// After a failure, 2^n - 1 chances are skipped.
     exponent: u32,
-    to_skip: u32,
 }
 
 impl Backoff {
-    fn skips(&mut self) -> bool {
-        let skips = self.to_skip > 0;
-        self.to_skip -= u32::from(skips);
-        skips
-    }
-
     fn on_hit(&mut self) {
         self.hits = self.hits.saturating_add(1);
     }
 
-    fn on_miss(&mut self) {
+    /// Returns the number of chances to skip.
+    fn on_miss(&mut self) -> u32 {
         let paid_for = std::mem::take(&mut self.hits) / HITS_PER_MISS;
         self.exponent = BACKOFF_MAX.min((self.exponent + 1).saturating_sub(paid_for));
-        self.to_skip = (1 << self.exponent) - 1;
+        (1 << self.exponent) - 1
     }
 }
 
@@ -111,13 +107,11 @@ mod tests {
 
     /// How many of the chances are taken if each spin finds work so many times.
     fn spins(backoff: &mut Backoff, chances: u32, hits: u32) -> u32 {
-        let mut taken = 0;
-        for _ in 0..chances {
-            if !backoff.skips() {
-                taken += 1;
-                (0..hits).for_each(|_| backoff.on_hit());
-                backoff.on_miss();
-            }
+        let (mut taken, mut chance) = (0, 0);
+        while chance < chances {
+            taken += 1;
+            (0..hits).for_each(|_| backoff.on_hit());
+            chance += 1 + backoff.on_miss();
         }
         taken
     }
