@@ -2,6 +2,7 @@
 
 pub(crate) mod coordinators;
 pub(crate) mod demanded_schemas;
+pub(crate) mod draining;
 pub(crate) mod heartbeats;
 pub(crate) mod kafka_sessions;
 pub(crate) mod readiness;
@@ -33,7 +34,6 @@ use highwater_replica::refusal::Refusal;
 use highwater_replica::topic_settings::TopicSettings;
 use highwater_storage::Engine;
 use tokio::runtime::Handle;
-use tokio_util::sync::CancellationToken;
 
 use self::coordinators::Coordinators;
 use self::heartbeats::{BrokerEpochCell, Heartbeats};
@@ -131,7 +131,7 @@ pub(crate) struct Shared {
     pub(crate) readiness: Arc<Readiness>,
     /// Cancelled when shutdown begins: long polls return, and connections complete their requests
     /// and close.
-    pub(crate) draining: CancellationToken,
+    pub(crate) draining: draining::Draining,
 }
 
 /// A replica and its size.

@@ -7,6 +7,7 @@
 //! either. The connection reserves the memory that it holds (`admission.rs`), and a client that is
 //! too slow is closed (`pace.rs`).
 
+mod checks;
 mod in_flight;
 mod inbox;
 mod lockstep;
@@ -19,19 +20,19 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
+use highwater_kafka::api::ApiKey as KafkaKey;
+use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::FrameError;
 use highwater_protocol::ids::CorrelationId;
 use highwater_protocol::principal::Principal;
 use highwater_security::tls::FIRST_BYTE;
 use highwater_transport::Activity;
-use tokio::io::{Interest, Ready};
 use tokio::net::TcpStream;
 use tracing::debug;
 
@@ -46,12 +47,11 @@ use crate::api::nodes::is_removed;
 use crate::api::{self, Answer, Peer, Response};
 use crate::auth::caller::Caller;
 use crate::auth::certificates::Credential;
-use crate::cluster::lease;
 use crate::kafka;
 use crate::net::handshake::linger;
 use crate::net::pace::{Direction, Pace};
 use crate::net::slots::Slot;
-use crate::resources::admission::{Budget, FREE_BYTES, FREE_RESPONSE_BYTES, Reservation, Waiter};
+use crate::resources::admission::{Budget, Reservation, Waiter};
 use crate::shared::Shared;
 
 /// After this many bytes of requests, the task yields to the thread's other connections.
@@ -60,22 +60,15 @@ const TURN_BYTES: usize = 1 << 20;
 /// Interval at which a connection checks its time-outs and releases an unused buffer.
 const TICK: Duration = Duration::from_secs(2);
 
+/// The same interval while connections wait for memory.
+const SHORT_TICK: Duration = Duration::from_millis(500);
+
 /// While a client has this many bytes of responses to read, not counting records, nothing more is
 /// read from it: a request of a few bytes can cause a response of thousands.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-/// An unread response keeps its segments on the disk, even if they have been deleted. While the disk is nearly full,
-/// a client must read a response within this time, or `network.idle.timeout` if that is shorter.
-const RESPONSE_AGE_MAX: Duration = Duration::from_secs(120);
-
 /// A response up to this size is queued even if no memory can be reserved for it.
 const SMALL_RESPONSE_BYTES: usize = 1 << 10;
-
-/// The same interval while connections wait for memory.
-const SHORT_TICK: Duration = Duration::from_millis(500);
-
-/// A client that has closed its side gets the responses that are ready within this time.
-const HALF_CLOSED_MAX: Duration = Duration::from_secs(10);
 
 /// During shutdown, requests that clients have already sent are still handled if they arrive within
 /// this time.
@@ -93,6 +86,9 @@ const PIPELINED_BYTES_MIN: usize = 8 << 10;
 
 /// The commit of a request of this size begins at once, so the disk works while the next requests are appended.
 const OWN_COMMIT_BYTES: usize = 64 << 10;
+
+/// A client that pauses this long after its last response has a pace of its own, so a short wait does not lower its rate.
+const OWN_PACE: Duration = Duration::from_millis(10);
 
 /// Number of connections so far.
 static OPENED: AtomicU64 = AtomicU64::new(0);
@@ -130,7 +126,8 @@ pub(crate) enum Dialect {
     Kafka(Arc<str>),
 }
 
-/// Serves a connection until it ends.
+/// Serves a connection until it ends. Keeps `is_consumer` set while the client only fetches, so that its thread can serve
+/// others first.
 pub(crate) async fn serve(
     shared: Arc<Shared>,
     stream: TcpStream,
@@ -138,6 +135,7 @@ pub(crate) async fn serve(
     dialect: Dialect,
     slot: &Slot,
     activity: &Activity,
+    is_consumer: &AtomicBool,
 ) {
     let share = slot.share();
     let local = stream.local_addr().ok();
@@ -168,6 +166,9 @@ pub(crate) async fn serve(
         quick_ack_at: None,
         lockstep: Lockstep::new(number),
         activity,
+        is_consumer,
+        is_paced: false,
+        last_answered: opened,
         in_flight_bytes: 0,
         reservation: Reservation::empty(share),
         shortage: None,
@@ -260,6 +261,11 @@ struct Connection<'a> {
     lockstep: Lockstep<'a>,
     /// Of this connection's thread.
     activity: &'a Activity,
+    is_consumer: &'a AtomicBool,
+    /// The last read was small and followed a pause of [`OWN_PACE`], so the journal may wait for the records of others.
+    is_paced: bool,
+    /// When the last request in flight was answered.
+    last_answered: Instant,
     /// Memory held by the requests in flight.
     in_flight_bytes: usize,
     /// Memory for the requests in flight and for responses that the client has not read.
@@ -360,11 +366,7 @@ impl Connection<'_> {
                 }
                 read = self.inbox.fill(&self.budget, &mut self.reader), if may_read => match read {
                     Ok(0) => self.on_half_close(),
-                    Ok(bytes) => {
-                        self.last_heard = Instant::now();
-                        self.received += bytes as u64;
-                        shared.metrics.bytes_in(bytes);
-                    }
+                    Ok(bytes) => self.on_received(bytes),
                     Err(error) => return End::Io(error),
                 },
                 ready = self.writer.socket.writable(), if !self.outbox.is_empty() => {
@@ -385,6 +387,29 @@ impl Connection<'_> {
                 }
             }
         }
+    }
+
+    fn on_received(&mut self, bytes: usize) {
+        let now = Instant::now();
+        self.is_paced = bytes < PIPELINED_BYTES_MIN
+            && self.in_flight.is_empty()
+            && now >= self.last_heard.max(self.last_answered) + OWN_PACE;
+        self.last_heard = now;
+        self.received += bytes as u64;
+        self.shared.metrics.bytes_in(bytes);
+    }
+
+    /// Notes whether the client only fetches. A follower is no consumer, because producers wait for it.
+    fn note_role(&self, frame: &[u8]) {
+        let fetch = match self.peer.kafka_listener {
+            Some(_) => KafkaKey::Fetch.number().to_be_bytes(),
+            None => ApiKey::Fetch.code().to_be_bytes(),
+        };
+        let client = self.peer.client.as_ref();
+        let is_consumer = frame.starts_with(&fetch)
+            && client.is_none_or(|client| client.node_id.is_none())
+            && (self.in_flight.is_empty() || self.is_consumer.load(Ordering::Relaxed));
+        self.is_consumer.store(is_consumer, Ordering::Relaxed);
     }
 
     fn on_half_close(&mut self) {
@@ -422,7 +447,9 @@ impl Connection<'_> {
             }
         }
         if self.in_flight.is_empty() {
-            self.lockstep.on_all_answered(Instant::now(), self.received);
+            self.last_answered = Instant::now();
+            self.lockstep
+                .on_all_answered(self.last_answered, self.received);
         }
         Ok(())
     }
@@ -454,6 +481,7 @@ impl Connection<'_> {
                     return Err(End::Frame(error));
                 }
             };
+            self.note_role(&frame);
             let frame_bytes = frame.len();
             *turn_bytes += frame_bytes + TURN_REQUEST_BYTES;
             let is_before_hello = self.peer.client.is_none();
@@ -496,25 +524,12 @@ impl Connection<'_> {
             }
             self.all_overlap &= !std::mem::take(&mut self.peer.has_unappended);
             *turn_bytes += std::mem::take(&mut self.peer.decompressed);
-            if is_before_hello
-                && self.peer.kafka_listener.is_none()
-                && let Some(client) = &self.peer.client
-            {
-                let is_broker = client.node_id.is_some();
-                self.admit();
-                if is_broker && self.is_admitted {
-                    if let Some(pending) = self.slot.pending() {
-                        pending.keep();
-                    }
-                    self.budget = self.peer.budget_as_broker(self.shared);
-                    let share = self.budget.share();
-                    self.reservation = Reservation::empty(&share);
-                    self.inbox.use_share(&share);
-                }
-            } else if is_before_hello && self.peer.client.is_some() {
-                // A Kafka client has given its name.
-                self.limit_memory();
+            if is_before_hello {
+                self.follow_introduction();
             }
+        }
+        if self.is_paced {
+            gathering.allow_linger();
         }
         if gathering.has_requests()
             && let Some(deadline) = self.lockstep.on_commit(self.last_heard, self.received)
@@ -526,6 +541,27 @@ impl Connection<'_> {
             self.inbox.after_frames(&self.budget);
         }
         Ok(is_exhausted)
+    }
+
+    /// Applies the limits of a client if its last request has said who it is.
+    fn follow_introduction(&mut self) {
+        let Some(client) = &self.peer.client else {
+            return;
+        };
+        if self.peer.kafka_listener.is_some() {
+            return self.limit_memory();
+        }
+        let is_broker = client.node_id.is_some();
+        self.admit();
+        if is_broker && self.is_admitted {
+            if let Some(pending) = self.slot.pending() {
+                pending.keep();
+            }
+            self.budget = self.peer.budget_as_broker(self.shared);
+            let share = self.budget.share();
+            self.reservation = Reservation::empty(&share);
+            self.inbox.use_share(&share);
+        }
     }
 
     /// Sets the size limit of frames for what is known of the client. Kafka's protocol has no Hello: where no login is
@@ -554,22 +590,6 @@ impl Connection<'_> {
         if self.is_admitted && self.quotas_at != self.shared.metadata.index() {
             self.limit_memory();
         }
-    }
-
-    /// Ends a connection whose client has not introduced itself in time, or whose login is over. Requests in flight get the
-    /// time until the next call: one of them may be the change of the password.
-    fn check_login(&mut self) -> Option<End> {
-        if (self.peer.client.is_none() || !self.is_admitted)
-            && self.opened.elapsed() >= self.shared.config.network.handshake_timeout
-        {
-            return Some(End::HandshakeTimeout);
-        }
-        if !self.peer.login.has_ended(self.shared) {
-            return None;
-        }
-        let is_idle = self.in_flight.is_empty() && self.outbox.is_empty();
-        let was_closing = std::mem::replace(&mut self.is_closing, true);
-        (is_idle || was_closing).then_some(End::LoginEnded)
     }
 
     /// The next request, unless a quota holds it back.
@@ -671,107 +691,5 @@ impl Connection<'_> {
             && (self.in_flight.len() as u64) < u64::from(network.connection_in_flight_requests_max)
             && self.outbox.held < RESPONSE_BYTES_MAX
             && (self.outbox.bytes as u64) < network.connection_in_flight_bytes_max
-    }
-
-    fn distrust(&mut self) -> Option<End> {
-        if is_removed(self.shared, &self.peer.caller.principal) {
-            let reason = "its node was removed from the cluster";
-            return Some(End::Distrusted(reason.to_owned()));
-        }
-        let certificates = self.shared.certificates.as_ref()?;
-        let checked = self.credential.as_mut()?.check(certificates);
-        checked.err().map(End::Distrusted)
-    }
-
-    fn on_tick(&mut self) -> Option<End> {
-        if let Some(end) = self.distrust().or_else(|| self.check_login()) {
-            return Some(end);
-        }
-        let network = &self.shared.config.network;
-        let quiet = self.last_heard.elapsed();
-        let is_idle = self.in_flight.is_empty() && self.outbox.is_empty();
-        // A busy worker is silent, and a close would fail its jobs. If it is dead, its leases expire.
-        if is_idle && quiet >= network.idle_timeout && !self.peer.has_leases() {
-            return Some(End::IdleTimeout);
-        }
-        let is_long_ago = |at: Instant| at.elapsed() >= HALF_CLOSED_MAX;
-        if self.half_closed.is_some_and(is_long_ago) {
-            return Some(End::Closed);
-        }
-        self.throttle.on_tick(self.shared, &self.peer);
-        if self.outbox.is_empty()
-            && let Some(notice) = self.throttle.notice(&self.peer)
-        {
-            self.outbox.push(notice);
-        }
-        // A producer without acknowledgements closes when it has sent all. Its requests are still handled after a short wait.
-        let waits_long =
-            |until: tokio::time::Instant| until.into_std() > Instant::now() + HALF_CLOSED_MAX;
-        let holds_request =
-            self.postponed.is_some() || self.throttle.until().is_some_and(waits_long);
-        if holds_request && self.half_closed.is_none() {
-            // Nothing is read, which would find out that the client is gone.
-            let readable = self.reader.socket.ready(Interest::READABLE).now_or_never();
-            if readable.is_some_and(|ready| ready.is_ok_and(Ready::is_read_closed)) {
-                self.on_half_close();
-            }
-        }
-        self.follow_quotas();
-        self.was_refused = false;
-        self.adjust_reservation();
-        if self.is_too_slow() {
-            return Some(End::TooSlow);
-        }
-        let age_max = RESPONSE_AGE_MAX.min(network.idle_timeout);
-        if self.outbox.age() >= age_max && self.shared.is_disk_low() {
-            return Some(End::HoldsSegments);
-        }
-        if !self.may_read() {
-            self.inbox.reservation.leave_queue();
-        }
-        if quiet >= TICK && self.throttle.bytes() == 0 {
-            self.inbox.release();
-        }
-        None
-    }
-
-    /// Whether the client is too slow for the memory that it holds.
-    fn is_too_slow(&mut self) -> bool {
-        let now = Instant::now();
-        let waits_for_memory = self.inbox.reservation.is_queued();
-        let own = usize::from(self.shortage.is_some()) + usize::from(waits_for_memory);
-        let others_wait = self.budget.is_short_for_others(&self.reservation, own, now);
-
-        if others_wait && self.throttle.bytes() > FREE_BYTES {
-            return true;
-        }
-        if others_wait && self.in_flight_bytes > FREE_RESPONSE_BYTES {
-            self.peer.waiting_fetches.notify_waiters();
-        }
-
-        let frames = std::mem::replace(&mut self.frames_seen, self.inbox.frames_done);
-        let owes_frame = !self.inbox.is_between_frames()
-            && frames == self.inbox.frames_done
-            && !waits_for_memory
-            && self.may_read();
-        let held = self.inbox.held();
-        let others_need = others_wait && held > FREE_BYTES;
-        let sending = &mut self.sending;
-        if !owes_frame {
-            sending.restart();
-        } else if sending.is_too_slow(self.received, held, others_need, now) {
-            return true;
-        }
-
-        let held = self.outbox.held;
-        let others_need = others_wait && held > FREE_RESPONSE_BYTES;
-        if self.outbox.is_empty() {
-            self.receiving.restart();
-            return false;
-        }
-        let cache = &self.shared.tier.reads.cache;
-        let others_need = others_need || cache.is_held_up_by(self.peer.connection, lease::now());
-        self.receiving
-            .is_too_slow(self.outbox.taken, held, others_need, now)
     }
 }

@@ -10,6 +10,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -144,13 +145,22 @@ async fn serve_all(
                 let (shared, turns) = (Arc::clone(shared), Arc::clone(&turns));
                 let (doorbell, activity) = (Arc::clone(&doorbell), Arc::clone(&activity));
                 tokio::spawn(async move {
-                    let mut served = pin!(serve(shared, stream, address, dialect, slot, &activity));
+                    let is_consumer = AtomicBool::new(false);
+                    let mut served = pin!(serve(
+                        shared,
+                        stream,
+                        address,
+                        dialect,
+                        slot,
+                        &activity,
+                        &is_consumer
+                    ));
                     let noted = pin!(poll_fn(|context| {
                         activity.note();
                         turns.notify_one();
                         served.as_mut().poll(context)
                     }));
-                    doorbell.relay(noted).await;
+                    doorbell.relay(noted, &is_consumer).await;
                     drop(open);
                 });
             }
@@ -175,10 +185,17 @@ async fn serve(
     dialect: Dialect,
     slot: Slot,
     activity: &Activity,
+    is_consumer: &AtomicBool,
 ) {
     let own = Arc::clone(&shared);
     let mut served = pin!(connection::serve(
-        own, stream, address, dialect, &slot, activity
+        own,
+        stream,
+        address,
+        dialect,
+        &slot,
+        activity,
+        is_consumer
     ));
     let Some(close) = slot.pending().map(Pending::close) else {
         return served.await;

@@ -18,7 +18,6 @@ use highwater_replica::fetch::FetchSessions;
 use highwater_replica::partitions::Partitions;
 use highwater_replica::queues::LedQueues;
 use highwater_replica::topic_settings::TopicSettings;
-use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::auth::audit::Audit;
@@ -48,6 +47,7 @@ use crate::server::opening::{Directory, advertised};
 use crate::server::{StartError, blocking_step};
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
+use crate::shared::draining::Draining;
 use crate::shared::heartbeats::{BrokerEpochCell, Heartbeats};
 use crate::shared::kafka_sessions::KafkaSessions;
 use crate::shared::readiness::Readiness;
@@ -287,7 +287,7 @@ impl Joining {
             disk,
             coordinators,
             readiness: self.readiness,
-            draining: CancellationToken::new(),
+            draining: Draining::default(),
             config,
             origins: self.origins,
         }))

@@ -12,14 +12,22 @@ use crate::api::Response;
 type Work = Pin<Box<dyn Future<Output = Response> + Send>>;
 
 /// See the module.
-pub(super) enum InFlight {
+pub(super) struct InFlight {
+    /// A request that has no other beside it, as most have. It is polled directly, because a set of futures costs it an
+    /// allocation and another turn of the task.
+    only: Option<Request>,
+    /// Empty while there is [`Self::only`].
+    several: Several,
+}
+
+enum Several {
     /// Each response is sent when it is ready.
     Unordered(FuturesUnordered<Request>),
     /// Responses are sent in the order of the requests, as Kafka's clients expect it.
     Ordered(FuturesOrdered<Request>),
 }
 
-pub(super) struct Request {
+struct Request {
     work: Work,
     bytes: usize,
 }
@@ -36,17 +44,22 @@ impl Future for Request {
 
 impl InFlight {
     pub(super) fn new(is_ordered: bool) -> Self {
-        if is_ordered {
-            Self::Ordered(FuturesOrdered::new())
+        let several = if is_ordered {
+            Several::Ordered(FuturesOrdered::new())
         } else {
-            Self::Unordered(FuturesUnordered::new())
+            Several::Unordered(FuturesUnordered::new())
+        };
+        Self {
+            only: None,
+            several,
         }
     }
 
     pub(super) fn len(&self) -> usize {
-        match self {
-            Self::Unordered(requests) => requests.len(),
-            Self::Ordered(requests) => requests.len(),
+        match &self.several {
+            _ if self.only.is_some() => 1,
+            Several::Unordered(requests) => requests.len(),
+            Several::Ordered(requests) => requests.len(),
         }
     }
 
@@ -57,17 +70,20 @@ impl InFlight {
     /// Adds a request that holds so many bytes.
     pub(super) fn push(&mut self, work: Work, bytes: usize) {
         let request = Request { work, bytes };
-        match self {
-            Self::Unordered(requests) => requests.push(request),
-            Self::Ordered(requests) => requests.push_back(request),
+        if self.is_empty() {
+            self.only = Some(request);
+            return;
+        }
+        let added = self.only.take().into_iter().chain([request]);
+        match &mut self.several {
+            Several::Unordered(requests) => requests.extend(added),
+            Several::Ordered(requests) => requests.extend(added),
         }
     }
 
     /// Returns a response that can be sent at once, or puts it behind those that must be sent first.
     pub(super) fn after_others(&mut self, response: Response) -> Option<Response> {
-        if let Self::Ordered(requests) = self
-            && !requests.is_empty()
-        {
+        if matches!(self.several, Several::Ordered(_)) && !self.is_empty() {
             let held = response.held();
             self.push(Box::pin(ready(response)), held);
             return None;
@@ -79,14 +95,22 @@ impl InFlight {
     ///
     /// Cancel safety: no response is lost.
     pub(super) async fn next(&mut self) -> Option<(Response, usize)> {
-        match self {
-            Self::Unordered(requests) => requests.next().await,
-            Self::Ordered(requests) => requests.next().await,
+        if let Some(only) = &mut self.only {
+            let finished = only.await;
+            self.only = None;
+            return Some(finished);
+        }
+        match &mut self.several {
+            Several::Unordered(requests) => requests.next().await,
+            Several::Ordered(requests) => requests.next().await,
         }
     }
 
     /// Like [`Self::next`], if a response is ready now. No request wakes the task until [`Self::next`] is polled again.
     pub(super) fn try_next(&mut self) -> Option<(Response, usize)> {
+        if self.is_empty() {
+            return None;
+        }
         self.next().now_or_never().flatten()
     }
 }

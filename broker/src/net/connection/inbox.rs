@@ -4,11 +4,15 @@
 //! Records pass through this buffer because the broker verifies them: `splice` into the segment would save one copy, but
 //! would need a second write path that maps and reads the same pages.
 
+use std::cell::RefCell;
+use std::future::poll_fn;
 use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol::frame::{FrameError, FrameReader};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
 use super::wire::Reader;
 use crate::resources::admission::{Budget, FREE_BYTES, Reservation, Share};
@@ -22,6 +26,12 @@ const LARGE_READ_BYTES: usize = 1 << 20;
 
 /// Size limit of frames before Hello, so that an unidentified client gets little memory.
 const FIRST_FRAME_BYTES_MAX: u32 = 256 << 10;
+
+thread_local! {
+    /// Takes the reads of connections that have no room of their own. So an idle connection needs no buffer, and one with
+    /// small requests needs only as much as it has received.
+    static THREAD_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
+}
 
 pub(super) struct Inbox {
     buffer: BytesMut,
@@ -105,14 +115,34 @@ impl Inbox {
         budget: &Budget,
         reader: &mut Reader<'_>,
     ) -> io::Result<usize> {
+        if self.capacity == 0 && self.buffer.is_empty() {
+            return poll_fn(|context| self.poll_copy(reader, context)).await;
+        }
         self.make_room(budget).await;
         self.read(reader).await
     }
 
-    /// Reads the available bytes, but not beyond the end of a frame in progress, so that the buffer
-    /// of a large frame never contains the start of the next one.
+    /// Reads through [`THREAD_BUFFER`].
+    fn poll_copy(
+        &mut self,
+        reader: &mut Reader<'_>,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<usize>> {
+        THREAD_BUFFER.with_borrow_mut(|room| {
+            let mut read = ReadBuf::new(room);
+            ready!(Pin::new(reader).poll_read(context, &mut read))?;
+            self.buffer.extend_from_slice(read.filled());
+            Poll::Ready(Ok(read.filled().len()))
+        })
+    }
+
+    /// Reads the available bytes, but not beyond the end of a large frame, so that its buffer never
+    /// contains the start of the next one. A small buffer takes as many frames as fit, which saves system calls.
     async fn read(&mut self, reader: &mut Reader<'_>) -> io::Result<usize> {
         let room = match self.frames.announced() {
+            _ if self.capacity <= FREE_BYTES && self.buffer.len() < FREE_BYTES => {
+                FREE_BYTES - self.buffer.len()
+            }
             Some(_) => self.frames.needed().min(LARGE_READ_BYTES),
             None => READ_BYTES,
         };
@@ -148,7 +178,7 @@ impl Inbox {
     }
 
     pub(super) fn release(&mut self) {
-        if self.buffer.is_empty() && self.capacity > 0 {
+        if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
             self.reservation.release();
             self.capacity = 0;

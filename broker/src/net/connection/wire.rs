@@ -51,8 +51,13 @@ impl Wire {
         let opening = Self::secure(shared, certificates, stream, dialect, slot);
         let opening = tokio::time::timeout(shared.config.network.handshake_timeout, opening);
         // On the heap: the state of a handshake would otherwise be part of every open connection.
-        let opening = shared.draining.run_until_cancelled(Box::pin(opening));
-        match opening.await?.ok()? {
+        let opening = Box::pin(opening);
+        let opened = tokio::select! {
+            biased;
+            () = shared.draining.cancelled() => return None,
+            opened = opening => opened.ok()?,
+        };
+        match opened {
             Ok(wire) => Some(wire),
             Err(Failure::Lost) => None,
             Err(Failure::Refused(reason)) => {
@@ -168,7 +173,11 @@ impl Writer<'_> {
     /// Writes without waiting. After [`io::ErrorKind::WouldBlock`] the next call must begin with the same bytes.
     pub(super) fn try_write_vectored(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match self.encryption {
-            None => self.socket.try_write_vectored(slices),
+            // `send` and `sendmsg` skip the checks of the file layer, through which `writev` goes.
+            None => match slices {
+                [only] => self.socket.try_write(only),
+                _ => self.try_send(slices, SendFlags::empty()),
+            },
             Some(encryption) => encryption.try_write(self.socket.as_ref(), slices, || load(slices)),
         }
     }
@@ -180,8 +189,12 @@ impl Writer<'_> {
 
     /// Writes plain text that shares its packet with the bytes of a file, which must follow.
     pub(super) fn try_write_before_file(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.try_send(slices, SendFlags::MORE)
+    }
+
+    fn try_send(&self, slices: &[IoSlice<'_>], flags: SendFlags) -> io::Result<usize> {
         let socket = self.socket.as_ref();
-        let flags = SendFlags::MORE | SendFlags::NOSIGNAL;
+        let flags = flags | SendFlags::NOSIGNAL;
         socket.try_io(Interest::WRITABLE, || {
             let mut control = SendAncillaryBuffer::default();
             Ok(sendmsg(socket, slices, &mut control, flags)?)
