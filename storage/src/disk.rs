@@ -243,6 +243,8 @@ struct FsFile {
     leftover_end: AtomicU64,
     /// The end of the zeros that were written for stores into the map.
     zeroed_end: AtomicUsize,
+    /// The start of the range that was last synced through the map.
+    sync_start: AtomicUsize,
 }
 
 /// Opens a file for reading and writing, and creates it if it is missing.
@@ -395,6 +397,7 @@ impl FsFile {
         Arc::new(Self {
             file,
             leftover_end: AtomicU64::new(0),
+            sync_start: AtomicUsize::new(0),
             zeroed_end: AtomicUsize::new(0),
         })
     }
@@ -461,7 +464,8 @@ impl FsFile {
         let store = writer.position()..writer.position() + length;
         let zeroed = self.zeroed_end.load(Ordering::Relaxed);
         if store.end > zeroed {
-            let zeros = folios::zeros_for_store(&store, zeroed, writer.writable());
+            let end = folios::end_for_pace(&store, self.sync_start.load(Ordering::Relaxed));
+            let zeros = folios::zeros_for_store(&store, zeroed, end.min(writer.writable()));
             self.write_zeros(zeros.start as u64..zeros.end as u64)?;
             self.zeroed_end.store(zeros.end, Ordering::Relaxed);
         }
@@ -544,6 +548,7 @@ impl DiskFile for FsFile {
     }
 
     fn sync_mapped(&self, map: &Map, range: Range<usize>) -> io::Result<()> {
+        self.sync_start.store(range.start, Ordering::Relaxed);
         if map.takes_stores() {
             map.sync_range(range)?;
         }
@@ -607,6 +612,7 @@ mod tests {
             zeroed_end: AtomicUsize::new(0),
             file: tempfile::tempfile().unwrap(),
             leftover_end: AtomicU64::new(8),
+            sync_start: AtomicUsize::new(0),
         };
         file.allocate(0..4096).unwrap();
         file.write_all_at(b"keptleft", 0).unwrap();

@@ -51,13 +51,25 @@ pub(crate) fn padding(append: &Range<usize>, allocated: usize) -> usize {
     }
 }
 
+/// The size of a folio that is small beside this many bytes of batches.
+fn mapped_folio_bytes(batch_bytes: usize) -> usize {
+    1 << (batch_bytes / 4).clamp(4096, MAPPED_FOLIO_BYTES).ilog2()
+}
+
+/// The furthest end of the folio for a store, if the range of the last sync began at `sync_start`. A sync writes whole folios,
+/// so a log that grows little between its syncs gets small ones.
+pub(crate) fn end_for_pace(store: &Range<usize>, sync_start: usize) -> usize {
+    let recent_bytes = store.start.saturating_sub(sync_start);
+    store.end.next_multiple_of(mapped_folio_bytes(recent_bytes))
+}
+
 /// The zeros to write before a store into the map, if those before `zeroed` are written. Folios grow with the segment.
 pub(crate) fn zeros_for_store(
     store: &Range<usize>,
     zeroed: usize,
     allocated: usize,
 ) -> Range<usize> {
-    let folio = 1 << (store.start / 4).clamp(4096, MAPPED_FOLIO_BYTES).ilog2();
+    let folio = mapped_folio_bytes(store.start);
     let start = if is_on(Mutant::ZerosOverRecords) {
         zeroed
     } else {
@@ -80,6 +92,19 @@ mod tests {
             at + 1..end - 1
         );
         assert!(zeros_for_store(&(at + 1..end), end, 2 * end).is_empty());
+    }
+
+    #[test]
+    fn a_log_that_grows_little_between_syncs_gets_small_folios() {
+        let at = 8 << 20;
+        for (recent_bytes, folio_bytes) in
+            [(300, 4096), (100_000, 16 << 10), (at, MAPPED_FOLIO_BYTES)]
+        {
+            assert_eq!(
+                end_for_pace(&(at..at + 9), at - recent_bytes),
+                at + folio_bytes
+            );
+        }
     }
 
     #[test]
