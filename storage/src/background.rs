@@ -96,7 +96,7 @@ impl Shared {
     pub(crate) fn new(options: EngineOptions) -> Arc<Self> {
         let maps = MapCache::new(options.mapped_segments_max);
         let producers = Arc::new(ProducerBudget::new(options.producers_max));
-        let journal = Journal::new(options.journal_bytes);
+        let journal = Journal::new(&options);
         let descriptors = Descriptors::new(options.descriptors_max);
         Arc::new(Self {
             options,
@@ -195,43 +195,17 @@ impl<T> Default for Queue<T> {
 
 impl<T> Queue<T> {
     pub(crate) fn push(&self, item: T) {
-        self.push_quietly(item);
-        self.wake();
-    }
-
-    /// Adds an item without waking the thread. The caller does that later.
-    pub(crate) fn push_quietly(&self, item: T) {
         let mut state = self.state.lock();
         // After the queue has stopped, no thread would take the item out again.
         if !state.1 {
             state.0.push_back(item);
-        }
-    }
-
-    /// Wakes the thread if there is an item.
-    pub(crate) fn wake(&self) {
-        let has_items = !self.state.lock().0.is_empty();
-        if has_items {
+            drop(state);
             self.ready.notify_one();
         }
     }
 
     pub(crate) fn len(&self) -> usize {
         self.state.lock().0.len()
-    }
-
-    /// Returns all items without waiting.
-    pub(crate) fn take_all(&self) -> Vec<T> {
-        self.state.lock().0.drain(..).collect()
-    }
-
-    /// Waits for an item and leaves it in the queue; `false` when the queue is stopped and empty.
-    fn wait(&self) -> bool {
-        let mut state = self.state.lock();
-        while state.0.is_empty() && !state.1 {
-            self.ready.wait(&mut state);
-        }
-        !state.0.is_empty()
     }
 
     /// Returns the next item without waiting.

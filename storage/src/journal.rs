@@ -10,7 +10,7 @@
 //! - `data-dir` says whether a journal counts, and which. Every start and every orderly close ends it.
 //!
 //! `block` has the format, `ring` the commits and pins, `fence` the fences, `keep` the begin and the end, `contents` and
-//! `replay` the start.
+//! `replay` the start. `requests` has the queue, and `linger` decides when a commit waits for more requests.
 //!
 //! Lock order: `Log::sync`, `Log::data`, `ring`, whatever the callbacks take, `Log::writer`. `keeping` comes before
 //! `Log::data`, `ring` and `Engine::stored`.
@@ -19,41 +19,53 @@ pub(crate) mod block;
 mod contents;
 pub(crate) mod fence;
 mod keep;
+mod linger;
 mod reach;
 mod replay;
+mod requests;
 mod ring;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::background::{Queue, Shared};
+use crate::background::Shared;
 use crate::engine::{Engine, LogKey};
 use crate::log::{Active, Log, Writer};
 use crate::mutant::{Mutant, is_on};
+use crate::options::EngineOptions;
 
 pub use replay::{Replayed, exists, replay};
 
+use requests::Requests;
 use ring::Ring;
 
 thread_local! {
     /// The address of the journal for which this thread gathers requests; 0 if there is none.
     static GATHERS_FOR: Cell<usize> = const { Cell::new(0) };
-    /// Whether this thread has gathered a request. Most turns of connections have none, and must not contend for the queue.
-    static HAS_GATHERED: Cell<bool> = const { Cell::new(false) };
+    /// What this thread has gathered. Most turns of connections have no request, and must not contend for the queue.
+    static GATHERED: Cell<Option<Gathered>> = const { Cell::new(None) };
     /// Whether this thread is in a commit, for which all logs wait.
     static IS_COMMITTING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The requests of one [`Gathering`].
+#[derive(Debug, Clone, Copy, Default)]
+struct Gathered {
+    /// Whether one of them has queued its log, rather than found it queued.
+    has_queued: bool,
+    /// What they add to the next block.
+    bytes: u64,
 }
 
 /// The journal of an engine: absent, running, or *stopped*. A stopped one takes no commits, but its entries still count.
 pub(crate) struct Journal {
     /// The logs for the next commit, each at most once.
-    pub(crate) requests: Queue<Arc<Log>>,
+    pub(crate) requests: Requests,
     /// Changed under `ring`.
     is_running: AtomicBool,
     /// Of the newest ring; before that, of one with the configured size.
@@ -74,11 +86,11 @@ struct Keeping {
 }
 
 impl Journal {
-    pub(crate) fn new(configured_bytes: u64) -> Self {
+    pub(crate) fn new(options: &EngineOptions) -> Self {
         Self {
-            requests: Queue::default(),
+            requests: Requests::new(options.journal_linger_max),
             is_running: AtomicBool::new(false),
-            entry_bytes_max: AtomicU64::new(block::entry_bytes_max(configured_bytes)),
+            entry_bytes_max: AtomicU64::new(block::entry_bytes_max(options.journal_bytes)),
             misses: AtomicU64::new(0),
             on_demand: Mutex::new(None),
             ring: Mutex::new(None),
@@ -149,10 +161,6 @@ fn commit_to(ring: Option<&mut Ring>, shared: &Shared) -> bool {
     if logs.is_empty() {
         return false;
     }
-    for log in &logs {
-        // Cleared before the log end is read: a later request needs another commit.
-        log.journal_queued.store(false, Ordering::Release);
-    }
     IS_COMMITTING.set(true);
     let is_committed = ring.is_some_and(|ring| ring.commit(shared, &logs));
     IS_COMMITTING.set(false);
@@ -171,6 +179,7 @@ fn commit_to(ring: Option<&mut Ring>, shared: &Shared) -> bool {
 pub struct Gathering<'a> {
     shared: &'a Shared,
     is_outermost: bool,
+    may_linger: Cell<bool>,
     _of_one_thread: PhantomData<*const ()>,
 }
 
@@ -178,18 +187,29 @@ impl Drop for Gathering<'_> {
     fn drop(&mut self) {
         if self.is_outermost {
             GATHERS_FOR.set(0);
-            if HAS_GATHERED.take() {
-                self.shared.journal.requests.wake();
+            let requests = &self.shared.journal.requests;
+            match GATHERED.take() {
+                Some(gathered) if self.may_linger.get() => {
+                    requests.announce_patient(gathered.bytes)
+                }
+                Some(_) => requests.announce_urgent(),
+                None => {}
             }
         }
     }
 }
 
 impl Gathering<'_> {
-    /// Whether there is anything to commit.
+    /// Whether a gathered request has queued a log for the next commit. Logs that were queued already do not count.
     #[must_use]
     pub fn has_requests(&self) -> bool {
-        self.is_outermost && HAS_GATHERED.get()
+        self.is_outermost && GATHERED.get().is_some_and(|gathered| gathered.has_queued)
+    }
+
+    /// Lets all gathered requests wait up to [`EngineOptions::journal_linger_max`] for others to share their commit. Call this
+    /// only for a writer with a pace of its own, whose rate a later answer does not lower. It has no effect on a nested gathering.
+    pub fn allow_linger(&self) {
+        self.may_linger.set(true);
     }
 
     /// Commits the gathered requests on this thread, which waits for the disk. While commits are slow or one is in flight, the
@@ -215,6 +235,7 @@ impl Engine {
         Gathering {
             shared: &self.shared,
             is_outermost,
+            may_linger: Cell::new(false),
             _of_one_thread: PhantomData,
         }
     }
@@ -226,6 +247,13 @@ impl Active {
         let journaled = self.tail.journaled.load(Ordering::Acquire);
         journaled.max(self.segment.synced_bytes.load(Ordering::Acquire))..self.position
     }
+
+    /// Records a request for a commit. Returns the number of undurable bytes that no earlier request has asked for.
+    fn note_request(&self) -> u64 {
+        let requested = self.tail.requested.swap(self.position, Ordering::Relaxed);
+        self.position
+            .saturating_sub(requested.max(self.undurable().start))
+    }
 }
 
 impl Log {
@@ -235,13 +263,14 @@ impl Log {
         let journal = &self.shared.journal;
         let writer = self.writer.lock();
         let is_running = journal.is_running();
-        let uses_journal = is_running && self.journal_range(&writer).is_some();
-        let undurable = writer.active.as_ref().map(Active::undurable);
-        drop(writer);
-        if uses_journal {
-            self.queue_commit();
+        if is_running && self.journal_range(&writer).is_some() {
+            let new_bytes = writer.active.as_ref().map_or(0, Active::note_request);
+            drop(writer);
+            self.queue_commit(new_bytes);
             return;
         }
+        let undurable = writer.active.as_ref().map(Active::undurable);
+        drop(writer);
         if !is_running
             && undurable.is_some_and(|range| !range.is_empty() && journal.fits_entry(&range))
         {
@@ -262,18 +291,20 @@ impl Log {
         is_committing
     }
 
-    fn queue_commit(&self) {
+    fn queue_commit(&self, new_bytes: u64) {
         let journal = &self.shared.journal;
-        if !self.journal_queued.swap(true, Ordering::AcqRel)
-            && let Some(me) = self.me.upgrade()
-        {
-            journal.requests.push_quietly(me);
-            if GATHERS_FOR.get() == journal.address() {
-                HAS_GATHERED.set(true);
-            } else {
-                journal.requests.wake();
-            }
+        let is_new = journal.requests.push(self);
+        if GATHERS_FOR.get() != journal.address() {
+            journal.requests.announce_urgent();
+            return;
         }
+        let mut gathered = GATHERED.get().unwrap_or_default();
+        gathered.bytes += new_bytes;
+        if is_new {
+            gathered.has_queued = true;
+            gathered.bytes += block::ENTRY_HEADER_BYTES as u64;
+        }
+        GATHERED.set(Some(gathered));
     }
 
     /// The bytes of the active segment that an entry must have; `None` if the log needs a direct sync. They are all bytes that

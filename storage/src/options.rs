@@ -1,6 +1,7 @@
 //! Options of the engine and its logs. Plain data: the broker converts its settings into these once.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::disk::{Disk, FsDisk};
 use crate::flush::CHECKPOINT_INTERVAL_MS;
@@ -170,6 +171,9 @@ pub struct EngineOptions {
     /// The size of the journal, rounded down to whole pages; below 32 KiB there is none. Only
     /// [`crate::Engine::keep_journal`] begins one.
     pub journal_bytes: u64,
+    /// The longest time for which a commit of the journal waits for more requests, if all of its requests
+    /// [allow that](crate::Gathering::allow_linger). With zero it never waits.
+    pub journal_linger_max: Duration,
 }
 
 impl Default for EngineOptions {
@@ -189,6 +193,7 @@ impl Default for EngineOptions {
             producer_snapshot_bytes: 64 << 20,
             producers_max: 1 << 20,
             journal_bytes: 64 << 20,
+            journal_linger_max: Duration::from_millis(2),
         }
     }
 }

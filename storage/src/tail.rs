@@ -75,6 +75,8 @@ pub(crate) struct Tail {
     pub(crate) synced_room: AtomicU64,
     /// End of the bytes that the journal has made durable.
     pub(crate) journaled: AtomicU64,
+    /// End of the bytes for which a commit of the journal was requested. It serves only to estimate the size of the next block.
+    pub(crate) requested: AtomicU64,
 }
 
 impl Tail {
@@ -132,6 +134,7 @@ impl Tail {
             wake_at: AtomicU64::new(published),
             synced_room: AtomicU64::new(0),
             journaled: AtomicU64::new(0),
+            requested: AtomicU64::new(0),
         })
     }
 

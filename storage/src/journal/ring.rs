@@ -34,8 +34,9 @@ const WRITER_WAIT: Duration = Duration::from_millis(1);
 /// Beside a longer commit, the wake-ups that [`super::Gathering::commit`] saves do not matter.
 const QUICK_COMMIT: Duration = Duration::from_millis(1);
 
-/// The space that is zeroed at once, in blocks of the largest size. One commit waits for that.
-const ZEROED_BLOCKS: u64 = 8;
+/// The space that is zeroed at once. One commit waits for that, so more would stall it. With less, over one in a hundred commits
+/// of a page would wait.
+const ZEROED_BYTES: u64 = 512 << 10;
 /// For larger blocks, the zeros would take longer than the changes of metadata that they save.
 const SMALL_BLOCK_BYTES: u64 = 8 << 10;
 
@@ -64,6 +65,17 @@ struct Taken<'a> {
     tail: Arc<Tail>,
     to: u64,
     end: Offset,
+}
+
+impl Taken<'_> {
+    /// Records that the block is synced. Returns whether the durable end of the log has moved.
+    fn advance_durable_end(&self) -> bool {
+        if self.log.offline.get().is_some() {
+            return false;
+        }
+        self.tail.journaled.store(self.to, Ordering::Release);
+        self.log.durable.fetch_max(self.end.get(), Ordering::AcqRel) < self.end.get()
+    }
 }
 
 /// A journal that is running or stopped.
@@ -230,7 +242,8 @@ impl Ring {
         {
             self.move_tail(shared, file)?;
         }
-        let taken: Vec<_> = logs.iter().filter_map(|log| self.take(log)).collect();
+        let mut taken: Vec<Taken<'_>> = Vec::with_capacity(logs.len());
+        taken.extend(logs.iter().filter_map(|log| self.take(log)));
         if taken.is_empty() {
             return Ok(());
         }
@@ -242,16 +255,10 @@ impl Ring {
         self.is_slow = took > QUICK_COMMIT && shared.has_threads();
         shared.counters.on_sync(self.head - position, took);
         count(&shared.counters.journal_commits);
-        let mut moved = Vec::with_capacity(taken.len());
-        for one in taken.iter().filter(|one| one.log.offline.get().is_none()) {
-            one.tail.journaled.store(one.to, Ordering::Release);
-            if one.log.durable.fetch_max(one.end.get(), Ordering::AcqRel) < one.end.get() {
-                moved.push(one.log);
-            }
-        }
+        taken.retain(Taken::advance_durable_end);
         // After all ends have moved, so that a request over many logs wakes up once.
-        for log in moved {
-            log.notify_durable();
+        for moved in taken {
+            moved.log.notify_durable();
         }
         Ok(())
     }
@@ -270,7 +277,7 @@ impl Ring {
         }
         let block_bytes = self.block.bytes_with(range.end - range.start);
         if block_bytes > block::block_bytes_max(self.bytes) {
-            log.queue_commit();
+            log.queue_commit(range.end - range.start);
             return None;
         }
         if block_bytes > self.room() {
@@ -432,7 +439,7 @@ impl Ring {
             end
         };
         let zeros = self.block.zeros();
-        let to = self.bytes.min(end + ZEROED_BLOCKS * zeros.len() as u64);
+        let to = self.bytes.min(end + ZEROED_BYTES);
         for offset in (from..to).step_by(zeros.len()) {
             file.write_all_at(&zeros[..zeros.len().min(to_usize(to - offset))], offset)?;
         }

@@ -1,5 +1,9 @@
 //! The journal's rules, one by one. `model_tests` lets the power fail at each step.
 
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 
 use super::fence::Fence;
@@ -242,7 +246,7 @@ fn records_survive_a_crash_while_the_journal_file_is_being_preallocated_with_zer
     let log = create(&engine, meta());
     (0..keep::MISSES_MAX).for_each(|_| commit_one(&engine, &log, 10));
     engine.keep_journal(Some(10 << 20)).unwrap();
-    // Large blocks pass the end of the first zeros, and the next ones end with the file.
+    // Large blocks pass the end of the first zeros, so the next small block is followed by more.
     commit_one(&engine, &log, 10);
     while engine.stats().journal_bytes < 9 << 20 {
         commit_one(&engine, &log, 120_000);
@@ -280,4 +284,74 @@ fn the_journal_wraps_around_and_replays_on_a_supported_real_file_system() {
     let engine = testing::start_in(dir.path());
     assert_eq!(open_only_log(&engine).unwrap().0.end(), Offset::new(11));
     assert!(!dir.path().join(layout::JOURNAL).exists());
+}
+
+fn request_patiently(engine: &Engine, log: &Log) {
+    let gathering = engine.gather();
+    append(log, 10);
+    log.request_durable();
+    gathering.allow_linger();
+}
+
+/// Whether the condition holds before a generous deadline.
+fn comes_true(condition: impl Fn() -> bool) -> bool {
+    let deadline = Instant::now() + Duration::from_secs(10);
+    while Instant::now() < deadline {
+        if condition() {
+            return true;
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    false
+}
+
+/// Checks that a crowd makes the journal's thread linger, that `event` ends the linger, and that one commit serves all.
+fn assert_ends_linger(event: impl FnOnce(&Engine, &Log)) {
+    let options = EngineOptions {
+        journal_linger_max: Duration::from_secs(3600),
+        ..testing::simulated(&SimDisk::new())
+    };
+    let engine = Engine::open(Path::new("/data"), options).unwrap();
+    let log = begin(&engine);
+    for _ in 0..20 {
+        request_patiently(&engine, &log);
+    }
+    let shared = Arc::clone(&engine.shared);
+    let thread = std::thread::spawn(move || shared.journal.requests.wait() && commit(&shared));
+    assert!(comes_true(|| engine.shared.journal.requests.is_lingering()));
+    request_patiently(&engine, &log);
+    assert_eq!(log.durable_end(), Offset::new(1));
+    event(&engine, &log);
+    assert!(comes_true(|| thread.is_finished()));
+    assert!(thread.join().unwrap());
+    assert_eq!(log.durable_end(), log.end());
+    assert_eq!(engine.stats().journal_commits, 1);
+}
+
+#[test]
+fn an_urgent_request_ends_a_linger_even_if_its_log_is_queued_already() {
+    assert_ends_linger(|_, log| log.request_durable());
+    assert_ends_linger(|engine, log| {
+        let gathering = engine.gather();
+        // Only the outermost gathering can allow a linger.
+        request_patiently(engine, log);
+        assert!(!gathering.has_requests());
+    });
+}
+
+#[test]
+fn a_lingering_journal_commits_its_requests_when_it_is_stopped() {
+    assert_ends_linger(|engine, _| engine.shared.journal.requests.stop(false));
+}
+
+#[test]
+fn the_last_requests_of_a_crowd_are_committed_without_a_further_request() {
+    let engine = testing::start(&SimDisk::new());
+    let log = begin(&engine);
+    for _ in 0..20 {
+        request_patiently(&engine, &log);
+    }
+    assert!(engine.shared.journal.requests.wait());
+    assert!(commit(&engine.shared));
+    assert_eq!(log.durable_end(), log.end());
 }
