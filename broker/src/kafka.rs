@@ -54,10 +54,13 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use highwater_config::SecurityMode;
-use highwater_kafka::api::{ApiKey, Request, encode_response, read_body, read_client, read_start};
+use highwater_kafka::api::{
+    ApiKey, Request, encode_response, read_body, read_client, read_start, skip_client,
+};
 use highwater_kafka::codec::Reader;
 use highwater_kafka::error;
 use highwater_kafka::messages as k;
+use highwater_protocol::codec::DecodeError;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, TopicId};
 use highwater_protocol::limits::REQUEST_ELEMENTS_MAX;
@@ -175,21 +178,13 @@ pub(crate) fn dispatch(
         peer.audit_refusal(shared, api.name(), NOT_LOGGED_IN);
         return CLOSE;
     }
-    let (client, body) = match read_client(api, start.version, rest, REQUEST_ELEMENTS_MAX) {
-        Ok(read) => read,
+    let body = match read_header(peer, api, start.version, rest) {
+        Ok(body) => body,
         Err(error) => {
             debug!(api = api.name(), %error, "malformed request of a Kafka client");
             return CLOSE;
         }
     };
-    if peer.client.is_none() {
-        let name = client.unwrap_or_default();
-        peer.client = Some(Client {
-            name: cut(&name),
-            version: String::new(),
-            node_id: None,
-        });
-    }
     let held = body.remaining().saturating_mul(4);
     answer(
         api,
@@ -203,6 +198,25 @@ pub(crate) fn dispatch(
             held,
         },
     )
+}
+
+/// Reads the rest of a header, and returns the body. A connection keeps the client's name from its first request.
+fn read_header(
+    peer: &mut Peer,
+    api: ApiKey,
+    version: i16,
+    rest: Bytes,
+) -> Result<Reader, DecodeError> {
+    if peer.client.is_some() {
+        return skip_client(api, version, rest, REQUEST_ELEMENTS_MAX);
+    }
+    let (name, body) = read_client(api, version, rest, REQUEST_ELEMENTS_MAX)?;
+    peer.client = Some(Client {
+        name: cut(&name.unwrap_or_default()),
+        version: String::new(),
+        node_id: None,
+    });
+    Ok(body)
 }
 
 /// Whether a client takes a response as a reason to rely on this broker for finding leaders and coordinators.

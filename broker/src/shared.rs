@@ -179,6 +179,9 @@ impl Shared {
 
     /// Checks that clients are served already. They try again after this error.
     pub(crate) fn check_serves_clients(&self) -> Result<(), Refusal> {
+        if self.readiness.serves_clients() {
+            return Ok(());
+        }
         let message = match self.readiness.phase() {
             Phase::Serving | Phase::Stopping => return Ok(()),
             Phase::Starting => "the broker is starting".to_owned(),

@@ -250,12 +250,50 @@ pub fn read_client(
     };
     let mut input = Reader::new(rest, plain, 0);
     let client = Option::decode(&mut input)?;
-    let version = api.version(version);
+    Ok((
+        client,
+        after_client(api.version(version), input, elements_max)?,
+    ))
+}
+
+/// Like [`read_client`], for a client whose name is known: the name is checked, but not copied.
+///
+/// # Errors
+/// Those of [`read_client`].
+pub fn skip_client(
+    api: ApiKey,
+    version: i16,
+    rest: Bytes,
+    elements_max: usize,
+) -> Result<Reader, DecodeError> {
+    let plain = Version {
+        number: version,
+        is_flexible: false,
+    };
+    let mut input = Reader::new(rest, plain, 0);
+    let length = i16::decode(&mut input)?;
+    if length != -1 {
+        let length = usize::try_from(length).map_err(|_| DecodeError::Invalid {
+            what: "length of a string",
+            value: length as u64,
+        })?;
+        let name = input.take(length, "string")?;
+        std::str::from_utf8(&name).map_err(|_| DecodeError::Utf8)?;
+    }
+    after_client(api.version(version), input, elements_max)
+}
+
+/// Skips the tagged fields of the header, and returns a reader of the body.
+fn after_client(
+    version: Version,
+    input: Reader,
+    elements_max: usize,
+) -> Result<Reader, DecodeError> {
     let mut body = Reader::new(input.rest(), version, elements_max);
     if version.is_flexible {
         body.take_tagged(&mut |_, _| Ok(false))?;
     }
-    Ok((client, body))
+    Ok(body)
 }
 
 /// Reads a body. Bytes behind it are ignored, as Kafka does: librdkafka leaves some in requests for the metadata of all

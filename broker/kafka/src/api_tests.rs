@@ -193,3 +193,22 @@ fn produced_records_are_not_copied() {
         assert!(frame.as_ptr_range().contains(&appended.as_ptr()));
     }
 }
+
+#[test]
+fn skipping_the_name_of_a_client_accepts_the_same_headers_as_reading_it() {
+    let headers: [&'static [u8]; 6] = [
+        b"\0\x02ab\0body",
+        b"\xff\xff\0body",
+        b"\xff\xfe\0body",
+        b"\0\x01\xff\0body",
+        b"\0\x09short",
+        b"\0",
+    ];
+    for header in headers.map(Bytes::from_static) {
+        for version in [4, 12] {
+            let read = read_client(ApiKey::Fetch, version, header.clone(), 10);
+            let skipped = skip_client(ApiKey::Fetch, version, header.clone(), 10);
+            assert_eq!(skipped.map(Reader::rest), read.map(|(_, body)| body.rest()));
+        }
+    }
+}

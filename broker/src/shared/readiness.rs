@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
@@ -28,11 +29,21 @@ pub(crate) enum Phase {
 #[derive(Debug, Default)]
 pub(crate) struct Readiness {
     phase: Mutex<Phase>,
+    /// Every request reads it, so it needs no lock. Written only while `phase` is locked.
+    serves_clients: AtomicBool,
 }
 
 impl Readiness {
     pub(crate) fn set(&self, phase: Phase) {
-        *self.phase.lock() = phase;
+        let serves_clients = matches!(phase, Phase::Serving | Phase::Stopping);
+        let mut current = self.phase.lock();
+        *current = phase;
+        self.serves_clients.store(serves_clients, Ordering::Release);
+    }
+
+    /// Whether the start is complete.
+    pub(crate) fn serves_clients(&self) -> bool {
+        self.serves_clients.load(Ordering::Acquire)
     }
 
     /// Sets the text that says what the start is waiting for.

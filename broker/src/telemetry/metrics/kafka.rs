@@ -17,7 +17,7 @@ use super::histogram::DurationHistogram;
 /// way without saying so.
 #[derive(Debug)]
 pub(crate) struct KafkaMetrics {
-    /// In the order of [`ApiKey::ALL`].
+    /// In the order of [`ApiKey::ALL`], which is that of the variants.
     apis: Vec<KafkaApi>,
     /// Connections by the name of the client's software.
     software: Mutex<BTreeMap<String, u64>>,
@@ -93,7 +93,7 @@ impl KafkaMetrics {
 
     /// Counts a response, and the time since the request was received.
     pub(crate) fn answered(&self, key: ApiKey, version: i16, took: Duration) {
-        if let Some(api) = self.apis.iter().find(|api| api.key == key) {
+        if let Some(api) = self.apis.get(key as usize) {
             api.duration.observe(took);
             let version = usize::try_from(version).ok();
             if let Some(counter) = version.and_then(|version| api.versions.get(version)) {
