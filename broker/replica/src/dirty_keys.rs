@@ -10,8 +10,30 @@ use crate::key::Key;
 /// Partitions with pending work, each at most once. Bounded by the number of partitions.
 #[derive(Debug, Default)]
 pub struct DirtyKeys {
-    keys: Mutex<BTreeSet<Key>>,
+    keys: Mutex<Keys>,
     notify: Notify,
+}
+
+/// A set whose first key takes no allocation. Most sets get only one, from a thread that many requests wait for.
+#[derive(Debug, Default)]
+struct Keys {
+    first: Option<Key>,
+    others: BTreeSet<Key>,
+}
+
+impl Keys {
+    /// Returns whether the key is new.
+    fn insert(&mut self, key: Key) -> bool {
+        let Some(first) = self.first else {
+            self.first = Some(key);
+            return true;
+        };
+        key != first && self.others.insert(key)
+    }
+
+    const fn is_empty(&self) -> bool {
+        self.first.is_none()
+    }
 }
 
 impl DirtyKeys {
@@ -29,7 +51,9 @@ impl DirtyKeys {
 
     /// Takes all partitions that were marked since the last call.
     pub fn take(&self) -> BTreeSet<Key> {
-        std::mem::take(&mut *self.keys.lock())
+        let Keys { first, mut others } = std::mem::take(&mut *self.keys.lock());
+        others.extend(first);
+        others
     }
 
     /// Waits until a partition is marked.
@@ -39,5 +63,24 @@ impl DirtyKeys {
         while self.keys.lock().is_empty() {
             self.notify.notified().await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::ids::{PartitionId, TopicId};
+
+    use super::*;
+
+    #[test]
+    fn every_marked_partition_is_taken_exactly_once() {
+        let key = |number| (TopicId::from_bytes([1; 16]), PartitionId::new(number));
+        let marks = DirtyKeys::default();
+        for number in [2, 2, 1, 3, 1] {
+            marks.mark(key(number));
+            assert!(!marks.is_empty());
+        }
+        assert_eq!(marks.take(), BTreeSet::from([1, 2, 3].map(key)));
+        assert!(marks.is_empty() && marks.take().is_empty());
     }
 }

@@ -13,6 +13,7 @@ use highwater_replica::refusal::Refusal;
 use tokio::time::{Instant, timeout_at};
 
 use super::refusal;
+use crate::cluster::lease::Lease;
 use crate::shared::Shared;
 
 /// Wait this much longer than the lease, whose end is counted in whole milliseconds.
@@ -58,26 +59,46 @@ struct Ended<P> {
 /// producer without idempotence would store them twice.
 pub(super) async fn acknowledged<P: Copy>(
     shared: &Shared,
-    waits: Vec<Wait<P>>,
-    mut deadline: Instant,
+    mut waits: Vec<Wait<P>>,
+    deadline: Instant,
 ) -> Vec<(P, Refusal)> {
     let lease = &shared.lease;
-    let mut ended = Ended {
-        done: Vec::with_capacity(waits.len()),
-        failed: Vec::new(),
-    };
-    let marks = Arc::<DirtyKeys>::default();
-    // At first only the last append is watched: one sync mostly covers them all, and a commit is still known later.
-    if let [_, .., last] = &waits[..]
-        && waits
-            .iter()
-            .all(|wait| matches!(wait.when, AckWhen::Committed(_)))
-    {
+    if let Some(last) = watched_first(&waits) {
+        let marks = Arc::<DirtyKeys>::default();
         let _watch = last.partition.mark_acknowledgement(&marks, last.when);
         if last.outcome().is_none() {
             let _ = timeout_at(deadline.min(Instant::now() + lease.left()), marks.marked()).await;
         }
     }
+    let done = waits.iter().take_while(|wait| wait.is_done()).count();
+    if done == waits.len() && lease.is_valid() {
+        return Vec::new();
+    }
+    let rest = waits.split_off(done);
+    let ended = Ended {
+        done: waits,
+        failed: Vec::new(),
+    };
+    // On the heap: most requests do not get here, and do not need its memory.
+    Box::pin(watch_each(lease, rest, ended, deadline)).await
+}
+
+/// The only append to watch at first: one sync mostly covers it and those before it. Their commits are still known later,
+/// but other outcomes end with the leadership, and so cannot be left unwatched.
+fn watched_first<P>(waits: &[Wait<P>]) -> Option<&Wait<P>> {
+    let (last, earlier) = waits.split_last()?;
+    let awaits_commit = |wait: &Wait<P>| matches!(wait.when, AckWhen::Committed(_));
+    earlier.iter().all(awaits_commit).then_some(last)
+}
+
+/// The rest of [`acknowledged`], for appends that take longer or fail, and for a lapse of the lease.
+async fn watch_each<P: Copy>(
+    lease: &Lease,
+    waits: Vec<Wait<P>>,
+    mut ended: Ended<P>,
+    mut deadline: Instant,
+) -> Vec<(P, Refusal)> {
+    let marks = Arc::<DirtyKeys>::default();
     // A request may name a partition twice, hence the number.
     let mut waiting = BTreeMap::new();
     for (number, wait) in waits.into_iter().enumerate() {
@@ -151,6 +172,10 @@ impl<P: Copy> Ended<P> {
 }
 
 impl<P> Wait<P> {
+    fn is_done(&self) -> bool {
+        self.partition.acknowledgement(self.epoch, self.when) == Acknowledgement::Done
+    }
+
     fn outcome(&self) -> Option<Result<(), Refusal>> {
         let acknowledgement = self.partition.acknowledgement(self.epoch, self.when);
         if acknowledgement == Acknowledgement::Done {
