@@ -259,7 +259,7 @@ impl Producer {
             records
         };
         if usize::from(self.kept) == BATCHES_KEPT {
-            self.batches.rotate_left(1);
+            self.batches.copy_within(1.., 0);
             self.batches[BATCHES_KEPT - 1] = batch;
         } else {
             self.batches[usize::from(self.kept)] = batch;

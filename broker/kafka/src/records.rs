@@ -5,7 +5,18 @@ use std::cell::Cell;
 use bytes::{Bytes, BytesMut};
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::record::{RecordError, RecordLimits, UnpackedBatch};
-use highwater_protocol::record_batch::{Batches, set_max_timestamp, verify_batch};
+use highwater_protocol::record_batch::{BatchHeader, Batches, set_max_timestamp, verify_batch};
+
+/// Whether [`with_timestamps`] may have something to correct.
+#[must_use]
+pub fn lacks_timestamps(records: &[u8]) -> bool {
+    let mut batches = Batches::new(records).map_while(Result::ok);
+    batches.any(|(header, _)| lacks_timestamp(&header))
+}
+
+fn lacks_timestamp(header: &BatchHeader) -> bool {
+    header.max_timestamp < header.base_timestamp
+}
 
 /// Corrects batches whose header has no largest timestamp: those of sarama before 1.45.1. Offsets by time and retention
 /// depend on it. `left` is the number of bytes that may still be decompressed for that; batches that need more get the
@@ -19,7 +30,7 @@ pub fn with_timestamps(records: &Bytes, left: &Cell<usize>, now: Timestamp) -> B
     for batch in Batches::new(records) {
         let Ok((header, batch)) = batch else { break };
         let end = at + batch.len();
-        if header.max_timestamp < header.base_timestamp {
+        if lacks_timestamp(&header) {
             // The correction replaces the checksum, so damage would no longer be noticed.
             if verify_batch(batch).is_err() {
                 break;
@@ -98,6 +109,7 @@ mod tests {
             let both = Bytes::from([&good[..], &bad].concat());
             let corrected = with_timestamps(&both, &left, now);
             assert_eq!(corrected, [&good[..], &good].concat());
+            assert!(lacks_timestamps(&both) && !lacks_timestamps(&corrected));
             assert_eq!(left.get() < 10_000, codec != Compression::None);
             if codec != Compression::None {
                 // A client cannot make the broker unfold more than that, but its batches are still accepted.

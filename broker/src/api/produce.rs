@@ -4,11 +4,12 @@
 //! - `validation` batches for topics that demand their schema
 //! - `postponed` requests that have to wait for that check
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_config::{Switch, TimestampPolicy, TopicConfig};
+use highwater_config::{ExtendedTopicConfig, Switch, TimestampPolicy, TopicConfig};
 use highwater_coordination::partition_leader::AckWhen;
 use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::compression::Compression;
@@ -100,6 +101,8 @@ struct Producing {
 /// A partition whose batches are verified.
 struct Checked {
     partition: Arc<Partition>,
+    /// The policy under which the timestamps were verified.
+    timestamps: TimestampPolicy,
     /// What its topic demands, unless the batches are known to meet it.
     unproven: Option<Demand>,
 }
@@ -145,9 +148,11 @@ fn produce(
                 // A request can name a partition twice, so nothing overtakes a batch that waits.
                 Ok(Checked {
                     partition,
+                    timestamps,
                     unproven: None,
                 }) if waiting.is_empty() => {
-                    producing.append(shared, place, partition, &asked.records, now);
+                    let records = stored(timestamps, &asked.records, now);
+                    producing.append(shared, place, partition, &records, now);
                 }
                 Ok(checked) => waiting.push(Postponed {
                     place,
@@ -165,7 +170,7 @@ fn produce(
 }
 
 impl Producing {
-    /// Appends verified batches, or adds them to the transaction.
+    /// Appends the result of [`stored`], or adds it to the transaction.
     fn append(
         &mut self,
         shared: &Shared,
@@ -174,13 +179,12 @@ impl Producing {
         records: &Bytes,
         now: Timestamp,
     ) {
-        let records = stored(&partition, records, now);
         match &mut self.transaction {
-            Some(transaction) => transaction.add(place, partition, records),
+            Some(transaction) => transaction.add(place, partition, records.clone()),
             None => {
-                let appended = partition.append_as_leader(&records, self.acks, now);
+                let appended = partition.append_as_leader(records, self.acks, now);
                 self.outcomes
-                    .settle(shared, place, partition, &records, appended);
+                    .settle(shared, place, partition, records, appended);
             }
         }
     }
@@ -209,11 +213,12 @@ impl Producing {
             outcomes.has_refusal || unwritten.as_ref().is_some_and(Unwritten::can_be_overtaken);
         let deadline = Instant::now() + timeout;
         let shared = Arc::clone(shared);
-        let held =
-            outcomes.waits.len() * PARTITION_BYTES + unwritten.as_ref().map_or(0, Unwritten::bytes);
+        let held = outcomes.waits.capacity() * PARTITION_BYTES
+            + unwritten.as_ref().map_or(0, Unwritten::bytes);
+        // On the heap, like its future: requests without a transaction do not need their memory.
+        let unwritten = unwritten.map(Box::new);
         let answer = async move {
             if let Some(unwritten) = unwritten {
-                // On the heap: requests without a transaction do not need its memory.
                 Box::pin(unwritten.write(&shared, &mut outcomes, deadline)).await;
             }
             let Outcomes {
@@ -248,18 +253,20 @@ impl Outcomes {
                 })
                 .collect(),
         });
+        let partitions = request.topics.iter().map(|topic| topic.partitions.len());
         Self {
             response: ProduceResponse {
                 throttle_ms: 0,
                 topics: topics.collect(),
             },
-            waits: Vec::new(),
+            waits: Vec::with_capacity(partitions.sum()),
             has_refusal: false,
             rejected: 0,
             append_times,
         }
     }
 
+    #[cold]
     fn refuse(&mut self, shared: &Shared, place: Place, refused: impl Into<Rejection>) {
         let Rejection {
             refusal,
@@ -312,6 +319,7 @@ impl Outcomes {
     }
 }
 
+#[cold]
 fn fail(response: &mut ProduceResponse, (topic, partition): (usize, usize), refusal: Refusal) {
     let result = &mut response.topics[topic].partitions[partition];
     result.error = refusal.code;
@@ -332,15 +340,18 @@ fn check(
 ) -> Result<Checked, Rejection> {
     let partition = shared.leader(key, asked.leader_epoch)?;
     check_not_internal(partition.topic())?;
-    partition.check_live(ErrorCode::Busy)?;
-    if !is_on(Mutant::MirrorTakesProducers) {
+    let config = partition.config();
+    if config.restore_id.is_some() {
+        partition.check_live(ErrorCode::Busy)?;
+    }
+    if config.mirror_id.is_some() && !is_on(Mutant::MirrorTakesProducers) {
         partition.check_not_mirror()?;
     }
     check_lease(shared)?;
     let unproven = verify(
         shared,
         peer,
-        &partition,
+        (&*partition, &**config),
         &asked.records,
         now,
         transaction,
@@ -350,6 +361,7 @@ fn check(
     check_storage(shared, &partition)?;
     Ok(Checked {
         partition,
+        timestamps: config.timestamp,
         unproven,
     })
 }
@@ -396,21 +408,20 @@ pub(super) fn check_storage(shared: &Shared, partition: &Partition) -> Result<()
 fn verify(
     shared: &Arc<Shared>,
     peer: &Peer,
-    partition: &Partition,
+    (partition, config): (&Partition, &ExtendedTopicConfig),
     records: &Bytes,
     now: Timestamp,
     mut transaction: Option<&mut Transaction>,
     decompression: &mut Decompression,
 ) -> Result<Option<Demand>, Rejection> {
-    let config = partition.config();
-    let batch_bytes_max = batch_bytes_max(shared, &config);
+    let batch_bytes_max = batch_bytes_max(shared, config);
     let mut rest = &records[..];
     if rest.is_empty() {
         let message = "the request has no records for this partition".to_owned();
         let code = ErrorCode::InvalidBatch;
         return Err(Refusal { code, message }.into());
     }
-    let age_max = age_max(&config);
+    let age_max = age_max(config);
     // Where two clocks differ, a timestamp is too new by the later one, and too old by the earlier one.
     let earliest = age_max.map_or(now, |_| shared.clock.expiry().due());
     // The header has only the first and the newest timestamp. Kafka's clients rely on the limit for every record.
@@ -420,14 +431,14 @@ fn verify(
     };
     let (mut keyless, mut too_old) = (AtFault::default(), AtFault::default());
     // A dead letter has the schema of its job, or none, and its queue could not go on if it were refused.
-    let demand = Demand::of(&config).filter(|_| !peer.is_this_broker);
+    let demand = Demand::of(config).filter(|_| !peer.is_this_broker);
     let mut quick_check = demand.and_then(|demand| QuickCheck::begin(shared, partition, demand));
     while !rest.is_empty() {
         let header = verify_producer_batch(rest, batch_bytes_max)
             .map_err(|error| batch_refusal(partition, &error))?;
         in_transaction::check(transaction.as_deref_mut(), &header)?;
         check_owner(shared, peer, &header)?;
-        check_timestamps(&config, &header, (earliest, now), batch_age_max)?;
+        check_timestamps(config, &header, (earliest, now), batch_age_max)?;
         let (batch, behind) = rest.split_at(header.batch_bytes as usize);
         let needs_keys = config.cleanup_policy.compacts();
         let is_verified = config.verify_compressed == Switch::On;
@@ -477,9 +488,9 @@ fn check_owner(shared: &Shared, peer: &Peer, header: &BatchHeader) -> Result<(),
 
 /// Verified records as the log gets them: with the time of the append, if the topic wants that. A repetition of the batch is
 /// recognized all the same, because only the records themselves are compared.
-fn stored(partition: &Partition, records: &Bytes, now: Timestamp) -> Bytes {
-    match partition.config().timestamp {
-        TimestampPolicy::Create => return records.clone(),
+fn stored(timestamps: TimestampPolicy, records: &Bytes, now: Timestamp) -> Cow<'_, Bytes> {
+    match timestamps {
+        TimestampPolicy::Create => return Cow::Borrowed(records),
         TimestampPolicy::LogAppend => {}
     }
     let mut stored = BytesMut::from(&records[..]);
@@ -489,7 +500,7 @@ fn stored(partition: &Partition, records: &Bytes, now: Timestamp) -> Bytes {
         set_append_time(&mut stored[at..end], now);
         at = end;
     }
-    stored.freeze()
+    Cow::Owned(stored.freeze())
 }
 
 /// The records for a partition that break one rule.
@@ -583,6 +594,7 @@ fn check_timestamps(
     Ok(())
 }
 
+#[cold]
 fn batch_refusal(partition: &Partition, error: &BatchError) -> Refusal {
     let code = error.code();
     let limit = match code {
@@ -595,6 +607,7 @@ fn batch_refusal(partition: &Partition, error: &BatchError) -> Refusal {
     Refusal { code, message }
 }
 
+#[cold]
 pub(super) fn append_refusal(partition: &Partition, error: &PartitionAppendError) -> Refusal {
     let message = format!(
         "topic {} partition {}: {error}",

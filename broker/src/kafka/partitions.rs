@@ -162,6 +162,12 @@ impl<P> Plan<P> {
 
     /// Leaves out partitions that were named before. Otherwise a small request could have a very large response.
     pub(super) fn once(mut self) -> Self {
+        // The usual request needs no hash table: ascending numbers cannot repeat.
+        if let [only] = &self.topics[..]
+            && only.partitions.is_sorted_by(|one, next| one.0 < next.0)
+        {
+            return self;
+        }
         let mut named = HashSet::new();
         for planned in &mut self.topics {
             let found = planned.found.ok();
@@ -241,14 +247,20 @@ impl<P> Plan<P> {
         partition: impl Fn(PartitionId, &P) -> Q,
         topic: impl Fn(TopicId, Vec<Q>) -> T,
     ) -> Vec<T> {
-        let topics = self.topics.iter().filter_map(|planned| {
-            let partitions = planned.partitions.iter();
-            let partitions = partitions
-                .filter_map(|(index, asked)| Some(partition(number(*index)?, asked)))
-                .collect();
-            Some(topic(planned.found.ok()?, partitions))
-        });
-        topics.collect()
+        let mut topics = Vec::with_capacity(self.topics.len());
+        for planned in &self.topics {
+            let Ok(topic_id) = planned.found else {
+                continue;
+            };
+            let mut partitions = Vec::with_capacity(planned.partitions.len());
+            for (index, asked) in &planned.partitions {
+                if let Some(number) = number(*index) {
+                    partitions.push(partition(number, asked));
+                }
+            }
+            topics.push(topic(topic_id, partitions));
+        }
+        topics
     }
 
     /// The request to the handlers, if it only names partitions.
@@ -270,6 +282,20 @@ impl<P> Plan<P> {
         partition: impl Fn(i32, P, Result<N, ErrorCode>) -> K,
         topic: impl Fn(Topic, Vec<K>) -> T,
     ) -> Vec<T> {
+        self.respond_with_topics(
+            results,
+            |_, index, asked, result| partition(index, asked, result),
+            topic,
+        )
+    }
+
+    /// Like [`Self::respond`], for results of partitions that depend on their topic.
+    pub(super) fn respond_with_topics<N, K, T>(
+        self,
+        results: Result<impl IntoIterator<Item = Vec<N>>, ErrorCode>,
+        mut partition: impl FnMut(&Topic, i32, P, Result<N, ErrorCode>) -> K,
+        topic: impl Fn(Topic, Vec<K>) -> T,
+    ) -> Vec<T> {
         let (mut results, failed) = match results {
             Ok(results) => (Some(results.into_iter()), ErrorCode::Internal),
             Err(error) => (None, error),
@@ -285,7 +311,7 @@ impl<P> Plan<P> {
                     Ok(_) if number(index).is_none() => Err(ErrorCode::UnknownTopicOrPartition),
                     Ok(results) => results.next().ok_or(ErrorCode::Internal),
                 };
-                partition(index, asked, result)
+                partition(&planned.topic, index, asked, result)
             });
             let partitions = partitions.collect();
             topic(planned.topic, partitions)
@@ -326,6 +352,10 @@ mod tests {
         let topics = vec![of(1, &[2, 0, 2]), of(2, &[2]), of(1, &[0, 1])];
         let request = requested(&Plan { topics }.once());
         assert_eq!(request, [(1, vec![2, 0]), (2, vec![2]), (1, vec![1])]);
+        for partitions in [&[0, 1][..], &[0, 1, 1], &[0, 1, 0]] {
+            let topics = vec![of(1, partitions)];
+            assert_eq!(requested(&Plan { topics }.once()), [(1, vec![0, 1])]);
+        }
     }
 
     /// Two topics that do not exist, and partitions that cannot.

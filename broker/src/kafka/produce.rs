@@ -11,14 +11,13 @@ use highwater_kafka::messages::produce::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceRequest, ProduceResponse,
     TopicProduceResponse,
 };
-use highwater_kafka::records::with_timestamps;
+use highwater_kafka::records::{lacks_timestamps, with_timestamps};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages as m;
 use highwater_protocol::record_batch::{BatchHeader, ProducerStamp};
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::refusal::Refusal;
-use parking_lot::Mutex;
 
 use super::cluster::Entrance;
 use super::leader_hints::{Moved, has_moved, name_leaders};
@@ -66,7 +65,6 @@ impl Translate for ProduceRequest {
         // As for other batches that the broker has to unfold: in proportion to the request.
         let unfolded_max = call.held.saturating_mul(UNFOLDED_RATIO_MAX);
         let left = Cell::new(unfolded_max);
-        let now = call.shared.clock.stamp();
         let request = m::ProduceRequest {
             acks,
             timeout_ms: u32::try_from(self.timeout_ms).unwrap_or(0),
@@ -74,7 +72,7 @@ impl Translate for ProduceRequest {
                 |partition, records| m::ProducePartition {
                     partition,
                     leader_epoch: None,
-                    records: with_timestamps(records, &left, now),
+                    records: corrected(call.shared, records, &left),
                 },
                 |topic_id, partitions| m::ProduceTopic {
                     topic_id,
@@ -103,7 +101,8 @@ impl Translate for ProduceRequest {
             request,
             move |shared, result| {
                 let throttle_ms = result.as_ref().map_or(0, |response| response.throttle_ms);
-                let mut responses = translate(to, plan, &gaps, result);
+                let mut gaps = gaps.lock();
+                let mut responses = translate(to, plan, &mut gaps, result);
                 for (topic, index) in held_back {
                     responses[topic].partition_responses.push(behind_gap(index));
                 }
@@ -114,7 +113,7 @@ impl Translate for ProduceRequest {
                     let moved = moved(&mut response.responses);
                     response.node_endpoints = name_leaders(shared, &entrance, moved);
                     let mut response = to.respond::<Self>(shared, &response);
-                    response.closes = gaps.lock().has_overflowed();
+                    response.closes = gaps.has_overflowed();
                     return response;
                 }
                 let mut results = responses
@@ -126,6 +125,14 @@ impl Translate for ProduceRequest {
                 }
             },
         )
+    }
+}
+
+/// The batches, each with its largest timestamp. Few clients leave it out, so only they cost a look at the clock.
+fn corrected(shared: &Shared, records: &Bytes, left: &Cell<usize>) -> Bytes {
+    match lacks_timestamps(records) {
+        true => with_timestamps(records, left, shared.clock.stamp()),
+        false => records.clone(),
     }
 }
 
@@ -203,7 +210,7 @@ fn moved(topics: &mut [TopicProduceResponse]) -> impl Iterator<Item = Moved<'_>>
 fn translate(
     to: Recipient,
     plan: Plan<Option<ProducerStamp>>,
-    gaps: &Mutex<Gaps>,
+    gaps: &mut Gaps,
     result: Result<m::ProduceResponse, Refusal>,
 ) -> Vec<TopicProduceResponse> {
     let code = |error| to.code::<ProduceRequest>(error);
@@ -228,30 +235,26 @@ fn translate(
         },
         Err(error) => failed(index, code(error), message.clone()),
     };
-    plan.respond(
+    plan.respond_with_topics(
         results,
-        |index, batch, result| (of_partition(index, result), batch),
-        |topic, partitions| {
-            let mut gaps = gaps.lock();
-            let partitions = partitions.into_iter().map(|(response, batch)| {
-                let (Some(batch), index) = (batch, response.index) else {
-                    return response;
-                };
-                if response.error_code == NONE {
-                    gaps.close(topic.key(), index, batch);
-                    return response;
-                }
-                let is_behind_gap = response.error_code == OUT_OF_ORDER_SEQUENCE_NUMBER
-                    && gaps.is_open(topic.key(), index, batch);
-                gaps.open(topic.key(), index, batch);
-                match is_behind_gap {
-                    true => behind_gap(index),
-                    false => response,
-                }
-            });
-            let partitions = partitions.collect();
-            of_topic(topic, partitions)
+        |topic, index, batch, result| {
+            let response = of_partition(index, result);
+            let Some(batch) = batch else {
+                return response;
+            };
+            if response.error_code == NONE {
+                gaps.close(topic.key(), index, batch);
+                return response;
+            }
+            let is_behind_gap = response.error_code == OUT_OF_ORDER_SEQUENCE_NUMBER
+                && gaps.is_open(topic.key(), index, batch);
+            gaps.open(topic.key(), index, batch);
+            match is_behind_gap {
+                true => behind_gap(index),
+                false => response,
+            }
         },
+        of_topic,
     )
 }
 
@@ -267,6 +270,7 @@ fn of_topic(
 }
 
 /// The records that caused an error. Clients tell the application which ones it can send again.
+#[cold]
 fn record_errors(result: &m::ProducePartitionResult) -> Vec<BatchIndexAndErrorMessage> {
     let message = match result.error {
         ErrorCode::KeyRequired => Some("the topic is compacted, and the record has no key"),
@@ -298,6 +302,7 @@ fn behind_gap(index: i32) -> PartitionProduceResponse {
     failed(index, NOT_LEADER_OR_FOLLOWER, Some(message))
 }
 
+#[cold]
 fn failed(index: i32, error_code: i16, error_message: Option<String>) -> PartitionProduceResponse {
     PartitionProduceResponse {
         index,

@@ -28,6 +28,12 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    /// Notes that the producer has just written, and returns its state.
+    fn on_heard(&mut self, now: Option<Timestamp>) -> &mut Producer {
+        self.heard = self.heard.max(now);
+        &mut self.producer
+    }
+
     /// Whether the producer has been silent for so long that it no longer retries its last batches. A producer that is
     /// known only from the log may have written them just before the start.
     fn is_silent(&self, now: Option<Timestamp>) -> bool {
@@ -223,7 +229,11 @@ impl Producers {
         let Some(stamp) = header.producer.filter(|_| !header.is_control) else {
             return;
         };
-        let producer = self.entry(stamp.id, stamp.epoch, now);
+        // Nearly every producer is known, and `entry` would hash its id twice.
+        let producer = match self.known.get_mut(&stamp.id) {
+            Some(known) => known.on_heard(now),
+            None => self.entry(stamp.id, stamp.epoch, now),
+        };
         let was_open = producer.transaction.is_some();
         producer.record(&stamp, header);
         if let Some(first) = producer.transaction.filter(|_| !was_open) {
@@ -245,8 +255,7 @@ impl Producers {
             producer: Producer::new(epoch),
             heard: now,
         });
-        known.heard = known.heard.max(now);
-        &mut known.producer
+        known.on_heard(now)
     }
 
     fn add(&mut self, id: ProducerId, epoch: ProducerEpoch, now: Option<Timestamp>) {

@@ -10,7 +10,9 @@ use highwater_replica::partition::Partition;
 use tokio::sync::oneshot;
 
 use super::validation::Validation;
-use super::{Checked, PARTITION_BYTES, Place, Producing, Rejection, check_disk, check_lease};
+use super::{
+    Checked, PARTITION_BYTES, Place, Producing, Rejection, check_disk, check_lease, stored,
+};
 use crate::api::{Answer, Peer, Response};
 use crate::mutant::internal::{Mutant, is_on};
 use crate::shared::Shared;
@@ -50,13 +52,8 @@ pub(super) fn answer(
             match batches.admit(&shared, &mut validation).await {
                 Ok(partition) => {
                     let now = shared.clock.stamp();
-                    producing.append(
-                        &shared,
-                        batches.place,
-                        partition,
-                        &batches.asked.records,
-                        now,
-                    );
+                    let records = stored(batches.checked.timestamps, &batches.asked.records, now);
+                    producing.append(&shared, batches.place, partition, &records, now);
                 }
                 Err(refused) => producing.outcomes.refuse(&shared, batches.place, refused),
             }
@@ -92,6 +89,7 @@ impl Postponed {
         let Checked {
             partition,
             unproven,
+            ..
         } = &self.checked;
         let records = &self.asked.records;
         let verdict = match unproven {
