@@ -455,6 +455,8 @@ pub struct ExtendedBrokerConfig {
     pub http_listen: Option<String>,
     /// `http.request.bytes.max`
     pub http_request_bytes_max: u64,
+    /// `storage.journal.linger.max`
+    pub journal_linger_max: Duration,
 }
 
 impl ExtendedBrokerConfig {
@@ -477,6 +479,7 @@ impl From<BrokerConfig> for ExtendedBrokerConfig {
             balance_disk_percent: None,
             http_listen: None,
             http_request_bytes_max: 0,
+            journal_linger_max: Duration::ZERO,
         };
         for setting in SETTINGS {
             if let Place::Extended { put, .. } = setting.place {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use highwater_config::{BrokerConfig, ConfigErrors, SecurityMode};
+use highwater_config::{BrokerConfig, ConfigErrors, ExtendedBrokerConfig, SecurityMode};
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::QuorumGeneration;
 use highwater_protocol::messages::{Listener, ListenerSecurity};
@@ -38,7 +38,7 @@ pub(crate) struct Directory {
 
 impl Directory {
     /// Creates the directory if it is missing, locks it, and reads its identity.
-    pub(crate) fn open(config: &BrokerConfig) -> Result<Self, StartError> {
+    pub(crate) fn open(config: &ExtendedBrokerConfig) -> Result<Self, StartError> {
         let data_dir = &config.data_dir;
         links::check(data_dir, RAFT_TOPIC).map_err(|source| storage_error(config, source))?;
         std::fs::create_dir_all(data_dir).map_err(|source| StartError::DataDir {
@@ -282,7 +282,7 @@ fn opened_partition(meta: PartitionMeta, result: Opened) -> OpenedPartition {
     OpenedPartition { meta, log }
 }
 
-fn engine_options(config: &BrokerConfig) -> EngineOptions {
+fn engine_options(config: &ExtendedBrokerConfig) -> EngineOptions {
     let storage = &config.storage;
     let (machine, defaults) = (Machine::take(), EngineOptions::default());
     EngineOptions {
@@ -295,6 +295,7 @@ fn engine_options(config: &BrokerConfig) -> EngineOptions {
         producers_max: defaults.producers_max.min(machine.producers_max()),
         prefault_ahead_bytes: storage.prefault_ahead_bytes,
         journal_bytes: storage.journal_bytes.unwrap_or(0),
+        journal_linger_max: config.journal_linger_max,
         ..defaults
     }
 }
@@ -313,7 +314,7 @@ mod tests {
                 data_dir,
                 ..BrokerConfig::default()
             };
-            let error = Directory::open(&config).unwrap_err().to_string();
+            let error = Directory::open(&config.into()).unwrap_err().to_string();
             let expected = format!("{}: it is a symbolic link", link.display());
             assert!(error.contains(&expected), "{error}");
         }
