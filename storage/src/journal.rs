@@ -190,7 +190,7 @@ impl Drop for Gathering<'_> {
             let requests = &self.shared.journal.requests;
             match GATHERED.take() {
                 Some(gathered) if self.may_linger.get() => {
-                    requests.announce_patient(gathered.bytes)
+                    requests.announce_patient(gathered.bytes);
                 }
                 Some(_) => requests.announce_urgent(),
                 None => {}
