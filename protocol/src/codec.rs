@@ -131,8 +131,9 @@ impl Encoder {
     }
 
     /// Fixed-size bytes, without a length.
+    #[inline]
     pub fn put_raw(&mut self, bytes: &[u8]) {
-        self.tail.put_slice(bytes);
+        self.tail.extend_from_slice(bytes);
     }
 
     /// Bytes with their length in front; large ones are shared, not copied.

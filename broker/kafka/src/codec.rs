@@ -4,7 +4,7 @@
 //! each structure ends with tagged fields, which old readers skip. [`message!`] declares the fields with the versions that
 //! have them.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use highwater_protocol::codec::{DecodeError, Encoder};
 
 mod message;
@@ -84,7 +84,7 @@ impl Writer {
 #[derive(Debug, Default)]
 pub(crate) struct TaggedFields {
     count: u32,
-    bytes: BytesMut,
+    bytes: Vec<u8>,
 }
 
 impl TaggedFields {
@@ -96,14 +96,16 @@ impl TaggedFields {
         self.count += 1;
         for number in [tag, length_u32(field.len())] {
             let (bytes, length) = varint(number);
-            self.bytes.put_slice(&bytes[..length]);
+            self.bytes.extend_from_slice(&bytes[..length]);
         }
-        self.bytes.put_slice(&field);
+        self.bytes.extend_from_slice(&field);
     }
 
     pub(crate) fn write(&self, out: &mut Writer) {
         out.put_varint(self.count);
-        out.put(&self.bytes);
+        if self.count > 0 {
+            out.put(&self.bytes);
+        }
     }
 }
 
@@ -184,6 +186,18 @@ impl Reader {
         Ok(self.input.split_to(needed))
     }
 
+    /// Copies a string, without the cost of sharing the input.
+    pub(crate) fn take_string(&mut self, needed: usize) -> Result<String, DecodeError> {
+        let (what, left) = ("string", self.input.len());
+        let Some(bytes) = self.input.get(..needed) else {
+            return Err(DecodeError::Truncated { what, needed, left });
+        };
+        let text = std::str::from_utf8(bytes).map_err(|_| DecodeError::Utf8)?;
+        let text = text.to_owned();
+        self.input.advance(needed);
+        Ok(text)
+    }
+
     pub(crate) fn take_array<const N: usize>(
         &mut self,
         what: &'static str,
@@ -197,7 +211,7 @@ impl Reader {
             });
         };
         let taken = *taken;
-        bytes::Buf::advance(&mut self.input, N);
+        self.input.advance(N);
         Ok(taken)
     }
 

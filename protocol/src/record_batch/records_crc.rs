@@ -64,10 +64,11 @@ const fn zero_bytes() -> [Operator; LENGTH_BITS] {
 
 /// What `bytes` zero bytes after a piece do to its checksum.
 pub(super) fn behind_zeros(mut checksum: u32, bytes: usize) -> u32 {
-    for (n, operator) in ZERO_BYTES.iter().enumerate() {
-        if bytes >> n & 1 == 1 {
-            checksum = apply(operator, checksum);
-        }
+    // One step for each bit that is set. A test of every bit would often be mispredicted.
+    let mut rest = bytes;
+    while let Some(operator) = ZERO_BYTES.get(rest.trailing_zeros() as usize) {
+        checksum = apply(operator, checksum);
+        rest &= rest - 1;
     }
     checksum
 }

@@ -6,6 +6,9 @@ use uuid::Uuid;
 
 use super::{Reader, Wire, Writer, length_u32};
 
+/// A longer array grows with the elements that are there, because its count is only a claim.
+const RESERVED_ELEMENTS_MAX: usize = 128;
+
 macro_rules! wire_integer {
     ($($ty:ty),*) => {$(
         impl Wire for $ty {
@@ -150,9 +153,7 @@ impl Nullable for String {
                 value: length as u64,
             });
         }
-        let bytes = input.take(length, "string")?;
-        let text = std::str::from_utf8(&bytes).map_err(|_| DecodeError::Utf8)?;
-        Ok(Some(text.to_owned()))
+        input.take_string(length).map(Some)
     }
 }
 
@@ -199,8 +200,7 @@ impl<T: Wire> Nullable for Vec<T> {
             return Ok(None);
         };
         input.take_elements(count)?;
-        // Grows with what is there: the count is only a claim.
-        let mut elements = Self::new();
+        let mut elements = Self::with_capacity(count.min(RESERVED_ELEMENTS_MAX));
         for _ in 0..count {
             elements.push(T::decode(input)?);
         }
