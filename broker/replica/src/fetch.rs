@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use highwater_coordination::locality::Locality;
 use highwater_coordination::moment::Moment;
+use highwater_protocol::ids::LeaderEpoch;
 use highwater_protocol::messages::{
     ExtendedFetchRequest, FetchRedirect, FetchRequest, FetchTopicResult,
 };
@@ -33,6 +34,8 @@ mod route;
 #[cfg(test)]
 mod route_tests;
 mod session;
+#[cfg(test)]
+mod tail_tests;
 #[cfg(test)]
 mod tests;
 mod tier;
@@ -137,7 +140,7 @@ impl Fetches<'_> {
             let session = self.sessions.take(replica, asked, now)?;
             return session.answer(self, request, now);
         }
-        let found = self.look(&request, &locality, Some(now));
+        let found = self.look(&request, &locality, Some(now), Vec::new());
         Ok(Fetch {
             request,
             locality,
@@ -178,9 +181,30 @@ impl Fetch {
         (self.request.bytes_min as usize).saturating_sub(self.found.bytes)
     }
 
-    /// The partitions that a fetch without a session waits for. Only the first call returns them.
-    pub fn take_partitions(&mut self) -> Vec<Arc<Partition>> {
-        std::mem::take(&mut self.found.partitions)
+    /// The partitions that a fetch without a session waits for.
+    pub fn partitions(&self) -> &[Arc<Partition>] {
+        &self.found.partitions
+    }
+
+    /// Whether this is a consumer without a session that is at the high watermark of all its partitions, and this broker
+    /// still leads them. Then another look would find neither records nor a refusal, and this check is much cheaper.
+    pub fn is_at_tail(&self) -> bool {
+        if self.request.replica.is_some() || self.session.is_some() || self.found.is_final {
+            return false;
+        }
+        // Only a final look leaves out partitions, so both lists have the same order.
+        let asked = self
+            .request
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions);
+        asked.zip(self.partitions()).all(|(asked, partition)| {
+            let is_expected =
+                |epoch: LeaderEpoch| asked.leader_epoch.is_none_or(|known| known == epoch);
+            asked.offset == partition.high_watermark()
+                && !partition.is_offline()
+                && partition.leads_in().is_some_and(is_expected)
+        })
     }
 
     /// Where the partitions of a session are marked when they progress; `None` without a session.
@@ -201,7 +225,10 @@ impl Fetch {
     pub fn look_again(&mut self, fetches: &Fetches<'_>) {
         self.found = match &mut self.session {
             Some(session) => session.look_again(fetches, &self.request),
-            None => fetches.look(&self.request, &self.locality, None),
+            None => {
+                let outdated = std::mem::take(&mut self.found.topics);
+                fetches.look(&self.request, &self.locality, None, outdated)
+            }
         };
     }
 

@@ -312,11 +312,12 @@ impl Partition {
             None if self.log.postpone_callbacks() => return,
             None => self.state.lock(),
         };
+        let mut has_committed = false;
         match &mut state.role {
             Role::Leader(leader) => {
                 leader.on_durable(end);
                 let high_watermark = leader.high_watermark();
-                self.publish_as(leader);
+                has_committed = self.publish_as(leader);
                 state.volume.on_committed(high_watermark);
             }
             Role::Follower(_) => {
@@ -338,7 +339,10 @@ impl Partition {
         drop(state);
         match self.log.health() {
             LogHealth::Offline(_) => self.progress.moved(),
-            LogHealth::Online | LogHealth::DiskFull => self.grown_to(appended),
+            LogHealth::Online | LogHealth::DiskFull if has_committed => self.grown_to(appended),
+            LogHealth::Online | LogHealth::DiskFull => {
+                self.progress.wake_acknowledgements(self.reached(appended));
+            }
         }
     }
 
@@ -542,7 +546,7 @@ impl Partition {
         matches!(self.log.health(), LogHealth::Offline(reason) if matches!(*reason, OfflineReason::Closed))
     }
 
-    /// Registers a waiter for the high watermark, the durable end or the role.
+    /// Registers a waiter for the high watermark or the role.
     pub fn watch(&self, notify: &Arc<Notify>) -> Watch {
         self.progress.watch(notify)
     }
@@ -552,7 +556,7 @@ impl Partition {
         self.progress.mark_acknowledgement(marks, self.key(), when)
     }
 
-    /// Marks the partition in `marks` whenever its high watermark, its durable end or its role changes.
+    /// Marks the partition in `marks` whenever its high watermark or its role changes.
     pub fn mark_progress(&self, marks: &Arc<DirtyKeys>) -> Watch {
         self.progress.mark(marks, self.key())
     }
@@ -575,11 +579,15 @@ impl Partition {
 
     /// Like [`Self::grown`], with the total of appended bytes.
     fn grown_to(&self, appended_bytes: u64) {
-        self.progress.grown(Reached {
+        self.progress.grown(self.reached(appended_bytes));
+    }
+
+    fn reached(&self, appended_bytes: u64) -> Reached {
+        Reached {
             appended_bytes,
             high_watermark: self.high_watermark(),
             durable_end: self.log.durable_end(),
-        });
+        }
     }
 
     /// Lower bound of the readable bytes, in the count that [`Watch::sleep_until`] uses.

@@ -8,6 +8,10 @@
 //! A long poll that waits for many bytes is not woken by each append: it sleeps until the partition has grown
 //! by the missing bytes. Otherwise thousands of long polls would cost each append thousands of wake-ups. Likewise an
 //! acknowledgement sleeps until the high watermark or the durable end covers its records.
+//!
+//! Acknowledgements are woken before readers, and have a lock of their own. Nobody is woken under a lock: a wake-up of
+//! another thread is a system call, and that thread needs the lock as soon as it has answered its first reader. So a
+//! waiter may be woken once more just after its registration has ended.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use highwater_coordination::partition_leader::AckWhen;
 use highwater_protocol::ids::Offset;
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 use tokio::sync::Notify;
 
 use crate::dirty_keys::DirtyKeys;
@@ -24,7 +29,8 @@ use crate::key::Key;
 /// The waiters of one partition.
 #[derive(Debug, Default)]
 pub struct Progress {
-    watchers: Arc<Mutex<Watchers>>,
+    acknowledgements: Arc<Mutex<Watchers>>,
+    readers: Arc<Mutex<Watchers>>,
 }
 
 #[derive(Debug, Default)]
@@ -54,7 +60,10 @@ pub struct Reached {
     pub durable_end: Offset,
 }
 
-#[derive(Debug)]
+/// Waiters that are about to be woken.
+type Due = SmallVec<[Waiter; 8]>;
+
+#[derive(Debug, Clone)]
 enum Waiter {
     Notify(Arc<Notify>),
     Mark(Arc<DirtyKeys>, Key),
@@ -63,11 +72,8 @@ enum Waiter {
 impl Progress {
     /// Registers a waiter until the returned guard is dropped.
     pub fn watch(&self, notify: &Arc<Notify>) -> Watch {
-        self.register(
-            Measure::AppendedBytes,
-            0,
-            Waiter::Notify(Arc::clone(notify)),
-        )
+        let waiter = Waiter::Notify(Arc::clone(notify));
+        Watch::register(&self.readers, Measure::AppendedBytes, 0, waiter)
     }
 
     /// Like [`Self::mark`], but growth marks the partition only once the acknowledgement may be due.
@@ -77,46 +83,55 @@ impl Progress {
             AckWhen::Durable(end) => (Measure::DurableEnd, end.get()),
             AckWhen::Committed(end) => (Measure::HighWatermark, end.get()),
         };
-        self.register(measure, from, Waiter::Mark(Arc::clone(marks), key))
+        let waiter = Waiter::Mark(Arc::clone(marks), key);
+        Watch::register(&self.acknowledgements, measure, from, waiter)
     }
 
     /// Marks `key` in `marks` at every progress of the partition, until the returned guard is dropped.
     pub fn mark(&self, marks: &Arc<DirtyKeys>, key: Key) -> Watch {
-        self.mark_acknowledgement(marks, key, AckWhen::Now)
-    }
-
-    fn register(&self, measure: Measure, from: u64, waiter: Waiter) -> Watch {
-        let mut watchers = self.watchers.lock();
-        let id = watchers.next_id;
-        watchers.next_id += 1;
-        watchers.waiting.insert((measure, from, id), waiter);
-        drop(watchers);
-        Watch {
-            watchers: Arc::clone(&self.watchers),
-            id,
-            measure,
-            from: AtomicU64::new(from),
-        }
+        let waiter = Waiter::Mark(Arc::clone(marks), key);
+        Watch::register(&self.readers, Measure::AppendedBytes, 0, waiter)
     }
 
     /// Wakes all waiters. Each checks for itself whether the progress is enough.
     pub fn moved(&self) {
-        self.watchers.lock().waiting.values().for_each(Waiter::wake);
+        for watchers in [&self.acknowledgements, &self.readers] {
+            let due: Due = watchers.lock().waiting.values().cloned().collect();
+            due.iter().for_each(Waiter::wake);
+        }
     }
 
     /// Wakes the waiters for which this may be enough.
     pub fn grown(&self, to: Reached) {
-        let watchers = self.watchers.lock();
+        self.wake_acknowledgements(to);
+        let due = self.readers.lock().covered_by(to);
+        due.iter().for_each(Waiter::wake);
+    }
+
+    /// Like [`Self::grown`], for progress that makes no record readable.
+    pub fn wake_acknowledgements(&self, to: Reached) {
+        let due = self.acknowledgements.lock().covered_by(to);
+        due.iter().for_each(Waiter::wake);
+    }
+}
+
+impl Watchers {
+    fn covered_by(&self, reached: Reached) -> Due {
+        let mut due = Due::new();
+        if self.waiting.is_empty() {
+            return due;
+        }
         for (measure, value) in [
-            (Measure::AppendedBytes, to.appended_bytes),
-            (Measure::HighWatermark, to.high_watermark.get()),
-            (Measure::DurableEnd, to.durable_end.get()),
+            (Measure::AppendedBytes, reached.appended_bytes),
+            (Measure::HighWatermark, reached.high_watermark.get()),
+            (Measure::DurableEnd, reached.durable_end.get()),
         ] {
-            let covered = watchers
+            let covered = self
                 .waiting
                 .range((measure, 0, 0)..=(measure, value, u64::MAX));
-            covered.for_each(|(_, waiter)| waiter.wake());
+            due.extend(covered.map(|(_, waiter)| waiter.clone()));
         }
+        due
     }
 }
 
@@ -140,6 +155,20 @@ pub struct Watch {
 }
 
 impl Watch {
+    fn register(list: &Arc<Mutex<Watchers>>, measure: Measure, from: u64, waiter: Waiter) -> Self {
+        let mut watchers = list.lock();
+        let id = watchers.next_id;
+        watchers.next_id += 1;
+        watchers.waiting.insert((measure, from, id), waiter);
+        drop(watchers);
+        Self {
+            watchers: Arc::clone(list),
+            id,
+            measure,
+            from: AtomicU64::new(from),
+        }
+    }
+
     /// From now on, growth wakes this waiter only once a total of `bytes` bytes has been appended; 0: at any growth.
     /// Not for the watch of an acknowledgement.
     pub fn sleep_until(&self, bytes: u64) {
@@ -163,6 +192,9 @@ impl Drop for Watch {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Wake, Waker};
+
     use super::*;
 
     /// Whether the waiter was woken since the last call.
@@ -199,6 +231,45 @@ mod tests {
         assert_eq!(woken(), (false, true));
         progress.moved();
         assert_eq!(woken(), (true, true));
+    }
+
+    /// A reader's task, which checks the circumstances of its wake-up.
+    #[derive(Default)]
+    struct Reader {
+        progress: Progress,
+        acknowledged: Arc<DirtyKeys>,
+        wake_ups: AtomicU64,
+    }
+
+    impl Wake for Reader {
+        fn wake(self: Arc<Self>) {
+            assert!(!self.acknowledged.is_empty());
+            assert!(!self.progress.acknowledgements.is_locked());
+            assert!(!self.progress.readers.is_locked());
+            self.wake_ups.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn readers_are_woken_after_acknowledgements_and_under_no_lock() {
+        let events: [fn(&Progress); 2] =
+            [Progress::moved, |progress| progress.grown(reached(1, 1, 1))];
+        for event in events {
+            let reader = Arc::new(Reader::default());
+            let notify = Arc::new(Notify::new());
+            let progress = &reader.progress;
+            let _reading = progress.watch(&notify);
+            let (key, when) = (
+                crate::test_replica::key(),
+                AckWhen::Committed(Offset::new(1)),
+            );
+            let _producing = progress.mark_acknowledgement(&reader.acknowledged, key, when);
+            let waker = Waker::from(Arc::clone(&reader));
+            let notified = pin!(notify.notified());
+            assert!(notified.poll(&mut Context::from_waker(&waker)).is_pending());
+            event(progress);
+            assert_eq!(reader.wake_ups.load(Ordering::Relaxed), 1);
+        }
     }
 
     #[tokio::test]

@@ -4,6 +4,7 @@
 //! committed records, from a broker whose lease is valid both right after the last read and when it answers. While a fetch
 //! waits, the broker can be fenced and get a new lease, which does not cover what it has read before.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use highwater_replica::dirty_keys::DirtyKeys;
 use highwater_replica::fetch::{Fetch, Fetches};
 use highwater_replica::partition::Partition;
 use highwater_replica::progress::Watch;
+use smallvec::SmallVec;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -111,7 +113,8 @@ fn fetch(
     let waiting = may_watch.then_some(waiting);
     let answer = async move {
         let had_lease = if let Some(waiting) = waiting {
-            wait.for_records(&shared, &mut fetch, &waiting).await
+            wait.for_records(&shared, &mut fetch, had_lease, &waiting)
+                .await
         } else {
             tokio::time::sleep(wait.longest.min(UNWATCHED_WAIT)).await;
             fetch.look_again(&wait.fetches(&shared));
@@ -124,6 +127,9 @@ fn fetch(
 
 /// Where a consumer is that names this rack, which may be empty.
 pub(crate) fn locality(shared: &Shared, peer: &Peer, rack: &str) -> Locality {
+    if rack.is_empty() {
+        return Locality::Unknown;
+    }
     let image = shared.metadata.published().load();
     Locality::of(&image, shared.node_id, rack, |broker| {
         // A client of Kafka knows only the brokers that have its listener, and asks the leader again about any other.
@@ -167,25 +173,32 @@ impl Wait {
     }
 
     /// Reads the partitions repeatedly until there is enough, the time is over, or `hurried` reports that other
-    /// connections need the memory of this fetch. Returns whether the lease was valid after the last read.
-    async fn for_records(self, shared: &Shared, fetch: &mut Fetch, hurried: &Notify) -> bool {
+    /// connections need the memory of this fetch. Returns whether the lease was valid after the last read, as `had_lease`
+    /// says of the first.
+    async fn for_records(
+        self,
+        shared: &Shared,
+        fetch: &mut Fetch,
+        mut had_lease: bool,
+        hurried: &Notify,
+    ) -> bool {
         let deadline = Instant::now() + self.longest;
         let progress = match fetch.marks() {
             Some(marks) => Progress::Marks(Arc::clone(marks)),
-            None => Progress::watch(fetch.take_partitions(), self.is_for_follower),
+            None => Progress::watch(fetch.partitions(), self.is_for_follower),
         };
+        let mut timeout = pin!(tokio::time::sleep_until(deadline));
         let mut readable = Vec::new();
-        let mut was_woken = false;
+        let mut woken_at: Option<Instant> = None;
         loop {
-            let began = Instant::now();
             if self.is_choosy {
                 progress.count_all(&mut readable);
             }
-            // Read after registering, so that progress since the first look is not missed. A session registers before that.
-            if was_woken || fetch.marks().is_none() {
+            // Check after registering, so that progress since the first look is not missed. A session registers before that.
+            if woken_at.is_some() || (fetch.marks().is_none() && !fetch.is_at_tail()) {
                 fetch.look_again(&self.fetches(shared));
+                had_lease = shared.lease.is_valid();
             }
-            let had_lease = shared.lease.is_valid();
             if fetch.is_enough() {
                 return had_lease;
             }
@@ -193,23 +206,24 @@ impl Wait {
                 let missing = fetch.missing_bytes() as u64;
                 progress.count_from(&readable, missing, self.is_committed);
             }
-            if was_woken {
+            if let Some(began) = woken_at {
                 pause(began, deadline).await;
             }
             tokio::select! {
                 biased;
                 () = shared.draining.cancelled() => return had_lease,
                 () = hurried.notified() => return had_lease,
-                () = tokio::time::sleep_until(deadline) => {
+                () = &mut timeout => {
                     fetch.look_again(&self.fetches(shared));
                     return shared.lease.is_valid();
                 }
-                () = progress.made() => was_woken = true,
+                () = progress.made() => {}
             }
             if self.is_for_follower {
                 // The thread first reads its sockets, so requests that have arrived meanwhile share this response.
                 tokio::task::yield_now().await;
             }
+            woken_at = Some(Instant::now());
         }
     }
 }
@@ -230,14 +244,15 @@ enum Progress {
     Marks(Arc<DirtyKeys>),
     /// Registrations with the partitions of the request.
     Watched {
-        partitions: Vec<Arc<Partition>>,
-        watches: Vec<Watch>,
+        partitions: SmallVec<[Arc<Partition>; 2]>,
+        watches: SmallVec<[Watch; 2]>,
         notify: Arc<Notify>,
     },
 }
 
 impl Progress {
-    fn watch(mut partitions: Vec<Arc<Partition>>, is_for_follower: bool) -> Self {
+    fn watch(requested: &[Arc<Partition>], is_for_follower: bool) -> Self {
+        let mut partitions: SmallVec<[Arc<Partition>; 2]> = requested.into();
         // Register only once with a partition that is requested several times.
         partitions.sort_unstable_by_key(Arc::as_ptr);
         partitions.dedup_by(|a, b| Arc::ptr_eq(a, b));

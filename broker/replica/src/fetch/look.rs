@@ -17,6 +17,7 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::record_batch::BatchError;
 use highwater_storage::{DamageKind, FileRange, ReadError, ReadSlice};
+use smallvec::SmallVec;
 
 use super::Fetches;
 use super::route::{Route, back_to_leader};
@@ -39,7 +40,9 @@ const FROM_FILE_BYTES_MIN: usize = 64 << 10;
 pub(super) struct Found {
     pub(super) topics: Vec<FetchTopicResult>,
     /// The readable partitions, which the request can wait for.
-    pub(super) partitions: Vec<Arc<Partition>>,
+    pub(super) partitions: SmallVec<[Arc<Partition>; 2]>,
+    /// An empty list from the previous look, for the results of the next topic.
+    pub(super) spare: Vec<FetchPartitionResult>,
     pub(super) cold: Vec<Cold>,
     pub(super) offers: Vec<Offer>,
     /// See [`super::Fetch::is_loading`].
@@ -108,15 +111,22 @@ impl Bounds {
 
 impl Fetches<'_> {
     /// Reads all partitions of a request once. `seen` is the time of a follower's progress, `None` if it was
-    /// recorded before.
+    /// recorded before. The memory of the `outdated` results of an earlier look is used again.
     pub(super) fn look(
         &self,
         request: &FetchRequest,
         locality: &Locality,
         seen: Option<Moment>,
+        mut outdated: Vec<FetchTopicResult>,
     ) -> Found {
+        let first = outdated.first_mut().map(|topic| &mut topic.partitions);
+        let mut spare = first.map(std::mem::take).unwrap_or_default();
+        spare.clear();
+        outdated.clear();
+        outdated.reserve_exact(request.topics.len());
         let mut found = Found {
-            topics: Vec::with_capacity(request.topics.len()),
+            topics: outdated,
+            spare,
             ..Found::default()
         };
         for topic in &request.topics {
@@ -139,7 +149,8 @@ impl Found {
         topic_id: TopicId,
         partitions: impl Iterator<Item = (&'a FetchPartition, Option<Moment>)>,
     ) {
-        let mut results = Vec::with_capacity(partitions.size_hint().1.unwrap_or_default());
+        let mut results = std::mem::take(&mut self.spare);
+        results.reserve_exact(partitions.size_hint().1.unwrap_or_default());
         for (asked, seen) in partitions {
             let key = (topic_id, asked.partition);
             let place = (self.topics.len(), results.len());

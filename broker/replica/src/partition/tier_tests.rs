@@ -494,7 +494,7 @@ fn a_fetch_reads_locally_deleted_records_from_remote_storage() {
         request(0, Isolation::ReadUncommitted),
     );
     assert!(fetch.is_loading() && !fetch.is_enough());
-    assert_eq!(fetch.take_partitions().len(), 1);
+    assert_eq!(fetch.partitions().len(), 1);
     fetch.look_again(&Fetches {
         tier: Some(&stored),
         ..a.fetches()

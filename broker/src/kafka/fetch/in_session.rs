@@ -3,6 +3,7 @@
 //!
 //! The request waits here, for the marks of its session. Then the pending partitions are read by a fetch that does not wait.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,14 +87,20 @@ pub(super) fn answer(
     mut session: Box<Session>,
 ) -> Answer {
     let rack = request.rack_id.clone();
-    update(&mut session, request, &call, limits);
-    if !call.shared.kafka_sessions.resize(&session) {
+    let (before, now) = (session.size(), lease::now());
+    update(&mut session, request, &call, limits, now);
+    // Most requests only move offsets, and need not lock the table of all sessions for that.
+    let after = session.size();
+    let is_resized = (after.partitions, after.bytes) != (before.partitions, before.bytes);
+    if is_resized && !call.shared.kafka_sessions.resize(&session) {
         return match session.size().partitions {
             0 => refuse(call, NONE),
             _ => refuse(call, FETCH_SESSION_ID_NOT_FOUND),
         };
     }
-    if is_due(call.shared, call.peer.connection, &mut session, limits) || limits.wait_ms_max == 0 {
+    if is_due(call.shared, call.peer.connection, &mut session, limits, now)
+        || limits.wait_ms_max == 0
+    {
         return read_pending(call.shared, call.peer, call.to, limits, rack, session);
     }
     let held = session.size().bytes + rack.len();
@@ -117,7 +124,13 @@ fn topic_of(topic: &TopicRef) -> Topic {
 }
 
 /// Applies a request to its session.
-fn update(session: &mut Session, request: FetchRequest, call: &Call<'_>, limits: Limits) {
+fn update(
+    session: &mut Session,
+    request: FetchRequest,
+    call: &Call<'_>,
+    limits: Limits,
+    now: Moment,
+) {
     // The indexes are read before the metadata, so that no change is missed.
     let circumstances = Circumstances {
         topics: call.shared.metadata.index(),
@@ -126,9 +139,9 @@ fn update(session: &mut Session, request: FetchRequest, call: &Call<'_>, limits:
         isolation: limits.isolation,
         locality: locality(call.shared, call.peer, &request.rack_id),
     };
-    let (image, rights) = (call.shared.metadata.image(), call.rights());
+    let (image, rights) = (call.shared.metadata.published().load(), call.rights());
     let readable = |topic: &TopicRef| topic_of(topic).find_readable(&image, &rights);
-    session.review(circumstances, lease::now(), readable);
+    session.review(circumstances, now, readable);
     for of_topic in request.topics {
         let topic = Arc::new((of_topic.topic, of_topic.topic_id));
         let id = readable(&topic);
@@ -144,13 +157,19 @@ fn update(session: &mut Session, request: FetchRequest, call: &Call<'_>, limits:
     }
 }
 
-fn is_due(shared: &Shared, reader: u64, session: &mut Session, limits: Limits) -> bool {
+fn is_due(
+    shared: &Shared,
+    reader: u64,
+    session: &mut Session,
+    limits: Limits,
+    now: Moment,
+) -> bool {
     let bytes_min = limits.bytes_min.min(limits.bytes_max);
     let fetches = Fetches {
         reader,
         ..shared.fetches()
     };
-    session.is_due(&fetches, limits.isolation, bytes_min, lease::now())
+    session.is_due(&fetches, limits.isolation, bytes_min, now)
 }
 
 /// Waits until the response is due, the time is over, or `hurried` reports that other connections need the memory.
@@ -162,16 +181,17 @@ async fn wait(
     hurried: &Notify,
 ) {
     let deadline = Instant::now() + Duration::from_millis(limits.wait_ms_max.into());
+    let mut timeout = pin!(tokio::time::sleep_until(deadline));
     loop {
         let is_over = tokio::select! {
             biased;
             () = shared.draining.cancelled() => true,
             () = hurried.notified() => true,
-            () = tokio::time::sleep_until(deadline) => true,
+            () = &mut timeout => true,
             () = session.progressed() => false,
         };
         let began = Instant::now();
-        if is_due(shared, reader, session, limits) || is_over {
+        if is_due(shared, reader, session, limits, lease::now()) || is_over {
             return;
         }
         pause(began, deadline).await;
@@ -196,7 +216,7 @@ fn read_pending(
     let topics = session.pending().into_iter();
     let topics = topics.map(|(topic, partitions)| (topic_of(&topic), partitions));
     let used = Use::Translated(AclOperation::Read);
-    let plan = Plan::new(&shared.metadata.image(), (&rights, used), topics);
+    let plan = Plan::new(&shared.metadata.published().load(), (&rights, used), topics);
     let limits = Limits {
         wait_ms_max: 0,
         // Nor does it wait for the store: new records in the other partitions would not wake it.
