@@ -31,6 +31,7 @@ mod passes;
 mod producers;
 mod resumes;
 mod sync_counts;
+mod tail_reads;
 mod transactions;
 mod wide_batches;
 mod wrong_disk;

@@ -17,7 +17,7 @@ use crate::error::{DamageKind, IoError, ReadError};
 use crate::file_range::FileRange;
 use crate::log::Log;
 use crate::map::Map;
-use crate::offset_index;
+use crate::offset_index::{self, IndexEntry};
 use crate::segment::{BatchPlace, Segment, Walk};
 use crate::tail::to_usize;
 use crate::time_index;
@@ -25,6 +25,10 @@ use crate::transactions::AbortedTransaction;
 
 /// Read-ahead for readers of cold data.
 const READ_AHEAD_BYTES: usize = 4 << 20;
+
+/// A read of recent data up to this size walks over all of its headers, which costs no more than the walk from an entry of
+/// the index.
+const SHORT_READ_BYTES: u64 = 4 << 10;
 
 /// A look-up of a timestamp reads this many bytes of records, decompressed, and then relies on the headers of batches.
 /// The first batch whose header promises the timestamp nearly always has it. But a producer may write another maximum
@@ -47,6 +51,18 @@ pub struct ReadSlice {
     pub source: Option<FileRange>,
 }
 
+impl ReadSlice {
+    const fn empty(next: Offset) -> Self {
+        Self {
+            records: Bytes::new(),
+            next,
+            empty_until: None,
+            resident: true,
+            source: None,
+        }
+    }
+}
+
 impl Log {
     /// Reads whole batches, starting with the one that contains `from`, up to about `bytes_max` bytes, but at least one
     /// batch, all from one segment. Batches that start at or after `bound` are not returned; at the bound the slice is
@@ -64,6 +80,10 @@ impl Log {
     ) -> Result<ReadSlice, ReadError> {
         // The end is read before the list, which then has every segment below it.
         let bound = bound.min(self.end());
+        if from >= bound {
+            self.check_readable(from)?;
+            return Ok(ReadSlice::empty(from));
+        }
         loop {
             let segments = self.segment_list();
             if let Some(slice) = self.read_listed(&segments, from, bound, bytes_max)? {
@@ -85,6 +105,10 @@ impl Log {
     ) -> Result<(ReadSlice, Vec<AbortedTransaction>), ReadError> {
         // As in `read`, the end is read before the list.
         let bound = bound.min(self.end());
+        if from >= bound {
+            self.check_readable(from)?;
+            return Ok((ReadSlice::empty(from), Vec::new()));
+        }
         loop {
             // Compaction removes the records of an aborted transaction first, and later its marker together with the
             // entry in the list. Records and entries of different moments would not fit together: readers would get
@@ -102,6 +126,20 @@ impl Log {
         }
     }
 
+    /// Checks that a read may begin at this offset. Returns the start and the end of the log.
+    fn check_readable(&self, from: Offset) -> Result<Range<Offset>, ReadError> {
+        self.check_online()?;
+        let (start, end) = (self.log_start(), self.end());
+        if from < start || from > end {
+            return Err(ReadError::OutOfRange {
+                requested: from,
+                start,
+                end,
+            });
+        }
+        Ok(start..end)
+    }
+
     /// [`Log::read`] from one of the given segments; `None` if it was compacted or removed since the list was read.
     fn read_listed(
         &self,
@@ -110,28 +148,17 @@ impl Log {
         bound: Offset,
         bytes_max: usize,
     ) -> Result<Option<ReadSlice>, ReadError> {
-        self.check_online()?;
-        let (start, end) = (self.log_start(), self.end());
-        let out_of_range = ReadError::OutOfRange {
-            requested: from,
-            start,
-            end,
-        };
-        if from < start || from > end {
-            return Err(out_of_range);
-        }
+        let Range { start, end } = self.check_readable(from)?;
         let bound = bound.min(end);
         if from >= bound {
-            return Ok(Some(ReadSlice {
-                records: Bytes::new(),
-                next: from,
-                empty_until: None,
-                resident: true,
-                source: None,
-            }));
+            return Ok(Some(ReadSlice::empty(from)));
         }
         let Some(segment) = segment_of(segments, from) else {
-            return Err(out_of_range);
+            return Err(ReadError::OutOfRange {
+                requested: from,
+                start,
+                end,
+            });
         };
         match self.read_segment(segment, from, bound, bytes_max) {
             Err(_) if segment.is_gone() => Ok(None),
@@ -149,7 +176,7 @@ impl Log {
     ) -> Result<ReadSlice, ReadError> {
         let map = self.map_of(segment)?;
         let log_bytes = segment.log_bytes();
-        let Some(first) = self.find_batch(segment, &map, from, log_bytes)? else {
+        let Some((first, is_fresh)) = self.first_batch(segment, &map, from, log_bytes)? else {
             // The end first: an append publishes it last.
             if from < segment.end() && segment.log_bytes() == log_bytes {
                 let kind = DamageKind::SegmentMissing { expected: from };
@@ -165,7 +192,17 @@ impl Log {
         };
         let limit = log_bytes.min(first.position.saturating_add(bytes_max as u64));
         let limit = limit.min(segment.unverified.sound_until(first.position));
-        let last = self.last_batch(segment, &map, first, limit, bound, log_bytes)?;
+        let is_hot = segment.is_hot(first.range());
+        let is_short = is_hot && limit <= first.position + SHORT_READ_BYTES;
+        let last = if first.end_position() >= limit || first.header.next_offset() >= bound {
+            first
+        } else if is_short {
+            let rest = walk_as(is_fresh, segment, &map, first.end_position(), log_bytes);
+            last_batch(rest.after(&first), first, limit, bound)?
+        } else {
+            let rest = self.walk_near_end(segment, &map, first, limit, bound, log_bytes)?;
+            last_batch(rest, first, limit, bound)?
+        };
 
         let (from_position, to_position) = (first.position, last.end_position());
         let mut empty_until = None;
@@ -181,15 +218,22 @@ impl Log {
         let range = to_usize(from_position)..to_usize(to_position);
         let positions = from_position..to_position;
         let resident = !segment.unverified.overlaps(&positions)
-            && (segment.is_fresh(from_position) || !segment.note_load(&map, &positions));
-        if resident {
-            // `bring_in` checks the others.
+            && (is_fresh || !segment.note_load(&map, &positions));
+        if resident && !is_short {
+            // `bring_in` checks what is not resident, and a short read has seen all of its headers.
             let checks = &self.shared.header_checks;
             checks.check(segment, &map, &first, to_position)?;
         }
+        let next = last.header.next_offset();
+        if resident
+            && is_hot
+            && let Some(end) = IndexEntry::of(segment.base, next, to_position)
+        {
+            segment.read_ends.note(end);
+        }
         Ok(ReadSlice {
             records: map.slice(range.clone()),
-            next: last.header.next_offset(),
+            next,
             empty_until,
             resident,
             source: Some(FileRange {
@@ -537,20 +581,31 @@ impl Log {
         Ok(None)
     }
 
-    /// The last batch, not before `first`, that ends by `limit` and starts before `bound`.
-    fn last_batch(
+    /// Like [`Log::find_batch`], but without the index where a recent read has ended. Also returns whether the batch is fresh.
+    fn first_batch(
         &self,
         segment: &Arc<Segment>,
         map: &Arc<Map>,
+        wanted: Offset,
+        log_bytes: u64,
+    ) -> Result<Option<(BatchPlace, bool)>, ReadError> {
+        if let Some(found) = batch_after_read(segment, map, wanted, log_bytes) {
+            return Ok(Some(found));
+        }
+        let found = self.find_batch(segment, map, wanted, log_bytes)?;
+        Ok(found.map(|place| (place, segment.is_fresh(place.position))))
+    }
+
+    /// A walk that starts after `first`, and shortly before the position `limit` or the offset `bound`, whichever comes first.
+    fn walk_near_end<'a>(
+        &self,
+        segment: &'a Arc<Segment>,
+        map: &'a Arc<Map>,
         first: BatchPlace,
         limit: u64,
         bound: Offset,
         log_bytes: u64,
-    ) -> Result<BatchPlace, ReadError> {
-        if first.end_position() >= limit || first.header.next_offset() >= bound {
-            return Ok(first);
-        }
-        // Jump close to whichever bound comes first, then iterate over the batches.
+    ) -> Result<Walk<'a>, ReadError> {
         let relative = u32::try_from(bound.records_since(segment.base)).unwrap_or(u32::MAX);
         let limit_position = u32::try_from(limit).unwrap_or(u32::MAX);
         let jump = self.with_index(segment, map, |offsets, _| {
@@ -561,30 +616,76 @@ impl Log {
             let by_position = offset_index::floor_of_position(offsets, before);
             std::cmp::min_by_key(by_offset, by_position, |entry| entry.position)
         })?;
-        let mut last = first;
         let start = u64::from(jump.position).max(first.end_position());
         let walk = walk(segment, map, start, log_bytes);
-        let mut walk = match start == first.end_position() {
+        Ok(match start == first.end_position() {
             true => walk.after(&first),
             false => walk.at_entry(jump),
-        };
-        while let Some(place) = walk.next()? {
-            if place.end_position() > limit || place.header.base_offset >= bound {
-                break;
-            }
-            last = place;
-            if last.end_position() == limit {
-                // The next header may be known to be damaged.
-                break;
-            }
-        }
-        Ok(last)
+        })
     }
+}
+
+/// The batch that begins at `wanted`, if a recent read has ended there, and whether it is fresh. A header that does not fit
+/// proves no damage, since the hint may be wrong: the walk from the index decides that.
+fn batch_after_read(
+    segment: &Segment,
+    map: &Map,
+    wanted: Offset,
+    log_bytes: u64,
+) -> Option<(BatchPlace, bool)> {
+    let relative = u32::try_from(wanted.records_since(segment.base)).ok()?;
+    let entry = segment.read_ends.find(relative)?;
+    let position = u64::from(entry.position);
+    if !segment.is_hot(position..position) {
+        return None;
+    }
+    let is_fresh = segment.is_fresh(position);
+    let mut walk = walk_as(is_fresh, segment, map, position, log_bytes).at_entry(entry);
+    let place = walk.next().ok().flatten()?;
+    (place.header.next_offset() > wanted).then_some((place, is_fresh))
+}
+
+/// The last batch of a walk that ends by `limit` and starts before `bound`, or else `first`.
+fn last_batch(
+    mut walk: Walk<'_>,
+    first: BatchPlace,
+    limit: u64,
+    bound: Offset,
+) -> Result<BatchPlace, ReadError> {
+    let mut last = first;
+    while let Some(place) = walk.next()? {
+        if place.end_position() > limit || place.header.base_offset >= bound {
+            break;
+        }
+        last = place;
+        if last.end_position() == limit {
+            // The next header may be known to be damaged.
+            break;
+        }
+    }
+    Ok(last)
 }
 
 /// Iterates without system calls where the bytes were written recently.
 fn walk<'a>(segment: &'a Segment, map: &'a Map, position: u64, log_bytes: u64) -> Walk<'a> {
-    if segment.is_fresh(position) {
+    walk_as(
+        segment.is_fresh(position),
+        segment,
+        map,
+        position,
+        log_bytes,
+    )
+}
+
+/// Like [`walk`] for a caller that knows whether the position is fresh, which takes a clock and a lock to find out.
+fn walk_as<'a>(
+    is_fresh: bool,
+    segment: &'a Segment,
+    map: &'a Map,
+    position: u64,
+    log_bytes: u64,
+) -> Walk<'a> {
+    if is_fresh {
         Walk::hot(segment, map, position, log_bytes)
     } else {
         Walk::new(segment, map, position, log_bytes)

@@ -21,10 +21,12 @@ use crate::tail::{Tail, to_usize};
 use crate::time_index::{self, IndexBuilder};
 
 mod loads;
+mod read_ends;
 mod times;
 mod unverified;
 
 use loads::FreshMark;
+use read_ends::ReadEnds;
 pub(crate) use times::SavedTime;
 use times::Times;
 pub use times::is_untimed;
@@ -124,6 +126,7 @@ pub(crate) struct Segment {
     /// Bytes before this position were on disk when the segment was opened: they may not be in memory.
     cold_bytes: AtomicU64,
     fresh: FreshMark,
+    pub(crate) read_ends: ReadEnds,
     /// The bytes that must be verified before a reader gets them.
     pub(crate) unverified: Unverified,
     /// A file that follows from the batches was found damaged or missing, and no repair is queued yet.
@@ -196,6 +199,7 @@ impl Segment {
             has_tail: AtomicBool::new(false),
             cold_bytes: AtomicU64::new(state.log_bytes),
             fresh: FreshMark::new(state.log_bytes),
+            read_ends: ReadEnds::default(),
             unverified: Unverified::new(state.log_bytes),
             needs_repair: AtomicBool::new(false),
             aborted: RwLock::new(None),
@@ -348,6 +352,7 @@ impl Segment {
     /// Shortens the segment after a truncation. Readers keep what they have.
     pub(crate) fn cut(&self, state: SegmentState) {
         self.set_index(state.index);
+        self.read_ends.clear();
         self.end.store(state.end_offset.get(), Ordering::Release);
         self.log_bytes.store(state.log_bytes, Ordering::Release);
         self.synced_bytes
