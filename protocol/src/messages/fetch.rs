@@ -40,6 +40,20 @@ extended_struct! {
         pub rack: Option<String>, since 3;
         /// For followers: the partitions of this request that consumers read from them.
         pub with_readers: Vec<PartitionsOfTopic>, since 3;
+        /// For consumers: the fetch session. Without it the request names all partitions.
+        pub session: Option<ConsumerSession>, since 4;
+    }
+}
+
+wire_struct! {
+    /// Begins, continues or ends a consumer's fetch session.
+    pub struct ConsumerSession {
+        /// The `session_id` of the last response. In round 0: a session to end, or 0.
+        pub id: u32;
+        /// Counts the fetches of the session. Round 0 begins one, if the request names partitions. After 2,147,483,647 comes 1.
+        pub round: u32;
+        /// The partitions that leave the session, unless the request also names them.
+        pub forgotten: Vec<PartitionsOfTopic>;
     }
 }
 
@@ -110,6 +124,8 @@ extended_struct! {
     pub extension ExtendedFetchResponse {
         /// The partitions that the consumer should read from a follower. Their results have no records and no error.
         pub redirects: Vec<FetchRedirect>, since 3;
+        /// The consumer's fetch session, if it has one. The results are then in any order, and a topic may occur more than once.
+        pub session_id: Option<u32>, since 4;
     }
 }
 

@@ -17,6 +17,7 @@ mod metadata_records;
 mod queue_messages;
 mod rack_messages;
 mod schema_messages;
+mod session_messages;
 mod tier_messages;
 mod transaction_messages;
 

@@ -1,0 +1,33 @@
+//! The frames of a consumer with a fetch session.
+
+use highwater_protocol::codec::ApiVersion;
+use highwater_protocol::ids::PartitionId;
+use highwater_protocol::messages::*;
+
+use super::messages::{check_in, topic_id};
+
+#[test]
+fn a_fetch_in_a_session_and_its_response_match_their_vectors() {
+    let mut request = ExtendedFetchRequest::from(FetchRequest {
+        replica: None,
+        wait_ms_max: 500,
+        bytes_min: 1,
+        bytes_max: 1 << 20,
+        isolation: Isolation::ReadUncommitted,
+        topics: Vec::new(),
+    });
+    request.session = Some(ConsumerSession {
+        id: 4660,
+        round: 7,
+        forgotten: vec![PartitionsOfTopic {
+            topic_id: topic_id(),
+            partitions: vec![PartitionId::new(5)],
+        }],
+    });
+    let mut response = ExtendedFetchResponse::from(FetchResponse {
+        throttle_ms: 0,
+        topics: Vec::new(),
+    });
+    response.session_id = Some(4660);
+    check_in(ApiVersion(4), 44, &request, &response);
+}
