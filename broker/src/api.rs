@@ -234,7 +234,20 @@ impl Peer {
             queues: Arc::clone(&self.queues),
             transactions: self.transactions,
             kafka_listener: self.kafka_listener.clone(),
-            ..Self::default()
+            // `..Self::default()` would allocate the shared parts above, only to drop them.
+            is_beyond_limits: false,
+            is_forwarded: false,
+            is_legacy_client: false,
+            login: Login::default(),
+            decompressed: 0,
+            producer_turns: ProducerTurns::default(),
+            lent_turns: None,
+            is_this_broker: false,
+            fetch_session: 0,
+            share_sessions: OwnSessions::default(),
+            gaps: Arc::default(),
+            has_unappended: false,
+            append_times: None,
         }
     }
 
