@@ -164,6 +164,8 @@ pub(crate) struct Peer {
     /// Every fetch that new records wake holds a clone. Notified when other connections need the memory of these
     /// fetches.
     pub(crate) waiting_fetches: Arc<Notify>,
+    /// Set by a fetch that begins to wait for new records, and not for the disk or the tier.
+    pub(crate) began_long_poll: bool,
     /// Cancelled when the client has closed its side of the connection.
     pub(crate) hung_up: CancellationToken,
     /// Bytes that were decompressed for requests since the connection last counted them.

@@ -41,6 +41,7 @@ mod sasl;
 mod share_fetch;
 mod share_groups;
 mod share_offsets;
+mod shared_polls;
 #[cfg(test)]
 pub(crate) mod test_client;
 mod topic_partitions;
@@ -113,17 +114,23 @@ highwater_kafka::for_each_kafka_api!(answer_each);
 
 fn decoded<R: Translate>(body: Reader, call: Call<'_>) -> Answer {
     match read_body::<R>(body) {
-        Ok(request) if call.shared.config.security_mode() == SecurityMode::Off => {
-            request.answer(call)
-        }
-        Ok(request) => match request.refusal(&call.rights()) {
-            Some(refusal) => call.now::<R>(&refusal),
-            None => request.answer(call),
-        },
+        Ok(request) => guarded(request, call),
         Err(error) => {
             debug!(api = R::KEY.name(), %error, "malformed request of a Kafka client");
             CLOSE
         }
+    }
+}
+
+/// Answers a request, unless the rule of its API refuses it.
+fn guarded<R: Translate>(request: R, call: Call<'_>) -> Answer {
+    if call.shared.config.security_mode() == SecurityMode::Off {
+        return request.answer(call);
+    }
+    let refusal = request.refusal(&call.rights());
+    match refusal {
+        Some(refusal) => call.now::<R>(&refusal),
+        None => request.answer(call),
     }
 }
 
@@ -186,18 +193,18 @@ pub(crate) fn dispatch(
         }
     };
     let held = body.remaining().saturating_mul(4);
-    answer(
+    let call = Call {
+        shared,
+        origin: peer.origin(),
         api,
-        body,
-        Call {
-            shared,
-            origin: peer.origin(),
-            api,
-            peer,
-            to,
-            held,
-        },
-    )
+        peer,
+        to,
+        held,
+    };
+    match api {
+        ApiKey::Fetch => shared_polls::answer(body, call),
+        _ => answer(api, body, call),
+    }
 }
 
 /// Reads the rest of a header, and returns the body. A connection keeps the client's name from its first request.

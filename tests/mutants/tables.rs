@@ -578,6 +578,8 @@ pub(crate) fn of_broker_internals(mutant: InternalMutant) -> &'static [&'static 
     use InternalMutant::*;
     match mutant {
         ShareSessionsShared => &["another_principal_cannot_use_close_or_replace_a_share_session"],
+        SharedFetchNotChecked => &["a_shared_fetch_is_authorized_and_audited_for_each_reader"],
+        SharedFetchIgnoresLease => &["a_shared_response_is_not_sent_after_the_lease_has_ended"],
         ReaderChangesLogLevel => &["every_native_api_requires_exactly_the_expected_acls"],
         FollowerOmitsAborted => &["verify_finds_nothing_wrong_with_what_followers_serve"],
         NewSchemaRefused => &["a_version_passes_as_soon_as_it_is_registered"],

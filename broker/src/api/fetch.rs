@@ -28,6 +28,7 @@ use super::{Answer, Call, Handle, Peer, Reply, Response};
 use crate::cluster::lease;
 use crate::mutant::{Mutant, internal, is_on};
 use crate::shared::Shared;
+use crate::telemetry::metrics::Delivery;
 
 /// Longest time in ms for which a fetch may wait. Clients wait for seconds, and a wrong value must not keep a
 /// request for weeks.
@@ -67,7 +68,7 @@ impl Handle for ExtendedFetchRequest {
 
 fn fetch(
     shared: &Arc<Shared>,
-    peer: &Peer,
+    peer: &mut Peer,
     mut request: ExtendedFetchRequest,
     reply: Reply<ExtendedFetchRequest>,
 ) -> Answer {
@@ -107,6 +108,7 @@ fn fetch(
         let answer = bring_in(shared, fetch, wait.is_for_follower, had_lease, reply);
         return Answer::Later(Box::pin(answer), held);
     }
+    peer.began_long_poll = !fetch.is_loading();
     // The fetches that new records wake hold a clone each, so the number of references counts them.
     let waiting = Arc::clone(&peer.waiting_fetches);
     let may_watch = wait.is_for_follower || Arc::strong_count(&waiting) <= WATCHING_MAX + 1;
@@ -327,6 +329,8 @@ async fn bring_in(
     had_lease: bool,
     reply: Reply<ExtendedFetchRequest>,
 ) -> Response {
+    // An identical fetch that came later must wait on if this one gives up, and must not get what was read before it came.
+    let is_personal = !fetch.is_enough() || !fetch.is_resident();
     if !fetch.is_resident() {
         let work = tokio::task::spawn_blocking(move || {
             fetch.bring_in_after_syncs();
@@ -341,7 +345,7 @@ async fn bring_in(
             }
         };
     }
-    respond(&shared, fetch, is_for_follower, had_lease, reply)
+    respond(&shared, fetch, is_for_follower, had_lease, reply).personal_if(is_personal)
 }
 
 fn respond(
@@ -371,11 +375,11 @@ fn respond(
         let message = "the records include aborted ones, which only Fetch version 2 can tell from committed ones";
         return reply.error(shared, ErrorCode::UnsupportedVersion, message);
     }
+    let delivery = Delivery::of(&answer);
     match is_for_follower {
         true => shared.metrics.replication().sent(answer.bytes),
-        false => shared.metrics.fetched(answer.bytes),
+        false => shared.metrics.delivered(delivery),
     }
-    shared.metrics.racks().fetched(&answer);
     reply.payers.charge(QuotaLimit::FetchBytes, answer.bytes);
     let mut response = ExtendedFetchResponse::from(FetchResponse {
         throttle_ms: reply.payers.throttle_ms(QuotaLimit::FetchBytes),
@@ -393,7 +397,7 @@ fn respond(
     // Followers gain nothing from `sendfile`: they receive more and smaller pieces.
     match is_for_follower {
         true => response,
-        false => response.with_files(answer.files),
+        false => response.with_files(answer.files).with_delivery(delivery),
     }
 }
 

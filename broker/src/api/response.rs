@@ -2,17 +2,24 @@
 //!
 //! A connection sends only values of this type, so every response is accounted for.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::encode_error_response;
 use highwater_protocol::ids::CorrelationId;
 use highwater_storage::FileRange;
 
+use crate::telemetry::metrics::Delivery;
+
 /// Memory overhead of a slice.
 const SLICE_BYTES: usize = 64;
 
+/// The place of the correlation id in a frame of Kafka's protocol: behind the length.
+const KAFKA_CORRELATION_ID: Range<usize> = 4..8;
+
 /// One response frame.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Response {
     slices: Vec<Bytes>,
     /// The places of some of the slices in their files, in the same order.
@@ -20,6 +27,10 @@ pub(crate) struct Response {
     held: usize,
     /// Set if the request may be repeated, so that "try again later" can replace the response.
     repeatable: Option<Repeatable>,
+    /// What the response to a consumer's fetch has added to the metrics.
+    delivery: Option<Delivery>,
+    /// It must not answer the identical request of another client.
+    is_personal: bool,
     /// Whether the connection ends with it.
     pub(crate) closes: bool,
 }
@@ -45,6 +56,8 @@ impl Response {
             files: Vec::new(),
             held,
             repeatable: None,
+            delivery: None,
+            is_personal: false,
             closes: false,
         }
     }
@@ -56,6 +69,8 @@ impl Response {
             files: Vec::new(),
             held: 0,
             repeatable: None,
+            delivery: None,
+            is_personal: false,
             closes: false,
         }
     }
@@ -67,6 +82,8 @@ impl Response {
             files: Vec::new(),
             held: 0,
             repeatable: None,
+            delivery: None,
+            is_personal: false,
             closes: true,
         }
     }
@@ -100,6 +117,49 @@ impl Response {
     pub(super) fn with_files(mut self, files: Vec<FileRange>) -> Self {
         self.files = files;
         self
+    }
+
+    /// The same response, to a consumer's fetch that was counted in this way.
+    pub(super) const fn with_delivery(mut self, delivery: Delivery) -> Self {
+        self.delivery = Some(delivery);
+        self
+    }
+
+    /// Keeps the response from other clients if the condition holds.
+    pub(crate) const fn personal_if(mut self, condition: bool) -> Self {
+        self.is_personal |= condition;
+        self
+    }
+
+    /// What each copy adds to the metrics. `None` unless the response may also answer identical fetches that wait.
+    pub(crate) fn delivery(&self) -> Option<Delivery> {
+        self.delivery.filter(|_| !self.is_personal)
+    }
+
+    /// The response to a fetch with Kafka's protocol, with another correlation id. Only the first slice is copied, which has
+    /// no mapped records. `None` for other responses.
+    pub(crate) fn for_other_fetch(&self, correlation_id: i32) -> Option<Self> {
+        let Repeatable::KafkaFetch {
+            version, throttled, ..
+        } = self.repeatable?
+        else {
+            return None;
+        };
+        let (first, rest) = self.slices.split_first()?;
+        let mut head = first.to_vec();
+        head.get_mut(KAFKA_CORRELATION_ID)?
+            .copy_from_slice(&correlation_id.to_be_bytes());
+        let slices = std::iter::once(Bytes::from(head)).chain(rest.iter().cloned());
+        Some(Self {
+            slices: slices.collect(),
+            files: self.files.clone(),
+            repeatable: Some(Repeatable::KafkaFetch {
+                version,
+                correlation_id,
+                throttled,
+            }),
+            ..*self
+        })
     }
 
     /// Bytes of memory that the response holds until it is sent.

@@ -134,12 +134,22 @@ fn read(
         let moved = moved(&mut response.responses);
         response.node_endpoints = name_leaders(shared, &entrance, moved);
         to.respond::<FetchRequest>(shared, &response)
+            .personal_if(is_personal(&response))
             .repeatable(Repeatable::KafkaFetch {
                 version: to.version,
                 correlation_id: to.correlation_id,
                 throttled,
             })
     })
+}
+
+/// Whether a response may depend on the rights, the quota or the address of its client.
+fn is_personal(response: &FetchResponse) -> bool {
+    let mut partitions = response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partitions);
+    response.throttle_time_ms != 0 || partitions.any(|partition| partition.error_code != NONE)
 }
 
 /// Replaces a response for which there is no memory. Kafka throttles a consumer in the same way: no partitions, and a

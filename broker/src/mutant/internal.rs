@@ -3,6 +3,10 @@
 highwater_protocol::mutants! {
     /// A client continues, replaces or closes the share session of another principal.
     ShareSessionsShared,
+    /// A fetch gets the response to an identical one without a check of its own rights.
+    SharedFetchNotChecked,
+    /// A fetch gets the response to an identical one although the lease has ended since.
+    SharedFetchIgnoresLease,
     /// A follower does not tell its readers which transactions were aborted.
     FollowerOmitsAborted,
     /// A schema id is refused by a list of versions that is older than the request.

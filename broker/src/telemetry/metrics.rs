@@ -47,6 +47,7 @@ use self::http::HttpCounters;
 pub(crate) use self::kafka::FetchSessionUsage;
 use self::kafka::KafkaMetrics;
 use self::logins::LoginCounters;
+pub(crate) use self::racks::Delivery;
 use self::racks::RackCounters;
 pub(crate) use self::readings::{ApiDurations, Totals};
 pub(crate) use self::replication::ReplicationCounters;
@@ -188,11 +189,6 @@ impl Metrics {
         &self.access
     }
 
-    /// The counters of consumers that name their rack.
-    pub(crate) fn racks(&self) -> &RackCounters {
-        &self.racks
-    }
-
     /// The replication counters.
     pub(crate) fn replication(&self) -> &Arc<ReplicationCounters> {
         &self.replication
@@ -263,6 +259,12 @@ impl Metrics {
     /// Counts record batches that are sent to a reader.
     pub(crate) fn fetched(&self, bytes: usize) {
         self.fetched_bytes.inc_by(bytes as u64);
+    }
+
+    /// Counts the answer to a consumer's fetch.
+    pub(crate) fn delivered(&self, delivery: Delivery) {
+        self.fetched(delivery.bytes);
+        self.racks.fetched(delivery);
     }
 
     /// Counts bytes received from a socket.

@@ -22,6 +22,7 @@ pub(crate) struct KafkaMetrics {
     /// Connections by the name of the client's software.
     software: Mutex<BTreeMap<String, u64>>,
     fetch_sessions: Mutex<FetchSessionUsage>,
+    shared_fetches: Counter,
 }
 
 /// What the fetch sessions of Kafka's clients hold together.
@@ -64,11 +65,17 @@ impl KafkaMetrics {
             apis: apis.collect(),
             software: Mutex::default(),
             fetch_sessions: Mutex::default(),
+            shared_fetches: Counter::default(),
         }
     }
 
     pub(crate) fn set_fetch_sessions(&self, usage: FetchSessionUsage) {
         *self.fetch_sessions.lock() = usage;
+    }
+
+    /// Counts a fetch that got a copy of the response to an identical one.
+    pub(crate) fn fetch_shared(&self) {
+        self.shared_fetches.inc();
     }
 
     /// Counts a connection on which the client has named its software.
@@ -113,6 +120,10 @@ impl Collector for KafkaMetrics {
         encoder.gauge("kafka_fetch_session_partitions", help, usage.partitions)?;
         let help = "Memory of the fetch sessions of clients with Kafka's protocol";
         encoder.gauge("kafka_fetch_session_bytes", help, usage.bytes)?;
+        let help =
+            "Fetches with Kafka's protocol that got a copy of the response to an identical fetch";
+        ConstCounter::new(self.shared_fetches.get())
+            .encode(encoder.counters("kafka_shared_fetches", help)?)?;
         let help = "Requests of clients with Kafka's protocol";
         let mut family = encoder.counters("kafka_requests", help)?;
         for api in &self.apis {

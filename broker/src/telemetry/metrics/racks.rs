@@ -42,17 +42,42 @@ impl RackCounters {
     }
 
     /// Counts an answer that is sent.
-    pub(crate) fn fetched(&self, answer: &Answer) {
-        match answer.locality {
-            Locality::Unknown => {}
-            Locality::SameRack => {
-                self.same_rack_bytes.inc_by(answer.bytes as u64);
-                self.follower_bytes.inc_by(answer.follower_bytes as u64);
+    pub(super) fn fetched(&self, delivery: Delivery) {
+        match delivery.is_same_rack {
+            None => {}
+            Some(true) => {
+                self.same_rack_bytes.inc_by(delivery.bytes as u64);
+                self.follower_bytes.inc_by(delivery.follower_bytes as u64);
             }
-            Locality::OtherRack(_) => {
-                self.other_rack_bytes.inc_by(answer.bytes as u64);
-                self.redirects.inc_by(answer.redirects.len() as u64);
+            Some(false) => {
+                self.other_rack_bytes.inc_by(delivery.bytes as u64);
+                self.redirects.inc_by(delivery.redirects as u64);
             }
+        }
+    }
+}
+
+/// What is counted of an [`Answer`] to a consumer.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Delivery {
+    pub(super) bytes: usize,
+    follower_bytes: usize,
+    redirects: usize,
+    /// `None` if the consumer names no rack.
+    is_same_rack: Option<bool>,
+}
+
+impl Delivery {
+    pub(crate) fn of(answer: &Answer) -> Self {
+        Self {
+            bytes: answer.bytes,
+            follower_bytes: answer.follower_bytes,
+            redirects: answer.redirects.len(),
+            is_same_rack: match answer.locality {
+                Locality::Unknown => None,
+                Locality::SameRack => Some(true),
+                Locality::OtherRack(_) => Some(false),
+            },
         }
     }
 }

@@ -1,0 +1,331 @@
+//! Identical fetches that wait on one network thread share one long poll, one read and one encoded response.
+//!
+//! One of them, the *host*, is an ordinary fetch. The others, its *guests*, are not even decoded: they wait for the host's
+//! response, and send a copy with their own correlation id. A guest takes the copy only if it could have got the same
+//! response alone:
+//!
+//! - The records were read after the guest arrived, and end the wait (see [`Response::delivery`]).
+//! - The response has no error and no throttle time, which might concern only the host.
+//! - The guest may read the topics, and the broker has its lease, when the copy is made.
+//!
+//! In every other case, the guest becomes an ordinary fetch for the rest of its own wait. It needs no timer until then,
+//! because the host came earlier and waits equally long. It does not join another host, so an idle partition wakes each
+//! guest only once.
+//!
+//! Fetches in sessions never share: their bytes do not say what they ask for.
+
+use std::cell::RefCell;
+use std::hash::{DefaultHasher, Hasher};
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock, Weak};
+
+use bytes::Bytes;
+use highwater_config::SecurityMode;
+use highwater_kafka::api::{ApiKey, read_body};
+use highwater_kafka::codec::Reader;
+use highwater_kafka::messages::fetch::{FetchRequest, FetchTopic};
+use highwater_protocol::ids::TopicId;
+use highwater_protocol::limits::REQUEST_ELEMENTS_MAX;
+use highwater_protocol::messages::{AclOperation, QuotaLimit};
+use tokio::sync::Notify;
+
+use super::partitions::Topic;
+use super::{Call, Recipient, decoded, guarded, known};
+use crate::access::Rights;
+use crate::api::{Answer, Peer, Response, WAIT_MS_MAX};
+use crate::auth::caller::Origin;
+use crate::mutant::internal::{Mutant, is_on};
+use crate::shared::Shared;
+
+/// The size of a thread's table. Requests whose hashes have the same slot only share less often.
+const SLOT_COUNT: usize = 1024;
+
+/// A larger request names hundreds of partitions, and hardly ever equals another one.
+const BODY_BYTES_MAX: usize = 8 << 10;
+
+thread_local! {
+    /// A table for each thread needs no lock, and no guest can join between a host's read and its response.
+    static SLOTS: RefCell<Vec<Slot>> = RefCell::new(vec![Slot::default(); SLOT_COUNT]);
+}
+
+#[derive(Debug, Clone, Default)]
+struct Slot {
+    /// The hash and the connection of the last fetch that was no guest.
+    last: Option<(u64, u64)>,
+    poll: Weak<SharedPoll>,
+}
+
+impl Slot {
+    fn with<T>(hash: u64, work: impl FnOnce(&mut Self) -> T) -> T {
+        SLOTS.with_borrow_mut(|slots| work(&mut slots[hash as usize % SLOT_COUNT]))
+    }
+
+    /// Records a fetch, and returns whether another connection has just sent the same. Only then does it become a host, so
+    /// a lone reader allocates nothing here.
+    fn repeats(&mut self, hash: u64, connection: u64) -> bool {
+        let last = self.last.replace((hash, connection));
+        last.is_some_and(|(last_hash, sender)| last_hash == hash && sender != connection)
+    }
+}
+
+/// Answers a fetch as a guest, as a host, or alone.
+pub(super) fn answer(body: Reader, call: Call<'_>) -> Answer {
+    if body.remaining() > BODY_BYTES_MAX || has_quota(call.peer) {
+        return decoded::<FetchRequest>(body, call);
+    }
+    let (body, version) = (body.rest(), call.to.version);
+    let mut hasher = DefaultHasher::new();
+    hasher.write_i16(version);
+    hasher.write(&body);
+    let hash = hasher.finish();
+    if let Some(poll) = Slot::with(hash, |slot| slot.poll.upgrade())
+        && poll.admits(&body, &call)
+    {
+        let held = poll.held;
+        return Answer::Later(Box::pin(Guest::new(poll, call).respond()), held);
+    }
+    match Slot::with(hash, |slot| slot.repeats(hash, call.peer.connection)) {
+        true => answer_as_host(hash, &body, call),
+        false => decoded::<FetchRequest>(reader(body, version), call),
+    }
+}
+
+/// Such a client pays for its records, and has its own throttle time in the response.
+fn has_quota(peer: &Peer) -> bool {
+    let is_limited = |limit| peer.payers.lowest(limit).is_some();
+    is_limited(QuotaLimit::FetchBytes) || is_limited(QuotaLimit::Requests)
+}
+
+fn reader(body: Bytes, version: i16) -> Reader {
+    Reader::new(body, ApiKey::Fetch.version(version), REQUEST_ELEMENTS_MAX)
+}
+
+/// Whether a fetch neither begins, continues nor closes a session.
+fn is_without_session(request: &FetchRequest) -> bool {
+    request.session_epoch == -1 && request.session_id <= 0
+}
+
+/// Answers a fetch, and lets guests join while it waits for new records. Readers of the disk or the tier keep their own turns.
+fn answer_as_host(hash: u64, body: &Bytes, call: Call<'_>) -> Answer {
+    let Call {
+        shared,
+        peer,
+        to,
+        origin,
+        api,
+        held: request_bytes,
+    } = call;
+    let version = to.version;
+    peer.began_long_poll = false;
+    let call = Call {
+        shared,
+        peer: &mut *peer,
+        to,
+        origin,
+        api,
+        held: request_bytes,
+    };
+    let (work, held) = match decoded::<FetchRequest>(reader(body.clone(), version), call) {
+        Answer::Later(work, held) if peer.began_long_poll => (work, held),
+        answer => return answer,
+    };
+    let request = read_body::<FetchRequest>(reader(body.clone(), version));
+    let Some(request) = request.ok().filter(is_without_session) else {
+        return Answer::Later(work, held);
+    };
+    let poll = Arc::new(SharedPoll {
+        shared: Arc::clone(shared),
+        listener: peer.kafka_listener.clone(),
+        version,
+        body: body.to_vec(),
+        request,
+        held,
+        outcome: OnceLock::new(),
+        ended: Notify::new(),
+    });
+    Slot::with(hash, |slot| slot.poll = Arc::downgrade(&poll));
+    let host = Host(poll);
+    let answer = async move {
+        let response = work.await;
+        host.publish(&response);
+        response
+    };
+    Answer::Later(Box::pin(answer), held + body.len() + request_bytes)
+}
+
+/// The long poll of a host.
+#[derive(Debug)]
+struct SharedPoll {
+    shared: Arc<Shared>,
+    /// Decides to which followers a client can be sent.
+    listener: Option<Arc<str>>,
+    version: i16,
+    /// A copy, because a slice would keep the host's receive buffer.
+    body: Vec<u8>,
+    request: FetchRequest,
+    /// The memory of the waiting fetch. Each guest reserves as much, because it may have to go on alone.
+    held: usize,
+    /// Set when the poll ends: the response, if guests may copy it.
+    outcome: OnceLock<Option<Response>>,
+    ended: Notify,
+}
+
+impl SharedPoll {
+    /// Whether a fetch can join. One that lacks a right cannot, so it is refused without a wait.
+    fn admits(&self, body: &[u8], call: &Call<'_>) -> bool {
+        self.outcome.get().is_none()
+            && self.body == body
+            && self.version == call.to.version
+            && self.listener == call.peer.kafka_listener
+            && Arc::ptr_eq(&self.shared, call.shared)
+            && (!self.checks_rights() || self.readable_topics(&call.rights()).is_some())
+    }
+
+    fn checks_rights(&self) -> bool {
+        self.shared.config.security_mode() != SecurityMode::Off
+            && !is_on(Mutant::SharedFetchNotChecked)
+    }
+
+    /// The ids of the topics, if the caller may read all of them. Nothing is counted or logged.
+    fn readable_topics(&self, rights: &Rights<'_>) -> Option<Vec<TopicId>> {
+        let image = self.shared.metadata.published().load();
+        let find = |asked: &FetchTopic| {
+            Topic::new(asked.topic.clone(), asked.topic_id).find_readable(&image, rights)
+        };
+        self.request.topics.iter().map(find).collect()
+    }
+
+    /// Whether a guest may have the records. Its read goes to the audit log here, and a refusal when it fetches alone.
+    fn authorizes(&self, origin: &Origin) -> bool {
+        if !self.checks_rights() {
+            return true;
+        }
+        let rights = Rights::of(&self.shared, origin, ApiKey::Fetch.name());
+        let passes = |id: TopicId| rights.check_topic(AclOperation::Read, id).is_ok();
+        let topics = self.readable_topics(&rights);
+        topics.is_some_and(|topics| topics.into_iter().all(passes))
+    }
+
+    async fn until_ended(&self) {
+        // Made before the check, so that an end in between is not missed.
+        let ended = self.ended.notified();
+        if self.outcome.get().is_none() {
+            ended.await;
+        }
+    }
+}
+
+/// Ends the poll when it is dropped, so guests go on if the host's connection closes.
+struct Host(Arc<SharedPoll>);
+
+impl Host {
+    fn publish(self, response: &Response) {
+        let has_guests = Arc::strong_count(&self.0) > 1;
+        if has_guests && response.delivery().is_some() {
+            self.0.outcome.get_or_init(|| Some(response.clone()));
+        }
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        self.0.outcome.get_or_init(|| None);
+        self.0.ended.notify_waiters();
+    }
+}
+
+/// A fetch that waits for a host. It keeps the parts of its [`Peer`] that a fetch uses: a whole one takes many allocations.
+struct Guest {
+    poll: Arc<SharedPoll>,
+    to: Recipient,
+    origin: Origin,
+    local: Option<SocketAddr>,
+    connection: u64,
+    /// Notified when other connections need the memory of this fetch.
+    hurried: Arc<Notify>,
+}
+
+impl Guest {
+    fn new(poll: Arc<SharedPoll>, call: Call<'_>) -> Self {
+        Self {
+            poll,
+            to: call.to,
+            origin: call.origin,
+            local: call.peer.local,
+            connection: call.peer.connection,
+            hurried: Arc::clone(&call.peer.waiting_fetches),
+        }
+    }
+
+    async fn respond(self) -> Response {
+        let is_hurried = tokio::select! {
+            biased;
+            () = self.hurried.notified() => true,
+            () = self.poll.until_ended() => false,
+        };
+        if let Some(response) = self.copy_response() {
+            return response;
+        }
+        let max_wait_ms = if is_hurried { 0 } else { self.wait_ms_left() };
+        let work = match self.fetch_alone(max_wait_ms) {
+            Answer::Now(response) | Answer::Last(response) => return response,
+            Answer::Never => return Response::none(),
+            Answer::Later(work, _) => work,
+        };
+        work.await
+    }
+
+    /// The host's response, if this guest may have it. Updates the metrics.
+    fn copy_response(&self) -> Option<Response> {
+        let (shared, to) = (&self.poll.shared, self.to);
+        let original = self.poll.outcome.get()?.as_ref()?;
+        let delivery = original.delivery()?;
+        let response = original.for_other_fetch(to.correlation_id)?;
+        // The broker may have been suspended since the host's check.
+        let has_lease = shared.lease.is_valid() || is_on(Mutant::SharedFetchIgnoresLease);
+        if !has_lease || !self.poll.authorizes(&self.origin) {
+            return None;
+        }
+        shared.metrics.delivered(delivery);
+        let metrics = shared.metrics.kafka();
+        metrics.answered(ApiKey::Fetch, to.version, to.received.elapsed());
+        metrics.fetch_shared();
+        Some(response)
+    }
+
+    fn wait_ms_left(&self) -> i32 {
+        let asked = known::<u32>(self.poll.request.max_wait_ms).unwrap_or(0);
+        let waited = self.to.received.elapsed().as_millis();
+        let left = u128::from(asked.min(WAIT_MS_MAX)).saturating_sub(waited);
+        i32::try_from(left).unwrap_or(0)
+    }
+
+    fn fetch_alone(self, max_wait_ms: i32) -> Answer {
+        let request = FetchRequest {
+            max_wait_ms,
+            ..self.poll.request.clone()
+        };
+        let mut peer = Peer {
+            local: self.local,
+            remote: self.origin.address,
+            connection: self.connection,
+            caller: Arc::clone(&self.origin.caller),
+            waiting_fetches: self.hurried,
+            kafka_listener: self.poll.listener.clone(),
+            ..Peer::default()
+        };
+        let call = Call {
+            shared: &self.poll.shared,
+            peer: &mut peer,
+            to: self.to,
+            origin: self.origin,
+            api: ApiKey::Fetch,
+            held: self.poll.held,
+        };
+        guarded(request, call)
+    }
+}
+
+#[cfg(test)]
+#[path = "shared_polls_tests.rs"]
+mod tests;
