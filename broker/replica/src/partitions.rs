@@ -22,6 +22,10 @@ use crate::mutant::{Mutant, is_on};
 use crate::partition::Partition;
 use crate::refusal::Refusal;
 
+mod map;
+
+use map::PartitionMap;
+
 /// The controller learns this many of a log's leader epochs. Eligible replicas differ only in their last ones.
 const REPORTED_EPOCHS_MAX: usize = 16;
 
@@ -50,7 +54,7 @@ impl Hosted {
 /// All partitions of this broker.
 #[derive(Debug, Default)]
 pub struct Partitions {
-    hosted: RwLock<BTreeMap<Key, Hosted>>,
+    hosted: PartitionMap<Hosted>,
     /// Partitions led by this broker that have a new proposal for the in-sync replicas.
     proposals: Arc<DirtyKeys>,
     /// Partitions that were added or have gone offline since `unusable` was last updated.
@@ -121,19 +125,19 @@ impl Partitions {
 
     /// Adds a partition, or replaces the one under this key.
     pub fn insert(&self, key: Key, hosted: Hosted) {
-        self.hosted.write().insert(key, hosted);
+        self.hosted.insert(key, hosted);
         // Its log may have gone offline before it could be found here.
         self.failures.mark(key);
     }
 
     /// Removes a partition.
     pub fn remove(&self, key: Key) -> Option<Hosted> {
-        self.hosted.write().remove(&key)
+        self.hosted.remove(key)
     }
 
-    /// The partition under this key.
+    /// The partition under this key. Takes no lock.
     pub fn get(&self, key: Key) -> Option<Hosted> {
-        self.hosted.read().get(&key).cloned()
+        self.hosted.get(key)
     }
 
     /// The partition if its log is open, whatever its role.
@@ -158,7 +162,7 @@ impl Partitions {
     fn unusable(&self, is_wanted: impl Fn(&Hosted) -> bool) -> Vec<Key> {
         let mut unusable = self.unusable.lock();
         unusable.extend(self.failures.take());
-        let hosted = self.hosted.read();
+        let hosted = self.hosted.sorted();
         let mut wanted = Vec::new();
         unusable.retain(|key| {
             let found = hosted.get(key);
@@ -284,7 +288,7 @@ impl Partitions {
     }
 
     fn online_in(&self, keys: impl RangeBounds<Key>) -> Vec<Arc<Partition>> {
-        let hosted = self.hosted.read();
+        let hosted = self.hosted.sorted();
         let online = hosted.range(keys).filter_map(|(_, hosted)| match hosted {
             Hosted::Online(partition) => Some(Arc::clone(partition)),
             Hosted::Offline(_) | Hosted::Waiting(_) => None,
