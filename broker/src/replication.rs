@@ -22,6 +22,7 @@ use self::isr_proposer::IsrProposer;
 use self::replica_fetcher::{FetcherDeps, ReplicaFetchers};
 use crate::cluster::identity::Stage;
 use crate::cluster::lease;
+use crate::resources::machine::cores;
 use crate::resources::spawn;
 use crate::shared::Shared;
 
@@ -95,6 +96,7 @@ impl Replication {
             counters: Arc::clone(shared.metrics.replication()),
             disk: Arc::clone(&shared.disk),
             replication: shared.config.replication.clone(),
+            cores: cores(),
         };
         let peers = shared.bulk_peers();
         let fetchers = ReplicaFetchers::start(deps, move |handle| {

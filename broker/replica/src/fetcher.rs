@@ -12,6 +12,7 @@
 //! - `request` one fetch for many partitions; `session` while all partitions are in sync, a fetch only has
 //!   those that changed
 //! - `pacing` how much the replicas that are not in sync may fetch
+//! - `spread` how many threads append an answer
 //! - `report` tells the leader at once how far logs are durable, beside the fetch that waits for records
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +34,9 @@ mod pacing;
 mod report;
 mod request;
 mod session;
+mod spread;
+
+pub use spread::Spread;
 
 use pacing::{Allowance, Pacing};
 use request::{Asked, Draft, PARTITIONS_MAX, paired};
@@ -58,6 +62,9 @@ pub struct Fetcher {
     failures: u32,
     lacks_catchup: bool,
     pacing: Pacing,
+    /// The most threads that append an answer.
+    appenders: usize,
+    last_answer: Spread,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -144,7 +151,16 @@ impl Fetcher {
             failures: 0,
             lacks_catchup: false,
             pacing: Pacing::default(),
+            appenders: 1,
+            last_answer: Spread::default(),
         }
+    }
+
+    /// The same for a caller that appends an answer on up to so many threads.
+    #[must_use]
+    pub fn with_appenders(mut self, appenders: usize) -> Self {
+        self.appenders = appenders;
+        self
     }
 
     /// Plans the next request: within a session only the changed partitions, otherwise all.
@@ -154,9 +170,14 @@ impl Fetcher {
         self.pacing.begin_request(now);
         // Without room on the disk a replica that lacks no record still stays in sync, and one that diverges is
         // truncated.
-        if let Some(session) = self.session.take().filter(|_| now.bytes_max.is_some()) {
+        if let Some(session) = self.session.take()
+            && let Some(bytes_max) = now.bytes_max
+        {
+            let each = self
+                .last_answer
+                .partition_bytes_max(bytes_max, self.appenders);
             let mut draft = Draft::new(now);
-            if let Some(session) = session.go_on(&mut draft, &self.source, revision) {
+            if let Some(session) = session.go_on(&mut draft, &self.source, revision, each) {
                 return Self::send(draft, Some(session));
             }
         }
@@ -282,6 +303,7 @@ impl Fetcher {
         };
         self.session = session;
         self.failures = 0;
+        self.last_answer = Spread::of(received.iter().map(|one| one.result.records.len()));
         // Partitions that got records move behind those that did not, in case the answer had no room for
         // them.
         let with_records = |one: &&Received| !one.result.records.is_empty();

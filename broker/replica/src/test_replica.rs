@@ -77,6 +77,19 @@ fn meta() -> PartitionMeta {
     }
 }
 
+/// Adds the replica with this log to the partitions of a broker.
+fn host(partitions: &Partitions, log: Arc<Log>) -> Arc<Partition> {
+    let partition = Partition::open(Opened {
+        topic: meta().topic,
+        config: Arc::default(),
+        log,
+        proposals: Arc::clone(partitions.proposals()),
+        failures: Arc::clone(partitions.failures()),
+    });
+    partitions.insert(partition.key(), Hosted::Online(Arc::clone(&partition)));
+    partition
+}
+
 /// The broker epoch of a node.
 pub fn broker_epoch(node: NodeId) -> BrokerEpoch {
     BrokerEpoch::new(u64::from(node.get()) * 10)
@@ -275,14 +288,7 @@ impl Replica {
 
     fn hosting(node: NodeId, dir: TempDir, engine: Arc<Engine>, log: Arc<Log>) -> Self {
         let partitions = Arc::new(Partitions::default());
-        let partition = Partition::open(Opened {
-            topic: meta().topic,
-            config: Arc::default(),
-            log,
-            proposals: Arc::clone(partitions.proposals()),
-            failures: Arc::clone(partitions.failures()),
-        });
-        partitions.insert(key(), Hosted::Online(Arc::clone(&partition)));
+        let partition = host(&partitions, log);
         partitions.notify_on_progress(&engine);
         Self {
             node,
@@ -369,6 +375,27 @@ impl Replica {
             epoch: LeaderEpoch::new(epoch),
             is_unclean,
         });
+    }
+
+    /// Creates another partition of the topic, which this broker leads with one follower in sync. Returns the leader's replica
+    /// and the follower's.
+    pub fn lead_another(&self, number: u32, follower: &Self) -> [Arc<Partition>; 2] {
+        let [led, followed] = [self, follower].map(|broker| {
+            let meta = PartitionMeta {
+                partition: PartitionId::new(number),
+                ..meta()
+            };
+            let log = broker.engine.create_log(meta, broker.log().options());
+            host(&broker.partitions, log.unwrap())
+        });
+        let lead = self.leadership(1, &[self.node.get(), follower.node.get()], 2, views(3, 3));
+        followed.become_follower(Follow {
+            leader: self.node,
+            epoch: lead.epoch,
+            is_unclean: false,
+        });
+        led.become_leader(lead, (self.now)()).unwrap();
+        [led, followed]
     }
 
     /// Appends one batch as the leader.

@@ -5,12 +5,14 @@
 //! source      sends long-polling fetches to one leader, and applies the answers
 //!   +- Fetcher     decides what each fetch has (`highwater_replica::fetcher`)
 //!   +- report      reports durable ends to the leader at once, beside the long poll
+//! threads     how many threads receive and append, by the number of cores
 //! throttle    limits the bytes per second for partitions that are not in sync, and for moves
 //! ```
 //!
 //! The tasks run on their own threads, where they verify and append the records of other brokers. So neither
-//! clients nor heartbeats wait for that. A task appends an answer before it asks for the next one, because overlapping
-//! the two gains no throughput and saves no CPU.
+//! clients nor heartbeats wait for that. A task appends an answer before it asks for the next one, because a fetch tells
+//! the leader where the logs end. Several threads append a large answer together, so one fetch session and one connection for
+//! each leader can keep many cores busy.
 
 use std::io;
 use std::sync::Arc;
@@ -29,19 +31,17 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::resources::clock::Clock;
 use crate::resources::disk_space::DiskSpace;
-use crate::resources::machine::cores;
 use crate::resources::spawn::Threads;
 use crate::telemetry::metrics::ReplicationCounters;
 
 mod source;
 #[cfg(test)]
 mod tests;
+mod threads;
 mod throttle;
 
+use threads::ThreadCounts;
 use throttle::Throttle;
-
-/// Threads that append the records of other brokers.
-const THREADS: usize = 2;
 
 /// How long a shutdown waits for work on the disk.
 const STOP_MAX: Duration = Duration::from_secs(5);
@@ -68,12 +68,16 @@ pub(crate) struct FetcherDeps {
     pub(crate) counters: Arc<ReplicationCounters>,
     pub(crate) disk: Arc<DiskSpace>,
     pub(crate) replication: ReplicationConfig,
+    /// The cores of the machine, from which the numbers of threads follow.
+    pub(crate) cores: usize,
 }
 
 /// State that the tasks share.
 struct Shared {
     deps: FetcherDeps,
     call: FetchCall,
+    /// See [`ThreadCounts::appenders`].
+    appenders: usize,
     /// For the backlog of all replicas that are behind.
     throttle: Throttle,
     /// For all bytes of those of them that moves add.
@@ -98,12 +102,12 @@ impl ReplicaFetchers {
         deps: FetcherDeps,
         transport: impl FnOnce(&Handle) -> FetchCall,
     ) -> io::Result<Self> {
-        // On few cores, the wake-ups between two threads cost more than the second one gains.
-        let workers = if cores() > THREADS { THREADS } else { 1 };
-        let threads = Threads::start("hw-replica", workers, THREADS * 2)?;
+        let counts = ThreadCounts::for_cores(deps.cores);
+        let threads = Threads::start("hw-replica", counts.workers, counts.blocking_max)?;
         let stop = CancellationToken::new();
         let shared = Arc::new(Shared {
             call: transport(threads.handle()),
+            appenders: counts.appenders,
             throttle: Throttle::new(deps.replication.catchup_rate),
             moves: Throttle::new(None),
             stop: stop.clone(),

@@ -12,7 +12,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{FetchResponse, FetchSession};
 
 use super::Received;
-use super::request::{Asked, Draft, PARTITION_BYTES_MAX};
+use super::request::{Asked, Draft};
 use crate::following::{Revision, Source, Standing};
 use crate::key::Key;
 use crate::mutant::{Mutant, is_on};
@@ -50,6 +50,7 @@ impl Session {
         draft: &mut Draft,
         source: &Source,
         revision: Revision,
+        partition_bytes_max: u32,
     ) -> Option<Self> {
         if revision != self.revision {
             return None;
@@ -71,7 +72,7 @@ impl Session {
                 ask,
                 standing: Standing::InSync,
             };
-            draft.push(asked.clone(), durable_end, PARTITION_BYTES_MAX);
+            draft.push(asked.clone(), durable_end, partition_bytes_max);
             self.asked.insert(key, asked);
         }
         self.name(draft);

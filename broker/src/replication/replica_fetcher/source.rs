@@ -7,9 +7,10 @@ use std::time::Duration;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::throttles::MoveRates;
 use highwater_protocol::ids::{BrokerEpoch, Timestamp};
-use highwater_replica::fetcher::{Applied, Fetcher, Next, Received, Situation};
+use highwater_replica::fetcher::{Applied, Fetcher, Next, Received, Situation, Spread};
 use highwater_replica::following::{Source, Standing};
 use highwater_storage::parallel;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::{debug, error};
 
@@ -17,6 +18,7 @@ use super::Shared;
 use super::throttle::Throttle;
 use crate::cluster::lease;
 use crate::resources::disk_space::Writers;
+use crate::resources::spawn;
 
 /// How long an answer may take beyond the time that the leader was asked to wait for records.
 const ANSWER_GRACE: Duration = Duration::from_secs(5);
@@ -41,7 +43,7 @@ const UNREGISTERED: Duration = Duration::from_millis(50);
 /// Fetches until the broker stops.
 pub(super) async fn run(shared: Arc<Shared>, source: Arc<Source>) {
     let mut task = Task {
-        fetcher: Fetcher::new(Arc::clone(&source)),
+        fetcher: Fetcher::new(Arc::clone(&source)).with_appenders(shared.appenders),
         shared: &shared,
         source: &source,
         image: Arc::default(),
@@ -161,9 +163,19 @@ impl Task<'_> {
     }
 
     /// Applies the answers. Those that have to wait for the disk are applied on a thread that may block.
-    async fn take_in(&self, received: Vec<Received>) -> Vec<Applied> {
+    async fn take_in(&self, mut received: Vec<Received>) -> Vec<Applied> {
         let now = self.shared.deps.clock.stamp();
-        let (mut applied, slow) = self.apply_quick(received, now);
+        for one in &received {
+            self.count(one);
+        }
+        let slow: Vec<Received> = received
+            .extract_if(.., |one| one.waits_for_disk())
+            .collect();
+        let spread = Spread::of(received.iter().map(|one| one.result.records.len()));
+        let mut applied = match spread.threads(self.shared.appenders) {
+            1 => self.append_here(&received, now),
+            threads => self.append_on(threads, received, now).await,
+        };
         if !slow.is_empty() {
             let work = tokio::task::spawn_blocking(move || {
                 parallel::for_each(SLOW_THREADS, &slow, |one| one.apply(now))
@@ -176,36 +188,57 @@ impl Task<'_> {
         applied
     }
 
-    /// Applies the answers that only append, with one commit of the journal for all. Also returns the others.
-    fn apply_quick(
-        &self,
-        received: Vec<Received>,
-        now: Timestamp,
-    ) -> (Vec<Applied>, Vec<Received>) {
-        let gathering = self.shared.deps.engine.gather();
-        let mut slow = Vec::new();
-        let mut applied = Vec::with_capacity(received.len());
-        for one in received {
-            let bytes = one.result.records.len();
-            if bytes > 0 {
-                self.shared.deps.counters.received(bytes);
-                self.shared.deps.disk.written(bytes);
-                if one.standing() == Standing::Added {
-                    self.shared.moves.used(bytes);
-                    self.moves.used(bytes);
-                }
-            }
-            if one.waits_for_disk() {
-                slow.push(one);
-            } else {
-                applied.push(one.apply(now));
+    /// Counts received records for the metrics, the free space and the throttles of moves.
+    fn count(&self, received: &Received) {
+        let bytes = received.result.records.len();
+        if bytes > 0 {
+            self.shared.deps.counters.received(bytes);
+            self.shared.deps.disk.written(bytes);
+            if received.standing() == Standing::Added {
+                self.shared.moves.used(bytes);
+                self.moves.used(bytes);
             }
         }
+    }
+
+    /// Applies answers that only append on so many other threads, each of which takes one partition after the other.
+    /// Meanwhile this thread is free to report the syncs of the first ones.
+    async fn append_on(
+        &self,
+        threads: usize,
+        received: Vec<Received>,
+        now: Timestamp,
+    ) -> Vec<Applied> {
+        let mut applied = Vec::with_capacity(received.len());
+        let waiting = Arc::new(Mutex::new(received.into_iter()));
+        let mut appenders = Vec::with_capacity(threads);
+        for _ in 0..threads {
+            let engine = Arc::clone(&self.shared.deps.engine);
+            let waiting = Arc::clone(&waiting);
+            appenders.push(spawn::blocking(move || {
+                let _gathering = engine.gather();
+                let taken = std::iter::from_fn(|| waiting.lock().next());
+                taken.map(|one| one.apply(now)).collect::<Vec<Applied>>()
+            }));
+        }
+        for appender in appenders {
+            match appender.await {
+                Ok(done) => applied.extend(done),
+                Err(error) => error!(%error, "following a leader failed"),
+            }
+        }
+        applied
+    }
+
+    /// Applies answers that only append on this thread, with one commit of the journal for all.
+    fn append_here(&self, received: &[Received], now: Timestamp) -> Vec<Applied> {
+        let gathering = self.shared.deps.engine.gather();
+        let applied = received.iter().map(|one| one.apply(now)).collect();
         // After a commit on this thread, the next fetch has the durable ends, which saves the round trip of a report.
         if gathering.has_requests() && self.shared.deps.following.is_all_synced(lease::now()) {
             gathering.commit();
         }
-        (applied, slow)
+        applied
     }
 }
 

@@ -9,12 +9,12 @@ use highwater_config::BrokerConfig;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{NodeId, Offset};
+use highwater_protocol::ids::{NodeId, Offset, Timestamp};
 use highwater_protocol::messages::{Acks, ExtendedFetchResponse, FetchRequest, FetchResponse};
 use highwater_replica::following::Standing;
 use highwater_replica::partition::Acknowledgement;
 use highwater_replica::refusal::Refusal;
-use highwater_replica::test_replica::{Replica, broker_epoch, key, wait_for};
+use highwater_replica::test_replica::{Replica, batch, broker_epoch, key, wait_for};
 use highwater_storage::Durability;
 use highwater_transport::RequestError;
 use parking_lot::Mutex;
@@ -102,6 +102,10 @@ struct Follower {
 
 impl Follower {
     fn start(replica: &Arc<Replica>, network: &Arc<Network>) -> Self {
+        Self::with_cores(2, replica, network)
+    }
+
+    fn with_cores(cores: usize, replica: &Arc<Replica>, network: &Arc<Network>) -> Self {
         let mut replication = BrokerConfig::default().replication;
         replication.fetch_wait_max = LONG_POLL;
         let following = Arc::new(Following::default());
@@ -117,6 +121,7 @@ impl Follower {
             counters: Arc::default(),
             disk: Arc::clone(&disk),
             replication,
+            cores,
         };
         let fetchers = ReplicaFetchers::start(deps, |_| network.call()).unwrap();
         Self {
@@ -164,6 +169,36 @@ fn an_fsynced_acks_all_write_does_not_wait_for_the_followers_long_poll_to_expire
     }
     assert_eq!(a.bytes(), b.bytes());
     follower.fetchers.shutdown();
+}
+
+#[test]
+fn large_answers_for_many_partitions_are_replicated_and_committed_with_any_number_of_cores() {
+    for cores in [1, 4, 32] {
+        let (network, [a, b, _c]) = replicas(Durability::Synced);
+        let pairs = [1, 2, 3, 4, 5, 6].map(|number| a.lead_another(number, &b));
+        for (led, tag) in pairs.iter().map(|pair| &pair[0]).zip('a'..='f') {
+            // An answer has 1 MiB, so each has two or three partitions, and leaves out others.
+            let records = batch(1, &tag.to_string().repeat(300_000));
+            for _ in 0..2 {
+                led.append_as_leader(&records, Acks::All, Timestamp::from_millis(5))
+                    .unwrap();
+            }
+        }
+        let follower = Follower::with_cores(cores, &b, &network);
+        for [_, followed] in &pairs {
+            follower
+                .following
+                .follow(a.node, Arc::clone(followed), Standing::InSync);
+        }
+        for [led, followed] in &pairs {
+            wait_for("it is committed", || led.high_watermark() == at(2));
+            assert_eq!(followed.log().durable_end(), at(2));
+            let [original, copy] =
+                [led, followed].map(|one| one.log().read(at(0), at(2), usize::MAX).unwrap());
+            assert!(original.records == copy.records, "{cores} cores");
+        }
+        follower.fetchers.shutdown();
+    }
 }
 
 #[test]
