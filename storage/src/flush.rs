@@ -148,6 +148,9 @@ impl Log {
         {
             return self.shared.flush.arm(Weak::clone(&self.me), rest, reason);
         }
+        // The log counts as queued until its sync in progress has ended. Otherwise each further append would queue it again,
+        // and one busy log could keep all threads waiting for this lock.
+        drop(self.data.lock());
         // Cleared before the log end is read: a request that arrives during the sync needs another sync.
         // A swap, so that this sync sees the `owes_callbacks` of every request that found the flag set.
         match reason {

@@ -13,6 +13,10 @@ use crate::mutant::{Mutant, is_on};
 /// the markers of a large transaction.
 const RUSH: usize = 16;
 
+/// A sync of so many bytes gains little from waiting for more, and should not wait for a thread. Each sync ends with round trips
+/// for metadata and for the disk's cache, during which only the bytes of other syncs keep the disk busy.
+const LARGE_SYNC_BYTES: u64 = 512 << 10;
+
 /// Requests go before timers. A timer that is this late takes turns with them, so that no load delays a checkpoint for ever.
 const TIMER_DELAY_MAX: Duration = Duration::from_secs(1);
 
@@ -71,7 +75,7 @@ pub(super) enum FlushTurn {
     /// The same, but in a rush the one that has waited shortest. So a single record does not wait for the thousands of logs
     /// of another request. Other threads take the oldest, so each log gets its turn.
     Newest,
-    /// The oldest one, only in a rush.
+    /// The oldest one, only in a rush or when [`FlushQueue::on_awaited`] has called for help.
     Rush,
 }
 
@@ -83,6 +87,10 @@ struct FlushState {
     timers: BinaryHeap<Timer>,
     /// The last log that a thread took had a late timer.
     took_late: bool,
+    /// The flush threads that sleep, or were woken and have not taken a log yet. Threads for a rush do not count.
+    idle: usize,
+    /// So many of the requests may be taken by the threads for a rush, although there is none.
+    help_wanted: usize,
     stopped: bool,
 }
 
@@ -101,11 +109,17 @@ impl FlushState {
     }
 
     fn take(&mut self, turn: FlushTurn) -> Option<Arc<Log>> {
-        match turn {
+        let taken = match turn {
+            FlushTurn::Rush if self.help_wanted > 0 => {
+                self.help_wanted -= 1;
+                self.requests.pop_front()
+            }
             FlushTurn::Rush if !self.is_rush() => None,
             FlushTurn::Newest if self.is_rush() => self.requests.pop_back(),
             _ => self.requests.pop_front(),
-        }
+        };
+        self.help_wanted = self.help_wanted.min(self.requests.len());
+        taken
     }
 }
 
@@ -145,6 +159,20 @@ impl FlushQueue {
             if is_rush {
                 self.rush.notify_one();
             }
+        }
+    }
+
+    /// An acknowledgement waits for a requested sync of so many bytes. If it is large, and there are more requests than free
+    /// threads, one of the threads for a rush helps.
+    pub(crate) fn on_awaited(&self, bytes: u64) {
+        if bytes < LARGE_SYNC_BYTES {
+            return;
+        }
+        let mut state = self.state.lock();
+        if state.requests.len() > state.idle + state.help_wanted {
+            state.help_wanted += 1;
+            drop(state);
+            self.rush.notify_one();
         }
     }
 
@@ -194,9 +222,15 @@ impl FlushQueue {
                 continue;
             }
             match state.timers.peek().map(|timer| timer.at) {
-                None => self.ready.wait(&mut state),
+                None => {
+                    state.idle += 1;
+                    self.ready.wait(&mut state);
+                    state.idle -= 1;
+                }
                 Some(at) if at > Instant::now() => {
+                    state.idle += 1;
                     self.ready.wait_until(&mut state, at);
+                    state.idle -= 1;
                 }
                 Some(_) => {
                     if let Some(due) = state.timers.pop().and_then(Timer::fire) {
@@ -237,6 +271,28 @@ mod tests {
         assert!(!queue.delays_read(Duration::ZERO, since + BACKLOG_BRIEF));
         while queue.try_pop().is_some() {}
         assert!(!queue.delays_read(Duration::ZERO, since));
+    }
+
+    #[test]
+    fn a_large_sync_gets_another_thread_only_if_all_flush_threads_are_busy() {
+        let engine = testing::start(&SimDisk::new());
+        let queue = FlushQueue::default();
+        let is_helped = |bytes: u64, idle: usize| {
+            queue.state.lock().idle = idle;
+            queue.on_awaited(bytes);
+            queue.state.lock().take(FlushTurn::Rush).is_some()
+        };
+        queue.request(create(&engine, partition(0)));
+        assert!(!is_helped(LARGE_SYNC_BYTES - 1, 0));
+        assert!(!is_helped(LARGE_SYNC_BYTES, 1));
+        assert!(is_helped(LARGE_SYNC_BYTES, 0));
+
+        // A call for help ends when a flush thread takes the log first.
+        queue.request(create(&engine, partition(1)));
+        queue.on_awaited(LARGE_SYNC_BYTES);
+        assert!(queue.state.lock().take(FlushTurn::Oldest).is_some());
+        queue.request(create(&engine, partition(2)));
+        assert!(!is_helped(1, 0));
     }
 
     /// A request over very many partitions must not hold up the sync of a single record.
