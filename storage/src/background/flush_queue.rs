@@ -82,7 +82,7 @@ pub(super) enum FlushTurn {
 #[derive(Debug, Default)]
 struct FlushState {
     requests: VecDeque<Arc<Log>>,
-    /// When `requests` was last empty.
+    /// When there was last no [backlog](Self::has_backlog).
     backlog_since: Option<Instant>,
     timers: BinaryHeap<Timer>,
     /// The last log that a thread took had a late timer.
@@ -91,12 +91,19 @@ struct FlushState {
     idle: usize,
     /// So many of the requests may be taken by the threads for a rush, although there is none.
     help_wanted: usize,
+    /// The threads for a rush that have taken a log, and have not come back for the next one.
+    helping: usize,
     stopped: bool,
 }
 
 impl FlushState {
     fn is_rush(&self) -> bool {
         self.requests.len() > RUSH
+    }
+
+    /// Whether there are more syncs than the flush threads can take. Other users of the disk then give way.
+    fn has_backlog(&self) -> bool {
+        !self.requests.is_empty() || self.helping > 0
     }
 
     /// The log of a late timer, at every second call.
@@ -132,24 +139,22 @@ pub(crate) struct FlushQueue {
 }
 
 impl FlushQueue {
-    /// Whether a log waits for a flush thread.
+    /// Whether a log waits for a flush thread, or is synced by another one for lack of them.
     pub(crate) fn has_requests(&self) -> bool {
-        !self.state.lock().requests.is_empty()
+        self.state.lock().has_backlog()
     }
 
     /// See [`Log::let_syncs_pass`].
     pub(crate) fn delays_read(&self, waited: Duration, now: Instant) -> bool {
         let state = self.state.lock();
         let is_brief = |since| now - since < BACKLOG_BRIEF || is_on(Mutant::ColdReadsStarve);
-        !state.requests.is_empty()
-            && state.backlog_since.is_some_and(is_brief)
-            && waited < READ_DELAY_MAX
+        state.has_backlog() && state.backlog_since.is_some_and(is_brief) && waited < READ_DELAY_MAX
     }
 
     pub(crate) fn request(&self, log: Arc<Log>) {
         let mut state = self.state.lock();
         if !state.stopped {
-            if state.requests.is_empty() {
+            if !state.has_backlog() {
                 state.backlog_since = Some(Instant::now());
             }
             state.requests.push_back(log);
@@ -204,6 +209,10 @@ impl FlushQueue {
     /// Waits for the next log; `None` when the queue is stopped and empty.
     pub(super) fn pop(&self, turn: FlushTurn) -> Option<(Arc<Log>, FlushReason)> {
         let mut state = self.state.lock();
+        if turn == FlushTurn::Rush {
+            // A thread that has just started was not counted.
+            state.helping = state.helping.saturating_sub(1);
+        }
         loop {
             if turn != FlushTurn::Rush
                 && !state.stopped
@@ -212,6 +221,7 @@ impl FlushQueue {
                 return Some(due);
             }
             if let Some(log) = state.take(turn) {
+                state.helping += usize::from(turn == FlushTurn::Rush);
                 return Some((log, FlushReason::Requested));
             }
             if state.stopped {
@@ -293,6 +303,19 @@ mod tests {
         assert!(queue.state.lock().take(FlushTurn::Oldest).is_some());
         queue.request(create(&engine, partition(2)));
         assert!(!is_helped(1, 0));
+    }
+
+    #[test]
+    fn a_sync_on_a_helping_thread_counts_as_backlog_until_it_has_ended() {
+        let engine = testing::start(&SimDisk::new());
+        let queue = FlushQueue::default();
+        queue.request(create(&engine, partition(0)));
+        queue.on_awaited(LARGE_SYNC_BYTES);
+        queue.stop(false);
+        assert!(queue.pop(FlushTurn::Rush).is_some());
+        assert!(queue.has_requests());
+        assert!(queue.pop(FlushTurn::Rush).is_none());
+        assert!(!queue.has_requests());
     }
 
     /// A request over very many partitions must not hold up the sync of a single record.
