@@ -9,7 +9,8 @@
 //! | `hw-maintain` | seals, repairs, deletions | a roll, a damaged index, a deleted log |
 //! | `hw-shrink` | frees disk space in steps | a large segment that was deleted |
 //!
-//! A log is in each queue at most once, so the queues are bounded by the number of logs.
+//! A log is in each queue at most once, so the queues are bounded by the number of logs. There may be several
+//! `hw-prepare` and `hw-maintain`, but each log always uses the same ones (`sharded_queue`).
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -35,10 +36,12 @@ use crate::tail::Sizes;
 use crate::tail_file::Descriptors;
 
 mod flush_queue;
+mod sharded_queue;
 
 pub(crate) use flush_queue::{FlushQueue, FlushReason};
 
 use flush_queue::FlushTurn;
+use sharded_queue::ShardedQueue;
 
 /// The number of additional flush threads that work in a rush. A file system commits concurrent syncs together: 16 threads
 /// sync small appends to many files two to four times as fast as 2, on 2 cores.
@@ -51,8 +54,8 @@ pub type DurableCallback = Box<dyn Fn(&Log) + Send + Sync>;
 pub(crate) struct Shared {
     pub(crate) options: EngineOptions,
     pub(crate) counters: Counters,
-    pub(crate) prepare: Queue<Arc<Log>>,
-    pub(crate) maintain: Queue<Maintenance>,
+    pub(crate) prepare: ShardedQueue<Arc<Log>>,
+    pub(crate) maintain: ShardedQueue<Maintenance>,
     pub(crate) shrink: Queue<Deleted>,
     pub(crate) flush: FlushQueue,
     pub(crate) journal: Journal,
@@ -77,7 +80,7 @@ impl std::fmt::Debug for Shared {
     }
 }
 
-/// A task of the maintenance thread.
+/// A task of a maintenance thread.
 #[derive(Debug)]
 pub(crate) enum Maintenance {
     /// Seal the finished segments of a log.
@@ -98,11 +101,12 @@ impl Shared {
         let producers = Arc::new(ProducerBudget::new(options.producers_max));
         let journal = Journal::new(&options);
         let descriptors = Descriptors::new(options.descriptors_max);
+        let segment_threads = options.segment_threads;
         Arc::new(Self {
             options,
             counters: Counters::default(),
-            prepare: Queue::default(),
-            maintain: Queue::default(),
+            prepare: ShardedQueue::new(segment_threads),
+            maintain: ShardedQueue::new(segment_threads),
             shrink: Queue::default(),
             flush: FlushQueue::default(),
             journal,
@@ -300,17 +304,21 @@ impl Threads {
         if !shared.has_threads() {
             return Ok(threads);
         }
-        threads.spawn("hw-prepare", shared, |shared| {
-            while let Some(log) = shared.prepare.pop() {
-                log.prepare();
-            }
-        })?;
-        // At normal priority: appends do not wait for seals, so on busy cores they would starve this thread.
-        threads.spawn("hw-maintain", shared, |shared| {
-            while let Some(job) = shared.maintain.pop() {
-                run_maintenance(shared, job);
-            }
-        })?;
+        for shard in shared.prepare.shards() {
+            threads.spawn("hw-prepare", shared, move |shared| {
+                while let Some(log) = shared.prepare.pop(shard) {
+                    log.prepare();
+                }
+            })?;
+        }
+        // At normal priority: appends do not wait for seals, so on busy cores they would starve these threads.
+        for shard in shared.maintain.shards() {
+            threads.spawn("hw-maintain", shared, move |shared| {
+                while let Some(job) = shared.maintain.pop(shard) {
+                    run_maintenance(shared, job);
+                }
+            })?;
+        }
         threads.spawn("hw-shrink", shared, |shared| {
             while let Some(deleted) = shared.shrink.pop() {
                 deleted.free(shared);

@@ -145,6 +145,8 @@ pub struct EngineOptions {
     pub background: Background,
     /// The number of logs that may be synced concurrently; more while many logs wait.
     pub flush_threads: usize,
+    /// The number of threads that prepare segments, and also the number of those that seal them.
+    pub segment_threads: usize,
     /// The number of logs that are opened, created or closed concurrently; 0 lets the engine choose.
     pub recovery_threads: usize,
     /// The maximal number of mapped sealed segments. Readers keep the maps that they use beyond that.
@@ -182,6 +184,7 @@ impl Default for EngineOptions {
             disk: Arc::new(FsDisk),
             background: Background::Threads,
             flush_threads: 4,
+            segment_threads: 1,
             recovery_threads: 0,
             mapped_segments_max: 8192,
             open_segments_max: 8192,
