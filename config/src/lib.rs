@@ -39,6 +39,7 @@ mod reference;
 mod reference_tests;
 mod refused;
 mod relations;
+mod scale;
 mod security;
 mod server_properties;
 mod setting;
@@ -67,6 +68,7 @@ pub use load::{
 pub use login::{LoginConfig, OidcConfig};
 pub use origin::Origin;
 pub use reference::{reference_document, reference_file};
+pub use scale::machine_scale;
 pub use security::{
     BROKER_PORT, CertificateName, ClientCertificates, SecurityConfig, SecurityMode, TlsConfig,
 };

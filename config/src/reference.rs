@@ -144,6 +144,7 @@ fn toml_value(setting: &Setting) -> String {
             let items: Vec<_> = items.map(|item| format!("{item:?}")).collect();
             format!("[{}]", items.join(", "))
         }
+        _ if setting.follows_cores() => format!("{:?}", setting.default),
         Kind::Number { .. } if Some(setting.default) != setting.none => setting.default.to_owned(),
         Kind::Ratio => setting.default.to_owned(),
         _ => format!("{:?}", setting.default),

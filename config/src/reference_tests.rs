@@ -10,6 +10,14 @@ use crate::{
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/highwater.toml");
 const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/CONFIG.md");
 
+/// The default as a configuration shows it on this machine.
+fn default_in_force(setting: &Setting) -> String {
+    match setting.scaled_default(crate::machine_scale()) {
+        Some(value) => setting.render(&value),
+        None => setting.default.to_owned(),
+    }
+}
+
 #[test]
 fn the_generated_reference_files_match_the_settings_table() {
     for (path, expected) in [(FILE, reference_file()), (DOCUMENT, reference_document())] {
@@ -55,7 +63,7 @@ fn the_shipped_highwater_toml_lists_every_setting_with_its_default_value() {
     for (setting, value, origin) in loaded.values() {
         let is_in_file = origin.to_string().starts_with("highwater.toml:");
         assert!(is_in_file, "{} is missing", setting.key);
-        assert_eq!(value, setting.default, "{}", setting.key);
+        assert_eq!(value, default_in_force(setting), "{}", setting.key);
     }
 }
 
@@ -77,7 +85,12 @@ fn every_default_value_round_trips_through_text_and_the_config_struct() {
     let mut config = ExtendedBrokerConfig::default();
     for setting in SETTINGS {
         let value = setting.parse(setting.key, setting.default).unwrap();
-        assert_eq!(setting.render(&value), setting.default, "{}", setting.key);
+        assert_eq!(
+            setting.render(&value),
+            default_in_force(setting),
+            "{}",
+            setting.key
+        );
         setting.place.put(&mut config, value.clone());
         assert_eq!(setting.place.get(&config), value, "{}", setting.key);
     }
@@ -120,7 +133,7 @@ fn assigning_a_value_to_one_setting_changes_no_other_setting() {
                 let expected = if other.key == setting.key {
                     setting.render(&value)
                 } else {
-                    other.default.to_owned()
+                    default_in_force(other)
                 };
                 assert_eq!(now, expected, "{} changed {}", setting.key, other.key);
             }

@@ -6,6 +6,7 @@ use highwater_protocol::ids::MetadataVersion;
 use thiserror::Error;
 
 use crate::address;
+use crate::scale::{AUTO, machine_scale};
 use crate::table::Place;
 use crate::units::{
     Ratio, UnitError, format_duration, format_ratio, format_size, parse_duration, parse_ratio,
@@ -30,6 +31,8 @@ pub struct Setting {
     /// The `metadata.version` that introduces it. Builds that do not support this version cannot read a topic that
     /// has its own value.
     pub since: MetadataVersion,
+    /// If its default follows the cores: the number that is multiplied by [`machine_scale`].
+    pub(crate) scaled: Option<u64>,
     /// Where its value is kept.
     pub(crate) place: Place,
 }
@@ -213,6 +216,17 @@ impl Setting {
         matches!(self.place, Place::Topic { .. } | Place::TopicOnly { .. })
     }
 
+    /// Whether its default is a multiple of [`machine_scale`], so that brokers on different machines have different values.
+    #[must_use]
+    pub const fn follows_cores(&self) -> bool {
+        self.scaled.is_some()
+    }
+
+    /// Its default on a machine with this scale, if it follows the cores.
+    pub(crate) fn scaled_default(&self, scale: usize) -> Option<Value> {
+        self.scaled.map(|share| Value::Number(share * scale as u64))
+    }
+
     /// Whether a broker has no default for it.
     pub(crate) fn is_topic_only(&self) -> bool {
         matches!(self.place, Place::TopicOnly { .. })
@@ -256,9 +270,11 @@ impl Setting {
                 "off, error, warn, info, debug, trace, or a list of target=level".to_owned()
             }
         };
-        match self.none {
-            Some(none) => format!("{values}; or {none}"),
-            None => values,
+        match (self.none, self.follows_cores()) {
+            (Some(none), true) => format!("{values}; or {AUTO} or {none}"),
+            (Some(none), false) => format!("{values}; or {none}"),
+            (None, true) => format!("{values}; or {AUTO}"),
+            (None, false) => values,
         }
     }
 
@@ -278,6 +294,11 @@ impl Setting {
         }
         if text.chars().any(char::is_control) {
             return Err(ValueError::ControlCharacter);
+        }
+        if text.eq_ignore_ascii_case(AUTO)
+            && let Some(value) = self.scaled_default(machine_scale())
+        {
+            return Ok(value);
         }
         if let Some(none) = self.none {
             // Kafka spells "no limit" as -1, and a local retention that only the total one limits as -2.

@@ -80,12 +80,12 @@ macro_rules! place {
     };
 }
 
-macro_rules! none_word {
+macro_rules! optional {
     () => {
         None
     };
-    ($word:literal) => {
-        Some($word)
+    ($value:expr) => {
+        Some($value)
     };
 }
 
@@ -101,14 +101,15 @@ macro_rules! since {
 macro_rules! settings {
     ($(
         $key:literal => $owner:ident $($field:ident).+, $kind:expr, $default:literal
-        $(, none $none:literal)? $(, aliases [$($alias:literal),*])? $(, since $since:ident)?;
+        $(, scaled($scaled:expr))? $(, none $none:literal)? $(, aliases [$($alias:literal),*])? $(, since $since:ident)?;
         $doc:literal
     )*) => {
         &[$( Setting {
             key: $key,
             aliases: &[$($($alias),*)?],
             kind: $kind,
-            none: none_word!($($none)?),
+            none: optional!($($none)?),
+            scaled: optional!($($scaled)?),
             default: $default,
             doc: $doc,
             since: since!($($since)?),
@@ -469,8 +470,8 @@ pub static SETTINGS: &[Setting] = settings! {
         aliases ["num.recovery.threads.per.data.dir"];
     "Number of threads that open and recover partitions at the start. With auto one per core."
 
-    "storage.flush.threads" => Broker storage.flush_threads, number(1, 256), "2";
-    "Number of threads that sync partitions to disk. Each syncs one partition at a time, for all requests that wait for it."
+    "storage.flush.threads" => Broker storage.flush_threads, number(1, 256), "auto", scaled(2);
+    "Number of threads that sync partitions to disk. Each syncs one partition at a time, for all requests that wait for it. With auto it is 2 for every four cores, at least 2 and at most 32."
 
     "storage.mapped.segments.max" => Broker storage.mapped_segments_max, number(64, 1_000_000), "16384";
     "Maximum number of segment files that are mapped into memory. Beyond it the oldest are unmapped, and mapped again when they are read. A mapped file needs no file descriptor. It counts only up to a sixth of the kernel's vm.max_map_count, which is 65530 by default."
@@ -499,14 +500,14 @@ pub static SETTINGS: &[Setting] = settings! {
     "storage.scrub.interval" => Broker storage.scrub_interval, time(SECOND, 10 * YEAR), "7d", none "off";
     "Interval at which every complete segment is read in the background and compared with its checksum. If a segment is damaged, its replica goes offline and is rebuilt from the others."
 
-    "storage.scrub.rate" => Broker storage.scrub_rate, size(64 * KIB, TIB), "32MiB";
-    "Maximum read rate of scrubbing, in bytes per second."
+    "storage.scrub.rate" => Broker storage.scrub_rate, size(64 * KIB, TIB), "auto", scaled(32 * MIB);
+    "Maximum read rate of scrubbing, in bytes per second. With auto it is 32MiB for every four cores, at least 32MiB and at most 512MiB."
 
     "compaction.memory" => Broker compaction.memory_bytes, size(MIB, 64 * GIB), "64MiB";
-    "Maximum memory for the keys of the partition that is being compacted: 16 bytes for each, so 64MiB are enough for 3.3 million. A partition with more new keys is compacted in several passes, and each reads the whole partition."
+    "Maximum memory for the keys of all partitions that are being compacted: 16 bytes for each, so 64MiB are enough for 3.3 million. A partition with more new keys is compacted in several passes, and each reads the whole partition. Several partitions are compacted at once only if all their new records fit."
 
-    "compaction.rate" => Broker compaction.rate, size(64 * KIB, TIB), "64MiB";
-    "Maximum rate of compaction, in bytes per second that are read and written."
+    "compaction.rate" => Broker compaction.rate, size(64 * KIB, TIB), "auto", scaled(64 * MIB);
+    "Maximum rate of compaction, in bytes per second that all its threads together read and write. With auto it is 64MiB for every four cores, at least 64MiB and at most 1GiB."
 
     "tier.store" => Broker tier.store, Kind::Text, "auto", none "auto";
     "Where topics with `tiered = on` keep their records: s3://BUCKET/PREFIX, the same with gs or az, or file:///DIRECTORY. All brokers of a cluster need the same store, and no other cluster may use it. With auto, a broker without `cluster.seeds` uses the folder `tier` of its data directory, for tests and trials; a broker with seeds has no store. A bucket takes parameters, as in s3://BUCKET/PREFIX?addressing=virtual&kms-key=alias/NAME&proxy=http://HOST:PORT; proxy=environment uses HTTPS_PROXY."
@@ -526,8 +527,8 @@ pub static SETTINGS: &[Setting] = settings! {
     "tier.allow.http" => Broker tier.allow_http, Kind::Choice(SWITCH), "off";
     "Whether `tier.endpoint` may use http:// beyond loopback. Records then cross the network unencrypted."
 
-    "tier.upload.rate" => Broker tier.upload_rate, size(64 * KIB, TIB), "128MiB", none "unlimited";
-    "Maximum rate of this broker's uploads, in bytes per second. Each object is also read back once."
+    "tier.upload.rate" => Broker tier.upload_rate, size(64 * KIB, TIB), "auto", scaled(128 * MIB), none "unlimited";
+    "Maximum rate of this broker's uploads, in bytes per second. Each object is also read back once. With auto it is 128MiB for every four cores, at least 128MiB and at most 2GiB."
 
     "tier.cache.bytes" => Broker tier.cache_bytes, size(MIB, TIB), "auto", none "auto";
     "Memory for records that are read from the store. With auto it is a sixteenth of the machine's or container's memory."
@@ -553,9 +554,9 @@ pub static SETTINGS: &[Setting] = settings! {
         aliases ["replica.fetch.response.max.bytes"];
     "Maximum size of a follower's fetch."
 
-    "replication.catchup.rate" => Broker replication.catchup_rate, size(64 * KIB, TIB), "128MiB", none "unlimited",
+    "replication.catchup.rate" => Broker replication.catchup_rate, size(64 * KIB, TIB), "auto", scaled(128 * MIB), none "unlimited",
         aliases ["follower.replication.throttled.rate"];
-    "Maximum rate, in bytes per second, at which a broker works off the backlog of its replicas that are not in sync, so that a broker that comes back does not starve producers. What producers write meanwhile is fetched on top of it, so catching up takes about the backlog divided by this rate. In-sync replicas are never throttled."
+    "Maximum rate, in bytes per second, at which a broker works off the backlog of its replicas that are not in sync, so that a broker that comes back does not starve producers. What producers write meanwhile is fetched on top of it, so catching up takes about the backlog divided by this rate. In-sync replicas are never throttled. With auto it is 128MiB for every four cores, at least 128MiB and at most 2GiB."
 
     "heal.after" => Broker healing.after, time(100, YEAR), "10m", none "never";
     "Time after which the replicas of an unavailable broker are rebuilt on other brokers. A broker that comes back earlier continues with its data."
