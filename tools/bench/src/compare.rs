@@ -16,7 +16,7 @@ use crate::median::median;
 use crate::warm::warm_memory;
 
 /// The name of each figure, its place in the JSON of a workload, its unit there, and the digits that are shown.
-const FIGURES: [(&str, &str, f64, usize); 16] = [
+const FIGURES: [(&str, &str, f64, usize); 20] = [
     ("records/s", "/records_per_s", 1.0, 0),
     ("MB/s", "/bytes_per_s", 1e6, 0),
     ("p50 µs", "/latency_us/p50", 1.0, 1),
@@ -31,7 +31,7 @@ const FIGURES: [(&str, &str, f64, usize); 16] = [
         "brokers CPU µs/request",
         "/broker_cpu_us_per_request",
         1.0,
-        0,
+        1,
     ),
     ("broker memory MB", "/broker_memory_bytes", 1e6, 0),
     ("written/stored", "/written_per_stored", 1.0, 2),
@@ -43,6 +43,10 @@ const FIGURES: [(&str, &str, f64, usize); 16] = [
         1.0,
         2,
     ),
+    ("requests/s", "/requests_per_s", 1.0, 0),
+    ("disk operations/s", "/disk_operations_per_s", 1.0, 0),
+    ("disk flushes/s", "/disk_flushes_per_s", 1.0, 0),
+    ("disk written/stored", "/disk_written_per_stored", 1.0, 2),
 ];
 
 /// Arguments of `bench compare`.

@@ -41,6 +41,42 @@ impl ThreadTimes {
     }
 }
 
+/// Measures the CPU time of a process as precisely as the kernel allows.
+#[derive(Debug)]
+pub(crate) struct CpuWatch {
+    pid: u32,
+    whole: Duration,
+    threads: Option<ThreadTimes>,
+}
+
+impl CpuWatch {
+    /// `None` if the process is gone.
+    pub(crate) fn start(pid: u32) -> Option<Self> {
+        Some(Self {
+            pid,
+            whole: cpu_time(pid)?,
+            threads: ThreadTimes::of(pid),
+        })
+    }
+
+    /// The CPU time since the start; `None` if the process is gone.
+    pub(crate) fn used(&self) -> Option<Duration> {
+        let whole = cpu_time(self.pid)?.saturating_sub(self.whole);
+        let threads = ThreadTimes::of(self.pid).zip(self.threads.as_ref());
+        let of_threads = threads.map(|(after, before)| after.since(before));
+        Some(most_precise(whole, of_threads))
+    }
+}
+
+/// The time of the threads is exact, but lacks those that have ended. That of the whole process has them, but its user and
+/// system times can each be a tick off. So it counts only if it is larger than rounding can explain.
+fn most_precise(whole: Duration, of_threads: Option<Duration>) -> Duration {
+    let rounding = Duration::from_millis(2 * 1000 / TICKS_PER_SECOND);
+    of_threads
+        .filter(|time| *time + rounding >= whole)
+        .unwrap_or(whole)
+}
+
 /// Page faults of all threads that needed no disk: mostly first touches of new memory or of a map.
 pub(crate) fn minor_faults(pid: u32) -> Option<u64> {
     parse_minor_faults(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
@@ -105,7 +141,9 @@ pub(crate) fn parse_memory(text: &str, label: &str) -> Option<u64> {
 mod tests {
     use std::time::Duration;
 
-    use super::{own_cpu_time, parse_cpu_time, parse_minor_faults, parse_resident_anonymous};
+    use super::{
+        most_precise, own_cpu_time, parse_cpu_time, parse_minor_faults, parse_resident_anonymous,
+    };
 
     #[test]
     fn proc_stat_is_parsed_even_if_the_process_name_contains_parentheses() {
@@ -114,6 +152,15 @@ mod tests {
         assert_eq!(parse_cpu_time("12 (a) S 1 2"), None);
         assert_eq!(parse_minor_faults(stat), Some(7));
         assert!(own_cpu_time().is_some());
+    }
+
+    #[test]
+    fn cpu_time_is_counted_in_ticks_only_if_the_times_of_the_threads_are_incomplete() {
+        let ms = Duration::from_millis;
+        assert_eq!(most_precise(ms(0), Some(ms(3))), ms(3));
+        assert_eq!(most_precise(ms(50), Some(ms(37))), ms(37));
+        assert_eq!(most_precise(ms(90), Some(ms(37))), ms(90));
+        assert_eq!(most_precise(ms(50), None), ms(50));
     }
 
     #[test]

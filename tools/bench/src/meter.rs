@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::cpu::{cpu_time, minor_faults, own_cpu_time, resident_anonymous, written_bytes};
+use crate::cpu::{CpuWatch, minor_faults, own_cpu_time, resident_anonymous, written_bytes};
 
 /// Counting since the start of a run.
 #[derive(Debug)]
 pub(crate) struct Meter {
     brokers: Vec<u32>,
-    brokers_before: Option<Duration>,
+    watches: Option<Vec<CpuWatch>>,
     faults_before: Option<u64>,
     written_before: Option<u64>,
     client_before: Duration,
@@ -37,7 +37,7 @@ impl Meter {
     pub(crate) fn start(brokers: &[u32]) -> Result<Meter> {
         Ok(Meter {
             brokers: brokers.to_vec(),
-            brokers_before: sum_of(brokers, cpu_time),
+            watches: brokers.iter().copied().map(CpuWatch::start).collect(),
             faults_before: sum_of(brokers, minor_faults),
             written_before: sum_of(brokers, written_bytes),
             client_before: own()?,
@@ -54,9 +54,9 @@ impl Meter {
     /// What was taken since.
     pub(crate) fn stop(mut self) -> Result<Usage> {
         self.sample();
-        let broker_cpu = sum_of(&self.brokers, cpu_time)
-            .zip(self.brokers_before)
-            .map(|(after, before)| after.saturating_sub(before));
+        let watches = self.watches.as_ref().filter(|all| !all.is_empty());
+        let broker_cpu: Option<Duration> =
+            watches.and_then(|all| all.iter().map(CpuWatch::used).sum());
         let broker_faults = sum_of(&self.brokers, minor_faults)
             .zip(self.faults_before)
             .map(|(after, before)| after.saturating_sub(before));

@@ -11,6 +11,7 @@ mod connection;
 mod crowd;
 mod crowd_clients;
 mod descriptors;
+mod device;
 mod producer;
 mod reader;
 pub(crate) mod report;
@@ -33,6 +34,7 @@ use highwater_terminal::output::{count, note};
 
 use self::client::Client;
 use self::crowd::Stage;
+use self::device::Device;
 use self::report::{Reference, Row, SuiteReport};
 use self::run::Run;
 use self::workloads::{Kind, WORKLOADS, Workload, choose};
@@ -206,6 +208,9 @@ fn measure(
         _ => 1,
     };
     let prefix = format!("highwater-bench-{}", &TopicId::random().to_string()[..8]);
+    // The disk of the user's brokers is known only if they run on this machine, and --data-dir names it.
+    let is_disk_known =
+        own.is_some() || (!args.broker_pid.is_empty() && args.brokers.data_dir.is_some());
     let run = Run {
         workload,
         duration,
@@ -216,6 +221,7 @@ fn measure(
         processes: processes.chain(args.broker_pid.iter().copied()).collect(),
         topics: (0..topics).map(|at| format!("{prefix}-{at}")).collect(),
         stage,
+        device: Device::of(&scratch.path(".")).filter(|_| is_disk_known),
     };
     let (client, runtime) = (&run.client, local_runtime()?);
     let row = runtime.block_on(async {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use highwater_terminal::output::{Table, bytes, or_dash};
 use serde::Serialize;
 
+use super::device::DeviceWork;
 use super::workloads::{FEW_TOPICS, MANY_TOPICS, Workload};
 use crate::latency::{Latencies, Percentiles};
 use crate::limit::Limit;
@@ -39,6 +40,7 @@ pub(super) struct Measured {
     pub(super) work: Work,
     pub(super) elapsed: Duration,
     pub(super) usage: Usage,
+    pub(super) disk: Option<DeviceWork>,
     pub(super) retries: u64,
 }
 
@@ -99,6 +101,10 @@ pub(super) struct Row {
     stored_bytes: u64,
     broker_written_bytes: Option<u64>,
     written_per_stored: Option<f64>,
+    /// The figures of the disk include the work of other processes.
+    disk_operations_per_s: Option<f64>,
+    disk_flushes_per_s: Option<f64>,
+    disk_written_per_stored: Option<f64>,
     pub(super) sustained: Option<Sustained>,
     /// This figure and the following ones are those of a crowd.
     connections: Option<usize>,
@@ -119,6 +125,8 @@ impl Row {
         let moved = work.records * record_bytes;
         let stored_bytes = work.stored_bytes * u64::from(workload.replicas);
         let written = usage.broker_written.map(|written| written as f64);
+        let disk_written = measured.disk.map(|disk| disk.written_bytes as f64);
+        let flushes = measured.disk.and_then(|disk| disk.flushes);
         let per = |cpu: Option<Duration>, count: u64, unit: f64| {
             let cpu = cpu.filter(|_| count > 0)?;
             Some(cpu.as_secs_f64() * unit / count as f64)
@@ -147,6 +155,9 @@ impl Row {
             stored_bytes,
             broker_written_bytes: usage.broker_written,
             written_per_stored: quotient(written, Some(stored_bytes as f64)),
+            disk_operations_per_s: measured.disk.map(|disk| rate(disk.operations, elapsed)),
+            disk_flushes_per_s: flushes.map(|count| rate(count, elapsed)),
+            disk_written_per_stored: quotient(disk_written, Some(stored_bytes as f64)),
             sustained: None,
             connections: None,
             bare: None,
@@ -209,6 +220,23 @@ fn figure(value: Option<f64>, digits: usize) -> String {
     or_dash(value.map(|value| format!("{value:.digits$}")))
 }
 
+/// The work of the brokers' disk, or nothing if it is unknown.
+fn disk_text(rows: &[Row]) -> String {
+    if rows.iter().all(|row| row.disk_operations_per_s.is_none()) {
+        return String::new();
+    }
+    let table = Table::of(rows)
+        .text("WORKLOAD", |row| row.workload.to_owned())
+        .number("DISK OPERATIONS/s", |row| {
+            figure(row.disk_operations_per_s, 0)
+        })
+        .number("FLUSHES/s", |row| figure(row.disk_flushes_per_s, 0))
+        .number("DISK WRITTEN/STORED", |row| {
+            figure(row.disk_written_per_stored, 2)
+        });
+    format!("\n{table}")
+}
+
 /// The crowds beside the bare server, or nothing if there are none.
 fn crowds_text(rows: &[Row]) -> String {
     let crowds: Vec<(&Row, Bare)> = rows
@@ -241,7 +269,7 @@ fn crowds_text(rows: &[Row]) -> String {
     text
 }
 
-/// Rates, latencies, costs and crowds, each as a table.
+/// Rates, latencies, costs, the disk and crowds, each as a table.
 pub(crate) fn suite_text(report: &SuiteReport) -> String {
     let table = || Table::of(&report.workloads).text("WORKLOAD", |row| row.workload.to_owned());
     let rates = table()
@@ -269,7 +297,7 @@ pub(crate) fn suite_text(report: &SuiteReport) -> String {
     let costs = table()
         .number("BROKERS CPU s", |row| figure(row.broker_cpu_s, 2))
         .number("µs/REQUEST", |row| {
-            figure(row.broker_cpu_us_per_request, 0)
+            figure(row.broker_cpu_us_per_request, 1)
         })
         .number("s/GB", |row| figure(row.broker_cpu_s_per_gb, 2))
         .number("MEMORY", |row| or_dash(row.broker_memory_bytes.map(bytes)))
@@ -279,6 +307,7 @@ pub(crate) fn suite_text(report: &SuiteReport) -> String {
         })
         .number("s/GB", |row| figure(row.client_cpu_s_per_gb, 2));
     let mut text = format!("{rates}\n{latencies}\n{costs}");
+    text.push_str(&disk_text(&report.workloads));
     text.push_str(&crowds_text(&report.workloads));
     if let Some(sustained) = report.workloads.iter().find_map(|row| row.sustained) {
         text.push_str(&format!(

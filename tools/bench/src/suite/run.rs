@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use super::client::Client;
 use super::commits::Groups;
 use super::crowd::Stage;
+use super::device::Device;
 use super::producer::{Plan, produce};
 use super::reader::{read_behind, read_to_end};
 use super::report::{Measured, Reference, Row, Sustained, Work};
@@ -40,6 +41,8 @@ pub(super) struct Run {
     pub(super) topics: Vec<String>,
     /// Only a crowd has one.
     pub(super) stage: Option<Stage>,
+    /// The brokers' disk, if it is known.
+    pub(super) device: Option<Device>,
 }
 
 impl Run {
@@ -172,6 +175,8 @@ impl Run {
         working: impl Future<Output = Result<Work>>,
     ) -> Result<Measured> {
         let mut working = pin!(working);
+        let disk_work = || self.device.as_ref().and_then(Device::work);
+        let disk_before = disk_work();
         let mut meter = Meter::start(processes)?;
         let (retries, began) = (self.client.retries(), Instant::now());
         let work = loop {
@@ -184,6 +189,9 @@ impl Run {
             work,
             elapsed: began.elapsed(),
             usage: meter.stop()?,
+            disk: disk_work()
+                .zip(disk_before)
+                .map(|(after, before)| after.since(before)),
             retries: self.client.retries() - retries,
         })
     }
