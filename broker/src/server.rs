@@ -6,10 +6,10 @@
 //!   +- hw-net-0..n    one runtime each: connections (connection.rs), requests (api)
 //!   |    +- hw-net-i-block   short-lived: cold reads, changes of topics
 //!   +- hw-http        one runtime, with http.listen: producers that use HTTP (admin/produce.rs)
-//!   +- hw-disk-turn   up to four threads: look-ups of timestamps, trims (resources/disk_turns.rs)
+//!   +- hw-disk-turn   a few threads: look-ups of timestamps, trims (resources/disk_turns.rs)
 //!   +- hw-cluster     one runtime: Raft, the controller, heartbeats, what images change here
 //!   |                 (cluster_tasks.rs)
-//!   +- hw-coordinate  one runtime: coordinators of groups; their logs are read by up to four more threads
+//!   +- hw-coordinate  one runtime: coordinators of groups; their logs are read by a few more threads
 //!   |                 (coordinators.rs)
 //!   +- hw-replica     one runtime: fetching from the leaders of followed partitions
 //!   +- hw-compact     compaction of logs, with low priority (compactor.rs)
