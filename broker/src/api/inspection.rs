@@ -76,6 +76,7 @@ pub(crate) fn settings(config: &ExtendedBrokerConfig, origins: &Origins) -> Vec<
             Origin::Default if value != default => &Origin::Code,
             origin => origin,
         };
+        let follows_machine = setting.follows_cores() && value == default;
         BrokerSetting {
             key: setting.key.to_owned(),
             value: match setting.kind {
@@ -85,7 +86,7 @@ pub(crate) fn settings(config: &ExtendedBrokerConfig, origins: &Origins) -> Vec<
             source: source.to_string(),
             default,
             doc: setting.doc.to_owned(),
-            is_individual: is_individual(setting),
+            is_individual: follows_machine || is_individual(setting),
         }
     });
     settings.collect()

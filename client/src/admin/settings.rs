@@ -1,5 +1,7 @@
 //! The settings of several brokers, side by side.
 
+use std::collections::HashSet;
+
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::DescribeSettingsResponse;
 
@@ -26,7 +28,7 @@ pub struct ComparedSetting {
     pub default: String,
     /// The meaning.
     pub doc: String,
-    /// Whether brokers differ although they normally agree. Addresses, paths and racks do not count.
+    /// Whether brokers differ although they normally agree. Addresses, paths, racks and defaults that follow the cores do not count.
     pub differs: bool,
     /// The value of each broker that has this setting.
     pub values: Vec<SettingValue>,
@@ -55,6 +57,8 @@ pub struct SettingValue {
 impl ClusterSettings {
     pub(super) fn compare(responses: PerBroker<DescribeSettingsResponse>) -> Self {
         let mut all = Self::default();
+        // One broker may override a default that the others take from their machines.
+        let mut should_agree = HashSet::new();
         for (node_id, response) in responses {
             let settings = match response {
                 Ok(response) => response.settings,
@@ -64,6 +68,9 @@ impl ClusterSettings {
                 }
             };
             for setting in settings {
+                if !setting.is_individual {
+                    should_agree.insert(setting.key.clone());
+                }
                 let value = SettingValue {
                     node_id,
                     value: setting.value,
@@ -71,8 +78,7 @@ impl ClusterSettings {
                 };
                 match all.settings.iter_mut().find(|one| one.key == setting.key) {
                     Some(known) => {
-                        let is_same = known.values[0].value == value.value;
-                        known.differs |= !is_same && !setting.is_individual;
+                        known.differs |= known.values[0].value != value.value;
                         known.values.push(value);
                     }
                     None => all.settings.push(ComparedSetting {
@@ -85,7 +91,44 @@ impl ClusterSettings {
                 }
             }
         }
+        for setting in &mut all.settings {
+            setting.differs &= should_agree.contains(&setting.key);
+        }
         all.settings.sort_by_key(|setting| !setting.differs);
         all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::messages::BrokerSetting;
+
+    use super::*;
+
+    /// Takes each broker's value, and whether it follows from its machine.
+    fn differs(brokers: [(&str, bool); 2]) -> bool {
+        let responses = (1..).zip(brokers).map(|(node, (value, is_individual))| {
+            let setting = BrokerSetting {
+                key: "compaction.rate".to_owned(),
+                value: value.to_owned(),
+                source: String::new(),
+                default: String::new(),
+                doc: String::new(),
+                is_individual,
+            };
+            let response = DescribeSettingsResponse {
+                settings: vec![setting],
+            };
+            (NodeId::new(node), Ok(response))
+        });
+        ClusterSettings::compare(responses.collect()).settings[0].differs
+    }
+
+    #[test]
+    fn defaults_of_different_machines_are_no_difference_but_an_override_on_any_broker_is() {
+        assert!(!differs([("64MiB", true), ("1GiB", true)]));
+        assert!(differs([("1MiB", false), ("1GiB", true)]));
+        assert!(differs([("1GiB", true), ("1MiB", false)]));
+        assert!(!differs([("1GiB", true), ("1GiB", false)]));
     }
 }
