@@ -52,7 +52,7 @@ pub use range::Dirt;
 use batch_reader::{BatchReader, ReadBatch, Trouble};
 use copy::Copying;
 use fate::{Counts, Rules};
-use key_map::{GROUP_KEYS, KeyMap};
+use key_map::{ENTRY_BYTES, GROUP_KEYS, KeyMap};
 use known_batches::KnownBatches;
 use outcomes::Outcomes;
 use range::SegmentInfo;
@@ -150,6 +150,13 @@ impl Log {
         let mut dirt = range::dirt(eligible, &options, now.stamp(), self.clean_end());
         dirt.is_due |= self.has_only_tombstones_to_remove(eligible, &options, now);
         Some(dirt)
+    }
+
+    /// The part of `bytes_max` that the keys of the next pass can use: enough for a different key in each new record.
+    #[must_use]
+    pub fn compaction_memory(&self, bytes_max: usize) -> usize {
+        let keys = self.end().records_since(self.clean_end());
+        KeyMap::entries_for(keys, bytes_max) * ENTRY_BYTES
     }
 
     fn segment_infos(&self, now: Timestamp) -> Vec<SegmentInfo> {

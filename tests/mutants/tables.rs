@@ -577,6 +577,9 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
 pub(crate) fn of_broker_internals(mutant: InternalMutant) -> &'static [&'static str] {
     use InternalMutant::*;
     match mutant {
+        CompactionsOverlap => {
+            &["a_pass_waits_for_memory_for_disk_space_and_for_another_pass_over_its_log"]
+        }
         ShareSessionsShared => &["another_principal_cannot_use_close_or_replace_a_share_session"],
         SharedFetchNotChecked => &["a_shared_fetch_is_authorized_and_audited_for_each_reader"],
         SharedFetchIgnoresLease => &["a_shared_response_is_not_sent_after_the_lease_has_ended"],

@@ -1,4 +1,4 @@
-//! Compacted topics on a broker: what clients may write and delete, and the thread that compacts their logs.
+//! Compacted topics on a broker: what clients may write and delete, and the threads that compact their logs.
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
 use std::os::unix::fs::FileExt;
@@ -173,6 +173,49 @@ async fn a_damaged_log_does_not_block_the_compaction_of_other_logs() {
         .collect();
     // All segments but the last are one now. It has the record without a key, and the newest price of each product.
     assert_eq!(records, [1, 2]);
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_small_log_is_compacted_during_the_pass_over_a_large_one() {
+    let broker = EmbeddedBroker::start_with(|config| config.compaction.rate = 1 << 20);
+    let broker = broker.await.unwrap();
+    let shared = broker.running().shared();
+    let (_, partitions) = create(shared, "delete").await;
+    let (large, small) = (&partitions[0], &partitions[1]);
+    let prices = batch(shared, Compression::None, &[Some("tea")], &[7; 64 << 10]);
+    let fill = |partition: &Partition, batches: usize| {
+        for _ in 0..batches {
+            let now = shared.clock.stamp();
+            partition
+                .append_as_leader(&prices, Acks::Leader, now)
+                .unwrap();
+        }
+        partition.log().roll().unwrap();
+    };
+    // A pass reads these 32 MiB twice, which takes over a minute at this rate.
+    fill(large, 512);
+    until("the large log is sealed", || {
+        let mut segments = shared.engine.sealed_segments();
+        segments.retain(|segment| segment.key.topic_id == large.topic_id());
+        segments.len() >= 16
+    })
+    .await;
+    let has_read_nothing = || {
+        let text = shared.metrics.render(Scrape::default());
+        text.contains("highwater_compaction_read_bytes_total 0\n")
+    };
+    assert!(has_read_nothing());
+    let change = requests::alter_config("prices", "cleanup.policy", Some("compact"));
+    assert_eq!(call(shared, &change).await.topics[0].error, ErrorCode::None);
+    until("the first pass has begun", || !has_read_nothing()).await;
+
+    fill(small, 2);
+    until("the small log is compacted", || {
+        small.log().last_compacted().is_some()
+    })
+    .await;
+    assert!(large.log().last_compacted().is_none());
     broker.shutdown().await.unwrap();
 }
 

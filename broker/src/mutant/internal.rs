@@ -23,4 +23,6 @@ highwater_protocol::mutants! {
     HttpAcknowledgedByLeader,
     /// A request over HTTP does not wait for its quotas.
     HttpQuotaIgnored,
+    /// Two threads compact the same log at once.
+    CompactionsOverlap,
 }

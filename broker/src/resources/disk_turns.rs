@@ -13,14 +13,17 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use highwater_config::machine_scale;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_replica::refusal::Refusal;
 use highwater_transport::build_runtime;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Mutex, Semaphore};
 
-/// Time slices that run at the same time in the whole broker.
-const TURNS_MAX: usize = 4;
+use crate::resources::machine::Machine;
+
+/// Time slices that run at the same time in the whole broker, to be multiplied by [`machine_scale`].
+const TURNS: usize = 4;
 
 /// Length of a time slice.
 const TURN: Duration = Duration::from_millis(10);
@@ -37,13 +40,15 @@ impl DiskTurns {
     /// # Errors
     /// The runtime cannot be created.
     pub(crate) fn new() -> io::Result<Self> {
+        // A look-up of a timestamp holds a decompressed batch.
+        let turns = TURNS * Machine::take().scale_within_memory(machine_scale());
         let mut builder = Builder::new_current_thread();
         builder
-            .max_blocking_threads(TURNS_MAX)
+            .max_blocking_threads(turns)
             .thread_name("hw-disk-turn");
         let threads = build_runtime(&mut builder, 0)?;
         Ok(Self {
-            turns: Arc::new(Semaphore::new(TURNS_MAX)),
+            turns: Arc::new(Semaphore::new(turns)),
             threads: Some(threads),
         })
     }

@@ -46,6 +46,9 @@ const MEMORY_PER_REPLICA: u64 = 32 << 10;
 /// The keys of a compaction may use this fraction of the memory (1/n).
 const MEMORY_FOR_COMPACTION: u64 = 4;
 
+/// Work that holds buffers gets one share of threads for so many bytes of memory. A decompressed batch may take 128 MiB.
+const MEMORY_PER_SHARE: u64 = 1 << 30;
+
 /// Connections may use this fraction of the memory (1/n) for their free allowances.
 const MEMORY_FOR_CONNECTIONS: u64 = 4;
 
@@ -142,6 +145,13 @@ impl Machine {
     /// The part of `compaction.memory` that fits into the memory, in bytes.
     pub(crate) fn compaction_bytes(self, configured: u64) -> usize {
         configured.min(self.memory_bytes / MEMORY_FOR_COMPACTION) as usize
+    }
+
+    /// The part of [`highwater_config::machine_scale`] that fits into the memory, for work that holds buffers. A small container
+    /// without a limit of CPU sees all cores of its host.
+    pub(crate) fn scale_within_memory(self, scale: usize) -> usize {
+        let by_memory = (self.memory_bytes / MEMORY_PER_SHARE) as usize;
+        scale.min(by_memory).max(1)
     }
 
     /// Maximum size of the groups of one of so many coordinators, in bytes.
@@ -336,6 +346,12 @@ mod tests {
             std::fs::write(path, text).unwrap();
         }
         assert_eq!(threads_of_groups(root.path()), [(95, 100)]);
+    }
+
+    #[test]
+    fn a_small_container_on_a_large_host_scales_only_as_far_as_its_memory() {
+        let scale = |memory| with(1024, memory).machine.scale_within_memory(16);
+        assert_eq!([0, 512 << 20, 4 << 30, 1 << 40].map(scale), [1, 1, 4, 16]);
     }
 
     #[test]

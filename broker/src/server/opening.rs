@@ -287,6 +287,7 @@ fn engine_options(config: &ExtendedBrokerConfig) -> EngineOptions {
     let (machine, defaults) = (Machine::take(), EngineOptions::default());
     EngineOptions {
         flush_threads: storage.flush_threads,
+        segment_threads: highwater_config::machine_scale(),
         recovery_threads: storage.recovery_threads.unwrap_or(0),
         mapped_segments_max: mapped_segments_max(storage.mapped_segments_max, mappings_max()),
         open_segments_max: machine.open_segments_max(),

@@ -1,28 +1,31 @@
-//! Compacts the logs of compacted topics, one at a time, the dirtiest first. Also frees the space before the start of any log
+//! Compacts the logs of compacted topics, the dirtiest first. Also frees the space before the start of any log
 //! that was trimmed within a large segment.
 //!
-//! [`highwater_storage::Compaction`] has the steps of a pass; this module adds the choice of the log, the time, a thread
+//! [`highwater_storage::Compaction`] has the steps of a pass; this module adds the choice of the log, the time, threads
 //! of low priority, a rate limit, and the space that a pass needs. Nobody waits for compaction. So whatever is in its way,
-//! the thread skips it and goes on.
+//! a thread skips it and goes on. The threads take turns at choosing a log, and share their limits (`passes`).
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
-use std::convert::Infallible;
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use highwater_config::machine_scale;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_replica::key::Key;
 use highwater_replica::panics::{Panicked, contain};
 use highwater_replica::partition::Partition;
 use highwater_storage::{CompactionReport, CompactionStep, Dirt, StorageError};
+use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
+use self::passes::{Needs, Passes, Permit};
 use crate::resources::disk_space::Writers;
 use crate::shared::Shared;
+
+mod passes;
 
 /// Minimum pause between two looks for logs to compact.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -40,102 +43,158 @@ const SPACE_PAUSE: Duration = Duration::from_secs(60);
 const STEP_BYTES_MAX: u64 = 1 << 20;
 /// Steps per second, unless they would exceed [`STEP_BYTES_MAX`].
 const STEPS_A_SECOND: u64 = 8;
-/// Added to the nice value of the thread.
+/// Added to the nice value of the threads.
 const NICE: i32 = 10;
+/// The tests of this crate have several threads on any machine.
+const THREADS_MIN: usize = if cfg!(test) { 3 } else { 1 };
 
-/// The running thread. It ends when this is dropped.
+/// The running threads. They end when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Compactor {
-    running: mpsc::Sender<Infallible>,
-    thread: JoinHandle<()>,
+    passes: Arc<Passes>,
+    threads: Vec<JoinHandle<()>>,
 }
 
 impl Compactor {
-    /// Starts the thread.
+    /// Starts the threads.
     pub(crate) fn start(shared: &Arc<Shared>) -> io::Result<Self> {
-        let (running, stopped) = mpsc::channel();
-        let worker = Worker {
-            shared: Arc::clone(shared),
-            stopped,
-            compacted: Vec::new(),
-            listed: None,
-            skipped: HashMap::new(),
-            last_was_overdue: false,
+        let (config, machine) = (&shared.config.compaction, shared.limits.machine);
+        let memory_bytes = machine.compaction_bytes(config.memory_bytes);
+        let mut compactor = Self {
+            passes: Arc::new(Passes::new(memory_bytes, config.rate)),
+            threads: Vec::new(),
         };
-        let thread = std::thread::Builder::new()
-            .name("hw-compact".to_owned())
-            .spawn(move || worker.run())?;
-        Ok(Self { running, thread })
+        let schedule = Arc::new(Mutex::new(Schedule::default()));
+        let threads = machine.scale_within_memory(machine_scale());
+        for _ in 0..threads.max(THREADS_MIN) {
+            let worker = Worker {
+                shared: Arc::clone(shared),
+                passes: Arc::clone(&compactor.passes),
+                schedule: Arc::clone(&schedule),
+            };
+            let builder = std::thread::Builder::new().name("hw-compact".to_owned());
+            compactor.threads.push(builder.spawn(move || worker.run())?);
+        }
+        Ok(compactor)
     }
 
-    /// Ends the thread after its current step. Blocks until then.
-    pub(crate) fn stop(self) {
-        drop(self.running);
-        if self.thread.join().is_err() {
-            error!("the thread that compacts logs panicked");
+    /// Ends the threads after their current steps. Blocks until then.
+    pub(crate) fn stop(mut self) {
+        self.passes.stop();
+        for thread in self.threads.drain(..) {
+            if thread.join().is_err() {
+                error!("a thread that compacts logs panicked");
+            }
         }
     }
 }
 
-struct Worker {
-    shared: Arc<Shared>,
-    /// Closed when the thread must end.
-    stopped: mpsc::Receiver<Infallible>,
+impl Drop for Compactor {
+    fn drop(&mut self) {
+        self.passes.stop();
+    }
+}
+
+/// Which logs are next.
+#[derive(Default)]
+struct Schedule {
     /// The partitions of compacted topics and those with space to free, so that a look does not touch all the others.
     compacted: Vec<Key>,
     /// When they were listed, and the index of the metadata and the count of trims then.
     listed: Option<(Instant, (u64, u64))>,
-    /// Logs that cannot be compacted for now, each with the end of its pause.
-    skipped: HashMap<Key, Instant>,
-    /// The last pass was over a log with records that had waited for `max.compaction.lag.ms`.
-    last_was_overdue: bool,
+    /// The logs of the last look that no thread has taken.
+    due: VecDeque<(Dirt, Arc<Partition>)>,
+    /// The wait for the next look, once all of them are taken.
+    pause: Duration,
+}
+
+/// A pass that may begin.
+struct Job<'a> {
+    partition: Arc<Partition>,
+    dirt: Dirt,
+    /// It only frees the space before the log start.
+    reclaims: bool,
+    permit: Permit<'a>,
+}
+
+struct Worker {
+    shared: Arc<Shared>,
+    passes: Arc<Passes>,
+    /// Held also while a thread waits for its job. So only one idle thread looks for logs, and small logs cannot overtake one
+    /// that waits for much memory.
+    schedule: Arc<Mutex<Schedule>>,
 }
 
 impl Worker {
-    fn run(mut self) {
+    fn run(&self) {
         // On Linux this affects only the calling thread. If it is refused, the thread keeps its priority.
         let _ = rustix::process::nice(NICE);
-        loop {
-            let began = processor_time();
-            let due = self.look();
-            let used = processor_time().saturating_sub(began);
-            let mut pause = LOOK_INTERVAL.max(used * LOOK_INTERVAL_FACTOR);
-            for (dirt, partition) in due {
-                if self.is_stopped_within(Duration::ZERO) {
-                    return;
-                }
-                if self.compact(&partition, &dirt) {
-                    // Meanwhile another log may have become the dirtiest.
-                    pause = Duration::ZERO;
-                    break;
-                }
-            }
-            if self.is_stopped_within(pause) {
-                return;
+        while let Some(mut job) = self.next_job() {
+            // The lease may have ended during the wait for the permit.
+            if self.shared.lease.is_valid() && self.compact(&job) {
+                job.permit.on_completed();
             }
         }
     }
 
-    /// Waits. Returns early, and `true`, if the thread must end.
-    fn is_stopped_within(&self, pause: Duration) -> bool {
-        self.stopped.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected)
+    /// Waits for a log that is due; `None` if the thread must end.
+    fn next_job(&self) -> Option<Job<'_>> {
+        let mut schedule = self.schedule.lock();
+        loop {
+            let pause = match schedule.due.is_empty() {
+                true => schedule.pause,
+                false => Duration::ZERO,
+            };
+            // During a pass, another log may have become the dirtiest.
+            if self.passes.wait_for_completion(pause)? || schedule.due.is_empty() {
+                let began = processor_time();
+                schedule.due = self.look(&mut schedule).into();
+                let used = processor_time().saturating_sub(began);
+                schedule.pause = LOOK_INTERVAL.max(used * LOOK_INTERVAL_FACTOR);
+            }
+            if let Some((dirt, partition)) = schedule.due.pop_front() {
+                return self.admit(partition, dirt);
+            }
+        }
+    }
+
+    /// Waits until the other passes leave enough memory and disk space; `None` if the thread must end.
+    fn admit(&self, partition: Arc<Partition>, dirt: Dirt) -> Option<Job<'_>> {
+        let reclaims = partition.log().reclaimable().is_some();
+        // A copy is complete before the segments that it replaces are removed.
+        let disk_bytes = dirt.bytes.min(partition.config().segment_bytes);
+        let needs = || Needs {
+            memory_bytes: match reclaims {
+                true => 0,
+                false => partition.log().compaction_memory(self.passes.memory_bytes),
+            },
+            disk_bytes,
+        };
+        let has_room = |bytes| self.shared.disk.has_room_to_compact(bytes);
+        let permit = self.passes.admit(partition.key(), needs, has_room)?;
+        Some(Job {
+            partition,
+            dirt,
+            reclaims,
+            permit,
+        })
     }
 
     /// The logs that are due, in the order in which to compact them.
-    fn look(&mut self) -> Vec<(Dirt, Arc<Partition>)> {
-        let shared = Arc::clone(&self.shared);
+    fn look(&self, schedule: &mut Schedule) -> Vec<(Dirt, Arc<Partition>)> {
+        let shared = &self.shared;
         let now = shared.clock.expiry();
         // Without a lease, this broker may not know that a topic is no longer compacted.
         let at = Instant::now();
         if !shared.lease.is_valid() {
             return Vec::new();
         }
-        self.skipped.retain(|_, until| *until > at);
+        self.passes.expire_pauses(at);
         let mut due = Vec::new();
-        self.list_compacted();
-        for key in self.compacted.clone() {
+        self.list_compacted(schedule);
+        for &key in &schedule.compacted {
             let found = shared.partitions.online_one(key);
-            let Some(partition) = found.filter(|_| !self.skipped.contains_key(&key)) else {
+            let Some(partition) = found.filter(|_| self.passes.is_available(key)) else {
                 continue;
             };
             match measure(&partition, now) {
@@ -144,33 +203,31 @@ impl Worker {
                 Err(error) => self.skip(&partition, &error.to_string()),
             }
         }
-        put_in_order(&mut due, self.last_was_overdue);
+        put_in_order(&mut due, self.passes.last_was_overdue());
         due
     }
 
-    fn list_compacted(&mut self) {
+    fn list_compacted(&self, schedule: &mut Schedule) {
         // Read first: partitions have the settings of an image before it is published.
         let index = self.shared.metadata.index();
         let changes = (index, self.shared.engine.stats().trims_to_reclaim);
         let is_current =
             |(at, of): (Instant, (u64, u64))| of == changes && at.elapsed() < LIST_INTERVAL;
-        if !self.listed.is_some_and(is_current) {
+        if !schedule.listed.is_some_and(is_current) {
             let online = self.shared.partitions.online().into_iter();
             let compacted = online.filter(|one| {
                 one.config().cleanup_policy.compacts() || one.log().reclaimable().is_some()
             });
-            self.compacted = compacted.map(|one| one.key()).collect();
-            self.listed = Some((Instant::now(), changes));
+            schedule.compacted = compacted.map(|one| one.key()).collect();
+            schedule.listed = Some((Instant::now(), changes));
         }
     }
 
     /// Compacts a log. Returns whether a pass was completed.
-    fn compact(&mut self, partition: &Partition, dirt: &Dirt) -> bool {
-        let shared = Arc::clone(&self.shared);
-        // A copy is complete before the segments that it replaces are removed.
-        let copy_bytes = dirt.bytes.min(partition.config().segment_bytes);
-        // This copy is sure to free more than it takes, so it may use half of whatever space is left.
-        let reclaims = partition.log().reclaimable().is_some();
+    fn compact(&self, job: &Job<'_>) -> bool {
+        let (shared, partition, reclaims) = (&self.shared, &job.partition, job.reclaims);
+        let copy_bytes = job.permit.needs.disk_bytes;
+        // A copy that reclaims is sure to free more than it takes, so it may use half of whatever space is left.
         let has_room = shared.disk.has_room_to_compact(copy_bytes)
             || (reclaims && copy_bytes <= shared.disk.free_bytes() / 2);
         if !has_room {
@@ -179,17 +236,15 @@ impl Worker {
                 free = shared.disk.free_bytes(), needed = copy_bytes,
                 "compaction waits for disk space: it needs this much besides half of storage.min.free.bytes"
             );
-            let until = Instant::now() + SPACE_PAUSE;
-            self.skipped.insert(partition.key(), until);
+            self.passes.skip(partition.key(), SPACE_PAUSE);
             return false;
         }
         let began = Instant::now();
-        let is_stopped_within = |pause| self.is_stopped_within(pause);
         // The same records are compacted everywhere. If they caused a panic that ended the process, no broker would stay up.
-        let report = contain(|| pass(&shared, partition, reclaims, is_stopped_within));
+        let report = contain(|| pass(shared, &self.passes, job));
         let report = report.map_err(|Panicked| "the work panicked".to_owned());
         let report = report.and_then(|done| done.map_err(|error| error.to_string()));
-        let report = match report {
+        let mut report = match report {
             Ok(Some(report)) => report,
             Ok(None) => return false,
             // The topic was deleted, or the replica was moved away.
@@ -206,8 +261,9 @@ impl Worker {
             );
             return true;
         }
-        self.last_was_overdue = dirt.is_overdue;
+        self.passes.on_compacted(job.dirt.is_overdue);
         partition.on_compacted();
+        report.map_used_percent = job.permit.percent_of_all_memory(report.map_used_percent);
         shared.metrics.compaction().completed(&report);
         info!(
             topic = %partition.topic(), partition = %partition.partition(),
@@ -220,10 +276,9 @@ impl Worker {
     }
 
     /// Names a log that failed, and leaves it alone for a while.
-    fn skip(&mut self, partition: &Partition, reason: &str) {
+    fn skip(&self, partition: &Partition, reason: &str) {
         self.shared.metrics.compaction().failed();
-        let until = Instant::now() + FAILED_PAUSE;
-        self.skipped.insert(partition.key(), until);
+        self.passes.skip(partition.key(), FAILED_PAUSE);
         warn!(
             topic = %partition.topic(), partition = %partition.partition(), reason,
             "a log cannot be compacted; trying again in 10 minutes"
@@ -261,14 +316,12 @@ fn measure(partition: &Partition, now: ExpiryTime) -> Result<Option<Dirt>, Stora
 /// compacted until then.
 fn pass(
     shared: &Shared,
-    partition: &Partition,
-    reclaims: bool,
-    is_stopped_within: impl Fn(Duration) -> bool,
+    passes: &Passes,
+    job: &Job<'_>,
 ) -> Result<Option<CompactionReport>, StorageError> {
-    let config = &shared.config.compaction;
-    let rate = config.rate.max(1);
-    let step_bytes = (rate / STEPS_A_SECOND).clamp(1, STEP_BYTES_MAX);
-    let memory_bytes = shared.limits.machine.compaction_bytes(config.memory_bytes);
+    let (partition, reclaims) = (&job.partition, job.reclaims);
+    let step_bytes = (passes.rate / STEPS_A_SECOND).clamp(1, STEP_BYTES_MAX);
+    let memory_bytes = job.permit.needs.memory_bytes;
     let begun = if reclaims {
         partition.log().begin_reclaim(shared.clock.stamp())?
     } else {
@@ -291,11 +344,11 @@ fn pass(
             return Ok(Some(report));
         }
         before = report;
-        let due = Duration::from_micros((read + written) * 1_000_000 / rate);
+        let next_step = passes.charge(read + written, began);
         let is_pointless = !reclaims
             && (!partition.config().cleanup_policy.compacts()
                 || shared.disk.writers() == Writers::Nobody);
-        if is_stopped_within(due.saturating_sub(began.elapsed())) || is_pointless {
+        if passes.is_stopped_before(next_step) || is_pointless {
             return Ok(None);
         }
     }

@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use highwater_config::machine_scale;
 use highwater_coordination::shard::Machine;
 use highwater_replica::shard::{LoadStep, Shard};
 use highwater_replica::shards::Shards;
@@ -33,7 +34,7 @@ const LOAD_STEP_BYTES: usize = 1 << 20;
 /// Pause after a log could not be read.
 const LOAD_PAUSE: Duration = Duration::from_secs(1);
 
-/// Number of threads for loads and ticks.
+/// Number of threads for loads and ticks, to be multiplied by [`machine_scale`].
 const BLOCKING_THREADS: usize = 4;
 
 /// Time limit for the tasks to end.
@@ -48,7 +49,8 @@ pub(crate) struct CoordinatorTasks {
 
 impl CoordinatorTasks {
     pub(crate) fn start(shared: &Arc<Shared>) -> io::Result<Self> {
-        let threads = Threads::start("hw-coordinate", 1, BLOCKING_THREADS)?;
+        let scale = shared.limits.machine.scale_within_memory(machine_scale());
+        let threads = Threads::start("hw-coordinate", 1, BLOCKING_THREADS * scale)?;
         let runtime = threads.handle();
         let peers = shared.bulk_peers()(runtime);
         shared.coordinators.set_peers(peers);

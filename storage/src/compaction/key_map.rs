@@ -50,19 +50,23 @@ impl KeyMap {
 
     /// An empty map for a part of a log that begins at `start` and has at most `keys` keys. Uses at most `bytes_max`.
     pub(crate) fn new(start: Offset, keys: u64, bytes_max: usize) -> Self {
+        Self {
+            start,
+            entries: vec![Entry::default(); Self::entries_for(keys, bytes_max)],
+            used: 0,
+            used_max: Self::entries_for(u64::MAX, bytes_max) / 5 * 4,
+            turned_away: 0,
+            hashers: [RandomState::new(), RandomState::new()],
+        }
+    }
+
+    /// The size of a map for so many keys within `bytes_max`, in entries.
+    pub(crate) fn entries_for(keys: u64, bytes_max: usize) -> usize {
         // A table of more than four fifths is slow.
         let wanted = usize::try_from(keys.saturating_mul(5) / 4).unwrap_or(usize::MAX);
         let most = (bytes_max / ENTRY_BYTES).max(ENTRIES_MIN);
         let most = 1 << most.ilog2();
-        let entries = wanted.clamp(ENTRIES_MIN, most).next_power_of_two();
-        Self {
-            start,
-            entries: vec![Entry::default(); entries.min(most)],
-            used: 0,
-            used_max: most / 5 * 4,
-            turned_away: 0,
-            hashers: [RandomState::new(), RandomState::new()],
-        }
+        wanted.clamp(ENTRIES_MIN, most).next_power_of_two()
     }
 
     /// Whether offsets before `end` have a relative offset.

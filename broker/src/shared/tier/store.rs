@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use highwater_config::{BrokerConfig, Switch, TierConfig};
+use highwater_config::{BrokerConfig, Switch, TierConfig, machine_scale};
 use highwater_objects::{Credentials, Error, Options, Proxy, Renewing, Store};
 use highwater_protocol::ids::TopicId;
 use highwater_tier::StoreError;
@@ -19,6 +19,7 @@ use tracing::warn;
 
 use self::removals::Removals;
 use super::threads::LazyThreads;
+use crate::resources::machine::Machine;
 use crate::telemetry::metrics::TierCounts;
 
 mod removals;
@@ -34,7 +35,11 @@ const VANISHED: &str = "the store has lost its claims, so it proves nothing abou
 /// An upload of this size costs enough processor time to run at a low priority.
 const BULK_BYTES: u64 = 1 << 20;
 const BULK_NICE: i32 = 10;
-const BULK_AT_ONCE: usize = 8;
+const BULK_AT_ONCE_MIN: usize = 8;
+/// Half of the threads of a store in a directory, so that other requests find one.
+const BULK_AT_ONCE_MAX: usize = 32;
+/// The rate that is expected of one large upload, in bytes a second.
+const BULK_RATE: u64 = 16 << 20;
 
 /// Of small uploads, and of deletions.
 const SMALL_AT_ONCE: usize = 32;
@@ -51,6 +56,8 @@ pub(crate) struct TierStore {
     pub(crate) url: Option<String>,
     /// While it is set, producers depend on the uploads, which then have the normal priority.
     pub(crate) is_disk_low: AtomicBool,
+    /// The number of large uploads that run at the same time.
+    pub(crate) bulk_at_once: usize,
     objects: Option<Renewing>,
     /// The same with connections of its own, on threads that take no lock of a partition.
     bulk: Option<Renewing>,
@@ -108,6 +115,14 @@ impl Pace {
     }
 }
 
+/// Grows with the machine, but only as far as the rate needs it: a small upload waits at the [`Pace`] behind all large ones.
+fn bulk_at_once(scale: usize, rate: Option<u64>) -> usize {
+    let needed = rate.map_or(usize::MAX, |rate| (rate / BULK_RATE) as usize);
+    needed
+        .min(BULK_AT_ONCE_MIN * scale)
+        .clamp(BULK_AT_ONCE_MIN, BULK_AT_ONCE_MAX)
+}
+
 fn options(config: &TierConfig) -> Options {
     Options {
         endpoint: config.endpoint.clone(),
@@ -146,13 +161,16 @@ impl TierStore {
                 .map(|url| Renewing::new(url, options(tier)))
                 .transpose()
         };
+        let scale = Machine::take().scale_within_memory(machine_scale());
+        let bulk_at_once = bulk_at_once(scale, tier.upload_rate);
         Ok(Self {
+            bulk_at_once,
             objects: open()?,
             bulk: open()?,
             url,
             is_disk_low: AtomicBool::new(false),
             bulk_threads: LazyThreads::new("hw-upload", BULK_NICE),
-            bulk_puts: Semaphore::new(BULK_AT_ONCE),
+            bulk_puts: Semaphore::new(bulk_at_once),
             small_puts: Semaphore::new(SMALL_AT_ONCE),
             deletes: Semaphore::new(SMALL_AT_ONCE),
             probe: Semaphore::new(1),
@@ -402,6 +420,15 @@ mod tests {
         assert!(opened(store.bulk.as_ref()).is_ok());
         keys.write(&file).unwrap();
         assert_eq!(store.problem(), None);
+    }
+
+    #[test]
+    fn concurrent_uploads_follow_the_machine_as_far_as_the_rate_needs_them() {
+        assert_eq!(bulk_at_once(1, Some(128 << 20)), 8);
+        assert_eq!(bulk_at_once(1, None), 8);
+        assert_eq!(bulk_at_once(2, Some(256 << 20)), 16);
+        assert_eq!(bulk_at_once(16, None), 32);
+        assert_eq!(bulk_at_once(16, Some(1 << 20)), 8);
     }
 
     #[tokio::test(start_paused = true)]

@@ -14,6 +14,11 @@ const BLOCKING_MAX: usize = 128;
 /// How long a shutdown waits for blocking work.
 const STOP_WITHIN: Duration = Duration::from_secs(3);
 
+/// One for each of the first four cores, and half of the cores of a large machine.
+fn workers(cores: usize) -> usize {
+    cores.min(4).max(cores / 2).clamp(2, 32)
+}
+
 #[derive(Debug)]
 enum State {
     Unused,
@@ -40,8 +45,7 @@ impl LazyThreads {
     pub(super) fn handle(&self) -> Result<Handle, String> {
         let mut state = self.state.lock();
         if matches!(*state, State::Unused) {
-            let threads =
-                Threads::start_nice(self.name, cores().clamp(2, 4), BLOCKING_MAX, self.nice);
+            let threads = Threads::start_nice(self.name, workers(cores()), BLOCKING_MAX, self.nice);
             *state =
                 State::Running(threads.map_err(|error| format!("cannot start a thread: {error}"))?);
         }
@@ -58,5 +62,15 @@ impl LazyThreads {
         {
             tracing::error!(%error, "tiered storage could not be stopped");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_threads_of_tiered_storage_follow_the_cores() {
+        assert_eq!([1, 2, 4, 8, 16, 256].map(workers), [2, 2, 4, 4, 8, 32]);
     }
 }

@@ -17,8 +17,7 @@ use crate::resources::spawn;
 use crate::shared::Shared;
 use crate::shared::tier::with_slot;
 
-/// Visits with much to upload have slots of their own, so audits and small rounds do not wait for a backlog.
-const LONG_VISITS: usize = 8;
+/// The slots for audits and small rounds. Visits with much to upload have their own, so these do not wait for a backlog.
 const SHORT_VISITS: usize = 32;
 
 const VISIT_INTERVAL: Duration = Duration::from_millis(250);
@@ -71,7 +70,8 @@ fn pass(
 
 /// Audits, rounds, verifications and sweeps. Never returns.
 pub(super) async fn visit(shared: Arc<Shared>) {
-    let slots = [SHORT_VISITS, LONG_VISITS].map(|count| Arc::new(Semaphore::new(count)));
+    let long_visits = shared.tier.any_host.store.bulk_at_once;
+    let slots = [SHORT_VISITS, long_visits].map(|count| Arc::new(Semaphore::new(count)));
     let mut running = Running::new();
     loop {
         running.retain(|_, task| !task.is_finished());
