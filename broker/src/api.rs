@@ -26,6 +26,9 @@ mod delete_records;
 mod discover;
 mod end_of_epoch;
 mod fetch;
+mod fetch_session;
+#[cfg(test)]
+mod fetch_session_tests;
 mod find_coordinator;
 mod forward;
 pub(crate) mod gaps;
@@ -61,6 +64,7 @@ mod reply;
 mod response;
 mod restore_batches;
 pub(crate) mod schemas;
+pub(crate) mod session_wait;
 #[cfg(test)]
 mod test_peer;
 #[cfg(test)]
@@ -241,6 +245,7 @@ impl Peer {
             is_forwarded: false,
             is_legacy_client: false,
             login: Login::default(),
+            began_long_poll: false,
             decompressed: 0,
             producer_turns: ProducerTurns::default(),
             lent_turns: None,

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
 mod behaviour;
+mod fetch_sessions;
 mod kafka;
 mod kafka_acls;
 mod native;

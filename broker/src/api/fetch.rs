@@ -60,7 +60,13 @@ const PARTITION_BYTES: usize = 512;
 const ABORTED_FROM: ApiVersion = ApiVersion(2);
 
 impl Handle for ExtendedFetchRequest {
-    fn handle(self, mut call: Call<'_, Self>) -> Answer {
+    fn handle(mut self, mut call: Call<'_, Self>) -> Answer {
+        // The rule of the API has not checked the topics of such a request.
+        if self.replica.is_none()
+            && let Some(named) = self.session.take()
+        {
+            return super::fetch_session::answer(self, &named, call);
+        }
         call.reply.payers = call.peer.payers.clone();
         fetch(call.shared, call.peer, self, call.reply)
     }

@@ -21,6 +21,7 @@ use super::cluster::{Entrance, node_number};
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::{Plan, Topic, Use, by_topic};
 use super::{Call, Recipient, Translate, known, offset_number, throttle_time};
+use crate::api::session_wait::Limits;
 use crate::api::{Answer, Peer, Repeatable, Response, WAIT_MS_MAX, translated};
 use crate::cluster::lease;
 use crate::shared::Shared;
@@ -28,15 +29,6 @@ use crate::shared::kafka_sessions::{Asked, Session};
 
 /// The pause of a client whose response found no memory.
 const NO_MEMORY_THROTTLE_MS: i32 = 500;
-
-/// What a client asks of the whole response.
-#[derive(Debug, Clone, Copy)]
-struct Limits {
-    wait_ms_max: u32,
-    bytes_min: u32,
-    bytes_max: u32,
-    isolation: m::Isolation,
-}
 
 impl Translate for FetchRequest {
     fn answer(self, mut call: Call<'_>) -> Answer {

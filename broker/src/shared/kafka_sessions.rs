@@ -1,4 +1,5 @@
-//! The fetch sessions of Kafka's clients (KIP-227): who may use which, and how many there are.
+//! The fetch sessions of consumers, as Kafka defines them (KIP-227): who may use which, and how many there are. Highwater's own
+//! protocol uses them too.
 //!
 //! A session only saves work. A client that is refused one, or loses it, names all of its partitions again.
 

@@ -60,7 +60,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Ends the idle fetch sessions of Kafka's clients, and updates their gauges.
+/// Ends the idle fetch sessions of consumers, and updates their gauges.
 fn expire_fetch_sessions(shared: &Shared) {
     shared.kafka_sessions.expire(lease::now());
     let (count, size) = shared.kafka_sessions.usage();

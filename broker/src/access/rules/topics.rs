@@ -83,6 +83,10 @@ impl Guarded for m::ExtendedFetchRequest {
         if let Some(replica) = &self.replica {
             return rights.check_node(Some(replica.node_id)).map(|()| None);
         }
+        // A session has more topics than the request names. It reads them with a fetch without a session, which is checked here.
+        if self.session.is_some() {
+            return Ok(None);
+        }
         let refused = sift(
             rights,
             &mut self.base.topics,

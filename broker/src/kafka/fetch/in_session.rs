@@ -3,27 +3,23 @@
 //!
 //! The request waits here, for the marks of its session. Then the pending partitions are read by a fetch that does not wait.
 
-use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use highwater_coordination::moment::Moment;
 use highwater_kafka::api::ApiKey;
 use highwater_kafka::error::codes::{FETCH_SESSION_ID_NOT_FOUND, NONE};
 use highwater_kafka::messages::fetch::{FetchRequest, FetchResponse};
 use highwater_protocol::messages::AclOperation;
-use highwater_replica::fetch::Fetches;
-use tokio::sync::Notify;
-use tokio::time::Instant;
 
-use super::{Limits, asked, read};
+use super::{asked, read};
 use crate::access::Rights;
-use crate::api::{Answer, Peer, Response, locality, pause};
+use crate::api::session_wait::{Limits, circumstances, is_due, wait};
+use crate::api::{Answer, Peer, Response};
 use crate::cluster::lease;
 use crate::kafka::partitions::{Plan, Topic, Use};
 use crate::kafka::{Call, Recipient};
 use crate::shared::Shared;
-use crate::shared::kafka_sessions::{Circumstances, Claim, Session, Size, TopicRef};
+use crate::shared::kafka_sessions::{Claim, Session, Size, TopicRef};
 
 /// The epoch of a request that names all of its partitions and asks for a new session, whatever its session id.
 const NEW_SESSION: i32 = 0;
@@ -131,14 +127,7 @@ fn update(
     limits: Limits,
     now: Moment,
 ) {
-    // The indexes are read before the metadata, so that no change is missed.
-    let circumstances = Circumstances {
-        topics: call.shared.metadata.index(),
-        rules: call.shared.quorum.applied().index,
-        caller: Arc::clone(&call.origin.caller),
-        isolation: limits.isolation,
-        locality: locality(call.shared, call.peer, &request.rack_id),
-    };
+    let circumstances = circumstances(call.shared, call.peer, limits, &request.rack_id);
     let (image, rights) = (call.shared.metadata.published().load(), call.rights());
     let readable = |topic: &TopicRef| topic_of(topic).find_readable(&image, &rights);
     session.review(circumstances, now, readable);
@@ -154,47 +143,6 @@ fn update(
             let topic = Arc::new((forgotten.topic, forgotten.topic_id));
             session.forget(&topic, &forgotten.partitions);
         }
-    }
-}
-
-fn is_due(
-    shared: &Shared,
-    reader: u64,
-    session: &mut Session,
-    limits: Limits,
-    now: Moment,
-) -> bool {
-    let bytes_min = limits.bytes_min.min(limits.bytes_max);
-    let fetches = Fetches {
-        reader,
-        ..shared.fetches()
-    };
-    session.is_due(&fetches, limits.isolation, bytes_min, now)
-}
-
-/// Waits until the response is due, the time is over, or `hurried` reports that other connections need the memory.
-async fn wait(
-    shared: &Shared,
-    reader: u64,
-    session: &mut Session,
-    limits: Limits,
-    hurried: &Notify,
-) {
-    let deadline = Instant::now() + Duration::from_millis(limits.wait_ms_max.into());
-    let mut timeout = pin!(tokio::time::sleep_until(deadline));
-    loop {
-        let is_over = tokio::select! {
-            biased;
-            () = shared.draining.cancelled() => true,
-            () = hurried.notified() => true,
-            () = &mut timeout => true,
-            () = session.progressed() => false,
-        };
-        let began = Instant::now();
-        if is_due(shared, reader, session, limits, lease::now()) || is_over {
-            return;
-        }
-        pause(began, deadline).await;
     }
 }
 

@@ -4,13 +4,14 @@
 //! until it marks itself, the client names it, or the circumstances change. A session hands out no records: the pending
 //! partitions are read by an ordinary fetch, which checks rights, leadership and the lease.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Weak};
 
 use highwater_coordination::locality::Locality;
 use highwater_coordination::moment::Moment;
 use highwater_kafka::error::codes::NONE;
 use highwater_kafka::messages::fetch::FetchableTopicResponse;
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use highwater_protocol::messages as m;
 use highwater_replica::dirty_keys::DirtyKeys;
@@ -245,6 +246,13 @@ impl Session {
         self.pending.insert(entry.turn, place);
     }
 
+    /// Keeps a pending partition in the next response, even if it has no news.
+    pub(crate) fn repeat_ends(&mut self, place: &Place) {
+        if let Some(entry) = self.entries.get_mut(place) {
+            entry.sent = None;
+        }
+    }
+
     /// Removes partitions of a topic.
     pub(crate) fn forget(&mut self, topic: &TopicRef, partitions: &[i32]) {
         for index in partitions {
@@ -367,30 +375,55 @@ impl Session {
         let mut places = std::mem::take(&mut self.pending).into_values();
         topics.retain_mut(|topic| {
             topic.partitions.retain(|result| {
-                let Some(place) = places.next() else {
-                    return true;
-                };
-                let Some(entry) = self.entries.get_mut(&place) else {
-                    return true;
-                };
                 let has_records = result.records.iter().any(|records| !records.is_empty());
-                if has_records && !is_on(Mutant::FetchSessionStarves) {
-                    self.last_turn += 1;
-                    entry.turn = self.last_turn;
-                }
-                // Only the next request tells whether the client has taken the records.
-                self.pending.insert(entry.turn, place);
                 let is_served = result.error_code == NONE && result.preferred_read_replica < 0;
                 let ends = is_served.then_some([
                     result.high_watermark,
                     result.last_stable_offset,
                     result.log_start_offset,
                 ]);
-                let before = std::mem::replace(&mut entry.sent, ends);
-                has_records || ends.is_none() || ends != before
+                places
+                    .next()
+                    .is_none_or(|place| self.on_result(place, has_records, ends))
             });
             !topic.partitions.is_empty()
         });
+    }
+
+    /// Like [`Self::keep_news`], in Highwater's own protocol.
+    pub(crate) fn keep_native_news(&mut self, response: &mut m::ExtendedFetchResponse) {
+        let redirects = response.redirects.iter();
+        let redirected: HashSet<Key> = redirects.map(|to| (to.topic_id, to.partition)).collect();
+        let mut places = std::mem::take(&mut self.pending).into_values();
+        response.base.topics.retain_mut(|topic| {
+            let topic_id = topic.topic_id;
+            topic.partitions.retain(|result| {
+                let has_records = !result.records.is_empty();
+                let is_served = result.error == ErrorCode::None
+                    && !redirected.contains(&(topic_id, result.partition));
+                let ends = [result.high_watermark, result.last_stable, result.log_start];
+                let ends = is_served.then(|| ends.map(|offset| offset.get().cast_signed()));
+                places
+                    .next()
+                    .is_none_or(|place| self.on_result(place, has_records, ends))
+            });
+            !topic.partitions.is_empty()
+        });
+    }
+
+    /// Records the result of a pending partition, and returns whether it is news. An error or a redirect has no `ends`.
+    fn on_result(&mut self, place: Place, has_records: bool, ends: Option<Ends>) -> bool {
+        let Some(entry) = self.entries.get_mut(&place) else {
+            return true;
+        };
+        if has_records && !is_on(Mutant::FetchSessionStarves) {
+            self.last_turn += 1;
+            entry.turn = self.last_turn;
+        }
+        // Only the next request tells whether the client has taken the records.
+        self.pending.insert(entry.turn, place);
+        let before = std::mem::replace(&mut entry.sent, ends);
+        has_records || ends.is_none() || ends != before
     }
 }
 

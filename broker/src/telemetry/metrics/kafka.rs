@@ -114,11 +114,11 @@ impl Collector for KafkaMetrics {
     /// Only what clients have used: most never use most APIs.
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let usage = *self.fetch_sessions.lock();
-        let help = "Fetch sessions of clients with Kafka's protocol";
+        let help = "Fetch sessions of consumers with either protocol";
         encoder.gauge("kafka_fetch_sessions", help, usage.sessions)?;
-        let help = "Partitions in the fetch sessions of clients with Kafka's protocol";
+        let help = "Partitions in the fetch sessions of consumers with either protocol";
         encoder.gauge("kafka_fetch_session_partitions", help, usage.partitions)?;
-        let help = "Memory of the fetch sessions of clients with Kafka's protocol";
+        let help = "Memory of the fetch sessions of consumers with either protocol";
         encoder.gauge("kafka_fetch_session_bytes", help, usage.bytes)?;
         let help =
             "Fetches with Kafka's protocol that got a copy of the response to an identical fetch";
