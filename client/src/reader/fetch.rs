@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_protocol::error_code::{ErrorCode, Remedy};
-use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset, TopicName};
+use highwater_protocol::ids::{LeaderEpoch, Offset, TopicName};
 use highwater_protocol::messages::{
     ExtendedFetchRequest, FetchPartition, FetchPartitionResult, FetchRequest, FetchTopic, Isolation,
 };
@@ -19,6 +19,9 @@ use tokio::time::Instant;
 
 use super::leaders::Leaders;
 use super::options::{OutOfRange, ReaderOptions};
+use super::outcome::Outcome;
+use super::session::Session;
+use super::session_policy::{PARTITIONS_MIN, Traffic};
 use super::source::Server;
 use super::state::{Assigned, Key, Next, State};
 use super::turns::{Due, Extent, Lane};
@@ -43,15 +46,24 @@ pub(crate) struct ReaderCore {
 
 /// A partition in a fetch.
 #[derive(Debug, Clone, Copy)]
-struct Asked {
-    key: Key,
-    era: u64,
+pub(super) struct Asked {
+    pub(super) key: Key,
+    pub(super) era: u64,
     from: Offset,
-    epoch: LeaderEpoch,
-    server: Server,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) server: Server,
     /// Generation of the metadata that names the leader.
-    generation: u64,
+    pub(super) generation: u64,
     has_backlog: bool,
+}
+
+/// A fetch in flight.
+#[derive(Debug)]
+struct Flight {
+    lane: Lane,
+    asked: Vec<Asked>,
+    extent: Extent,
+    session: Option<Box<Session>>,
 }
 
 impl Due for Asked {
@@ -103,7 +115,7 @@ impl ReaderCore {
         let made_room = !had_room && self.has_room(&state);
         let is_due = now >= state.pumped_at + PUMP_INTERVAL;
         drop(state);
-        // Not for every batch, because a pump visits all partitions. But after an error: the next
+        // Not for every batch, because a pump visits all partitions that are not parked. But after an error: the next
         // call must find progress.
         if made_room || is_due || !matches!(next, Ok(Next::Frame(_))) {
             self.pump();
@@ -130,6 +142,11 @@ impl ReaderCore {
             let room = self.has_room(&state);
             let busy = state.turns.iter().filter(|(_, turns)| !turns.may_fetch());
             let busy: Vec<Lane> = busy.map(|(lane, _)| *lane).collect();
+            for (lane, sessions) in &state.sessions {
+                if room && sessions.resting.is_some() && !busy.contains(lane) {
+                    fetches.insert(*lane, Vec::new());
+                }
+            }
             for (&key, partition) in state.iter_mut() {
                 let mut wants_metadata = || {
                     if ask.last() != Some(&partition.topic) {
@@ -185,146 +202,211 @@ impl ReaderCore {
     /// Sends one fetch to a broker, if there is a connection and fewer fetches than the limit are
     /// in flight.
     fn fetch(self: &Arc<Self>, lane: Lane, mut asked: Vec<Asked>) {
-        let Some(connection) = self.client.brokers.live(lane.node) else {
+        let connection = self.client.brokers.live(lane.node);
+        let mut state = self.state.lock();
+        // Another thread may have sent some in the meantime.
+        asked.retain(|asked| {
+            state.get_mut(asked.key).is_some_and(|partition| {
+                partition.may_fetch()
+                    && (partition.era, partition.fetch_from) == (asked.era, asked.from)
+            })
+        });
+        let is_unsuitable = |one: &mut Box<Session>| !one.suits(connection.as_ref(), asked.len());
+        let sessions = state.sessions.get_mut(&lane);
+        if let Some(session) = sessions.and_then(|all| all.resting.take_if(is_unsuitable)) {
+            session.end(&mut state);
+            drop(state);
+            return self.pump();
+        }
+        let Some(connection) = connection else {
+            drop(state);
             return self.connect(lane.node);
         };
-        let extent = {
-            let mut state = self.state.lock();
-            // Another thread may have sent some in the meantime.
-            asked.retain(|asked| {
-                state.get_mut(asked.key).is_some_and(|partition| {
-                    partition.may_fetch()
-                        && (partition.era, partition.fetch_from) == (asked.era, asked.from)
-                })
-            });
-            let is_wanted = !state.closed && !asked.is_empty();
-            let turns = state.turns.entry(lane).or_default();
-            if !is_wanted || !turns.may_fetch() {
-                return;
-            }
-            let extent = turns.begin(&mut asked);
-            for asked in &asked {
-                if let Some(partition) = state.get_mut(asked.key) {
-                    partition.fetching = true;
-                }
-            }
-            extent
-        };
-        self.submit(&connection, lane, asked, extent);
+        let flight = self.begin(&mut state, &connection, lane, asked);
+        drop(state);
+        if let Some(flight) = flight {
+            self.submit(&connection, flight);
+        }
     }
 
-    fn submit(
-        self: &Arc<Self>,
-        connection: &Connection,
+    /// Chooses the partitions and the session of a fetch, which then has to be sent.
+    fn begin(
+        &self,
+        state: &mut State,
+        connection: &Arc<Connection>,
         lane: Lane,
-        asked: Vec<Asked>,
-        extent: Extent,
-    ) {
+        mut asked: Vec<Asked>,
+    ) -> Option<Flight> {
+        let sessions = state.sessions.get_mut(&lane);
+        let has_session = sessions.as_ref().is_some_and(|all| all.resting.is_some());
+        let is_wanted = has_session || !asked.is_empty();
+        let turns = state.turns.entry(lane).or_default();
+        if state.closed || !is_wanted || !turns.may_fetch() {
+            return None;
+        }
+        let extent = turns.begin(&mut asked);
+        // The rack is hidden only for a short time, whose end a parked partition would miss.
+        let may_begin = extent == Extent::Whole && !lane.hides_rack;
+        let session = match sessions {
+            Some(sessions) if has_session => sessions.resting.take(),
+            Some(sessions) if may_begin && sessions.policy.begins(asked.len()) => {
+                Session::begin(&self.client, connection)
+            }
+            _ => None,
+        };
+        for asked in &asked {
+            if let Some(partition) = state.get_mut(asked.key) {
+                partition.fetching = true;
+            }
+        }
+        Some(Flight {
+            lane,
+            asked,
+            extent,
+            session,
+        })
+    }
+
+    fn submit(self: &Arc<Self>, connection: &Connection, mut flight: Flight) {
         let options = &self.options;
         let request = FetchRequest {
             replica: None,
             wait_ms_max: crate::moment::millis(options.fetch_wait),
-            bytes_min: match extent {
+            bytes_min: match flight.extent {
                 Extent::Whole => options.fetch_bytes_min,
                 // The omitted partitions must not wait for more records in these.
                 Extent::Partial { .. } => options.fetch_bytes_min.min(1),
             },
             bytes_max: options.fetch_bytes_max,
             isolation: options.isolation,
-            topics: by_topic(&asked, options.fetch_bytes_max),
+            topics: by_topic(&flight.asked, options.fetch_bytes_max),
         };
         let mut request = ExtendedFetchRequest::from(request);
-        if !lane.hides_rack {
+        if let Some(session) = &mut flight.session {
+            request.session = Some(session.next_request(&flight.asked));
+        }
+        if !flight.lane.hides_rack {
             request.rack.clone_from(&self.rack);
         }
         let request_timeout = self.client.request_timeout;
         let timeout = request_timeout.saturating_add(options.fetch_wait);
         let core = Arc::clone(self);
-        let completion = move |answer| core.on_answer(lane, &asked, extent, answer);
+        let completion = move |answer| core.on_answer(flight, answer);
         if let Err(away) = connection.submit(&request, timeout, Box::new(completion)) {
             (away.completion)(Err(away.error));
         }
     }
 
     /// Processes a response. Runs in the connection's read task.
-    fn on_answer(
-        self: &Arc<Self>,
-        lane: Lane,
-        asked: &[Asked],
-        extent: Extent,
-        answer: Result<Answer, RequestError>,
-    ) {
-        let answer = answer.and_then(Answer::decode::<ExtendedFetchRequest>);
+    fn on_answer(self: &Arc<Self>, mut flight: Flight, answer: Result<Answer, RequestError>) {
+        let response = answer.and_then(Answer::decode::<ExtendedFetchRequest>);
+        let mut outcome = Outcome::new(response, flight.session.is_some());
         let now = Instant::now();
         {
             let mut state = self.state.lock();
+            // Also for a closed reader, which needs the session's id to end it.
+            if let Some(session) = &mut flight.session {
+                session.on_outcome(&mut state, &outcome, &mut flight.asked);
+            }
             if state.closed {
                 return;
             }
-            let mut results: HashMap<Key, FetchPartitionResult> = HashMap::new();
-            let mut redirects: HashMap<Key, NodeId> = HashMap::new();
-            let failed = match answer {
-                Ok(answer) => {
-                    for to in answer.redirects {
-                        redirects.insert((to.topic_id, to.partition), to.node_id);
-                    }
-                    for topic in answer.base.topics {
-                        let id = topic.topic_id;
-                        let of_topic = topic.partitions.into_iter();
-                        results.extend(of_topic.map(|result| ((id, result.partition), result)));
-                    }
-                    None
+            let parked = flight.session.as_deref().map_or(0, Session::parked_count);
+            let partitions = flight.asked.len() + parked;
+            for asked in &flight.asked {
+                let is_idle = outcome.session_id.is_some() && outcome.is_idle(asked.key);
+                self.on_partition(&mut state, asked, &mut outcome, now);
+                if let Some(session) = &mut flight.session {
+                    session.settle(&mut state, asked, is_idle);
                 }
-                Err(error) => Some(error),
-            };
-            for asked in asked {
-                let partition = state.get_mut(asked.key);
-                let Some(partition) = partition.filter(|p| p.era == asked.era) else {
-                    continue;
-                };
-                partition.fetching = false;
-                let result = results.remove(&asked.key);
-                let is_served = result
-                    .as_ref()
-                    .is_some_and(|one| one.error == ErrorCode::None);
-                let redirect = redirects.get(&asked.key);
-                match (asked.server.is_follower, is_served, redirect) {
-                    // Only the leader's word may move the position, fail the reader, or send it elsewhere.
-                    (true, false, _) | (true, true, Some(_)) => {
-                        partition.source.return_to_leader();
-                        continue;
-                    }
-                    (false, true, Some(node)) => {
-                        partition.source.on_redirect(*node, asked.epoch, now);
-                    }
-                    (_, true, None) => partition.source.on_answer(asked.server, now),
-                    (false, false, _) => {}
-                }
-                let error = match (&failed, result) {
-                    (None, Some(result)) => {
-                        self.on_result(&mut state, asked, result);
-                        continue;
-                    }
-                    (Some(error), _) => ReadError::request(&partition.topic, error.clone()),
-                    (None, None) => {
-                        let message = "the broker's response does not contain this partition";
-                        let (topic, code) = (&partition.topic, ErrorCode::Internal);
-                        refused(topic, asked.key, code, Some(message.to_owned()))
-                    }
-                };
-                let has_moved = failed.as_ref().is_some_and(may_have_moved);
-                let newer = has_moved.then_some(asked.generation);
-                partition.on_failure(error, newer, &self.client.backoff, now);
             }
-            // The first partition has had its turn.
-            let mut later = asked.iter().skip(1).map(|asked| asked.key);
-            let left_out = later.find(|key| state.get_mut(*key).is_some_and(|one| one.has_backlog));
-            state.turns.entry(lane).or_default().end(extent, left_out);
+            let keys = flight.asked.iter().map(|asked| asked.key);
+            let mut backlogs =
+                keys.filter(|key| state.get_mut(*key).is_some_and(|one| one.has_backlog));
+            let (first, second) = (backlogs.next(), backlogs.next());
+            // The leading partition has had its turn.
+            let leading = flight.asked.first().map(|asked| asked.key);
+            let left_out = if first == leading { second } else { first };
+            state
+                .turns
+                .entry(flight.lane)
+                .or_default()
+                .end(flight.extent, left_out);
+            if flight.session.is_some() || partitions >= PARTITIONS_MIN {
+                let traffic = if outcome.failed.is_some() {
+                    Traffic::Failure
+                } else if flight.session.is_some() && outcome.session_id.is_none() {
+                    Traffic::Declined
+                } else if second.is_some() {
+                    Traffic::Backlogs
+                } else {
+                    Traffic::of(partitions, outcome.with_records)
+                };
+                self.on_traffic(&mut state, flight.lane, flight.session, traffic, now);
+            }
         }
         // Notify first, so that another thread can return the batches while this one sends the next
         // fetch.
         self.arrived.give();
         self.pump();
+    }
+
+    /// Keeps the session of a response for the next fetch of its lane, or ends it.
+    fn on_traffic(
+        &self,
+        state: &mut State,
+        lane: Lane,
+        session: Option<Box<Session>>,
+        traffic: Traffic,
+        now: Instant,
+    ) {
+        let sessions = state.sessions.entry(lane).or_default();
+        // If another session is resting, the partitions of this one will join it.
+        let goes_on = sessions.policy.on_response(traffic) && sessions.resting.is_none();
+        match session {
+            Some(mut session) if goes_on => {
+                session.review(state, &self.client.metadata, now);
+                state.sessions.entry(lane).or_default().resting = Some(session);
+            }
+            Some(session) => session.end(state),
+            None => {}
+        }
+    }
+
+    /// Processes what a fetch has returned for one partition.
+    fn on_partition(&self, state: &mut State, asked: &Asked, outcome: &mut Outcome, now: Instant) {
+        let partition = state.get_mut(asked.key);
+        let Some(partition) = partition.filter(|p| p.era == asked.era) else {
+            return;
+        };
+        partition.fetching = false;
+        if outcome.is_session_lost {
+            return;
+        }
+        let result = outcome.results.remove(&asked.key);
+        let is_served = result
+            .as_ref()
+            .is_some_and(|one| one.error == ErrorCode::None);
+        let redirect = outcome.redirects.get(&asked.key);
+        match (asked.server.is_follower, is_served, redirect) {
+            // Only the leader's word may move the position, fail the reader, or send it elsewhere.
+            (true, false, _) | (true, true, Some(_)) => return partition.source.return_to_leader(),
+            (false, true, Some(node)) => partition.source.on_redirect(*node, asked.epoch, now),
+            (_, true, None) => partition.source.on_answer(asked.server, now),
+            (false, false, _) => {}
+        }
+        let error = match (&outcome.failed, result) {
+            (None, Some(result)) => return self.on_result(state, asked, result),
+            (Some(error), _) => ReadError::request(&partition.topic, error.clone()),
+            (None, None) => {
+                let message = "the broker's response does not contain this partition";
+                let (topic, code) = (&partition.topic, ErrorCode::Internal);
+                refused(topic, asked.key, code, Some(message.to_owned()))
+            }
+        };
+        let has_moved = outcome.failed.as_ref().is_some_and(may_have_moved);
+        let newer = has_moved.then_some(asked.generation);
+        partition.on_failure(error, newer, &self.client.backoff, now);
     }
 
     fn on_result(&self, state: &mut State, asked: &Asked, result: FetchPartitionResult) {

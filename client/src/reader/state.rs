@@ -12,6 +12,7 @@ use highwater_protocol::record_batch::{BatchError, BatchHeader, Batches};
 use tokio::time::Instant;
 
 use super::batch::Frame;
+use super::session::LaneSessions;
 use super::source::{Server, Source};
 use super::turns::{Lane, Turns};
 use crate::error::ReadError;
@@ -164,7 +165,12 @@ struct Chunk {
 
 #[derive(Debug)]
 pub(super) struct State {
+    /// The partitions that are not parked.
     partitions: BTreeMap<Key, Partition>,
+    /// The partitions that wait for records in a fetch session. They have no trouble and are not read to their ends, so the
+    /// searches for work leave them out.
+    parked: BTreeMap<Key, Partition>,
+    pub(super) sessions: HashMap<Lane, LaneSessions>,
     chunks: VecDeque<Chunk>,
     pub(super) buffered_bytes: usize,
     pub(super) turns: HashMap<Lane, Turns>,
@@ -180,6 +186,8 @@ impl State {
     pub(super) fn new() -> Self {
         Self {
             partitions: BTreeMap::new(),
+            parked: BTreeMap::new(),
+            sessions: HashMap::new(),
             chunks: VecDeque::new(),
             buffered_bytes: 0,
             turns: HashMap::new(),
@@ -223,15 +231,41 @@ impl State {
 
     /// Stops reading a partition, and drops what was fetched of it.
     pub(super) fn remove(&mut self, key: Key) {
-        if self.partitions.remove(&key).is_some() {
+        if self.partitions.remove(&key).is_some() || self.parked.remove(&key).is_some() {
             self.drop_chunks(key);
         }
     }
 
     pub(super) fn get_mut(&mut self, key: Key) -> Option<&mut Partition> {
-        self.partitions.get_mut(&key)
+        self.partitions
+            .get_mut(&key)
+            .or_else(|| self.parked.get_mut(&key))
     }
 
+    /// Parks a partition, if it has this era and nothing to do but wait for new records.
+    pub(super) fn park(&mut self, key: Key, era: u64) -> bool {
+        let is_idle = |one: &Partition| one.era == era && one.may_fetch() && !one.has_backlog;
+        if self.partitions.get(&key).is_some_and(is_idle)
+            && let Some(mut partition) = self.partitions.remove(&key)
+        {
+            partition.fetching = true;
+            self.parked.insert(key, partition);
+            return true;
+        }
+        false
+    }
+
+    /// Makes a parked partition due, if it has this era. With a later one it belongs to another session.
+    pub(super) fn unpark(&mut self, key: Key, era: u64) {
+        if self.parked.get(&key).is_some_and(|one| one.era == era)
+            && let Some(mut partition) = self.parked.remove(&key)
+        {
+            partition.fetching = false;
+            self.partitions.insert(key, partition);
+        }
+    }
+
+    /// The partitions that are not parked.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&Key, &mut Partition)> {
         self.partitions.iter_mut()
     }
@@ -275,7 +309,7 @@ impl State {
         if let Some(frame) = self.take_frame() {
             return Ok(Next::Frame(frame));
         }
-        if self.partitions.values().all(Partition::is_done) {
+        if self.parked.is_empty() && self.partitions.values().all(Partition::is_done) {
             return Ok(Next::Done);
         }
         let mut wake: Option<Instant> = None;
@@ -311,6 +345,7 @@ impl State {
     fn take_frame(&mut self) -> Option<Frame> {
         while let Some(chunk) = self.chunks.front_mut() {
             let partition = self.partitions.get_mut(&chunk.key);
+            let partition = partition.or_else(|| self.parked.get_mut(&chunk.key));
             let partition = partition.filter(|p| p.era == chunk.era && !p.is_done());
             let Some(partition) = partition.filter(|_| !chunk.records.is_empty()) else {
                 self.buffered_bytes -= chunk.records.len();
@@ -362,6 +397,9 @@ impl State {
     /// Forgets what was fetched of a partition and starts over at an offset. `false` if it is not read.
     pub(super) fn restart(&mut self, key: Key, at: Offset) -> bool {
         let era = self.next_era();
+        if let Some(partition) = self.parked.remove(&key) {
+            self.partitions.insert(key, partition);
+        }
         let Some(partition) = self.partitions.get_mut(&key) else {
             return false;
         };
@@ -383,7 +421,7 @@ impl State {
     }
 
     pub(super) fn set_paused(&mut self, key: Key, paused: bool) {
-        let Some(partition) = self.partitions.get_mut(&key) else {
+        let Some(partition) = self.get_mut(key) else {
             return;
         };
         let was_paused = std::mem::replace(&mut partition.paused, paused);
@@ -408,13 +446,14 @@ impl State {
     }
 
     fn offsets(&self, of: fn(&Partition) -> Option<Offset>) -> BTreeMap<Key, Offset> {
-        let all = self.partitions.iter();
+        let all = self.partitions.iter().chain(&self.parked);
         all.filter_map(|(key, p)| Some((*key, of(p)?))).collect()
     }
 
     /// Drops everything.
     pub(super) fn close(&mut self) {
         self.closed = true;
+        self.sessions.clear();
         self.chunks.clear();
         self.buffered_bytes = 0;
     }
@@ -487,6 +526,28 @@ mod tests {
             until: None,
             tenure: 0,
         }
+    }
+
+    #[test]
+    fn a_seek_makes_a_parked_partition_due_and_its_old_session_cannot_move_it() {
+        let mut state = State::new();
+        state.add(assigned(0, Offset::ZERO));
+        let old = state.get_mut(key(0)).unwrap().era;
+        assert!(state.park(key(0), old));
+        assert_eq!(state.iter_mut().count(), 0);
+        assert_eq!(state.positions().len(), 1);
+        let next = state.next(Instant::now(), Duration::ZERO);
+        assert!(matches!(next, Ok(Next::Wait(None))));
+
+        assert!(state.restart(key(0), Offset::new(9)));
+        assert!(state.iter_mut().any(|(_, one)| one.may_fetch()));
+        assert!(!state.park(key(0), old));
+        let new = state.get_mut(key(0)).unwrap().era;
+        assert!(state.park(key(0), new));
+        state.unpark(key(0), old);
+        assert_eq!(state.iter_mut().count(), 0);
+        state.remove(key(0));
+        assert!(state.positions().is_empty());
     }
 
     #[test]
