@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `hw-prepare` | disk space, present pages and the next segment ahead of need | an append that got near the end of them |
 //! | `hw-flush-N` | syncs, shared by all who wait for the same log | `request_flush`, or its timer |
-//! | `hw-rush-N` | the same, while many logs wait | `request_flush` |
+//! | `hw-rush-N` | the same, while many logs or large syncs wait | `request_flush` |
 //! | `hw-journal` | commits of the journal, shared by all logs | `request_durable` |
 //! | `hw-maintain` | seals, repairs, deletions | a roll, a damaged index, a deleted log |
 //! | `hw-shrink` | frees disk space in steps | a large segment that was deleted |
