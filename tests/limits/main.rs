@@ -7,6 +7,7 @@ mod hostile_clients;
 mod invented_nodes;
 mod loaded_machine;
 mod many_partitions;
+mod overload;
 mod quick_restart;
 mod rolling_restart;
 mod slow_clients;
