@@ -206,6 +206,8 @@ pub(crate) async fn serve(
     shared.audit.login_by_certificate(caller, address);
     connection.admit();
     let end = connection.run().await;
+    // Other connections may wait for a fetch of this one, which nobody polls while the socket lingers.
+    drop(connection.in_flight);
     let (client, version) = match &connection.peer.client {
         Some(client) => (client.name.as_str(), client.version.as_str()),
         None => ("", ""),
