@@ -39,6 +39,7 @@ mod leaders;
 mod old_versions;
 mod replicas;
 mod settings;
+mod shared_tail;
 mod topic_settings;
 mod topics;
 mod transactions;
