@@ -196,7 +196,7 @@ impl NetworkConfig {
 /// The storage engine, as far as it is one for all topics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StorageConfig {
-    /// `storage.recovery.threads`; `None`: one per core.
+    /// `storage.recovery.threads`; `None`: 32.
     pub recovery_threads: Option<usize>,
     /// `storage.flush.threads`
     pub flush_threads: usize,

@@ -468,7 +468,7 @@ pub static SETTINGS: &[Setting] = settings! {
 
     "storage.recovery.threads" => Broker storage.recovery_threads, number(1, 1024), "auto", none "auto",
         aliases ["num.recovery.threads.per.data.dir"];
-    "Number of threads that open and recover partitions at the start. With auto one per core."
+    "Number of threads that open and recover partitions at the start. With auto it is 32, because they mostly wait for the disk."
 
     "storage.flush.threads" => Broker storage.flush_threads, number(1, 256), "auto", scaled(2);
     "Number of threads that sync partitions to disk. Each syncs one partition at a time, for all requests that wait for it. With auto it is 2 for every four cores, at least 2 and at most 32."
