@@ -3,6 +3,7 @@
 //!
 //! These tests need root for the network namespaces, and fail without it.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use highwater_client::{
@@ -174,4 +175,48 @@ async fn a_reader_stays_in_its_rack_through_a_move_a_trim_and_an_election() {
     let third = others.find(|one| Some(*one) != led.leader && *one != node(follower));
     zone.health.led_by(TOPIC, index(third.unwrap())).await;
     zone.until_in_rack(true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_misses_no_record_when_the_leaders_of_its_fetch_session_change() {
+    const PARTITIONS: u32 = 120;
+    let mut cluster = ClusterProcess::start_in_racks(3, &quick_but(&["follower.reads=on"]));
+    let health = Health::of(cluster.seeds(), DEADLINE).await;
+    health.create(TOPIC, PARTITIONS, &[]).await;
+    let client = client_at(&cluster.seeds_without(2)).await;
+    let (producer, admin) = (client.producer().build(), client.admin());
+    let partitions = || (0..PARTITIONS).map(PartitionId::new);
+    let write_to_each = async || {
+        let records = partitions().map(|one| ProducerRecord::new(TOPIC, "x").partition(one));
+        let sent = producer.send_all(Vec::from_iter(records)).await;
+        assert!(sent.iter().all(Result::is_ok));
+    };
+    // Afterwards all replicas are open. Retries would scatter the partitions over fetches too small for a session.
+    write_to_each().await;
+    let reader = client.reader(TOPIC).fetch_wait(Duration::from_millis(50));
+    let mut reader = reader.rack("zone-0").build().await.unwrap();
+    let query = LoadQuery::new().metrics();
+    // The broker leads a third of the partitions, so it follows some of these.
+    eventually("sessions in the rack hold most partitions", || async {
+        let load = admin.describe_load(node(0), &query).await.unwrap();
+        let series = load.metric("kafka_fetch_session_partitions");
+        series.map(MetricValue::number).sum::<f64>() > f64::from(PARTITIONS / 2)
+    })
+    .await;
+
+    let mut read_one_of_each = async |offset: u64| {
+        let mut missing = BTreeSet::from_iter(partitions());
+        while !missing.is_empty() {
+            let next = timeout(DEADLINE, reader.next()).await;
+            let record = next.unwrap().unwrap().unwrap();
+            assert_eq!(record.offset.get(), offset);
+            assert!(missing.remove(&record.partition));
+        }
+    };
+    read_one_of_each(0).await;
+    write_to_each().await;
+    read_one_of_each(1).await;
+    cluster.kill(2);
+    write_to_each().await;
+    read_one_of_each(2).await;
 }

@@ -581,6 +581,9 @@ pub(crate) fn of_broker_internals(mutant: InternalMutant) -> &'static [&'static 
             &["a_pass_waits_for_memory_for_disk_space_and_for_another_pass_over_its_log"]
         }
         ShareSessionsShared => &["another_principal_cannot_use_close_or_replace_a_share_session"],
+        SessionFetchNotChecked => {
+            &["a_native_session_gives_no_records_without_the_right_or_after_its_loss"]
+        }
         SharedFetchNotChecked => &["a_shared_fetch_is_authorized_and_audited_for_each_reader"],
         SharedFetchIgnoresLease => &["a_shared_response_is_not_sent_after_the_lease_has_ended"],
         ReaderChangesLogLevel => &["every_native_api_requires_exactly_the_expected_acls"],

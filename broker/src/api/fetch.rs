@@ -64,6 +64,7 @@ impl Handle for ExtendedFetchRequest {
         // The rule of the API has not checked the topics of such a request.
         if self.replica.is_none()
             && let Some(named) = self.session.take()
+            && !internal::is_on(internal::Mutant::SessionFetchNotChecked)
         {
             return super::fetch_session::answer(self, &named, call);
         }

@@ -193,3 +193,27 @@ async fn a_reader_in_a_session_gets_all_partitions_when_only_one_batch_fits_a_re
     }
     scene.broker.shutdown().await.unwrap();
 }
+
+#[tokio::test]
+async fn a_reader_in_a_session_waits_for_open_transactions_and_skips_aborted_ones() {
+    let mut scene = Scene::start(1 << 20).await;
+    let address = scene.broker.address().to_string();
+    let client = Client::connect(address).await.unwrap();
+    let mut producer = client.transactional("writer").build().await.unwrap();
+    for (held, other, commits) in [(5, 6, true), (7, 8, false)] {
+        let transaction = producer.begin().await.unwrap();
+        let record = ProducerRecord::new("t", "x").partition(PartitionId::new(held));
+        transaction.send(record).await.unwrap();
+        scene.append([held]).await;
+        scene.append([other]).await;
+        assert_eq!(scene.next().await, (other, 0));
+        if commits {
+            transaction.commit().await.unwrap();
+            assert_eq!(scene.next().await, (held, 0));
+        } else {
+            transaction.abort().await.unwrap();
+        }
+        assert_eq!(scene.next().await, (held, 1));
+    }
+    scene.broker.shutdown().await.unwrap();
+}

@@ -3,6 +3,8 @@
 highwater_protocol::mutants! {
     /// A client continues, replaces or closes the share session of another principal.
     ShareSessionsShared,
+    /// A fetch that asks for a session is read directly, although nothing has checked the rights to its topics.
+    SessionFetchNotChecked,
     /// A fetch gets the response to an identical one without a check of its own rights.
     SharedFetchNotChecked,
     /// A fetch gets the response to an identical one although the lease has ended since.
