@@ -248,6 +248,9 @@ impl Log {
         if active.tail.wants_preparation(position) {
             self.queue_preparation();
         }
+        if stamped {
+            self.shared.journal.on_leader_append();
+        }
         self.after_append(writer, bytes);
         Ok(Appended {
             base_offset,

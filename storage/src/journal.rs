@@ -11,6 +11,7 @@
 //!
 //! `block` has the format, `ring` the commits and pins, `fence` the fences, `keep` the begin and the end, `contents` and
 //! `replay` the start. `requests` has the queue, and `linger` decides when a commit waits for more requests.
+//! `followers` decides the same for the responses to followers.
 //!
 //! Lock order: `Log::sync`, `Log::data`, `ring`, whatever the callbacks take, `Log::writer`. `keeping` comes before
 //! `Log::data`, `ring` and `Engine::stored`.
@@ -18,6 +19,7 @@
 pub(crate) mod block;
 mod contents;
 pub(crate) mod fence;
+mod followers;
 mod keep;
 mod linger;
 mod reach;
@@ -30,6 +32,7 @@ use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 
@@ -41,6 +44,7 @@ use crate::options::EngineOptions;
 
 pub use replay::{Replayed, exists, replay};
 
+use followers::Followers;
 use requests::Requests;
 use ring::Ring;
 
@@ -49,6 +53,8 @@ thread_local! {
     static GATHERS_FOR: Cell<usize> = const { Cell::new(0) };
     /// What this thread has gathered. Most turns of connections have no request, and must not contend for the queue.
     static GATHERED: Cell<Option<Gathered>> = const { Cell::new(None) };
+    /// Whether this thread has appended as a leader while it gathers.
+    static HAS_LED: Cell<bool> = const { Cell::new(false) };
     /// Whether this thread is in a commit, for which all logs wait.
     static IS_COMMITTING: Cell<bool> = const { Cell::new(false) };
 }
@@ -66,6 +72,7 @@ struct Gathered {
 pub(crate) struct Journal {
     /// The logs for the next commit, each at most once.
     pub(crate) requests: Requests,
+    followers: Followers,
     /// Changed under `ring`.
     is_running: AtomicBool,
     /// Of the newest ring; before that, of one with the configured size.
@@ -89,6 +96,7 @@ impl Journal {
     pub(crate) fn new(options: &EngineOptions) -> Self {
         Self {
             requests: Requests::new(options.journal_linger_max),
+            followers: Followers::new(options.journal_linger_max),
             is_running: AtomicBool::new(false),
             entry_bytes_max: AtomicU64::new(block::entry_bytes_max(options.journal_bytes)),
             misses: AtomicU64::new(0),
@@ -132,6 +140,15 @@ impl Journal {
             return self.ring.try_lock();
         }
         Some(self.ring.lock())
+    }
+
+    /// Notes an append as a leader. It is urgent for followers, unless its gathering ends with a patient request.
+    pub(crate) fn on_leader_append(&self) {
+        if GATHERS_FOR.get() == self.address() {
+            HAS_LED.set(true);
+        } else {
+            self.followers.on_urgent();
+        }
     }
 
     fn on_miss(&self) {
@@ -187,6 +204,14 @@ impl Drop for Gathering<'_> {
     fn drop(&mut self) {
         if self.is_outermost {
             GATHERS_FOR.set(0);
+            if HAS_LED.take() {
+                let followers = &self.shared.journal.followers;
+                if self.may_linger.get() && GATHERED.get().is_some() {
+                    followers.on_patient(Instant::now());
+                } else {
+                    followers.on_urgent();
+                }
+            }
             let requests = &self.shared.journal.requests;
             match GATHERED.take() {
                 Some(gathered) if self.may_linger.get() => {

@@ -171,6 +171,13 @@ impl Fetch {
         self.request.wait_ms_max == 0 || self.found.is_final || self.missing_bytes() == 0
     }
 
+    /// Whether the answer has only a few recent records, room for more, and nothing that must be sent at once.
+    pub fn is_small(&self) -> bool {
+        const SMALL_BYTES: u32 = 32 << 10;
+        let limit = SMALL_BYTES.min(self.request.bytes_max / 2) as usize;
+        (1..limit).contains(&self.found.bytes) && !self.found.is_final && self.is_resident()
+    }
+
     /// Whether records of the tier were still being loaded at the last look.
     pub fn is_loading(&self) -> bool {
         self.found.is_loading

@@ -4,6 +4,7 @@
 //! committed records, from a broker whose lease is valid both right after the last read and when it answers. While a fetch
 //! waits, the broker can be fenced and get a new lease, which does not cover what it has read before.
 
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,7 +100,8 @@ fn fetch(
     if fetch.is_loading() && !is_on(Mutant::FetchSkipsLoad) {
         wait.longest = wait.longest.max(LOAD_WAIT);
     }
-    let is_ready = fetch.is_enough() || wait.longest.is_zero();
+    let is_ready =
+        wait.longest.is_zero() || (fetch.is_enough() && wait.hold_end(shared, &fetch).is_none());
     if is_ready && fetch.is_resident() {
         return Answer::Now(respond(
             shared,
@@ -181,6 +183,14 @@ impl Wait {
         }
     }
 
+    /// The time until which a follower's response waits for more records, which then share one commit on the follower.
+    fn hold_end(self, shared: &Shared, fetch: &Fetch) -> Option<Instant> {
+        if !self.is_for_follower || !fetch.is_small() {
+            return None;
+        }
+        shared.engine.hold_followers().map(Instant::from_std)
+    }
+
     /// Reads the partitions repeatedly until there is enough, the time is over, or `hurried` reports that other
     /// connections need the memory of this fetch. Returns whether the lease was valid after the last read, as `had_lease`
     /// says of the first.
@@ -209,6 +219,13 @@ impl Wait {
                 had_lease = shared.lease.is_valid();
             }
             if fetch.is_enough() {
+                if let Some(end) = self.hold_end(shared, fetch) {
+                    let released =
+                        poll_fn(|context| shared.engine.poll_followers_released(context.waker()));
+                    let _ = tokio::time::timeout_at(end.min(deadline), released).await;
+                    fetch.look_again(&self.fetches(shared));
+                    return shared.lease.is_valid();
+                }
                 return had_lease;
             }
             if self.is_choosy {

@@ -355,3 +355,21 @@ fn the_last_requests_of_a_crowd_are_committed_without_a_further_request() {
     assert!(commit(&engine.shared));
     assert_eq!(log.durable_end(), log.end());
 }
+
+#[test]
+fn every_append_of_a_leader_releases_followers_unless_it_waits_patiently_for_a_commit() {
+    let engine = testing::start(&SimDisk::new());
+    let log = begin(&engine);
+    let releases = |event: &dyn Fn()| {
+        request_patiently(&engine, &log);
+        event();
+        !engine.shared.journal.followers.has_streak()
+    };
+    // A follower requests a commit without an append as the leader.
+    assert!(!releases(&|| log.request_durable()));
+    assert!(releases(&|| append(&log, 10)));
+    assert!(releases(&|| {
+        let _gathering = engine.gather();
+        append(&log, 10);
+    }));
+}
