@@ -313,6 +313,7 @@ impl Partition {
             None => self.state.lock(),
         };
         let mut has_committed = false;
+        let mut report_to = None;
         match &mut state.role {
             Role::Leader(leader) => {
                 leader.on_durable(end);
@@ -329,7 +330,7 @@ impl Partition {
                         {
                             reports.with_next_fetch.mark(self.key());
                         }
-                        _ => reports.at_once.mark(self.key()),
+                        _ => report_to = Some(Arc::clone(&reports.at_once)),
                     }
                 }
             }
@@ -337,6 +338,10 @@ impl Partition {
         }
         let appended = state.volume.appended();
         drop(state);
+        // The replica fetcher needs `state` as soon as it wakes up.
+        if let Some(marks) = report_to {
+            marks.mark(self.key());
+        }
         match self.log.health() {
             LogHealth::Offline(_) => self.progress.moved(),
             LogHealth::Online | LogHealth::DiskFull if has_committed => self.grown_to(appended),
