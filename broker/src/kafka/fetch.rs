@@ -179,7 +179,7 @@ fn translate(
 ) -> Vec<FetchableTopicResponse> {
     let with_ids = |topic: m::FetchTopicResult| {
         let ids = std::iter::repeat(topic.topic_id);
-        ids.zip(topic.partitions).collect::<Vec<_>>()
+        ids.zip(topic.partitions)
     };
     plan.respond(
         by_topic(result.map(|found| found.topics), with_ids),

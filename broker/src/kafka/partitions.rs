@@ -112,10 +112,10 @@ fn number(index: i32) -> Option<PartitionId> {
 }
 
 /// The results of each topic, as [`Plan::respond`] takes them.
-pub(super) fn by_topic<T, N>(
+pub(super) fn by_topic<T, I>(
     topics: Result<Vec<T>, Refusal>,
-    partitions: impl Fn(T) -> Vec<N>,
-) -> Result<impl Iterator<Item = Vec<N>>, ErrorCode> {
+    partitions: impl Fn(T) -> I,
+) -> Result<impl Iterator<Item = I>, ErrorCode> {
     let topics = topics.map_err(|refusal| refusal.code)?;
     Ok(topics.into_iter().map(partitions))
 }
@@ -278,7 +278,7 @@ impl<P> Plan<P> {
     /// whole request.
     pub(super) fn respond<N, K, T>(
         self,
-        results: Result<impl IntoIterator<Item = Vec<N>>, ErrorCode>,
+        results: Result<impl IntoIterator<Item = impl IntoIterator<Item = N>>, ErrorCode>,
         partition: impl Fn(i32, P, Result<N, ErrorCode>) -> K,
         topic: impl Fn(Topic, Vec<K>) -> T,
     ) -> Vec<T> {
@@ -292,7 +292,7 @@ impl<P> Plan<P> {
     /// Like [`Self::respond`], for results of partitions that depend on their topic.
     pub(super) fn respond_with_topics<N, K, T>(
         self,
-        results: Result<impl IntoIterator<Item = Vec<N>>, ErrorCode>,
+        results: Result<impl IntoIterator<Item = impl IntoIterator<Item = N>>, ErrorCode>,
         mut partition: impl FnMut(&Topic, i32, P, Result<N, ErrorCode>) -> K,
         topic: impl Fn(Topic, Vec<K>) -> T,
     ) -> Vec<T> {
@@ -303,7 +303,7 @@ impl<P> Plan<P> {
         let topics = self.topics.into_iter().map(|planned| {
             let mut of_topic = planned.found.and_then(|_| {
                 let results = results.as_mut().and_then(Iterator::next);
-                results.map(Vec::into_iter).ok_or(failed)
+                results.map(IntoIterator::into_iter).ok_or(failed)
             });
             let partitions = planned.partitions.into_iter().map(|(index, asked)| {
                 let result = match &mut of_topic {
