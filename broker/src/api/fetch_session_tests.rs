@@ -2,7 +2,6 @@
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_client::{Client, NewTopic, Producer, ProducerRecord, Reader};
