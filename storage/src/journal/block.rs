@@ -198,10 +198,10 @@ impl Block {
         buffer.extend_from_slice(entry.bytes);
     }
 
-    /// As many zeros as the largest block has. Call [`Block::clear`] before the next use.
-    pub(crate) fn zeros(&mut self) -> &[u8] {
+    /// So many zeros, but at most as many as the largest block has. Call [`Block::clear`] before the next use.
+    pub(crate) fn zeros(&mut self, bytes: u64) -> &[u8] {
         self.buffer.truncate(self.start);
-        let end = self.start + to_usize(block_bytes_max(self.ring_bytes));
+        let end = self.start + to_usize(block_bytes_max(self.ring_bytes).min(bytes));
         self.buffer.resize(end, 0);
         &self.buffer[self.start..]
     }
@@ -362,7 +362,7 @@ mod tests {
             assert_eq!(block_bytes_max(ring), block_bytes);
             assert_eq!(entry_bytes_max(ring), entry_bytes);
             let mut block = Block::new(ring);
-            let address = block.zeros().as_ptr().addr();
+            let address = block.zeros(ring).as_ptr().addr();
             assert!(address.is_multiple_of(4096));
             block.clear();
             let expected = block.bytes_with(entry_bytes);

@@ -34,9 +34,8 @@ const WRITER_WAIT: Duration = Duration::from_millis(1);
 /// Beside a longer commit, the wake-ups that [`super::Gathering::commit`] saves do not matter.
 const QUICK_COMMIT: Duration = Duration::from_millis(1);
 
-/// The space that is zeroed at once. One commit waits for that, so more would stall it. With less, over one in a hundred commits
-/// of a page would wait.
-const ZEROED_BYTES: u64 = 512 << 10;
+/// The space that is zeroed at once. One commit waits for that, so it must not take much longer than a commit itself.
+const ZEROED_BYTES: u64 = 64 << 10;
 /// For larger blocks, the zeros would take longer than the changes of metadata that they save.
 const SMALL_BLOCK_BYTES: u64 = 8 << 10;
 
@@ -438,7 +437,7 @@ impl Ring {
         } else {
             end
         };
-        let zeros = self.block.zeros();
+        let zeros = self.block.zeros(ZEROED_BYTES);
         let to = self.bytes.min(end + ZEROED_BYTES);
         for offset in (from..to).step_by(zeros.len()) {
             file.write_all_at(&zeros[..zeros.len().min(to_usize(to - offset))], offset)?;
