@@ -271,15 +271,7 @@ pub fn skip_client(
         is_flexible: false,
     };
     let mut input = Reader::new(rest, plain, 0);
-    let length = i16::decode(&mut input)?;
-    if length != -1 {
-        let length = usize::try_from(length).map_err(|_| DecodeError::Invalid {
-            what: "length of a string",
-            value: length as u64,
-        })?;
-        let name = input.take(length, "string")?;
-        std::str::from_utf8(&name).map_err(|_| DecodeError::Utf8)?;
-    }
+    input.skip_nullable_string()?;
     after_client(api.version(version), input, elements_max)
 }
 

@@ -157,6 +157,17 @@ impl Nullable for String {
     }
 }
 
+impl Reader {
+    /// Checks a string that may be null, without copying it.
+    pub(crate) fn skip_nullable_string(&mut self) -> Result<(), DecodeError> {
+        if let Some(length) = take_length(self, Plain::Short, "length of a string")? {
+            let text = self.take(length, "string")?;
+            std::str::from_utf8(&text).map_err(|_| DecodeError::Utf8)?;
+        }
+        Ok(())
+    }
+}
+
 impl Wire for Bytes {
     fn encode(&self, out: &mut Writer) {
         put_length(out, Some(self.len()), Plain::Long);
