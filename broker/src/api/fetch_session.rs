@@ -16,7 +16,7 @@ use highwater_protocol::messages::{
 use highwater_replica::refusal::Refusal;
 use uuid::Uuid;
 
-use super::session_wait::{Limits, circumstances, is_due, wait};
+use super::session_wait::{FetchLimits, circumstances, is_due, wait};
 use super::{Answer, Call, Peer, Reply, Response, WAIT_MS_MAX, refusal, translated};
 use crate::access::Rights;
 use crate::cluster::lease;
@@ -35,7 +35,7 @@ pub(super) fn answer(
         reply,
         ..
     } = call;
-    let limits = Limits {
+    let limits = FetchLimits {
         wait_ms_max: request.wait_ms_max.min(WAIT_MS_MAX),
         bytes_min: request.bytes_min,
         bytes_max: request.bytes_max.min(peer.fetch_bytes_max()),
@@ -137,7 +137,7 @@ fn update(
     peer: &Peer,
     session: &mut Session,
     request: &ExtendedFetchRequest,
-    limits: Limits,
+    limits: FetchLimits,
     now: Moment,
 ) {
     let rack = request.rack.as_deref().unwrap_or_default();
@@ -171,7 +171,7 @@ fn update(
 fn pending_fetch(
     shared: &Shared,
     session: &mut Session,
-    limits: Limits,
+    limits: FetchLimits,
     rack: Option<String>,
 ) -> ExtendedFetchRequest {
     // The consumer has to hear of every partition that another broker may lead it by now.

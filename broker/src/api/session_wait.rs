@@ -17,7 +17,7 @@ use crate::shared::kafka_sessions::{Circumstances, Session};
 
 /// What a client asks of the whole response.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Limits {
+pub(crate) struct FetchLimits {
     pub(crate) wait_ms_max: u32,
     pub(crate) bytes_min: u32,
     pub(crate) bytes_max: u32,
@@ -28,7 +28,7 @@ pub(crate) struct Limits {
 pub(crate) fn circumstances(
     shared: &Shared,
     peer: &Peer,
-    limits: Limits,
+    limits: FetchLimits,
     rack: &str,
 ) -> Circumstances {
     Circumstances {
@@ -45,7 +45,7 @@ pub(crate) fn is_due(
     shared: &Shared,
     reader: u64,
     session: &mut Session,
-    limits: Limits,
+    limits: FetchLimits,
     now: Moment,
 ) -> bool {
     let bytes_min = limits.bytes_min.min(limits.bytes_max);
@@ -61,7 +61,7 @@ pub(crate) async fn wait(
     shared: &Shared,
     reader: u64,
     session: &mut Session,
-    limits: Limits,
+    limits: FetchLimits,
     hurried: &Notify,
 ) {
     let deadline = Instant::now() + Duration::from_millis(limits.wait_ms_max.into());

@@ -21,7 +21,7 @@ use super::cluster::{Entrance, node_number};
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::{Plan, Topic, Use, by_topic};
 use super::{Call, Recipient, Translate, known, offset_number, throttle_time};
-use crate::api::session_wait::Limits;
+use crate::api::session_wait::FetchLimits;
 use crate::api::{Answer, Peer, Repeatable, Response, WAIT_MS_MAX, translated};
 use crate::cluster::lease;
 use crate::shared::Shared;
@@ -32,7 +32,7 @@ const NO_MEMORY_THROTTLE_MS: i32 = 500;
 
 impl Translate for FetchRequest {
     fn answer(self, mut call: Call<'_>) -> Answer {
-        let mut limits = Limits {
+        let mut limits = FetchLimits {
             wait_ms_max: known::<u32>(self.max_wait_ms).unwrap_or(0).min(WAIT_MS_MAX),
             bytes_min: known(self.min_bytes).unwrap_or(0),
             bytes_max: known(self.max_bytes).unwrap_or(0),
@@ -83,7 +83,7 @@ fn read(
     shared: &Arc<Shared>,
     peer: &mut Peer,
     to: Recipient,
-    limits: Limits,
+    limits: FetchLimits,
     rack: String,
     plan: Plan<Asked>,
     session: Option<Box<Session>>,

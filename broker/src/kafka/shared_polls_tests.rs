@@ -105,7 +105,13 @@ fn named(name: &str) -> Peer {
 }
 
 fn may_read(name: &str) -> Acl {
-    Acl::allow(name, AclOperation::Read, ResourceKind::Topic, TOPIC)
+    let principal = format!("User:{name}");
+    Acl::allow(
+        principal.as_str(),
+        AclOperation::Read,
+        ResourceKind::Topic,
+        TOPIC,
+    )
 }
 
 async fn start() -> World {

@@ -13,7 +13,7 @@ use highwater_protocol::messages::AclOperation;
 
 use super::{asked, read};
 use crate::access::Rights;
-use crate::api::session_wait::{Limits, circumstances, is_due, wait};
+use crate::api::session_wait::{FetchLimits, circumstances, is_due, wait};
 use crate::api::{Answer, Peer, Response};
 use crate::cluster::lease;
 use crate::kafka::partitions::{Plan, Topic, Use};
@@ -36,7 +36,7 @@ const TOPIC_IDS_FROM: i16 = 13;
 pub(super) fn take(
     request: &FetchRequest,
     call: &mut Call<'_>,
-    limits: Limits,
+    limits: FetchLimits,
 ) -> Result<Option<Box<Session>>, i16> {
     let sessions = &call.shared.kafka_sessions;
     let principal = &call.origin.caller.principal;
@@ -79,7 +79,7 @@ pub(super) fn refuse(call: Call<'_>, error_code: i16) -> Answer {
 pub(super) fn answer(
     request: FetchRequest,
     call: Call<'_>,
-    limits: Limits,
+    limits: FetchLimits,
     mut session: Box<Session>,
 ) -> Answer {
     let rack = request.rack_id.clone();
@@ -124,7 +124,7 @@ fn update(
     session: &mut Session,
     request: FetchRequest,
     call: &Call<'_>,
-    limits: Limits,
+    limits: FetchLimits,
     now: Moment,
 ) {
     let circumstances = circumstances(call.shared, call.peer, limits, &request.rack_id);
@@ -151,7 +151,7 @@ fn read_pending(
     shared: &Arc<Shared>,
     peer: &mut Peer,
     to: Recipient,
-    limits: Limits,
+    limits: FetchLimits,
     rack: String,
     mut session: Box<Session>,
 ) -> Answer {
@@ -165,7 +165,7 @@ fn read_pending(
     let topics = topics.map(|(topic, partitions)| (topic_of(&topic), partitions));
     let used = Use::Translated(AclOperation::Read);
     let plan = Plan::new(&shared.metadata.published().load(), (&rights, used), topics);
-    let limits = Limits {
+    let limits = FetchLimits {
         wait_ms_max: 0,
         // Nor does it wait for the store: new records in the other partitions would not wake it.
         bytes_min: 0,
