@@ -183,7 +183,7 @@ impl Stored {
 pub(crate) struct ClosedLog {
     pub(crate) log_start: Offset,
     pub(crate) end: Offset,
-    /// The last segment of the log, and its size.
+    /// The last segment of the log, and its size. The log end and zero if the log has no records.
     pub(crate) last_segment: Offset,
     pub(crate) last_segment_bytes: u64,
 }
@@ -196,6 +196,17 @@ impl ClosedLog {
             last_segment: last.map_or(end, |last| last.base),
             last_segment_bytes: last.map_or(0, |last| last.log_bytes()),
         }
+        .without_trimmed_segment()
+    }
+
+    /// A log without records is described by its offsets alone. A crash may bring back a segment that was trimmed, and
+    /// any later recovery may remove it again, so its presence says nothing about how the log was closed.
+    fn without_trimmed_segment(mut self) -> Self {
+        if self.log_start == self.end {
+            self.last_segment = self.end;
+            self.last_segment_bytes = 0;
+        }
+        self
     }
 }
 
@@ -261,6 +272,8 @@ impl ClosedLogs {
                 last_segment: Offset::new(fields.u64()?),
                 last_segment_bytes: fields.u64()?,
             };
+            // The marker of an older version may name a trimmed segment.
+            let log = log.without_trimmed_segment();
             logs.insert((topic, partition), log);
         }
         fields.finish()?;

@@ -215,3 +215,25 @@ fn an_append_larger_than_the_segment_size_survives_a_roll_and_a_crash() {
         Op::Restart,
     ]);
 }
+
+/// A crash may bring back a trimmed segment. Recovery keeps it if it is the last one, and removes it after a roll.
+#[test]
+fn a_close_is_clean_after_a_crash_has_brought_back_a_trimmed_segment() {
+    for seed in (0..100).chain([8_869_027_751_491_022_359]) {
+        for before_close in [Op::Roll, Op::Flush] {
+            run(&[
+                Op::Append(1, 1, 230),
+                Op::Commit(1),
+                Op::Close,
+                Op::Trim(99),
+                Op::Crash(seed),
+                before_close,
+                Op::Close,
+                Op::Commit(1),
+                Op::Flush,
+                Op::Crash(seed),
+                Op::Close,
+            ]);
+        }
+    }
+}
