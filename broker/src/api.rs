@@ -129,6 +129,17 @@ pub(crate) enum Answer {
     Last(Response),
 }
 
+impl Answer {
+    /// Waits for the response. For a request that is in flight already, and so has reserved its memory.
+    pub(crate) async fn into_response(self) -> Response {
+        match self {
+            Self::Now(response) | Self::Last(response) => response,
+            Self::Later(work, _) => work.await,
+            Self::Never => Response::none(),
+        }
+    }
+}
+
 impl std::fmt::Debug for Answer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {

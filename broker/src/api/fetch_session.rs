@@ -17,7 +17,7 @@ use highwater_replica::refusal::Refusal;
 use uuid::Uuid;
 
 use super::session_wait::{FetchLimits, circumstances, is_due, wait};
-use super::{Answer, Call, Peer, Reply, Response, WAIT_MS_MAX, refusal, translated};
+use super::{Answer, Call, Peer, Reply, WAIT_MS_MAX, refusal, translated};
 use crate::access::Rights;
 use crate::cluster::lease;
 use crate::shared::Shared;
@@ -79,11 +79,7 @@ pub(super) fn answer(
         .await;
         let request = pending_fetch(&shared, &mut session, limits, rack);
         let answer = read(&shared, &mut peer, request, reply, Some(session));
-        match answer {
-            Answer::Now(response) | Answer::Last(response) => response,
-            Answer::Later(response, _) => response.await,
-            Answer::Never => Response::none(),
-        }
+        answer.into_response().await
     };
     Answer::Later(Box::pin(answer), held)
 }
@@ -174,7 +170,7 @@ fn pending_fetch(
     limits: FetchLimits,
     rack: Option<String>,
 ) -> ExtendedFetchRequest {
-    // The consumer has to hear of every partition that another broker may lead it by now.
+    // Another broker may lead any of the partitions by now, so each gets a result.
     if !shared.lease.is_valid() {
         session.make_all_pending();
     }

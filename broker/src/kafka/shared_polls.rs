@@ -267,12 +267,7 @@ impl Guest {
             return response;
         }
         let max_wait_ms = if is_hurried { 0 } else { self.wait_ms_left() };
-        let work = match self.fetch_alone(max_wait_ms) {
-            Answer::Now(response) | Answer::Last(response) => return response,
-            Answer::Never => return Response::none(),
-            Answer::Later(work, _) => work,
-        };
-        work.await
+        self.fetch_alone(max_wait_ms).into_response().await
     }
 
     /// The host's response, if this guest may have it. Updates the metrics.

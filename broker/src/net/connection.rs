@@ -87,7 +87,7 @@ const PIPELINED_BYTES_MIN: usize = 8 << 10;
 /// The commit of a request of this size begins at once, so the disk works while the next requests are appended.
 const OWN_COMMIT_BYTES: usize = 64 << 10;
 
-/// A client that pauses this long after its last response has a pace of its own, so a short wait does not lower its rate.
+/// A client that pauses this long after its last response has a pace of its own or is far away, so a short wait changes little for it.
 const OWN_PACE: Duration = Duration::from_millis(10);
 
 /// Number of connections so far.

@@ -13,7 +13,7 @@ use super::validation::Validation;
 use super::{
     Checked, PARTITION_BYTES, Place, Producing, Rejection, check_disk, check_lease, stored,
 };
-use crate::api::{Answer, Peer, Response};
+use crate::api::{Answer, Peer};
 use crate::mutant::internal::{Mutant, is_on};
 use crate::shared::Shared;
 
@@ -61,22 +61,14 @@ pub(super) fn answer(
         let answer = producing.answer(&shared, &mut peer);
         if peer.has_unappended && peer.kafka_listener.is_some() {
             // The response records the gaps, which the next request must see.
-            let response = response_of(answer).await;
+            let response = answer.into_response().await;
             let _ = give_back.send(peer.producer_turns);
             return response;
         }
         let _ = give_back.send(peer.producer_turns);
-        response_of(answer).await
+        answer.into_response().await
     };
     Answer::Later(Box::pin(work), held)
-}
-
-async fn response_of(answer: Answer) -> Response {
-    match answer {
-        Answer::Now(response) | Answer::Last(response) => response,
-        Answer::Later(work, _) => work.await,
-        Answer::Never => Response::none(),
-    }
 }
 
 impl Postponed {

@@ -14,7 +14,7 @@ use highwater_protocol::messages::AclOperation;
 use super::{asked, read};
 use crate::access::Rights;
 use crate::api::session_wait::{FetchLimits, circumstances, is_due, wait};
-use crate::api::{Answer, Peer, Response};
+use crate::api::{Answer, Peer};
 use crate::cluster::lease;
 use crate::kafka::partitions::{Plan, Topic, Use};
 use crate::kafka::{Call, Recipient};
@@ -106,11 +106,7 @@ pub(super) fn answer(
     let answer = async move {
         wait(&shared, peer.connection, &mut session, limits, &hurried).await;
         let answer = read_pending(&shared, &mut peer, to, limits, rack, session);
-        match answer {
-            Answer::Now(response) | Answer::Last(response) => response,
-            Answer::Later(response, _) => response.await,
-            Answer::Never => Response::none(),
-        }
+        answer.into_response().await
     };
     Answer::Later(Box::pin(answer), held)
 }
