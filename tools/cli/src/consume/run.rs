@@ -237,6 +237,8 @@ impl<W: Write> Consumption<W> {
         reader: &mut Reader,
         interrupt: &mut Interrupt,
     ) -> Result<(), Trouble> {
+        // All spans have an end or none has, so one pass over the partitions serves the whole loop.
+        let has_end = self.spans.values().any(|span| span.until.is_some());
         while !self.is_done() && !interrupt.is_set() {
             let batch = {
                 let mut next = std::pin::pin!(reader.next_batch());
@@ -250,7 +252,6 @@ impl<W: Write> Consumption<W> {
                     None => {
                         // No record is available: print the buffer before waiting for more.
                         self.printer.flush()?;
-                        let has_end = self.spans.values().any(|span| span.until.is_some());
                         tokio::select! {
                             biased;
                             () = interrupt.wait() => return Ok(()),
