@@ -54,6 +54,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use highwater_config::SecurityMode;
 use highwater_kafka::api::{
     ApiKey, Request, encode_response, read_body, read_client, read_start, skip_client,
@@ -87,6 +88,10 @@ trait Translate: Guarded {
 
 /// A request that is answered later, from any number of requests to this broker's handlers.
 trait Deferred: Guarded + Send + 'static {
+    /// Whether the dispatch runs [`Self::respond`] up to its first wait. Appends until then join the connection's
+    /// gathering, which lets the journal linger if the connection is paced. Later appends are urgent.
+    const BEGINS_AT_DISPATCH: bool = false;
+
     /// Makes the response.
     fn respond(self, handlers: &Handlers) -> impl Future<Output = Self::Response> + Send;
 }
@@ -97,7 +102,15 @@ where
 {
     fn answer(self, call: Call<'_>) -> Answer {
         let handlers = call.handlers();
-        call.later::<Self>(async move { self.respond(&handlers).await })
+        let mut answer = call.later::<Self>(async move { self.respond(&handlers).await });
+        // No wake-up is lost, because the connection polls every new request with its own waker.
+        if Self::BEGINS_AT_DISPATCH
+            && let Answer::Later(work, _) = &mut answer
+            && let Some(response) = work.as_mut().now_or_never()
+        {
+            return Answer::Now(response);
+        }
+        answer
     }
 }
 

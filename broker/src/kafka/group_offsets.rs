@@ -154,6 +154,8 @@ pub(super) async fn commit(
 }
 
 impl Deferred for OffsetCommitRequest {
+    const BEGINS_AT_DISPATCH: bool = true;
+
     async fn respond(self, handlers: &Handlers) -> OffsetCommitResponse {
         let topics = self.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.into_iter().map(|partition| {
@@ -445,5 +447,56 @@ impl Translate for OffsetDeleteRequest {
                 ..OffsetDeleteResponse::default()
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use highwater_config::SecurityMode;
+    use highwater_kafka::api::read_response;
+    use highwater_kafka::messages::offset_commit::{
+        OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+    };
+
+    use super::*;
+    use crate::access::tests::{World, administrator, peer};
+    use crate::kafka::test_client::{frame_in, send_frame};
+
+    #[tokio::test]
+    async fn an_offset_commit_is_appended_within_the_gathering_of_its_connection() {
+        const VERSION: i16 = 8;
+        let world = World::start(SecurityMode::Off, |_| {}).await;
+        let request = OffsetCommitRequest {
+            group_id: "present-group".to_owned(),
+            topics: vec![OffsetCommitRequestTopic {
+                name: "present-topic".to_owned(),
+                partitions: vec![OffsetCommitRequestPartition {
+                    committed_offset: 7,
+                    ..OffsetCommitRequestPartition::default()
+                }],
+                ..OffsetCommitRequestTopic::default()
+            }],
+            ..OffsetCommitRequest::default()
+        };
+        let before = world.state();
+        let answer = {
+            let gathering = world.shared().engine.gather();
+            gathering.allow_linger();
+            let sender = peer(administrator(), None);
+            let answer = send_frame(world.shared(), sender, frame_in(VERSION, &request));
+            assert_ne!(world.state(), before, "the dispatch appends the offset");
+            answer
+        };
+        let response = match answer {
+            Answer::Now(response) => response,
+            Answer::Later(work, _) => tokio::time::timeout(Duration::from_secs(60), work)
+                .await
+                .unwrap(),
+            other => panic!("{other:?}"),
+        };
+        let frame = Bytes::from(response.into_slices().concat()).slice(4..);
+        let (_, response) = read_response::<OffsetCommitRequest>(frame, VERSION, 100).unwrap();
+        assert_eq!(response.topics[0].partitions[0].error_code, NONE);
     }
 }

@@ -628,6 +628,8 @@ impl Connection<'_> {
             self.all_overlap = overlaps;
             return Ok(frame);
         }
+        // Requests that run one after the other would each wait for a linger of their own.
+        self.is_paced &= frame.is_none();
         self.postponed = frame;
         Ok(None)
     }
