@@ -483,7 +483,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "Size of the journal, in which one sync makes small appends to all `synced` partitions durable. It is created on ext4 and XFS when such appends are frequent, and takes at most a sixteenth of the free space above `storage.min.free.bytes`. While it is full or off, each partition is synced by itself, which is slower and just as safe."
 
     "storage.journal.linger.max" => Extended journal_linger_max, time(0, 100), "2ms";
-    "Maximum time for which the journal waits so that more records share a sync. It waits only while many producers each send a little at their own pace, and never for a producer that sends more as soon as it is answered. A longer time saves writes to the disk, and delays acknowledgements. With 0 it never waits."
+    "Maximum time for which the journal waits so that more records share a sync. It waits only while many producers each send a little, and never for a request that arrives within 10 ms after the last response to its producer. A longer time saves writes to the disk, and delays acknowledgements. With 0 it never waits."
 
     "storage.min.free.bytes" => Broker storage.min_free_bytes, size(0, 1024 * TIB), "1GiB",
         aliases ["storage_min_free_bytes"];
