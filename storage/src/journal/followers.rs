@@ -21,7 +21,7 @@ const CALM_LINGERS: u32 = 4;
 /// See the module.
 pub(super) struct Followers {
     longest: Duration,
-    /// Whether there is a `streak`. Without one, urgent appends take no lock.
+    /// Whether there is a `streak`. Without one, neither urgent appends nor fetches take the lock.
     has_streak: AtomicBool,
     streak: Mutex<Option<Streak>>,
 }
@@ -107,7 +107,11 @@ impl Engine {
     /// The caller sets a timer, and also waits for [`Self::poll_followers_released`].
     #[must_use]
     pub fn hold_followers(&self) -> Option<Instant> {
-        self.shared.journal.followers.hold(Instant::now())
+        let followers = &self.shared.journal.followers;
+        if !followers.has_streak() {
+            return None;
+        }
+        followers.hold(Instant::now())
     }
 
     /// Is ready when an urgent append has ended the [hold](Self::hold_followers) early.
