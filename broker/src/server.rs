@@ -189,6 +189,8 @@ struct Launch {
     /// The versions of the metadata that the build supports. Tests of upgrades choose others.
     known: MetadataVersions,
     progress: StartProgress,
+    /// `None`: as many as suit the machine.
+    compaction_threads: Option<usize>,
 }
 
 impl Launch {
@@ -198,6 +200,7 @@ impl Launch {
             origins: Origins::default(),
             known,
             progress: StartProgress::default(),
+            compaction_threads: None,
         }
     }
 }
@@ -583,20 +586,12 @@ impl Control {
         first_user::wait(&shared).await?;
         let coordinators = CoordinatorTasks::start(&shared).map_err(StartError::Thread)?;
         control.coordinators = Some(coordinators);
-        control.chores = vec![
-            spawn::here(housekeeping::run(Arc::clone(&shared))),
-            spawn::here(journal::run(Arc::clone(&shared))),
-            spawn::here(load::run(Arc::clone(&shared))),
-            spawn::here(scrubber::run(Arc::clone(&shared))),
-            spawn::here(tier::run(Arc::clone(&shared))),
-            spawn::here(watch_storage(Arc::clone(&shared))),
-            spawn::here(watch_resources(Arc::clone(&shared))),
-            spawn::here(login::keep_keys(Arc::clone(&shared))),
-        ];
+        control.chores = start_chores(&shared);
         shared.readiness.set(Phase::Serving);
         log_limits(&shared);
         // It needs to know the free space of the disk.
-        control.compactor = Some(Compactor::start(&shared).map_err(StartError::Thread)?);
+        let compactor = Compactor::start(&shared, launch.compaction_threads);
+        control.compactor = Some(compactor.map_err(StartError::Thread)?);
         info!(
             node = %shared.node_id, cluster = %shared.cluster_id, %address,
             security = %shared.config.security_mode(), brokers = ?broker_address,
@@ -718,6 +713,19 @@ async fn drain(shared: &Shared) {
         }
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
+}
+
+fn start_chores(shared: &Arc<Shared>) -> Vec<tokio::task::JoinHandle<()>> {
+    vec![
+        spawn::here(housekeeping::run(Arc::clone(shared))),
+        spawn::here(journal::run(Arc::clone(shared))),
+        spawn::here(load::run(Arc::clone(shared))),
+        spawn::here(scrubber::run(Arc::clone(shared))),
+        spawn::here(tier::run(Arc::clone(shared))),
+        spawn::here(watch_storage(Arc::clone(shared))),
+        spawn::here(watch_resources(Arc::clone(shared))),
+        spawn::here(login::keep_keys(Arc::clone(shared))),
+    ]
 }
 
 /// Logs the resources of the machine and the limits that follow from them.

@@ -118,7 +118,7 @@ async fn delete_records_is_refused_unless_the_cleanup_policy_includes_delete() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_log_does_not_block_the_compaction_of_other_logs() {
     const ROUNDS: usize = 8;
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = EmbeddedBroker::start_compacting(3, |_| {}).await.unwrap();
     let shared = broker.running().shared();
     let (_, partitions) = create(shared, "delete").await;
     let now = shared.clock.stamp();
@@ -178,7 +178,7 @@ async fn a_damaged_log_does_not_block_the_compaction_of_other_logs() {
 
 #[tokio::test]
 async fn a_small_log_is_compacted_during_the_pass_over_a_large_one() {
-    let broker = EmbeddedBroker::start_with(|config| config.compaction.rate = 1 << 20);
+    let broker = EmbeddedBroker::start_compacting(3, |config| config.compaction.rate = 1 << 20);
     let broker = broker.await.unwrap();
     let shared = broker.running().shared();
     let (_, partitions) = create(shared, "delete").await;
@@ -221,7 +221,7 @@ async fn a_small_log_is_compacted_during_the_pass_over_a_large_one() {
 
 #[tokio::test]
 async fn compaction_is_throttled_to_the_configured_rate() {
-    let broker = EmbeddedBroker::start_with(|config| config.compaction.rate = 1 << 20);
+    let broker = EmbeddedBroker::start_compacting(3, |config| config.compaction.rate = 1 << 20);
     let broker = broker.await.unwrap();
     let shared = broker.running().shared();
     let (topic_id, partitions) = create(shared, "compact").await;

@@ -170,6 +170,28 @@ impl EmbeddedBroker {
         Self::start_known(known, temporary()?, |_| {}).await
     }
 
+    /// Like [`Self::start_with`], with so many threads for compaction on any machine, until a restart.
+    #[cfg(test)]
+    pub(crate) async fn start_compacting(
+        threads: usize,
+        change: impl FnOnce(&mut BrokerConfig),
+    ) -> Result<Self, EmbeddedError> {
+        let (data_dir, known) = (temporary()?, MetadataVersions::KNOWN);
+        let mut config = config_in(&data_dir);
+        change(&mut config.base);
+        let reserved = reserve_ports(&mut config);
+        let mut launch = Launch::new(config.clone(), known.clone());
+        launch.compaction_threads = Some(threads);
+        let running = Some(Broker::launch(launch).await?);
+        Ok(Self {
+            running,
+            config,
+            known,
+            data_dir,
+            reserved,
+        })
+    }
+
     async fn start_known(
         known: MetadataVersions,
         data_dir: TempDir,

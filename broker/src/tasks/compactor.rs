@@ -45,8 +45,6 @@ const STEP_BYTES_MAX: u64 = 1 << 20;
 const STEPS_A_SECOND: u64 = 8;
 /// Added to the nice value of the threads.
 const NICE: i32 = 10;
-/// The tests of this crate have several threads on any machine.
-const THREADS_MIN: usize = if cfg!(test) { 3 } else { 1 };
 
 /// The running threads. They end when this is dropped.
 #[derive(Debug)]
@@ -56,8 +54,8 @@ pub(crate) struct Compactor {
 }
 
 impl Compactor {
-    /// Starts the threads.
-    pub(crate) fn start(shared: &Arc<Shared>) -> io::Result<Self> {
+    /// Starts so many threads; with `None`, as many as suit the machine.
+    pub(crate) fn start(shared: &Arc<Shared>, threads: Option<usize>) -> io::Result<Self> {
         let (config, machine) = (&shared.config.compaction, shared.limits.machine);
         let memory_bytes = machine.compaction_bytes(config.memory_bytes);
         let mut compactor = Self {
@@ -65,8 +63,8 @@ impl Compactor {
             threads: Vec::new(),
         };
         let schedule = Arc::new(Mutex::new(Schedule::default()));
-        let threads = machine.scale_within_memory(machine_scale());
-        for _ in 0..threads.max(THREADS_MIN) {
+        let threads = threads.unwrap_or_else(|| machine.scale_within_memory(machine_scale()));
+        for _ in 0..threads {
             let worker = Worker {
                 shared: Arc::clone(shared),
                 passes: Arc::clone(&compactor.passes),
