@@ -1,10 +1,10 @@
 //! State that all tasks of a broker share.
 
+pub(crate) mod consumer_sessions;
 pub(crate) mod coordinators;
 pub(crate) mod demanded_schemas;
 pub(crate) mod draining;
 pub(crate) mod heartbeats;
-pub(crate) mod kafka_sessions;
 pub(crate) mod readiness;
 pub(crate) mod registry;
 pub(crate) mod share_sessions;
@@ -35,9 +35,9 @@ use highwater_replica::topic_settings::TopicSettings;
 use highwater_storage::Engine;
 use tokio::runtime::Handle;
 
+use self::consumer_sessions::ConsumerSessions;
 use self::coordinators::Coordinators;
 use self::heartbeats::{BrokerEpochCell, Heartbeats};
-use self::kafka_sessions::KafkaSessions;
 use self::readiness::{Phase, Readiness};
 use self::share_sessions::ShareSessions;
 use self::tier::Tier;
@@ -104,9 +104,9 @@ pub(crate) struct Shared {
     pub(crate) queues: LedQueues,
     /// Fetch sessions of the followers.
     pub(crate) fetch_sessions: FetchSessions,
-    /// Fetch sessions of Kafka's clients.
-    pub(crate) kafka_sessions: KafkaSessions,
-    /// Their share sessions.
+    /// Fetch sessions of consumers, in both protocols.
+    pub(crate) consumer_sessions: ConsumerSessions,
+    /// Share sessions of Kafka's clients.
     pub(crate) share_sessions: ShareSessions,
     /// The connections for those of their requests that need other brokers.
     pub(crate) kafka_peers: OnceLock<Arc<Peers>>,

@@ -21,7 +21,7 @@ use super::{Answer, Call, Peer, Reply, WAIT_MS_MAX, refusal, translated};
 use crate::access::Rights;
 use crate::cluster::lease;
 use crate::shared::Shared;
-use crate::shared::kafka_sessions::{Asked, Claim, Session, Size, TopicRef};
+use crate::shared::consumer_sessions::{Asked, Claim, Session, Size, TopicRef};
 
 /// Answers a request, whose field `session` has been moved to `named`.
 pub(super) fn answer(
@@ -58,7 +58,8 @@ pub(super) fn answer(
         session.forget(&topic_ref(topic.topic_id), &indexes);
     }
     update(shared, peer, &mut session, &request, limits, now);
-    if session.size().partitions != partitions_before && !shared.kafka_sessions.resize(&session) {
+    if session.size().partitions != partitions_before && !shared.consumer_sessions.resize(&session)
+    {
         return Answer::Now(reply.refuse(shared, no_session()));
     }
     let rack = request.rack;
@@ -110,7 +111,7 @@ fn take(
     named: &ConsumerSession,
     topics: &[FetchTopic],
 ) -> Result<Option<Box<Session>>, Refusal> {
-    let sessions = &shared.kafka_sessions;
+    let sessions = &shared.consumer_sessions;
     let id = named.id.cast_signed();
     if named.round > 0 {
         let resumed = sessions.resume(claim, id, named.round.cast_signed());
@@ -211,7 +212,7 @@ fn read(
         if let Some(mut session) = session {
             session.keep_native_news(&mut response);
             response.session_id = Some(session.id().cast_unsigned());
-            shared.kafka_sessions.keep(session, lease::now());
+            shared.consumer_sessions.keep(session, lease::now());
         }
         reply.ok(shared, response)
     })

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::{Peer, locality, pause};
 use crate::cluster::lease;
 use crate::shared::Shared;
-use crate::shared::kafka_sessions::{Circumstances, Session};
+use crate::shared::consumer_sessions::{Circumstances, Session};
 
 /// What a client asks of the whole response.
 #[derive(Debug, Clone, Copy)]

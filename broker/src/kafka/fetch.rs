@@ -25,7 +25,7 @@ use crate::api::session_wait::FetchLimits;
 use crate::api::{Answer, Peer, Repeatable, Response, WAIT_MS_MAX, translated};
 use crate::cluster::lease;
 use crate::shared::Shared;
-use crate::shared::kafka_sessions::{Asked, Session};
+use crate::shared::consumer_sessions::{Asked, Session};
 
 /// The pause of a client whose response found no memory.
 const NO_MEMORY_THROTTLE_MS: i32 = 500;
@@ -121,7 +121,7 @@ fn read(
         if let Some(mut session) = session {
             session.keep_news(&mut response.responses);
             response.session_id = session.id();
-            shared.kafka_sessions.keep(session, lease::now());
+            shared.consumer_sessions.keep(session, lease::now());
         }
         let moved = moved(&mut response.responses);
         response.node_endpoints = name_leaders(shared, &entrance, moved);

@@ -46,10 +46,10 @@ use crate::server::cluster_tasks::ClusterTasks;
 use crate::server::opening::{Directory, advertised};
 use crate::server::{StartError, blocking_step};
 use crate::shared::Shared;
+use crate::shared::consumer_sessions::ConsumerSessions;
 use crate::shared::coordinators::Coordinators;
 use crate::shared::draining::Draining;
 use crate::shared::heartbeats::{BrokerEpochCell, Heartbeats};
-use crate::shared::kafka_sessions::KafkaSessions;
 use crate::shared::readiness::Readiness;
 use crate::shared::share_sessions::ShareSessions;
 use crate::shared::tier::Tier;
@@ -263,7 +263,7 @@ impl Joining {
             producer_ids,
             fetch_sessions: FetchSessions::default(),
             queues: LedQueues::default(),
-            kafka_sessions: KafkaSessions::new(limits.in_flight_bytes_max),
+            consumer_sessions: ConsumerSessions::new(limits.in_flight_bytes_max),
             share_sessions: ShareSessions::new(limits.in_flight_bytes_max),
             kafka_peers: Default::default(),
             disk_turns: DiskTurns::new().map_err(StartError::Thread)?,

@@ -62,8 +62,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 
 /// Ends the idle fetch sessions of consumers, and updates their gauges.
 fn expire_fetch_sessions(shared: &Shared) {
-    shared.kafka_sessions.expire(lease::now());
-    let (count, size) = shared.kafka_sessions.usage();
+    shared.consumer_sessions.expire(lease::now());
+    let (count, size) = shared.consumer_sessions.usage();
     shared
         .metrics
         .kafka()

@@ -19,7 +19,7 @@ use crate::cluster::lease;
 use crate::kafka::partitions::{Plan, Topic, Use};
 use crate::kafka::{Call, Recipient};
 use crate::shared::Shared;
-use crate::shared::kafka_sessions::{Claim, Session, Size, TopicRef};
+use crate::shared::consumer_sessions::{Claim, Session, Size, TopicRef};
 
 /// The epoch of a request that names all of its partitions and asks for a new session, whatever its session id.
 const NEW_SESSION: i32 = 0;
@@ -38,7 +38,7 @@ pub(super) fn take(
     call: &mut Call<'_>,
     limits: FetchLimits,
 ) -> Result<Option<Box<Session>>, i16> {
-    let sessions = &call.shared.kafka_sessions;
+    let sessions = &call.shared.consumer_sessions;
     let principal = &call.origin.caller.principal;
     let (id, epoch) = (request.session_id, request.session_epoch);
     if epoch == NO_SESSION {
@@ -88,7 +88,7 @@ pub(super) fn answer(
     // Most requests only move offsets, and need not lock the table of all sessions for that.
     let after = session.size();
     let is_resized = (after.partitions, after.bytes) != (before.partitions, before.bytes);
-    if is_resized && !call.shared.kafka_sessions.resize(&session) {
+    if is_resized && !call.shared.consumer_sessions.resize(&session) {
         return match session.size().partitions {
             0 => refuse(call, NONE),
             _ => refuse(call, FETCH_SESSION_ID_NOT_FOUND),

@@ -10,7 +10,7 @@ use highwater_protocol::messages::{FetchPartitionResult, FetchRedirect};
 use highwater_replica::key::Key;
 
 use crate::shared::Shared;
-use crate::shared::kafka_sessions::Asked;
+use crate::shared::consumer_sessions::Asked;
 
 /// The brokers to which one response sends its client.
 pub(super) struct ReadReplicas {

@@ -29,7 +29,7 @@ const IDLE_MS_MAX: u64 = 120_000;
 
 /// All sessions on this broker.
 #[derive(Debug)]
-pub(crate) struct KafkaSessions {
+pub(crate) struct ConsumerSessions {
     bytes_max: usize,
     /// Sessions are dropped outside of this lock, because that takes a lock of each of their partitions.
     table: Mutex<Table>,
@@ -89,7 +89,7 @@ impl Table {
     }
 }
 
-impl KafkaSessions {
+impl ConsumerSessions {
     pub(crate) fn new(in_flight_bytes_max: u64) -> Self {
         Self {
             bytes_max: usize::try_from(in_flight_bytes_max / MEMORY_PART).unwrap_or(usize::MAX),
@@ -223,7 +223,7 @@ mod tests {
     #[test]
     fn fetch_sessions_are_limited_in_memory_and_number() {
         let owner = Principal::Anonymous;
-        let sessions = KafkaSessions::new(1000 * MEMORY_PART);
+        let sessions = ConsumerSessions::new(1000 * MEMORY_PART);
         let begin = |bytes| sessions.begin(claim(&owner, 0), size(bytes));
         let first = begin(600).unwrap();
         assert!(begin(401).is_none());
@@ -236,7 +236,7 @@ mod tests {
     #[test]
     fn a_fetch_session_expires_unless_a_request_is_waiting() {
         let owner = Principal::Anonymous;
-        let sessions = KafkaSessions::new(1 << 20);
+        let sessions = ConsumerSessions::new(1 << 20);
         let begin = || sessions.begin(claim(&owner, 300_000), size(10)).unwrap();
         let (answered, _abandoned) = (begin(), begin());
         sessions.keep(answered, Moment::from_millis(0));
