@@ -43,8 +43,11 @@ struct Broker {
 
 impl Broker {
     async fn start() -> Self {
-        let broker = EmbeddedBroker::start().await.unwrap();
-        let request = requests::create_topic("orders", 1, &[("durability", "replicated")]);
+        Self::with_topic(EmbeddedBroker::start().await.unwrap(), "replicated").await
+    }
+
+    async fn with_topic(broker: EmbeddedBroker, durability: &str) -> Self {
+        let request = requests::create_topic("orders", 1, &[("durability", durability)]);
         let created = call(broker.running().shared(), &request).await;
         let topic_id = created.topics[0].topic_id.unwrap();
         let this = Self { broker, topic_id };
@@ -612,4 +615,70 @@ async fn a_transaction_marker_with_an_impossible_coordinator_epoch_is_refused() 
     assert_eq!(errors, [ErrorCode::NotCoordinator]);
     assert_eq!(partition.log().end(), Offset::ZERO);
     broker.broker.shutdown().await.unwrap();
+}
+
+/// Polls a fetch until it can only be waiting. The runtime does not run meanwhile, so no timer fires however long this takes.
+fn without_timers<F: Future + Unpin>(fetch: &mut F) -> Option<F::Output> {
+    (0..8).find_map(|_| tokio::task::unconstrained(&mut *fetch).now_or_never())
+}
+
+/// Appends like a crowd, and checks one hold. Returns `false` if the engine did not ask for a hold from start to end, as before
+/// the journal has begun or after this thread was suspended.
+fn check_hold(broker: &Broker, partition: &Partition) -> bool {
+    let (shared, record) = (broker.shared(), batch(1, "x"));
+    let append = || {
+        let appended = partition.append_as_leader(&record, Acks::Leader, shared.clock.stamp());
+        appended.unwrap();
+    };
+    let append_patiently = || {
+        let gathering = shared.engine.gather();
+        append();
+        gathering.allow_linger();
+    };
+    let is_holding = || shared.engine.hold_followers().is_some();
+    (0..8).for_each(|_| append_patiently());
+    if !is_holding() {
+        return false;
+    }
+    let end = partition.log().end().get();
+    let fetch = |bytes_max: u32| {
+        let mut request = broker.follower(end);
+        (request.wait_ms_max, request.bytes_max) = (60_000, bytes_max);
+        Box::pin(broker.fetch(request))
+    };
+    // One fetch is woken by the record, and the others find it when they arrive.
+    let mut early = fetch(1 << 20);
+    assert!(without_timers(&mut early).is_none());
+    append_patiently();
+    let was_holding = is_holding();
+    let mut held = [early, fetch(1 << 20)];
+    let are_held = held.each_mut().map(|one| without_timers(one).is_none());
+    let full = without_timers(&mut fetch(record.len() as u32));
+    if !(was_holding && is_holding()) {
+        return false;
+    }
+    assert_eq!(are_held, [true, true]);
+    let full = full.expect("a response without room for more is not held");
+    assert_eq!(full.records.len(), record.len());
+
+    append();
+    for one in &mut held {
+        let fetched = without_timers(one).expect("an urgent append ends the hold");
+        assert_eq!(fetched.records.len(), 2 * record.len());
+    }
+    true
+}
+
+#[tokio::test]
+async fn a_crowd_holds_small_responses_to_followers_until_an_urgent_append() {
+    let linger = Duration::from_millis(100);
+    let broker = EmbeddedBroker::start_extended(|config| config.journal_linger_max = linger);
+    let broker = Broker::with_topic(broker.await.unwrap(), "synced").await;
+    let engine = &broker.shared().engine;
+    if !engine.disk().suits_journal(engine.dir()) {
+        eprintln!("skipped: the file system of the temporary directory gets no journal");
+        return;
+    }
+    let partition = broker.lead_with_follower();
+    until("followers are held", || check_hold(&broker, &partition)).await;
 }
