@@ -223,6 +223,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(crate::testing::seeded())]
+
         #[test]
         fn epoch_entries_stay_strictly_increasing_and_round_trip_through_encoding(steps in prop::collection::vec(step(), 0..40)) {
             let mut cache = EpochCache::default();

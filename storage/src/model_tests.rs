@@ -175,13 +175,6 @@ fn corrupt_any_file(disk: &SimDisk, file: u32, place: u32, flip: u8) -> String {
     path.file_name().unwrap().to_str().unwrap().to_owned()
 }
 
-fn without_persistence() -> ProptestConfig {
-    ProptestConfig {
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    }
-}
-
 /// A batch as it must be in the log.
 #[derive(Debug, Clone, PartialEq)]
 struct Written {

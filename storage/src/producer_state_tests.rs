@@ -103,6 +103,8 @@ fn send() -> impl Strategy<Value = Send> {
 }
 
 proptest! {
+    #![proptest_config(crate::testing::seeded())]
+
     /// Random producers that begin anywhere, also just before the sequence numbers wrap.
     #[test]
     fn sequence_and_epoch_checks_match_the_reference_model(

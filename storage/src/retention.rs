@@ -175,6 +175,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(crate::testing::seeded())]
+
         #[test]
         fn retention_stops_at_a_segment_boundary_within_the_log_and_the_high_watermark(
             list in prop::collection::vec((0u64..1000, 0i64..1000), 0..12),

@@ -48,7 +48,7 @@ fn scrubbing_is_paced_over_the_interval_in_proportion_to_segment_size() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(testing::seeded())]
 
     /// If every segment is scrubbed as soon as it is due, each is scrubbed once per interval, in order.
     #[test]

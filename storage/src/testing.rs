@@ -7,12 +7,22 @@ use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, PartitionId, Timestamp, TopicId, TopicName};
+use proptest::test_runner::{Config, RngSeed};
 
 use crate::layout::{SegmentFileKind, segment_path};
 use crate::sim_disk::SimDisk;
 use crate::{Background, Engine, EngineOptions, Log, LogOptions, OpenResult, PartitionMeta};
 
 pub(crate) const TOPIC: TopicId = TopicId::from_bytes([1; 16]);
+
+/// Gives a property test the same cases in every run. `PROPTEST_RNG_SEED` chooses others.
+pub(crate) fn seeded() -> Config {
+    Config {
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..Config::default()
+    }
+}
 
 pub(crate) fn partition(number: u32) -> PartitionMeta {
     PartitionMeta {

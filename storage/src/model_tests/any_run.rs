@@ -167,7 +167,7 @@ fn run(ops: &[Op]) {
 proptest! {
     #![proptest_config(ProptestConfig {
         max_shrink_iters: 2000,
-        ..without_persistence()
+        ..crate::testing::seeded()
     })]
 
     #[test]

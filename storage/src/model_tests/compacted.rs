@@ -500,7 +500,7 @@ fn run(ops: &[Op]) {
 proptest! {
     #![proptest_config(ProptestConfig {
         max_shrink_iters: 4000,
-        ..without_persistence()
+        ..crate::testing::seeded()
     })]
 
     #[test]

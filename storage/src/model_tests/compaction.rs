@@ -397,7 +397,7 @@ fn compaction_starts_only_after_the_data_directory_format_is_upgraded() {
 }
 
 proptest! {
-    #![proptest_config(without_persistence())]
+    #![proptest_config(crate::testing::seeded())]
 
     /// One flipped byte in any file of a compacted log: the log opens with all of its records, or is refused.
     #[test]

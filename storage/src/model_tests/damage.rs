@@ -144,7 +144,7 @@ fn recovery_refuses_a_batch_whose_leader_epoch_goes_backwards() {
 }
 
 proptest! {
-    #![proptest_config(without_persistence())]
+    #![proptest_config(crate::testing::seeded())]
 
     /// One flipped byte anywhere: the log opens with everything that was synced, or is refused. Damage to a file that
     /// is a cache or a hint changes nothing.

@@ -44,7 +44,7 @@ fn count() -> impl Strategy<Value = u32> {
 }
 
 proptest! {
-    #![proptest_config(without_persistence())]
+    #![proptest_config(crate::testing::seeded())]
 
     /// Several such batches in one request are appended as a whole, and the partition is intact after the next start.
     #[test]
