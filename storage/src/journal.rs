@@ -296,13 +296,12 @@ impl Log {
         }
         let undurable = writer.active.as_ref().map(Active::undurable);
         drop(writer);
-        let undurable = undurable.unwrap_or_default();
-        if !is_running && !undurable.is_empty() && journal.fits_entry(&undurable) {
+        if !is_running
+            && undurable.is_some_and(|range| !range.is_empty() && journal.fits_entry(&range))
+        {
             journal.on_miss();
         }
         self.request_flush();
-        let bytes = undurable.end.saturating_sub(undurable.start);
-        self.shared.flush.on_awaited(bytes);
     }
 
     /// For a callback that would have to wait. In a commit of the journal, this requests a direct sync that calls the callbacks

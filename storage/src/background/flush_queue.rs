@@ -13,10 +13,6 @@ use crate::mutant::{Mutant, is_on};
 /// the markers of a large transaction.
 const RUSH: usize = 16;
 
-/// A sync of so many bytes gains little from waiting for more, and should not wait for a thread. Each sync ends with round trips
-/// for metadata and for the disk's cache, during which only the bytes of other syncs keep the disk busy.
-const LARGE_SYNC_BYTES: u64 = 512 << 10;
-
 /// Requests go before timers. A timer that is this late takes turns with them, so that no load delays a checkpoint for ever.
 const TIMER_DELAY_MAX: Duration = Duration::from_secs(1);
 
@@ -75,35 +71,24 @@ pub(super) enum FlushTurn {
     /// The same, but in a rush the one that has waited shortest. So a single record does not wait for the thousands of logs
     /// of another request. Other threads take the oldest, so each log gets its turn.
     Newest,
-    /// The oldest one, only in a rush or when [`FlushQueue::on_awaited`] has called for help.
+    /// The oldest one, only in a rush.
     Rush,
 }
 
 #[derive(Debug, Default)]
 struct FlushState {
     requests: VecDeque<Arc<Log>>,
-    /// When there was last no [backlog](Self::has_backlog).
+    /// When `requests` was last empty.
     backlog_since: Option<Instant>,
     timers: BinaryHeap<Timer>,
     /// The last log that a thread took had a late timer.
     took_late: bool,
-    /// The flush threads that sleep, or were woken and have not taken a log yet. Threads for a rush do not count.
-    idle: usize,
-    /// So many of the requests may be taken by the threads for a rush, although there is none.
-    help_wanted: usize,
-    /// The threads for a rush that have taken a log, and have not come back for the next one.
-    helping: usize,
     stopped: bool,
 }
 
 impl FlushState {
     fn is_rush(&self) -> bool {
         self.requests.len() > RUSH
-    }
-
-    /// Whether there are more syncs than the flush threads can take. Other users of the disk then give way.
-    fn has_backlog(&self) -> bool {
-        !self.requests.is_empty() || self.helping > 0
     }
 
     /// The log of a late timer, at every second call.
@@ -116,17 +101,11 @@ impl FlushState {
     }
 
     fn take(&mut self, turn: FlushTurn) -> Option<Arc<Log>> {
-        let taken = match turn {
-            FlushTurn::Rush if self.help_wanted > 0 => {
-                self.help_wanted -= 1;
-                self.requests.pop_front()
-            }
+        match turn {
             FlushTurn::Rush if !self.is_rush() => None,
             FlushTurn::Newest if self.is_rush() => self.requests.pop_back(),
             _ => self.requests.pop_front(),
-        };
-        self.help_wanted = self.help_wanted.min(self.requests.len());
-        taken
+        }
     }
 }
 
@@ -139,22 +118,24 @@ pub(crate) struct FlushQueue {
 }
 
 impl FlushQueue {
-    /// Whether a log waits for a flush thread, or is synced by another one for lack of them.
+    /// Whether a log waits for a flush thread.
     pub(crate) fn has_requests(&self) -> bool {
-        self.state.lock().has_backlog()
+        !self.state.lock().requests.is_empty()
     }
 
     /// See [`Log::let_syncs_pass`].
     pub(crate) fn delays_read(&self, waited: Duration, now: Instant) -> bool {
         let state = self.state.lock();
         let is_brief = |since| now - since < BACKLOG_BRIEF || is_on(Mutant::ColdReadsStarve);
-        state.has_backlog() && state.backlog_since.is_some_and(is_brief) && waited < READ_DELAY_MAX
+        !state.requests.is_empty()
+            && state.backlog_since.is_some_and(is_brief)
+            && waited < READ_DELAY_MAX
     }
 
     pub(crate) fn request(&self, log: Arc<Log>) {
         let mut state = self.state.lock();
         if !state.stopped {
-            if !state.has_backlog() {
+            if state.requests.is_empty() {
                 state.backlog_since = Some(Instant::now());
             }
             state.requests.push_back(log);
@@ -164,20 +145,6 @@ impl FlushQueue {
             if is_rush {
                 self.rush.notify_one();
             }
-        }
-    }
-
-    /// An acknowledgement waits for a requested sync of so many bytes. If it is large, and there are more requests than free
-    /// threads, one of the threads for a rush helps.
-    pub(crate) fn on_awaited(&self, bytes: u64) {
-        if bytes < LARGE_SYNC_BYTES {
-            return;
-        }
-        let mut state = self.state.lock();
-        if state.requests.len() > state.idle + state.help_wanted {
-            state.help_wanted += 1;
-            drop(state);
-            self.rush.notify_one();
         }
     }
 
@@ -209,10 +176,6 @@ impl FlushQueue {
     /// Waits for the next log; `None` when the queue is stopped and empty.
     pub(super) fn pop(&self, turn: FlushTurn) -> Option<(Arc<Log>, FlushReason)> {
         let mut state = self.state.lock();
-        if turn == FlushTurn::Rush {
-            // A thread that has just started was not counted.
-            state.helping = state.helping.saturating_sub(1);
-        }
         loop {
             if turn != FlushTurn::Rush
                 && !state.stopped
@@ -221,7 +184,6 @@ impl FlushQueue {
                 return Some(due);
             }
             if let Some(log) = state.take(turn) {
-                state.helping += usize::from(turn == FlushTurn::Rush);
                 return Some((log, FlushReason::Requested));
             }
             if state.stopped {
@@ -232,15 +194,9 @@ impl FlushQueue {
                 continue;
             }
             match state.timers.peek().map(|timer| timer.at) {
-                None => {
-                    state.idle += 1;
-                    self.ready.wait(&mut state);
-                    state.idle -= 1;
-                }
+                None => self.ready.wait(&mut state),
                 Some(at) if at > Instant::now() => {
-                    state.idle += 1;
                     self.ready.wait_until(&mut state, at);
-                    state.idle -= 1;
                 }
                 Some(_) => {
                     if let Some(due) = state.timers.pop().and_then(Timer::fire) {
@@ -281,41 +237,6 @@ mod tests {
         assert!(!queue.delays_read(Duration::ZERO, since + BACKLOG_BRIEF));
         while queue.try_pop().is_some() {}
         assert!(!queue.delays_read(Duration::ZERO, since));
-    }
-
-    #[test]
-    fn a_large_sync_gets_another_thread_only_if_all_flush_threads_are_busy() {
-        let engine = testing::start(&SimDisk::new());
-        let queue = FlushQueue::default();
-        let is_helped = |bytes: u64, idle: usize| {
-            queue.state.lock().idle = idle;
-            queue.on_awaited(bytes);
-            queue.state.lock().take(FlushTurn::Rush).is_some()
-        };
-        queue.request(create(&engine, partition(0)));
-        assert!(!is_helped(LARGE_SYNC_BYTES - 1, 0));
-        assert!(!is_helped(LARGE_SYNC_BYTES, 1));
-        assert!(is_helped(LARGE_SYNC_BYTES, 0));
-
-        // A call for help ends when a flush thread takes the log first.
-        queue.request(create(&engine, partition(1)));
-        queue.on_awaited(LARGE_SYNC_BYTES);
-        assert!(queue.state.lock().take(FlushTurn::Oldest).is_some());
-        queue.request(create(&engine, partition(2)));
-        assert!(!is_helped(1, 0));
-    }
-
-    #[test]
-    fn a_sync_on_a_helping_thread_counts_as_backlog_until_it_has_ended() {
-        let engine = testing::start(&SimDisk::new());
-        let queue = FlushQueue::default();
-        queue.request(create(&engine, partition(0)));
-        queue.on_awaited(LARGE_SYNC_BYTES);
-        queue.stop(false);
-        assert!(queue.pop(FlushTurn::Rush).is_some());
-        assert!(queue.has_requests());
-        assert!(queue.pop(FlushTurn::Rush).is_none());
-        assert!(!queue.has_requests());
     }
 
     /// A request over very many partitions must not hold up the sync of a single record.
