@@ -34,7 +34,7 @@ const WRITER_WAIT: Duration = Duration::from_millis(1);
 /// Beside a longer commit, the wake-ups that [`super::Gathering::commit`] saves do not matter.
 const QUICK_COMMIT: Duration = Duration::from_millis(1);
 
-/// The space that is zeroed at once. One commit waits for that, so it is no more than the largest block of any ring.
+/// The space that is zeroed at once. One commit waits for that, so it is no more than the default ring's largest block.
 /// Smaller steps would delay so many commits that a lone writer's rate and p99 latency suffer.
 const ZEROED_BYTES: u64 = 1 << 20;
 /// For larger blocks, the zeros would take longer than the changes of metadata that they save.
