@@ -16,7 +16,8 @@ mod clocks;
 mod comparisons;
 mod creation_rate;
 mod description;
-pub(crate) mod identities;
+pub(crate) mod founders;
+mod identities;
 mod internal_topics;
 mod mandate;
 mod move_progress;
@@ -137,6 +138,8 @@ pub(crate) struct ControllerSettings {
     /// Maximum size of a frame between brokers.
     pub(crate) frame_bytes_max: u32,
     pub(crate) first_user_password_file: Option<std::path::PathBuf>,
+    /// The number of brokers, itself included, for which this process has formed the cluster; 0 if it has not.
+    pub(crate) founders: usize,
 }
 
 impl ControllerSettings {
@@ -170,6 +173,7 @@ pub(crate) struct Controller {
     topic_settings: Arc<TopicSettings>,
     load: Arc<Load>,
     settings: ControllerSettings,
+    started: tokio::time::Instant,
     runtime: tokio::runtime::Handle,
     /// Serializes decisions.
     turn: tokio::sync::Mutex<()>,
@@ -208,6 +212,7 @@ impl Controller {
             topic_settings,
             load,
             settings,
+            started: tokio::time::Instant::now(),
             runtime,
             turn: tokio::sync::Mutex::new(()),
             waiting: Arc::new(Semaphore::new(WAITING_MAX)),

@@ -81,8 +81,6 @@ pub(crate) struct Shared {
     pub(crate) metadata_versions: MetadataVersions,
     /// The identity at the start of this incarnation.
     pub(crate) identity: Identity,
-    /// The number of brokers for which this incarnation has formed the cluster; 0 if it has not formed one.
-    pub(crate) founders: usize,
     pub(crate) clock: Arc<Clock>,
     pub(crate) engine: Arc<Engine>,
     pub(crate) quorum: Arc<Quorum>,

@@ -221,6 +221,11 @@ impl BrokerImage {
     pub(crate) fn takes_replicas(&self) -> bool {
         self.is_active() && !self.draining
     }
+
+    /// Whether the broker may be given replicas that it fetches once it is active: it has served, and is not being drained.
+    pub(crate) fn is_lasting(&self) -> bool {
+        self.last_active.is_some() && !self.draining
+    }
 }
 
 fn clients_among(listeners: &[Listener]) -> Option<&Listener> {

@@ -119,4 +119,6 @@ highwater_protocol::mutants! {
     NothingIsHeld,
     /// A link or a disk is accused although all others are as slow.
     SlownessIsNotCompared,
+    /// A new partition's replica on a broker that is away counts as in sync.
+    AbsentReplicaBeginsInSync,
 }

@@ -3,13 +3,16 @@
 //! The replicas of a partition are spread over failure domains as evenly as the brokers allow: no rack gets two of them
 //! while another rack has none and could take one. Within that rule, every broker gets its share, first of the topic
 //! and then of all partitions. Between equal brokers, the one with fewer bytes is chosen.
+//!
+//! A placement outlasts the restart during which it is made. So a broker that is away gets replicas of new partitions where
+//! they would otherwise have fewer replicas, or fewer racks.
 
 use std::collections::BTreeMap;
 
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::limits::{PARTITIONS_PER_TOPIC_MAX, REPLICAS_PER_BROKER_MAX};
 
-use crate::cluster_image::ClusterImage;
+use crate::cluster_image::{BrokerImage, ClusterImage};
 use crate::failure_domains::FailureDomains;
 use crate::leader_spread::{LeaderCounts, even_out};
 use crate::node_loads::NodeLoads;
@@ -22,6 +25,36 @@ pub fn candidates(image: &ClusterImage) -> Vec<NodeId> {
         .filter(|(_, broker)| broker.takes_replicas())
         .map(|(id, _)| id)
         .collect()
+}
+
+/// The [`candidates`], and the brokers that will be candidates again when they return.
+#[must_use]
+pub fn lasting_brokers(image: &ClusterImage) -> Vec<NodeId> {
+    let lasting = image.brokers().filter(|(_, broker)| broker.is_lasting());
+    lasting.map(|(id, _)| id).collect()
+}
+
+/// Those of `nodes` that are active, in their order.
+pub(crate) fn active_among(image: &ClusterImage, nodes: &[NodeId]) -> Vec<NodeId> {
+    let is_active = |node: &NodeId| image.broker(*node).is_some_and(BrokerImage::is_active);
+    nodes.iter().copied().filter(is_active).collect()
+}
+
+/// Places new partitions on the [`lasting_brokers`]. Racks are crowded only if the partitions could not take writes otherwise,
+/// because fewer than `isr_min` of their replicas would be active.
+pub(crate) fn place_new(
+    image: &ClusterImage,
+    count: usize,
+    replicas: u16,
+    isr_min: u16,
+) -> Option<Vec<Vec<NodeId>>> {
+    let loads = NodeLoads::new();
+    let placed = place(image, &loads, &lasting_brokers(image), count, replicas)?;
+    let takes_writes = |set: &Vec<NodeId>| active_among(image, set).len() >= usize::from(isr_min);
+    if placed.iter().all(takes_writes) {
+        return Some(placed);
+    }
+    place(image, &loads, &candidates(image), count, replicas).or(Some(placed))
 }
 
 /// Places the replicas of `count` new partitions of one topic on `candidates`, the preferred leader first.
@@ -80,7 +113,7 @@ pub fn place_beside_filling(
         let used = set.iter().filter_map(|node| domains.domain(*node));
         used.map(|domain| domains.inside(domain, set)).sum()
     };
-    let usual = place(image, &loads, &all, 1, replicas)?.pop()?;
+    let usual = place(image, &loads, &lasting_brokers(image), 1, replicas)?.pop()?;
     let placed = place(image, &loads, &others, count, replicas)?;
     let is_spread = placed.iter().all(|set| crowding(set) <= crowding(&usual));
     let fits = others.iter().all(|node| {
@@ -109,6 +142,7 @@ struct Holding {
     /// Position among the candidates, in the order of their ids.
     rank: usize,
     domain: usize,
+    is_away: bool,
     replicas: u64,
     topic_replicas: u64,
     leaders: u64,
@@ -143,6 +177,7 @@ impl Spread {
             let held = image.held_by(*node);
             let holding = Holding {
                 domain,
+                is_away: !image.broker(*node).is_some_and(BrokerImage::is_active),
                 replicas: held.staying,
                 leaders: held.preferred,
                 bytes: loads.get(node).map_or(0, |load| load.log_bytes),
@@ -179,6 +214,7 @@ impl Spread {
                 let domain = &self.in_domain[holding.domain];
                 (
                     self.domains.inside(holding.domain, others),
+                    holding.is_away,
                     domain.per_node(domain.topic_replicas),
                     domain.per_node(domain.replicas),
                     (holding.topic_replicas, holding.replicas),

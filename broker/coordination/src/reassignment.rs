@@ -84,8 +84,8 @@ pub enum ReassignmentError {
         /// The node.
         node: NodeId,
     },
-    /// A replica cannot be built on a node that is down.
-    #[error("node {node} is not active: it cannot take a replica now")]
+    /// The node has joined, and may never come to serve.
+    #[error("node {node} has never been active: it cannot take a replica yet")]
     Inactive {
         /// The node.
         node: NodeId,
@@ -124,8 +124,8 @@ impl ReassignmentError {
     }
 }
 
-/// Checks the target of a move. Existing replicas may be on nodes that are down, being drained or removed;
-/// new ones may not. The current replicas are a valid target and need no move. A move that is under way is replaced.
+/// Checks the target of a move. Existing replicas may be on nodes that are being drained or removed; new ones may not. A
+/// move to a node that is down waits for it. The current replicas are a valid target and need no move. A move that is under way is replaced.
 ///
 /// # Errors
 /// [`ReassignmentError`] says why the target is refused.
@@ -178,14 +178,14 @@ pub fn check_target(
     })
 }
 
-/// Checks that new replicas can be built on a node.
+/// Checks that new replicas can be built on a node, now or when it returns.
 pub(crate) fn check_takes_replicas(
     image: &ClusterImage,
     node: NodeId,
 ) -> Result<(), ReassignmentError> {
     match image.broker(node) {
         None => Err(ReassignmentError::UnknownNode { node }),
-        Some(broker) if !broker.is_active() => Err(ReassignmentError::Inactive { node }),
+        Some(broker) if broker.last_active.is_none() => Err(ReassignmentError::Inactive { node }),
         Some(broker) if broker.draining => Err(ReassignmentError::Draining { node }),
         Some(_) => Ok(()),
     }

@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 
 use highwater_protocol::ids::NodeId;
 
-use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
+use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
 use crate::failure_domains::FailureDomains;
-use crate::reassignment::check_takes_replicas;
 
 /// The replicas of each broker, without those that were given up so far.
 #[derive(Debug)]
@@ -43,7 +42,7 @@ impl<'a> Surplus<'a> {
     /// At most `count` of the partition's replicas, in their order. Those that a move adds or removes are candidates too.
     pub(crate) fn keep(&mut self, partition: &PartitionImage, count: usize) -> Vec<NodeId> {
         let image = self.image;
-        let is_open = |node: NodeId| check_takes_replicas(image, node).is_ok();
+        let is_open = |node: NodeId| image.broker(node).is_some_and(BrokerImage::takes_replicas);
         let mut kept = partition.replicas.clone();
         // No target may have a new replica on a broker that cannot take one.
         kept.retain(|node| is_open(*node) || !partition.adding.contains(node));

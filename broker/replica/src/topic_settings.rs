@@ -12,6 +12,7 @@ use highwater_config::{
 };
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_coordination::controller::internal_topics::ISR_MIN_KEY;
+use highwater_coordination::placement::lasting_brokers;
 use highwater_protocol::ids::{MetadataVersion, TopicId};
 use highwater_protocol::limits::isr_min_auto;
 use highwater_protocol::messages::{ConfigChange, ConfigEntry, PROTECTED};
@@ -180,9 +181,9 @@ impl TopicSettings {
         self.partitions
     }
 
-    /// Number of replicas of a new topic if the request does not say, in a cluster with this many brokers.
-    pub fn replicas_default(&self, brokers: usize) -> u16 {
-        let auto = brokers.clamp(1, REPLICAS_AUTO_MAX);
+    /// Number of replicas of a new topic if the request does not say. Brokers that are away count.
+    pub fn replicas_default(&self, image: &ClusterImage) -> u16 {
+        let auto = lasting_brokers(image).len().clamp(1, REPLICAS_AUTO_MAX);
         self.replicas.map_or(auto as u16, |number| {
             u16::try_from(number).unwrap_or(u16::MAX)
         })

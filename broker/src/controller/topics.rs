@@ -39,21 +39,19 @@ impl Controller {
         lost: Option<RecoverTopicRequest>,
         validate_only: bool,
     ) -> Result<TopicCreated, ChangeError> {
+        self.until_formed().await;
         let (mut asked, this) = (request.clone(), Arc::clone(self));
         let change = self.change(move |situation| {
             let (settings, image) = (&this.topic_settings, situation.image);
             let config = settings.complete_new(&mut asked.configs, image.metadata_version())?;
             this.check_store(&config, image)?;
-            let brokers = image.brokers();
-            let active = brokers.filter(|(_, broker)| broker.is_active() && !broker.draining);
-            let active = active.count();
             let assigned = std::mem::take(&mut asked.assigned);
             let partitions = match &assigned[..] {
                 [] => asked.partitions.unwrap_or(settings.partitions_default()),
                 assigned => asked.partitions.unwrap_or(number(assigned.len())),
             };
             let replicas = asked.replicas.unwrap_or_else(|| match &assigned[..] {
-                [] => settings.replicas_default(active),
+                [] => settings.replicas_default(image),
                 [first, ..] => u16::try_from(first.len()).unwrap_or(u16::MAX),
             });
             settings.check_replicas(&config, replicas)?;

@@ -188,9 +188,7 @@ fn throttles(shared: &Shared, node_id: Option<NodeId>) -> Vec<DescribeConfigsRes
 fn configured(shared: &Shared) -> Vec<DescribeConfigsResourceResult> {
     // What `auto` means for a topic that is created now.
     let (image, topics) = (shared.metadata.image(), &shared.topic_settings);
-    let brokers = image.brokers();
-    let brokers = brokers.filter(|(_, broker)| broker.is_active() && !broker.draining);
-    let replicas = topics.replicas_default(brokers.count());
+    let replicas = topics.replicas_default(&image);
     let isr_min = topics.isr_min(&shared.config.topic_defaults, replicas);
     let defaults = ExtendedBrokerConfig::default();
     let described = CONFIGURED.iter().filter_map(|&(name, config_type, key)| {

@@ -212,6 +212,7 @@ impl Joining {
                 coordinators: config.coordinators.clone(),
                 frame_bytes_max: config.network.frame_bytes_max,
                 first_user_password_file: config.login.first_user_password_file.clone(),
+                founders,
             },
             runtime.clone(),
         );
@@ -251,7 +252,6 @@ impl Joining {
             listeners,
             metadata_versions: self.metadata_versions,
             identity,
-            founders,
             clock,
             engine,
             quorum,

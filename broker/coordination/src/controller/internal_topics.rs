@@ -7,7 +7,7 @@
 //! They shrink when a drain leaves fewer brokers than they have replicas. Then the minimum falls at once, to that
 //! of a cluster that has never been larger. The loss of a broker lowers nothing.
 
-use highwater_protocol::ids::{MetadataVersion, TopicId, TopicName};
+use highwater_protocol::ids::{MetadataVersion, NodeId, TopicId, TopicName};
 use highwater_protocol::internal_topics::{InternalTopic, is_internal};
 use highwater_protocol::messages::{
     AllocateSchemaIdsRequest, ConfigChange, ConfigEntry, KAFKA_TEXT_PREFIX,
@@ -17,7 +17,7 @@ use highwater_protocol::schema_record::SCHEMA_ID_MAX;
 
 use crate::cluster_image::{ClusterImage, TopicImage};
 use crate::drain::{holds_up_drain, is_turn_of_internal_topics, staying};
-use crate::placement::candidates;
+use crate::placement::{candidates, lasting_brokers};
 
 use super::metadata_version::check_in_force;
 use super::replication_factor::confine_to;
@@ -100,7 +100,7 @@ pub fn create_internal_topic(
         _ => "coordinators of groups and transactions",
     };
     check_in_force(image, command.kind.since(), what)?;
-    let replicas = replicas_wanted(image).max(1);
+    let replicas = replicas_for(&lasting_brokers(image)).max(1);
     let topic = CreateTopic {
         id: command.id,
         name,
@@ -170,7 +170,7 @@ pub fn resize_internal_topics(image: &ClusterImage) -> Decision<Vec<TopicName>> 
 fn growth(image: &ClusterImage, topic: &TopicImage) -> Vec<MetadataRecord> {
     let nodes = u16::try_from(image.brokers().len()).unwrap_or(u16::MAX);
     let possible = topic.replicas.min(nodes.max(topic.isr_min));
-    let replicas = possible.max(replicas_wanted(image));
+    let replicas = possible.max(replicas_for(&candidates(image)));
     let isr_min = if may_raise_minimum(topic) {
         ISR_MIN
     } else {
@@ -214,9 +214,9 @@ pub(super) fn check_settings(name: &str, changes: &[ConfigChange]) -> Result<(),
     }
 }
 
-fn replicas_wanted(image: &ClusterImage) -> u16 {
+fn replicas_for(brokers: &[NodeId]) -> u16 {
     // Cannot truncate: at most REPLICAS.
-    candidates(image).len().min(usize::from(REPLICAS)) as u16
+    brokers.len().min(usize::from(REPLICAS)) as u16
 }
 
 /// Whether an operator has set the topic's `min.insync.replicas` to a number. Settings are stored as they were written.

@@ -155,8 +155,14 @@ pub enum ControllerError {
     ReplicationFactor {
         /// The requested number.
         replicas: u16,
-        /// Number of brokers that are active and not being drained.
+        /// Number of brokers that are not being drained, running or not.
         brokers: usize,
+    },
+    /// A new partition would have no leader.
+    #[error("all brokers of the new partition {partition} are away: try again when one is back")]
+    ReplicasAway {
+        /// The partition.
+        partition: PartitionId,
     },
     /// With so few replicas, nothing could be committed.
     #[error(
@@ -511,6 +517,7 @@ impl ControllerError {
             // These end by themselves, for example when the first records of the cluster have arrived.
             Self::NoCluster
             | Self::TooManyNewcomers
+            | Self::ReplicasAway { .. }
             | Self::LogNotReported { .. }
             | Self::OpenMembers { .. } => ErrorCode::Busy,
             Self::DuplicateBroker { .. } => ErrorCode::DuplicateBroker,

@@ -23,7 +23,7 @@ use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
 use crate::mutant::{self, Mutant};
 use crate::node_loads::NodeLoads;
 use crate::partition_change::{PartitionChange, Standings};
-use crate::placement::{Spread, candidates};
+use crate::placement::{Spread, lasting_brokers};
 use crate::reassignment::Factor;
 use crate::surplus::Surplus;
 
@@ -180,13 +180,13 @@ pub(super) fn confine_to(
     Ok(change.into_records(image))
 }
 
-/// Checks that healing will find brokers for the missing replicas.
+/// Checks that healing will find brokers for the missing replicas, at the latest when those that are away have returned.
 fn check_growth(
     image: &ClusterImage,
     topic: &TopicImage,
     replicas: u16,
 ) -> Result<(), ControllerError> {
-    let candidates = candidates(image);
+    let candidates = lasting_brokers(image);
     if usize::from(replicas) > candidates.len() {
         let brokers = candidates.len();
         return Err(ControllerError::ReplicationFactor { replicas, brokers });

@@ -10,9 +10,8 @@ use highwater_protocol::metadata_record::MetadataRecord;
 
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
 use crate::mutant::{self, Mutant};
-use crate::node_loads::NodeLoads;
 use crate::partition_change::{PartitionChange, Standings};
-use crate::placement::{candidates, place};
+use crate::placement::{active_among, lasting_brokers, place_new};
 use crate::reassignment::{ReassignmentError, check_takes_replicas};
 
 use super::internal_topics::{check_not_internal, check_settings};
@@ -37,7 +36,8 @@ pub struct CreateTopic<'a> {
     pub assigned: Vec<Vec<NodeId>>,
 }
 
-/// Creates a topic, and returns its id. The replicas are on active brokers that are not being drained. All replicas are in sync at first, because their logs are empty.
+/// Creates a topic, and returns its id. The replicas on active brokers are in sync at first, because their logs are empty. One on
+/// a broker that is away is neither in sync nor eligible until it has caught up.
 ///
 /// # Errors
 /// [`ControllerError`] says why the topic is refused.
@@ -71,6 +71,7 @@ pub(super) fn create(
         from: 0,
         count: command.partitions as usize,
         replicas: command.replicas,
+        isr_min: command.isr_min,
         leader_epoch: LeaderEpoch::ZERO,
     };
     let placed = new.placed(image, &command.assigned)?;
@@ -157,6 +158,7 @@ pub fn add_partitions(
         from: now,
         count: total as usize - now,
         replicas: topic.replication_factor(),
+        isr_min: topic.isr_min,
         leader_epoch: epoch,
     };
     let placed = new.placed(image, assigned)?;
@@ -301,6 +303,7 @@ struct NewPartitions {
     from: usize,
     count: usize,
     replicas: u16,
+    isr_min: u16,
     leader_epoch: LeaderEpoch,
 }
 
@@ -309,31 +312,38 @@ impl NewPartitions {
         self,
         image: &ClusterImage,
         assigned: &[Vec<NodeId>],
-    ) -> Result<impl Iterator<Item = MetadataRecord>, ControllerError> {
+    ) -> Result<Vec<MetadataRecord>, ControllerError> {
         let placed = if assigned.is_empty() {
-            let candidates = candidates(image);
-            let loads = NodeLoads::new();
-            place(image, &loads, &candidates, self.count, self.replicas).ok_or(
+            place_new(image, self.count, self.replicas, self.isr_min).ok_or_else(|| {
                 ControllerError::ReplicationFactor {
                     replicas: self.replicas,
-                    brokers: candidates.len(),
-                },
-            )?
+                    brokers: lasting_brokers(image).len(),
+                }
+            })?
         } else {
             self.check_assigned(image, assigned)?;
             assigned.to_vec()
         };
         check_room(image, &placed)?;
-        Ok(placed.into_iter().enumerate().map(move |(step, replicas)| {
-            PartitionImage {
-                leader: replicas.first().copied(),
+        let records = placed.into_iter().enumerate().map(|(step, replicas)| {
+            let partition = self.number(step);
+            let isr = active_among(image, &replicas);
+            let Some(&leader) = isr.first() else {
+                return Err(ControllerError::ReplicasAway { partition });
+            };
+            let mut new = PartitionImage {
+                leader: Some(leader),
                 leader_epoch: self.leader_epoch,
-                isr: replicas.clone(),
+                isr,
                 replicas,
                 ..PartitionImage::default()
+            };
+            if mutant::is_on(Mutant::AbsentReplicaBeginsInSync) {
+                new.isr.clone_from(&new.replicas);
             }
-            .record(self.topic_id, self.number(step))
-        }))
+            Ok(new.record(self.topic_id, partition))
+        });
+        records.collect()
     }
 
     fn number(self, step: usize) -> PartitionId {

@@ -183,10 +183,6 @@ fn cluster(shared: &Shared, online: &[Arc<Partition>]) -> ClusterScrape {
         let most = lags.entry(node).or_default();
         *most = lag.max(*most);
     }
-    let started = image
-        .brokers()
-        .filter(|(_, broker)| broker.last_active.is_some());
-    let lacks_founders = started.count() + image.removed_count() < shared.founders;
     ClusterScrape {
         controller: shared.controller.scrape(),
         metadata_applied: shared.quorum.applied().index,
@@ -195,7 +191,7 @@ fn cluster(shared: &Shared, online: &[Arc<Partition>]) -> ClusterScrape {
         quorum_term: shared.quorum.term(),
         quorum_has_leader: shared.quorum.leader().is_some(),
         is_voter: voters.contains(&me),
-        is_forming: lacks_founders || shared.controller.lacks_voters(),
+        is_forming: shared.controller.lacks_founders(&image) || shared.controller.lacks_voters(),
         is_fenced: image.broker(me).is_none_or(|own| own.fenced),
         lease: shared.lease.left(),
         heartbeat_age: shared.heartbeats.age(),

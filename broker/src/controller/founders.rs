@@ -1,0 +1,26 @@
+//! The first seconds of a cluster, in which the broker that has formed it is ready before the others.
+
+use highwater_coordination::cluster_image::ClusterImage;
+use tokio::time::timeout_at;
+
+use super::Controller;
+
+/// For how many sessions after its start the founder expects the others. One of them may have failed since it answered.
+const SESSIONS_MAX: u32 = 5;
+
+impl Controller {
+    /// Whether some of the brokers for which this one has formed the cluster have never been active.
+    pub(crate) fn lacks_founders(&self, image: &ClusterImage) -> bool {
+        let started = image.brokers().filter(|(_, one)| one.last_active.is_some());
+        started.count() + image.removed_count() < self.settings.founders
+    }
+
+    /// Waits for those brokers. A topic that is created without them would lack their replicas for good.
+    pub(super) async fn until_formed(&self) {
+        let deadline = self.started + SESSIONS_MAX * self.settings.cluster.session_timeout;
+        let mut applied = self.quorum.watch_applied();
+        let formed = applied.wait_for(|applied| !self.lacks_founders(&applied.image));
+        // Without them the topic gets the brokers that there are, and `doctor` names it once there are more.
+        let _ = timeout_at(deadline, formed).await;
+    }
+}
