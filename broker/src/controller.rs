@@ -42,6 +42,7 @@ use highwater_coordination::healing::HealingSettings;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{IncarnationId, NodeId};
 use highwater_quorum::{ProposeError, Quorum};
+use highwater_replica::agreed_settings::{Agreed, AgreedSettings};
 use highwater_replica::refusal::Refusal;
 use highwater_replica::topic_settings::{TopicSettings, TopicSettingsError};
 use parking_lot::Mutex;
@@ -128,12 +129,10 @@ fn refusal(code: ErrorCode, message: impl Into<String>) -> Refusal {
     Refusal { code, message }
 }
 
-/// The settings that affect decisions.
+/// This broker's own settings, as far as the controller uses them.
 #[derive(Debug, Clone)]
 pub(crate) struct ControllerSettings {
     pub(crate) cluster: highwater_config::ClusterConfig,
-    pub(crate) healing: highwater_config::HealingConfig,
-    pub(crate) balance_disk_percent: Option<u32>,
     pub(crate) coordinators: highwater_config::CoordinatorConfig,
     /// Maximum size of a frame between brokers.
     pub(crate) frame_bytes_max: u32,
@@ -142,21 +141,20 @@ pub(crate) struct ControllerSettings {
     pub(crate) founders: usize,
 }
 
-impl ControllerSettings {
-    fn for_policy(&self, topics: &TopicSettings) -> PolicySettings {
-        PolicySettings {
-            session_ms: millis(self.cluster.session_timeout),
-            voters: self.cluster.voters,
-            healing: HealingSettings {
-                after_ms: self.healing.after.map(millis),
-                moves_max: self.healing.moves_max,
-                disk_percent_max: self.healing.disk_percent_max,
-            },
-            balance_on_add: self.healing.balance_on_add == Switch::On,
-            balance_disk_percent: self.balance_disk_percent,
-            leader_balance_ms: self.healing.leader_balance_interval.map(millis),
-            isr_min_default: topics.isr_min_default(),
-        }
+fn policy_settings(agreed: &Agreed) -> PolicySettings {
+    let (cluster, healing) = (&agreed.config.cluster, &agreed.config.healing);
+    PolicySettings {
+        session_ms: millis(cluster.session_timeout),
+        voters: cluster.voters,
+        healing: HealingSettings {
+            after_ms: healing.after.map(millis),
+            moves_max: healing.moves_max,
+            disk_percent_max: healing.disk_percent_max,
+        },
+        balance_on_add: healing.balance_on_add == Switch::On,
+        balance_disk_percent: agreed.config.balance_disk_percent,
+        leader_balance_ms: healing.leader_balance_interval.map(millis),
+        isr_min_default: agreed.topics.isr_min_default(),
     }
 }
 
@@ -170,7 +168,7 @@ pub(crate) struct Controller {
     me: NodeId,
     quorum: Arc<Quorum>,
     peers: Arc<Peers>,
-    topic_settings: Arc<TopicSettings>,
+    agreed: Arc<AgreedSettings>,
     load: Arc<Load>,
     settings: ControllerSettings,
     started: tokio::time::Instant,
@@ -195,21 +193,19 @@ impl Controller {
         (me, incarnation, clock): (NodeId, IncarnationId, Arc<Clock>),
         quorum: Arc<Quorum>,
         peers: Arc<Peers>,
-        topic_settings: Arc<TopicSettings>,
+        agreed: Arc<AgreedSettings>,
         load: Arc<Load>,
         settings: ControllerSettings,
         runtime: tokio::runtime::Handle,
     ) -> Arc<Self> {
-        let policy = ActiveController::new(me, incarnation, settings.for_policy(&topic_settings));
-        let heard_clocks = HeardClocks::new(
-            millis(settings.cluster.session_timeout),
-            settings.healing.after.map(millis),
-        );
+        let first = policy_settings(&agreed.at(&quorum.applied().image));
+        let policy = ActiveController::new(me, incarnation, first);
+        let heard_clocks = HeardClocks::new(first.session_ms, first.healing.after_ms);
         Arc::new(Self {
             me,
             quorum,
             peers,
-            topic_settings,
+            agreed,
             load,
             settings,
             started: tokio::time::Instant::now(),
@@ -234,6 +230,11 @@ impl Controller {
     /// The image on which the next decision is based, or an older one.
     pub(crate) fn image(&self) -> Arc<ClusterImage> {
         Arc::clone(&self.quorum.applied().image)
+    }
+
+    /// The defaults of topics in force.
+    fn topic_settings(&self) -> Arc<TopicSettings> {
+        self.agreed.topics_at(&self.image())
     }
 
     /// Lets the policy decide outside of a turn. The image is taken while the policy is locked: so the fencing of
@@ -273,6 +274,7 @@ impl Controller {
             index: applied.index,
             now_ms: now_ms(),
         };
+        policy.configure(policy_settings(&self.agreed.at(situation.image)));
         ask(policy, &situation)
     }
 
@@ -308,7 +310,11 @@ impl Controller {
         D: FnOnce(&mut ActiveController, &Situation<'_>) -> Decided<R> + Send + 'static,
     {
         let this = Arc::clone(self);
-        self.change(move |now| Ok(decide(&mut this.policy.lock(), now)?))
+        self.change(move |now| {
+            let mut policy = this.policy.lock();
+            policy.configure(policy_settings(&this.agreed.at(now.image)));
+            Ok(decide(&mut policy, now)?)
+        })
             .await
     }
 

@@ -48,9 +48,8 @@ pub(crate) fn reconcile(shared: &Arc<Shared>) -> Reconcile {
         engine: Arc::clone(&shared.engine),
         partitions: Arc::clone(&shared.partitions),
         following: Arc::new(Following::default()),
-        settings: Arc::clone(&shared.topic_settings),
+        settings: Arc::clone(&shared.settings),
         lag_time_max: shared.config.replication.lag_time_max,
-        session_timeout: shared.config.cluster.session_timeout,
         threads: ROLE_THREADS,
         // After a recovery the metadata may never learn of what was lost, so this holds for good.
         is_newcomer: shared.identity.stage != Stage::Member || shared.identity.quorum.number() > 0,

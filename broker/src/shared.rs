@@ -24,6 +24,7 @@ use highwater_protocol::limits::BATCH_BYTES_MAX_LIMIT;
 use highwater_protocol::messages::{JoinClusterRequest, Listener};
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_quorum::Quorum;
+use highwater_replica::agreed_settings::{Agreed, AgreedSettings};
 use highwater_replica::fetch::{FetchSessions, Fetches};
 use highwater_replica::key::Key;
 use highwater_replica::leaders::Leaders;
@@ -94,7 +95,7 @@ pub(crate) struct Shared {
     pub(crate) controller_client: Arc<ControllerClient>,
     pub(crate) metadata: Arc<Metadata>,
     pub(crate) partitions: Arc<Partitions>,
-    pub(crate) topic_settings: Arc<TopicSettings>,
+    pub(crate) settings: Arc<AgreedSettings>,
     pub(crate) tier: Tier,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) coordinators: Coordinators,
@@ -141,6 +142,16 @@ pub(crate) struct ReplicaSize {
 }
 
 impl Shared {
+    /// The settings in force. Those that brokers agree on must be read here, and not in `config`.
+    pub(crate) fn agreed(&self) -> Arc<Agreed> {
+        self.settings.at(&self.metadata.image())
+    }
+
+    /// The defaults of topics in force.
+    pub(crate) fn topic_settings(&self) -> Arc<TopicSettings> {
+        self.settings.topics_at(&self.metadata.image())
+    }
+
     /// Whether free disk space is below `storage.min.free.bytes`.
     pub(crate) fn is_disk_low(&self) -> bool {
         self.disk.writers() < Writers::All

@@ -10,6 +10,7 @@ pub(crate) mod idle_queues;
 pub(crate) mod journal;
 pub(crate) mod markers;
 pub(crate) mod scrubber;
+mod setting_differences;
 pub(crate) mod shortages;
 pub(crate) mod storage_quotas;
 pub(crate) mod tier;

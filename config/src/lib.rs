@@ -18,6 +18,7 @@
 #![forbid(unsafe_code)]
 
 mod address;
+mod agreement;
 mod audit;
 mod broker;
 mod console;
@@ -52,6 +53,7 @@ mod topic;
 pub use highwater_protocol::units;
 
 pub use address::AddressError;
+pub use agreement::Agreement;
 pub use audit::AuditConfig;
 pub use broker::{
     AdminConfig, BrokerConfig, ClusterConfig, CompactionConfig, CoordinatorConfig,

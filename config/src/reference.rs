@@ -58,6 +58,9 @@ pub fn reference_document() -> String {
             text.push_str("| Setting | Default | Values | What it is |\n|---|---|---|---|\n");
         }
         let mut doc = setting.doc.to_owned();
+        if let Some(rule) = setting.if_different.describe() {
+            doc.push_str(&format!(" If brokers differ, {rule}."));
+        }
         if !setting.aliases.is_empty() {
             doc.push_str(&format!(" Also accepted: {}.", list(setting.aliases)));
         }
@@ -96,6 +99,8 @@ A name that does not exist is refused, with the nearest that does. So is a setti
 does not work yet, such as those of recompression, and a value that does not fit to another. Everything
 that is wrong is reported at once. `highwater config check FILE` does this without starting a broker;
 `highwater config explain KEY` tells about one setting, and where its value comes from.
+
+Brokers [compare the settings](../operating/SETTINGS.md) whose description says what happens if they differ.
 
 Environment variables that begin with `HIGHWATER_` and are no setting are refused as well, so that a
 slip does not go unnoticed. Left alone are those of the command line tools (`HIGHWATER_CONFIG`,

@@ -6,6 +6,7 @@ use highwater_protocol::ids::MetadataVersion;
 use thiserror::Error;
 
 use crate::address;
+use crate::agreement::IfDifferent;
 use crate::scale::{AUTO, machine_scale};
 use crate::table::Place;
 use crate::units::{
@@ -33,6 +34,8 @@ pub struct Setting {
     pub since: MetadataVersion,
     /// If its default follows the cores: the number that is multiplied by [`machine_scale`].
     pub(crate) scaled: Option<u64>,
+    /// What happens while brokers have different values.
+    pub(crate) if_different: IfDifferent,
     /// Where its value is kept.
     pub(crate) place: Place,
 }

@@ -335,7 +335,7 @@ apis! {
     RegisterBroker = 42, versions 1..=1, RegisterBrokerRequest => RegisterBrokerResponse,
         asked by Brokers(node_id), answered by Controller, repeat Harmless, needs Hello;
     /// Between brokers: a heartbeat, which renews the lease.
-    BrokerHeartbeat = 43, versions 1..=3, BrokerHeartbeatRequest => BrokerHeartbeatResponse,
+    BrokerHeartbeat = 43, versions 1..=4, BrokerHeartbeatRequest => BrokerHeartbeatResponse,
         extended ExtendedBrokerHeartbeatRequest => ExtendedBrokerHeartbeatResponse,
         asked by Brokers(node_id), answered by Controller, repeat Harmless, needs Hello;
     /// Between brokers: a leader's ISR proposals.

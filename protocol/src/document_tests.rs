@@ -12,7 +12,7 @@ mod vector_tests;
 use std::path::Path;
 
 use crate::api_key::ApiKey;
-use crate::metadata_record::MetadataRecord;
+use crate::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use crate::partitioner::murmur2;
 use crate::schema::Schema;
 

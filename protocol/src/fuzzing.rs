@@ -17,7 +17,7 @@ use crate::frame::{
     decode_request_header, decode_response_header,
 };
 use crate::ids::Timestamp;
-use crate::metadata_record::MetadataRecord;
+use crate::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use crate::metadata_version::MetadataVersions;
 use crate::queue_record::ExtendedOffsetsRecord;
 use crate::record::{BatchRecords, RecordIter, RecordLimits, records_ref};

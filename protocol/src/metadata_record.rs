@@ -89,13 +89,13 @@ fn version_to_write(since: &[u16], in_force: MetadataVersion) -> u16 {
 /// metadata on, version 2 from `b` on. A field `name: Type [from 2]` exists from version 2 of the record on;
 /// read from version 1 it has its default.
 macro_rules! metadata_records {
-    ($enum:ident $(
+    ($(#[$attribute:meta])* $enum:ident $(
         $(#[$doc:meta])*
         $name:ident = $kind:literal, since [$($since:literal),+] {
             $( $(#[$field_doc:meta])* $field:ident: $ty:ty $([from $from:literal])?, )*
         }
     )*) => {
-        /// A change of the cluster's metadata.
+        $(#[$attribute])*
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub enum $enum {
             $( $(#[$doc])* $name { $( $(#[$field_doc])* $field: $ty, )* }, )*
@@ -180,7 +180,22 @@ macro_rules! metadata_records {
     };
 }
 
-metadata_records! { MetadataRecord
+/// Declares both enums of records. Programs match the released one without a wildcard, so it gets no further kinds.
+macro_rules! released_and_later {
+    (released { $($released:tt)* } later { $($later:tt)* }) => {
+        metadata_records! {
+            /// A change of the cluster's metadata, of the kinds up to `metadata.version` 11. [`ExtendedMetadataRecord`] has all.
+            MetadataRecord $($released)*
+        }
+        metadata_records! {
+            /// A change of the cluster's metadata.
+            #[non_exhaustive]
+            ExtendedMetadataRecord $($released)* $($later)*
+        }
+    };
+}
+
+released_and_later! { released {
     /// A topic was created, with all of its partitions.
     TopicCreated = 1, since [1] {
         /// The topic id.
@@ -417,7 +432,15 @@ metadata_records! { MetadataRecord
         /// The lowest id that is still free.
         next: u32,
     }
-}
+} later {
+    /// A broker has other values of the settings that brokers compare.
+    BrokerSettingsChanged = 32, since [12] {
+        /// The broker.
+        node_id: NodeId,
+        /// All those values.
+        settings: Vec<ConfigEntry>,
+    }
+} }
 
 #[cfg(test)]
 #[path = "metadata_record_tests.rs"]

@@ -103,11 +103,15 @@ pub const SCHEMA_VALIDATION: MetadataVersion = MetadataVersion::new(10);
 /// and an older leader would refuse the forwarded records.
 pub const OPERATIONS: MetadataVersion = MetadataVersion::new(11);
 
+/// The version from which on the metadata has the settings of each broker, and `protected` can guard a topic's records. An
+/// older build could read neither.
+pub const AGREED_SETTINGS: MetadataVersion = MetadataVersion::new(12);
+
 impl MetadataVersions {
     /// What this build knows.
     pub const KNOWN: Self = Self {
         lowest: MetadataVersion::FIRST,
-        highest: OPERATIONS,
+        highest: AGREED_SETTINGS,
     };
 
     /// Whether the build can work with this version.

@@ -11,7 +11,7 @@ use crate::api_key::{ApiKey, ApiVisitor, Request};
 use crate::error_code::ErrorCode;
 use crate::limits;
 use crate::messages::HELLO_MAGIC;
-use crate::metadata_record::MetadataRecord;
+use crate::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use crate::schema::{Schema, Type};
 
 /// Compares a file of this crate with what it should be. With `HIGHWATER_TEST_BLESS` set it is written anew.

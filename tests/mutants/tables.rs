@@ -363,6 +363,7 @@ pub(crate) fn of_replica(mutant: ReplicaMutant) -> &'static [&'static str] {
         OpenTransactionReadable => &[
             "a_read_committed_fetch_stops_at_the_last_stable_offset_and_lists_aborted_transactions",
         ],
+        OwnSettingsInForce => &["a_topic_keeps_its_records_for_as_long_as_any_other_broker_wants"],
         SettingsOfLastLife => &["settings_that_changed_while_a_broker_was_down_reach_its_logs"],
         KafkaTextKept => &[
             "changing_a_topic_setting_via_the_native_api_removes_the_value_saved_for_kafka_clients",

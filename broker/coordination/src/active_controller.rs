@@ -192,6 +192,12 @@ impl ActiveController {
         }
     }
 
+    /// Takes other settings, because those of a broker have changed. No lease outlasts a shorter session: that is in force only
+    /// when no broker has a longer one, and a lease never exceeds the broker's own.
+    pub const fn configure(&mut self, settings: PolicySettings) {
+        self.settings = settings;
+    }
+
     /// Makes sure that this node may decide, and that nothing is remembered from an earlier term: other
     /// controllers may have decided since.
     fn enter(&mut self, now: &Situation<'_>) -> Result<(), ControllerError> {

@@ -9,7 +9,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use highwater_protocol::messages::{Acl, AclOperation, AclPattern, AclPermission, ResourceKind};
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 
 const USER: &str = "User";
 const GROUP: &str = "Group";

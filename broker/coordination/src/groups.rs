@@ -31,7 +31,7 @@ use highwater_protocol::messages::{
 use crate::long_ids;
 use crate::moment::Moment;
 use crate::queues::Queues;
-use crate::shard::{At, Decision, Machine, ShardRecord, ShardRefusal, Ticket, UnreadableRecord};
+use crate::shard::{Retentions, At, Decision, Machine, ShardRecord, ShardRefusal, Ticket, UnreadableRecord};
 
 mod assignment;
 mod assignor;
@@ -491,6 +491,10 @@ impl Machine for Groups {
             last_held: Vec::new(),
             failed: Vec::new(),
         }
+    }
+
+    fn set_retentions(&mut self, retentions: Retentions) {
+        self.settings.offsets_retention_ms = retentions.offsets_ms;
     }
 
     fn decide(&mut self, ticket: Ticket, request: GroupRequest, at: &At<'_>) -> Decision<Self> {

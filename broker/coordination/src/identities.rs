@@ -8,7 +8,7 @@ use std::sync::Arc;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::{PasswordKeys, ScramHash};
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 
 /// Users and tokens, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

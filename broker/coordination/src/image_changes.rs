@@ -87,14 +87,15 @@ pub fn local_changes(
         }
     }
     let brokers = changed_brokers(before, after);
-    let topics: Vec<_> = if brokers.is_empty() {
+    let has_other_defaults = before.broker_settings() != after.broker_settings();
+    let topics: Vec<_> = if brokers.is_empty() && !has_other_defaults {
         after.topics_changed_since(before).collect()
     } else {
         after.topics().collect()
     };
     for new in topics {
         let old = before.topic_by_id(new.id).map(Arc::as_ref);
-        let is_reconfigured =
+        let is_reconfigured = has_other_defaults ||
             old.is_some_and(|old| old.configs != new.configs || old.isr_min != new.isr_min);
         // A change of the settings or of a broker also concerns partitions that have not changed.
         let compared = old.filter(|_| !is_reconfigured && brokers.is_empty());
@@ -164,7 +165,7 @@ fn changed_brokers(before: &ClusterImage, after: &ClusterImage) -> BTreeSet<Node
 
 #[cfg(test)]
 mod tests {
-    use highwater_protocol::metadata_record::MetadataRecord;
+    use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 
     use super::*;
     use crate::controller::test_cluster::created;

@@ -13,6 +13,7 @@
 //! - [`partition_change`] the rules of in-sync replicas, eligible replicas and elections
 //! - [`log_comparison`] which of several eligible replicas is complete, if one disk may be wrong
 //! - [`broker_registry`] the sessions of brokers, and their last heartbeats
+//! - [`broker_settings`] the values of each broker, for the settings that brokers compare
 //! - [`placement`] chooses the brokers for new partitions
 //! - [`reassignment`] moves of replicas: their targets and their progress
 //! - [`throttles`] how fast the replicas that moves add may be copied
@@ -49,6 +50,7 @@ pub mod backlog;
 pub mod balance;
 mod balance_board;
 pub mod broker_registry;
+pub mod broker_settings;
 pub mod catch_up;
 pub mod cluster_image;
 pub mod cluster_time;

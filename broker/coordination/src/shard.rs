@@ -46,6 +46,15 @@ pub struct At<'a> {
     pub fresh_id: Option<ProducerId>,
 }
 
+/// For how long coordinators keep what nobody uses, in ms.
+#[derive(Debug, Clone, Copy)]
+pub struct Retentions {
+    /// `offsets.retention`
+    pub offsets_ms: u64,
+    /// `transactional.id.expiration`
+    pub transactional_ids_ms: u64,
+}
+
 /// Maximum size of the keys and values of one decision, in bytes. Machines limit what they accept accordingly, so that
 /// a change that concerns many keys at once still fits.
 pub const DECISION_BYTES_MAX: usize = 15 << 20;
@@ -88,6 +97,9 @@ pub trait Machine: Sized {
 
     /// A machine with an empty map.
     fn new(settings: &Self::Settings) -> Self;
+
+    /// Takes the times in force, which a restart of another broker can change.
+    fn set_retentions(&mut self, _: Retentions) {}
 
     /// Decides on a request. Changes only state that is not in the log, such as sessions and held requests.
     fn decide(&mut self, ticket: Ticket, request: Self::Request, at: &At<'_>) -> Decision<Self>;

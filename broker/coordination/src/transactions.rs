@@ -33,7 +33,7 @@ use highwater_protocol::transaction_record::{Transaction, TransactionRecord, Tra
 use crate::cluster_time::Grace;
 use crate::long_ids;
 use crate::moment::Moment;
-use crate::shard::{At, Decision, Machine, ShardRecord, ShardRefusal, Ticket, UnreadableRecord};
+use crate::shard::{Retentions, At, Decision, Machine, ShardRecord, ShardRefusal, Ticket, UnreadableRecord};
 use connections::LastConnection;
 use held::Held;
 use idle::Idle;
@@ -410,6 +410,11 @@ impl Machine for Transactions {
             idle: Idle::default(),
             grace: Grace::default(),
         }
+    }
+
+    fn set_retentions(&mut self, retentions: Retentions) {
+        let expiration_ms = i64::try_from(retentions.transactional_ids_ms);
+        self.settings.expiration_ms = expiration_ms.unwrap_or(i64::MAX);
     }
 
     fn decide(&mut self, ticket: Ticket, request: Request, at: &At<'_>) -> Decision<Self> {

@@ -6,6 +6,7 @@
 //!
 //! - `partition` one replica, as leader or follower; `partitions` all replicas, by `key`
 //! - `reconcile` applies changes of the metadata; `topic_settings` the settings of a topic on this broker
+//! - `agreed_settings` the defaults in force, which depend on those of all brokers
 //! - `doubts` replicas whose logs have opened although the disk was wrong
 //! - `fetch` how a leader answers fetches, `leaders` how requests find the partitions that it leads
 //! - `following` the followed partitions, by leader; `fetcher` how a follower fetches from one of them
@@ -18,6 +19,7 @@
 //!   coordinator for tests
 #![forbid(unsafe_code)]
 
+pub mod agreed_settings;
 pub mod by_topic;
 pub mod counters;
 pub mod dirty_keys;

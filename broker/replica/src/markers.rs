@@ -375,7 +375,7 @@ mod tests {
     use highwater_protocol::messages::{
         GroupPartitionResult, GroupTopicResult, TransactionMarkerResult,
     };
-    use highwater_protocol::metadata_record::MetadataRecord;
+    use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
     use highwater_protocol::transaction_record::TransactionResult;
 
     use super::*;

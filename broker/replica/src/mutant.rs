@@ -113,6 +113,8 @@ highwater_protocol::mutants! {
     FollowerServesBeforeAgreement,
     /// A leader sends a consumer to a follower that has deleted the records, and that sends it back.
     RedirectedBelowFollowerStart,
+    /// A broker deletes records by its own defaults, whatever those of the others are.
+    OwnSettingsInForce,
 }
 
 impl Mutant {
@@ -128,7 +130,7 @@ impl Mutant {
     /// - `MarkerInAnyEpoch`: a partition must change its leader twice while one marker is on its way.
     /// - `FillsMixed`: two leaders that have compacted to different offsets must fill one replica, one after the other.
     /// - `LostMarkerAwaited`: replicas must have forgotten a silent producer at different times.
-    pub const IN_SIMULATION: [Self; 12] = [
+    pub const IN_SIMULATION: [Self; 13] = [
         Self::GrowthNotFetched,
         Self::ProgressNotFetched,
         Self::LostReportForgotten,
@@ -141,5 +143,6 @@ impl Mutant {
         Self::FollowerServesLogEnd,
         Self::FollowerServesBeforeAgreement,
         Self::RedirectedBelowFollowerStart,
+        Self::OwnSettingsInForce,
     ];
 }

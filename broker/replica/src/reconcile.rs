@@ -36,6 +36,7 @@ use highwater_storage::{Engine, Log, LogOptions, PartitionMeta, StorageError, pa
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
+use crate::agreed_settings::AgreedSettings;
 use crate::by_topic;
 use crate::doubts::judge_suspect;
 use crate::following::{Following, Standing};
@@ -43,7 +44,7 @@ use crate::key::Key;
 use crate::mutant::{Mutant, is_on};
 use crate::partition::{Follow, Lead, Opened, Partition, written_means};
 use crate::partitions::{Hosted, Partitions};
-use crate::topic_settings::{InForce, Settings, TopicSettings};
+use crate::topic_settings::{InForce, Settings};
 
 /// Why the only replica of a partition is offline without its directory.
 const MISSING: &str =
@@ -88,12 +89,10 @@ pub struct ReconcileDeps {
     pub partitions: Arc<Partitions>,
     /// The followed partitions, which the fetchers read.
     pub following: Arc<Following>,
-    /// The settings of topics, based on the defaults of this broker.
-    pub settings: Arc<TopicSettings>,
+    /// The defaults of topics, and the length of a session.
+    pub settings: Arc<AgreedSettings>,
     /// `replica.lag.time.max`
     pub lag_time_max: Duration,
-    /// `cluster.session.timeout`
-    pub session_timeout: Duration,
     /// Number of threads that change roles when many partitions change at once. They mostly wait for the
     /// disk.
     pub threads: usize,
@@ -145,7 +144,7 @@ impl Reconcile {
             .map(|opened| ((opened.meta.topic_id, opened.meta.partition), opened))
             .collect();
         self.allow_formats(image);
-        let mut in_force = InForce::new(&self.deps.settings);
+        let mut in_force = InForce::new(self.deps.settings.topics_at(image));
         let changes = local_changes(&ClusterImage::default(), image, self.deps.node);
         let wanted = changes.into_iter().filter_map(|change| match change {
             LocalChange::Hold {
@@ -223,7 +222,7 @@ impl Reconcile {
             self.allow_formats(after);
         }
         let changes = local_changes(before, after, self.deps.node);
-        let mut in_force = InForce::new(&self.deps.settings);
+        let mut in_force = InForce::new(self.deps.settings.topics_at(after));
         self.create_new(before, &changes, &mut in_force);
         let (mut held, mut gone) = (Vec::new(), Vec::new());
         for change in changes {
@@ -299,7 +298,7 @@ impl Reconcile {
             held.is_some_and(|held| !held.make_durable())
         });
         let unfinished = std::mem::take(&mut *self.unfinished.lock());
-        let mut in_force = InForce::new(&self.deps.settings);
+        let mut in_force = InForce::new(self.deps.settings.topics_at(image));
         for key in unfinished {
             match self.deps.partitions.get(key) {
                 Some(Hosted::Online(held)) => {
@@ -404,7 +403,7 @@ impl Reconcile {
                 return false;
             }
         }
-        let settings = InForce::new(&self.deps.settings).of(topic);
+        let settings = InForce::new(self.deps.settings.topics_at(image)).of(topic);
         let hosted = self.host_new(topic, &settings, key.1);
         let is_there = matches!(hosted, Hosted::Online(_));
         if is_there {
@@ -466,6 +465,7 @@ impl Reconcile {
         match LocalRole::of(partition, self.deps.node) {
             Some(LocalRole::Lead) if self.has_own_registration(image) => {
                 self.deps.following.unfollow(key);
+                let session = self.deps.settings.at(image).config.cluster.session_timeout;
                 let lead = Lead {
                     node: self.deps.node,
                     epoch: partition.leader_epoch,
@@ -477,7 +477,7 @@ impl Reconcile {
                     ),
                     lag_ms_max: u64::try_from(self.deps.lag_time_max.as_millis())
                         .unwrap_or(u64::MAX),
-                    session_ms: u64::try_from(self.deps.session_timeout.as_millis())
+                    session_ms: u64::try_from(session.as_millis())
                         .unwrap_or(u64::MAX),
                 };
                 match held.become_leader(lead, now()) {
@@ -615,7 +615,7 @@ impl Reconcile {
         &self,
         before: &ClusterImage,
         changes: &[LocalChange],
-        in_force: &mut InForce<'_>,
+        in_force: &mut InForce,
     ) {
         let mut wanted = Vec::new();
         for change in changes {

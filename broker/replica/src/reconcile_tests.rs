@@ -7,7 +7,7 @@ use highwater_protocol::ids::{
     BrokerEpoch, DirectoryId, LeaderEpoch, Offset, StartNumber, Timestamp, TopicId,
 };
 use highwater_protocol::messages::{Acks, ConfigChange};
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_storage::sim_disk::SimDisk;
 use highwater_storage::{Background, Durability, EngineOptions, LogOptions};
 use tempfile::TempDir;
@@ -44,9 +44,8 @@ fn deps(engine: &Arc<Engine>, incarnation: IncarnationId) -> ReconcileDeps {
         engine: Arc::clone(engine),
         partitions: Arc::new(Partitions::default()),
         following: Arc::new(Following::default()),
-        settings: Arc::new(TopicSettings::new(&BrokerConfig::default())),
+        settings: Arc::new(AgreedSettings::new(ME, BrokerConfig::default().into())),
         lag_time_max: Duration::from_secs(10),
-        session_timeout: Duration::from_secs(6),
         threads: 4,
         is_newcomer: false,
     }

@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use highwater_coordination::moment::Moment;
 use highwater_coordination::partition_leader::{AckWhen, PartitionLeader};
-use highwater_coordination::shard::{
+use highwater_coordination::shard::{Retentions, 
     At, DECISION_BYTES_MAX, Decision, Machine, ShardRecord, Ticket,
 };
 use highwater_protocol::batch_builder::BatchBuilder;
@@ -205,6 +205,13 @@ impl<M: Machine> Shard<M> {
             State::Serving(serving) => contain(|| take(&mut serving.machine)).ok(),
             State::Loading | State::Unreadable(_) | State::Over => None,
         }
+    }
+
+    /// See [`Machine::set_retentions`]. Must be called before each tick, because a machine is loaded with its broker's own.
+    /// Returns whether the shard serves.
+    pub fn set_retentions(&self, retentions: Retentions) -> bool {
+        let set = self.take(|machine| machine.set_retentions(retentions));
+        set.is_some()
     }
 
     /// Decides on a request. The caller has checked the lease.

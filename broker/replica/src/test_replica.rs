@@ -24,7 +24,7 @@ use highwater_protocol::messages::{
     Acks, FetchPartition, FetchPartitionResult, FetchReplica, FetchRequest, FetchTopic, Isolation,
     Listener,
 };
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_protocol::record_batch::{BatchHeader, Batches, ProducerStamp, set_transactional};
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};

@@ -147,7 +147,7 @@ impl TopicSettings {
         Self::of_extended(&ExtendedBrokerConfig::from(config.clone()))
     }
 
-    /// Takes the defaults from the configuration of this broker.
+    /// Takes the defaults from a configuration. A broker uses [the agreed one](crate::agreed_settings).
     pub fn of_extended(config: &ExtendedBrokerConfig) -> Self {
         Self {
             defaults: TopicConfig {
@@ -472,13 +472,13 @@ pub(crate) struct Settings {
 
 /// The settings in force in one cluster image, read once for each topic.
 #[derive(Debug)]
-pub(crate) struct InForce<'a> {
-    settings: &'a TopicSettings,
+pub(crate) struct InForce {
+    settings: Arc<TopicSettings>,
     topics: HashMap<TopicId, Settings>,
 }
 
-impl<'a> InForce<'a> {
-    pub(crate) fn new(settings: &'a TopicSettings) -> Self {
+impl InForce {
+    pub(crate) fn new(settings: Arc<TopicSettings>) -> Self {
         Self {
             settings,
             topics: HashMap::new(),

@@ -179,7 +179,7 @@ impl AdminBackend for Backend {
     fn behind(&self) -> Option<String> {
         let shared = self.shared()?;
         let (image, (voters, _)) = (shared.metadata.image(), shared.quorum.members());
-        let wanted = shared.config.cluster.voters;
+        let wanted = shared.agreed().config.cluster.voters;
         let checked = check_caught_up(&image, shared.node_id, &voters, wanted);
         checked.err().map(|behind| behind.to_string())
     }
@@ -279,7 +279,7 @@ impl AdminBackend for Backend {
                 log,
             }
         });
-        let configs = shared.topic_settings.describe_topic(topic);
+        let configs = shared.topic_settings().describe_topic(topic);
         Some(TopicView {
             name: topic.name.as_str().to_owned(),
             id: topic.id,

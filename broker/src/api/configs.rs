@@ -62,7 +62,7 @@ fn described(
         .ok_or_else(|| ControllerError::UnknownTopic {
             name: name.to_owned(),
         })?;
-    let settings = shared.topic_settings.describe_topic(topic);
+    let settings = shared.topic_settings().describe_topic(topic);
     let wanted = settings
         .into_iter()
         .filter(|setting| keys.is_none_or(|keys| keys.contains(setting.key)));

@@ -51,7 +51,7 @@ where
     let count = || {
         request.new_partitions(
             &call.shared.metadata.image(),
-            call.shared.topic_settings.partitions_default(),
+            call.shared.topic_settings().partitions_default(),
         )
     };
     if let Err(refusal) = call.peer.payers.charge_partitions(count) {

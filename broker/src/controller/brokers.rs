@@ -14,7 +14,7 @@ use highwater_protocol::messages::{
     RaiseMetadataVersionRequest, RegisterBrokerRequest, RegisterBrokerResponse, RemoveNodeRequest,
     ReportDeathRequest, SessionEnd,
 };
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_replica::refusal::Refusal;
 use tracing::{info, warn};
 
@@ -66,7 +66,7 @@ impl ControllerRequest for JoinClusterRequest {
         controller.make_room_for(self.directory).await?;
         let request = self.clone();
         let (voters, _) = controller.quorum.members();
-        let has_private_store = controller.topic_settings.has_private_store();
+        let has_private_store = controller.topic_settings().has_private_store();
         let join = controller.change_image(move |image| {
             let is_new = image
                 .brokers()
@@ -95,7 +95,7 @@ impl ControllerRequest for RegisterBrokerRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         controller.term()?;
         controller.check_newcomer(self.node_id)?;
-        let settings = Arc::clone(&controller.topic_settings);
+        let settings = controller.topic_settings();
         let request = self.clone();
         let change = controller.change_by_policy(move |policy, now| {
             let is_synced = |topic: &TopicImage| settings.is_synced(topic);

@@ -1,12 +1,13 @@
-//! The clocks and disk reports in heartbeats: the controller hears them, and answers with the cluster's time.
+//! The clocks, disk reports and settings in heartbeats: the controller hears them, and answers with the cluster's time.
 
 use std::sync::Arc;
 
+use highwater_coordination::broker_settings::store_report;
 use highwater_protocol::messages::{
     ExtendedBrokerHeartbeatRequest, ExtendedBrokerHeartbeatResponse,
 };
 
-use super::Controller;
+use super::{Controller, policy_settings};
 use crate::cluster::lease;
 use crate::controller::client::{ControllerRequest, Outcome};
 
@@ -14,7 +15,12 @@ impl ControllerRequest for ExtendedBrokerHeartbeatRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let (term, arrived) = (controller.term()?, lease::now());
         let (node, epoch, clock) = (self.base.node_id, self.base.broker_epoch, self.clock);
-        // First, because the clock of a heartbeat that is refused must not count.
+        // The settings of a broker count before it gets a lease.
+        if let Some(settings) = self.settings {
+            let store = controller.change_image(move |image| store_report(image, node, epoch, &settings));
+            store.await?;
+        }
+        // Before the rest, because the clock of a heartbeat that is refused must not count.
         let answer = self.base.carry_out(controller).await?;
         if let Some(report) = self.disk {
             controller
@@ -23,6 +29,8 @@ impl ControllerRequest for ExtendedBrokerHeartbeatRequest {
         }
         let image = controller.image();
         let mut heard = controller.heard_clocks.lock();
+        let policy = policy_settings(&controller.agreed.at(&image));
+        heard.configure(policy.session_ms, policy.healing.after_ms);
         heard.hear(term, node, clock, arrived);
         let own = controller.clock.of_machine();
         let mut answer = ExtendedBrokerHeartbeatResponse::from(answer);

@@ -33,7 +33,7 @@ impl ControllerRequest for AlterPartitionRequest {
 impl ControllerRequest for MoveReplicasRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let moves = self.moves.clone();
-        let isr_min = controller.topic_settings.isr_min_default();
+        let isr_min = controller.topic_settings().isr_min_default();
         let (results, _) = controller
             .change(move |situation| Ok(decide::move_replicas(situation.image, &moves, isr_min)))
             .await?;

@@ -51,7 +51,7 @@ impl ControllerRequest for SetReplicasRequest {
         };
         let (asked, this) = (self.clone(), Arc::clone(controller));
         let change = controller.change(move |situation| {
-            let (image, default) = (situation.image, this.topic_settings.isr_min_default());
+            let (image, default) = (situation.image, this.topic_settings().isr_min_default());
             let (name, replicas) = (&asked.topic, asked.replicas);
             let decision = decide::set_replication_factor(image, name, replicas, default, &silent)?;
             if !asked.validate_only {

@@ -42,7 +42,7 @@ impl Controller {
         self.until_formed().await;
         let (mut asked, this) = (request.clone(), Arc::clone(self));
         let change = self.change(move |situation| {
-            let (settings, image) = (&this.topic_settings, situation.image);
+            let (settings, image) = (this.topic_settings(), situation.image);
             let config = settings.complete_new(&mut asked.configs, image.metadata_version())?;
             this.check_store(&config, image)?;
             let assigned = std::mem::take(&mut asked.assigned);
@@ -107,7 +107,7 @@ impl Controller {
         image: &ClusterImage,
     ) -> Result<(), ControllerError> {
         if config.tiered != Tiered::Off
-            && self.topic_settings.has_private_store()
+            && self.topic_settings().has_private_store()
             && image.brokers().len() > 1
         {
             return Err(decide::tier::private_store());
@@ -133,7 +133,7 @@ impl Controller {
         expected: Option<TopicId>,
     ) -> Result<(), ChangeError> {
         let asked = name.to_owned();
-        let deletes_topics = self.topic_settings.deletes_topics();
+        let deletes_topics = self.topic_settings().deletes_topics();
         let change = self.change_image(move |image| {
             let decision = decide::delete_topic(image, &asked)?;
             decide::protection::check_default(image, &asked, deletes_topics)?;
@@ -182,7 +182,7 @@ impl Controller {
     ) -> Result<(), ChangeError> {
         let (asked, this) = (name.to_owned(), Arc::clone(self));
         self.change(move |situation| {
-            let (settings, topic) = (&this.topic_settings, known(situation.image, &asked)?);
+            let (settings, topic) = (this.topic_settings(), known(situation.image, &asked)?);
             let in_force = situation.image.metadata_version();
             let config = settings.complete_changes(&topic.configs, &mut changes, in_force)?;
             if !topic.is_tiered() {

@@ -187,12 +187,13 @@ fn throttles(shared: &Shared, node_id: Option<NodeId>) -> Vec<DescribeConfigsRes
 /// The settings that have a counterpart in the broker's configuration.
 fn configured(shared: &Shared) -> Vec<DescribeConfigsResourceResult> {
     // What `auto` means for a topic that is created now.
-    let (image, topics) = (shared.metadata.image(), &shared.topic_settings);
+    let (image, topics) = (shared.metadata.image(), shared.topic_settings());
+    let config = &shared.agreed().config;
     let replicas = topics.replicas_default(&image);
-    let isr_min = topics.isr_min(&shared.config.topic_defaults, replicas);
+    let isr_min = topics.isr_min(&config.topic_defaults, replicas);
     let defaults = ExtendedBrokerConfig::default();
     let described = CONFIGURED.iter().filter_map(|&(name, config_type, key)| {
-        let (setting, ours) = (find(key)?, shared.config.value(key)?);
+        let (setting, ours) = (find(key)?, config.value(key)?);
         let value = match key {
             "default.replication.factor" => Some(replicas.to_string()),
             "min.insync.replicas" => Some(isr_min.to_string()),
@@ -256,7 +257,7 @@ fn facts(handlers: &Handlers) -> [DescribeConfigsResourceResult; 9] {
         (
             "delete.topic.enable",
             BOOLEAN,
-            shared.config.deletes_topics.to_string(),
+            shared.agreed().config.deletes_topics.to_string(),
         ),
         (
             "inter.broker.protocol.version",

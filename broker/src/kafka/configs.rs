@@ -162,7 +162,7 @@ pub(super) fn of_planned(
     mut entries: Vec<m::ConfigEntry>,
     replicas: u16,
 ) -> Vec<DescribeConfigsResourceResult> {
-    let settings = &shared.topic_settings;
+    let settings = shared.topic_settings();
     let in_force = shared.metadata.image().metadata_version();
     // The controller has accepted them, but its defaults may differ from this broker's.
     let Ok(config) = settings.complete_new(&mut entries, in_force) else {
@@ -362,9 +362,9 @@ pub(super) fn changes<'a>(
     let (own, now) = match image.topic(topic) {
         Some(topic) => (
             &topic.configs,
-            shared.topic_settings.in_force(&topic.configs).tiered,
+            shared.topic_settings().in_force(&topic.configs).tiered,
         ),
-        None => (&none, shared.config.topic_defaults.tiered),
+        None => (&none, shared.agreed().config.topic_defaults.tiered),
     };
     // `tier.store = auto` does not count: a tool's habit must not keep a single broker from becoming a cluster.
     let may_tier = shared.config.tier.store.is_some()

@@ -137,6 +137,7 @@ pub(crate) async fn send_heartbeats(shared: Arc<Shared>) {
         let (sent, term) = (BootTime::now(), shared.quorum.term());
         let mut request = ExtendedBrokerHeartbeatRequest::from(heartbeat(&shared));
         request.clock = Some(shared.clock.of_machine());
+        request.settings = shared.settings.to_report(&shared.quorum.applied().image);
         // After a failure the heartbeat stays small: a link that loses large packets must not cost the session.
         if reported.is_none() {
             request.disk = shared.disk.take_report();

@@ -111,7 +111,7 @@ impl ClusterTasks {
         let opening = Arc::clone(shared);
         let opened = blocking_step(move || {
             let image = Arc::clone(&opening.quorum.applied().image);
-            let (engine, settings) = (&opening.engine, &opening.topic_settings);
+            let (engine, settings) = (&opening.engine, &opening.settings.topics_at(&image));
             open_partitions(engine, settings, &image, &opening.readiness)
         });
         let opened = opened.await?;

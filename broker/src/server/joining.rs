@@ -17,7 +17,7 @@ use highwater_quorum::{
 use highwater_replica::fetch::FetchSessions;
 use highwater_replica::partitions::Partitions;
 use highwater_replica::queues::LedQueues;
-use highwater_replica::topic_settings::TopicSettings;
+use highwater_replica::agreed_settings::AgreedSettings;
 use tracing::{info, warn};
 
 use crate::auth::audit::Audit;
@@ -193,7 +193,7 @@ impl Joining {
             let formed = tasks.run(form).await?;
             formed.map_err(|error| StartError::Quorum(error.to_string()))?;
         }
-        let topic_settings = Arc::new(TopicSettings::of_extended(&config));
+        let settings = Arc::new(AgreedSettings::new(me, config.clone()));
         let partitions = Arc::new(Partitions::default());
         let beyond = config.beyond_loopback();
         let is_loopback =
@@ -203,12 +203,10 @@ impl Joining {
             (me, incarnation, Arc::clone(&clock)),
             Arc::clone(&quorum),
             Arc::clone(&peers),
-            Arc::clone(&topic_settings),
+            Arc::clone(&settings),
             Arc::clone(&load),
             ControllerSettings {
                 cluster: config.cluster.clone(),
-                healing: config.healing.clone(),
-                balance_disk_percent: config.balance_disk_percent,
                 coordinators: config.coordinators.clone(),
                 frame_bytes_max: config.network.frame_bytes_max,
                 first_user_password_file: config.login.first_user_password_file.clone(),
@@ -242,6 +240,7 @@ impl Joining {
                 &clock,
                 &metadata,
                 &partitions,
+                &settings,
             ),
             cluster_id: identity.cluster_id,
             node_id: me,
@@ -270,7 +269,7 @@ impl Joining {
             controller_client,
             metadata,
             partitions,
-            topic_settings,
+            settings,
             lease: Arc::new(lease),
             witness: Arc::new(OwnWitness::new(failover_ms)),
             heartbeats: Heartbeats::default(),

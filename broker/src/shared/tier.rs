@@ -17,6 +17,7 @@ use std::sync::Arc;
 use highwater_config::{BrokerConfig, Tiered};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::TierCommit;
+use highwater_replica::agreed_settings::AgreedSettings;
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
 use highwater_replica::partitions::Partitions;
@@ -49,6 +50,7 @@ pub(crate) struct Tier {
     pub(crate) owner: Arc<Owner>,
     /// Also without a store, which retention does not need.
     pub(crate) any_host: Arc<BrokerHost>,
+    /// Without `sweep_delay`, which the brokers agree on.
     pub(crate) limits: Limits,
     pub(crate) checks: Semaphore,
     pub(crate) catalog_demand: Demand,
@@ -73,9 +75,10 @@ impl Tier {
         clock: &Arc<Clock>,
         metadata: &Arc<Metadata>,
         partitions: &Arc<Partitions>,
+        settings: &Arc<AgreedSettings>,
     ) -> Self {
         let tier = &config.tier;
-        let owner = Arc::new(Owner::new(identity, tier));
+        let owner = Arc::new(Owner::new(identity, tier, settings, metadata));
         let commits = Commits::new(Arc::clone(metadata), Arc::clone(partitions));
         let cache_bytes = tier
             .cache_bytes
@@ -91,7 +94,6 @@ impl Tier {
             )),
             owner,
             limits: Limits {
-                sweep_delay: tier.sweep_delay,
                 backoff_max: tier.timeout,
                 ..Limits::default()
             },
@@ -131,6 +133,10 @@ impl Tier {
 
     /// The keeper of a replica that is or was tiered.
     pub(crate) fn keeper(&self, key: Key) -> Option<Arc<Keeper>> {
+        let limits = Limits {
+            sweep_delay: self.owner.agreed().config.tier.sweep_delay,
+            ..self.limits
+        };
         // The look-up is under the lock, so a replaced replica never displaces the keeper of its successor.
         let mut keepers = self.keepers.lock();
         let partition = self
@@ -139,9 +145,9 @@ impl Tier {
             .filter(|one| needs_keeper(one))?;
         if !keepers
             .get(&key)
-            .is_some_and(|known| Arc::ptr_eq(known.partition(), &partition))
+            .is_some_and(|known| Arc::ptr_eq(known.partition(), &partition) && known.limits() == limits)
         {
-            keepers.insert(key, Arc::new(Keeper::new(partition, self.limits)));
+            keepers.insert(key, Arc::new(Keeper::new(partition, limits)));
         }
         keepers.get(&key).cloned()
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use highwater_config::machine_scale;
-use highwater_coordination::shard::Machine;
+use highwater_coordination::shard::{Machine, Retentions};
 use highwater_replica::shard::{LoadStep, Shard};
 use highwater_replica::shards::Shards;
 use tokio::runtime::Handle;
@@ -16,6 +16,7 @@ use tokio::time::{sleep, sleep_until};
 use tracing::{error, info, warn};
 
 use super::{group_watch, idle_queues, markers};
+use crate::controller::millis;
 use crate::api::decisions::{Now, lend_id};
 use crate::resources::spawn::{self, Threads};
 use crate::shared::Shared;
@@ -142,8 +143,13 @@ where
 /// from those who seem silent here. A short lapse only skips the tick: a pause restarts all timeouts, so repeated ones would
 /// let a dead member keep its partitions.
 fn tick<M: Machine>(shared: &Shared, shards: &[Arc<Shard<M>>]) {
+    let config = &shared.agreed().config.coordinators;
+    let retentions = Retentions {
+        offsets_ms: millis(config.offsets_retention),
+        transactional_ids_ms: millis(config.transactional_id_expiration),
+    };
     for shard in shards {
-        if shared.lease.is_valid() {
+        if shared.lease.is_valid() && shard.set_retentions(retentions) {
             // For each shard anew: one that has decided with newer metadata in the meantime would ignore deletions of topics.
             let now = Now::of(shared);
             lend_id::<M, _>(shared, |id| ((), shard.tick(&now.at(id))));

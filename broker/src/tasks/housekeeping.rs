@@ -15,6 +15,7 @@ use crate::resources::disk_space::{Writers, usable_blocks};
 use crate::resources::spawn;
 use crate::shared::Shared;
 use crate::tasks::disk_reports::DiskReports;
+use crate::tasks::setting_differences::Differences;
 use crate::telemetry::metrics::FetchSessionUsage;
 
 /// Interval at which free disk space is measured.
@@ -31,6 +32,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     }
     let mut sealed = 0;
+    let mut differences = Differences::default();
     let mut reports = DiskReports::new(&shared);
     loop {
         tokio::select! {
@@ -38,6 +40,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 check_space(&shared);
                 reports.on_measured(&shared).await;
                 expire_fetch_sessions(&shared);
+                differences.log_changes(&shared);
                 // A fast producer would otherwise exceed `retention.bytes` many times over between two checks. And its
                 // appends get the freed pages, before a virtual machine gives them back to its host.
                 let now_sealed = shared.engine.stats().segments_sealed;

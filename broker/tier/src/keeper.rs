@@ -161,6 +161,12 @@ impl Keeper {
         &self.partition
     }
 
+    /// The sizes and times by which it works.
+    #[must_use]
+    pub fn limits(&self) -> Limits {
+        self.limits
+    }
+
     /// Whether a visit has something to do. Must be called regularly, because it also dates the pending records.
     pub fn is_due(&self, host: &impl Host, conditions: Conditions) -> bool {
         self.observe(host, false);

@@ -1,5 +1,6 @@
 //! BrokerHeartbeat: what keeps a broker's lease, and tells the controller how it is.
 
+use super::ConfigEntry;
 use crate::codec::{extended_struct, wire_struct};
 use crate::ids::{BrokerEpoch, LeaderEpoch, NodeId, PartitionId, Timestamp, TopicId};
 
@@ -88,6 +89,8 @@ extended_struct! {
         pub clock: Option<Timestamp>, since 2;
         /// A new measurement of its disk, if it has made one since its last heartbeat.
         pub disk: Option<DiskReport>, since 3;
+        /// Its values of the settings that brokers compare, until it finds them in the metadata.
+        pub settings: Option<Vec<ConfigEntry>>, since 4;
     }
 }
 

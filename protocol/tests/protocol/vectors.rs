@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::ids::MetadataVersion;
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 
 /// The `metadata.version`s that the brokers in the vectors know.

@@ -62,7 +62,7 @@ impl Cluster {
         };
         self.replay_journal(node, &engine);
         // According to the metadata that this broker has so far.
-        let settings = settings(&self.plan);
+        let settings = settings(&self.plan, node, life).topics_at(&image);
         let options_for =
             |meta: &PartitionMeta| Some(settings.options_at_start(&image, meta.topic_id));
         let found = engine.open_logs(&options_for, &|_| {});
@@ -346,6 +346,7 @@ impl Cluster {
             disk_total_bytes: 1,
         };
         let mut request = ExtendedBrokerHeartbeatRequest::from(request);
+        request.settings = process.replicas.settings.to_report(&process.image);
         request.clock = Some(self.machine_time(node));
         let within = self.plan.session_ms / 3;
         let call = self.ask(node, controller, Message::Heartbeat(request), within);

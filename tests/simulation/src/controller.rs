@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use highwater_coordination::active_controller::{self, ActiveController, Situation, Tick};
+use highwater_coordination::broker_settings::store_report;
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_coordination::controller::{
     self as decide, ControllerError, CreateTopic, Decision, DurabilityChange, Elect, Registered,
@@ -15,7 +16,7 @@ use highwater_protocol::messages::{
     ConfigEntry, DrainNodeRequest, ExtendedBrokerHeartbeatRequest, RegisterBrokerResponse,
     ReplicaLogsRequest, TopicPartition,
 };
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_replica::by_topic;
 use highwater_replica::key::Key;
 use highwater_storage::Durability;
@@ -200,6 +201,9 @@ impl Cluster {
             }
             return;
         }
+        if request.settings.is_some() {
+            return self.enqueue(node, Turn::Settings(from, request));
+        }
         let heard = self.ask_policy(node, |policy, now| policy.on_heartbeat(now, &request));
         let arrived = self.moment(node);
         match heard.transpose() {
@@ -307,6 +311,11 @@ impl Cluster {
                     self.ask_policy(node, |policy, now| policy.decide_heartbeat(now, request));
                 split(judged?, Reply::Heard)
             }
+            Turn::Settings(_, request) => {
+                let settings = request.settings.as_deref().unwrap_or_default();
+                let stored = store_report(image, request.node_id, request.broker_epoch, settings);
+                (stored.map_err(|error| error.code())?.records, Reply::Nothing)
+            }
             Turn::Alter(_, request) => {
                 let decision =
                     decide::alter_partition(image, request).map_err(|error| error.code())?;
@@ -383,7 +392,9 @@ impl Cluster {
                     configs,
                     assigned: Vec::new(),
                 };
-                records_of(decide::create_topic(image, &command).ok())
+                let created = decide::create_topic(image, &command);
+                self.check_creation(image, topic.replicas, &created);
+                records_of(created.ok())
             }
             Operation::CreateCoordinators { kind } => {
                 crate::coordinators::create(image, *kind, &self.plan)
@@ -418,6 +429,19 @@ impl Cluster {
             }
             Operation::DropTier { topic } => self.drop_tier(image, topic).unwrap_or_default(),
             Operation::Unclean { key } => self.elect_unclean(image, *key),
+        }
+    }
+
+    /// Checks that no topic is refused for good because brokers are away, and counts those that are created without them.
+    fn check_creation<R>(&mut self, image: &ClusterImage, replicas: u16, created: &Result<Decision<R>, ControllerError>) {
+        let staying = || image.brokers().filter(|(_, one)| !one.draining);
+        let active = staying().filter(|(_, one)| one.is_active()).count();
+        match created {
+            Ok(_) => self.oracle.created_short_handed += usize::from(active < replicas.into()),
+            Err(error @ ControllerError::ReplicationFactor { .. }) if staying().count() >= replicas.into() => {
+                self.oracle.broken("R40", error.to_string());
+            }
+            Err(_) => {}
         }
     }
 
@@ -501,6 +525,10 @@ impl Cluster {
                 let answer = answer.map(|answer| self.tell_time(node, (&request, arrived), answer));
                 self.answer(node, from, Message::Heard(answer));
             }
+            (Turn::Settings(from, mut request), _) => {
+                request.settings = None;
+                self.on_heartbeat(node, from, request);
+            }
             (Turn::Alter(from, _), Reply::Altered(response)) => {
                 self.answer(node, from, Message::Altered(Ok(response)));
             }
@@ -539,7 +567,7 @@ impl Cluster {
         let (from, body) = match turn {
             Turn::Register(from, _) => (from, Message::Registered(Err(code))),
             Turn::Death(from, _) => (from, Message::DeathNoted(Err(code))),
-            Turn::Heartbeat(from, ..) => (from, Message::Heard(Err(code))),
+            Turn::Heartbeat(from, ..) | Turn::Settings(from, _) => (from, Message::Heard(Err(code))),
             Turn::CommitTier(from, _) => (from, Message::TierCommitted(None)),
             Turn::Alter(from, _) => (from, Message::Altered(Err(code))),
             Turn::Upkeep(tick) => {

@@ -178,6 +178,8 @@ pub(crate) struct Oracle {
     pub(crate) compacted: u64,
     /// Number of answers with records that readers got from followers.
     pub(crate) follower_reads: usize,
+    /// Number of topics that were created with more replicas than there were active brokers.
+    pub(crate) created_short_handed: usize,
     /// Number of times that retention deleted records.
     pub(crate) expired: usize,
     /// Number of decisions to fence a broker early.

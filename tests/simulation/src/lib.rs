@@ -115,6 +115,8 @@ pub struct Outcome {
     pub promised_ms: u64,
     /// Number of answers with records that readers got from followers.
     pub follower_reads: usize,
+    /// Number of topics that were created with more replicas than there were active brokers.
+    pub created_short_handed: usize,
     /// Number of times that retention deleted records.
     pub expired: usize,
     /// Number of damages to the wrong disk.
@@ -189,6 +191,7 @@ pub fn run_plan(seed: u64, plan: Plan, is_printed: bool) -> Outcome {
         promised_ms: cluster.oracle.promised_ms,
         follower_reads: cluster.oracle.follower_reads,
         expired: cluster.oracle.expired,
+        created_short_handed: cluster.oracle.created_short_handed,
         damages: cluster.wrong_disk.damages,
         overruled: cluster.wrong_disk.overruled,
         is_excused: cluster.oracle.is_excused,

@@ -129,6 +129,8 @@ pub(crate) enum Turn {
     Death(Sender, ReportDeathRequest),
     /// With the time of its arrival.
     Heartbeat(Sender, ExtendedBrokerHeartbeatRequest, Moment),
+    /// A heartbeat whose settings must be stored before it is heard.
+    Settings(Sender, ExtendedBrokerHeartbeatRequest),
     Alter(Sender, AlterPartitionRequest),
     CommitTier(Sender, CommitTierRequest),
     /// A suspect, and the witnesses that have given it up.

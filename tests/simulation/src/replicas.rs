@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use highwater_config::BrokerConfig;
+use highwater_config::ExtendedBrokerConfig;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_replica::fetch::{FetchSessions, Fetches, TierReads};
 use highwater_replica::following::Following;
@@ -15,7 +15,7 @@ use highwater_replica::leaders::Leaders;
 use highwater_replica::partition::Partition;
 use highwater_replica::partitions::Partitions;
 use highwater_replica::reconcile::{OpenedPartition, Reconcile, ReconcileDeps};
-use highwater_replica::topic_settings::TopicSettings;
+use highwater_replica::agreed_settings::AgreedSettings;
 use highwater_storage::{Engine, Log};
 
 use crate::cluster::{Cluster, partition_in};
@@ -34,6 +34,7 @@ pub(crate) struct Replicas {
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) following: Arc<Following>,
     pub(crate) reconcile: Reconcile,
+    pub(crate) settings: Arc<AgreedSettings>,
     /// The logs that the oracle knows.
     logs: BTreeMap<Key, Arc<Log>>,
     /// The leader epochs in which this process leads partitions, as the oracle knows them.
@@ -52,15 +53,15 @@ impl Replicas {
         let partitions = Arc::new(Partitions::default());
         partitions.notify_on_progress(engine);
         let following = Arc::new(Following::default());
+        let settings = Arc::new(settings(plan, node, life));
         let reconcile = Reconcile::new(ReconcileDeps {
             node: node_id(node),
             incarnation: incarnation(node, life),
             engine: Arc::clone(engine),
             partitions: Arc::clone(&partitions),
             following: Arc::clone(&following),
-            settings: Arc::new(settings(plan)),
+            settings: Arc::clone(&settings),
             lag_time_max: Duration::from_millis(plan.lag_ms),
-            session_timeout: Duration::from_millis(plan.session_ms),
             is_newcomer: false,
             // One thread, because the run must be repeatable.
             threads: 1,
@@ -69,6 +70,7 @@ impl Replicas {
             partitions,
             following,
             reconcile,
+            settings,
             logs: BTreeMap::new(),
             led: BTreeMap::new(),
             agreed: BTreeMap::new(),
@@ -108,12 +110,26 @@ impl Replicas {
     }
 }
 
-/// The settings of every broker: small segments, so that logs have many.
-pub(crate) fn settings(plan: &Plan) -> TopicSettings {
-    let mut config = BrokerConfig::default();
+/// The configuration that every broker should have: small segments, so that logs have many.
+pub(crate) fn intended_config(plan: &Plan) -> ExtendedBrokerConfig {
+    let mut config = ExtendedBrokerConfig::default();
+    config.cluster.session_timeout = Duration::from_millis(plan.session_ms);
     config.topic_defaults.segment_bytes = plan.segment_bytes;
     config.topic_defaults.index_interval_bytes = 300;
-    TopicSettings::new(&config)
+    config
+}
+
+/// The settings of a process. The wrong broker has defaults that keep nothing, except at every third start.
+pub(crate) fn settings(plan: &Plan, node: usize, life: u64) -> AgreedSettings {
+    let mut config = intended_config(plan);
+    if node == plan.wrong.node && !life.is_multiple_of(3) {
+        let defaults = &mut config.topic_defaults;
+        defaults.retention_ms = Some(Duration::from_millis(1));
+        defaults.retention_bytes = Some(0);
+        defaults.tombstone_retention = Duration::ZERO;
+        defaults.flush_max_delay = Duration::from_hours(1);
+    }
+    AgreedSettings::new(node_id(node), config)
 }
 
 impl Cluster {

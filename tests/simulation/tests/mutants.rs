@@ -35,7 +35,7 @@ use highwater_protocol::messages::{
     BrokerHeartbeatRequest, ConfigChange, EpochEnd, JoinClusterRequest, Listener,
     RegisterBrokerRequest, RemoveNodeRequest, ReplicaMove, ReportDeathRequest, SessionEnd,
 };
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_replica::mutant::{self as replica, Mutant as ReplicaMutant};
 use highwater_simulation::plan::{Focus, Plan};

@@ -110,6 +110,9 @@ fn a_simulated_cluster_violates_no_invariant_for_any_seed() {
         "{damages} damages to a wrong disk, {overruled} incomplete logs passed over, {excused} runs beyond the promise"
     );
     assert!(sum(|one| one.expired) > 0);
+    let short_handed = sum(|one| one.created_short_handed);
+    println!("{short_handed} topics created with replicas on brokers that were away");
+    assert!(short_handed > 0);
     assert!(damages > count / 4 && overruled > 0);
     assert!(excused <= count / 25);
 }

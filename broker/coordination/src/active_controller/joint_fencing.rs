@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 
 use highwater_protocol::ids::NodeId;
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 
 use super::{ActiveController, Situation};
 use crate::cluster_image::ClusterImage;

@@ -40,6 +40,12 @@ impl HeardClocks {
         }
     }
 
+    /// Takes other times than those of [`Self::new`].
+    pub const fn configure(&mut self, session_ms: u64, heal_after_ms: Option<u64>) {
+        self.session_ms = session_ms;
+        self.heal_after_ms = heal_after_ms;
+    }
+
     /// Notes a heartbeat that the controller has accepted in this term. `clock` is `None` for a broker of an older build.
     pub fn hear(&mut self, term: u64, node: NodeId, clock: Option<Timestamp>, arrived: Moment) {
         if self.term.is_none_or(|(known, _)| known < term) {

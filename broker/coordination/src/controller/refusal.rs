@@ -158,6 +158,12 @@ pub enum ControllerError {
         /// Number of brokers that are not being drained, running or not.
         brokers: usize,
     },
+    /// A heartbeat has more settings than any build compares.
+    #[error("the broker's settings have {bytes} bytes, more than {}", crate::broker_settings::BYTES_MAX)]
+    SettingsTooLarge {
+        /// The size of their names and values.
+        bytes: usize,
+    },
     /// A new partition would have no leader.
     #[error("all brokers of the new partition {partition} are away: try again when one is back")]
     ReplicasAway {
@@ -487,7 +493,7 @@ impl ControllerError {
             Self::Protected { .. } | Self::DeletionDisabled { .. } => ErrorCode::TopicProtected,
             Self::NotInForce { .. } => ErrorCode::Unsupported,
             Self::Identity(error) => error.code(),
-            Self::InvalidRule { .. } => ErrorCode::InvalidRequest,
+            Self::InvalidRule { .. } | Self::SettingsTooLarge { .. } => ErrorCode::InvalidRequest,
             Self::Reassignment(error) => error.code(),
             Self::TopicExists { .. } => ErrorCode::TopicAlreadyExists,
             Self::UnknownTopic { .. } | Self::UnknownPartition { .. } => {

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use highwater_protocol::ids::{NodeId, PartitionId, TopicName};
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::limits::isr_min_auto;
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_protocol::metadata_version::REPLICATION_FACTOR;
 
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};

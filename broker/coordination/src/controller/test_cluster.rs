@@ -13,7 +13,7 @@ use highwater_protocol::messages::{
     PartitionsOfTopic, RegisterBrokerRequest, RemoveNodeRequest, ReplicaMove, SessionEnd,
     TopicPartition,
 };
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_protocol::metadata_version::{MetadataVersions, SCHEMAS, UNPROVEN_REPLICAS};
 
 use crate::cluster_image::{ClusterImage, PartitionImage};

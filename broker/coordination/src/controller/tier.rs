@@ -10,7 +10,7 @@ use highwater_protocol::messages::{
     CommitTierRequest, CommitTierResponse, ConfigChange, DropTierRequest, DropTierResponse,
     TierChange, TierCommit, TierDecision, TierPointer,
 };
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 
 use self::mutant::{Mutant, is_on};
 use super::quorum_recovery::EPOCHS_SKIPPED;

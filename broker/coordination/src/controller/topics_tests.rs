@@ -86,10 +86,10 @@ fn new_replicas_go_to_brokers_that_are_active_and_not_drained() {
     let mut cluster = TestCluster::of(4);
     cluster.fence(1);
     cluster.drain(2, true);
-    let refused = create_topic(&cluster.image, &new_topic(1, "a", 1, 3)).unwrap_err();
+    let refused = create_topic(&cluster.image, &new_topic(1, "a", 1, 4)).unwrap_err();
     assert_eq!(
         refused.to_string(),
-        "replication factor 3 needs 3 brokers, but only 2 can take new replicas: start more brokers, or \
+        "replication factor 4 needs 4 brokers, but only 3 can take new replicas: start more brokers, or \
          request fewer replicas"
     );
     cluster.apply(create_topic(&cluster.image, &new_topic(1, "a", 4, 2)));
@@ -102,15 +102,70 @@ fn new_replicas_go_to_brokers_that_are_active_and_not_drained() {
 }
 
 #[test]
+fn a_broker_that_is_away_gets_its_share_of_new_partitions_outside_of_the_isr() {
+    let mut cluster = TestCluster::of(3);
+    cluster.fence(3);
+    cluster.apply(create_topic(&cluster.image, &new_topic(1, "a", 3, 3)));
+    cluster.apply(add_partitions(&cluster.image, "a", 6, &[]));
+    let partitions = &cluster.image.topic("a").unwrap().partitions;
+    for partition in partitions {
+        assert_eq!((partition.replicas.len(), partition.isr.len()), (3, 2));
+        assert!(!partition.isr.contains(&node(3)) && partition.elr.is_empty());
+        assert_eq!(partition.leader, Some(partition.isr[0]));
+    }
+    let preferred = partitions.iter().filter(|one| one.replicas[0] == node(3));
+    assert_eq!(preferred.count(), 2);
+}
+
+#[test]
+fn an_assignment_may_name_a_broker_that_is_away_and_waits_if_it_names_no_other() {
+    let mut cluster = TestCluster::of(3);
+    cluster.fence(3);
+    let on = |ids: &[u32]| CreateTopic {
+        assigned: vec![nodes(ids)],
+        ..new_topic(1, "a", 1, ids.len() as u16)
+    };
+    let refused = create_topic(&cluster.image, &on(&[3])).unwrap_err();
+    assert!(refused.code().is_retriable(), "{refused}");
+    cluster.apply(create_topic(&cluster.image, &on(&[3, 1])));
+    let partition = cluster.partition("a");
+    assert_eq!(partition.replicas, nodes(&[3, 1]));
+    assert_eq!(partition.isr, nodes(&[1]));
+}
+
+#[test]
+fn a_rack_that_is_away_gets_its_replica_unless_the_topic_could_not_take_writes() {
+    let mut cluster = TestCluster::of(5);
+    for (id, rack) in [(1, "a"), (2, "a"), (3, "a"), (4, "b"), (5, "c")] {
+        let mut request = cluster.register_request(id, SessionEnd::Clean, &[]);
+        request.rack = Some(rack.to_owned());
+        cluster.register_with(&request);
+        cluster.unfence(id);
+    }
+    let mut replicas_without = |away: u32, name: &str| {
+        cluster.fence(away);
+        let topic = CreateTopic {
+            isr_min: 2,
+            ..new_topic(away as u8, name, 1, 3)
+        };
+        cluster.apply(create_topic(&cluster.image, &topic));
+        let mut replicas = cluster.partition(name).replicas.clone();
+        replicas.sort();
+        replicas
+    };
+    assert_eq!(replicas_without(5, "spread"), nodes(&[1, 4, 5]));
+    assert_eq!(replicas_without(4, "crowded"), nodes(&[1, 2, 3]));
+}
+
+#[test]
 fn a_manual_replica_assignment_is_applied_only_if_it_is_valid() {
     let mut cluster = TestCluster::of(5);
-    cluster.fence(4);
     cluster.drain(5, true);
     let on = |assigned: &[&[u32]]| CreateTopic {
         assigned: assigned.iter().map(|ids| nodes(ids)).collect(),
         ..new_topic(1, "a", 2, 2)
     };
-    let refused: [(&[&[u32]], &str); 7] = [
+    let refused: [(&[&[u32]], &str); 6] = [
         (&[&[1, 2]], "names the replicas of 1 partitions"),
         (&[&[1, 2], &[3]], "names 1 replicas for partition 1, not 2"),
         (
@@ -119,7 +174,6 @@ fn a_manual_replica_assignment_is_applied_only_if_it_is_valid() {
         ),
         (&[&[1, 2], &[3, 3]], "partition 1: node 3 is named twice"),
         (&[&[1, 6], &[1, 2]], "partition 0: there is no node 6"),
-        (&[&[1, 4], &[1, 2]], "partition 0: node 4 is not active"),
         (&[&[1, 5], &[1, 2]], "partition 0: node 5 is being drained"),
     ];
     for (assigned, expected) in refused {

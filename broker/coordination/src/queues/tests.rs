@@ -9,7 +9,7 @@ use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName};
 use highwater_protocol::messages::*;
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_protocol::metadata_version::{QUEUE_HISTORY, QUEUES};
 use highwater_protocol::queue_record::{ExtendedOffsetsRecord, ExtendedQueueRecord};
 

@@ -20,7 +20,7 @@ use highwater_protocol::limits::FRAME_BYTES_MAX_DEFAULT;
 use highwater_protocol::messages::{
     ExtendedRaftProbeRequest, RaftAppendRequest, RaftBallot, RaftLogId, RaftVoteRequest,
 };
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_replica::refusal::Refusal;
 use highwater_storage::{Engine, EngineOptions};

@@ -4,7 +4,7 @@ use std::time::Duration;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{MetadataVersion, TopicId};
 use highwater_protocol::messages::{RaftAppendRequest, RaftBallot, RaftProbeRequest, RaftRecords};
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use tokio::time::{Instant, timeout};
 
 use super::cluster::{

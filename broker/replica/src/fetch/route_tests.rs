@@ -13,7 +13,7 @@ use highwater_protocol::ids::{DirectoryId, IncarnationId, LeaderEpoch, NodeId, O
 use highwater_protocol::messages::{
     Acks, FetchPartition, FetchRequest, FetchResponse, FetchTopic, Isolation,
 };
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_protocol::metadata_version::OPERATIONS;
 use highwater_protocol::record_batch::Batches;
 use highwater_protocol::transaction_record::TransactionResult;

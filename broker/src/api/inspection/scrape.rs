@@ -34,7 +34,8 @@ pub(crate) fn counters(shared: &Shared) -> Scrape {
 
 pub(crate) fn scrape(shared: &Shared) -> Scrape {
     let online = shared.partitions.online();
-    let protected = protection::count(&shared.metadata.image(), shared.config.deletes_topics);
+    let agreed = shared.agreed();
+    let protected = protection::count(&shared.metadata.image(), agreed.config.deletes_topics);
     let partitions = online.iter().map(|partition| {
         let log = partition.log();
         PartitionScrape {
@@ -54,6 +55,7 @@ pub(crate) fn scrape(shared: &Shared) -> Scrape {
         tier: crate::api::tier::scrape(shared),
         topics: shared.metadata.image().topics().len() as u64,
         topics_protected: protected as u64,
+        differing_settings: agreed.differing.clone(),
         partitions: partitions.collect(),
         partitions_offline: shared.partitions.failed_count() as u64,
         in_flight_bytes: shared.budgets.clients.used_bytes(),

@@ -172,7 +172,7 @@ async fn append(
         )
     })?;
     let bytes_max = shared
-        .topic_settings
+        .topic_settings()
         .in_force(&topic.configs)
         .max_message_bytes
         .min(shared.config.network.batch_bytes_max());

@@ -221,7 +221,7 @@ impl Asked<'_> {
     pub(super) fn level(&self, schemas: &Schemas, subject: &str) -> Level {
         schemas
             .level(subject)
-            .unwrap_or(self.shared.config.schemas.compatibility)
+            .unwrap_or(self.shared.agreed().config.schemas.compatibility)
     }
 
     fn delete(&self, subject: &str, version: Option<&str>) -> Result<Plan, Failure> {

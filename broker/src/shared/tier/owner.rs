@@ -1,12 +1,14 @@
 //! What this broker knows about the owner of the store. It writes, deletes and evicts only while that is its cluster.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_config::{TierConfig, TopicConfig};
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::{ClusterId, QuorumGeneration, Timestamp, TopicId};
 use highwater_protocol::messages::METADATA_IS_OLDER;
+use highwater_replica::agreed_settings::{Agreed, AgreedSettings};
 use highwater_tier::StoreError;
 use highwater_tier::catalog::{Catalog, Doubts};
 use highwater_tier::owner::{self, Claim, Standing};
@@ -15,6 +17,7 @@ use parking_lot::Mutex;
 use super::BrokerHost;
 use crate::cluster::identity::Identity;
 use crate::cluster::lease::BootTime;
+use crate::cluster::metadata::Metadata;
 
 const UNCLAIMED: &str = "the store has no claim of this cluster: make sure that `tier.store` is the same store on all brokers, \
     that it is mounted, and that they may write to it. If it was emptied, put its objects back if you can. Otherwise run \
@@ -23,6 +26,9 @@ const UNCLAIMED: &str = "the store has no claim of this cluster: make sure that 
 const INHERITED: &str = "the store belongs to the quorum before `quorum recover`, and is claimed if no catalog appears for 1.5 \
     times `tier.catalog.interval`. If this lasts longer, that quorum has written one: make sure that it is gone, and run \
     `highwater tier recover --take-back`";
+
+const OUTVOTED: &str = "most brokers name another store than this one: make sure that `tier.store` is the same store on all \
+    brokers, and is written in the same way";
 
 /// How long the controller may take to claim a store before that is a problem.
 const CLAIM_WITHIN: Duration = Duration::from_secs(5);
@@ -34,6 +40,8 @@ const DIFFERENCES_NAMED_MAX: usize = 8;
 pub(crate) struct Owner {
     cluster: ClusterId,
     generation: QuorumGeneration,
+    settings: Arc<AgreedSettings>,
+    metadata: Arc<Metadata>,
     /// How long a look counts as recent.
     pub(crate) interval: Duration,
     /// One look at a time, so an older result never replaces a newer one.
@@ -59,10 +67,12 @@ struct State {
 }
 
 impl Owner {
-    pub(super) fn new(identity: &Identity, config: &TierConfig) -> Self {
+    pub(super) fn new(identity: &Identity, config: &TierConfig, settings: &Arc<AgreedSettings>, metadata: &Arc<Metadata>) -> Self {
         Self {
             cluster: identity.cluster_id,
             generation: identity.quorum,
+            settings: Arc::clone(settings),
+            metadata: Arc::clone(metadata),
             interval: config.catalog_interval / 5,
             turn: tokio::sync::Mutex::default(),
             state: Mutex::default(),
@@ -71,13 +81,18 @@ impl Owner {
         }
     }
 
+    /// The settings in force.
+    pub(super) fn agreed(&self) -> Arc<Agreed> {
+        self.settings.at(&self.metadata.image())
+    }
+
     /// `None` before the first look. A store that fails changes nothing.
     pub(crate) fn standing(&self) -> Option<Standing> {
         self.state.lock().seen.map(|(standing, _)| standing)
     }
 
     pub(crate) fn is_owner(&self) -> bool {
-        matches!(self.standing(), Some(Standing::Ours(_)))
+        matches!(self.standing(), Some(Standing::Ours(_))) && !self.agreed().is_store_outvoted
     }
 
     pub(crate) fn is_owned_elsewhere(&self) -> bool {
@@ -86,6 +101,9 @@ impl Owner {
 
     /// Why a store that answers, and has no other owner, is not in order.
     pub(crate) fn problem(&self) -> Option<String> {
+        if self.agreed().is_store_outvoted {
+            return Some(OUTVOTED.to_owned());
+        }
         let state = self.state.lock();
         let overdue = state
             .unclaimed_since
@@ -152,6 +170,10 @@ impl Owner {
         host: &BrokerHost,
         age_max: Duration,
     ) -> Result<Standing, StoreError> {
+        // A claim of this cluster proves nothing then: the store may be a copy, or this broker may have claimed it alone.
+        if self.agreed().is_store_outvoted {
+            return Err(StoreError::Failed(OUTVOTED.to_owned()));
+        }
         let _turn = self.turn.lock().await;
         let seen = self.state.lock().seen;
         if let Some((standing, _)) = seen.filter(|(_, at)| at.elapsed() < age_max) {

@@ -61,7 +61,7 @@ fn choose(shared: &Shared) -> (Vec<(String, DescribeQueueResponse)>, u64) {
 }
 
 fn backlog(shared: &Shared, view: QueueView) -> QueueBacklog {
-    let (image, settings) = (shared.metadata.image(), &shared.topic_settings);
+    let (image, settings) = (shared.metadata.image(), shared.topic_settings());
     let topics = view.partitions.chunk_by(|a, b| a.topic == b.topic);
     let ratios = topics.filter_map(|of_topic| {
         let config = settings.in_force(&image.topic(&of_topic[0].topic)?.configs);

@@ -148,7 +148,7 @@ async fn write(
     let (groups, has_all_groups) = groups(client).await;
     let (queues, handled, has_all_queues) = queues(shared, client).await;
     let (config, now, image) = (
-        &shared.config,
+        &shared.agreed().config,
         shared.clock.stamp(),
         shared.controller.image(),
     );

@@ -91,7 +91,7 @@ async fn compare(shared: &Shared) -> Result<(), TierError> {
         owner.compare(
             newest.as_ref(),
             &shared.metadata.image(),
-            &shared.config.topic_defaults,
+            &shared.agreed().config.topic_defaults,
         );
     }
     Ok(())

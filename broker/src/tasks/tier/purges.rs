@@ -31,10 +31,14 @@ fn deleted_topics(shared: &Shared) -> BTreeSet<TopicId> {
 /// Never returns.
 pub(super) async fn run(shared: Arc<Shared>) {
     let (host, config) = (&*shared.tier.any_host, &shared.config.tier);
+    // When the next purge is due, and from when on it can be the last.
+    let mut times = BTreeMap::<TopicId, (Instant, Instant)>::new();
+    loop {
+        sleep(INTERVAL).await;
     let delay = if is_on(Mutant::PurgeMissesLateUploads) {
         Duration::ZERO
     } else {
-        config.sweep_delay
+        shared.agreed().config.tier.sweep_delay
     };
     // A copy of the cluster is noticed before it deletes anything. A private store has no such risk, and its disk may be full.
     let first = if shared.config.has_private_store() {
@@ -42,10 +46,6 @@ pub(super) async fn run(shared: Arc<Shared>) {
     } else {
         delay
     };
-    // When the next purge is due, and from when on it can be the last.
-    let mut times = BTreeMap::<TopicId, (Instant, Instant)>::new();
-    loop {
-        sleep(INTERVAL).await;
         let deleted = deleted_topics(&shared);
         times.retain(|topic, _| deleted.contains(topic));
         for topic in deleted {

@@ -10,7 +10,7 @@ use highwater_client::{ClusterId, ErrorCode, Offset, PartitionId, TopicId};
 use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::frame::FrameReader;
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_transport::free_loopback_addresses;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

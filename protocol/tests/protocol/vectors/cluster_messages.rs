@@ -8,7 +8,7 @@ use highwater_protocol::ids::{
     PartitionId, ProducerEpoch, ProducerId, StartNumber, Timestamp,
 };
 use highwater_protocol::messages::*;
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 
 use super::KNOWN;
 use super::messages::{check, check_in, cluster_id, message, nodes, text, topic_id, topic_result};
@@ -216,6 +216,8 @@ fn broker_heartbeat_request_and_response_match_their_vectors() {
         other_replica_bytes: 512,
     });
     check_in(ApiVersion(3), 64, &request, &response);
+    request.settings = Some(super::metadata_records::broker_settings());
+    check_in(ApiVersion(4), 64, &request, &response);
 }
 
 #[test]

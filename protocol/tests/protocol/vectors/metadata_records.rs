@@ -5,7 +5,7 @@ use highwater_protocol::ids::{
     TopicName,
 };
 use highwater_protocol::messages::{ConfigEntry, Listener};
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 
 use super::cluster_messages::{directory, incarnation};
 use super::messages::{cluster_id, config_changes, nodes, topic_id};
@@ -101,4 +101,16 @@ fn metadata_records_match_their_vectors() {
         isr_min: 2,
     };
     check_since(version, &changed);
+    let changed = MetadataRecord::BrokerSettingsChanged {
+        node_id: NodeId::new(3),
+        settings: broker_settings(),
+    };
+    check_since(MetadataVersion::new(12), &changed);
+}
+
+pub(crate) fn broker_settings() -> Vec<ConfigEntry> {
+    vec![ConfigEntry {
+        key: "retention.ms".to_owned(),
+        value: "7d".to_owned(),
+    }]
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use highwater_protocol::messages::*;
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_protocol::metadata_version::{QUEUES, SCHEMAS};
 use highwater_protocol::schema_record::*;
 

@@ -4,7 +4,7 @@ use highwater_protocol::codec::ApiVersion;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::*;
 use highwater_protocol::messages::*;
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_protocol::metadata_version::TIERED;
 
 use super::messages::{check, check_in};

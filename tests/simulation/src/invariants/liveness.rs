@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use highwater_protocol::ids::{NodeId, Offset};
 use highwater_replica::key::Key;
+use highwater_replica::topic_settings::TopicSettings;
 use highwater_storage::Log;
 
 use super::{Fact, Oracle, read_records};
@@ -75,7 +76,7 @@ impl Cluster {
         self.check_counters();
         self.check_groups();
         let image = self.image();
-        let settings = crate::replicas::settings(&self.plan);
+        let settings = TopicSettings::of_extended(&crate::replicas::intended_config(&self.plan));
         for (key, topic, partition) in partitions(&image) {
             let mut logs = Vec::new();
             let options = settings.log_options(&settings.in_force(&topic.configs));

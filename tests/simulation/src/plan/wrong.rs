@@ -17,7 +17,7 @@ pub struct WrongBroker {
 }
 
 impl Plan {
-    /// Picks the wrong broker, whose wall clock is always wrong, and whose disk is so in some plans. It uses a separate random generator, so that it does not change the rest of a plan.
+    /// Picks the wrong broker, whose wall clock and defaults are always wrong, and whose disk is so in some plans. It uses a separate random generator, so that it does not change the rest of a plan.
     pub(super) fn add_wrong_broker(&mut self, seed: u64) {
         let mut dice = Dice::new(seed.wrapping_mul(0xD6E8_FEB8_6659_FD93).wrapping_add(29));
         self.wrong.node = dice.below(self.nodes as u64) as usize;

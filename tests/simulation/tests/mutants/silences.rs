@@ -16,7 +16,7 @@ use highwater_protocol::ids::{BrokerEpoch, DirectoryId, IncarnationId, NodeId};
 use highwater_protocol::messages::{
     BrokerHeartbeatRequest, RegisterBrokerRequest, ReportDeathRequest,
 };
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_protocol::metadata_version::WITNESSES;
 use highwater_simulation::plan::Plan;
 

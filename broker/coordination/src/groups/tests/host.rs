@@ -12,7 +12,7 @@ use highwater_protocol::ids::{
 use highwater_protocol::messages::{
     GroupDescription, GroupState, OffsetFetchGroup, OffsetFetchGroupResult, PartitionsOfTopic,
 };
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_protocol::random::Random;
 
 use crate::cluster_image::ClusterImage;

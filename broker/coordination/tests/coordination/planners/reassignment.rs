@@ -68,10 +68,7 @@ fn invalid_reassignment_targets_are_refused_with_their_error_codes() {
         refused(&cluster, &[1, 3]),
         precondition("node 3 is being drained: it takes no replicas")
     );
-    assert_eq!(
-        refused(&cluster, &[1, 4]),
-        precondition("node 4 is not active: it cannot take a replica now")
-    );
+    assert!(check(&cluster, &[1, 4], Factor::MayGrow).is_ok(), "it waits");
 
     let unknown = |topic, partition| {
         let checked = check_of(&cluster, (topic, partition), &[1], Factor::MayGrow);
@@ -93,12 +90,12 @@ fn a_reassignment_may_keep_replicas_on_fenced_or_draining_nodes() {
 #[test]
 fn a_new_reassignment_may_omit_a_replica_that_the_running_reassignment_is_still_adding() {
     let mut cluster = moving();
-    cluster.lose(3, 0);
+    cluster.set(3, DRAINING);
     // Only the two replicas of the target count, although three nodes hold the partition during the move.
     assert!(check(&cluster, &[1, 2], Factor::MayGrow).is_ok());
     assert_eq!(
         check(&cluster, &[3, 1], Factor::MayGrow).unwrap_err(),
-        ReassignmentError::Inactive { node: node(3) }
+        ReassignmentError::Draining { node: node(3) }
     );
 }
 

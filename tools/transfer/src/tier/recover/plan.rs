@@ -99,11 +99,14 @@ impl Plan {
         older: Vec<Listed>,
         warnings: Vec<String>,
     ) -> Result<Self, Failure> {
+        // A broker that is restarting gets its replicas too.
+        let brokers = remote.admin.describe_cluster().await?.brokers;
+        let lasting = brokers.iter().filter(|one| one.broker_epoch.is_some() && !one.draining);
         Ok(Self {
             schemas: None,
             catalog,
             older,
-            brokers: u16::try_from(remote.admin.active_brokers().await?.len()).unwrap_or(u16::MAX),
+            brokers: u16::try_from(lasting.count()).unwrap_or(u16::MAX),
             found: BTreeMap::new(),
             positions: Positions::default(),
             warnings,
