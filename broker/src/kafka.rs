@@ -167,7 +167,7 @@ pub(crate) fn dispatch(
     if let Err(refusal) = shared.check_serves_clients() {
         debug!(
             reason = refusal.message,
-            "a Kafka client has to wait for the start of this broker"
+            "a Kafka client has to ask another broker, because this one no longer serves"
         );
         return CLOSE;
     }
@@ -241,14 +241,12 @@ fn read_header(
 
 /// Whether a client takes a response as a reason to rely on this broker for finding leaders and coordinators.
 ///
-/// Java's client and librdkafka ask a broker with an open connection, and open one to the leader that they know for as long as
-/// they have records for it. They would be back before their next request for metadata, so it is not enough to close the
-/// connection then: without a response to ApiVersions, the new one never counts as open.
+/// The closed port keeps the client from coming back (`server/ports.rs`). ApiVersions is still answered: franz-go takes a
+/// connection that ends before its first response for missing TLS, and gives up its records.
 const fn shows_the_way(api: ApiKey) -> bool {
     matches!(
         api,
-        ApiKey::ApiVersions
-            | ApiKey::Metadata
+        ApiKey::Metadata
             | ApiKey::FindCoordinator
             | ApiKey::DescribeCluster
             | ApiKey::DescribeTopicPartitions

@@ -6,6 +6,7 @@ pub(crate) mod handshake;
 pub(crate) mod listener;
 pub(crate) mod network_thread;
 pub(crate) mod pace;
+pub(crate) mod port;
 pub(crate) mod slots;
 #[cfg(test)]
 pub(crate) mod tls_tests;

@@ -21,7 +21,7 @@
 //! A start opens the addresses, the data directory, the cluster (formation.rs, joining.rs) and
 //! Raft, then everything that answers other brokers. After that it reports the end of its last
 //! process (death_report.rs) while it recovers the partitions, registers, and sends the first
-//! heartbeat that says "ready". A shutdown is the reverse: it hands
+//! heartbeat that says "ready". Only then do the ports for applications open (ports.rs). A shutdown is the reverse: it hands
 //! leaderships over, stops accepting connections, completes the requests in flight, ends the
 //! cluster's tasks and the network threads, writes checkpoints, flushes, marks the directory clean,
 //! and finally releases the lock.
@@ -34,6 +34,7 @@ mod http;
 mod joining;
 mod kafka_listeners;
 pub(crate) mod opening;
+mod ports;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -46,7 +47,6 @@ use highwater_config::{BrokerConfig, ExtendedBrokerConfig, Origins, SecurityMode
 use highwater_protocol::ids::{ClusterId, NodeId};
 use highwater_protocol::metadata_version::MetadataVersions;
 use thiserror::Error;
-use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -512,7 +512,8 @@ impl Control {
             spawn::here(Arc::clone(certificates).watch(config.tls.reload_interval));
         }
         // Bind the addresses first, so that a port in use is reported before a long recovery.
-        let (listener, address) = bind(&config, "listen", &config.listen).await?;
+        let native = ports::bind(&config, "listen", &config.listen).await?;
+        let address = native.port.address();
         if !config.seeds.is_empty()
             && config.advertised_listen.is_none()
             && address.ip().is_unspecified()
@@ -520,15 +521,21 @@ impl Control {
             let listen = config.listen.clone();
             return Err(StartError::NotReachable { listen });
         }
+        // With security on, nothing answers here while the broker looks for its cluster, which can take any time.
+        let takes_plain_text = config.security_mode() != SecurityMode::On;
+        let opens_now = takes_plain_text || config.seeds.is_empty();
+        let plain = opens_now.then(|| native.open()).transpose()?;
         let kafka = kafka_listeners::bind(&config).await?;
-        let kafka_addresses: Vec<_> = kafka.iter().map(|listener| listener.address).collect();
+        let kafka_addresses: Vec<_> = kafka.iter().map(|one| one.bound.port.address()).collect();
         let mut others: Vec<_> = kafka.iter().map(|kafka| kafka.registered.clone()).collect();
-        let (for_brokers, broker_address) = bind_for_brokers(&config).await?.unzip();
+        let for_brokers = ports::bind_for_brokers(&config).await?;
+        let broker_address = for_brokers.as_ref().map(|bound| bound.port.address());
+        let secured = for_brokers.as_ref().map(ports::Bound::open).transpose()?;
         let for_clients = advertised(&config, address);
         others.extend(broker_address.map(|at| advertised_to_brokers(&config, at, &for_clients)));
         let asked = Asked {
-            plain: (config.security_mode() != SecurityMode::On).then_some(&listener),
-            secured: for_brokers.as_ref().zip(certificates.as_ref()),
+            plain: plain.as_deref().filter(|_| takes_plain_text),
+            secured: secured.as_deref().zip(certificates.as_ref()),
         };
         let backend = Backend::new(Arc::clone(&readiness), Arc::clone(&metrics), &config);
         let backend = Arc::new(backend);
@@ -567,9 +574,11 @@ impl Control {
             .collect::<Result<Vec<_>, _>>()
             .map_err(StartError::Thread)?;
         // Brokers first: earlier doors are served first.
-        let mut doors = Vec::from_iter(for_brokers.map(|listener| (listener, Dialect::Brokers)));
-        doors.push((listener, Dialect::Native));
-        doors.extend(kafka.into_iter().map(|listener| listener.door));
+        let mut doors = Vec::from_iter(for_brokers.map(|bound| (bound.port, Dialect::Brokers)));
+        doors.push((Arc::clone(&native.port), Dialect::Native));
+        doors.extend(kafka.iter().map(kafka_listeners::KafkaListener::door));
+        let mut for_applications = services.ports.clone();
+        for_applications.extend(kafka.into_iter().map(|listener| listener.bound));
         let acceptor = tokio::spawn(listener::accept(Arc::clone(&shared), doors, threads));
         let control = control.insert(Self {
             shared: Arc::clone(&shared),
@@ -582,12 +591,16 @@ impl Control {
             admin,
             services,
         });
+        native.open()?;
         control.cluster.join_cluster(&shared).await?;
         first_user::wait(&shared).await?;
         let coordinators = CoordinatorTasks::start(&shared).map_err(StartError::Thread)?;
         control.coordinators = Some(coordinators);
         control.chores = start_chores(&shared);
         shared.readiness.set(Phase::Serving);
+        ports::open_all(&for_applications)?;
+        let following = ports::follow_state(Arc::clone(&shared), for_applications);
+        control.chores.push(spawn::here(following));
         log_limits(&shared);
         // It needs to know the free space of the disk.
         let compactor = Compactor::start(&shared, launch.compaction_threads);
@@ -744,42 +757,9 @@ fn log_limits(shared: &Shared) {
     );
 }
 
-async fn bind_for_brokers(
-    config: &BrokerConfig,
-) -> Result<Option<(TcpListener, SocketAddr)>, StartError> {
-    if config.security_mode() == SecurityMode::Off {
-        return Ok(None);
-    }
-    let listen = config.broker_listen();
-    bind(config, "broker.listen", &listen).await.map(Some)
-}
-
-/// Listens on the address of the setting `key`. Returns the address that was bound, too.
-async fn bind(
-    config: &BrokerConfig,
-    key: &'static str,
-    listen: &str,
-) -> Result<(TcpListener, SocketAddr), StartError> {
-    let listener = listener::bind(listen, config.network.accept_backlog).await;
-    let listener = listener.map_err(listen_error(key, listen))?;
-    let address = listener.local_addr().map_err(listen_error(key, listen))?;
-    Ok((listener, address))
-}
-
 /// Runs a step of the start on a thread that may block.
 async fn blocking_step<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, StartError> {
     spawn::blocking(work).await.map_err(|_| StartError::Aborted)
-}
-
-fn listen_error<'a>(
-    key: &'static str,
-    address: &'a str,
-) -> impl FnOnce(std::io::Error) -> StartError + 'a {
-    move |source| StartError::Listen {
-        key,
-        address: address.to_owned(),
-        source,
-    }
 }

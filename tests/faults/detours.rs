@@ -2,7 +2,8 @@
 //!
 //! The test with a cut link needs root for the network namespaces, and fails without it.
 
-use std::net::SocketAddr;
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpStream};
 
 use highwater_client::{Client, ErrorCode, PartitionDescription, ProducerRecord};
 use highwater_kafka::api::Request;
@@ -26,22 +27,38 @@ const KAFKA: [&str; 2] = [
 ];
 const KAFKA_PORT: u16 = 9093;
 
+fn is_refused(address: SocketAddr) -> bool {
+    TcpStream::connect(address).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+}
+
 /// Whether the broker responds, instead of closing the connection.
-fn responds<R: Request + Default>(address: SocketAddr, version: i16) -> bool {
-    let mut connection = KafkaConnection::open(address);
+fn responds<R: Request + Default>(mut connection: KafkaConnection, version: i16) -> bool {
     connection.send(&R::default(), version);
     connection.frame().is_some()
 }
 
-/// The outcomes of the requests with which Kafka's clients find their way.
-fn kafka_responses(address: SocketAddr) -> [bool; 5] {
+/// Connections that have had their first response, so that the broker keeps them.
+fn kafka_connections(address: SocketAddr) -> [KafkaConnection; 5] {
+    [address; 5].map(|address| {
+        let mut connection = KafkaConnection::open(address);
+        connection.ask(&k::api_versions::ApiVersionsRequest::default(), 2);
+        connection
+    })
+}
+
+/// The outcomes of ApiVersions, and of the requests with which Kafka's clients find their way.
+fn kafka_responses([a, b, c, d, e]: [KafkaConnection; 5]) -> [bool; 5] {
     [
-        responds::<k::api_versions::ApiVersionsRequest>(address, 2),
-        responds::<k::metadata::MetadataRequest>(address, 12),
-        responds::<k::find_coordinator::FindCoordinatorRequest>(address, 4),
-        responds::<k::describe_cluster::DescribeClusterRequest>(address, 0),
-        responds::<k::describe_topic_partitions::DescribeTopicPartitionsRequest>(address, 0),
+        responds::<k::api_versions::ApiVersionsRequest>(a, 2),
+        responds::<k::metadata::MetadataRequest>(b, 12),
+        responds::<k::find_coordinator::FindCoordinatorRequest>(c, 4),
+        responds::<k::describe_cluster::DescribeClusterRequest>(d, 0),
+        responds::<k::describe_topic_partitions::DescribeTopicPartitionsRequest>(e, 0),
     ]
+}
+
+fn serves_kafka(address: SocketAddr) -> bool {
+    !is_refused(address) && kafka_responses(kafka_connections(address)) == [true; 5]
 }
 
 fn knows_no_leaders(broker: &mut RawClient) -> bool {
@@ -87,9 +104,8 @@ async fn clients_switch_to_the_new_leader_when_the_old_one_is_isolated_from_othe
     });
     let partition = health.led_by(TOPIC, victim).await;
     let kafka = SocketAddr::new(cluster.address(victim).ip(), KAFKA_PORT);
-    until("Kafka's clients are served", || {
-        kafka_responses(kafka) == [true; 5]
-    });
+    until("Kafka's clients are served", || serves_kafka(kafka));
+    let established = kafka_connections(kafka);
     let only_seed = [cluster.seeds()[victim].clone()];
     let early = client_at(&only_seed).await;
     write(&early, partition).await;
@@ -99,7 +115,9 @@ async fn clients_switch_to_the_new_leader_when_the_old_one_is_isolated_from_othe
     write(&early, partition).await;
     until("it names no leaders", || knows_no_leaders(&mut raw));
     assert!(!coordinators(&mut raw).contains(&Ok(victim)));
-    assert_eq!(kafka_responses(kafka), [false; 5]);
+    until("it refuses Kafka's clients", || is_refused(kafka));
+    let responses = kafka_responses(established);
+    assert_eq!(responses, [true, false, false, false, false]);
 
     // Clients that start now know no other address.
     write(&client_at(&only_seed).await, partition).await;
@@ -111,9 +129,7 @@ async fn clients_switch_to_the_new_leader_when_the_old_one_is_isolated_from_othe
 
     cluster.network().set_brokers_link(victim, Link::Up);
     until("it names leaders again", || !knows_no_leaders(&mut raw));
-    until("Kafka's clients are served again", || {
-        kafka_responses(kafka) == [true; 5]
-    });
+    until("Kafka's clients are served again", || serves_kafka(kafka));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

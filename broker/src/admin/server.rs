@@ -1,5 +1,6 @@
 //! Accepts connections to one of the HTTP listeners, and limits their number (`slots.rs`), size and time.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
@@ -8,7 +9,9 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
+use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
+use futures_util::TryFutureExt;
 use highwater_config::AdminConfig;
 use highwater_schemas::rest::Failure;
 use highwater_transport::TimedStream;
@@ -18,7 +21,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
@@ -30,6 +33,7 @@ use super::schemas::Registry;
 use super::slots::Slots;
 use super::{AdminBackend, AdminError, Visitor};
 use crate::auth::certificates::Certificates;
+use crate::net::port::ReservedPort;
 
 /// Maximum size of a request head.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -132,19 +136,16 @@ pub(crate) struct AdminServer {
 }
 
 impl AdminServer {
-    /// Serves the connections of a listener on the current runtime.
-    ///
-    /// # Errors
-    /// If the address of the listener cannot be read.
+    /// Serves the connections of a port on the current runtime, whenever the port is open.
     pub(crate) fn start(
-        listener: TcpListener,
+        port: Arc<ReservedPort>,
         site: Site,
         config: &AdminConfig,
         certificates: Option<Arc<Certificates>>,
-    ) -> io::Result<Self> {
-        let address = listener.local_addr()?;
+    ) -> Self {
+        let address = port.address();
         let acceptor = Acceptor {
-            listener,
+            port,
             site,
             slots: Slots::new(config.connections_max),
             timeout: config.request_timeout,
@@ -153,11 +154,11 @@ impl AdminServer {
         };
         let stop = acceptor.stop.clone();
         let running = tokio::spawn(acceptor.run());
-        Ok(Self {
+        Self {
             address,
             stop,
             running,
-        })
+        }
     }
 
     /// The address on which it listens.
@@ -182,7 +183,7 @@ impl Drop for AdminServer {
 }
 
 struct Acceptor {
-    listener: TcpListener,
+    port: Arc<ReservedPort>,
     site: Site,
     slots: Arc<Slots>,
     certificates: Option<Arc<Certificates>>,
@@ -216,7 +217,7 @@ impl Acceptor {
                 }
             }
         }
-        drop(self.listener);
+        self.port.close();
         let all = async { while connections.join_next().await.is_some() {} };
         if tokio::time::timeout(STOP_TIMEOUT, all).await.is_err() {
             let left = connections.len();
@@ -226,7 +227,7 @@ impl Acceptor {
     }
 
     async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
-        let (stream, address) = self.listener.accept().await?;
+        let (stream, address) = poll_fn(|context| self.port.poll_accept(context)).await?;
         stream.set_nodelay(true)?;
         Ok((stream, address))
     }
@@ -239,13 +240,23 @@ impl Acceptor {
         let (stop, timeout) = (self.stop.clone(), self.timeout);
         let (slot, close) = self.slots.register(address.ip())?;
         let slots = Arc::clone(&self.slots);
+        let port = Arc::clone(&self.port);
         let site = self.site.open(address.ip());
         let opening = Entrance::open(stream, address, self.certificates.clone());
         let serve = move |entrance: &Entrance, request: Request<Incoming>| {
             let (slots, slot) = (Arc::clone(&slots), Arc::clone(&slot));
             let has_slot = async move { slots.take(&slot, timeout).await };
             let caller = (entrance.visitor.clone(), entrance.admit());
-            site.clone().serve(request, caller, has_slot, timeout)
+            let port = Arc::clone(&port);
+            let served = site.clone().serve(request, caller, has_slot, timeout);
+            served.map_ok(move |mut response| {
+                // A client that kept its connection would never try another broker.
+                if !port.is_open() {
+                    let close = HeaderValue::from_static("close");
+                    response.headers_mut().insert(header::CONNECTION, close);
+                }
+                response
+            })
         };
         Some(async move {
             let (stream, entrance) = tokio::select! {

@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use self::fake::{FakeBackend, readiness};
 use super::{AdminServer, ReadinessView, RecoveryView, Status};
+use crate::net::port::ReservedPort;
 
 /// Nothing here takes a fraction of it; it keeps a fault from hanging the tests.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -30,6 +31,7 @@ const JSON: &str = "Content-Type: application/json\r\n";
 /// A server, and what it talks to.
 struct Served {
     server: AdminServer,
+    port: Arc<ReservedPort>,
     backend: Arc<FakeBackend>,
 }
 
@@ -81,11 +83,16 @@ impl Served {
         let mut config = BrokerConfig::default().admin;
         change(&mut config);
         let backend = Arc::new(FakeBackend::default());
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let at = listener.local_addr().unwrap().ip();
+        let port = ReservedPort::bind("127.0.0.1:0", 1024).await.unwrap();
+        port.open().unwrap();
+        let at = port.address().ip();
         let site = super::Site::admin(Arc::clone(&backend) as Arc<_>, &config, at);
-        let server = AdminServer::start(listener, site, &config, None).unwrap();
-        Self { server, backend }
+        let server = AdminServer::start(Arc::clone(&port), site, &config, None);
+        Self {
+            server,
+            port,
+            backend,
+        }
     }
 
     fn address(&self) -> SocketAddr {
@@ -466,4 +473,17 @@ async fn dropping_the_server_closes_its_port() {
     let address = served.address();
     drop(served);
     in_time(until_port_is_closed(address)).await;
+}
+
+#[tokio::test]
+async fn an_http_connection_ends_with_its_next_response_once_its_port_is_closed() {
+    let served = Served::start().await;
+    let mut stream = served.begin(HEALTH).await;
+    in_time(stream.read_u8()).await.unwrap();
+    served.port.close();
+    stream.write_all(HEALTH.as_bytes()).await.unwrap();
+    let text = read_to_end(&mut stream).await;
+    let (first, second) = text.split_once("HTTP/1.1 200").unwrap();
+    let closes = [first, second].map(|one| one.contains("connection: close"));
+    assert_eq!(closes, [false, true], "{text}");
 }

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use socket2::{Domain, Protocol, SockRef, Socket, Type};
-use tokio::net::{TcpListener, TcpStream};
+use socket2::SockRef;
+use tokio::net::TcpStream;
 use tracing::{debug, warn};
 
 use crate::mutant::{Mutant, is_on};
 use crate::net::connection::Dialect;
 use crate::net::network_thread::NetworkThread;
+use crate::net::port::ReservedPort;
 use crate::net::slots::Slots;
 use crate::resources::seldom::Seldom;
 use crate::shared::Shared;
@@ -25,37 +26,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// kernel's buffer, where the connection's task does not notice that they are not read.
 const UNREAD_MAX: Duration = Duration::from_secs(60);
 
-/// Binds the first address that `listen` resolves to.
-pub(crate) async fn bind(listen: &str, backlog: u32) -> io::Result<TcpListener> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name resolves to no address");
-    for address in tokio::net::lookup_host(listen).await? {
-        match bind_address(address, backlog) {
-            Ok(listener) => return Ok(listener),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
-fn bind_address(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
-    let socket = reserve(address)?;
-    socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
-    TcpListener::from_std(socket.into())
-}
-
-/// Keeps the kernel from choosing this port for another socket. Connections are refused, and a listener can still bind it.
-pub(crate) fn reserve(address: SocketAddr) -> io::Result<Socket> {
-    let domain = Domain::for_address(address);
-    let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
-    // A restarted broker gets its port back while old connections are in TIME_WAIT.
-    socket.set_reuse_address(true)?;
-    socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
-    Ok(socket)
-}
-
-/// A socket that accepts connections, and their protocol.
-pub(crate) type Door = (TcpListener, Dialect);
+/// A port, and the protocol of its connections.
+pub(crate) type Door = (Arc<ReservedPort>, Dialect);
 
 /// Accepts until shutdown begins.
 pub(crate) async fn accept(
@@ -119,8 +91,8 @@ fn next_thread(
 /// Cancel safety: no connection is lost.
 async fn next(doors: &[Door]) -> io::Result<(TcpStream, SocketAddr, Dialect)> {
     poll_fn(|context| {
-        for (listener, dialect) in doors {
-            if let Poll::Ready(accepted) = listener.poll_accept(context) {
+        for (port, dialect) in doors {
+            if let Poll::Ready(accepted) = port.poll_accept(context) {
                 let (stream, address) = accepted?;
                 return Poll::Ready(Ok((stream, address, dialect.clone())));
             }

@@ -11,7 +11,7 @@ use socket2::Socket;
 use tempfile::TempDir;
 use thiserror::Error;
 
-use crate::net::listener::reserve;
+use crate::net::port::reserve;
 use crate::server::{Broker, Launch, RunningBroker, ShutdownError, StartError};
 
 /// A broker on free ports of the loopback interface with a temporary data directory, which is removed

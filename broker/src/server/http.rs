@@ -8,11 +8,11 @@ use std::time::Duration;
 use highwater_config::{AdminConfig, BrokerConfig, ExtendedBrokerConfig, SecurityMode};
 use highwater_security::hosts::AllowedHosts;
 use rustix::process::{Resource, getrlimit};
-use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tracing::{error, warn};
 
-use super::{Ending, RunningBroker, StartError, bind, listen_error};
+use super::ports::{Bound, bind};
+use super::{Ending, RunningBroker, StartError};
 use crate::admin::backend::Backend;
 use crate::admin::produce::{Crowd, Gateway};
 use crate::admin::schemas::{MEMORY_BYTES, Registry};
@@ -31,6 +31,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Services {
     schemas: Option<AdminServer>,
     produce: Option<(AdminServer, Threads)>,
+    /// Their ports, which are closed at first.
+    pub(super) ports: Vec<Bound>,
 }
 
 /// Where the [`Services`] listen.
@@ -86,15 +88,23 @@ pub(super) async fn start(
 ) -> Result<(Option<AdminServer>, Services), StartError> {
     let mut admin = None;
     if let Some(listen) = &config.admin.listen {
-        let (listener, at) = bind(config, "admin.listen", listen).await?;
+        let bound = bind(config, "admin.listen", listen).await?;
+        bound.open()?;
+        let at = bound.port.address();
         let own = with_own_hosts(config, listen);
         let site = Site::admin(Arc::clone(backend) as Arc<_>, &own, at.ip());
-        let server = AdminServer::start(listener, site, &own, certificates.clone());
-        admin = Some(server.map_err(listen_error("admin.listen", listen))?);
+        let server = AdminServer::start(bound.port, site, &own, certificates.clone());
+        admin = Some(server);
     }
-    let produce = start_produce(config, backend, certificates.clone()).await?;
-    let schemas = start_schemas(config, backend, certificates).await?;
-    Ok((admin, Services { schemas, produce }))
+    let mut ports = Vec::new();
+    let produce = start_produce(config, backend, certificates.clone(), &mut ports).await?;
+    let schemas = start_schemas(config, backend, certificates, &mut ports).await?;
+    let services = Services {
+        schemas,
+        produce,
+        ports,
+    };
+    Ok((admin, services))
 }
 
 /// Stops the listeners of a broker whose start has failed.
@@ -110,23 +120,24 @@ async fn start_produce(
     config: &ExtendedBrokerConfig,
     backend: &Arc<Backend>,
     certificates: Option<Arc<Certificates>>,
+    ports: &mut Vec<Bound>,
 ) -> Result<Option<(AdminServer, Threads)>, StartError> {
     let Some(listen) = &config.http_listen else {
         return Ok(None);
     };
-    let (listener, at) = bind(config, "http.listen", listen).await?;
-    let (own, hosts) = for_applications(config, listen, at);
+    let bound = bind(config, "http.listen", listen).await?;
+    ports.push(bound.clone());
+    let (own, hosts) = for_applications(config, listen, bound.port.address());
     let crowd = Crowd::new(own.connections_max, config.network.connections_per_ip_max);
     let gateway = Gateway::new(Arc::clone(backend), hosts, crowd);
     let workers = NetworkThread::count(config, cores());
     let threads =
         Threads::start("hw-http", workers, BLOCKING_THREADS_MAX).map_err(StartError::Thread)?;
-    let server = listener.into_std().and_then(|listener| {
+    let server = {
         let _runtime = threads.handle().enter();
         let site = Site::Produce(Arc::new(gateway));
-        AdminServer::start(TcpListener::from_std(listener)?, site, &own, certificates)
-    });
-    let server = server.map_err(listen_error("http.listen", listen))?;
+        AdminServer::start(bound.port, site, &own, certificates)
+    };
     Ok(Some((server, threads)))
 }
 
@@ -134,11 +145,12 @@ async fn start_schemas(
     config: &BrokerConfig,
     backend: &Arc<Backend>,
     certificates: Option<Arc<Certificates>>,
+    ports: &mut Vec<Bound>,
 ) -> Result<Option<AdminServer>, StartError> {
     let Some(listen) = &config.schemas.listen else {
         return Ok(None);
     };
-    let (listener, at) = match bind(config, "schemas.listen", listen).await {
+    let bound = match bind(config, "schemas.listen", listen).await {
         Err(StartError::Listen { source, .. })
             if source.kind() == ErrorKind::AddrInUse
                 && config.schemas.listen == BrokerConfig::default().schemas.listen =>
@@ -150,14 +162,14 @@ async fn start_schemas(
         }
         bound => bound?,
     };
-    let (own, hosts) = for_applications(config, listen, at);
+    ports.push(bound.clone());
+    let (own, hosts) = for_applications(config, listen, bound.port.address());
     let site = Site::Schemas(Arc::new(Registry {
         backend: Arc::clone(backend),
         hosts,
         memory: Arc::new(Semaphore::new(MEMORY_BYTES)),
     }));
-    let server = AdminServer::start(listener, site, &own, certificates);
-    let server = server.map_err(listen_error("schemas.listen", listen))?;
+    let server = AdminServer::start(bound.port, site, &own, certificates);
     Ok(Some(server))
 }
 

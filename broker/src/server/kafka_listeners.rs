@@ -1,7 +1,6 @@
 //! The sockets for clients with Kafka's protocol.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use highwater_config::{BrokerConfig, KafkaConfig};
@@ -9,16 +8,23 @@ use highwater_protocol::messages::{Listener, ListenerSecurity};
 use tracing::warn;
 
 use crate::net::connection::Dialect;
-use crate::net::listener::{self, Door};
+use crate::net::listener::Door;
+use crate::server::StartError;
 use crate::server::opening::{reachable, security_for_clients};
-use crate::server::{StartError, listen_error};
+use crate::server::ports::{self, Bound};
 
 /// A listener, with the address that clients are told.
 #[derive(Debug)]
-pub(crate) struct KafkaListener {
-    pub(crate) door: Door,
-    pub(crate) address: SocketAddr,
-    pub(crate) registered: Listener,
+pub(super) struct KafkaListener {
+    pub(super) bound: Bound,
+    pub(super) registered: Listener,
+}
+
+impl KafkaListener {
+    pub(super) fn door(&self) -> Door {
+        let name = Arc::from(self.registered.name.as_str());
+        (Arc::clone(&self.bound.port), Dialect::Kafka(name))
+    }
 }
 
 /// Binds the configured addresses. A default port that is in use, for example by a Kafka broker on the same machine, costs
@@ -26,13 +32,14 @@ pub(crate) struct KafkaListener {
 ///
 /// # Errors
 /// The address that cannot be used, and why.
-pub(crate) async fn bind(config: &BrokerConfig) -> Result<Vec<KafkaListener>, StartError> {
-    let mut bound = Vec::new();
+pub(super) async fn bind(config: &BrokerConfig) -> Result<Vec<KafkaListener>, StartError> {
+    let mut listeners = Vec::new();
     for configured in config.kafka.listeners.iter().flatten() {
         let (name, listen) = KafkaConfig::split(configured);
-        let failed = |error| listen_error("kafka.listeners", listen)(error);
-        let socket = match listener::bind(listen, config.network.accept_backlog).await {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && config.kafka.is_default() => {
+        let bound = match ports::bind(config, "kafka.listeners", listen).await {
+            Err(StartError::Listen { source, .. })
+                if source.kind() == io::ErrorKind::AddrInUse && config.kafka.is_default() =>
+            {
                 warn!(
                     address = listen,
                     "the port for Kafka's clients is in use, so they cannot use this broker; set kafka.listeners to \
@@ -40,9 +47,9 @@ pub(crate) async fn bind(config: &BrokerConfig) -> Result<Vec<KafkaListener>, St
                 );
                 continue;
             }
-            bound => bound.map_err(failed)?,
+            bound => bound?,
         };
-        let address = socket.local_addr().map_err(failed)?;
+        let address = bound.port.address();
         let advertised = config.kafka.advertised.iter();
         let mut advertised = advertised.map(|one| KafkaConfig::split(one));
         let advertised = advertised.find_map(|(of, at)| (of == name).then(|| at.to_owned()));
@@ -56,9 +63,8 @@ pub(crate) async fn bind(config: &BrokerConfig) -> Result<Vec<KafkaListener>, St
             true => ListenerSecurity::Either,
             false => security_for_clients(config),
         };
-        bound.push(KafkaListener {
-            door: (socket, Dialect::Kafka(Arc::from(name))),
-            address,
+        listeners.push(KafkaListener {
+            bound,
             registered: Listener {
                 name: name.to_owned(),
                 host,
@@ -67,5 +73,5 @@ pub(crate) async fn bind(config: &BrokerConfig) -> Result<Vec<KafkaListener>, St
             },
         });
     }
-    Ok(bound)
+    Ok(listeners)
 }

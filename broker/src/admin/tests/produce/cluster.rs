@@ -1,6 +1,7 @@
 //! Records from HTTP whose leaders are other brokers, and brokers that fail.
 
 use super::*;
+use crate::net::port::tests::is_closed_and_reserved;
 
 #[tokio::test]
 async fn any_broker_brings_http_records_to_the_partitions_of_their_keys() {
@@ -124,5 +125,31 @@ async fn a_topic_demands_its_schema_of_http_records_at_every_leader() {
         plain.assert_refused(42206, "schema");
         let answer = stage.post(path, V2_BINARY, &valid).await;
         assert_eq!(answer.column("offset"), json!([0]), "{answer:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_broker_that_reaches_no_other_refuses_applications_until_it_is_back() {
+    let mut stage = Stage::start(3, |_, _| {}).await;
+    let broker = stage.cluster.broker(0);
+    let (http, registry) = (address(broker), address_in(&broker.schemas_url()));
+    let ports = [http, registry, broker.kafka_address()];
+    let (native, admin) = (broker.address(), broker.admin_address());
+    stage.cluster.kill(1).await.unwrap();
+    stage.cluster.kill(2).await.unwrap();
+    let are_closed = async || ports.into_iter().all(is_closed_and_reserved);
+    eventually("the ports are closed", are_closed).await;
+    TcpStream::connect(native).await.unwrap();
+    assert_eq!(request(admin, "GET", "/healthz", "", "").await.status, 200);
+
+    stage.cluster.restart_all().await.unwrap();
+    let are_open = async || {
+        ports
+            .iter()
+            .all(|at| std::net::TcpStream::connect(at).is_ok())
+    };
+    eventually("the ports are open", are_open).await;
+    for port in [http, registry] {
+        assert_eq!(request(port, "GET", "/absent", "", "").await.status, 404);
     }
 }
