@@ -15,15 +15,18 @@ use highwater_protocol::ids::{ClusterId, CorrelationId, NodeId};
 use highwater_protocol::limits::FRAME_BYTES_MAX_DEFAULT;
 use highwater_protocol::messages::{ApiRange, HELLO_MAGIC, HelloRequest, HelloResponse};
 use rustls::ClientConfig;
-use tokio::time::timeout;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
 
 use crate::connection::{Answer, Connection};
 use crate::encryption::tls_failure;
 use crate::error::{ConnectError, RequestError};
 use crate::holds::Holds;
 use crate::login::Credentials;
+use crate::names::NAMES;
+use crate::names::race::{Miss, Race};
 use crate::receiver::{ReceiveError, Receiver};
-use crate::stream::{Chain, Incoming, Outgoing, dial};
+use crate::stream::{self, Chain, Incoming, Outgoing};
 
 /// The start of a response of HTTP, read as the length of a frame.
 const HTTP_AS_LENGTH: usize = u32::from_be_bytes(*b"HTTP") as usize;
@@ -112,27 +115,62 @@ impl Dialer {
         address: &Arc<str>,
         holds: Option<Arc<Holds>>,
     ) -> Result<Connection, ConnectError> {
-        let after = self.connect_timeout;
-        let connected = timeout(after, self.connect(address, holds)).await;
-        connected.map_err(|_| ConnectError::TimedOut {
-            address: Arc::clone(address),
-            after,
-        })?
+        self.open_to(address, None, holds).await
     }
 
-    async fn connect(
+    /// Like [`Self::open_with`]. With `node`, the addresses of the name at which another broker answers are passed over.
+    ///
+    /// # Errors
+    /// [`ConnectError`]
+    pub async fn open_to(
         &self,
         address: &Arc<str>,
+        node: Option<NodeId>,
         holds: Option<Arc<Holds>>,
     ) -> Result<Connection, ConnectError> {
+        let (began, after) = (Instant::now(), self.connect_timeout);
+        let timed_out = || ConnectError::TimedOut {
+            address: Arc::clone(address),
+            after,
+        };
+        let race = Race::<ConnectError> {
+            limit: after,
+            checks_peer: self.cluster_id.is_some(),
+            always_counts: asks_for_tls,
+        };
+        let greet = |socket| self.say_hello(socket, address, node, holds.is_some());
+        let (greeting, line) = match race.run(&NAMES, address, greet).await {
+            Ok(won) => won,
+            Err(Miss::Greeting(error)) => return Err(error),
+            Err(Miss::Io(source)) => return Err(failed(address, source)),
+            Err(Miss::TimedOut) => return Err(timed_out()),
+        };
+        // Only the winner gets the credentials.
+        let connection = Connection::start(greeting, line, self, holds);
+        if let Some(credentials) = &self.credentials {
+            let login = credentials.log_in(&connection.inner, self.tls.is_some());
+            let left = after.saturating_sub(began.elapsed());
+            timeout(left, login).await.map_err(|_| timed_out())??;
+        }
+        Ok(connection)
+    }
+
+    async fn say_hello(
+        &self,
+        socket: TcpStream,
+        address: &Arc<str>,
+        node: Option<NodeId>,
+        wants_holds: bool,
+    ) -> Result<(Greeting, Line), ConnectError> {
         let io = |source| failed(address, source);
         let foreign = |reason: String| ConnectError::NotHighwater {
             address: Arc::clone(address),
             reason,
         };
-        let line = Line::open(address, self.tls.as_ref(), self.frame_bytes_max);
+        let tls = self.tls.as_ref();
+        let line = Line::open(socket, address, tls, self.frame_bytes_max, self.silence_max);
         let mut line = line.await.map_err(io)?;
-        let wish = holds.as_ref().map_or("", |_| hold_notice::WANTED);
+        let wish = if wants_holds { hold_notice::WANTED } else { "" };
         let hello = HelloRequest {
             magic: HELLO_MAGIC,
             client_name: self.name.to_string(),
@@ -168,12 +206,14 @@ impl Dialer {
             other => foreign(other.to_string()),
         })?;
         let greeting = self.greet(address, hello, std::mem::take(&mut line.chain))?;
-        let connection = Connection::start(greeting, line, self, holds);
-        if let Some(credentials) = &self.credentials {
-            let is_encrypted = self.tls.is_some();
-            credentials.log_in(&connection.inner, is_encrypted).await?;
+        match node {
+            Some(expected) if expected != greeting.node_id => Err(ConnectError::WrongNode {
+                address: Arc::clone(address),
+                expected,
+                found: greeting.node_id,
+            }),
+            _ => Ok((greeting, line)),
         }
-        Ok(connection)
     }
 
     fn greet(
@@ -219,8 +259,8 @@ pub async fn ask<R: Request>(
     time: Duration,
 ) -> Result<(R::Response, Chain), RequestError> {
     debug_assert_eq!(R::API.needs(), Needs::Nothing);
-    let asking = async {
-        let line = Line::open(address, tls, FRAME_BYTES_MAX_DEFAULT).await;
+    let exchange = |socket| async move {
+        let line = Line::open(socket, address, tls, FRAME_BYTES_MAX_DEFAULT, time).await;
         let mut line = line.map_err(|source| failed(address, source))?;
         let frame = line.exchange(request).await;
         let frame = frame.map_err(|error| match error {
@@ -233,15 +273,30 @@ pub async fn ask<R: Request>(
                 sent: true,
             },
         })?;
-        Ok((read_answer::<R>(address, frame)?, line.chain))
+        Ok::<_, RequestError>((frame, line.chain))
     };
-    timeout(time, asking).await.unwrap_or_else(|_| {
-        Err(RequestError::TimedOut {
+    let race = Race::<RequestError>::new(time);
+    match race.run(&NAMES, address, exchange).await {
+        Ok((frame, chain)) => Ok((read_answer::<R>(address, frame)?, chain)),
+        Err(Miss::Greeting(error)) => Err(error),
+        Err(Miss::Io(source)) => Err(failed(address, source).into()),
+        Err(Miss::TimedOut) => Err(RequestError::TimedOut {
             address: Arc::clone(address),
             api: R::API,
             after: time,
-        })
-    })
+        }),
+    }
+}
+
+/// A broker whose `security.mode` is `permissive` must learn of this refusal, to try again with TLS.
+fn asks_for_tls(error: &ConnectError) -> bool {
+    matches!(
+        error,
+        ConnectError::Refused {
+            code: ErrorCode::AuthenticationRequired,
+            ..
+        }
+    )
 }
 
 /// With TLS 1.3 a client learns only from its first read that its certificate was refused.
@@ -265,8 +320,15 @@ pub(crate) struct Line {
 }
 
 impl Line {
-    async fn open(address: &str, tls: Option<&Tls>, frame_bytes_max: u32) -> io::Result<Self> {
-        let (incoming, outgoing, chain) = dial(address, tls.map(|config| config())).await?;
+    async fn open(
+        socket: TcpStream,
+        address: &str,
+        tls: Option<&Tls>,
+        frame_bytes_max: u32,
+        silence_max: Duration,
+    ) -> io::Result<Self> {
+        let tls = tls.map(|config| config());
+        let (incoming, outgoing, chain) = stream::start(socket, address, tls, silence_max).await?;
         Ok(Self {
             incoming,
             outgoing,

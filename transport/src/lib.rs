@@ -2,6 +2,8 @@
 //!
 //! ```text
 //! dialer         address -> stream -> TLS -> Hello -> login -> Connection
+//! names          look-ups, their last good answers, and staggered attempts at the addresses of a name
+//! stretch        built-in time limits that grow with a setting
 //! stream         the byte stream of a connection: the only module that opens sockets
 //! platform       what differs between operating systems
 //! encryption     TLS on a socket; brokers use it for the connections that they accept, too
@@ -31,6 +33,8 @@ mod error;
 mod holds;
 mod login;
 mod loopback;
+#[doc(hidden)]
+pub mod names;
 mod pending;
 mod platform;
 mod reader;
@@ -40,6 +44,7 @@ mod silence;
 mod spacers;
 mod spin;
 mod stream;
+mod stretch;
 #[cfg(test)]
 mod tests;
 mod timed_stream;
@@ -57,4 +62,6 @@ pub use loopback::free_loopback_addresses;
 #[doc(hidden)]
 pub use runtimes::build_runtime;
 pub use spin::Activity;
+#[doc(hidden)]
+pub use stretch::Stretch;
 pub use timed_stream::TimedStream;

@@ -155,8 +155,9 @@ async fn step(
     };
     let (sender, receiver) = oneshot::channel();
     let completion = Box::new(move |answer| drop(sender.send(answer)));
-    let timed_out = |_| Err(connection.timed_out(ApiKey::Authenticate, STEP_TIMEOUT));
-    let answer = match connection.submit(&request, STEP_TIMEOUT, completion) {
+    let limit = STEP_TIMEOUT.max(connection.silence_max);
+    let timed_out = |_| Err(connection.timed_out(ApiKey::Authenticate, limit));
+    let answer = match connection.submit(&request, limit, completion) {
         Ok(()) => receiver.await.unwrap_or_else(timed_out),
         Err(turned_away) => Err(turned_away.error),
     };

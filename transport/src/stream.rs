@@ -3,6 +3,7 @@
 //! The other modules use only [`Incoming`] and [`Outgoing`], and do not know whether the bytes are encrypted.
 
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -13,8 +14,8 @@ use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, ReadBuf};
+use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
 
 use crate::encryption::Encryption;
@@ -37,20 +38,20 @@ pub(crate) struct Outgoing(OwnedWriteHalf, Option<Arc<Encryption>>);
 /// The certificates of the other end, its own first; none without TLS.
 pub(crate) type Chain = Vec<CertificateDer<'static>>;
 
-/// Opens a stream to `HOST:PORT`. Resolves the name at every attempt; [`io::ErrorKind::NotFound`] if that fails.
-pub(crate) async fn dial(
+pub(crate) async fn open_socket(at: SocketAddr) -> io::Result<TcpStream> {
+    TcpStream::connect(at).await
+}
+
+/// Makes a stream of a socket to `HOST:PORT`. The kernel does not give it up before `silence_max`.
+pub(crate) async fn start(
+    stream: TcpStream,
     address: &str,
     tls: Option<Arc<ClientConfig>>,
+    silence_max: Duration,
 ) -> io::Result<(Incoming, Outgoing, Chain)> {
-    let found = lookup_host(address).await.map_err(|error| {
-        let text = format!("its host name cannot be resolved ({error})");
-        io::Error::new(io::ErrorKind::NotFound, text)
-    })?;
-    let found: Vec<_> = found.collect();
-    let stream = TcpStream::connect(found.as_slice()).await?;
     stream.set_nodelay(true)?;
     let socket = SockRef::from(&stream);
-    platform::limit_unacknowledged(&socket, UNACKNOWLEDGED_MAX);
+    platform::limit_unacknowledged(&socket, UNACKNOWLEDGED_MAX.max(silence_max));
     // Best effort: the time limits of requests detect a dead peer too, but later.
     let _ = socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_AFTER));
     let (stream, encryption, chain) = match tls {

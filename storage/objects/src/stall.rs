@@ -5,9 +5,10 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use highwater_transport::names;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, Sleep, sleep, timeout};
+use tokio::time::{Instant, Sleep, sleep};
 
 /// Both directions share one timer, so one task must drive them. The timer also closes idle connections.
 pub(crate) struct Watched {
@@ -24,7 +25,7 @@ impl Watched {
         } else {
             host
         };
-        let socket = timeout(patience, TcpStream::connect((host, port))).await??;
+        let socket = names::connect(&format!("{host}:{port}"), patience).await?;
         socket.set_nodelay(true)?;
         let timer = Box::pin(sleep(patience));
         Ok(Self {

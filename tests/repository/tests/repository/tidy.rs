@@ -27,7 +27,7 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ("security", "protocol"),
     ("transport", "protocol security"),
     ("client", "protocol security transport"),
-    ("objects", "protocol security"),
+    ("objects", "protocol security transport"),
     ("diagnosis", "client protocol"),
     (
         "console",
