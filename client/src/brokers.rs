@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use highwater_protocol::ids::{ClusterId, NodeId};
-use highwater_transport::{Connection, Dialer, Holds};
+use highwater_transport::{Connection, Dialer, Holds, names};
 use parking_lot::{Mutex, RwLock};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::debug;
@@ -39,6 +39,8 @@ pub(crate) struct Brokers {
     /// Stays empty unless the client waits for quotas.
     pub(crate) holds: Arc<Holds>,
     pub(crate) waits_for_quotas: bool,
+    /// Time for the first look-up of a name, besides that of the attempt. One silent name server costs 5 s.
+    pub(crate) look_up_timeout: Option<Duration>,
 }
 
 /// Brokers that had no newer leader when the metadata was requested again. Perhaps there is none
@@ -96,6 +98,7 @@ impl Brokers {
             asked_in_vain: Mutex::default(),
             holds: Arc::default(),
             waits_for_quotas: false,
+            look_up_timeout: None,
         }
     }
 
@@ -211,8 +214,9 @@ impl Brokers {
         let advertised = slot.address.lock().clone();
         let mut first_error = None;
         let others = self.seeds_besides(advertised.as_ref());
-        for address in advertised.into_iter().chain(others) {
-            match self.open(&address).await {
+        for address in advertised.clone().into_iter().chain(others) {
+            let expected = (advertised.as_ref() == Some(&address)).then_some(node);
+            match self.open(&address, expected).await {
                 Ok(connection) if connection.node_id() == node => return Ok(self.keep(connection)),
                 Ok(connection) => {
                     // Another broker than expected. Keep the connection for later.
@@ -310,7 +314,9 @@ impl Brokers {
         let mut errors: Vec<(usize, ConnectError)> = Vec::new();
         loop {
             if let Some((place, address)) = waiting.pop_front() {
-                running.push(Box::pin(async move { (place, self.open(&address).await) }));
+                running.push(Box::pin(
+                    async move { (place, self.open(&address, None).await) },
+                ));
             } else if running.is_empty() {
                 let first = errors.into_iter().min_by_key(|(place, _)| *place);
                 return Err(first.map_or(ConnectError::NoSeeds, |(_, error)| error));
@@ -344,11 +350,21 @@ impl Brokers {
         }
     }
 
-    async fn open(&self, address: &Arc<str>) -> Result<Connection, ConnectError> {
+    async fn open(
+        &self,
+        address: &Arc<str>,
+        node: Option<NodeId>,
+    ) -> Result<Connection, ConnectError> {
+        if let Some(limit) = self.look_up_timeout
+            && let Err(error) = names::resolve(address, limit).await
+        {
+            let (address, source) = (Arc::clone(address), Arc::new(error));
+            return Err(ConnectError::Io { address, source });
+        }
         let mut dialer = self.dialer.clone();
         dialer.cluster_id = self.cluster();
         let holds = self.waits_for_quotas.then(|| Arc::clone(&self.holds));
-        let connection = dialer.open_with(address, holds).await?;
+        let connection = dialer.open_to(address, node, holds).await?;
         let mut cluster = self.cluster.write();
         let expected = *cluster.get_or_insert(connection.cluster_id());
         if expected != connection.cluster_id() {

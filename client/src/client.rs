@@ -11,7 +11,7 @@ use highwater_protocol::ids::{ClusterId, NodeId, TopicName};
 use highwater_protocol::limits::{FRAME_BYTES_MAX_LIMIT, PORT_DEFAULT};
 use highwater_protocol::messages::{BrokerEndpoint, MetadataRequest, MetadataResponse};
 use highwater_security::tls::ClientTls;
-use highwater_transport::{Connection, Credentials, Dialer, Holds};
+use highwater_transport::{Connection, Credentials, Dialer, Holds, Stretch};
 use tokio::time::Instant;
 
 use crate::address::{explain, parse_list};
@@ -27,6 +27,11 @@ use crate::queue::JobsBuilder;
 use crate::reader::ReaderBuilder;
 use crate::retry::Backoff;
 use crate::successor;
+
+/// The default of [`ClientBuilder::request_timeout`].
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The default of [`ClientBuilder::connect_timeout`].
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// After this time without a response, a request that any broker can answer is sent to another one.
 const ANY_BROKER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -68,7 +73,7 @@ impl fmt::Debug for Client {
 pub struct ClientBuilder {
     seeds: Vec<String>,
     client_name: String,
-    connect_timeout: Duration,
+    connect_timeout: Option<Duration>,
     request_timeout: Duration,
     backoff: Backoff,
     spins: bool,
@@ -82,8 +87,8 @@ impl Default for ClientBuilder {
         Self {
             seeds: Vec::new(),
             client_name: "highwater-client".to_owned(),
-            connect_timeout: Duration::from_secs(5),
-            request_timeout: Duration::from_secs(30),
+            connect_timeout: None,
+            request_timeout: REQUEST_TIMEOUT,
             backoff: Backoff::default(),
             spins: true,
             holds: None,
@@ -122,9 +127,11 @@ impl ClientBuilder {
         self
     }
 
-    /// Time limit for one attempt to connect, including the handshake. Default: 5 s.
+    /// Time limit for one attempt to connect, including the handshake. Default: 5 s, or a sixth of
+    /// [`Self::request_timeout`] if that is more. Unless this is set, the first look-up of a host name may take a request
+    /// timeout in addition.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
-        self.connect_timeout = timeout;
+        self.connect_timeout = Some(timeout);
         self
     }
 
@@ -204,20 +211,25 @@ impl ClientBuilder {
             }
             let core = Arc::new_cyclic(|core| {
                 let tls = self.config.tls;
+                let stretch = Stretch::new(self.request_timeout, REQUEST_TIMEOUT);
                 let dialer = Dialer {
                     name: self.client_name.into(),
                     node_id: None,
                     credentials: self.config.credentials,
                     cluster_id: self.cluster,
-                    connect_timeout: self.connect_timeout,
+                    connect_timeout: self.connect_timeout.unwrap_or(stretch.of(CONNECT_TIMEOUT)),
                     frame_bytes_max: FRAME_BYTES_MAX_LIMIT,
-                    silence_max: SILENCE_MAX.min(self.request_timeout),
+                    silence_max: stretch.of(SILENCE_MAX).min(self.request_timeout),
                     on_silence: Some(successor::search(Weak::clone(core))),
                     spins: self.spins,
                     tls: tls.map(|tls| Arc::new(move || tls.config()) as _),
                 };
+                let mut brokers = Brokers::new(seeds, dialer, self.backoff).with_holds(self.holds);
+                if self.connect_timeout.is_none() {
+                    brokers.look_up_timeout = Some(self.request_timeout);
+                }
                 ClientCore {
-                    brokers: Brokers::new(seeds, dialer, self.backoff).with_holds(self.holds),
+                    brokers,
                     metadata: Metadata::default(),
                     coordinators: Coordinators::default(),
                     request_timeout: self.request_timeout,
@@ -472,7 +484,7 @@ impl ClientCore {
             if let Some(controller) = answer.controller.filter(|controller| *controller != node)
                 && unknown(&answer)
                 && let Ok(last_word) = self
-                    .ask_within(controller, &request, ANY_BROKER_TIMEOUT)
+                    .ask_within(controller, &request, self.patience(ApiKey::Metadata))
                     .await
             {
                 answer = last_word;

@@ -205,3 +205,5 @@ pub use highwater_protocol::views::{
 pub use highwater_security::Secret;
 pub use highwater_security::tls::{ClientTls, KeyFiles, TlsFileError};
 pub use highwater_transport::Credentials;
+#[doc(hidden)]
+pub use highwater_transport::{Stretch, names};

@@ -23,8 +23,8 @@ use crate::error::RequestError;
 use crate::moment::millis;
 use crate::reader::Key;
 
-/// Time for the response to a heartbeat, after the time for which the coordinator may hold it.
-const ANSWER_WITHIN_MAX: Duration = Duration::from_secs(5);
+/// Time for the response to a heartbeat, after the time for which the coordinator may hold it, with the default session.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// The description that a member gives of itself.
 #[derive(Debug, Clone, Default)]
@@ -201,7 +201,8 @@ impl Member {
 
     /// Maximum time for the response to the next heartbeat.
     pub(super) fn patience(&self) -> Duration {
-        self.wait_max() + (self.profile.session_timeout / 6).min(ANSWER_WITHIN_MAX)
+        let session = self.profile.session_timeout;
+        self.wait_max() + ANSWER_WITHIN.clamp(session / 9, session / 6)
     }
 
     /// Takes in the response to the last heartbeat.
