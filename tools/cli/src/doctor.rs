@@ -8,12 +8,12 @@ use highwater_diagnosis::text::with_options;
 use highwater_diagnosis::{Finding, Gap, Report, Scope, Survey, Surveyor, checks};
 use serde_json::json;
 
-use crate::connect::Session;
+use crate::connect::{Session, part_of};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::options::{ConnectArgs, OutputArgs};
 use crate::output::{self, Column, Rows, count, printable, short_duration};
 
-/// Time limit for each request, unless --timeout is shorter. A broker that needs longer is a finding.
+/// Time limit for each request with the default --timeout. A broker that needs longer is a finding.
 const DEADLINE: Duration = Duration::from_secs(5);
 
 /// Time limit of the client that asks why no broker has answered.
@@ -83,7 +83,7 @@ pub(crate) async fn run(args: &DoctorArgs) -> Outcome {
 /// client repeats its request, and reports the refusal only at its own time limit. That is usually later than [`DEADLINE`].
 async fn refused_survey(args: &DoctorArgs) -> Option<Survey> {
     let mut connect = args.connect.clone();
-    connect.timeout = connect.timeout.min(REFUSAL_TIMEOUT);
+    connect.timeout = part_of(connect.timeout, REFUSAL_TIMEOUT);
     let session = Session::open(&connect, &args.output).await.ok()?;
     let survey = survey(&session, Scope::EVERYTHING, args.connect.timeout).await;
     matches!(survey.topics, Err(Gap::Failed(_))).then_some(survey)
@@ -128,7 +128,7 @@ fn credentials(mut words: impl Iterator<Item = String>) -> Vec<String> {
 
 /// Takes one survey, with more patience than a page that refreshes itself.
 pub(crate) async fn survey(session: &Session, mut scope: Scope, timeout: Duration) -> Survey {
-    scope.deadline = timeout.min(DEADLINE);
+    scope.deadline = part_of(timeout, DEADLINE);
     Surveyor::new(session.admin()).survey(&scope).await
 }
 

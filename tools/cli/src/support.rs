@@ -13,7 +13,7 @@ use highwater_client::{Timestamp, moment};
 use serde_json::json;
 
 use self::contents::Contents;
-use crate::connect::Session;
+use crate::connect::{Session, part_of};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::options::{ConnectArgs, OutputArgs};
 use crate::output;
@@ -70,7 +70,7 @@ pub(crate) async fn run(args: &SupportArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
     let progress = Progress::message();
     progress.say("asking the brokers");
-    let timeout = args.connect.timeout.min(PART_TIMEOUT);
+    let timeout = part_of(args.connect.timeout, PART_TIMEOUT);
     let contents = Contents::collect(&session.admin(), now, timeout).await?;
     progress.say(format!("writing {}", path.display()));
     let size_bytes = write(&path, &name, now, &contents).map_err(unwritable)?;

@@ -18,7 +18,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::frame::{Frame, Order};
 use self::terminal::Terminal;
 use self::view::View;
-use crate::connect::Session;
+use crate::connect::{Session, part_of};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::options::{self, ConnectArgs, OutputArgs, parse_duration};
 use crate::output;
@@ -69,7 +69,7 @@ pub(crate) async fn run(args: &TopArgs) -> Outcome {
     // A missing right is an error with its exit status, not an empty screen.
     session.admin().describe_cluster().await?;
     let surveyor = Surveyor::new(session.admin());
-    let mut frame = look(&surveyor, args.connect.timeout.min(FIRST_DEADLINE)).await;
+    let mut frame = look(&surveyor, part_of(args.connect.timeout, FIRST_DEADLINE)).await;
     frame.sort(args.sort);
     let is_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
     let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");

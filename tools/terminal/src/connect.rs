@@ -5,13 +5,18 @@ use std::io::{BufRead as _, IsTerminal as _, Write as _};
 use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
-use highwater_client::{Admin, Client, ClientConfig, ClientConfigError, ClientSettings};
+use highwater_client::{
+    Admin, Client, ClientConfig, ClientConfigError, ClientSettings, ConnectError, Stretch, names,
+};
 use highwater_protocol::variable::meant;
 use serde::Serialize;
 
 use crate::exit::{Exit, Failure, Failures, Outcome};
 use crate::options::{ConnectArgs, OutputArgs};
 use crate::output::{note, print_result, printable};
+
+/// The default of `--timeout`.
+pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 
 /// The profile that this process uses.
 static PROFILE: OnceLock<String> = OnceLock::new();
@@ -151,25 +156,39 @@ pub async fn connect(args: &ConnectArgs) -> Result<Client, Failure> {
 
 /// The same with another configuration than that of the arguments.
 pub async fn connect_with(config: &ClientConfig, timeout: Duration) -> Result<Client, Failure> {
-    let connecting = Client::builder()
+    let builder = Client::builder()
         .config(config.clone())
         .client_name("highwater-cli")
         .request_timeout(timeout)
-        .wait_for_quotas(note_quota)
-        .connect();
-    match tokio::time::timeout(timeout, connecting).await {
-        Ok(client) => Ok(client?),
-        Err(_) => Err(Failure::new(
-            Exit::Timeout,
-            "ConnectTimedOut",
-            format!(
-                "no response from {} within {}",
-                config.bootstrap.join(", "),
-                highwater_config::units::format_duration(timeout)
-            ),
-        )
-        .hint("is a broker running? start one with `highwater broker`")),
+        .wait_for_quotas(note_quota);
+    let connecting = async {
+        loop {
+            match builder.clone().connect().await {
+                Err(ConnectError::TimedOut { .. }) => {}
+                outcome => return outcome,
+            }
+        }
+    };
+    if let Ok(client) = tokio::time::timeout(timeout, connecting).await {
+        return Ok(client?);
     }
+    let message = format!(
+        "no response from {} within {}",
+        config.bootstrap.join(", "),
+        highwater_config::units::format_duration(timeout)
+    );
+    let failure = Failure::new(Exit::Timeout, "ConnectTimedOut", message);
+    let failing = names::failing().join(", ");
+    Err(if failing.is_empty() {
+        failure.hint("is a broker running? start one with `highwater broker`")
+    } else {
+        failure.hint(format!("DNS is slow or fails for {failing}"))
+    })
+}
+
+/// The part of `--timeout` for which one broker may delay a result: `usual` with the default, and more in proportion.
+pub fn part_of(timeout: Duration, usual: Duration) -> Duration {
+    timeout.min(Stretch::new(timeout, TIMEOUT_DEFAULT).of(usual))
 }
 
 /// Asks for confirmation of an irreversible operation, if stdin is a terminal. `yes` skips the

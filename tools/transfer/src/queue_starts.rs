@@ -14,6 +14,7 @@ use tokio::sync::OnceCell;
 
 use crate::backup::queues::{POSITIONS_AT_ONCE, existing};
 use crate::backup::{groups, patiently};
+use crate::connect::part_of;
 
 /// Longest wait for a complete list of queues. The copy does not depend on a coordinator that is offline.
 const LIST_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -101,7 +102,7 @@ impl<'a> QueueStarts<'a> {
             let listed = self.admin.list_queues().await?;
             groups::check_loaded(listed.loading).map(|()| listed)
         };
-        let listed = match patiently(self.patience.min(LIST_WAIT_MAX), list).await {
+        let listed = match patiently(part_of(self.patience, LIST_WAIT_MAX), list).await {
             Ok(listed) => Some(listed),
             Err(error) => {
                 missed(error);

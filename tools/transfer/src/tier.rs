@@ -14,7 +14,7 @@ use highwater_client::{ErrorCode, TierProblem, TopicDescription, TopicId};
 use highwater_diagnosis::{Gap, Tiers};
 use highwater_protocol::messages::DescribeConfigsRequest;
 
-use crate::connect::Session;
+use crate::connect::{Session, part_of};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::options::{ConnectArgs, OutputArgs};
 
@@ -69,7 +69,13 @@ async fn ask(session: &Session, topic: Option<TopicId>) -> Result<Tiers, Failure
     let admin = session.admin();
     let brokers = admin.active_brokers().await?;
     let nodes: Vec<_> = brokers.iter().map(|broker| broker.node_id).collect();
-    let asked = Tiers::ask(&admin, &nodes, topic, session.timeout.min(DEADLINE_MAX)).await;
+    let asked = Tiers::ask(
+        &admin,
+        &nodes,
+        topic,
+        part_of(session.timeout, DEADLINE_MAX),
+    )
+    .await;
     asked.map_err(|gap| match gap {
         Gap::Refused(why) => Failure::new(Exit::Denied, "NotAuthorized", why),
         Gap::TimedOut(_) => Failure::new(Exit::Timeout, "timeout", gap.to_string()),

@@ -13,6 +13,7 @@ use highwater_kafka::api::{ApiKey, Request, encode_request};
 use highwater_kafka::client::{frame_length, response_to};
 use highwater_kafka::error::codes;
 use highwater_kafka::messages::api_versions::{ApiVersion, ApiVersionsRequest};
+use highwater_transport::names;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpSocket, TcpStream};
@@ -119,7 +120,8 @@ pub(super) struct Connection {
 impl Connection {
     /// Connects, and asks for the broker's versions.
     pub(super) async fn open(address: &str) -> Result<Connection> {
-        let stream = on_socket(address, TcpStream::connect(address)).await?;
+        let stream = names::connect(address, SOCKET_TIMEOUT).await;
+        let stream = stream.map_err(|error| retriable(format!("{address}: {error}")))?;
         Connection::greet(stream, address).await
     }
 

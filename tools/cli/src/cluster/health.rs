@@ -11,7 +11,7 @@ use highwater_protocol::ids::NodeId;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::connect::Session;
+use crate::connect::{Session, TIMEOUT_DEFAULT};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::options::{ConnectArgs, OutputArgs};
 use crate::{doctor, output, replicas};
@@ -116,11 +116,14 @@ pub(super) async fn run(args: &HealthArgs, connect: &ConnectArgs, output: &Outpu
         return report(health, Wanted::Healthy, Exit::Findings, connect, output);
     };
     let deadline = Instant::now() + connect.timeout;
+    // Here --timeout is the length of the wait. A long one must not delay the news that a silent broker is back.
+    let mut each = connect.clone();
+    each.timeout = connect.timeout.min(TIMEOUT_DEFAULT);
     let mut was_refused = false;
     loop {
         // Nobody may be there yet: that is what is waited for.
-        let last = match Session::open(connect, output).await {
-            Ok(session) => wait(&session, wanted, connect.timeout, deadline).await,
+        let last = match Session::open(&each, output).await {
+            Ok(session) => wait(&session, wanted, each.timeout, deadline).await,
             Err(failure) => Err(failure),
         };
         match last {
@@ -165,7 +168,7 @@ async fn wait(
 
 /// Why the cluster is not healthy, or cannot be described at the moment.
 pub(super) async fn complaint(session: &Session) -> Result<Option<String>, Failure> {
-    match look(session, session.timeout).await {
+    match look(session, session.timeout.min(TIMEOUT_DEFAULT)).await {
         Ok(health) if health.is(Wanted::Healthy) => Ok(None),
         Ok(health) => Ok(Some(health.verdict.sentence)),
         Err(failure) if failure.exit == Exit::Denied => Err(failure),

@@ -6,7 +6,7 @@ use clap::Args;
 use highwater_client::{ClusterSettings, ComparedSetting};
 use serde_json::{Value, json};
 
-use crate::connect::Session;
+use crate::connect::{Session, part_of};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{self, Column, Rows};
 use crate::replicas;
@@ -42,7 +42,7 @@ pub(super) struct SettingsArgs {
 pub(super) async fn run(args: &SettingsArgs, session: &Session, timeout: Duration) -> Outcome {
     let admin = session.admin();
     let cluster = admin.describe_cluster().await?;
-    let timeout = timeout.min(BROKER_TIMEOUT);
+    let timeout = part_of(timeout, BROKER_TIMEOUT);
     let mut all = admin.cluster_settings(&cluster, timeout).await;
     if all.settings.is_empty()
         && let Some((_, error)) = all.failed.pop()

@@ -9,7 +9,7 @@ use highwater_diagnosis::{GroupScope, Lag, Scope, Surveyor};
 use highwater_protocol::views::{GroupListing, GroupSummary};
 
 use super::{State, engine_name, state_name};
-use crate::connect::Session;
+use crate::connect::{Session, part_of};
 use crate::coordinators;
 use crate::exit::{Exit, Outcome};
 use crate::output::{self, Table, or_dash, short_duration};
@@ -69,7 +69,7 @@ async fn measure(session: &Session, groups: Vec<ListedGroup>) -> Vec<Row> {
     let names = groups.iter().map(|group| group.group_id.clone());
     let scope = Scope {
         groups: GroupScope::Named(names.collect()),
-        deadline: session.timeout.min(DEADLINE_MAX),
+        deadline: part_of(session.timeout, DEADLINE_MAX),
         ..Scope::BASIC
     };
     let survey = Surveyor::new(session.admin()).survey(&scope).await;

@@ -1,10 +1,11 @@
 //! The brokers that a script is given. Like Kafka's own tools, it waits for them, because Compose starts both at once.
 
 use std::io;
-use std::net::{TcpStream, ToSocketAddrs as _};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use highwater_client::names;
 use highwater_kafka::api::Request;
 use highwater_kafka::client::Connection;
 use highwater_kafka::messages::metadata::{MetadataRequest, MetadataResponse};
@@ -88,13 +89,13 @@ impl Server {
 fn connect(address: &str, timeout: Duration) -> io::Result<Connection<TcpStream>> {
     // Kafka's tools allow the name of a listener before the address.
     let address = address.split_once("://").map_or(address, |(_, rest)| rest);
-    let mut stream = Err(io::ErrorKind::NotFound.into());
-    for resolved in address.trim().to_socket_addrs()? {
-        stream = stream.or_else(|_: io::Error| {
-            TcpStream::connect_timeout(&resolved, timeout.min(CONNECT_TIMEOUT))
-        });
-    }
-    let stream = stream?;
+    let limit = timeout.min(CONNECT_TIMEOUT.max(timeout / 20));
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let stream = runtime.block_on(names::connect(address.trim(), limit))?;
+    let stream = stream.into_std()?;
+    stream.set_nonblocking(false)?;
     stream.set_read_timeout(Some(timeout))?;
     stream.set_write_timeout(Some(timeout))?;
     Ok(Connection::new(stream))

@@ -7,7 +7,7 @@ use clap::Args;
 use highwater_client::{LoadQuery, TopicDescription, sum_topics};
 use serde_json::json;
 
-use crate::connect::Session;
+use crate::connect::{Session, part_of};
 use crate::exit::Outcome;
 use crate::output::{self, Table, or_dash};
 use crate::pattern::Pattern;
@@ -81,7 +81,7 @@ async fn sizes<'a>(
     if topics.is_empty() {
         return None;
     }
-    let (admin, within) = (session.admin(), session.timeout.min(SIZES_WITHIN));
+    let (admin, within) = (session.admin(), part_of(session.timeout, SIZES_WITHIN));
     let cluster = tokio::time::timeout(within, admin.describe_cluster()).await;
     let cluster = cluster.ok()?.ok()?;
     let query = LoadQuery::new().topics();

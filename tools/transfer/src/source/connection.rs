@@ -5,6 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use highwater_client::names;
 use highwater_kafka::api::{Request, encode_request};
 use highwater_kafka::client::{frame_length, response_to};
 use highwater_kafka::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
@@ -12,7 +13,6 @@ use highwater_security::tls::{ClientTls, explain};
 use rustls::CertificateError;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
@@ -26,8 +26,12 @@ trait Stream: AsyncRead + AsyncWrite + Debug + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Debug + Unpin + Send> Stream for T {}
 
-async fn dial(address: &str, tls: Option<&ClientTls>) -> io::Result<Box<dyn Stream>> {
-    let stream = TcpStream::connect(address).await?;
+async fn dial(
+    address: &str,
+    tls: Option<&ClientTls>,
+    patience: Duration,
+) -> io::Result<Box<dyn Stream>> {
+    let stream = names::connect(address, patience).await?;
     // Without it, the only effect is a delay.
     let _ = stream.set_nodelay(true);
     let Some(tls) = tls else {
@@ -37,7 +41,9 @@ async fn dial(address: &str, tls: Option<&ClientTls>) -> io::Result<Box<dyn Stre
     let host = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
     let connecting =
         TlsConnector::from(tls.config()).connect(host.map_err(io::Error::other)?, stream);
-    Ok(Box::new(connecting.await?))
+    let stream = timeout(patience, connecting).await;
+    let stream = stream.map_err(|_| io::Error::other("no response"))??;
+    Ok(Box::new(stream))
 }
 
 fn not_trusted(address: &str, refused: &rustls::Error) -> Failure {
@@ -75,8 +81,7 @@ impl Connection {
         tls: Option<&ClientTls>,
         patience: Duration,
     ) -> Result<Self, Problem> {
-        let opened = timeout(patience, dial(address, tls)).await;
-        let opened = opened.unwrap_or_else(|_| Err(io::Error::other("no response")));
+        let opened = dial(address, tls, patience).await;
         let stream = opened.map_err(|error| {
             let of_tls = error.get_ref().and_then(|inner| inner.downcast_ref());
             match of_tls {
