@@ -138,11 +138,13 @@ impl Peers {
 
     /// As [`Self::new`], with a changed [`dialer`].
     pub(crate) fn with_dialer(
-        dialer: Dialer,
+        mut dialer: Dialer,
         addresses: AddressBook,
         dialing: Dialing,
         runtime: Handle,
     ) -> Arc<Self> {
+        dialer.connect_timeout = dialing.stretch.of(dialer.connect_timeout);
+        dialer.silence_max = dialing.stretch.of(dialer.silence_max);
         Arc::new(Self {
             dialer,
             dialing,
@@ -150,6 +152,11 @@ impl Peers {
             runtime,
             links: Mutex::new(HashMap::new()),
         })
+    }
+
+    /// What a built-in time limit becomes with the cluster's time-outs.
+    pub(crate) fn stretched(&self, limit: Duration) -> Duration {
+        self.dialing.stretch.of(limit)
     }
 
     /// Sends a request to a node, and waits for the answer for up to `timeout`, including the time to connect.

@@ -358,7 +358,8 @@ impl Newcomer {
         incarnation: IncarnationId,
     ) -> Result<DiscoverResponse, RequestError> {
         let (at, request) = (at.to_string(), DiscoverRequest { incarnation });
-        self.dialing.call_at(&at, &request, DISCOVER_TIMEOUT).await
+        let timeout = self.dialing.stretch.of(DISCOVER_TIMEOUT);
+        self.dialing.call_at(&at, &request, timeout).await
     }
 
     /// Gets the promise of every broker that has answered, unless all seeds are addresses and so the same for all.
@@ -468,7 +469,8 @@ impl Newcomer {
             listeners: self.listeners.clone(),
             metadata_versions: self.metadata_versions.clone(),
         };
-        match self.dialing.call_at(through, &request, JOIN_TIMEOUT).await {
+        let timeout = self.dialing.stretch.of(JOIN_TIMEOUT);
+        match self.dialing.call_at(through, &request, timeout).await {
             Ok(joined) => Ok(Join::Done(Identity {
                 cluster_id: joined.cluster_id,
                 node_id: joined.node_id,
@@ -488,7 +490,7 @@ impl Newcomer {
 }
 
 fn resolve_by_system(seed: &str) -> BoxFuture<'static, Vec<SocketAddr>> {
-    seeds::resolve(seed, DISCOVER_TIMEOUT)
+    seeds::look_up(seed)
 }
 
 /// The brokers that have answered.

@@ -211,7 +211,7 @@ impl LostQuorum {
     /// # Errors
     /// [`QuorumRecoveryError::NotLost`], [`QuorumRecoveryError::RecoveredAlready`]
     pub async fn check_lost(&self, config: &BrokerConfig) -> Result<(), QuorumRecoveryError> {
-        let dialing = Dialing::new(Certificates::load(config, Arc::default())?);
+        let dialing = Dialing::new(Certificates::load(config, Arc::default())?, &config.cluster);
         let is_secured = dialing.certificates.is_some();
         let mut brokers = self.image.brokers();
         if !is_secured
@@ -230,7 +230,10 @@ impl LostQuorum {
             let address = crate::cluster::addresses::address(&at.host, at.port);
             let (request, dialing) = (&request, &dialing);
             async move {
-                match dialing.call_at(&address, request, ASK_TIMEOUT).await {
+                // A slow name server must not make a running node look lost.
+                let _ = highwater_transport::names::look_up(&address).await;
+                let timeout = dialing.stretch.of(ASK_TIMEOUT);
+                match dialing.call_at(&address, request, timeout).await {
                     Err(error) if REFUSALS.contains(&error.code()) => {
                         let reason = error.to_string();
                         Err(QuorumRecoveryError::Refused { node, reason })

@@ -101,10 +101,10 @@ pub async fn rejoin_quorum(config: &BrokerConfig) -> Result<Rejoined, RejoinErro
     let data_dir = &config.data_dir;
     links::check(data_dir, RAFT_TOPIC)?;
     let lock = DirectoryLock::take(data_dir)?;
-    let dialing = Dialing::new(Certificates::load(config, Arc::default())?);
+    let dialing = Dialing::new(Certificates::load(config, Arc::default())?, &config.cluster);
     let (own, mut addresses) = identify(data_dir, dialing.certificates.is_some())?;
     for seed in &config.seeds {
-        let found = seeds::resolve(seed, ASK_TIMEOUT).await;
+        let found = seeds::look_up(seed).await;
         // A name without addresses stays, so that the error names it.
         addresses.extend(found.is_empty().then(|| seed.clone()));
         addresses.extend(found.iter().map(ToString::to_string));
@@ -187,7 +187,7 @@ async fn discover(
         incarnation: IncarnationId::random(),
     };
     let asked = addresses.iter();
-    let asked = asked.map(|at| dialing.call_at(at, &request, ASK_TIMEOUT));
+    let asked = asked.map(|at| dialing.call_at(at, &request, dialing.stretch.of(ASK_TIMEOUT)));
     let mut members: Vec<(&String, DiscoverResponse)> = Vec::new();
     let mut failures = Vec::new();
     for (at, answer) in addresses.iter().zip(join_all(asked).await) {
@@ -247,7 +247,9 @@ async fn ask_voters(
         include_fenced: true,
     };
     let peers = peers_at(found.addresses.clone());
-    let cluster = peers.call(controller, &request, ASK_TIMEOUT).await;
+    let cluster = peers
+        .call(controller, &request, peers.stretched(ASK_TIMEOUT))
+        .await;
     let cluster = cluster.map_err(|error| {
         RejoinError::NoQuorum(format!(
             "node {controller} does not answer as the controller ({error})"
@@ -274,7 +276,9 @@ async fn ask_voters(
         let peers = &peers;
         async move {
             let request = RaftProbeRequest { target, from: me };
-            let answer = peers.call(target, &request, ASK_TIMEOUT).await;
+            let answer = peers
+                .call(target, &request, peers.stretched(ASK_TIMEOUT))
+                .await;
             answer.ok().map(|answer| (target, answer))
         }
     });

@@ -4,6 +4,7 @@
 //! A seed may be a name for several brokers. A connection to the name would reach any one of them, and the next connection
 //! another, so a broker asks each address.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{BoxStream, FuturesUnordered, select_all};
 use futures_util::{FutureExt, StreamExt};
 use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse};
+use highwater_transport::names;
 use tracing::debug;
 
 use crate::shared::Shared;
@@ -28,26 +30,45 @@ const LED_PAUSE: Duration = Duration::from_secs(1);
 /// Pause between two searches.
 const SEARCH_PAUSE: Duration = Duration::from_millis(250);
 
-/// The addresses of a seed, sorted; none if its name does not resolve in time.
+/// Pause between two look-ups of the names of the brokers.
+const REFRESH_PAUSE: Duration = Duration::from_secs(10);
+
+/// The last known addresses of a seed, sorted; none if its name has never resolved, and does not in time.
 pub(crate) fn resolve(seed: &str, timeout: Duration) -> BoxFuture<'static, Vec<SocketAddr>> {
     let seed = seed.to_owned();
-    Box::pin(async move {
-        let lookup = tokio::time::timeout(timeout, tokio::net::lookup_host(seed.clone()));
-        let mut found: Vec<SocketAddr> = match lookup.await {
-            Ok(Ok(found)) => found.collect(),
-            Ok(Err(error)) => {
-                debug!(%seed, %error, "the name of a seed does not resolve");
-                Vec::new()
+    Box::pin(async move { sorted(&seed, names::resolve(&seed, timeout).await) })
+}
+
+/// The present addresses of a seed, sorted, however long DNS takes. An old answer may lack brokers, and a founder that
+/// believed it could form a second cluster.
+pub(crate) fn look_up(seed: &str) -> BoxFuture<'static, Vec<SocketAddr>> {
+    let seed = seed.to_owned();
+    Box::pin(async move { sorted(&seed, names::look_up(&seed).await) })
+}
+
+fn sorted(seed: &str, found: io::Result<Vec<SocketAddr>>) -> Vec<SocketAddr> {
+    let found = found.inspect_err(|error| debug!(%seed, %error, "a seed has no address"));
+    let mut found = found.unwrap_or_default();
+    found.sort_unstable();
+    found.dedup();
+    found
+}
+
+/// Looks up the names of the active brokers, also while no connection needs them: so there is a recent answer when DNS
+/// fails, and the failure shows before a restart depends on DNS. Never returns.
+pub(crate) async fn refresh_names(shared: Arc<Shared>) {
+    let book = shared.addresses.book();
+    loop {
+        tokio::time::sleep(REFRESH_PAUSE).await;
+        let image = shared.metadata.image();
+        // The name of a single broker may be meant only for its clients.
+        if image.brokers().count() > 1 {
+            let active = image.brokers().filter(|(_, broker)| broker.is_active());
+            for address in active.filter_map(|(node, _)| book(node)) {
+                names::refresh(&address);
             }
-            Err(_) => {
-                debug!(%seed, "the name of a seed does not resolve in time");
-                Vec::new()
-            }
-        };
-        found.sort_unstable();
-        found.dedup();
-        found
-    })
+        }
+    }
 }
 
 async fn resolve_all(seeds: &[String], timeout: Duration) -> Vec<Vec<SocketAddr>> {
@@ -116,7 +137,8 @@ async fn ask(
     let request = DiscoverRequest {
         incarnation: shared.incarnation,
     };
-    let asking = shared.dialing.call_at(&address, &request, DISCOVER_TIMEOUT);
+    let timeout = shared.dialing.stretch.of(DISCOVER_TIMEOUT);
+    let asking = shared.dialing.call_at(&address, &request, timeout);
     let answer = asking.await.ok()?;
     (answer.cluster_id == Some(shared.cluster_id)).then_some((place, answer))
 }

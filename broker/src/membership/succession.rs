@@ -132,7 +132,8 @@ pub(crate) async fn until_given_up(
     let mut was_logged = false;
     loop {
         tokio::time::sleep(ASK_INTERVAL).await;
-        match ask_seeds(dialing, seeds, own, incarnation, PATIENT_ASK_TIMEOUT).await {
+        let timeout = dialing.stretch.of(PATIENT_ASK_TIMEOUT);
+        match ask_seeds(dialing, seeds, own, incarnation, timeout).await {
             Ok(Some(successor)) => return GivenUp::For(successor),
             Ok(None) => {}
             Err(error @ FormationError::TwoQuorums { .. }) => return GivenUp::Contested(error),

@@ -100,6 +100,7 @@ impl ClusterTasks {
     async fn start_tasks(&mut self, shared: &Arc<Shared>) -> Result<(), StartError> {
         self.spawn(watch_quorum(Arc::clone(shared)));
         self.spawn(seeds::search(Arc::clone(shared)));
+        self.spawn(seeds::refresh_names(Arc::clone(shared)));
         self.spawn(Arc::clone(&shared.controller).keep_up());
         let counters = Arc::clone(shared.metrics.replication());
         self.spawn(Arc::clone(&shared.controller).compare_logs(counters));

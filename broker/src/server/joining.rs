@@ -95,7 +95,7 @@ impl Joining {
             incarnation: directory.engine.incarnation(),
             listeners: listeners.clone(),
             metadata_versions: self.metadata_versions.clone(),
-            dialing: Dialing::new(self.certificates.clone()),
+            dialing: Dialing::new(self.certificates.clone(), &self.config.cluster),
         };
         let mut founders = 0;
         let identity = match directory.identity {
@@ -163,8 +163,8 @@ impl Joining {
         let runtime = tasks.runtime();
         let addresses = Addresses::new(config.security_mode());
         let dialing = Dialing {
-            certificates: self.certificates.clone(),
             addresses: Some(Arc::clone(&addresses)),
+            ..Dialing::new(self.certificates.clone(), &config.cluster)
         };
         let (me, book) = (identity.node_id, addresses.book());
         let quorum_id = identity.quorum_id();

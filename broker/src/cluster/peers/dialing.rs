@@ -13,13 +13,14 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_config::ClusterConfig;
 use highwater_protocol::api_key::{Needs, Request};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::limits::FRAME_BYTES_MAX_DEFAULT;
 use highwater_protocol::messages::DiscoverResponse;
 use highwater_protocol::principal::Principal;
-use highwater_transport::{ConnectError, Connection, Dialer, RequestError, Tls, ask};
+use highwater_transport::{ConnectError, Connection, Dialer, RequestError, Stretch, Tls, ask};
 use rustls::pki_types::CertificateDer;
 use tokio::time::Instant;
 
@@ -27,12 +28,18 @@ use super::SILENCE_MAX;
 use crate::auth::certificates::{Certificates, Credential};
 use crate::cluster::addresses::Addresses;
 
+/// The defaults of `cluster.session.timeout` and `cluster.election.timeout`, which the built-in time limits suit.
+const USUAL_SESSION: Duration = Duration::from_secs(6);
+const USUAL_ELECTION: Duration = Duration::from_secs(1);
+
 /// See the module. The default is `off`.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Dialing {
     pub(crate) certificates: Option<Arc<Certificates>>,
     /// Has further addresses for a node that does not answer at its usual one.
     pub(crate) addresses: Option<Arc<Addresses>>,
+    /// For the built-in time limits of calls between brokers.
+    pub(crate) stretch: Stretch,
 }
 
 /// A connection to a node, with its certificate if it has shown one.
@@ -44,10 +51,12 @@ pub(super) struct Opened {
 
 impl Dialing {
     /// For a broker that has no metadata yet.
-    pub(crate) const fn new(certificates: Option<Arc<Certificates>>) -> Self {
+    pub(crate) fn new(certificates: Option<Arc<Certificates>>, cluster: &ClusterConfig) -> Self {
+        let session = Stretch::new(cluster.session_timeout, USUAL_SESSION);
         Self {
             certificates,
             addresses: None,
+            stretch: session.max(Stretch::new(cluster.election_timeout, USUAL_ELECTION)),
         }
     }
 
@@ -85,12 +94,12 @@ impl Dialing {
             cluster_id: None,
             connect_timeout: timeout,
             frame_bytes_max: FRAME_BYTES_MAX_DEFAULT,
-            silence_max: SILENCE_MAX,
+            silence_max: self.stretch.of(SILENCE_MAX),
             spins: false,
             on_silence: None,
             tls: None,
         };
-        let connection = self.connect(dialer, &address).await?;
+        let connection = self.connect(dialer, &address, None).await?;
         connection.call(request, left()).await
     }
 
@@ -154,7 +163,9 @@ impl Dialing {
         address: Arc<str>,
         expected: NodeId,
     ) -> Result<Opened, ConnectError> {
-        let connection = self.connect(dialer.clone(), &address).await?;
+        let connection = self
+            .connect(dialer.clone(), &address, Some(expected))
+            .await?;
         let credential = match (&self.certificates, connection.certificates()) {
             (Some(certificates), chain @ [_, ..]) => {
                 match Credential::of(chain, true, &certificates.in_force()) {
@@ -185,12 +196,13 @@ impl Dialing {
         &self,
         mut dialer: Dialer,
         address: &Arc<str>,
+        node: Option<NodeId>,
     ) -> Result<Connection, ConnectError> {
         dialer.tls = self.first();
-        match dialer.open(address).await {
+        match dialer.open_to(address, node, None).await {
             Err(ConnectError::Refused { code, .. }) if self.tries_tls_after(Some(code)) => {
                 dialer.tls = self.tls();
-                dialer.open(address).await
+                dialer.open_to(address, node, None).await
             }
             opened => opened,
         }

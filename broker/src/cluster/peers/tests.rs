@@ -387,3 +387,17 @@ async fn call_at_sends_one_request_to_an_address() {
     let response = dialing.call_at(&address, &probe(5), PATIENCE).await;
     assert_unreachable(&response.expect_err("nobody is there"));
 }
+
+#[tokio::test]
+async fn the_limits_of_connections_grow_with_the_session_and_election_timeouts() {
+    for (sessions, elections, factor) in [(1_u32, 1_u32, 1_u32), (5, 2, 5), (2, 3, 3)] {
+        let mut cluster = highwater_config::BrokerConfig::default().cluster;
+        cluster.session_timeout *= sessions;
+        cluster.election_timeout *= elections;
+        let book: AddressBook = Arc::new(|_| None);
+        let dialing = Dialing::new(None, &cluster);
+        let peers = Peers::new(ME, ClusterId::random(), book, dialing, Handle::current());
+        assert_eq!(peers.dialer.connect_timeout, CONNECT_TIMEOUT * factor);
+        assert_eq!(peers.dialer.silence_max, SILENCE_MAX * factor);
+    }
+}

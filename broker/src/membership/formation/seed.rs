@@ -92,7 +92,7 @@ impl Seed {
             return name.clone();
         }
         if self.answers.is_empty() {
-            return format!("{name} (which does not resolve)");
+            return format!("{name} (which does not resolve in DNS)");
         }
         let silent = self.answers.iter().filter(|(_, answer)| answer.is_none());
         let silent: Vec<String> = silent.map(|(at, _)| at.to_string()).collect();

@@ -8,6 +8,7 @@ use std::fmt;
 
 use highwater_coordination::health::{Condition, HealthView};
 use highwater_protocol::ids::NodeId;
+use highwater_transport::names;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 
@@ -31,6 +32,7 @@ pub(crate) struct HealthScrape {
     /// By the broker that calls, and then the one that is called.
     links: BTreeMap<(NodeId, NodeId), Condition>,
     peers: Vec<PeerScrape>,
+    failing_names: u64,
 }
 
 impl HealthScrape {
@@ -56,6 +58,7 @@ impl HealthScrape {
             disks,
             links,
             peers,
+            failing_names: names::failing().len() as u64,
         }
     }
 
@@ -79,7 +82,8 @@ impl HealthScrape {
             let label = [("broker", peer.node.get())];
             ConstGauge::new(u64::from(peer.is_heard)).encode(family.encode_family(&label)?)?;
         }
-        Ok(())
+        let help = "Host names in use whose latest look-up in DNS has failed or has taken more than a second";
+        encoder.gauge("dns_failing_names", help, self.failing_names)
     }
 }
 
