@@ -98,10 +98,13 @@ impl Replication {
             cores: cores(),
         };
         let peers = shared.bulk_peers();
+        // A fetch must not be given up long before its follower would leave the ISR.
+        let timeout_min = shared.config.replication.lag_time_max / 2;
         let fetchers = ReplicaFetchers::start(deps, move |handle| {
             let peers = peers(handle);
             Arc::new(move |node, request, timeout| {
                 let peers = Arc::clone(&peers);
+                let timeout = peers.stretched(timeout).max(timeout_min);
                 Box::pin(async move { peers.call(node, &request, timeout).await })
             })
         })?;

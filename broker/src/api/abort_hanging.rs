@@ -71,7 +71,8 @@ async fn abort(
         when: appended.ack,
         place: (),
     };
-    let failed = acknowledged(&shared, vec![wait], Instant::now() + ANSWER_MAX).await;
+    let deadline = Instant::now() + shared.peers.stretched(ANSWER_MAX);
+    let failed = acknowledged(&shared, vec![wait], deadline).await;
     if let Some(((), refusal)) = failed.into_iter().next() {
         return Err(refusal);
     }
@@ -117,7 +118,8 @@ async fn known_as(
     (topic_id, partition): Key,
 ) -> Result<Option<String>, Refusal> {
     let caught_up = shared.heartbeats.catch_up(&shared.metadata);
-    if timeout(ANSWER_MAX, caught_up).await.is_err() {
+    let within = shared.peers.stretched(ANSWER_MAX);
+    if timeout(within, caught_up).await.is_err() {
         return Err(unavailable());
     }
     let leaders = transactions::leaders(&shared.metadata.image(), m::CoordinatorKind::Transaction);
@@ -133,7 +135,7 @@ async fn known_as(
             transactions::list(Arc::clone(shared), list).await?
         } else {
             let answer = shared.coordinators.peers()?;
-            let answer = answer.call(broker, &list, ANSWER_MAX).await;
+            let answer = answer.call(broker, &list, within).await;
             answer.map_err(refusal_of)?
         };
         let coordinators = listed.coordinators.iter();
@@ -146,7 +148,7 @@ async fn known_as(
             coordinated::carry_out(shared, &Peer::default(), describe)?.await?
         } else {
             let answer = shared.coordinators.peers()?;
-            let answer = answer.call(broker, &describe, ANSWER_MAX).await;
+            let answer = answer.call(broker, &describe, within).await;
             answer.map_err(refusal_of)?
         };
         for one in described.transactions {

@@ -113,6 +113,7 @@ impl ClusterClient {
             ApiKey::AlterQueue | ApiKey::DeleteGroups => TIMEOUT + reminders::WAIT_MAX,
             _ => TIMEOUT,
         };
+        let timeout = self.peers.stretched(timeout);
         let answer = match self.on_behalf.as_ref().filter(|_| is_wrapped(R::API)) {
             Some((origin, links)) => forward(links, node, Some(origin), request, timeout).await,
             None => self.peers.call(node, request, timeout).await,

@@ -142,14 +142,15 @@ async fn until_applied(
         return;
     }
     let metadata = &shared.metadata;
-    let mut is_applied = metadata.wait_for(is_visible, APPLY_TIMEOUT).await;
+    let within = shared.peers.stretched(APPLY_TIMEOUT);
+    let mut is_applied = metadata.wait_for(is_visible, within).await;
     if is_applied
         && catches_up
         && !is_on(Mutant::LaggingImageConfirms)
         && let Some(index) = commit_index(shared).await
     {
         is_applied = metadata
-            .wait_for(|_| metadata.index() >= index, APPLY_TIMEOUT)
+            .wait_for(|_| metadata.index() >= index, within)
             .await;
     }
     if !is_applied {

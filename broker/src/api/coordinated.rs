@@ -149,7 +149,7 @@ async fn in_transaction<R: CoordinatorRequest>(
     version: TransactionVersion,
     parts: Vec<(String, <R::Machine as Machine>::Request)>,
 ) -> Result<R::Response, Refusal> {
-    let deadline = Instant::now() + COMMIT_TIMEOUT;
+    let deadline = Instant::now() + shared.peers.stretched(COMMIT_TIMEOUT);
     let (mut ids, mut accepted) = (Vec::new(), Vec::new());
     for (id, part) in parts {
         let shards = R::shards(&shared.coordinators);
@@ -197,7 +197,7 @@ where
     M: Machine<Settings: Send + Sync, Request: Send, Reply: Send> + Send + 'static,
 {
     shared.check_serves_clients()?;
-    let deadline = Instant::now() + COMMIT_TIMEOUT;
+    let deadline = Instant::now() + shared.peers.stretched(COMMIT_TIMEOUT);
     let shard = shards(&shared.coordinators).of_id(id, &shared.metadata.image())?;
     let partitions = vec![shard.partition().key()];
     check_partitions_for_kafka(shared, transaction, version, partitions, deadline).await?;
@@ -227,7 +227,7 @@ pub(super) fn outcomes<M: Machine<Reply: Send> + 'static>(
     accepted: Vec<Result<Accepted<M>, Refusal>>,
     held_max: Duration,
 ) -> impl Future<Output = Vec<Outcome<M>>> + Send + use<M> {
-    let deadline = Instant::now() + held_max + COMMIT_TIMEOUT;
+    let deadline = Instant::now() + held_max + shared.peers.stretched(COMMIT_TIMEOUT);
     let is_held = !held_max.is_zero();
     let shared = Arc::clone(shared);
     async move {

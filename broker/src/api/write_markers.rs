@@ -58,7 +58,7 @@ pub(crate) fn write(
         arrivals,
         |place, key, epoch, write| {
             if !matches!(write, MarkerWrite::Batch(_, TransactionVersion::Two)) {
-                timeout = FIRST_COMMIT_TIMEOUT;
+                timeout = shared.peers.stretched(FIRST_COMMIT_TIMEOUT);
             }
             match write {
                 MarkerWrite::Batch(marker, version) => {

@@ -35,6 +35,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// this broker knows.
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 
+/// A controller has at least this time for its answer, even if it is replaced meanwhile.
+const LAST_ANSWER_WAIT: Duration = Duration::from_secs(2);
+
 /// Whether an image has the change that a response reports.
 pub(crate) type IsVisible<T> = Box<dyn Fn(&T, &ClusterImage) -> bool + Send + Sync>;
 
@@ -158,6 +161,16 @@ impl ControllerClient {
     ) -> Result<Erased, Refusal> {
         let deadline = Instant::now() + timeout;
         let api = request.api();
+        // With raised time-outs, a controller that was found in time gets longer to answer. The limit of a heartbeat follows the
+        // session already, and a broker can describe the cluster by itself.
+        let extra = match api {
+            ApiKey::BrokerHeartbeat | ApiKey::DescribeCluster => Duration::ZERO,
+            _ => self
+                .controller
+                .peers
+                .stretched(timeout)
+                .saturating_sub(timeout),
+        };
         let is_change = api.asked_by() == AskedBy::Clients && api.repeat() == Repeat::Harmless;
         let mut last: Option<Refusal> = None;
         loop {
@@ -169,7 +182,7 @@ impl ControllerClient {
                 && last
                     .as_ref()
                     .is_some_and(|last| last.code.may_have_committed());
-            match self.attempt(origin, request, left).await {
+            match self.attempt(origin, request, left + extra).await {
                 Attempt::Done(outcome) => return outcome,
                 // `NotController` would tell the client that nothing was changed.
                 Attempt::Again(_) if is_in_doubt => {}
@@ -211,8 +224,15 @@ impl ControllerClient {
                 }
             };
         }
-        let timeout = left.min(ATTEMPT_MAX);
-        match self.send(leader, origin, request, timeout).await {
+        let timeout = left.min(self.controller.peers.stretched(ATTEMPT_MAX));
+        let answer = tokio::select! {
+            biased;
+            answer = self.send(leader, origin, request, timeout) => answer,
+            () = self.replaced(leader) => {
+                return Attempt::failed(in_doubt("the controller was replaced"), may_repeat(api));
+            }
+        };
+        match answer {
             Ok(response) => Attempt::Done(Ok(response)),
             Err(RequestError::Refused { code, message }) => {
                 let is_passing = may_go_elsewhere(api, code) || code == ErrorCode::Busy;
@@ -224,6 +244,15 @@ impl ControllerClient {
             }
             Err(error) if !error.may_have_committed() => Attempt::Again(nobody(&error.to_string())),
             Err(error) => Attempt::failed(in_doubt(&error.to_string()), may_repeat(api)),
+        }
+    }
+
+    /// Waits until another controller than `leader` is known, which may be long before a stretched time limit.
+    async fn replaced(&self, leader: NodeId) {
+        tokio::time::sleep(LAST_ANSWER_WAIT).await;
+        let quorum = &self.controller.quorum;
+        while quorum.leader().is_none_or(|known| known == leader) {
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 

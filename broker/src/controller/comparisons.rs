@@ -128,7 +128,8 @@ impl Controller {
         topics: Vec<PartitionsOfTopic>,
     ) -> Option<ExtendedReplicaLogsResponse> {
         let request = ExtendedReplicaLogsRequest::from(ReplicaLogsRequest { topics });
-        let answer = self.peers.call(node, &request, ANSWER_TIMEOUT).await;
+        let timeout = self.peers.stretched(ANSWER_TIMEOUT);
+        let answer = self.peers.call(node, &request, timeout).await;
         answer
             .inspect_err(|error| warn!(%node, %error, "a broker does not report its logs"))
             .ok()

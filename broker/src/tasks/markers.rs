@@ -86,10 +86,11 @@ async fn send(shared: &Shared, delivery: &Delivery) -> Delivered {
     let Ok(peers) = shared.coordinators.peers() else {
         return Delivered::Refused;
     };
+    let timeout = peers.stretched(ANSWER_MAX);
     let leads_none = |image: &ClusterImage| !delivery.is_for_a_leader(image);
     let connection = tokio::select! {
         biased;
-        connection = peers.connection(delivery.to, ApiKey::WriteMarkers, ANSWER_MAX) => connection,
+        connection = peers.connection(delivery.to, ApiKey::WriteMarkers, timeout) => connection,
         () = shared.metadata.until(leads_none) => return Delivered::Refused,
     };
     let Ok(connection) = connection else {
@@ -98,7 +99,7 @@ async fn send(shared: &Shared, delivery: &Delivery) -> Delivered {
     let knows_fences = connection.version_of(ApiKey::WriteMarkers) >= Some(FENCED_FROM);
     let answer = tokio::select! {
         biased;
-        answer = connection.call(&delivery.request, ANSWER_MAX) => answer,
+        answer = connection.call(&delivery.request, timeout) => answer,
         // A leader that is paused or cut off never responds, and its successor can have the markers at once.
         () = shared.metadata.until(leads_none), if knows_fences => return Delivered::Unknown,
     };

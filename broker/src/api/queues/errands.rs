@@ -212,7 +212,7 @@ impl Handle for m::AppendDeadLettersRequest {
         }];
         let request = m::ProduceRequest {
             acks: m::Acks::All,
-            timeout_ms: TIMEOUT.as_millis() as u32 - 1000,
+            timeout_ms: call.shared.peers.stretched(TIMEOUT).as_millis() as u32 - 1000,
             topics: vec![m::ProduceTopic {
                 topic_id: self.at.topic_id,
                 partitions,
@@ -266,7 +266,7 @@ pub(crate) async fn ask_broker<R: Request + Sync>(
     request: &R,
 ) -> Result<R::Response, Refusal> {
     let links = shared.coordinators.peers()?;
-    let answer = links.call(node, request, TIMEOUT).await;
+    let answer = links.call(node, request, links.stretched(TIMEOUT)).await;
     answer.map_err(|error| match error {
         RequestError::Refused { code, message } => Refusal { code, message },
         error => unavailable(&format!("broker {node} does not respond: {error}")),
