@@ -253,6 +253,17 @@ impl Pki {
         Ok(renewed)
     }
 
+    /// Gives new dates to the authorities that are not valid, as after a wrong clock. Their names and keys stay.
+    ///
+    /// # Errors
+    /// [`PkiError`]
+    pub fn correct_authorities(&self) -> Result<(), PkiError> {
+        for authority in KINDS.into_iter().flat_map(|kind| self.authorities(kind)) {
+            authority.correct_dates()?;
+        }
+        self.hand_out_trust(&self.holders()?)
+    }
+
     /// Revokes every certificate that a holder has ever had, and returns their number.
     ///
     /// # Errors

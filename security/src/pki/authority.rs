@@ -11,7 +11,7 @@ use rcgen::{
 };
 
 use super::{DAY, PkiError, at, read, write};
-use crate::tls::{KeyFiles, NodeName};
+use crate::tls::{Facts, KeyFiles, NodeName, now};
 use crate::{Secret, random};
 
 const LIFETIME: Duration = DAY.saturating_mul(3650);
@@ -52,13 +52,32 @@ impl Authority {
     pub(super) fn create(&self, title: &str) -> Result<(), PkiError> {
         // Lists of revoked certificates find their authority by its name, so a successor needs another one.
         let name = format!("{title} {:08x}", u32::from_be_bytes(random::bytes()));
-        let mut params = params(&name, SystemTime::now() + LIFETIME, serial());
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate()?;
         write_key(&self.file("key"), &key)?;
         write(&self.file("issued"), "")?;
-        write(&self.file("pem"), &params.self_signed(&key)?.pem())
+        self.sign_itself(&name, &key)
+    }
+
+    fn sign_itself(&self, name: &str, key: &KeyPair) -> Result<(), PkiError> {
+        let mut params = params(name, SystemTime::now() + LIFETIME, serial());
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        write(&self.file("pem"), &params.self_signed(key)?.pem())
+    }
+
+    /// Signs its certificate again unless it is valid. The name and the key stay, so all that it has signed still counts.
+    pub(super) fn correct_dates(&self) -> Result<(), PkiError> {
+        let facts = Facts::read(&self.file("pem"))?;
+        let is_valid = (facts.not_before..=facts.not_after).contains(&now());
+        match facts.common_name {
+            Some(name) if !is_valid => self.sign_itself(&name, &self.key()?),
+            _ => Ok(()),
+        }
+    }
+
+    fn key(&self) -> Result<KeyPair, PkiError> {
+        let key = Secret::read(&self.file("key"))?;
+        Ok(KeyPair::from_pem(key.expose())?)
     }
 
     pub(super) fn rename(&self, to: &Self) -> Result<(), PkiError> {
@@ -79,8 +98,7 @@ impl Authority {
     }
 
     fn issuer(&self) -> Result<Issuer<'static, KeyPair>, PkiError> {
-        let key = Secret::read(&self.file("key"))?;
-        let key = KeyPair::from_pem(key.expose())?;
+        let key = self.key()?;
         Ok(Issuer::from_ca_cert_pem(&self.certificate()?, key)?)
     }
 
@@ -203,4 +221,41 @@ fn params(common_name: &str, until: SystemTime, serial: u128) -> CertificatePara
 fn write_key(path: &Path, key: &KeyPair) -> Result<(), PkiError> {
     let pem = Secret::new(key.serialize_pem());
     pem.write(path).map_err(at(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::ids::NodeId;
+
+    use super::*;
+    use crate::pki::{Holder, Pki, YEAR, end_of};
+    use crate::tls::BrokerTls;
+
+    #[test]
+    fn an_authority_from_a_wrong_clock_gets_new_dates_and_keeps_its_certificates() {
+        let dir = tempfile::tempdir().unwrap();
+        let pki = Pki::create(dir.path(), None).unwrap();
+        let (node, files) = (
+            Holder::Node(NodeId::new(1)),
+            pki.broker_files(NodeId::new(1)),
+        );
+        pki.issue(&node, &[], end_of(&node, YEAR)).unwrap();
+        let authority = pki.authority("nodes", "");
+        let trusted = || Facts::read(&files.node_trust).unwrap();
+        for made in [SystemTime::now() + DAY, SystemTime::now() - LIFETIME - DAY] {
+            let before = trusted();
+            pki.correct_authorities().unwrap();
+            assert_eq!(trusted(), before);
+
+            let mut wrong = params(&before.common_name.unwrap(), made + LIFETIME, serial());
+            wrong.not_before = made.into();
+            let wrong = wrong.self_signed(&authority.key().unwrap()).unwrap();
+            write(&authority.file("pem"), &wrong.pem()).unwrap();
+            pki.correct_authorities().unwrap();
+            let after = trusted();
+            assert_ne!(after.serial, before.serial);
+            assert!((after.not_before..after.not_after).contains(&now()));
+            BrokerTls::load(&files).unwrap();
+        }
+    }
 }

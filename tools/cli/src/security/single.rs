@@ -86,14 +86,22 @@ pub(crate) fn secure(config: &BrokerConfig) -> Result<Secured, Failure> {
     if !facts(&Holder::Node(id)).is_some_and(has_hosts) {
         directory::issue(&pki, &node, &[], YEAR)?;
     }
-    let ends_soon =
-        |holder| facts(&holder).is_some_and(|facts| facts.not_after - now() < RENEWED_WITHIN);
-    if ends_soon(Holder::Node(id))
-        || ends_soon(directory::admin()) && !pki.is_revoked(&directory::admin())?
+    let is_due = |holder| facts(&holder).is_some_and(|facts| needs_renewal(&facts, now()));
+    let authority = Facts::read(&pki.broker_files(id).node_trust);
+    if authority.is_ok_and(|facts| !(facts.not_before..=facts.not_after).contains(&now()))
+        || is_due(Holder::Node(id))
+        || is_due(directory::admin()) && !pki.is_revoked(&directory::admin())?
     {
+        // The broker ignores the dates of authorities, but clients with OpenSSL do not.
+        pki.correct_authorities()?;
         pki.renew(YEAR)?;
     }
     Ok(Secured { pki, node: id })
+}
+
+/// A certificate that is not valid yet was made while the clock was ahead.
+fn needs_renewal(facts: &Facts, now: i64) -> bool {
+    now < facts.not_before || facts.not_after - now < RENEWED_WITHIN
 }
 
 impl Secured {
@@ -130,5 +138,24 @@ impl Secured {
         let bootstrap = [config.advertised_listen.clone().unwrap_or(own)];
         directory::write_client_file(&self.pki, &directory::admin(), &bootstrap, true)?;
         Ok(self.pki.dir_of(&directory::admin()).join("client.toml"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_renews_a_certificate_that_ends_soon_or_is_not_valid_yet() {
+        let facts = Facts {
+            common_name: None,
+            uris: Vec::new(),
+            hosts: Vec::new(),
+            serial: Vec::new(),
+            not_before: 100,
+            not_after: 200 + RENEWED_WITHIN,
+        };
+        let due = [99, 100, 200, 201].map(|now| needs_renewal(&facts, now));
+        assert_eq!(due, [true, false, false, true]);
     }
 }
