@@ -49,6 +49,8 @@ highwater_protocol::mutants! {
     CertificateCheckedOnce,
     /// A reload takes files that have lost a revocation.
     RevocationsForgotten,
+    /// A reload takes a certificate that clients refuse.
+    ReloadLocksClientsOut,
     /// The keys of the identity provider stay in force when it publishes a set without any.
     WithdrawnKeysKept,
     /// An operation for which there is no rule is allowed.

@@ -561,6 +561,7 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         BrokerByItsWord => &["anonymous_clients_and_users_cannot_act_as_brokers"],
         NodeNameNotChecked => &["a_node_certificate_is_valid_only_for_its_own_node_id"],
         RemovedNodeHeard => &["a_removed_node_is_refused_with_its_valid_certificate"],
+        ReloadLocksClientsOut => &["reloading_a_certificate_that_has_lost_a_host_is_refused"],
         RevocationsForgotten => &["reloading_an_older_revocation_list_is_refused"],
         SilentBrokerKept => {
             &["lowering_the_replication_factor_drops_the_replicas_on_a_just_failed_broker"]

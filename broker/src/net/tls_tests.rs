@@ -320,6 +320,16 @@ async fn reloading_an_older_revocation_list_is_refused() {
 }
 
 #[tokio::test]
+async fn reloading_a_certificate_that_has_lost_a_host_is_refused() {
+    let (closed, one) = (Closed::start().await, Holder::Node(ONE));
+    let hosts = ["another.test".to_owned()];
+    closed.pki.issue(&one, &hosts, end_of(&one, YEAR)).unwrap();
+    let refused = closed.broker.running().reload_certificates().unwrap_err();
+    assert!(refused.to_string().contains("host 127.0.0.1"), "{refused}");
+    closed.connect(closed.broker.address(), &alice()).await;
+}
+
+#[tokio::test]
 async fn certificate_logins_are_written_to_the_audit_log() {
     let closed = Closed::start().await;
     closed.connect(closed.broker.address(), &alice()).await;

@@ -20,6 +20,7 @@ pub(crate) struct TlsMetrics {
     pub(crate) files_refused: Gauge,
     mode: Gauges,
     expiry: Gauges,
+    host_missing: Family<[(&'static str, String); 1], Gauge>,
 }
 
 impl TlsMetrics {
@@ -46,6 +47,8 @@ impl TlsMetrics {
         registry.register("security_mode", help, this.mode.clone());
         let help = "Time until a certificate ends, or the last authority of a trust file";
         registry.register("tls_certificate_expiry_seconds", help, this.expiry.clone());
+        let help = "Whether the certificate for clients lacks an advertised host";
+        registry.register("tls_host_missing", help, this.host_missing.clone());
         this
     }
 
@@ -55,6 +58,13 @@ impl TlsMetrics {
             let gauge = self.mode.get_or_create(&[("mode", mode.as_str())]);
             gauge.set((mode == in_force).into());
         }
+    }
+
+    pub(crate) fn set_host_missing(&self, host: &str, is_missing: bool) {
+        let label = [("host", host.to_owned())];
+        self.host_missing
+            .get_or_create(&label)
+            .set(is_missing.into());
     }
 
     pub(crate) fn set_expiries(&self, expiries: &[Expiry]) {
