@@ -9,6 +9,7 @@
 //! facts        what a certificate says: its node or user, and its end
 //! revocations  the revocation lists that count
 //! nodes        the check of a node's certificate, the same in both directions
+//! served       whether clients would accept a broker's new certificate
 //! broker       everything that a broker presents and trusts
 //! client       the same for a client; pinned: for the client inside a broker
 //! server       what the console presents
@@ -37,6 +38,8 @@ mod pinned;
 mod revocation_tests;
 #[cfg(feature = "x509")]
 mod revocations;
+#[cfg(feature = "x509")]
+mod served;
 #[cfg(feature = "x509")]
 mod server;
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use highwater_config::{self as config, BrokerConfig, SecurityMode};
+use highwater_config::{self as config, BrokerConfig, KafkaConfig, SecurityMode};
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::principal::Principal;
 use highwater_security::tls::{
@@ -84,6 +84,26 @@ fn files(config: &BrokerConfig) -> Option<BrokerFiles> {
     })
 }
 
+/// The advertised hosts at which clients use TLS.
+fn hosts_with_tls(config: &BrokerConfig) -> Vec<String> {
+    let mut with_tls = config.clone();
+    if let Some(listeners) = &mut with_tls.kafka.listeners {
+        listeners.retain(|one| !config.takes_plain_text_logins(KafkaConfig::split(one).0));
+    }
+    with_tls.hosts()
+}
+
+/// A missing host does not stop a start, because the broker still serves the other hosts and the other brokers.
+fn report_hosts(tls: &BrokerTls, hosts: &[String], metrics: &TlsMetrics) {
+    for host in hosts {
+        let is_missing = !tls.names_host(host);
+        metrics.set_host_missing(host, is_missing);
+        if is_missing {
+            warn!(%host, "the certificate does not name an advertised host, so clients refuse it there; issue one with all hosts");
+        }
+    }
+}
+
 /// The certificates of a broker whose security is not off.
 #[derive(Debug)]
 pub(crate) struct Certificates {
@@ -91,6 +111,8 @@ pub(crate) struct Certificates {
     pub(crate) is_permissive: bool,
     pub(crate) metrics: Arc<TlsMetrics>,
     files: BrokerFiles,
+    /// What the certificate for clients has to name.
+    hosts: Vec<String>,
     /// The console reads it for each connection, and silently keeps the last usable content.
     console_trust: Option<PathBuf>,
     in_force: ArcSwap<InForce>,
@@ -118,6 +140,8 @@ impl Certificates {
         let tls = load_certificates(config)?;
         metrics.set_expiries(&tls.expiries);
         warn_of_unknown_issuers(&tls);
+        let hosts = hosts_with_tls(config);
+        report_hosts(&tls, &hosts, &metrics);
         let console = &config.console;
         let console_uses_tls =
             console.listen.is_some() && config.security_mode() == SecurityMode::On;
@@ -125,6 +149,7 @@ impl Certificates {
             is_permissive: config.security_mode() == SecurityMode::Permissive,
             metrics,
             files: files(config).ok_or(CertificateError::Off)?,
+            hosts,
             console_trust: console.trust.clone().filter(|_| console_uses_tls),
             in_force: ArcSwap::from_pointee(InForce { tls, generation: 0 }),
             problem: Mutex::new(None),
@@ -173,6 +198,10 @@ impl Certificates {
         if !is_on(Mutant::RevocationsForgotten) {
             tls.check_keeps_revocations(&before.tls)?;
         }
+        if !is_on(Mutant::ReloadLocksClientsOut) {
+            tls.check_keeps_clients(&before.tls, &self.hosts)?;
+        }
+        report_hosts(&tls, &self.hosts, &self.metrics);
         warn_of_unknown_issuers(&tls);
         let generation = before.generation + 1;
         self.in_force.store(Arc::new(InForce { tls, generation }));

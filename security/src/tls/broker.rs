@@ -19,6 +19,7 @@ use super::files::{Reading, parsed, roots};
 use super::nodes::NodeVerifier;
 use super::pem::Pem;
 use super::revocations::{RevocationList, Revocations, Unrevoked};
+use super::served::Served;
 use super::{Facts, KeyFiles, NodeName, TlsFileError, explain, provider, refusal};
 
 /// The files of a broker.
@@ -90,6 +91,7 @@ pub struct BrokerTls {
     revocations: Arc<Revocations>,
     /// The names of all authorities in the trust files.
     authority_names: Vec<String>,
+    served: Served,
     digest: Vec<u8>,
 }
 
@@ -133,6 +135,16 @@ impl BrokerTls {
                 "it names no node: it needs one alternative name highwater://DOMAIN/node/ID";
             TlsFileError::of(&files.node.certificate, problem)
         })?;
+        let served = Served {
+            path: files
+                .server
+                .as_ref()
+                .unwrap_or(&files.node)
+                .certificate
+                .clone(),
+            chain: server_key.cert.clone(),
+            authorities: node_trust.names.clone(),
+        };
         let (mut user_keys, mut authority_names) = (Vec::new(), node_trust.names);
         let (demanding, accepting) = match &user_file {
             Some(file) => {
@@ -179,6 +191,7 @@ impl BrokerTls {
             user_name: files.user_name,
             revocations,
             authority_names,
+            served,
             digest: reading.digest(),
         })
     }
@@ -214,6 +227,21 @@ impl BrokerTls {
             }
         }
         Ok(())
+    }
+
+    /// Whether the certificate for clients is valid for this host name or address.
+    #[must_use]
+    pub fn names_host(&self, host: &str) -> bool {
+        self.served.names(host)
+    }
+
+    /// Checks that the clients which reach `before` under these hosts would accept this set, too.
+    ///
+    /// # Errors
+    /// [`TlsFileError`] if the certificate for clients has a defect that the earlier one has not, such as a missing host.
+    pub fn check_keeps_clients(&self, before: &Self, hosts: &[String]) -> Result<(), TlsFileError> {
+        self.served
+            .check_replaces(&before.served, hosts, super::now())
     }
 
     /// The node of a chain whose key the other end has proved to own, if this set trusts it now.
