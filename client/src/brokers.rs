@@ -27,7 +27,7 @@ const OTHERS_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) struct Brokers {
     seeds: Vec<Arc<str>>,
-    dialer: Dialer,
+    pub(crate) dialer: Dialer,
     backoff: Backoff,
     /// The cluster id of the first broker that responded. All others must have the same.
     cluster: RwLock<Option<ClusterId>>,

@@ -14,6 +14,15 @@ const HEAD_START: Duration = Duration::from_millis(500);
 const NOTHING_DONE: &[u8] = br#"{"error_code":50301"#;
 
 impl Admin {
+    /// How this client opens connections, for a tool that probes addresses with the same trust.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn dialer(&self) -> highwater_transport::Dialer {
+        let mut dialer = self.core.brokers.dialer.clone();
+        dialer.cluster_id = self.core.brokers.cluster();
+        dialer
+    }
+
     /// The brokers that serve clients. A broker that hangs delays this by half a second, and later requests for any broker
     /// avoid it.
     ///

@@ -28,7 +28,7 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ("transport", "protocol security"),
     ("client", "protocol security transport"),
     ("objects", "protocol security transport"),
-    ("diagnosis", "client protocol"),
+    ("diagnosis", "client kafka protocol security"),
     (
         "console",
         "client diagnosis protocol security transport registry schemas",
