@@ -1,6 +1,7 @@
 //! Every finding of `highwater doctor` is planted as a real fault, and its remedy cures it. Commands are run by a shell, as
 //! `doctor` prints them. Where the remedy is prose, the test quotes the words that it follows.
 
+mod addresses;
 mod brokers;
 mod builds;
 mod catch_up;
@@ -9,6 +10,7 @@ mod disks;
 mod links;
 mod memory;
 mod placement;
+mod promises;
 mod queues;
 mod resources;
 mod security;

@@ -277,8 +277,10 @@ fn only_partition(survey: &Survey) -> Option<&PartitionDescription> {
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_offers_an_unclean_election_when_only_an_out_of_sync_replica_is_left() {
     let (mut cluster, patient) = Patient::cluster(3, |_, _| {}).await;
+    patient.is_well().await;
     patient.create(NewTopic::new("orders").replicas(2)).await;
-    let survey = patient.is_well().await;
+    let is_in_sync = |s: &Survey| state(s) == State::Healthy && only_partition(s).is_some();
+    let survey = patient.until("in sync", is_in_sync).await;
     let [leader, follower] = only_partition(&survey).unwrap().replicas[..] else {
         panic!("two replicas");
     };

@@ -148,7 +148,7 @@ async fn doctor_reports_the_hung_disk_of_a_single_broker_and_its_recovery() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_reports_the_hung_disk_of_one_broker_from_any_bootstrap_broker() {
-    let cluster = ClusterProcess::start(3, &["groups.partitions=1"]);
+    let cluster = ClusterProcess::start(3, &["groups.partitions=1", "kafka.listeners=off"]);
     let patient = Patient::at(cluster.address(0)).await;
     patient.create_with("orders", 3, 3).await;
     patient.becomes(State::Healthy).await;

@@ -19,7 +19,8 @@ use tokio::time::timeout;
 use super::{Operator, Patient, has};
 
 async fn start() -> (ClusterProcess, Patient) {
-    let cluster = ClusterProcess::start_in_namespaces(3, &["groups.partitions=1"]);
+    let cluster =
+        ClusterProcess::start_in_namespaces(3, &["groups.partitions=1", "kafka.listeners=off"]);
     let patient = Patient::at(cluster.address(0)).await;
     patient.create_with("orders", 3, 3).await;
     patient.becomes(State::Healthy).await;

@@ -39,8 +39,8 @@ async fn doctor_offers_fixes_for_leader_skew_single_rack_placement_and_uneven_re
     patient.create_with("-pair", 2, 2).await;
     patient.create_with("orders", 12, 3).await;
     let is_well = |survey: &Survey| {
-        // With two racks, one has most voters.
-        let expected = ["slow-sync", "voters-share-rack"].map(str::to_owned);
+        // With two racks, one has most voters. `-pair` has two replicas.
+        let expected = ["slow-sync", "voters-share-rack", "weak-topic"].map(str::to_owned);
         let report = Report::without(survey, &expected);
         !report.needs_attention() && report.unchecked.is_empty()
     };

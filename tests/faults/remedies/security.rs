@@ -21,7 +21,7 @@ fn text(path: &Path) -> String {
 }
 
 /// The operator of a closed broker, with the certificate of `admin`, or else its password from this file.
-fn administrator(address: &str, pki: &Pki, password: Option<&Path>) -> Operator {
+pub(super) fn administrator(address: &str, pki: &Pki, password: Option<&Path>) -> Operator {
     let trust = pki.dir_of(&admin()).join("nodes-ca.pem");
     let files = pki.key_files(&admin());
     let mut operator = Operator::at(address);

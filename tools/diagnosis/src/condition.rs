@@ -7,7 +7,7 @@ use highwater_protocol::limits::isr_min_auto;
 use highwater_protocol::messages::DescribeConfigsRequest;
 
 /// Number of topics in one request for settings.
-const TOPICS_AT_ONCE: usize = 1000;
+pub(crate) const TOPICS_AT_ONCE: usize = 1000;
 
 /// Whether no broker serves the partition.
 #[must_use]

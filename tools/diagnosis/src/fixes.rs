@@ -10,10 +10,11 @@ use serde::Serialize;
 
 use crate::finding::Subject;
 use crate::survey::Survey;
+use crate::survey::safety::Safety;
 use crate::text::{arguments, quote};
 
 /// The number of replicas that is recommended, if there are enough brokers.
-const REPLICAS: usize = 3;
+pub(crate) const REPLICAS: usize = 3;
 
 /// A command that cures a finding. The fixes of a finding are run in their order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -39,6 +40,8 @@ pub(crate) fn fixes(code: &str, subjects: &[Subject], survey: &Survey) -> Vec<Fi
         ),
         "under-replicated" => ("If you will not add a broker", case.lower_replicas()),
         "single-replica" => ("To add replicas", case.add_replicas()),
+        "weak-topic" => ("To survive the fault of any broker", case.strengthen()),
+        "promise-waived" => ("Unless the settings are intended", case.end_waivers()),
         "uneven-replicas" => ("To give all the highest number", case.level_replicas()),
         "single-rack" => ("To use a second rack", case.leave_racks()),
         "leader-skew" => ("To spread the leaders", case.spread_leaders()),
@@ -63,6 +66,12 @@ fn command(words: &str, names: &[impl AsRef<str>]) -> Option<String> {
 fn set_replicas(topic: &TopicDescription, replicas: usize) -> Option<String> {
     let words = format!("topic set-replicas --to {replicas}");
     command(&words, &[&topic.name])
+}
+
+/// `None` for a name that looks like an option: after `--`, the word `set` would be no verb.
+fn set(topic: &TopicDescription, assignment: &str) -> Option<String> {
+    let start = command("topic config", &[&topic.name])?;
+    (!topic.name.starts_with('-')).then(|| format!("{start} set {assignment}"))
 }
 
 struct Case<'a> {
@@ -146,6 +155,40 @@ impl Case<'_> {
         let topics = self.topics().filter(|_| replicas > 1);
         let add = |topic: &TopicDescription| set_replicas(topic, replicas.max(widest(topic)));
         topics.filter_map(add).collect()
+    }
+
+    fn safety(&self, topic: &TopicDescription) -> Safety {
+        let all = self.survey.safety.as_ref().ok();
+        all.and_then(|all| all.get(&topic.name).copied())
+            .unwrap_or_default()
+    }
+
+    /// A minimum of `auto` follows the replicas by itself.
+    fn strengthen(&self) -> Vec<String> {
+        let mut commands = Vec::new();
+        for topic in self.topics() {
+            if usize::from(topic.replication_factor()) < REPLICAS {
+                commands.extend(set_replicas(topic, REPLICAS.max(widest(topic))));
+            }
+            if self.safety(topic).isr_min == Some(1) {
+                commands.extend(set(topic, "min.insync.replicas=2"));
+            }
+        }
+        commands
+    }
+
+    fn end_waivers(&self) -> Vec<String> {
+        let mut commands = Vec::new();
+        for topic in self.topics() {
+            let (safety, replicas) = (self.safety(topic), topic.replication_factor());
+            if safety.is_unsynced {
+                commands.extend(set(topic, "durability=synced"));
+            }
+            if safety.needs_all(replicas) {
+                commands.extend(set(topic, &format!("min.insync.replicas={}", replicas - 1)));
+            }
+        }
+        commands
     }
 
     fn level_replicas(&self) -> Vec<String> {

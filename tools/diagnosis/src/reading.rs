@@ -81,6 +81,12 @@ impl Reading {
         self.gauge(selector).filter(|n| *n > 0.0).map(|n| n as u64)
     }
 
+    /// For a gauge with one label: the values of the label for which it is set.
+    pub(crate) fn flagged<'a>(&'a self, name: &'a str) -> Vec<&'a str> {
+        let set = self.series(name).filter(|one| one.number() > 0.0);
+        set.filter_map(|one| one.labels.split('"').nth(1)).collect()
+    }
+
     /// The recent growth of the selected counters.
     pub(crate) fn growth(&self, selector: &str) -> u64 {
         let growths = self.series(selector).filter_map(|one| one.growth);

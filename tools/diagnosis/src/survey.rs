@@ -3,11 +3,12 @@
 //! Every request has a deadline, and every part records its own failure, so that a dead broker or a missing right leaves
 //! the rest intact. The number of requests follows the number of brokers, not that of topics or groups. Each queue adds one.
 
-mod addresses;
+pub(crate) mod addresses;
 mod faults;
 mod groups;
 mod left_topics;
 mod queues;
+pub(crate) mod safety;
 pub(crate) mod tiers;
 mod transactions;
 
@@ -27,9 +28,11 @@ use highwater_protocol::internal_topics::is_internal;
 use serde::Serialize;
 
 pub use self::addresses::Probe;
+use self::addresses::Prober;
 pub use self::faults::Faults;
 pub use self::groups::{Group, Groups};
 pub use self::queues::Queues;
+use self::safety::Safety;
 pub use self::tiers::{TierPartition, Tiers};
 pub use self::transactions::Transactions;
 use crate::condition::{Condition, IsrMins};
@@ -95,8 +98,10 @@ pub struct Scope {
     pub queues: GroupScope,
     /// Open transactions.
     pub transactions: bool,
-    /// A connection attempt to every advertised address.
+    /// A probe of every advertised address.
     pub addresses: bool,
+    /// The settings of every topic on which the promises depend.
+    pub safety: bool,
     /// Time limit of each request.
     pub deadline: Duration,
 }
@@ -138,6 +143,7 @@ impl Scope {
         queues: GroupScope::None,
         transactions: false,
         addresses: false,
+        safety: false,
         deadline: Duration::from_secs(2),
     };
 
@@ -147,14 +153,15 @@ impl Scope {
     /// All that the checks need.
     pub const EVERYTHING: Self = Self::whole(GroupScope::All, GroupScope::All, true);
 
-    const fn whole(groups: GroupScope, queues: GroupScope, addresses: bool) -> Self {
+    const fn whole(groups: GroupScope, queues: GroupScope, is_thorough: bool) -> Self {
         Self {
             controller: true,
             load: LoadScope::Brokers,
             groups,
             queues,
             transactions: true,
-            addresses,
+            addresses: is_thorough,
+            safety: is_thorough,
             deadline: Duration::from_secs(2),
         }
     }
@@ -173,6 +180,8 @@ pub struct Survey {
     pub isr_mins: IsrMins,
     /// Why `isr_mins` has only the defaults, if it has.
     pub isr_mins_gap: Option<Gap>,
+    /// By topic, without the internal ones.
+    pub(crate) safety: Part<BTreeMap<String, Safety>>,
     /// The metadata quorum.
     pub quorum: Part<QuorumDescription>,
     /// Moves of replicas, and absent brokers.
@@ -380,6 +389,7 @@ impl Survey {
             topics: Err(gap.into()),
             isr_mins: IsrMins::default(),
             isr_mins_gap: Some(gap.into()),
+            safety: Err(gap.into()),
             quorum: Err(gap.into()),
             moves: Err(gap.into()),
             loads: BTreeMap::new(),
@@ -435,20 +445,23 @@ impl Surveyor {
                 Queues::list(admin, &nodes, scope)
             );
             let known = topics.as_deref().unwrap_or_default();
-            let (isr_mins, groups, queues) = tokio::join!(
+            let (isr_mins, safety, groups, queues) = tokio::join!(
                 within(deadline, IsrMins::ask(admin, known)),
+                if_asked(scope.safety, safety::ask(admin, known, deadline)),
                 async { Ok(groups::locate(admin, listed?, &topics, scope).await) },
                 async { queues?.locate(admin, &topics, scope).await }
             );
-            (topics, isr_mins, groups, queues)
+            (topics, isr_mins, safety, groups, queues)
         };
         let loads_and_addresses = async {
-            let loads = self.loads(&nodes, scope).await;
-            let probes = if_asked(scope.addresses, async {
-                Ok(addresses::probe(&active, &loads, deadline).await)
-            });
-            let probes = probes.await;
-            (loads, probes)
+            if !scope.addresses {
+                return (self.loads(&nodes, scope).await, Err(Gap::NotAsked));
+            }
+            let prober = Prober::new(admin, deadline);
+            let (loads, mut probes) =
+                tokio::join!(self.loads(&nodes, scope), prober.native(&active));
+            probes.extend(prober.kafka(&active, &loads).await);
+            (loads, Ok(probes))
         };
         let cluster_and_inactive = async {
             let cluster = within(deadline + WAIT_FOR_CONTROLLER, admin.describe_cluster()).await;
@@ -473,7 +486,7 @@ impl Surveyor {
             if_asked(scope.load != LoadScope::None, tiers),
         );
         let (cluster, inactive) = of_cluster;
-        let (topics, isr_mins, mut groups, queues) = of_topics;
+        let (topics, isr_mins, safety, mut groups, queues) = of_topics;
         if let (Ok(groups), Ok(mut paces)) = (&mut groups, self.paces.lock()) {
             paces.update(&mut groups.groups, Instant::now());
         }
@@ -483,6 +496,7 @@ impl Surveyor {
             topics,
             isr_mins_gap: isr_mins.as_ref().err().cloned(),
             isr_mins: isr_mins.unwrap_or_default(),
+            safety,
             quorum,
             moves,
             loads,

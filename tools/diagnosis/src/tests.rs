@@ -1,6 +1,7 @@
 //! Every check finds its fault. In `tests/faults/remedies` the fault is real and the remedy cures it, and in `altered` one value
 //! of a real survey is changed.
 
+mod addresses;
 mod altered;
 mod document;
 mod gaps;

@@ -70,15 +70,6 @@ pub(super) const CHECKS: &[Check] = &[
         ..WARNING
     },
     Check {
-        code: "address-unreachable",
-        title: "An advertised address cannot be reached",
-        meaning: "Clients on this machine can connect to a bootstrap address, but not to the address that a broker then tells them.",
-        remedy: "Set `advertised.listen`, or `kafka.advertised.listeners` for Kafka's clients, to an address that clients can reach, and restart the broker; or open the port.",
-        see: Some("operating/FORMING.md#ports"),
-        judge: Judge::Survey(addresses),
-        ..WARNING
-    },
-    Check {
         code: "cluster-forming",
         effect: State::Degraded,
         title: "The cluster is still forming, or lacks voters",
@@ -240,25 +231,4 @@ fn unreachable(survey: &Survey) -> Part<Option<Seen>> {
         _ => None,
     });
     Ok(Seen::fold(cases))
-}
-
-/// Kafka listeners often serve different networks, so one that this machine can reach is enough.
-fn addresses(survey: &Survey) -> Part<Option<Seen>> {
-    let probes = survey.addresses.as_ref()?;
-    let alike = probes.chunk_by(|a, b| (a.node, a.is_kafka) == (b.node, b.is_kafka));
-    let failed = alike.filter(|alike| alike.iter().all(|probe| probe.outcome.is_err()));
-    Ok(Seen::fold(failed.filter_map(|alike| {
-        let probe = alike.first()?;
-        // Only a controller can tell a broker with a wrong address from one that is dead.
-        if survey.lacks_controller() && survey.loads.get(&probe.node).is_some_and(Result::is_err) {
-            return None;
-        }
-        let whose = if probe.is_kafka { "Kafka's " } else { "" };
-        let gap = probe.outcome.as_ref().err()?;
-        let predicate = format!(
-            "tells {whose}clients to connect to {}: {gap}",
-            probe.address
-        );
-        Some(Seen::broker(probe.node, &predicate))
-    })))
 }

@@ -51,7 +51,7 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         code: "certificate-refused",
         title: "New certificate files are unusable",
-        meaning: "The earlier certificates stay in force, but the next start of the broker fails.",
+        meaning: "The earlier certificates stay in force, but the next start of the broker fails, or locks clients out.",
         remedy: "Correct the file that the broker's log names (`new certificates are refused`), and run `highwater security reload`.",
         see: Some("operating/SECURITY.md#rotation"),
         alert: alert(

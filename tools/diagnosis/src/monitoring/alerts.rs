@@ -12,6 +12,7 @@ use crate::checks::checks;
 const SUBJECT: &str = "{{ with $labels.group }}, group {{ . }}{{ end }}\
     {{ with $labels.queue }}, queue {{ . }}{{ end }}\
     {{ with $labels.topic }}, topic {{ . }}{{ end }}\
+    {{ with $labels.setting }}, setting {{ . }}{{ end }}\
     {{ with $labels.from }}, from broker {{ . }}{{ end }}\
     {{ with $labels.to }} to broker {{ . }}{{ end }}\
     {{ with $labels.broker }}, broker {{ . }}{{ end }}\

@@ -27,6 +27,9 @@ fn three(healthy: &Survey, responding: u32, series: &[Series]) -> Survey {
         let node = NodeId::new(number);
         let mut reading = healthy.readings().next().unwrap().1.clone();
         (broker.node_id, reading.load.node_id) = (node, node);
+        for listener in &mut broker.listeners {
+            listener.host = format!("broker{number}");
+        }
         reading.load.uptime_ms = 60_000;
         for (_, name, labels, value) in series.iter().filter(|one| one.0 == number) {
             let mut metric = reading.load.metrics[0].clone();

@@ -1,0 +1,75 @@
+//! Settings that weaken what the cluster promises.
+
+use crate::check::{Check, Judge, NOTE, Seen, WARNING, alert};
+use crate::finding::Subject;
+use crate::fixes::REPLICAS;
+use crate::survey::safety::Safety;
+use crate::survey::{Part, Survey};
+
+pub(super) const CHECKS: &[Check] = &[
+    Check {
+        code: "weak-topic",
+        title: "Topics do not survive every fault of one broker",
+        meaning: "The cluster has three brokers or more, but these topics have two replicas, or a `min.insync.replicas` of 1. While a broker is away, they refuse writes, or may acknowledge records that only one disk has.",
+        remedy: "Give them three replicas with `highwater topic set-replicas TOPIC --to 3`, and a `min.insync.replicas` of 2. Check that setting and `default.replication.factor` on the brokers, too.",
+        see: Some("operating/OPERATIONS.md#what-survives-what"),
+        judge: Judge::Survey(|survey| topics(survey, weakness)),
+        ..WARNING
+    },
+    Check {
+        code: "promise-waived",
+        title: "Topics have settings that give up a promise",
+        meaning: "With `durability = replicated`, a power failure can lose acknowledged records. A topic whose `min.insync.replicas` is its number of replicas refuses writes while one of them is away.",
+        remedy: "Unless that is intended, set `durability = synced`, and a `min.insync.replicas` below the number of replicas.",
+        see: Some("operating/OPERATIONS.md#what-survives-what"),
+        judge: Judge::Survey(|survey| topics(survey, waiver)),
+        ..NOTE
+    },
+    Check {
+        code: "settings-differ",
+        title: "Brokers differ in a setting that guards data",
+        meaning: "Brokers have different values for a setting that removes data or weakens an acknowledgement. Until they agree, the safer value is in force on all of them.",
+        remedy: "Compare the values, correct the broker that has the wrong one, and restart it. If you are changing the setting, finish the rolling restart.",
+        command: Some("highwater cluster settings --check"),
+        alert: alert("highwater_setting_differs == 1", 30),
+        judge: Judge::Broker(|reading| {
+            let settings = reading.flagged("setting_differs").join(", ");
+            (!settings.is_empty()).then(|| format!("differs from another broker in {settings}"))
+        }),
+        ..WARNING
+    },
+];
+
+/// A topic with one replica has a finding of its own.
+fn weakness(replicas: u16, safety: Safety) -> Option<&'static str> {
+    match (replicas, safety.isr_min) {
+        (2, _) => Some("has only two replicas"),
+        (3.., Some(1)) => Some("has a min.insync.replicas of 1"),
+        _ => None,
+    }
+}
+
+fn waiver(replicas: u16, safety: Safety) -> Option<&'static str> {
+    if safety.is_unsynced {
+        return Some("has the durability replicated");
+    }
+    safety
+        .needs_all(replicas)
+        .then_some("needs all of its replicas in sync")
+}
+
+/// The promises need three brokers, so no setting of a topic cures a smaller cluster.
+fn topics(survey: &Survey, judge: fn(u16, Safety) -> Option<&'static str>) -> Part<Option<Seen>> {
+    let (safety, topics) = (survey.safety.as_ref()?, survey.topics.as_ref()?);
+    if survey.brokers()?.iter().filter(|b| !b.draining).count() < REPLICAS {
+        return Ok(None);
+    }
+    Ok(Seen::fold(topics.iter().filter_map(|topic| {
+        let name = &topic.name;
+        let predicate = judge(topic.replication_factor(), *safety.get(name)?)?;
+        Some(Seen::new(
+            Subject::Topic(name.clone()),
+            format!("Topic {name} {predicate}."),
+        ))
+    })))
+}
