@@ -284,17 +284,10 @@ impl BrokerRegistry {
         })
     }
 
-    /// Time since the last heartbeat of a broker, in ms; `None` if this controller never received one.
+    /// Time since the last heartbeat of a broker, in ms; `None` if this controller never received one. A suspension of the
+    /// controller counts too: it extends the sessions, but does not show that a broker is still there.
     #[must_use]
     pub fn silent_ms(&self, node: NodeId, now_ms: u64) -> Option<u64> {
-        self.brokers
-            .get(&node)
-            .filter(|vitals| vitals.has_reported)
-            .map(|vitals| now_ms.saturating_sub(vitals.last_seen_ms))
-    }
-
-    /// Like [`Self::silent_ms`], but including the time for which this controller was suspended.
-    pub(crate) fn unheard_ms(&self, node: NodeId, now_ms: u64) -> Option<u64> {
         self.brokers
             .get(&node)
             .filter(|vitals| vitals.has_reported)
@@ -306,7 +299,7 @@ impl BrokerRegistry {
     pub fn silent_since(&self, image: &ClusterImage, since_ms: u64) -> Vec<NodeId> {
         let was_heard = |id: &NodeId| {
             let vitals = self.brokers.get(id);
-            vitals.is_some_and(|vitals| vitals.has_reported && vitals.last_seen_ms > since_ms)
+            vitals.is_some_and(|vitals| vitals.has_reported && vitals.last_heard_ms > since_ms)
         };
         let active = image.brokers().filter(|(_, broker)| broker.is_active());
         active

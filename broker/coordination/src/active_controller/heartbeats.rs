@@ -43,11 +43,9 @@ impl ActiveController {
     pub fn patience_ms(&self, now: &Situation<'_>, request: &BrokerHeartbeatRequest) -> u64 {
         let session_ms = self.settings.session_ms;
         let vitals = self.memory.registry.vitals(request.node_id);
-        let is_as_before = vitals.is_some_and(|vitals| {
-            vitals.has_reported
-                && vitals.metadata_index == request.metadata_index
-                && now.now_ms.saturating_sub(vitals.last_seen_ms) <= session_ms / FRESH_PER_SESSION
-        });
+        let silent_ms = self.memory.registry.silent_ms(request.node_id, now.now_ms);
+        let is_as_before = vitals.is_some_and(|one| one.metadata_index == request.metadata_index)
+            && silent_ms.is_some_and(|ms| ms <= session_ms / FRESH_PER_SESSION);
         let broker = now.image.broker(request.node_id);
         let is_routine = is_as_before
             && broker.is_some_and(BrokerImage::is_active)

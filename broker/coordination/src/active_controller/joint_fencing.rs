@@ -73,17 +73,20 @@ impl ActiveController {
         fence_brokers(now.image, failed)
     }
 
-    /// Whether a broker has missed heartbeats, or has sent none to this controller.
+    /// Whether a broker has missed heartbeats, or has sent none to this controller. A suspension of this controller excuses it,
+    /// so this is for decisions that give up waiting for the broker.
     pub(super) fn is_overdue(&self, now: &Situation<'_>, node: NodeId) -> bool {
-        let silent_ms = self.memory.registry.silent_ms(node, now.now_ms);
-        silent_ms.is_none_or(|ms| ms > self.settings.session_ms / OVERDUE_PER_SESSION)
+        self.memory.registry.vitals(node).is_none_or(|vitals| {
+            let missed_ms = now.now_ms.saturating_sub(vitals.last_seen_ms);
+            !vitals.has_reported || missed_ms > self.settings.session_ms / OVERDUE_PER_SESSION
+        })
     }
 
     /// Like [`Self::is_overdue`], for decisions that rely on the broker. A suspension of this controller excuses missing
     /// heartbeats, but does not prove that the broker is still there.
     pub(super) fn may_be_gone(&self, now: &Situation<'_>, node: NodeId) -> bool {
-        let unheard_ms = self.memory.registry.unheard_ms(node, now.now_ms);
-        unheard_ms.is_none_or(|ms| ms > self.settings.session_ms / OVERDUE_PER_SESSION)
+        let silent_ms = self.memory.registry.silent_ms(node, now.now_ms);
+        silent_ms.is_none_or(|ms| ms > self.settings.session_ms / OVERDUE_PER_SESSION)
     }
 
     /// Whether a broker that shuts down must stay in its ISRs until the overdue brokers are heard or fenced.

@@ -459,3 +459,21 @@ fn the_controller_may_defer_processing_only_punctual_heartbeats_that_report_no_c
     bed.now_ms += 1;
     assert_eq!(patience(&mut bed, &routine), 0, "a late one");
 }
+
+#[test]
+fn a_suspension_of_the_controller_does_not_count_as_a_heartbeat() {
+    let mut bed = Bed::running();
+    bed.pass(TICK);
+    let paused_ms = bed.now_ms;
+    bed.now_ms += SESSION;
+    bed.tick();
+    bed.beat(&bed.heartbeat(1));
+    let registry = bed.policy.registry();
+    assert!(registry.is_alive(node(2), bed.now_ms, SESSION));
+    assert_eq!(registry.silent_ms(node(2), bed.now_ms), Some(SESSION));
+    let silent = registry.silent_since(&bed.cluster.image, paused_ms);
+    assert_eq!(silent, nodes(&[2, 3]));
+    // Its lease has run out, so the answer must not wait.
+    let late = bed.heartbeat(2);
+    assert_eq!(bed.ask(|policy, now| policy.patience_ms(now, &late)), 0);
+}
