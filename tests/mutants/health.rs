@@ -23,6 +23,9 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
             "the_only_reachable_replica_takes_over_even_if_it_reports_a_network_split_first",
             "a_leader_does_not_make_way_for_elr_replicas_that_send_no_heartbeats",
         ],
+        ShutdownTrustsOldHeartbeats => {
+            &["the_only_reachable_replica_stays_eligible_if_it_shuts_down_during_a_network_split"]
+        }
         CutOffBrokerPings => &["a_broker_keeps_sending_heartbeats_when_it_gets_no_responses"],
         ShutOutBrokerPings => &[
             "a_broker_cut_off_from_the_controller_stops_pinging_its_peers_unless_they_are_cut_off_too",

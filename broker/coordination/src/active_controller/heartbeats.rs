@@ -119,7 +119,7 @@ impl ActiveController {
             registry.is_unfenced(node);
         }
         let mut deposed_at = registry.deposed_at(now.image, node, now.index);
-        if request.wants_shutdown && self.defers_shutdown(now, node) {
+        if request.wants_shutdown && self.defers_shutdown(now, node, deposed_at) {
             // No broker has applied this position, so it leaves no ISR yet.
             deposed_at = u64::MAX;
         }

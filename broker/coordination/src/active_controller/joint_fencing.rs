@@ -6,7 +6,8 @@
 //!
 //! So the fencing of a broker that has failed is deferred while another one is *overdue*, and the ISR is large enough only
 //! with that one. When it sends a heartbeat or fails too, all that have failed are fenced in one decision. An early fencing
-//! applies the same test to the brokers that have not answered as witnesses. A controlled shutdown waits in the same way.
+//! applies the same test to the brokers that have not answered as witnesses. A controlled shutdown is in no hurry, so it also
+//! waits for the brokers that have not been heard since it began.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +17,7 @@ use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecor
 use super::{ActiveController, Situation};
 use crate::cluster_image::ClusterImage;
 use crate::controller::fence_brokers;
+use crate::health::mutant::{Mutant as HealthMutant, is_on};
 use crate::mutant::{self, Mutant};
 use crate::reassignment::partitions_of;
 
@@ -89,11 +91,29 @@ impl ActiveController {
         silent_ms.is_none_or(|ms| ms > self.settings.session_ms / OVERDUE_PER_SESSION)
     }
 
-    /// Whether a broker that shuts down must stay in its ISRs until the overdue brokers are heard or fenced.
-    pub(super) fn defers_shutdown(&self, now: &Situation<'_>, node: NodeId) -> bool {
+    /// Whether a broker that shuts down must stay in its ISRs until other brokers are heard or fenced.
+    ///
+    /// Nobody is overdue in the first moments of a network split. So an active broker counts only when it has applied
+    /// `deposed_at`, which is not before the start of the shutdown once the image has that. A broker that shuts down too need
+    /// not apply it, because it may have stopped already.
+    pub(super) fn defers_shutdown(
+        &self,
+        now: &Situation<'_>,
+        node: NodeId,
+        deposed_at: u64,
+    ) -> bool {
         let leaving = BTreeSet::from([node]);
+        let has_begun = now.image.broker(node).is_some_and(|one| one.shutting_down);
+        let mut awaited = self.overdue_brokers(now, &leaving);
+        for (other, broker) in now.image.brokers() {
+            let is_heard = (has_begun && self.memory.registry.has_applied(other, deposed_at))
+                || is_on(HealthMutant::ShutdownTrustsOldHeartbeats);
+            if other != node && other != self.me && broker.is_active() && !is_heard {
+                awaited.insert(other);
+            }
+        }
         !mutant::is_on(Mutant::FailedLeaveOneByOne)
-            && loses_candidates(now.image, &leaving, &self.overdue_brokers(now, &leaving))
+            && loses_candidates(now.image, &leaving, &awaited)
     }
 
     /// The unfenced brokers that are overdue and have not failed yet.

@@ -400,6 +400,11 @@ fn a_stopping_broker_waits_until_the_others_know_the_new_leaders() {
     let request = leaving(&bed);
     assert!(!bed.beat(&request).may_shut_down);
     let request = leaving(&bed);
+    assert!(!bed.beat(&request).may_shut_down);
+    assert_eq!(bed.cluster.partition("t").isr, nodes(&[2, 1, 3]));
+    bed.beat(&bed.heartbeat(3));
+    assert!(!bed.beat(&request).may_shut_down);
+    assert_eq!(bed.cluster.partition("t").isr, nodes(&[1, 3]));
     assert!(
         !bed.beat(&request).may_shut_down,
         "nothing changes any more"

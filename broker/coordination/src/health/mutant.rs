@@ -14,6 +14,8 @@ highwater_protocol::mutants! {
     UnheardBrokerLeads,
     /// A replica loses its place in the ISR, or its leadership, in favour of brokers whose heartbeats are overdue.
     SilentBrokerIsSound,
+    /// A broker that shuts down leaves its ISRs to brokers that were last heard before the shutdown began.
+    ShutdownTrustsOldHeartbeats,
     /// A broker that reaches no majority goes on asking for vouches.
     CutOffBrokerPings,
     /// A broker that cannot call a working controller goes on asking for vouches.

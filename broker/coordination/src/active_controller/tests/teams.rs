@@ -96,10 +96,19 @@ fn the_only_reachable_replica_takes_over_even_if_the_controller_was_suspended_du
 
 #[test]
 fn the_only_reachable_replica_stays_eligible_if_it_shuts_down_during_a_network_split() {
-    for does_split_heal in [false, true] {
+    let overdue_ms = SESSION / 3;
+    let cases = [
+        (0, false),
+        (0, true),
+        (overdue_ms, false),
+        (overdue_ms, true),
+    ];
+    for (split_ms, does_split_heal) in cases {
         let mut bed = Bed::with_partition(None);
+        // The controller has heard all brokers before the split.
+        bed.pass(TICK);
         bed.alive.retain(|id| ![2, 3].contains(id));
-        bed.pass(SESSION / 3);
+        bed.pass(split_ms);
         bed.alive.remove(&4);
         let asks_to_stop = |bed: &mut Bed| {
             bed.pass(TICK);
@@ -118,6 +127,26 @@ fn the_only_reachable_replica_stays_eligible_if_it_shuts_down_during_a_network_s
         let orders = bed.orders();
         let is_eligible = orders.isr.contains(&node(4)) || orders.elr.contains(&node(4));
         assert_eq!(is_eligible, !does_split_heal, "{orders:?}");
+    }
+}
+
+#[test]
+fn brokers_that_shut_down_together_do_not_wait_for_one_that_has_stopped() {
+    let mut bed = Bed::with_partition(None);
+    bed.pass(TICK);
+    let mut asks_to_stop = |id: u32| {
+        bed.beat(&bed.heartbeat(1));
+        let request = BrokerHeartbeatRequest {
+            wants_shutdown: true,
+            ..bed.heartbeat(id)
+        };
+        bed.beat(&request).may_shut_down
+    };
+    for follower in [3, 4] {
+        assert!(!asks_to_stop(follower));
+    }
+    for id in [2, 3, 4] {
+        assert!((0..3).any(|_| asks_to_stop(id)), "{id}");
     }
 }
 
