@@ -19,6 +19,10 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
         UnheardBrokerLeads => {
             &["a_new_controller_moves_leadership_only_to_brokers_that_have_sent_it_a_heartbeat"]
         }
+        AbsenceCountsAfterReturn => &[
+            "a_leader_that_has_just_returned_is_not_replaced_for_its_absence",
+            "a_follower_that_has_just_returned_is_not_dropped_for_its_absence",
+        ],
         SilentBrokerIsSound => &[
             "the_only_reachable_replica_takes_over_even_if_it_reports_a_network_split_first",
             "a_leader_does_not_make_way_for_elr_replicas_that_send_no_heartbeats",

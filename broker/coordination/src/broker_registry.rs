@@ -34,6 +34,8 @@ pub struct BrokerVitals {
     has_session: bool,
     /// Whether the broker was fenced for its silence or death, and has neither sent a heartbeat nor registered since.
     is_given_up: bool,
+    /// Time of the last heartbeat that found the broker fenced, in ms. For an active broker, that is when it came back.
+    returned_ms: Option<u64>,
     /// Position in the metadata log of the last change that took leaderships or ISR memberships from the
     /// broker while it shuts down.
     left_at: u64,
@@ -210,6 +212,18 @@ impl BrokerRegistry {
         vitals.disk_total_bytes = is_measured.then_some(heartbeat.disk_total_bytes);
     }
 
+    /// A fenced broker has sent a heartbeat, which may unfence it.
+    pub(crate) fn returns(&mut self, node: NodeId, now_ms: u64) {
+        if let Some(vitals) = self.brokers.get_mut(&node) {
+            vitals.returned_ms = Some(now_ms);
+        }
+    }
+
+    /// Time since this controller unfenced an active broker, in ms; `None` if an earlier controller did that.
+    pub(crate) fn back_for_ms(&self, node: NodeId, now_ms: u64) -> Option<u64> {
+        Some(now_ms.saturating_sub(self.vitals(node)?.returned_ms?))
+    }
+
     /// A broker is not fenced. When it is fenced again, it has to apply that fencing too.
     pub fn is_unfenced(&mut self, node: NodeId) {
         self.to_apply.remove(&node);
@@ -349,6 +363,7 @@ impl BrokerVitals {
             disk_total_bytes: None,
             has_session: true,
             is_given_up: false,
+            returned_ms: None,
             left_at: 0,
             led: None,
         }

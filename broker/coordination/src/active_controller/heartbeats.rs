@@ -113,6 +113,7 @@ impl ActiveController {
         request.wants_fence |= self.is_dead(node, request.broker_epoch);
         let registry = &mut self.memory.registry;
         if is_fenced {
+            registry.returns(node, now.now_ms);
             request.wants_fence |=
                 !registry.has_applied_fence(node, request.metadata_index, now.index);
         } else {

@@ -149,7 +149,10 @@ impl ActiveController {
                     Election::Node(node) => !self.has_heard(node),
                     _ => partition.elr.iter().all(|node| self.is_silent(now, *node)),
                 };
-                if is_unheard || !has_lasted(since_ms, settle_ms) {
+                if is_unheard
+                    || self.has_just_returned(now, leader)
+                    || !has_lasted(since_ms, settle_ms)
+                {
                     continue;
                 }
                 if election == Election::Nobody {
@@ -180,6 +183,9 @@ impl ActiveController {
                 {
                     continue;
                 }
+                if partition.leader.is_some() {
+                    leaving.retain(|node| !self.has_just_returned(now, *node));
+                }
                 let wanted = leaving.len();
                 leaving.retain(|node| {
                     self.memory.registry.has_applied(*node, position)
@@ -209,6 +215,14 @@ impl ActiveController {
     fn has_heard(&self, node: NodeId) -> bool {
         let vitals = self.memory.registry.vitals(node);
         vitals.is_some_and(|vitals| vitals.has_reported) || is_on(HealthMutant::UnheardBrokerLeads)
+    }
+
+    /// Whether the verdicts on a broker may still be those on its absence. One heartbeat unfences it, whereas verdicts are renewed
+    /// and passed on in rounds. A fault that begins after its return takes the patience to be found anyway.
+    fn has_just_returned(&self, now: &Situation<'_>, node: NodeId) -> bool {
+        let back_for_ms = self.memory.registry.back_for_ms(node, now.now_ms);
+        back_for_ms.is_some_and(|ms| ms < patience_ms(self.settings.session_ms))
+            && !is_on(HealthMutant::AbsenceCountsAfterReturn)
     }
 
     /// Whether a broker may be on the far side of a network split, which looks sound until the verdicts on it arrive.

@@ -12,6 +12,8 @@ highwater_protocol::mutants! {
     FirstVerdictMovesLeaders,
     /// A new controller replaces a leader with a broker from which it has had no heartbeat.
     UnheardBrokerLeads,
+    /// A broker that has just come back loses leaderships and places in ISRs for the verdicts on its absence.
+    AbsenceCountsAfterReturn,
     /// A replica loses its place in the ISR, or its leadership, in favour of brokers whose heartbeats are overdue.
     SilentBrokerIsSound,
     /// A broker that shuts down leaves its ISRs to brokers that were last heard before the shutdown began.

@@ -21,6 +21,21 @@ impl Bed {
         self.policy.on_health(&outlook);
     }
 
+    /// A broker is fenced and comes back, while the verdicts still say that nobody can call it.
+    fn leaves_and_returns(&mut self, id: u32, restarts: bool) {
+        self.alive.remove(&id);
+        self.pass(SESSION + TICK);
+        let others = self.alive.iter();
+        let calls: Vec<_> = others.map(|from| (*from, id, Condition::Down)).collect();
+        self.sees(&calls);
+        if restarts {
+            self.cluster.register(id, SessionEnd::Clean, &[]);
+            self.policy.registered(node(id), self.now_ms);
+        }
+        self.alive.insert(id);
+        self.pass(TICK);
+    }
+
     fn leader(&self) -> Option<u32> {
         self.orders().leader.map(NodeId::get)
     }
@@ -311,4 +326,31 @@ fn waiting_for_a_successors_first_heartbeat_does_not_delay_the_election_further(
     bed.alive.extend([3, 4]);
     bed.pass(TICK);
     assert_eq!(bed.leader(), Some(3));
+}
+
+#[test]
+fn a_leader_that_has_just_returned_is_not_replaced_for_its_absence() {
+    for restarts in [false, true] {
+        let mut bed = Bed::running();
+        bed.cluster.topic("synced-orders", &[2, 3], 1);
+        bed.cluster.alter("synced-orders", &[2]);
+        bed.leaves_and_returns(2, restarts);
+        bed.cluster.alter("synced-orders", &[2, 3]);
+        bed.pass(A_WHILE);
+        assert_eq!(bed.leader(), Some(2));
+        // Verdicts that outlast the patience are about the present.
+        bed.pass(A_WHILE);
+        assert_eq!(bed.leader(), Some(3));
+    }
+}
+
+#[test]
+fn a_follower_that_has_just_returned_is_not_dropped_for_its_absence() {
+    let mut bed = Bed::with_partition(None);
+    bed.leaves_and_returns(4, true);
+    bed.cluster.alter("synced-orders", &[2, 3, 4]);
+    bed.pass(A_WHILE);
+    assert_eq!(bed.orders().isr, nodes(&[2, 3, 4]));
+    bed.pass(A_WHILE);
+    assert_eq!(bed.orders().isr, nodes(&[2, 3]));
 }
