@@ -12,3 +12,4 @@ pub(crate) mod rejoin;
 pub(crate) mod seeds;
 pub(crate) mod stale_copy;
 pub(crate) mod succession;
+pub(crate) mod voter_wait;

@@ -124,7 +124,7 @@ impl Drop for Starting {
 }
 
 #[test]
-fn doctor_names_the_missing_voter_that_blocks_a_controller_election() {
+fn doctor_names_the_voter_that_an_election_waits_for_and_the_command_that_ends_the_wait() {
     let mut cluster = ClusterProcess::start(3, QUICK);
     let seeds = cluster.seeds().to_vec();
     let ask = |seed: &str, line: &str| run_command(&mut command_at(seed, line), b"");
@@ -132,12 +132,30 @@ fn doctor_names_the_missing_voter_that_blocks_a_controller_election() {
     for index in 0..3 {
         cluster.kill(index);
     }
-    std::fs::write(cluster.data_dir(0).join("raft/unproven-cut"), "").unwrap();
+    let marker = cluster.data_dir(0).join("raft/unproven-cut");
+    std::fs::write(&marker, "").unwrap();
+    let dir = cluster.data_dir(0).display().to_string();
+    let preview = format!("quorum stop-waiting --data-dir {dir}");
+    let accept = format!("{preview} --accept-metadata-loss");
+    run(&accept).fails_with(1, "no broker is running");
+    let elsewhere = run(&format!("{preview}/missing"));
+    elsewhere.fails_with(5, "does not belong to a cluster");
     let _starting = [0, 1].map(|index| Starting(cluster.spawn(index)));
     retry("doctor names the missing voter", || {
         // Only a voter that the other one would elect knows of the wait.
         let reports = [0, 1].map(|index| ask(&seeds[index], "doctor -o json").stdout);
-        let names_it = |report: &String| report.contains("a controller waits for node 3");
+        let names_it = |report: &String| {
+            report.contains("a controller waits for node 3")
+                && report.contains("highwater quorum stop-waiting")
+        };
         reports.iter().any(names_it).then_some(()).ok_or(reports)
     });
+    run(&preview).ok_with("With --accept-metadata-loss");
+    assert!(marker.exists());
+    assert_eq!(run(&format!("{accept} -o json")).json()["ended"], true);
+    retry("a controller decides", || {
+        let created = ask(&seeds[0], "topic create later --replicas 1 --if-not-exists");
+        (created.status == 0).then_some(()).ok_or(created)
+    });
+    run(&accept).ok_with("no doubt");
 }

@@ -141,8 +141,8 @@ impl<'a> Canvass<'a> {
         let silent = named(self.silent.iter());
         Some(format!(
             "the election of a controller waits for {silent}, {time}: the metadata log of {unproven} may have lost \
-             entries. Start {silent}; to go on without, at the risk of losing the latest metadata, delete the files \
-             raft*/unproven* in the data directory of {unproven}"
+             entries. Start {silent}; to go on without, at the risk of losing the latest metadata, run \
+             `highwater quorum stop-waiting --data-dir DIR` on {unproven}"
         ))
     }
 

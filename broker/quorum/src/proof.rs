@@ -197,7 +197,7 @@ impl Proof {
         (at.elapsed() < self.election_timeout * 2).then_some(awaited)
     }
 
-    /// Ends the wait if an operator has removed its file, and removes the files of a node that has caught up.
+    /// Ends the wait if `highwater quorum stop-waiting` has removed its file, and removes the files of a node that has caught up.
     pub(super) async fn review_files(&self) {
         let (marker, is_obsolete) = {
             let mut state = self.state.lock();
@@ -214,7 +214,7 @@ impl Proof {
         } else if let Some(marker) = marker
             && matches!(marker.try_exists(), Ok(false))
         {
-            warn!(path = %marker.display(), "the file was removed; this node no longer waits for other voters");
+            warn!(path = %marker.display(), "the file was removed, as by `highwater quorum stop-waiting`; this node no longer waits for other voters");
             let mut state = self.state.lock();
             state.marker = None;
             state.wait = state.wait.map(|_| Duration::ZERO);

@@ -39,7 +39,8 @@ impl Trust {
     }
 
     /// The gravest doubt that is recorded in `dir`.
-    fn recorded(dir: &Path) -> Self {
+    #[must_use]
+    pub fn recorded(dir: &Path) -> Self {
         let is_recorded = |trust: &Self| trust.marker(dir).is_some_and(|path| path.exists());
         let mut doubts = [Self::Cut, Self::Unproven].into_iter();
         doubts.find(is_recorded).unwrap_or(Self::Proven)
@@ -69,6 +70,16 @@ impl Trust {
             Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }
+    }
+
+    /// Removes the records of all doubts from `dir`, durably. A node that runs there notices that, and ends its wait.
+    ///
+    /// # Errors
+    /// A file operation failed.
+    pub fn withdraw_all(dir: &Path) -> io::Result<()> {
+        Self::Unproven.withdraw(dir)?;
+        Self::Cut.withdraw(dir)?;
+        File::open(dir)?.sync_all()
     }
 
     fn after(engine: &Engine, report: &RecoveryReport) -> Self {

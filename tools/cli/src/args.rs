@@ -130,7 +130,7 @@ pub(crate) enum Verb {
     Health(HealthArgs),
     /// Stand in for the scripts of Kafka's image that Compose files call
     KafkaScript(KafkaScriptArgs),
-    /// Let a stopped broker rejoin the metadata quorum, or replace a quorum that is lost
+    /// Rejoin the metadata quorum, end its wait for a voter, or replace a lost one
     Quorum(QuorumArgs),
     /// Use a cluster while brokers fail, and check every response
     Verify(VerifyArgs),

@@ -1,7 +1,8 @@
-//! `highwater quorum`: recovery of the metadata quorum from the data directory of a stopped broker, and that broker's
-//! return to it.
+//! `highwater quorum`: recovery of the metadata quorum from the data directory of a stopped broker, that broker's
+//! return to it, and the end of a wait for a missing voter.
 
 mod rejoin;
+mod stop_waiting;
 
 use std::path::PathBuf;
 
@@ -28,6 +29,8 @@ enum QuorumVerb {
     Recover(RecoverArgs),
     /// Let a broker whose metadata files are damaged rejoin a healthy quorum, with its replicas
     Rejoin(rejoin::RejoinArgs),
+    /// Let a running broker help elect a controller without the missing voter that it waits for
+    StopWaiting(stop_waiting::StopWaitingArgs),
 }
 
 #[derive(Debug, Args)]
@@ -59,6 +62,7 @@ pub(crate) async fn run(quorum: &QuorumArgs) -> Outcome {
     match &quorum.verb {
         QuorumVerb::Recover(args) => recover(quorum, args).await,
         QuorumVerb::Rejoin(args) => rejoin::run(args, &quorum.output).await,
+        QuorumVerb::StopWaiting(args) => stop_waiting::run(args, &quorum.output),
     }
 }
 

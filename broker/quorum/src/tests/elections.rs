@@ -362,9 +362,9 @@ async fn an_operator_can_unblock_elections_by_deleting_the_file_that_records_a_v
     let mut cluster = Cluster::of(3).await;
     let [_, wrong, lagging] = shortened_log(&mut cluster).await;
     let awaited = awaited_by(&cluster, [wrong, lagging]).await;
-    let is_named = awaited.ends_with(&format!("unproven* in the data directory of node {wrong}"));
+    let is_named = awaited.ends_with(&format!("stop-waiting --data-dir DIR` on node {wrong}"));
     assert!(is_named, "{awaited}");
-    std::fs::remove_file(cluster.dir(wrong).join("raft/unproven-cut")).unwrap();
+    crate::Trust::withdraw_all(&cluster.dir(wrong).join("raft")).unwrap();
     cluster.replicate([wrong, lagging], 3).await;
 }
 
