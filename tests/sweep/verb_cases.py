@@ -251,7 +251,7 @@ NOT_SWEPT = {
         user list""",
     "they work on local files": """
         backup show, backup verify, completion, config, log, manual, monitoring, profile, quorum recover, quorum rejoin,
-        security check, security init, security issue, security renew, security revoke""",
+        quorum stop-waiting, security check, security init, security issue, security renew, security revoke""",
     "they change only the memory of single brokers": "node log-level, security reload",
     "they are servers or workloads, which run until they are stopped": "broker, console, consume, queue work",
     "they speak Kafka's protocol, which the relays do not read": "kafka-script",
