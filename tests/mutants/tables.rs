@@ -288,6 +288,7 @@ pub(crate) fn of_groups(mutant: GroupMutant) -> &'static [&'static str] {
         ClassicReportIgnored => &[
             "partitions_of_a_cooperative_consumer_are_reassigned_only_after_it_rejoins_without_them",
         ],
+        DowntimeExpiresOffsets => &["time_without_a_coordinator_does_not_expire_offsets"],
         UnknownPartitionsAreFree => &[
             "migrating_a_group_to_kip_848_returns_coordinator_loading_until_topic_metadata_arrives",
         ],

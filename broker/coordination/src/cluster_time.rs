@@ -12,12 +12,14 @@ mod grace;
 mod heard;
 #[cfg(test)]
 mod tests;
+mod uptime;
 
 use highwater_protocol::ids::Timestamp;
 
 pub use self::carried::{ClusterClock, Exchange, Stamper};
 pub(crate) use self::grace::Grace;
 pub use self::heard::HeardClocks;
+pub(crate) use self::uptime::Uptime;
 use crate::moment::Moment;
 
 /// A broker stamps by its own clock while that is within this many ms of the cluster's time.

@@ -27,6 +27,7 @@ use highwater_protocol::messages::{
     GroupEngine, GroupIntent, GroupState, OffsetCommitRequest, OffsetCommitResponse,
     OffsetFetchGroup,
 };
+use highwater_protocol::uptime_record::UptimeRecord;
 
 use crate::long_ids;
 use crate::moment::Moment;
@@ -461,6 +462,8 @@ impl Groups {
         Decision {
             records: of_groups.chain(of_queues).collect(),
             replies: turn.replies,
+            expired: turn.expired,
+            uptime: turn.uptime,
             ..Decision::default()
         }
     }
@@ -560,6 +563,10 @@ impl Machine for Groups {
         self.drop_if_empty(&group_id);
     }
 
+    fn recall(&mut self, uptime: UptimeRecord) {
+        self.rounds.uptime.recall(uptime);
+    }
+
     fn tick(&mut self, at: &At<'_>) -> Decision<Self> {
         self.topics.look(at);
         if std::mem::take(&mut self.topics.are_new) {
@@ -612,6 +619,7 @@ impl Machine for Groups {
     }
 
     fn loaded(&mut self, at: &At<'_>) {
+        self.rounds.uptime.skip_pause();
         self.queues.begin_sessions(at.now);
         let mut with_members = Vec::new();
         for (group_id, group) in &mut self.groups {

@@ -18,6 +18,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, ProducerId, Timestamp};
 pub use highwater_protocol::shard_record::UnreadableRecord;
+use highwater_protocol::uptime_record::UptimeRecord;
 
 use crate::cluster_image::ClusterImage;
 use crate::moment::Moment;
@@ -69,6 +70,19 @@ pub struct Decision<M: Machine> {
     pub replies: Vec<(Ticket, M::Reply)>,
     /// Whether the records contain [`At::fresh_id`]: unless they are refused, no other decision gets this id.
     pub took_fresh_id: bool,
+    /// What the records delete because of its age. The host logs it once they are appended.
+    pub expired: Vec<Expired>,
+    /// A record for [`Machine::recall`] of later coordinators. It gets a batch of its own, and may be lost.
+    pub uptime: Option<UptimeRecord>,
+}
+
+/// Something that nobody has used for its retention.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Expired {
+    /// The committed offsets of this group.
+    Offsets(String),
+    /// This transactional id.
+    TransactionalId(String),
 }
 
 impl<M: Machine> Default for Decision<M> {
@@ -77,6 +91,8 @@ impl<M: Machine> Default for Decision<M> {
             records: Vec::new(),
             replies: Vec::new(),
             took_fresh_id: false,
+            expired: Vec::new(),
+            uptime: None,
         }
     }
 }
@@ -107,6 +123,9 @@ pub trait Machine: Sized {
     /// Applies a change. It cannot fail, and looks only at the key of the record: the log may have been compacted, so
     /// records of other keys may be missing, older or newer.
     fn apply(&mut self, record: Self::Record);
+
+    /// Takes a [`Decision::uptime`] that the load has found.
+    fn recall(&mut self, _uptime: UptimeRecord) {}
 
     /// Decides what is due without a request: expired sessions, timeouts, new assignments.
     fn tick(&mut self, at: &At<'_>) -> Decision<Self>;

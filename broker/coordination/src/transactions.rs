@@ -29,11 +29,14 @@ use std::sync::Arc;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ProducerEpoch, Timestamp};
 use highwater_protocol::transaction_record::{Transaction, TransactionRecord, TransactionState};
+use highwater_protocol::uptime_record::UptimeRecord;
 
-use crate::cluster_time::Grace;
+use crate::cluster_time::{Grace, Uptime};
 use crate::long_ids;
 use crate::moment::Moment;
-use crate::shard::{Retentions, At, Decision, Machine, ShardRecord, ShardRefusal, Ticket, UnreadableRecord};
+use crate::shard::{
+    At, Decision, Expired, Machine, Retentions, ShardRecord, ShardRefusal, Ticket, UnreadableRecord,
+};
 use connections::LastConnection;
 use held::Held;
 use idle::Idle;
@@ -131,6 +134,7 @@ pub struct Transactions {
     polled: Option<Ticket>,
     idle: Idle,
     grace: Grace,
+    uptime: Uptime,
 }
 
 impl ShardRecord for TransactionRecord {
@@ -303,13 +307,19 @@ impl Transactions {
     }
 
     /// Removes transactional ids that nobody has used for a long time; some at each tick.
-    fn expire_unused(&self, round: &mut Round<'_>) {
-        let unused = self
-            .idle
-            .expired(round.at.expiry, self.settings.expiration_ms);
+    fn expire_unused(&mut self, round: &mut Round<'_>) {
+        let expiration_ms = self.settings.expiration_ms;
+        round.decision.uptime = self.uptime.tick(round.at, expiration_ms.unsigned_abs());
+        if !self.grace.is_over(round.at.now) {
+            return;
+        }
+        let horizon = self.uptime.horizon(expiration_ms.unsigned_abs());
+        let unused = self.idle.expired(round.at.expiry, expiration_ms, horizon);
         for id in unused.take(EXPIRED_AT_ONCE) {
             if round.can_change(id) {
                 round.change(id, None);
+                let expired = Expired::TransactionalId(id.to_string());
+                round.decision.expired.push(expired);
             }
         }
     }
@@ -409,6 +419,7 @@ impl Machine for Transactions {
             polled: None,
             idle: Idle::default(),
             grace: Grace::default(),
+            uptime: Uptime::default(),
         }
     }
 
@@ -512,6 +523,10 @@ impl Machine for Transactions {
         }
     }
 
+    fn recall(&mut self, uptime: UptimeRecord) {
+        self.uptime.recall(uptime);
+    }
+
     fn tick(&mut self, at: &At<'_>) -> Decision<Self> {
         self.unmarked.on_decision(at.cluster_index);
         let mut round = Round::new(at, &self.settings);
@@ -528,13 +543,12 @@ impl Machine for Transactions {
             let waiting = self.held.take(&id);
             self.decide_on(&id, waiting, false, &mut round);
         }
-        if self.grace.is_over(at.now) {
-            self.expire_unused(&mut round);
-        }
+        self.expire_unused(&mut round);
         self.send_markers(round)
     }
 
     fn loaded(&mut self, at: &At<'_>) {
+        self.uptime.skip_pause();
         self.deadlines.clear();
         for (id, entry) in &mut self.map {
             entry.deadline = None;

@@ -21,8 +21,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use highwater_coordination::moment::Moment;
 use highwater_coordination::partition_leader::{AckWhen, PartitionLeader};
-use highwater_coordination::shard::{Retentions, 
-    At, DECISION_BYTES_MAX, Decision, Machine, ShardRecord, Ticket,
+use highwater_coordination::shard::{
+    At, DECISION_BYTES_MAX, Decision, Expired, Machine, Retentions, ShardRecord, Ticket,
 };
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
@@ -39,6 +39,8 @@ mod load;
 mod response;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod uptime_tests;
 
 pub use load::LoadStep;
 pub use response::{check_lease, not_coordinator};
@@ -355,11 +357,20 @@ impl<M: Machine> Shard<M> {
                     machine.apply(record);
                 }
             })?;
+            decision.expired.iter().for_each(log_expiry);
         }
         for (ticket, reply) in decision.replies {
             // The sender may be gone.
             if let Some(to) = serving.waiting.remove(&ticket) {
                 serving.park(is_change, reply, to);
+            }
+        }
+        if let Some(uptime) = decision.uptime {
+            match self.append(&[uptime], serving.end, at.wall) {
+                Ok(end) => serving.end = end,
+                // The next record has these spans too.
+                Err(Failure::Refused(_)) => {}
+                Err(Failure::Ended) => return Err(Ended),
             }
         }
         self.release(serving)
@@ -368,7 +379,7 @@ impl<M: Machine> Shard<M> {
     /// Appends the records of a decision in one batch. Returns the log end after them.
     fn append(
         &self,
-        records: &[M::Record],
+        records: &[impl ShardRecord],
         expected: Offset,
         wall: Timestamp,
     ) -> Result<Offset, Failure> {
@@ -446,6 +457,19 @@ impl<M: Machine> Shard<M> {
             }
         }
         Ok(())
+    }
+}
+
+fn log_expiry(expired: &Expired) {
+    match expired {
+        Expired::Offsets(group) => tracing::info!(
+            ?group,
+            "committed offsets expired: the group had no member and no commit for offsets.retention"
+        ),
+        Expired::TransactionalId(transactional_id) => tracing::info!(
+            ?transactional_id,
+            "transactional id expired: no producer used it for transactional.id.expiration"
+        ),
     }
 }
 

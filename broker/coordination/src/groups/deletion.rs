@@ -6,16 +6,18 @@ use std::sync::Arc;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::GroupRecord;
+use highwater_protocol::ids::Timestamp;
 use highwater_protocol::messages::DeletedGroup;
 
+use super::mutant::{Mutant, is_on};
 use super::offsets::group_not_found;
 use super::stored::StoredGroup;
 use super::turn::{GroupId, Turn, refusal};
 use super::{Group, GroupReply};
 use crate::cluster_image::ClusterImage;
-use crate::cluster_time::Grace;
+use crate::cluster_time::{Grace, Uptime};
 use crate::moment::Moment;
-use crate::shard::{ShardRefusal, Ticket};
+use crate::shard::{Expired, ShardRefusal, Ticket};
 
 /// Time between two rounds through all groups, in ms.
 const ROUND_INTERVAL_MS: u64 = 60_000;
@@ -31,6 +33,7 @@ pub(super) struct Rounds {
     /// When the next round begins.
     next: Moment,
     grace: Grace,
+    pub(super) uptime: Uptime,
 }
 
 impl Rounds {
@@ -46,6 +49,8 @@ impl Rounds {
         turn: &mut Turn<'_>,
     ) -> Vec<GroupId> {
         let may_expire = self.grace.is_over(turn.at.now);
+        let retention_ms = turn.settings.offsets_retention_ms;
+        turn.uptime = self.uptime.tick(turn.at, retention_ms);
         if !self.is_running {
             if turn.at.now < self.next {
                 return Vec::new();
@@ -54,6 +59,7 @@ impl Rounds {
             self.last = None;
             self.next = turn.after(ROUND_INTERVAL_MS);
         }
+        let horizon = self.uptime.horizon(retention_ms).filter(|_| may_expire);
         let from = self.last.clone().map_or(Bound::Unbounded, Bound::Excluded);
         let mut seen = 0;
         let mut with_members = Vec::new();
@@ -65,9 +71,11 @@ impl Rounds {
             if !group.stored.members.is_empty() {
                 with_members.push(Arc::clone(group_id));
             }
-            if !group.live.has_members(&group.stored) && is_unused(&group.stored, may_expire, turn)
-            {
+            if !group.live.has_members(&group.stored) && is_unused(&group.stored, horizon, turn) {
                 delete(group_id, &group.stored, turn);
+                if !group.stored.offsets.is_empty() {
+                    turn.expired.push(Expired::Offsets(group_id.to_string()));
+                }
             } else {
                 forget_deleted_topics(group_id, &group.stored, turn);
             }
@@ -79,16 +87,16 @@ impl Rounds {
 }
 
 /// Whether nobody has used the group for the retention time. All its offsets expire together: a partition without new
-/// records has an old commit, and is still in use. Without offsets there is nothing to keep. `may_expire`: the
-/// coordinator's time of grace is over.
-fn is_unused(stored: &StoredGroup, may_expire: bool, turn: &Turn<'_>) -> bool {
+/// records has an old commit, and is still in use. Without offsets there is nothing to keep. A group that was used
+/// after the `horizon` stays.
+fn is_unused(stored: &StoredGroup, horizon: Option<Timestamp>, turn: &Turn<'_>) -> bool {
     if !stored.pending.is_empty() {
         return false;
     }
     let Some(last_use) = stored.last_use() else {
         return true;
     };
-    if !may_expire {
+    if horizon < Some(last_use) && !is_on(Mutant::DowntimeExpiresOffsets) {
         return false;
     }
     let retention = i64::try_from(turn.settings.offsets_retention_ms).unwrap_or(i64::MAX);

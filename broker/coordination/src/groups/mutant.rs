@@ -37,4 +37,6 @@ highwater_protocol::mutants! {
     DowngradeBeforeStable,
     /// A coordinator with outdated metadata forgets that a classic member has partitions which it does not know.
     UnknownPartitionsAreFree,
+    /// The time for which the cluster was switched off counts towards the expiry of offsets.
+    DowntimeExpiresOffsets,
 }

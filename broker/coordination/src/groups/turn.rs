@@ -5,12 +5,13 @@ use std::sync::Arc;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::GroupRecord;
 use highwater_protocol::queue_record::ExtendedQueueRecord;
+use highwater_protocol::uptime_record::UptimeRecord;
 
 use super::limits::{STEP_BYTES_MAX, record_bytes};
 use super::rebalances::RebalanceReason;
 use super::{GroupReply, GroupSettings};
 use crate::moment::Moment;
-use crate::shard::{At, ShardRefusal, Ticket};
+use crate::shard::{At, Expired, ShardRefusal, Ticket};
 
 /// The id of a group.
 pub(super) type GroupId = Arc<str>;
@@ -33,6 +34,8 @@ pub(super) struct Turn<'a> {
     pub(super) records: Vec<GroupRecord>,
     pub(super) queue_records: Vec<ExtendedQueueRecord>,
     pub(super) replies: Vec<(Ticket, GroupReply)>,
+    pub(super) expired: Vec<Expired>,
+    pub(super) uptime: Option<UptimeRecord>,
     /// Requests that are held from now on.
     pub(super) held: Vec<Ticket>,
     /// The group has to be looked at again at this time.
@@ -61,6 +64,8 @@ impl<'a> Turn<'a> {
             records: Vec::new(),
             queue_records: Vec::new(),
             replies: Vec::new(),
+            expired: Vec::new(),
+            uptime: None,
             held: Vec::new(),
             wake: None,
             rebalances: Vec::new(),

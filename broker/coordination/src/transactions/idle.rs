@@ -58,12 +58,16 @@ impl Idle {
         }
     }
 
-    /// The ids that nobody has used for this time, in milliseconds.
-    pub(super) fn expired(&self, now: ExpiryTime, for_ms: i64) -> impl Iterator<Item = &Arc<str>> {
-        let expired = self
-            .all
-            .iter()
-            .take_while(move |(since, _)| now.age_ms(*since) >= Some(for_ms));
+    /// The ids that nobody has used for this time, in milliseconds, nor after the `horizon`.
+    pub(super) fn expired(
+        &self,
+        now: ExpiryTime,
+        for_ms: i64,
+        horizon: Option<Timestamp>,
+    ) -> impl Iterator<Item = &Arc<str>> {
+        let expired = self.all.iter().take_while(move |(since, _)| {
+            now.age_ms(*since) >= Some(for_ms) && Some(*since) <= horizon
+        });
         expired.map(|(_, id)| id)
     }
 

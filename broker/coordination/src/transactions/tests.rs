@@ -14,7 +14,7 @@ use highwater_protocol::transaction_record::{
 
 use super::idle::IDLE_MS_MIN;
 use super::{IDS_MAX, Identity, ProducerRequest, Reply, Request, Transactions};
-use crate::shard::{Machine, Ticket};
+use crate::shard::{Expired, Machine, Ticket};
 use coordinator::{Coordinator, about};
 use requests::{add, end, initialize, topic, verify};
 
@@ -445,7 +445,29 @@ fn a_jump_of_the_wall_clock_does_not_remove_transactional_ids_at_once() {
     assert!(coordinator.machine.state("t").is_some());
     // Nobody has corrected it.
     coordinator.tick(2 * 60_000);
+    assert!(coordinator.machine.state("t").is_some());
+    coordinator.tick(6 * DAY);
     assert!(coordinator.machine.state("t").is_none());
+}
+
+#[test]
+fn time_without_a_coordinator_does_not_expire_transactional_ids() {
+    let mut coordinator = Coordinator::new();
+    coordinator.initialize(None);
+    coordinator.now_ms += 21 * DAY;
+    coordinator.fail_over();
+    for _ in 0..2 {
+        coordinator.tick(0);
+        coordinator.tick(3 * DAY);
+        assert!(coordinator.machine.state("t").is_some());
+        coordinator.now_ms += 21 * DAY;
+        coordinator.with_at(Transactions::resumed);
+    }
+    coordinator.tick(0);
+    coordinator.now_ms += DAY;
+    let decision = coordinator.with_at(Transactions::tick);
+    assert_eq!(decision.records.len(), 1);
+    assert_eq!(decision.expired, [Expired::TransactionalId("t".to_owned())]);
 }
 
 /// Clients that invent ids must not lock out all others until these ids expire.

@@ -6,6 +6,7 @@ use highwater_protocol::ids::Offset;
 use highwater_protocol::record::{RecordIter, RecordLimits};
 use highwater_protocol::record_batch::Batches;
 use highwater_protocol::shard_record::UnreadableRecord;
+use highwater_protocol::uptime_record::UptimeRecord;
 use highwater_storage::ReadError;
 
 use super::{Partition, Serving, Shard, State, end};
@@ -69,6 +70,11 @@ fn apply_batch<M: Machine>(machine: &mut M, batch: Bytes) -> Result<(), String> 
     let records = RecordIter::new(batch, RecordLimits::default());
     for record in records.map_err(|error| error.to_string())? {
         let record = record.map_err(|error| error.to_string())?;
+        if record.key.as_deref() == Some(UptimeRecord::KEY) {
+            let uptime = UptimeRecord::from_value(record.value.as_ref());
+            machine.recall(uptime.map_err(|error| error.to_string())?);
+            continue;
+        }
         let keyless = || UnreadableRecord::Damaged("it has no key".to_owned());
         let decoded = record
             .key

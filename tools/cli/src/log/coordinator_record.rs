@@ -7,6 +7,7 @@ use highwater_protocol::queue_record::{ExtendedOffsetsRecord, ExtendedQueueRecor
 use highwater_protocol::record::RecordRef;
 use highwater_protocol::schema_record::ExtendedSchemaRecord;
 use highwater_protocol::transaction_record::TransactionRecord;
+use highwater_protocol::uptime_record::UptimeRecord;
 use serde_json::{Value, json};
 
 /// The coordinators that have written a log.
@@ -24,6 +25,10 @@ pub(super) enum WrittenBy {
 pub(super) fn decode(by: WrittenBy, record: &RecordRef<'_>) -> Option<Value> {
     let key = Bytes::copy_from_slice(record.key?);
     let value = record.value.map(Bytes::copy_from_slice);
+    if key == UptimeRecord::KEY {
+        let uptime = UptimeRecord::from_value(value.as_ref()).ok()?;
+        return Some(json!({ "uptime": uptime.spans }));
+    }
     match by {
         WrittenBy::Group => Some(
             match ExtendedOffsetsRecord::decode(&key, value.as_ref()).ok()? {

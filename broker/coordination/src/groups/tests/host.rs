@@ -18,7 +18,7 @@ use highwater_protocol::random::Random;
 use crate::cluster_image::ClusterImage;
 use crate::cluster_time::ClusterClock;
 use crate::groups::*;
-use crate::shard::DECISION_BYTES_MAX;
+use crate::shard::{DECISION_BYTES_MAX, Expired};
 
 type Entry = (Bytes, Option<Bytes>);
 
@@ -46,6 +46,8 @@ pub(super) struct Host {
     /// Records that were appended, and how many of them the last check has seen.
     pub(super) appended: usize,
     checked: usize,
+    /// What the host would have logged.
+    pub(super) expired: Vec<Expired>,
 }
 
 pub(super) fn topic(name: &str) -> TopicId {
@@ -84,6 +86,7 @@ impl Host {
             lags: false,
             appended: 0,
             checked: 0,
+            expired: Vec::new(),
         };
         for (name, partitions) in topics {
             host.create_topic(name, *partitions);
@@ -213,6 +216,7 @@ impl Host {
             }
             self.appended += batch.len();
             self.log.push(batch);
+            self.expired.extend(decision.expired);
         }
         self.parked.extend(replies);
         if !self.lags {

@@ -19,6 +19,7 @@ use super::readers::{GROUP, commit, heartbeat, joining, member, request, transac
 use crate::groups::hand_over::by_topic;
 use crate::groups::{GroupReply, GroupRequest, GroupSettings, TransactionEnd, limits};
 use crate::moment::Moment;
+use crate::shard::Expired;
 
 const DAY: u64 = 24 * 60 * 60 * 1000;
 
@@ -459,6 +460,23 @@ fn committed_offsets_expire_only_when_the_whole_group_is_unused() {
 }
 
 #[test]
+fn time_without_a_coordinator_does_not_expire_offsets() {
+    let mut host = Host::new(&[("a", 1)]);
+    host.commit_offsets(commit(at("a", 0), 5, None));
+    host.now += 21 * DAY;
+    host.fail_over(&mut Random::new(1));
+    for (days, kept) in [(3, Some(5)), (3, Some(5)), (1, None)] {
+        host.pass(1000);
+        host.now += days * DAY;
+        host.pass(61_000);
+        assert_eq!(host.fetch(GROUP, at("a", 0)), kept);
+        // The machine is suspended.
+        host.resume(21 * DAY);
+    }
+    assert_eq!(host.expired, [Expired::Offsets(GROUP.to_owned())]);
+}
+
+#[test]
 fn a_jump_of_the_wall_clock_does_not_delete_offsets_at_once() {
     let mut host = Host::new(&[("a", 1)]);
     host.commit_offsets(commit(at("a", 0), 5, None));
@@ -470,6 +488,9 @@ fn a_jump_of_the_wall_clock_does_not_delete_offsets_at_once() {
     assert_eq!(host.fetch(GROUP, at("a", 0)), Some(5));
     // Nobody has corrected it.
     host.pass(3 * 60_000);
+    assert_eq!(host.fetch(GROUP, at("a", 0)), Some(5));
+    host.now += 6 * DAY;
+    host.pass(61_000);
     assert_eq!(host.fetch(GROUP, at("a", 0)), None);
 }
 

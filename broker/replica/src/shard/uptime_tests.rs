@@ -1,0 +1,86 @@
+//! The uptime of a shard, from one coordinator to the next through a real log.
+
+use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordination::groups::{ExtendedOffsetsRecord, GroupRecord, GroupSettings, Groups};
+use highwater_protocol::expiry_time::ExpiryTime;
+use highwater_protocol::group_record::{OffsetValue, TopicPartition};
+use highwater_protocol::ids::{MetadataVersion, TopicId};
+use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_version::OPERATIONS;
+
+use super::*;
+use crate::test_replica::Replica;
+
+const MINUTE: u64 = 60_000;
+const DAY: u64 = 24 * 60 * MINUTE;
+
+fn commit() -> ExtendedOffsetsRecord {
+    ExtendedOffsetsRecord::Group(GroupRecord::Offset {
+        group_id: "billing".to_owned(),
+        at: TopicPartition {
+            topic_id: TopicId::from_bytes([7; 16]),
+            partition: PartitionId::ZERO,
+        },
+        value: Some(OffsetValue {
+            offset: Offset::new(5),
+            leader_epoch: None,
+            metadata: None,
+            committed_at: Timestamp::from_millis(1),
+            committer: 0,
+            number: 0,
+        }),
+    })
+}
+
+fn at(cluster: &ClusterImage, now_ms: u64) -> At<'_> {
+    let wall = Timestamp::from_millis(now_ms as i64);
+    At {
+        now: Moment::from_millis(now_ms),
+        wall,
+        expiry: ExpiryTime::exact(wall),
+        cluster,
+        cluster_index: 0,
+        epoch: LeaderEpoch::ZERO,
+        fresh_id: None,
+    }
+}
+
+/// On each of four days, a new coordinator serves for 20 minutes. The retention is 70 minutes. Returns the number of groups with
+/// offsets after each day, and the log end.
+fn four_days(version: MetadataVersion) -> ([usize; 4], Offset) {
+    let mut cluster = ClusterImage::default();
+    let raised = MetadataRecord::MetadataVersionRaised { version };
+    cluster.apply(&raised).unwrap();
+    let [leader, follower] = Replica::two();
+    leader.lead_over(&[&follower], 5, &[1, 2], 2);
+    follower.catch_up(&leader);
+    let new_shard = || {
+        let settings = Arc::new(GroupSettings {
+            offsets_retention_ms: 70 * MINUTE,
+            ..GroupSettings::default()
+        });
+        let partition = Arc::clone(&leader.partition);
+        Shard::<Groups>::new(partition, LeaderEpoch::new(5), settings, Arc::new(|| true))
+    };
+    let committed = new_shard().append(&[commit()], Offset::ZERO, Timestamp::from_millis(1));
+    assert!(committed.is_ok());
+    let groups = [DAY, 2 * DAY, 3 * DAY, 4 * DAY].map(|start| {
+        let shard = new_shard();
+        while shard.load_step(1 << 20, &at(&cluster, start)) == LoadStep::More {}
+        for now_ms in (start..=start + 20 * MINUTE).step_by(1000) {
+            shard.tick(&at(&cluster, now_ms));
+        }
+        shard.look(|groups| groups.uses().count()).unwrap()
+    });
+    (groups, leader.partition.log().end())
+}
+
+#[test]
+fn offsets_expire_by_the_uptime_of_all_their_coordinators_together() {
+    assert_eq!(four_days(MetadataVersion::AGREED_SETTINGS).0, [1, 1, 1, 0]);
+}
+
+#[test]
+fn no_uptime_is_stored_while_a_broker_might_not_read_it() {
+    assert_eq!(four_days(OPERATIONS), ([1; 4], Offset::new(1)));
+}
