@@ -12,7 +12,7 @@ use crate::security::{CertificateName, ClientCertificates, SecurityMode};
 use crate::setting::Value;
 use crate::tier::Tiered;
 use crate::topic::{
-    CleanupPolicy, CompressionPolicy, Durability, SchemaValidation, TimestampPolicy,
+    CleanupPolicy, CompressionPolicy, Durability, Protection, SchemaValidation, TimestampPolicy,
 };
 use crate::units::Ratio;
 
@@ -188,6 +188,7 @@ word_field!(CleanupPolicy {
     None = "none"
 });
 word_field!(SchemaValidation { None = "none", Id = "id", Full = "full" });
+word_field!(Protection { Off = "off", On = "on", Records = "records" });
 word_field!(CompressionPolicy { Producer = "producer" });
 word_field!(TimestampPolicy {
     Create = "create",

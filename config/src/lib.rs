@@ -81,8 +81,8 @@ pub use syntax::syntax_problem;
 pub use table::{SETTINGS, find};
 pub use tier::{TierConfig, Tiered};
 pub use topic::{
-    CleanupPolicy, CompressionPolicy, Durability, ExtendedTopicConfig, MIRROR_ID, RESTORE_ID,
-    SchemaValidation, TimestampPolicy, TopicConfig, TopicOverrides, TopicSetting,
+    CleanupPolicy, CompressionPolicy, Durability, ExtendedTopicConfig, MIRROR_ID, Protection,
+    RESTORE_ID, SchemaValidation, TimestampPolicy, TopicConfig, TopicOverrides, TopicSetting,
     TopicSettingSource, topic_settings,
 };
 

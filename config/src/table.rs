@@ -6,7 +6,7 @@ use highwater_protocol::limits::{
     BATCH_BYTES_MAX_LIMIT, FRAME_BYTES_MAX_LIMIT, PARTITIONS_PER_TOPIC_MAX,
 };
 use highwater_protocol::metadata_version::{
-    APPEND_TIME, COMPACTION, KAFKA_SETTINGS, OPERATIONS, SCHEMA_VALIDATION, TIERED,
+    AGREED_SETTINGS, APPEND_TIME, COMPACTION, KAFKA_SETTINGS, OPERATIONS, SCHEMA_VALIDATION, TIERED,
 };
 
 use crate::agreement::IfDifferent::{Harmless, Highest, HighestWithAutoAbove, Lowest, MajorityOr, Prefer, Reported, Store};
@@ -228,6 +228,11 @@ const TIMESTAMPS: &[Choice] = &[
     word("create", &["CreateTime"]),
     word_since("log-append", &["LogAppendTime"], APPEND_TIME),
 ];
+const PROTECTIONS: &[Choice] = &[
+    word("on", &["true"]),
+    word("off", &["false"]),
+    word_since("records", &[], AGREED_SETTINGS),
+];
 const VALIDATIONS: &[Choice] = &[word("none", &[]), word("id", &[]), word("full", &[])];
 
 /// The settings that only a topic can have. As defaults of brokers, they would shut producers out of every topic without a
@@ -239,8 +244,8 @@ pub(crate) static TOPIC_ONLY_SETTINGS: &[Setting] = settings! {
     "value.schema.validation" => TopicOnly value_validation, Harmless, Kind::Choice(VALIDATIONS), "none", since SCHEMA_VALIDATION;
     "What the topic demands of the values that producers send. none: nothing. id: the schema id of a version of the subject `TOPIC-value`. full: that id, and content that is valid under its schema. A tombstone passes."
 
-    "protected" => TopicOnly is_protected, Harmless, Kind::Choice(SWITCH), "off", since OPERATIONS;
-    "Prevents the deletion of the topic, even by an administrator. Trimming, retention and compaction still remove records. If the brokers have `delete.topic.enable = off`, the default is on."
+    "protected" => TopicOnly protection, Harmless, Kind::Choice(PROTECTIONS), "off", since OPERATIONS;
+    "Prevents the deletion of the topic, even by an administrator. on: its records can still be removed. records: trimming, settings that keep less, and repairs that give up records are refused too; the retention and compaction in force go on. If the brokers have `delete.topic.enable = off`, the default is on."
 };
 
 /// All settings of a broker, in the order of the documentation.

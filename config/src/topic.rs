@@ -98,6 +98,18 @@ pub enum SchemaValidation {
     Full,
 }
 
+/// What the setting `protected` prevents.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Protection {
+    /// Nothing.
+    Off,
+    /// The deletion of the topic.
+    On,
+    /// That, and the early removal of its records.
+    Records,
+}
+
 /// A [`TopicConfig`] with the settings that it has no fields for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -109,6 +121,8 @@ pub struct ExtendedTopicConfig {
     /// `value.schema.validation`
     pub value_validation: SchemaValidation,
     /// The topic's own value of `protected`. Without one, `delete.topic.enable` can protect the topic too.
+    pub protection: Protection,
+    /// Whether [`Self::protection`] prevents the deletion of the topic.
     pub is_protected: bool,
 }
 
@@ -118,6 +132,7 @@ impl From<TopicConfig> for ExtendedTopicConfig {
             base,
             key_validation: SchemaValidation::None,
             value_validation: SchemaValidation::None,
+            protection: Protection::Off,
             is_protected: false,
         }
     }
@@ -471,6 +486,7 @@ impl TopicOverrides {
                 put(&mut config, value.clone());
             }
         }
+        config.is_protected = config.protection != Protection::Off;
         config
     }
 

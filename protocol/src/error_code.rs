@@ -99,7 +99,7 @@ error_codes! {
     InvalidConfig = 26, Fail;
     /// A topic or partition cannot have the replicas that the request names.
     InvalidReplicaAssignment = 27, Fail;
-    /// The topic cannot be deleted until its setting `protected` is off.
+    /// The setting `protected` forbids the deletion of the topic, or the early removal of its records.
     TopicProtected = 28, Fail;
 
     /// This broker does not lead the partition.

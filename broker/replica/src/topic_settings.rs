@@ -7,8 +7,8 @@ use std::sync::Arc;
 use highwater_config::kafka::{self, KafkaSetting, VALUE_BYTES_MAX};
 use highwater_config::{
     BrokerConfig, CleanupPolicy, ConfigErrors, Durability as ConfiguredDurability,
-    ExtendedBrokerConfig, ExtendedTopicConfig, MIRROR_ID, RESTORE_ID, Tiered, TopicConfig,
-    TopicOverrides, TopicSetting, TopicSettingSource, topic_settings,
+    ExtendedBrokerConfig, ExtendedTopicConfig, MIRROR_ID, Protection, RESTORE_ID, Tiered,
+    TopicConfig, TopicOverrides, TopicSetting, TopicSettingSource, topic_settings,
 };
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_coordination::controller::internal_topics::ISR_MIN_KEY;
@@ -222,7 +222,8 @@ impl TopicSettings {
         }
         if in_force < OPERATIONS {
             // No value can be stored yet. One that repeats the default, as in a backup of this cluster, need not be.
-            if overrides.extend(self.defaults.clone()).is_protected != self.deletes_topics {
+            let own = overrides.extend(self.defaults.clone());
+            if own.is_protected != self.deletes_topics && own.protection != Protection::Records {
                 overrides.change(PROTECTED, None)?;
                 entries.retain(|entry| entry.key != PROTECTED);
             }
@@ -601,6 +602,7 @@ mod tests {
         for (deletes_topics, default, other) in [(true, "off", "on"), (false, "on", "off")] {
             assert_eq!(stored(deletes_topics, None, old).unwrap(), None);
             assert_eq!(stored(deletes_topics, Some(default), old).unwrap(), None);
+            stored(deletes_topics, Some("records"), old).unwrap_err();
             let refused = stored(deletes_topics, Some(other), old).unwrap_err();
             assert!(refused.to_string().contains("metadata.version 11"));
         }

@@ -36,3 +36,6 @@ wire_struct! {
 
 /// The setting of a topic that makes the controller refuse its deletion.
 pub const PROTECTED: &str = "protected";
+
+/// The value of [`PROTECTED`] that also refuses whatever would remove records early.
+pub const PROTECTED_RECORDS: &str = "records";
