@@ -366,6 +366,7 @@ pub(crate) fn of_replica(mutant: ReplicaMutant) -> &'static [&'static str] {
         ],
         OwnSettingsInForce => &["a_topic_keeps_its_records_for_as_long_as_any_other_broker_wants"],
         SettingsOfLastLife => &["settings_that_changed_while_a_broker_was_down_reach_its_logs"],
+        ProtectedTopicKeepsLess => &["a_topic_with_protected_records_can_keep_more_but_not_less"],
         KafkaTextKept => &[
             "changing_a_topic_setting_via_the_native_api_removes_the_value_saved_for_kafka_clients",
         ],
@@ -465,6 +466,9 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         KeylessAccepted => &["records_without_a_key_are_refused"],
         MirrorTakesProducers | MirrorTakesMarkers => {
             &["a_mirror_topic_can_be_fetched_but_refuses_produce_requests_and_transaction_markers"]
+        }
+        ProtectedRecordsTrimmed => {
+            &["the_leader_of_a_protected_mirror_gives_up_only_offsets_without_records"]
         }
         MirrorTrimmedByKafkaClients => &[
             "delete_records_on_a_mirrored_topic_is_allowed_for_native_clients_but_not_for_kafka_clients",

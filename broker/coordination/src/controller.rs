@@ -20,7 +20,7 @@
 //! - [`tier`] pointers to the records in the store
 //! - [`replication_factor`] the number of replicas of a topic
 //! - [`producer_ids`] blocks of producer ids
-//! - [`protection`] topics that must not be deleted
+//! - [`protection`] topics and records that must not be deleted
 //! - [`quorum_recovery`] the metadata of a new quorum when the old one is lost permanently
 
 use highwater_protocol::ids::{BrokerEpoch, NodeId, PartitionId, TopicId};

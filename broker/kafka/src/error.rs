@@ -152,8 +152,10 @@ pub const fn code(error: ErrorCode, api: ApiKey, version: i16) -> i16 {
         // They go to the leader of a partition, which may have moved.
         ApiKey::DeleteRecords | ApiKey::DescribeProducers => match error {
             ErrorCode::NotLeader | ErrorCode::ShuttingDown => NOT_LEADER_OR_FOLLOWER,
-            // The topic's `cleanup.policy` lacks `delete`.
-            ErrorCode::PreconditionFailed if matches!(api, ApiKey::DeleteRecords) => {
+            // The topic's `cleanup.policy` lacks `delete`, or its records are protected.
+            ErrorCode::PreconditionFailed | ErrorCode::TopicProtected
+                if matches!(api, ApiKey::DeleteRecords) =>
+            {
                 POLICY_VIOLATION
             }
             error => general(error),
@@ -170,6 +172,7 @@ pub const fn code(error: ErrorCode, api: ApiKey, version: i16) -> i16 {
         | ApiKey::AlterPartitionReassignments
         | ApiKey::DescribeQuorum
         | ApiKey::ListPartitionReassignments => match error {
+            ErrorCode::TopicProtected if !matches!(api, ApiKey::DeleteTopics) => POLICY_VIOLATION,
             // DeleteTopics has a code for this only from version 3 on.
             ErrorCode::TopicProtected if version < 3 => INVALID_REQUEST,
             // librdkafka reports NOT_CONTROLLER to the application.

@@ -7,6 +7,7 @@
 //! - `partition` one replica, as leader or follower; `partitions` all replicas, by `key`
 //! - `reconcile` applies changes of the metadata; `topic_settings` the settings of a topic on this broker
 //! - `agreed_settings` the defaults in force, which depend on those of all brokers
+//! - `record_protection` what `protected=records` refuses
 //! - `doubts` replicas whose logs have opened although the disk was wrong
 //! - `fetch` how a leader answers fetches, `leaders` how requests find the partitions that it leads
 //! - `following` the followed partitions, by leader; `fetcher` how a follower fetches from one of them
@@ -37,6 +38,7 @@ pub mod partitions;
 pub mod progress;
 pub mod queues;
 pub mod reconcile;
+pub mod record_protection;
 pub mod refusal;
 pub mod shard;
 pub mod shards;

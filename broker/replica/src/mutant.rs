@@ -16,6 +16,8 @@ highwater_protocol::mutants! {
     SettingsOfLastLife,
     /// The text that a Kafka client gave a setting outlasts a native change of the setting.
     KafkaTextKept,
+    /// A topic with `protected=records` accepts settings that keep less.
+    ProtectedTopicKeepsLess,
     /// A full disk during a change of leaders counts as damage: a replica that lacks nothing is taken
     /// offline.
     FullDiskIsDamage,

@@ -17,7 +17,7 @@ use highwater_protocol::messages::{
 use highwater_replica::key::Key;
 use highwater_replica::partitions::not_leader;
 use highwater_replica::refusal::Refusal;
-use highwater_replica::storage_error;
+use highwater_replica::{record_protection, storage_error};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -209,6 +209,9 @@ fn trim(shared: &Shared, &(key, before, may_restore): &Trim) -> Result<Accepted,
         if !is_on(Mutant::MirrorTrimmedByKafkaClients) {
             partition.check_not_mirror()?;
         }
+    }
+    if !is_on(Mutant::ProtectedRecordsTrimmed) {
+        record_protection::check_trim(&partition, before.unwrap_or(Offset::MAX))?;
     }
     let config = partition.config();
     // A restore or a mirror sets the log start, which a compacted topic may have from an earlier policy.

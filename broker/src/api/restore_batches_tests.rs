@@ -256,6 +256,40 @@ async fn delete_records_on_a_mirrored_topic_is_allowed_for_native_clients_but_no
 }
 
 #[tokio::test]
+async fn the_leader_of_a_protected_mirror_gives_up_only_offsets_without_records() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let shared = broker.running().shared();
+    let (topic_id, partition) = create_with(shared, MIRROR_ID).await;
+    let protect = requests::alter_config("orders", m::PROTECTED, Some("records"));
+    call(shared, &protect).await;
+    until("it is protected", || partition.config().is_protected).await;
+    let batches = [gap(0, 2), gap(2, 5), at(shared, 5)].concat();
+    assert_eq!(restore(shared, (topic_id, ID), batches).await, Ok(6));
+    for (before, error, start) in [
+        (None, ErrorCode::TopicProtected, 0),
+        (Some(6), ErrorCode::TopicProtected, 0),
+        (Some(5), ErrorCode::None, 5),
+        (Some(5), ErrorCode::None, 5),
+    ] {
+        let request = requests::delete_records(topic_id, before.map(Offset::new));
+        let trimmed = call(shared, &request).await;
+        assert_eq!(trimmed.topics[0].partitions[0].error, error);
+        assert_eq!(partition.log().log_start(), Offset::new(start));
+    }
+    for action in [m::TierAction::GiveUp, m::TierAction::UseStore] {
+        let repair = m::ExtendedCheckTierRequest::from(m::CheckTierRequest {
+            topic_id,
+            partition: PartitionId::ZERO,
+            from: Offset::ZERO,
+            deep: false,
+            action,
+        });
+        let refused = call_as(None, shared, &repair).await.err();
+        assert_eq!(refused, Some(ErrorCode::TopicProtected));
+    }
+}
+
+#[tokio::test]
 async fn a_promoted_mirror_topic_accepts_producers_and_cannot_become_a_mirror_again() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();

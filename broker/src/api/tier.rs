@@ -8,8 +8,9 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicId;
 use highwater_protocol::messages::{
     CheckTierRequest, DescribeTierRequest, DescribeTierResponse, ExtendedCheckTierRequest,
-    ExtendedCheckTierResponse, TierCheck,
+    ExtendedCheckTierResponse, TierAction, TierCheck,
 };
+use highwater_replica::record_protection;
 use highwater_replica::refusal::Refusal;
 
 use super::{Answer, Call, Handle, refusal};
@@ -116,7 +117,10 @@ impl Handle for ExtendedCheckTierRequest {
 async fn check(shared: Arc<Shared>, request: CheckTierRequest) -> Result<TierCheck, Refusal> {
     let (tier, key) = (&shared.tier, (request.topic_id, request.partition));
     let unfit = |message: &str| refusal(ErrorCode::PreconditionFailed, message);
-    shared.leader(key, None)?;
+    let partition = shared.leader(key, None)?;
+    if matches!(request.action, TierAction::GiveUp | TierAction::UseStore) {
+        record_protection::check(&partition, "a repair that gives up records")?;
+    }
     let keeper = tier
         .keeper(key)
         .ok_or_else(|| unfit("the topic is not tiered"))?;

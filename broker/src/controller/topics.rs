@@ -17,6 +17,7 @@ use highwater_protocol::messages::{
     RecoverTopicResponse, TopicResult,
 };
 use highwater_protocol::metadata_version::ASSIGNED_REPLICAS;
+use highwater_replica::record_protection::{PINNED, guard_changes, guard_new};
 use highwater_replica::refusal::Refusal;
 use highwater_replica::topic_settings::WITH_STORED_DEFAULT;
 use tracing::info;
@@ -44,6 +45,7 @@ impl Controller {
         let change = self.change(move |situation| {
             let (settings, image) = (this.topic_settings(), situation.image);
             let config = settings.complete_new(&mut asked.configs, image.metadata_version())?;
+            guard_new(&mut asked.configs, &config);
             this.check_store(&config, image)?;
             let assigned = std::mem::take(&mut asked.assigned);
             let partitions = match &assigned[..] {
@@ -185,6 +187,9 @@ impl Controller {
             let (settings, topic) = (this.topic_settings(), known(situation.image, &asked)?);
             let in_force = situation.image.metadata_version();
             let config = settings.complete_changes(&topic.configs, &mut changes, in_force)?;
+            guard_changes(&asked, &topic.configs, &mut changes, |own| {
+                settings.in_force(own)
+            })?;
             if !topic.is_tiered() {
                 this.check_store(&config, situation.image)?;
             }
@@ -403,7 +408,9 @@ impl ControllerRequest for AlterConfigsRequest {
                     let is_so = |change: &ConfigChange| {
                         let stored = highwater_config::find(&change.key);
                         let key = stored.map_or(change.key.as_str(), |setting| setting.key);
-                        let is_reset = change.value.is_none() && WITH_STORED_DEFAULT.contains(&key);
+                        let stores_default = WITH_STORED_DEFAULT.contains(&key)
+                            || (topic.protects_records() && PINNED.contains(&key));
+                        let is_reset = change.value.is_none() && stores_default;
                         // Other spellings are stored as one of these.
                         let is_respelled = key == "tiered"
                             && !matches!(change.value.as_deref(), Some("on" | "off" | "paused"));

@@ -11,7 +11,7 @@ use highwater_protocol::messages::{
 use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
 use crate::partition_change::{Election, PartitionChange, Standings};
 
-use super::{ControllerError, Decision, changes_of, partition_of, topic};
+use super::{ControllerError, Decision, changes_of, partition_of, protection, topic};
 
 /// The leader to elect.
 #[derive(Debug, Clone, Copy)]
@@ -111,6 +111,7 @@ fn elected(
             if partition.leader.is_some() || !partition.isr.is_empty() {
                 return Err(ControllerError::CleanLeader);
             }
+            protection::check_records(topic, "an unclean election")?;
             let winner = winners.get(&(topic.id, index));
             let winner = match *winner.ok_or(ControllerError::NoCandidate)? {
                 LongestLog::Of(node) => node,

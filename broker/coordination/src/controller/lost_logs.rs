@@ -49,6 +49,7 @@ pub fn release_logs(
         if let Some(topic) = image.topic(&asked.topic)
             && let Some(before) = topic.partition(index)
             && topic.has_only_store(index)
+            && !topic.protects_records()
             && !winners.contains_key(&(topic.id, index))
             && before
                 .replicas

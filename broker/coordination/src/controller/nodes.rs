@@ -17,7 +17,7 @@ use crate::partition_change::{PartitionChange, Standings};
 use super::listeners::{check_listeners, check_security};
 use super::metadata_version::check_build;
 use super::moves::{difference, replicas_without_move};
-use super::{ControllerError, Decision, changes_of};
+use super::{ControllerError, Decision, changes_of, protection};
 
 /// Maximum number of nodes that have joined but never registered. An attacker who can reach a
 /// broker can join nodes that do not exist, and the leader of the quorum spends time on trying to
@@ -178,7 +178,8 @@ pub fn drain_node(
 /// replaces it: nothing else records their number. The caller removes the node from the metadata quorum.
 ///
 /// # Errors
-/// [`ControllerError`] if the node is unknown, still runs, or holds replicas and `force` is not set.
+/// [`ControllerError`] if the node is unknown, still runs, holds replicas and `force` is not set, or may have the only
+/// copy of protected records.
 pub fn remove_node(
     image: &ClusterImage,
     request: &RemoveNodeRequest,
@@ -200,6 +201,7 @@ pub fn remove_node(
     if replicas > 0 && !request.force {
         return Err(ControllerError::NodeHoldsReplicas { node_id, replicas });
     }
+    protection::check_removal(image, node_id)?;
     let standings = Standings::of(image).without(node_id);
     let mut records = changes_of(image, |topic, _, partition| {
         without_replica(topic, partition, &standings, node_id)

@@ -41,6 +41,17 @@ pub enum ControllerError {
         /// The topic.
         name: String,
     },
+    /// The topic has `protected=records`, and the request could remove some early.
+    #[error(
+        "topic {name} has protected=records, which forbids {act}; to allow it, first run \
+         `highwater topic config {name} set protected=on` by itself"
+    )]
+    RecordsProtected {
+        /// The topic.
+        name: String,
+        /// What was asked for.
+        act: String,
+    },
     /// The topic has no value of `protected`, and the controller has `delete.topic.enable=off`.
     #[error(
         "topic {name} is protected, because delete.topic.enable is off; to delete it, first run \
@@ -490,7 +501,9 @@ impl ControllerError {
             Self::Name(_) | Self::InternalTopic { .. } | Self::InternalReplicas { .. } => {
                 ErrorCode::InvalidTopic
             }
-            Self::Protected { .. } | Self::DeletionDisabled { .. } => ErrorCode::TopicProtected,
+            Self::Protected { .. }
+            | Self::RecordsProtected { .. }
+            | Self::DeletionDisabled { .. } => ErrorCode::TopicProtected,
             Self::NotInForce { .. } => ErrorCode::Unsupported,
             Self::Identity(error) => error.code(),
             Self::InvalidRule { .. } | Self::SettingsTooLarge { .. } => ErrorCode::InvalidRequest,

@@ -14,7 +14,7 @@ use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecor
 
 use self::mutant::{Mutant, is_on};
 use super::quorum_recovery::EPOCHS_SKIPPED;
-use super::{ControllerError, Decision, registered_broker, topic_by_id};
+use super::{ControllerError, Decision, protection, registered_broker, topic_by_id};
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
 use crate::mutant as simulated;
 
@@ -278,12 +278,13 @@ pub(super) fn with_settings(
 /// Turns tiered storage off, and deletes the records that some replica has evicted.
 ///
 /// # Errors
-/// The topic does not exist or is not paused, or the request does not name each partition once.
+/// The topic does not exist, protects its records or is not paused, or the request does not name each partition once.
 pub fn drop_tier(
     image: &ClusterImage,
     request: &DropTierRequest,
 ) -> Result<Decision<DropTierResponse>, ControllerError> {
     let topic = topic_by_id(image, request.topic_id)?;
+    protection::check_records(topic, "dropping its tier")?;
     check_recovered(topic)?;
     if request
         .partitions
