@@ -1,5 +1,7 @@
 //! Protected topics, against every way to delete a topic, to replace it, or to reset its settings.
 
+mod records;
+
 use highwater_kafka::error::codes::{INVALID_REQUEST, NONE, TOPIC_DELETION_DISABLED};
 use highwater_kafka::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResource};
 use highwater_kafka::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};

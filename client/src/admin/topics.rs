@@ -111,19 +111,46 @@ impl Admin {
     /// Dropping the future only discards the response.
     pub async fn validate_deletion(&self, name: &str) -> Result<(), AdminError> {
         self.describe_topic(name).await?;
-        // All settings are requested, because an older broker refuses the name of this one.
-        let settings = match self.describe_configs(name, None).await {
-            Err(error) if error.broker_code() == Some(ErrorCode::NotAuthorized) => return Ok(()),
-            described => described?,
-        };
-        let protects = |one: &ConfigDescription| one.key == m::PROTECTED && one.value == "on";
-        if !settings.iter().any(protects) {
+        if self
+            .protection(name)
+            .await?
+            .is_none_or(|value| value == "off")
+        {
             return Ok(());
         }
         let message = format!(
             "topic {name} is protected; to delete it, first run `highwater topic config {name} set protected=off`"
         );
         check(name, ErrorCode::TopicProtected, Some(message))
+    }
+
+    /// Checks that a topic does not have `protected=records`. It has the limits of [`Self::validate_deletion`].
+    ///
+    /// # Errors
+    /// [`AdminError`], with [`ErrorCode::TopicProtected`] if the records are protected.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only discards the response.
+    pub async fn validate_record_deletion(&self, name: &str) -> Result<(), AdminError> {
+        if self.protection(name).await?.as_deref() != Some(m::PROTECTED_RECORDS) {
+            return Ok(());
+        }
+        let message = format!(
+            "topic {name} has protected=records, which forbids deleting records; to allow it, first run \
+             `highwater topic config {name} set protected=on` by itself"
+        );
+        check(name, ErrorCode::TopicProtected, Some(message))
+    }
+
+    /// The value of `protected`, if the broker has the setting and the caller may see it.
+    async fn protection(&self, name: &str) -> Result<Option<String>, AdminError> {
+        // All settings are requested, because an older broker refuses the name of this one.
+        let settings = match self.describe_configs(name, None).await {
+            Err(error) if error.broker_code() == Some(ErrorCode::NotAuthorized) => return Ok(None),
+            described => described?,
+        };
+        let found = settings.into_iter().find(|one| one.key == m::PROTECTED);
+        Ok(found.map(|one| one.value))
     }
 
     /// Gives a topic more partitions, `total` in all.

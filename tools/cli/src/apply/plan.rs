@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt;
 
 use highwater_client::{Acl, AclPermission, Quota};
+use highwater_protocol::messages::{PROTECTED, PROTECTED_RECORDS};
 
 use super::caller::Caller;
 use super::change::{Change, ISR_MIN_KEY, Setting, UserEdit};
@@ -21,6 +22,9 @@ const NEVER_RESET: [&str; 6] = [
     "retention.bytes",
     "protected",
 ];
+
+/// A topic with `protected=records` always has values of these too.
+const STORED_BY_PROTECTION: [&str; 2] = ["delete.retention.ms", "min.compaction.lag.ms"];
 
 #[derive(Debug, Default)]
 pub(super) struct Plan {
@@ -127,7 +131,15 @@ impl Plan {
                 "nothing could be committed with fewer replicas than the minimum; correct the file",
             );
         }
-        let settings = self.settings(&wanted.settings, &found.settings, &NEVER_RESET);
+        let mut never_reset = NEVER_RESET.to_vec();
+        if found
+            .settings
+            .get(PROTECTED)
+            .is_some_and(|value| value == PROTECTED_RECORDS)
+        {
+            never_reset.extend(STORED_BY_PROTECTION);
+        }
+        let settings = self.settings(&wanted.settings, &found.settings, &never_reset);
         let configured =
             (!settings.is_empty()).then(|| Change::Configure(name.to_owned(), settings));
         let replicated = counts.map(|(from, to)| Change::SetReplicas {

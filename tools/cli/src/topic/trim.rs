@@ -94,6 +94,7 @@ impl Cut {
 pub(super) async fn run(args: &TrimArgs, session: &Session) -> Outcome {
     let cuts = plan(args, session).await?;
     check_live(&args.name, session).await?;
+    session.admin().validate_record_deletion(&args.name).await?;
     let records: u64 = cuts.iter().map(Cut::records).sum();
     let deleting = cuts.iter().filter(|cut| cut.records() > 0);
     let starts = deleting.map(|cut| (cut.partition, cut.to)).collect();

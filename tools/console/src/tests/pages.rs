@@ -364,3 +364,23 @@ async fn the_console_deletes_a_protected_topic_only_after_its_setting_is_changed
     browser.confirms(address, "1 partition", "ledger").await;
     assert!(client.admin().list_topics().await.unwrap().is_empty());
 }
+
+#[tokio::test]
+async fn the_console_removes_no_protected_records() {
+    let (broker, client) = one_broker().await;
+    create(
+        &client,
+        NewTopic::new("ledger").config("protected", "records"),
+    )
+    .await;
+    let console = console_of([broker.address()]);
+    let browser = Browser::new(&console);
+    for address in [
+        "/topics/ledger/trim?before=end",
+        "/topics/ledger/configure?key=retention.ms&value=1s",
+    ] {
+        browser.get(address).await.says(200, "protected=records");
+        let sent = browser.post(address, &[("confirm", "ledger")]).await;
+        sent.says(400, "protected=records");
+    }
+}

@@ -10,7 +10,7 @@ use highwater_client::{ConfigDescription, ConfigSource};
 use highwater_config::kafka::{native_keys, to_native};
 use highwater_config::{MIRROR_ID, RESTORE_ID, TopicOverrides};
 use highwater_kafka::messages::describe_configs::DescribeConfigsResourceResult;
-use highwater_protocol::messages::PROTECTED;
+use highwater_protocol::messages::{PROTECTED, PROTECTED_RECORDS};
 
 use super::target::hash;
 use crate::exit::{Exit, Failure};
@@ -122,6 +122,19 @@ pub(super) fn drop_unknown_resets(
     }
 }
 
+/// Keeps the source's `protected=on` from lowering the protection of a copy. An option, whose name is in `kept`, may lower it.
+pub(super) fn keep_protection(
+    present: &[ConfigDescription],
+    kept: &BTreeSet<String>,
+    changes: &mut BTreeMap<String, Option<String>>,
+) {
+    let is_strict =
+        |one: &ConfigDescription| one.key == PROTECTED && one.value == PROTECTED_RECORDS;
+    if present.iter().any(is_strict) && !kept.contains(PROTECTED) {
+        changes.remove(PROTECTED);
+    }
+}
+
 /// Describes each value that the changes would replace.
 pub(super) fn differences(
     present: &[ConfigDescription],
@@ -178,7 +191,7 @@ impl SettingsArgs {
                 continue;
             }
             // A copy gains the protection of its source, but never loses its own: it may be all that a mistake there leaves.
-            if key == PROTECTED && text != "true" {
+            if key == PROTECTED && text != "true" && text != PROTECTED_RECORDS {
                 continue;
             }
             let is_copied = *origin == OF_TOPIC

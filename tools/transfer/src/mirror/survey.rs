@@ -16,7 +16,9 @@ use super::checkpoint::{self, Stored};
 use super::job::Job;
 use super::link::partition_name;
 use super::partition::{Leader, Partition, Standing, Topic};
-use super::settings::{Applied, REFUSED_HINT, SourceSettings, differences, drop_unknown_resets};
+use super::settings::{
+    Applied, REFUSED_HINT, SourceSettings, differences, drop_unknown_resets, keep_protection,
+};
 use super::target::{self, mirror_id};
 use super::worker::COPY_AGAIN;
 use super::{AT_ONCE, selects};
@@ -322,6 +324,7 @@ impl Survey<'_> {
         let mut replaced = Vec::new();
         let present = job.admin.describe_configs(name, None).await?;
         drop_unknown_resets(&present, &mut changes);
+        keep_protection(&present, &kept, &mut changes);
         settings.keep_pins(&present, &mut changes);
         if job.plan.is_final && !changes.is_empty() {
             if !is_known {
@@ -423,7 +426,9 @@ fn no_copy(name: &str) -> Failure {
 fn of_settings(error: AdminError) -> Problem {
     // `mirror.id` is refused if the cluster has an old `metadata.version`, and that message has the remedy.
     match error.broker_code() {
-        Some(ErrorCode::InvalidConfig) if !error.to_string().contains(MIRROR_ID) => {
+        Some(ErrorCode::InvalidConfig | ErrorCode::TopicProtected)
+            if !error.to_string().contains(MIRROR_ID) =>
+        {
             Failure::from(error).hint(REFUSED_HINT).into()
         }
         _ => error.into(),

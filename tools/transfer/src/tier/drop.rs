@@ -65,6 +65,7 @@ pub(super) async fn run(args: &DropArgs, session: &Session) -> Outcome {
             &format!("topic {name} does not use tiered storage\n"),
         );
     }
+    admin.validate_record_deletion(name).await?;
     if has_conflict {
         note(
             "warning: the store has records that the cluster does not know; they are lost too, and not counted. \

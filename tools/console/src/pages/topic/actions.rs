@@ -201,6 +201,7 @@ pub(crate) async fn trim(visit: Visit) -> Answer {
 }
 
 async fn trimming<'a>(visit: &'a Visit, name: &'a str) -> Result<Plan<'a>, Problem> {
+    visit.admin().validate_record_deletion(name).await?;
     let request = "Enter the first record to keep.";
     let before = visit.fields.needed("before", request)?;
     if before.starts_with(['-', '+']) || before == "start" {
