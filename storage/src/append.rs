@@ -17,6 +17,7 @@ use crate::log::{Active, Log, Writer};
 use crate::map::MapWriter;
 use crate::options::SyncLimits;
 use crate::segment::BatchPlace;
+use crate::stats::count;
 use crate::tail::{Tail, to_usize};
 use crate::tail_file::REOPEN;
 
@@ -205,16 +206,18 @@ impl Log {
         }
         let bytes = batches.len() as u64;
         let base_offset = self.end();
-        self.make_room(writer, bytes, end_offset, now)?;
-        let active = writer.active.as_mut();
-        let active = active.expect("make_room leaves an active segment");
-
-        let start = active.position;
-        active.tail.note_append(bytes);
-        let unstamped = if stamped { &writer.places[..] } else { &[] };
-        if let Err(error) = active.store(batches, unstamped) {
-            return Err(self.store_failed(error, bytes));
+        let is_full = |error: &AppendError| matches!(error, AppendError::DiskFull { .. });
+        let mut stored = self.store_placed(writer, batches, end_offset, stamped, now);
+        if stored.as_ref().is_err_and(is_full) {
+            self.take_back_all(writer);
+            stored = self.store_placed(writer, batches, end_offset, stamped, now);
+            if stored.as_ref().is_err_and(is_full) {
+                count(&self.shared.counters.disk_full_refusals);
+            }
         }
+        stored?;
+        let active = writer.active.as_mut().expect("it has the batches");
+        let start = active.position;
         let unfinished = Unfinished { log: self };
         for place in &mut writer.places {
             place.position += start;
@@ -257,6 +260,25 @@ impl Log {
             end_offset,
             bytes,
         })
+    }
+
+    /// Puts the batches after the published end of a segment that has room for them.
+    fn store_placed(
+        &self,
+        writer: &mut Writer,
+        batches: &[u8],
+        end_offset: Offset,
+        stamped: bool,
+        now: Timestamp,
+    ) -> Result<(), AppendError> {
+        let bytes = batches.len() as u64;
+        self.make_room(writer, bytes, end_offset, now)?;
+        let active = writer.active.as_mut();
+        let active = active.expect("make_room leaves an active segment");
+        active.tail.note_append(bytes);
+        let unstamped = if stamped { &writer.places[..] } else { &[] };
+        let stored = active.store(batches, unstamped);
+        stored.map_err(|error| self.store_failed(error, bytes))
     }
 
     /// Handles a failed append, of which nothing was published. After a lack of space or descriptors, appends may succeed

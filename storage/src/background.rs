@@ -20,6 +20,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::{Condvar, Mutex};
 
+use crate::allowance::Allowance;
 use crate::disk::Disk;
 use crate::folios;
 use crate::header_checks::HeaderChecks;
@@ -65,6 +66,7 @@ pub(crate) struct Shared {
     /// A file operation failed and left the state of the disk unknown, and the failure was recorded.
     pub(crate) io_failed: AtomicBool,
     pub(crate) producers: Arc<ProducerBudget>,
+    pub(crate) allowance: Arc<Allowance>,
     prepared_numbers: AtomicU64,
     /// The newest version of the formats that may be written.
     format: AtomicU16,
@@ -115,6 +117,7 @@ impl Shared {
             on_durable: OnceLock::new(),
             io_failed: AtomicBool::new(false),
             producers,
+            allowance: Allowance::unlimited(),
             prepared_numbers: AtomicU64::new(0),
             format: AtomicU16::new(0),
             open_files: Arc::new(()),
@@ -160,6 +163,8 @@ impl Shared {
         Sizes {
             _open_file: Arc::clone(&self.open_files),
             descriptors: self.descriptors.clone(),
+            allowance: Arc::clone(&self.allowance),
+            reserve: 0,
             allocation_min: self.options.allocation_bytes_min.max(1),
             allocation_max: self.options.allocation_bytes_max,
             // With large folios, one fault serves many appends.

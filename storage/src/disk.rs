@@ -565,6 +565,7 @@ impl DiskFile for FsFile {
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.zeroed_end.fetch_min(bytes as usize, Ordering::Relaxed);
         self.file.set_len(bytes)
     }
 

@@ -58,8 +58,8 @@ struct Dirty {
     producers: Vec<ProducerSnapshot>,
     /// See [`crate::log::Writer::syncs_begun`].
     number: u64,
-    /// The next [`Tail::synced_room`] of the active segment.
-    room: Option<(Arc<Tail>, u64)>,
+    /// The active segment, if the sync covers its [space](Tail::synced_room).
+    room: Option<Arc<Tail>>,
 }
 
 /// What follows a sync of the batches.
@@ -217,8 +217,8 @@ impl Log {
         let end = dirty.point.offset.get();
         let before = self.durable.fetch_max(end, Ordering::AcqRel);
         self.synced.fetch_max(end, Ordering::AcqRel);
-        if let Some((tail, room)) = &dirty.room {
-            tail.synced_room.store(*room, Ordering::Release);
+        if let Some(tail) = &dirty.room {
+            tail.on_room_synced();
         }
         self.syncs_done.store(dirty.number, Ordering::Release);
         if self.owes_callbacks.swap(false, Ordering::AcqRel) || before < end {
@@ -285,7 +285,8 @@ impl Log {
         let room = writer.active.as_ref();
         let room = room
             .filter(|active| Some(active.segment.base) == last && !matches!(next, Next::Fence))
-            .map(|active| (Arc::clone(&active.tail), active.tail.allocated()));
+            .map(|active| Arc::clone(&active.tail))
+            .inspect(|tail| tail.before_room_sync());
         let (mut producers, mut epochs) = (Vec::new(), false);
         if let Next::Checkpoint(sync) = next {
             producers = self.take_producer_copies(&mut writer, sync, &point);

@@ -54,8 +54,11 @@ pub(crate) fn check_new_segment(
 
 /// Whether a log is one of the cluster's own, which no budget holds up.
 pub(crate) fn is_exempt(meta: &PartitionMeta) -> bool {
-    let topic = meta.topic.as_str();
-    topic == "__metadata" || is_internal(topic)
+    is_metadata(meta) || is_internal(meta.topic.as_str())
+}
+
+pub(crate) fn is_metadata(meta: &PartitionMeta) -> bool {
+    meta.topic.as_str() == "__metadata"
 }
 
 fn check(disk: &dyn Disk, dir: &Path, needed: u64) -> io::Result<()> {

@@ -75,6 +75,8 @@ pub(crate) struct Journal {
     followers: Followers,
     /// Changed under `ring`.
     is_running: AtomicBool,
+    /// The size of the newest ring that has run.
+    bytes: AtomicU64,
     /// Of the newest ring; before that, of one with the configured size.
     entry_bytes_max: AtomicU64,
     /// Requests that would have fitted into an entry while no journal ran.
@@ -99,6 +101,7 @@ impl Journal {
             followers: Followers::new(options.journal_linger_max),
             is_running: AtomicBool::new(false),
             entry_bytes_max: AtomicU64::new(block::entry_bytes_max(options.journal_bytes)),
+            bytes: AtomicU64::new(0),
             misses: AtomicU64::new(0),
             on_demand: Mutex::new(None),
             ring: Mutex::new(None),

@@ -9,6 +9,7 @@
 //!   damaged logs that are kept and not used; `creation` and `deletion`: of many logs at once
 //! - `log`: one partition; `append`, `room`, `read`, `flush`, `trim` and `restart`: its operations; `retention`: what
 //!   to delete, as a pure function
+//! - `allowance`: the limit of the space that is allocated ahead
 //! - `journal`: one sync for small appends to many logs
 //! - `compaction`: key compaction: its passes, and the files that they leave
 //! - `segment`: a file of batches; `tail`: its growth; `map`: its memory, with all `unsafe` code; `pages`: its arithmetic
@@ -32,6 +33,7 @@ compile_error!(
 );
 
 mod aborted_index;
+mod allowance;
 mod append;
 mod background;
 pub mod ballast;

@@ -16,6 +16,7 @@ use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::record_batch::BatchHeader;
 use parking_lot::{Mutex, RwLock};
 
+use crate::allowance::KeptZeros;
 use crate::background::{DurableCallback, Shared};
 use crate::checkpoint::{Checkpoint, RecoveryPoint};
 use crate::compaction::Cleaned;
@@ -24,6 +25,7 @@ use crate::epoch_checkpoint::{EpochCache, EpochEnd};
 use crate::error::{DamageKind, OfflineReason, ReadError, StorageError};
 use crate::map::MapWriter;
 use crate::options::LogOptions;
+use crate::pages::BLOCK_BYTES;
 use crate::partition_meta::PartitionMeta;
 use crate::producer_tracking::{Earlier, ProducerTracking, Rebuilt};
 use crate::seal::Seal;
@@ -70,6 +72,8 @@ pub(crate) struct Writer {
     pub(crate) options: LogOptions,
     pub(crate) active: Option<Active>,
     pub(crate) prepared: Option<Prepared>,
+    /// Only until a segment becomes active.
+    pub(crate) kept_zeros: Option<KeptZeros>,
     /// Names in the directory have changed since its last sync.
     pub(crate) names_dirty: bool,
     /// The empty file of the first segment is unused, and its name is durable.
@@ -239,6 +243,9 @@ pub(crate) struct LogParts {
 }
 
 impl Log {
+    /// The disk space of a log beside its segments: its directory, its name, its epochs and the two slots of its checkpoint.
+    pub const OWN_DISK_BYTES: u64 = 5 * BLOCK_BYTES;
+
     pub(crate) fn new(
         shared: &Arc<Shared>,
         meta: PartitionMeta,
@@ -247,7 +254,7 @@ impl Log {
     ) -> Arc<Self> {
         let transactions = Transactions::default();
         transactions.replace(&parts.producers.producers, parts.producers.transactions);
-        Arc::new_cyclic(|me| Self {
+        let log = Arc::new_cyclic(|me| Self {
             me: Weak::clone(me),
             shared: Arc::clone(shared),
             meta,
@@ -298,7 +305,9 @@ impl Log {
             seal_queued: AtomicBool::new(false),
             on_durable: OnceLock::new(),
             on_offline: OnceLock::new(),
-        })
+        });
+        shared.allowance.register(&log);
+        log
     }
 
     // ---- properties ----
@@ -343,6 +352,13 @@ impl Log {
     pub fn size_bytes(&self) -> u64 {
         let list = self.segment_list();
         list.iter().map(|segment| segment.log_bytes()).sum()
+    }
+
+    /// The disk space that a copy of the log needs, in whole blocks and without space ahead. Asks no file for its size.
+    #[must_use]
+    pub fn disk_bytes(&self) -> u64 {
+        let list = self.segment_list();
+        Self::OWN_DISK_BYTES + list.iter().map(|segment| segment.disk_bytes()).sum::<u64>()
     }
 
     /// The number of segments.

@@ -18,7 +18,7 @@
 //!   published end. The map's shared lock keeps `shrink` away. A foreign process that shrinks the file turns a read into
 //!   `SIGBUS`; that ends the process, it does not corrupt memory.
 //! - **M4** `writable` is raised only after the file system has allocated the space, so that a store never meets a hole
-//!   on a full disk.
+//!   on a full disk. It is lowered before that space is given back, and never during a store.
 //! - **M5** A store may be refused nevertheless, with `SIGBUS`: a block that is shared with a snapshot or a reflink copy
 //!   needs new space. So every store into the map of a file goes through [`MapWriter::try_store`], which survives that.
 
@@ -143,10 +143,16 @@ impl Map {
         self.takes_stores.store(false, Ordering::SeqCst);
     }
 
-    /// Declares that the file has space up to `end`, so that it may be written. Never moves back.
+    /// Declares that the file has space up to `end`, so that it may be written.
     pub fn set_writable(&self, end: usize) {
         assert!(end <= self.length, "M2: writable within the map");
         self.writable.fetch_max(end, Ordering::AcqRel);
+    }
+
+    /// Declares that the file is about to be cut at `end`. The caller excludes the map's writer meanwhile (M4).
+    pub(crate) fn lower_writable(&self, end: usize) {
+        assert!(self.published() <= end, "M2: published within the file");
+        self.writable.fetch_min(end, Ordering::AcqRel);
     }
 
     /// Published bytes, borrowed.

@@ -30,6 +30,7 @@ mod machine;
 mod passes;
 mod producers;
 mod resumes;
+mod space_ahead;
 mod sync_counts;
 mod tail_reads;
 mod transactions;

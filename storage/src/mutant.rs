@@ -165,6 +165,12 @@ highwater_protocol::mutants! {
     FreeingFallsBehind,
     /// A slow log allocates as far ahead as a fast one.
     SlowLogAllocatesFar,
+    /// Logs allocate ahead however little space is free.
+    SpaceAheadUnlimited,
+    /// A full disk gets no space back that was allocated ahead.
+    SpaceAheadKept,
+    /// The journal takes bytes for space that was given back after its sync.
+    SyncedRoomOutlastsCut,
     /// The file of a deleted segment is shortened although it has another name.
     LinkedFileShrunk,
     /// A log is created without a fence: replay writes the entries of its predecessor into it.

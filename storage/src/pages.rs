@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 /// Allocations end at multiples of this at least: the usual block of a file system.
-const BLOCK_BYTES: u64 = 4096;
+pub(crate) const BLOCK_BYTES: u64 = 4096;
 
 /// Extends a range down to the start of its first page, as `mmap`, `madvise` and `mincore` demand. They round its end up.
 pub(crate) const fn from_page_start(range: &Range<usize>, page_bytes: usize) -> Range<usize> {

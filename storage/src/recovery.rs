@@ -26,6 +26,7 @@ use std::sync::Arc;
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 
 use crate::aborted_index::keep_unsealed;
+use crate::allowance::KeptZeros;
 use crate::background::Shared;
 use crate::checkpoint::{self, Checkpoint, RecoveryPoint};
 use crate::compaction::Cleaned;
@@ -150,6 +151,7 @@ struct Progress {
     suspicion: Option<&'static str>,
     /// A segment, and a position in it at which a verified batch ends.
     verified_end: Option<(Offset, u64)>,
+    kept_zeros: Option<KeptZeros>,
 }
 
 impl Progress {
@@ -472,6 +474,7 @@ impl Recovery<'_> {
             cleaned,
         };
         let log = Log::new(self.shared, self.meta.clone(), self.dir, parts);
+        log.writer.lock().kept_zeros = progress.kept_zeros;
         log.doubts.set(progress.marks);
         log.check();
         Ok((log, report))

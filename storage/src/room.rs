@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use highwater_protocol::ids::{Offset, Timestamp};
 
+use crate::allowance::METADATA_RESERVE_BYTES;
 use crate::error::{AppendError, IoError, OfflineReason, StorageError};
 use crate::inodes;
 use crate::layout::{self, SegmentFileKind};
@@ -15,7 +16,7 @@ use crate::mutant::{Mutant, is_on};
 use crate::options::LogOptions;
 use crate::segment::Segment;
 use crate::stats::count;
-use crate::tail::{Prepared, Tail};
+use crate::tail::{Prepared, Sizes, Tail};
 
 /// The most aborted transactions of a segment: a log keeps those of its unsealed segments in memory.
 const ABORTED_MAX: usize = 100_000;
@@ -95,9 +96,16 @@ impl Log {
             return AppendError::Io(error);
         }
         self.disk_full.store(true, Ordering::Relaxed);
-        count(&self.shared.counters.disk_full_refusals);
         let path = error.path;
         AppendError::DiskFull { path, bytes }
+    }
+
+    fn sizes(&self) -> Sizes {
+        let mut sizes = self.shared.sizes();
+        if inodes::is_metadata(self.meta()) {
+            sizes.reserve = METADATA_RESERVE_BYTES;
+        }
+        sizes
     }
 
     /// Reopens the last segment for writing, unless it is finished.
@@ -109,10 +117,12 @@ impl Log {
         if segment.is_sealed() || segment.tail().is_some() || segment.generation > 0 {
             return Ok(());
         }
+        // The tail counts only what it allocates, which is less than these zeros if space is scarce.
+        self.free_kept_zeros(writer, self.shared.allowance.even_share());
         let position = segment.log_bytes();
         let capacity = writer.options.segment_bytes_bounded().max(position);
         let path = segment.path(SegmentFileKind::Log);
-        let (disk, sizes) = (self.shared.disk(), self.shared.sizes());
+        let (disk, sizes) = (self.shared.disk(), self.sizes());
         let tail = Tail::resume(disk, &path, capacity, position, sizes)
             .map_err(|error| self.refused(error, 0))?;
         self.activate(writer, segment, tail, position);
@@ -120,6 +130,8 @@ impl Log {
     }
 
     fn activate(&self, writer: &mut Writer, segment: Arc<Segment>, tail: Tail, position: u64) {
+        // Records may take their place from here on.
+        writer.kept_zeros = None;
         let tail = Arc::new(tail);
         let map_writer = MapWriter::claim(&tail.map).expect("a new map has no writer");
         segment.attach_tail(Arc::clone(&tail));
@@ -141,7 +153,7 @@ impl Log {
         if std::mem::take(&mut writer.has_first_file) {
             // After a failure the next attempt takes the usual way, and replaces the file.
             let capacity = writer.options.segment_bytes_bounded().max(bytes);
-            let tail = Tail::resume(disk, &path, capacity, 0, self.shared.sizes())
+            let tail = Tail::resume(disk, &path, capacity, 0, self.sizes())
                 .and_then(|tail| tail.make_room(&path, bytes).map(|()| tail))
                 .map_err(|error| self.refused(error, bytes))?;
             count(&self.shared.counters.segments_created_inline);
@@ -212,7 +224,7 @@ impl Log {
             let number = self.shared.next_prepared_number();
             self.dir.join(layout::prepared_name(number))
         };
-        let sizes = self.shared.sizes();
+        let sizes = self.sizes();
         match Tail::create(self.shared.disk(), &path, capacity, bytes, sizes, busy) {
             Ok(tail) => Ok(Prepared { path, tail }),
             Err(error) => Err(self.refused(error, bytes)),
@@ -271,9 +283,8 @@ impl Log {
     fn prepare_segment(&self, capacity: u64, large_appends: bool) -> Option<Prepared> {
         let number = self.shared.next_prepared_number();
         let path = self.dir.join(layout::prepared_name(number));
-        let sizes = self.shared.sizes();
-        let first = self.shared.options.prefault_ahead_bytes.min(capacity);
-        let tail = Tail::create(self.shared.disk(), &path, capacity, first, sizes, true)
+        let sizes = self.sizes();
+        let tail = Tail::create(self.shared.disk(), &path, capacity, 1, sizes, true)
             .inspect_err(|error| tracing::debug!(%error, "cannot prepare the next segment"))
             .ok()?;
         if large_appends {

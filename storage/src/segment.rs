@@ -16,6 +16,7 @@ use crate::layout::SegmentFileKind::{Index, TimeIndex};
 use crate::layout::{SegmentFileKind, SegmentName, segment_path};
 use crate::map::Map;
 use crate::offset_index::{self, IndexEntry};
+use crate::pages::BLOCK_BYTES;
 use crate::seal::Seal;
 use crate::tail::{Tail, to_usize};
 use crate::time_index::{self, IndexBuilder};
@@ -251,6 +252,22 @@ impl Segment {
 
     pub(crate) fn log_bytes(&self) -> u64 {
         self.log_bytes.load(Ordering::Acquire)
+    }
+
+    /// The blocks of its files, in bytes. The seal and the snapshot of the producers count as one block each.
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        let (offsets, times) = self.index_counts();
+        let files = [
+            self.log_bytes(),
+            u64::from(offsets) * offset_index::ENTRY_BYTES as u64,
+            u64::from(times) * time_index::ENTRY_BYTES as u64,
+            self.seal().map_or(0, |seal| u64::from(seal.aborted_bytes)),
+            2 * BLOCK_BYTES,
+        ];
+        files
+            .iter()
+            .map(|bytes| bytes.next_multiple_of(BLOCK_BYTES))
+            .sum()
     }
 
     pub(crate) fn max_timestamp_ms(&self) -> Option<i64> {

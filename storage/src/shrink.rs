@@ -104,7 +104,8 @@ impl Deleted {
 
     /// Background task: frees the space.
     pub(crate) fn free(self, shared: &Shared) {
-        while self.since.elapsed() < KEPT_MAX && self.has_room() && !shared.shrink.is_stopped() {
+        let has_room = || self.has_room() && shared.allowance.limit() >= STEP_BYTES;
+        while self.since.elapsed() < KEPT_MAX && has_room() && !shared.shrink.is_stopped() {
             let began = Instant::now();
             let slack = Slack::of(self.since.elapsed(), shared.shrink.len());
             if slack.lets_syncs_pass() && shared.flush.has_requests() {

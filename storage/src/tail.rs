@@ -4,7 +4,7 @@
 //! steps that double, from `Sizes::allocation_min` to `Sizes::allocation_max`. Without large folios, pages are prefaulted
 //! ahead of the published end, by a distance that grows with the amount written. So a log with one record takes little space, and a
 //! busy log rarely waits. A background thread does both (`Tail::prepare`); an append that overtakes it allocates its own
-//! space (`Tail::make_room`).
+//! space (`Tail::make_room`). Both stay within the engine's `allowance`.
 
 use std::io;
 use std::ops::Range;
@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use crate::allowance::{Allowance, Share};
 use crate::disk::{Disk, DiskFile, WRITE_BYTES_MIN};
 use crate::error::{IoError, is_disk_full};
 use crate::folios;
@@ -45,6 +46,9 @@ pub(crate) struct Sizes {
     /// Every open file holds a clone, so the number of references counts them.
     pub(crate) _open_file: Arc<()>,
     pub(crate) descriptors: Descriptors,
+    pub(crate) allowance: Arc<Allowance>,
+    /// What the file may hold ahead beside its share of the allowance.
+    pub(crate) reserve: u64,
     pub(crate) allocation_min: u64,
     pub(crate) allocation_max: u64,
     pub(crate) prefault_ahead: u64,
@@ -55,6 +59,7 @@ pub(crate) struct Sizes {
 pub(crate) struct Tail {
     pub(crate) file: TailFile,
     pub(crate) map: Arc<Map>,
+    pub(crate) share: Share,
     sizes: Sizes,
     /// The log is known to be busy: allocate the maximal size at once.
     busy: bool,
@@ -62,7 +67,7 @@ pub(crate) struct Tail {
     writes_left: AtomicU8,
     /// No more appends; the file was truncated to its content. Held while the file size changes.
     is_closed: Mutex<bool>,
-    /// End of the allocated space. Only grows until the tail is closed.
+    /// End of the allocated space. It falls only under the writer lock of the log.
     allocated: AtomicU64,
     /// When the background thread last allocated space.
     grown_at: Mutex<Option<Instant>>,
@@ -73,6 +78,8 @@ pub(crate) struct Tail {
     /// End of the allocated space that a sync has covered, together with the name of the file and all earlier segments. The
     /// journal takes only bytes before it.
     pub(crate) synced_room: AtomicU64,
+    /// What `synced_room` becomes after the sync in progress. Held while a sync or a cut changes that.
+    syncing_room: Mutex<u64>,
     /// End of the bytes that the journal has made durable.
     pub(crate) journaled: AtomicU64,
     /// End of the bytes for which a commit of the journal was requested. It serves only to estimate the size of the next block.
@@ -124,6 +131,7 @@ impl Tail {
         Ok(Self {
             file: TailFile::new(file, &map, &sizes.descriptors),
             map,
+            share: Share::new(&sizes.allowance),
             sizes,
             busy,
             writes_left: AtomicU8::new(0),
@@ -133,6 +141,7 @@ impl Tail {
             prefaulted: AtomicU64::new(published),
             wake_at: AtomicU64::new(published),
             synced_room: AtomicU64::new(0),
+            syncing_room: Mutex::new(0),
             journaled: AtomicU64::new(0),
             requested: AtomicU64::new(0),
         })
@@ -141,11 +150,23 @@ impl Tail {
     /// How far beyond `position` to allocate space.
     fn allocation_ahead(&self, position: u64) -> u64 {
         let most = self.sizes.allocation_max.max(self.sizes.allocation_min);
-        if self.busy {
+        let wanted = if self.busy {
             most
         } else {
             position.clamp(self.sizes.allocation_min, most)
-        }
+        };
+        wanted.min(self.allowed(self.share.most()))
+    }
+
+    /// What the file may hold ahead with this share, in whole pages.
+    fn allowed(&self, share: u64) -> u64 {
+        (share - share % page_bytes() as u64).saturating_add(self.sizes.reserve)
+    }
+
+    /// Counts the space from the page after `used` to `end` against the allowance.
+    fn count_ahead(&self, used: u64, end: u64) {
+        let uncounted = allocation_end(used, page_bytes()) + self.sizes.reserve;
+        self.share.set(end.saturating_sub(uncounted));
     }
 
     /// The size of an allocation in the background. Each costs a sync of the file, so a fast log takes larger ones.
@@ -154,6 +175,7 @@ impl Tail {
         if last.is_some_and(|last| now - last < FAST_GROWTH || is_on(Mutant::SlowLogAllocatesFar)) {
             (FAST_STEPS * ahead)
                 .min(self.sizes.allocation_max)
+                .min(self.allowed(self.share.most()))
                 .max(ahead)
         } else {
             ahead
@@ -227,10 +249,16 @@ impl Tail {
 
     /// Allocates space up to `end`, and beyond it unless the disk is nearly full.
     pub(crate) fn make_room(&self, path: &Path, end: u64) -> Result<(), IoError> {
-        self.grow(path, end, end.saturating_add(self.allocation_ahead(end)))
+        self.grow(
+            path,
+            end,
+            end,
+            end.saturating_add(self.allocation_ahead(end)),
+        )
     }
 
-    fn grow(&self, path: &Path, least: u64, wanted: u64) -> Result<(), IoError> {
+    /// Allocates space up to `wanted`, or else up to `least`. Batches need it up to `used`.
+    fn grow(&self, path: &Path, used: u64, least: u64, wanted: u64) -> Result<(), IoError> {
         let is_closed = self.is_closed.lock();
         let allocated = self.allocated.load(Ordering::Relaxed);
         if least <= allocated || *is_closed {
@@ -239,11 +267,19 @@ impl Tail {
         let round = |end: u64| allocation_end(end, page_bytes()).min(self.capacity());
         let (least, wanted) = (round(least), round(wanted).max(round(least)));
         let file = self.file.open(path, &self.map)?;
-        let end = match file.allocate(allocated..wanted) {
-            Err(error) if is_disk_full(&error) && least < wanted => {
-                file.allocate(allocated..least).map(|()| least)
-            }
-            answer => answer.map(|()| wanted),
+        let allocate = |end: u64| {
+            self.count_ahead(used, end);
+            file.allocate(allocated..end)
+                .map(|()| end)
+                .inspect_err(|_| {
+                    self.count_ahead(self.map.published() as u64, allocated);
+                    // ext4 and XFS keep what a failed call has got, which may be all that was free.
+                    let _ = file.set_len(allocated);
+                })
+        };
+        let end = match allocate(wanted) {
+            Err(error) if is_disk_full(&error) && least < wanted => allocate(least),
+            answer => answer,
         };
         let end = end.map_err(IoError::on("allocate", path))?;
         self.map.set_writable(to_usize(end));
@@ -259,7 +295,7 @@ impl Tail {
             let ahead = self.allocation_ahead(published);
             if self.allocated.load(Ordering::Relaxed) < published + ahead / 2 {
                 let step = self.next_step(ahead, Instant::now());
-                match self.grow(path, published + ahead / 2, published + step) {
+                match self.grow(path, published, published + ahead / 2, published + step) {
                     Ok(()) => {}
                     // The file cannot be opened if its segment has left the log meanwhile.
                     Err(error) if error.is_transient() || error.action == REOPEN => {}
@@ -302,9 +338,9 @@ impl Tail {
         }
         let to = window_end.min(from + PREFAULT_STEP);
         {
-            // A closed file may end before the range.
+            // A file that was closed or cut may end before the range.
             let is_closed = self.is_closed.lock();
-            if *is_closed {
+            if *is_closed || !self.has_room(to) {
                 return Ok(false);
             }
             match self.map.populate_write(to_usize(from)..to_usize(to)) {
@@ -330,6 +366,49 @@ impl Tail {
         self.file.sync(&self.map, range)
     }
 
+    /// A sync of the file begins. The caller holds the log's writer lock.
+    pub(crate) fn before_room_sync(&self) {
+        *self.syncing_room.lock() = self.allocated();
+    }
+
+    /// That sync has succeeded.
+    pub(crate) fn on_room_synced(&self) {
+        let room = self.syncing_room.lock();
+        self.synced_room.store(*room, Ordering::Release);
+    }
+
+    /// Frees the space ahead that exceeds this share. The caller holds the log's writer lock.
+    pub(crate) fn give_back(&self, path: &Path, share: u64) -> Result<(), IoError> {
+        let is_closed = self.is_closed.lock();
+        if *is_closed {
+            return Ok(());
+        }
+        self.cut_ahead(path, self.allowed(share))
+    }
+
+    /// Leaves at most `kept` bytes after the last published page. The caller holds `is_closed`, and no append runs.
+    fn cut_ahead(&self, path: &Path, kept: u64) -> Result<(), IoError> {
+        let (published, allocated) = (self.map.published() as u64, self.allocated());
+        let end = allocation_end(published + kept, page_bytes()).min(allocated);
+        if end == allocated {
+            self.count_ahead(published, end);
+            return Ok(());
+        }
+        let file = self.file.open(path, &self.map)?;
+        // Before the cut, because one that fails may have freed the space all the same.
+        self.count_ahead(published, end);
+        self.map.lower_writable(to_usize(end));
+        self.allocated.store(end, Ordering::Release);
+        self.prefaulted.fetch_min(end, Ordering::Relaxed);
+        self.wake_at.store(0, Ordering::Relaxed);
+        if !is_on(Mutant::SyncedRoomOutlastsCut) {
+            let mut room = self.syncing_room.lock();
+            *room = end.min(*room);
+            self.synced_room.fetch_min(end, Ordering::AcqRel);
+        }
+        file.set_len(end).map_err(IoError::on("cut", path))
+    }
+
     /// Ends appends to the file and frees the space after `length`.
     pub(crate) fn close(&self, path: &Path, length: u64) -> Result<(), IoError> {
         let mut is_closed = self.is_closed.lock();
@@ -337,12 +416,14 @@ impl Tail {
             return Ok(());
         }
         if (self.map.published() as u64) > length {
-            // A suffix was truncated, and readers may still use it.
+            // A suffix was truncated, and readers may still use it. What is not freed here, the next start frees.
             *is_closed = true;
+            let _ = self.cut_ahead(path, 0);
             return Ok(());
         }
         let file = self.file.open(path, &self.map)?;
         *is_closed = true;
+        self.share.set(0);
         file.set_len(length).map_err(IoError::on("cut", path))
     }
 }

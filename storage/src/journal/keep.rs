@@ -13,6 +13,7 @@ use crate::engine::Engine;
 use crate::error::{IoError, StorageError};
 use crate::identity::{COMPACTION_FORMAT, DirId, NamedJournal};
 use crate::layout;
+use crate::parallel;
 use crate::trim::remove_if_there;
 
 /// With less space to spare, no journal begins.
@@ -71,6 +72,28 @@ impl Engine {
             self.begin_journal(bytes)?;
         }
         Ok(())
+    }
+
+    /// Ends a journal that runs and is larger than this. Returns whether there was one.
+    pub(crate) fn end_journal_above(&self, bytes_max: u64) -> bool {
+        let journal = &self.shared.journal;
+        if !journal.is_running() || journal.bytes.load(Ordering::Relaxed) <= bytes_max {
+            return false;
+        }
+        self.stop_journal();
+        let pinned = journal.ring.lock().as_ref().map(Ring::pinned);
+        // A log whose sync fails keeps its pin, and so the journal.
+        parallel::for_each(
+            self.shared.log_threads(),
+            &pinned.unwrap_or_default(),
+            |log| {
+                let _ = log.sync_before_fence(&mut log.data.lock());
+            },
+        );
+        if let Err(error) = self.keep_journal(Some(0)) {
+            tracing::warn!(%error, "cannot end a journal that is too large for the free space");
+        }
+        true
     }
 
     /// Sets the function that tells when enough requests have missed a journal. It is called at most once, by an append, and
@@ -149,7 +172,7 @@ impl Engine {
         self.dir().join(layout::JOURNAL)
     }
 
-    /// The first step of an orderly close. Waits for a journal that is being begun; none begins afterwards.
+    /// Waits for a journal that is being begun, and stops it. This is the first step of an orderly close.
     pub(crate) fn stop_journal(&self) {
         let journal = &self.shared.journal;
         let _keeping = journal.keeping.lock();

@@ -145,6 +145,7 @@ impl Ring {
 
     pub(super) fn run(&mut self, journal: &Journal, file: Arc<dyn DiskFile>) {
         self.file = Some(file);
+        journal.bytes.store(self.bytes, Ordering::Relaxed);
         let entry_bytes_max = block::entry_bytes_max(self.bytes);
         journal
             .entry_bytes_max

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 use highwater_protocol::ids::{Offset, Timestamp};
 
 use super::proofs::verified_epoch;
-use super::{Found, Known, Progress, Recovery, RecoveryReport};
+use super::{Found, Known, Progress, Recovery};
+use crate::allowance::{KeptZeros, Share};
 use crate::checkpoint::{Checkpoint, RecoveryPoint};
 use crate::disk::DiskFile;
 use crate::error::{Damage, DamageKind, IoError, OpenError};
@@ -179,7 +180,7 @@ impl Recovery<'_> {
         }
         progress.cut |= next_base.is_some_and(|next| end.offset != next);
         if next_base.is_none() || progress.cut {
-            self.cut(&*file, found, &end, &mut progress.report)?;
+            self.cut(&*file, found, &end, progress)?;
         }
         if end.position == 0 {
             // The segment was begun and never written. The next append begins it again.
@@ -238,7 +239,7 @@ impl Recovery<'_> {
         file: &dyn DiskFile,
         found: &Found,
         end: &ScanEnd,
-        report: &mut RecoveryReport,
+        progress: &mut Progress,
     ) -> Result<(), OpenError> {
         let (path, position) = (&self.path(found.name, SegmentFileKind::Log), end.position);
         if found.file_bytes <= position {
@@ -252,9 +253,20 @@ impl Recovery<'_> {
             && !self.options.frees_space_at_open
             && leftover.as_ref().is_ok_and(|leftover| leftover.bytes == 0)
         {
+            let (share, bytes) = (
+                Share::new(&self.shared.allowance),
+                found.file_bytes - position,
+            );
+            share.set(bytes);
+            progress.kept_zeros = Some(KeptZeros {
+                path: path.clone(),
+                position,
+                bytes,
+                _share: share,
+            });
             return Ok(());
         }
-        let leftover = leftover.unwrap_or_default();
+        let (leftover, report) = (leftover.unwrap_or_default(), &mut progress.report);
         report.cut_bytes += leftover.bytes;
         report.cut_valid_batches += leftover.valid_batches;
         report.cut_beyond_one_batch |= leftover.beyond_one_batch;
