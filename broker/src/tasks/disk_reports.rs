@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use highwater_config::Tiered;
 use highwater_protocol::messages::{DiskReport, ReplicaSize};
+use highwater_storage::Log;
 use tracing::error;
 
 use crate::resources::spawn;
@@ -64,10 +65,10 @@ fn report(shared: &Shared, file_system: String) -> usize {
     let mut evictable_bytes = 0;
     let mut replicas = Vec::new();
     for online in shared.partitions.online() {
-        let size = online.log().size_bytes();
+        let size = online.log().disk_bytes();
         let is_tiered = online.config().tiered == Tiered::On;
         let bytes = if evicts && is_tiered {
-            online.unuploaded_bytes()
+            online.unuploaded_bytes() + Log::OWN_DISK_BYTES
         } else {
             size
         };

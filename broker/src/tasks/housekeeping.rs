@@ -37,7 +37,10 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     loop {
         tokio::select! {
             _ = space.tick() => {
-                check_space(&shared);
+                let measured = Arc::clone(&shared);
+                if let Err(error) = spawn::blocking(move || check_space(&measured)).await {
+                    error!(%error, "the free space was not measured");
+                }
                 reports.on_measured(&shared).await;
                 expire_fetch_sessions(&shared);
                 differences.log_changes(&shared);
@@ -140,17 +143,28 @@ fn apply_retention(
     }
 }
 
-/// Measures the free disk space, and stops appends when it is low.
+/// The free and the total bytes of the disk.
+fn measure_space(shared: &Shared) -> rustix::io::Result<[u64; 2]> {
+    let space = rustix::fs::statvfs(&shared.config.data_dir)?;
+    let usable = usable_blocks(space.f_blocks, space.f_bfree, space.f_bavail);
+    Ok([space.f_bavail, usable].map(|count| count.saturating_mul(space.f_frsize)))
+}
+
+/// Measures the free disk space, and stops appends if it is low even without the space that was allocated ahead.
 pub(crate) fn check_space(shared: &Shared) {
-    let space = match rustix::fs::statvfs(&shared.config.data_dir) {
+    let limit = shared.config.storage.min_free_bytes;
+    let mut space = measure_space(shared);
+    if let Ok([free, _]) = space
+        && shared.engine.fit_to_room(free.saturating_sub(limit))
+    {
+        space = measure_space(shared);
+    }
+    let [free, total] = match space {
         Ok(space) => space,
         Err(error) => return warn!(%error, "cannot measure the free space of the data directory"),
     };
-    let usable = usable_blocks(space.f_blocks, space.f_bfree, space.f_bavail);
-    let [free, total] = [space.f_bavail, usable].map(|count| count.saturating_mul(space.f_frsize));
     shared.metrics.disk_free_bytes(free);
     ballast::keep(&shared.config.data_dir);
-    let limit = shared.config.storage.min_free_bytes;
     let (before, now) = shared.disk.note(free, total, limit);
     if before == now {
         return;
