@@ -267,6 +267,7 @@ impl ActiveController {
                     .filter(|_| weighs_bytes)
                     .cloned(),
                 room_until_relief: None,
+                arrivals: self.memory.disks.arrivals_at(node),
             }
         };
         let brokers = now.image.brokers();

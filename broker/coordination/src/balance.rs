@@ -10,6 +10,7 @@ use crate::cluster_image::ClusterImage;
 use crate::node_loads::NodeLoads;
 use crate::placement::candidates;
 use crate::reassignment::{LeaderTarget, ReplicaTarget, moves_in_flight, partitions_of};
+use crate::replica_sizes::{Coming, ReplicaSizes};
 
 /// Most moves in one wave that only change the order of replicas. They copy nothing.
 pub const REORDERS_PER_WAVE_MAX: usize = 1000;
@@ -121,6 +122,33 @@ pub fn next_wave(plan: &BalancePlan, image: &ClusterImage, moves_max: usize) -> 
         }
     }
     wave
+}
+
+/// Divides moves into those for which the disks have room now, and the others. A plan may be hours old.
+pub(crate) fn split_by_room(
+    targets: Vec<ReplicaTarget>,
+    image: &ClusterImage,
+    loads: &NodeLoads,
+    disk_percent_max: u32,
+) -> (Vec<ReplicaTarget>, Vec<ReplicaTarget>) {
+    let sizes = ReplicaSizes::of(image, loads);
+    let mut coming = Coming::of(image, loads, &sizes);
+    targets.into_iter().partition(|target| {
+        let now = image.partition_of(target.topic_id, target.partition);
+        let Some((topic, now)) = image.topic_by_id(target.topic_id).zip(now) else {
+            return false;
+        };
+        let size = sizes.of_partition(topic, target.partition, now);
+        for node in &target.replicas {
+            if !now.replicas.contains(node) {
+                if !coming.leaves_room(*node, size, disk_percent_max) {
+                    return false;
+                }
+                coming.add(*node, size);
+            }
+        }
+        true
+    })
 }
 
 fn is_same_set(a: &[NodeId], b: &[NodeId]) -> bool {

@@ -16,7 +16,7 @@ use crate::failure_domains::FailureDomains;
 use crate::leader_spread::{LeaderCounts, even_out, path_to};
 use crate::node_loads::NodeLoads;
 use crate::reassignment::partitions_of;
-use crate::replica_sizes::ReplicaSizes;
+use crate::replica_sizes::{Coming, ReplicaSizes};
 
 /// All nodes and partitions, as indices. A node is `open` if its broker is active and not being drained. Only
 /// partitions whose replicas are all on open nodes can change.
@@ -74,13 +74,13 @@ impl<'a> Board<'a> {
     pub(crate) fn of(image: &'a ClusterImage, loads: &NodeLoads, disk_percent_max: u32) -> Self {
         let domains = FailureDomains::of(image);
         let sizes = ReplicaSizes::of(image, loads);
-        let coming = sizes.coming(image);
+        let coming = Coming::of(image, loads, &sizes);
         let nodes: Vec<Node> = image
             .brokers()
             .map(|(id, broker)| {
                 let load = loads.get(&id).cloned().unwrap_or_default();
                 let capacity = load.disk.as_ref().map(|disk| disk.total_bytes.max(1));
-                let coming = coming.get(&id).copied().unwrap_or(0);
+                let coming = coming.at(id);
                 Node {
                     id,
                     domain: domains.domain(id).unwrap_or_default(),

@@ -173,7 +173,10 @@ impl<'a> Disks<'a> {
                 if partition.removing.contains(node) && self.can_end(partition) {
                     continue;
                 }
-                let unlisted = || Some(loads.get(node)?.disk.as_ref()?.other_replica_bytes);
+                let settled = loads
+                    .get(node)
+                    .filter(|load| !load.arrivals.contains(&(topic.id, index)));
+                let unlisted = || Some(settled?.disk.as_ref()?.other_replica_bytes);
                 let has = listed.remove(&(topic.id, index, *node)).or_else(unlisted);
                 if let Some(disk) = self.disk_mut(*node) {
                     disk.coming = disk

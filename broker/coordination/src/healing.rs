@@ -4,7 +4,7 @@
 //! A target has only the new replicas; the old one stays in the partition until the new one is in sync. A
 //! damaged log on a node that is up is not healed here: the node rebuilds it in place.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
 use highwater_protocol::messages::{AbsentNode, MoveReason};
@@ -17,7 +17,7 @@ use crate::placement::{Spread, candidates};
 use crate::reassignment::{
     LeaderTarget, MovesBegun, ReplicaTarget, moves_in_flight, origin_of, partitions_of,
 };
-use crate::replica_sizes::ReplicaSizes;
+use crate::replica_sizes::{Coming, ReplicaSizes};
 
 /// Most leaderships that one plan moves.
 pub const LEADERS_PER_PLAN_MAX: usize = 1000;
@@ -306,7 +306,7 @@ struct Search<'a> {
     spread: Spread,
     sizes: ReplicaSizes,
     /// Bytes that planned moves and those under way will still bring to each node.
-    coming: BTreeMap<NodeId, u64>,
+    coming: Coming<'a>,
 }
 
 fn begin_moves(
@@ -322,7 +322,7 @@ fn begin_moves(
         loads,
         settings,
         spread: Spread::of(image, loads, &candidates(image)),
-        coming: sizes.coming(image),
+        coming: Coming::of(image, loads, &sizes),
         sizes,
     };
     let in_flight = moves_in_flight(image);
@@ -370,7 +370,7 @@ fn begin_moves(
             }
             NoPlace::Disks => format!(
                 "{need}, and the disks of the brokers that could take {them} are too full \
-                 (heal.disk.max.percent = {})",
+                 (heal.disk.max.percent = {}, or storage.min.free.bytes)",
                 settings.disk_percent_max
             ),
         });
@@ -414,7 +414,7 @@ impl Search<'_> {
                 self.spread.take_lead(node);
             }
             if !need.now.replicas.contains(&node) {
-                *self.coming.entry(node).or_default() += size;
+                self.coming.add(node, size);
             }
         }
         if found > 0 {
@@ -439,15 +439,10 @@ impl Search<'_> {
         no_place: &mut NoPlace,
     ) -> Option<NodeId> {
         let found = self.spread.choose(others, |node| {
-            let coming = self.coming.get(&node).copied().unwrap_or(0);
-            let more = if need.now.replicas.contains(&node) {
-                coming
-            } else {
-                coming.saturating_add(size)
-            };
-            self.loads
-                .get(&node)
-                .is_some_and(|load| load.has_room(more, self.settings.disk_percent_max))
+            let is_held = need.now.replicas.contains(&node);
+            let more = if is_held { 0 } else { size };
+            self.coming
+                .leaves_room(node, more, self.settings.disk_percent_max)
         });
         if found.is_none() && self.spread.choose(others, |_| true).is_some() {
             let is_unknown = |node: NodeId| {

@@ -1,10 +1,13 @@
 //! The loads of the nodes, as reported in their heartbeats. They are never written to the metadata log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use highwater_protocol::ids::NodeId;
+use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
 use highwater_protocol::messages::DiskReport;
+
+/// The logs of a broker allocate at most this fraction of its writable space ahead (`storage/src/allowance.rs`).
+const AHEAD_PART: u64 = 16;
 
 /// The load of a node. Times are ms of the controller's monotonic clock.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -24,19 +27,26 @@ pub struct NodeLoad {
     pub disk: Option<Arc<DiskReport>>,
     /// Bytes that balancing may bring to it before replicas would move away again; `None`: they would not.
     pub room_until_relief: Option<u64>,
+    /// The partitions that are moving to it, or have arrived so recently that its free bytes may not show them.
+    pub arrivals: BTreeSet<(TopicId, PartitionId)>,
 }
 
 /// The nodes whose loads are known.
 pub type NodeLoads = BTreeMap<NodeId, NodeLoad>;
 
 impl NodeLoad {
-    /// Bytes that can be written until `percent_max` of the disk is used.
+    /// Bytes that replicas can bring until `percent_max` of the disk is used, or the broker refuses writes.
     #[must_use]
     pub fn room(&self, percent_max: u32) -> u64 {
         let used = self.disk_total_bytes.saturating_sub(self.disk_free_bytes);
         let allowed = u128::from(self.disk_total_bytes) * u128::from(percent_max.min(100)) / 100;
         // Cannot truncate: at most `disk_total_bytes`.
-        (allowed as u64).saturating_sub(used)
+        let room = (allowed as u64).saturating_sub(used);
+        let Some(report) = &self.disk else {
+            return room;
+        };
+        let writable = self.disk_free_bytes.saturating_sub(report.free_bytes_min);
+        room.min(writable).saturating_sub(writable / AHEAD_PART)
     }
 
     /// Whether at most `percent_max` of the disk is used with `more` bytes on it.

@@ -72,19 +72,71 @@ impl ReplicaSizes {
             .unwrap_or(0)
             .min(if resumes { TAIL_BYTES_MAX } else { u64::MAX })
     }
+}
 
-    /// Bytes that moves under way bring to each node. The part that has already arrived is counted again: it is better
-    /// to place too little on a disk than too much.
-    pub(crate) fn coming(&self, image: &ClusterImage) -> BTreeMap<NodeId, u64> {
-        let mut coming: BTreeMap<NodeId, u64> = BTreeMap::new();
+/// The bytes that replicas will still bring to the disk of each node. It is better to place too little on a disk than too
+/// much, so only what a report lists counts as there.
+#[derive(Debug)]
+pub(crate) struct Coming<'a> {
+    loads: &'a NodeLoads,
+    bytes: BTreeMap<NodeId, u64>,
+}
+
+impl<'a> Coming<'a> {
+    pub(crate) fn of(image: &ClusterImage, loads: &'a NodeLoads, sizes: &ReplicaSizes) -> Self {
+        let mut lacking: BTreeMap<(NodeId, TopicId, PartitionId), u64> = BTreeMap::new();
         for (topic, index, partition) in partitions_of(image) {
-            for node in &partition.adding {
-                if !partition.isr.contains(node) {
-                    let bytes = coming.entry(*node).or_default();
-                    *bytes = bytes.saturating_add(self.of_partition(topic, index, partition));
+            for node in &partition.replicas {
+                let Some(load) = loads.get(node) else {
+                    continue;
+                };
+                // An old replica may be filling a new disk, which only a report can tell.
+                let is_catching_up = !partition.isr.contains(node)
+                    && (partition.adding.contains(node) || load.disk.is_some());
+                if is_catching_up || load.arrivals.contains(&(topic.id, index)) {
+                    let size = sizes.of_partition(topic, index, partition);
+                    lacking.insert((*node, topic.id, index), size);
                 }
             }
         }
+        for (node, load) in loads {
+            for one in load.disk.iter().flat_map(|report| &report.replicas) {
+                if let Some(bytes) = lacking.get_mut(&(*node, one.topic_id, one.partition)) {
+                    *bytes = bytes.saturating_sub(one.bytes);
+                }
+            }
+        }
+        let mut coming = Self {
+            loads,
+            bytes: BTreeMap::new(),
+        };
+        for ((node, _, _), bytes) in lacking {
+            coming.add(node, bytes);
+        }
         coming
+    }
+
+    /// Counts the bytes for all brokers that share the node's file system.
+    pub(crate) fn add(&mut self, node: NodeId, bytes: u64) {
+        let loads = self.loads;
+        let own = loads.get(&node).and_then(|load| load.disk.as_ref());
+        for (other, load) in loads {
+            let both = own.zip(load.disk.as_ref());
+            if *other == node || both.is_some_and(|(a, b)| a.file_system == b.file_system) {
+                let sum = self.bytes.entry(*other).or_default();
+                *sum = sum.saturating_add(bytes);
+            }
+        }
+    }
+
+    pub(crate) fn at(&self, node: NodeId) -> u64 {
+        self.bytes.get(&node).copied().unwrap_or(0)
+    }
+
+    /// Whether the node's disk has room for `more` bytes beside those that are coming.
+    pub(crate) fn leaves_room(&self, node: NodeId, more: u64, percent_max: u32) -> bool {
+        let more = self.at(node).saturating_add(more);
+        let load = self.loads.get(&node);
+        load.is_some_and(|load| load.has_room(more, percent_max))
     }
 }

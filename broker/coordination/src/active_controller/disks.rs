@@ -12,15 +12,20 @@ use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecor
 
 use super::moves::hand_leaderships;
 use super::{ActiveController, Event, Situation};
+use crate::balance::split_by_room;
+use crate::cluster_image::ClusterImage;
 use crate::controller::cancel_move;
 use crate::disk_relief::{Disks, may_be_filling};
 use crate::healing::LEADERS_PER_PLAN_MAX;
 use crate::node_loads::NodeLoads;
 use crate::placement::candidates;
-use crate::reassignment::{LeaderTarget, partitions_of};
+use crate::reassignment::{LeaderTarget, ReplicaTarget, partitions_of};
 
 /// An older report does not count, in ms. Brokers report at least every 10 s.
 pub(super) const REPORT_AGE_MS_MAX: u64 = 30_000;
+
+/// A report that arrives this long after the end of a move was measured after it, in ms.
+const REPORT_DELAY_MS: u64 = 3000;
 
 /// For this long after an operator has cancelled the balancing or a move off a disk, no such move begins, in ms.
 pub(super) const CANCELLED_MS: u64 = 600_000;
@@ -52,9 +57,43 @@ pub(super) struct DiskMemory {
     /// The moves under way that relieve a disk.
     begun: BTreeSet<(TopicId, PartitionId)>,
     paused_until_ms: u64,
+    /// The new replicas that the free space of their brokers may not show yet, each with the time at which its move ended.
+    arrivals: BTreeMap<(NodeId, TopicId, PartitionId), Option<u64>>,
 }
 
 impl DiskMemory {
+    /// `image` is from before the move.
+    pub(super) fn on_move_begun(&mut self, image: &ClusterImage, target: &ReplicaTarget) {
+        let (topic, index) = (target.topic_id, target.partition);
+        let before = image.partition_of(topic, index);
+        for node in &target.replicas {
+            if before.is_some_and(|before| !before.replicas.contains(node)) {
+                self.arrivals.insert((*node, topic, index), None);
+            }
+        }
+    }
+
+    /// Forgets the arrivals that were measured. Many waves of small moves can end between two measurements.
+    pub(super) fn review_arrivals(&mut self, now: &Situation<'_>) {
+        let heard = &self.heard;
+        self.arrivals.retain(|(node, topic, index), ended_ms| {
+            let partition = now.image.partition_of(*topic, *index);
+            if partition.is_some_and(|partition| partition.adding.contains(node)) {
+                *ended_ms = None;
+                return true;
+            }
+            let ended_ms = *ended_ms.get_or_insert(now.now_ms);
+            let heard_ms = heard.get(node).map_or(0, |heard| heard.at_ms);
+            heard_ms.saturating_sub(ended_ms) < REPORT_DELAY_MS
+                && now.now_ms.saturating_sub(ended_ms) < REPORT_AGE_MS_MAX
+        });
+    }
+
+    pub(super) fn arrivals_at(&self, node: NodeId) -> BTreeSet<(TopicId, PartitionId)> {
+        let own = self.arrivals.keys().filter(|(to, _, _)| *to == node);
+        own.map(|(_, topic, index)| (*topic, *index)).collect()
+    }
+
     /// An operator has cancelled this move. If it relieves a disk, the next look must not begin it again.
     pub(super) fn on_cancelled(&mut self, topic: TopicId, partition: PartitionId) {
         if self.begun.remove(&(topic, partition)) {
@@ -135,6 +174,28 @@ impl ActiveController {
                 target.all(|node| one.from.contains(node) || !filling.contains(node))
             });
         }
+    }
+
+    /// The moves of a wave for which there is room. The others leave the plan, but not while an arrival may be counted twice.
+    pub(super) fn keep_moves_with_room(
+        &mut self,
+        now: &Situation<'_>,
+        wave: Vec<ReplicaTarget>,
+    ) -> Vec<ReplicaTarget> {
+        if wave.is_empty() {
+            return wave;
+        }
+        let percent_max = self.settings.healing.disk_percent_max;
+        let (fitting, others) = split_by_room(wave, now.image, &self.loads(now), percent_max);
+        if !others.is_empty()
+            && self.memory.disks.arrivals.is_empty()
+            && let Some(plan) = &mut self.memory.balancing
+        {
+            Arc::make_mut(plan)
+                .moves
+                .retain(|one| !others.contains(&one.target));
+        }
+        fitting
     }
 
     /// The loads for balancing, which must not bring back what has just been moved off a disk.

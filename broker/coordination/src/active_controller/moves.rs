@@ -47,6 +47,7 @@ impl ActiveController {
         now: &Situation<'_>,
         events: &mut Vec<Event>,
     ) -> Vec<MetadataRecord> {
+        self.memory.disks.review_arrivals(now);
         let plan = self.healing_plan(now);
         let (leaders, mut records) = hand_leaderships(now.image, &plan.leaders, events);
         for (topic, partition) in plan.cancel {
@@ -93,6 +94,7 @@ impl ActiveController {
                 Ok(decision) => {
                     records.extend(decision.records);
                     self.move_begun(topic, partition, Some(target.reason));
+                    self.memory.disks.on_move_begun(image, &target);
                     events.push(Event::MoveBegun(target));
                 }
                 Err(error) => events.push(Event::MoveRefused {
@@ -138,7 +140,8 @@ impl ActiveController {
             events.push(Event::BalancingDone);
             return Vec::new();
         }
-        self.begin_moves(now.image, wave.begin, events)
+        let begin = self.keep_moves_with_room(now, wave.begin);
+        self.begin_moves(now.image, begin, events)
     }
 
     /// Plans balancing for new brokers. Any active broker without replicas counts as new, because a

@@ -357,3 +357,28 @@ fn a_balancing_drops_its_moves_to_a_disk_that_has_filled_since_the_plan() {
     site.bed.policy.run_balancing(plan);
     assert_eq!(site.pass(TICK), [Event::BalancingDone]);
 }
+
+#[test]
+fn a_balancing_drops_a_move_whose_partition_has_outgrown_its_target_since_the_plan() {
+    let mut site = uneven_site(2);
+    site.bed.policy.settings.healing.disk_percent_max = 20;
+    site.pass(2 * SESSION);
+    let (_, plan) = site.bed.ask(ActiveController::plan_balancing);
+    assert!(!plan.moves.is_empty());
+    site.sizes.values_mut().for_each(|bytes| *bytes = 110 * MIB);
+    site.bed.policy.run_balancing(plan);
+    assert_eq!(site.pass(2 * TICK), [Event::BalancingDone]);
+}
+
+#[test]
+fn a_replica_counts_as_arriving_until_its_broker_reports_after_the_move() {
+    let mut site = Site::moving();
+    let arrivals = |site: &Site| site.bed.policy.memory.disks.arrivals_at(node(2)).len();
+    site.unreported.insert(2);
+    site.end_move("t");
+    site.pass(REPORT_AGE_MS_MAX / 2);
+    assert_eq!(arrivals(&site), 1);
+    site.unreported.clear();
+    site.pass(TICK);
+    assert_eq!(arrivals(&site), 0);
+}

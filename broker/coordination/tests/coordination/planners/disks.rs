@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use highwater_coordination::balance::plan_balance;
 use highwater_coordination::disk_relief::{Disks, ReliefPlan};
-use highwater_coordination::healing::HealingSettings;
+use highwater_coordination::healing::{HealingSettings, plan_healing};
 use highwater_coordination::placement::place_beside_filling;
+use highwater_coordination::reassignment::{MovesBegun, ReplicaTarget};
 use highwater_protocol::ids::PartitionId;
 use highwater_protocol::messages::{DiskReport, ReplicaSize};
 use proptest::prelude::*;
@@ -192,6 +193,50 @@ fn balancing_swaps_large_replicas_for_small_ones_in_proportion_to_the_disks() {
     assert_eq!(balance(&mut cluster, &sizes), 2);
     assert_eq!(bytes(&cluster), [22, 22]);
     assert_eq!(balance(&mut cluster, &sizes), 0);
+}
+
+/// Broker 1 is being drained of ten replicas of 10. Brokers 3 and 4 are half full.
+fn draining() -> Cluster {
+    let mut cluster = Cluster::without_racks(4).with_topic("t", &[&[2, 1][..]; 10]);
+    report(&mut cluster, &[10; 10], &[0, 0, 50, 50]);
+    for id in [3, 4] {
+        cluster.load(id).disk_total_bytes = 100 * GIB;
+        cluster.load(id).disk_free_bytes = 50 * GIB;
+    }
+    cluster.set(1, DRAINING);
+    cluster
+}
+
+fn drain(cluster: &Cluster, disk_percent_max: u32) -> Vec<ReplicaTarget> {
+    let settings = HealingSettings {
+        disk_percent_max,
+        ..SETTINGS
+    };
+    let begun = MovesBegun::default();
+    plan_healing(&cluster.image, &cluster.loads, &begun, &settings, 0, None).begin
+}
+
+#[test]
+fn moves_leave_room_for_space_ahead_for_the_reserve_and_for_brokers_on_the_same_disk() {
+    let mut cluster = draining();
+    assert_eq!(drain(&cluster, 85).len(), 6);
+    assert_eq!(drain(&cluster, 81).len(), 4, "logs allocate ahead");
+    disk(&mut cluster, 3).free_bytes_min = 35 * GIB;
+    assert_eq!(drain(&cluster, 85).len(), 4);
+    disk(&mut cluster, 3).file_system = "4".to_owned();
+    assert_eq!(drain(&cluster, 85).len(), 3);
+}
+
+#[test]
+fn moves_that_have_ended_since_the_last_measurement_still_take_their_room() {
+    let mut cluster = draining();
+    for target in drain(&cluster, 85) {
+        cluster.begin(&target);
+        let load = cluster.load(target.replicas[1].get());
+        load.arrivals.insert((target.topic_id, target.partition));
+    }
+    cluster.catch_up();
+    assert!(drain(&cluster, 85).is_empty());
 }
 
 proptest! {
