@@ -20,7 +20,7 @@ const MIB: u64 = 1 << 20;
 const DISK_MIB: u32 = 128;
 const DISK: u64 = DISK_MIB as u64 * MIB;
 
-/// Small segments, because a log allocates the space of its segments ahead.
+/// Small segments, so that the logs have many files.
 const CONFIGS: &[(&str, &str)] = &[("segment.bytes", "400KiB"), ("max.message.bytes", "256KiB")];
 
 struct Site {
@@ -237,4 +237,49 @@ async fn a_full_broker_hands_its_leaderships_over_and_gets_them_back_with_space(
 
     std::fs::remove_file(filler).unwrap();
     health.until("t", "it leads again", leads).await;
+}
+
+/// The segments have their default size, so each log would allocate more than it has written.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn healing_takes_little_more_disk_space_than_the_records_that_it_copies() {
+    let settings = [
+        "storage.min.free.bytes=8MiB",
+        "cluster.session.timeout=3s",
+        "heal.after=4s",
+        "heal.disk.max.percent=85",
+        PATIENT_QUORUM,
+    ];
+    let mut site = Site::start(4, &settings).await;
+    let admin = site.health.client().admin();
+    admin
+        .create_topic(new_topic("t", 16, 3, &[]))
+        .await
+        .unwrap();
+    let is_whole = |topic: &TopicDescription| topic.partitions.iter().all(|one| one.isr.len() == 3);
+    let topic = site.health.until("t", "it is whole", is_whole).await;
+    let mut clients: Vec<RawClient> = (0..4)
+        .map(|at| RawClient::hello(site.cluster.address(at)))
+        .collect();
+    for number in 0..16 {
+        let mut writer = Writer {
+            partition: PartitionId::new(number),
+            value_bytes: 512 << 10,
+            leader: 0,
+            acknowledged: Vec::new(),
+        };
+        for _ in 0..10 {
+            writer.write(&mut clients, topic.topic_id);
+        }
+    }
+    site.cluster.kill(3);
+    let is_healed = |topic: &TopicDescription| {
+        let mut partitions = topic.partitions.iter();
+        is_whole(topic) && partitions.all(|one| !one.replicas.contains(&node(3)))
+    };
+    site.health.until("t", "it is healed", is_healed).await;
+    for broker in 0..3 {
+        let space = rustix::fs::statvfs(site.cluster.data_dir(broker)).unwrap();
+        let used = DISK - space.f_bavail * space.f_frsize;
+        assert!(used < 92 * MIB, "80 MiB of records take {used} bytes");
+    }
 }

@@ -189,6 +189,11 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         FreeingFallsBehind => {
             &["disk_space_of_deleted_segments_is_freed_faster_as_they_age_or_accumulate"]
         }
+        SpaceAheadUnlimited => {
+            &["all_logs_together_allocate_at_most_a_sixteenth_of_the_room_ahead"]
+        }
+        SpaceAheadKept => &["an_append_on_a_full_disk_gets_the_space_that_other_logs_hold_ahead"],
+        SyncedRoomOutlastsCut => &["the_journal_does_not_rely_on_space_that_was_given_back"],
         SlowLogAllocatesFar => &["the_preallocation_step_increases_only_while_the_log_grows_fast"],
         MappedFileShrunk => &["a_mapped_file_is_not_shrunk"],
         LinkedFileShrunk => &["a_file_that_still_has_a_hard_link_is_not_shrunk"],
