@@ -23,6 +23,7 @@ mod relocation;
 mod schema_validation;
 mod security;
 mod sendfile;
+mod settings;
 mod tier;
 mod topic_crash_points;
 mod transactions;

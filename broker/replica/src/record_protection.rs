@@ -272,7 +272,7 @@ mod tests {
     #[test]
     fn protected_records_need_a_version_that_all_brokers_enforce() {
         let own = TopicOverrides::parse([(PROTECTED, "records")]).unwrap();
-        let needed = (PROTECTED, MetadataVersion::AGREED_SETTINGS);
+        let needed = (PROTECTED, highwater_protocol::metadata_version::AGREED_SETTINGS);
         assert_eq!(own.newer_than(OPERATIONS), Some(needed));
         assert!(own.extend(TopicConfig::default()).is_protected);
     }

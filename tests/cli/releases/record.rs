@@ -2,6 +2,7 @@
 //!
 //! The expected results are what the build returns before its data is packed. Nothing in a fixture may expire.
 
+mod agreement;
 mod protection;
 
 use std::io::Write as _;
@@ -736,7 +737,8 @@ fn record_history(release: &Path) {
 type Recorder = fn(&Path);
 
 /// Each fixture with what records it. That of `clean` also records `backup`.
-const RECORDERS: [(&str, Recorder); 13] = [
+const RECORDERS: [(&str, Recorder); 14] = [
+    ("agreement", agreement::record),
     ("protection", protection::record),
     ("validation", record_validation),
     ("letters", record_letters),

@@ -5,7 +5,8 @@
 //! stored is lost, which only delays an expiry.
 
 use bytes::Bytes;
-use highwater_protocol::ids::{MetadataVersion, Timestamp};
+use highwater_protocol::ids::Timestamp;
+use highwater_protocol::metadata_version::AGREED_SETTINGS;
 use highwater_protocol::uptime_record::{UptimeRecord, UptimeSpan};
 
 use crate::moment::Moment;
@@ -55,7 +56,7 @@ impl Uptime {
         let surplus = self.closed.len().saturating_sub(SPANS);
         self.closed.drain(..surplus);
         // An older build could not load the shard.
-        let may_store = at.cluster.metadata_version() >= MetadataVersion::AGREED_SETTINGS;
+        let may_store = at.cluster.metadata_version() >= AGREED_SETTINGS;
         may_store.then(|| UptimeRecord {
             spans: self.closed.clone(),
         })

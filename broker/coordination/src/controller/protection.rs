@@ -1,6 +1,6 @@
 //! Topics that must not be deleted, and records that must not be removed early.
 //!
-//! A topic's own value of `protected` decides. Without one, the controller's `delete.topic.enable` does.
+//! A topic's own value of `protected` decides. Without one, the brokers' `delete.topic.enable` does.
 
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{PROTECTED, PROTECTED_RECORDS};

@@ -5,7 +5,7 @@ use highwater_coordination::groups::{ExtendedOffsetsRecord, GroupRecord, GroupSe
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::group_record::{OffsetValue, TopicPartition};
 use highwater_protocol::ids::{MetadataVersion, TopicId};
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_protocol::metadata_version::OPERATIONS;
 
 use super::*;
@@ -77,7 +77,7 @@ fn four_days(version: MetadataVersion) -> ([usize; 4], Offset) {
 
 #[test]
 fn offsets_expire_by_the_uptime_of_all_their_coordinators_together() {
-    assert_eq!(four_days(MetadataVersion::AGREED_SETTINGS).0, [1, 1, 1, 0]);
+    assert_eq!(four_days(highwater_protocol::metadata_version::AGREED_SETTINGS).0, [1, 1, 1, 0]);
 }
 
 #[test]

@@ -35,6 +35,10 @@ pub(crate) fn counters(shared: &Shared) -> Scrape {
 pub(crate) fn scrape(shared: &Shared) -> Scrape {
     let online = shared.partitions.online();
     let agreed = shared.agreed();
+    let compared = agreed.config.compared_values().into_keys().map(|key| {
+        let differs = agreed.differing.contains(&key.as_str());
+        (key, differs)
+    });
     let protected = protection::count(&shared.metadata.image(), agreed.config.deletes_topics);
     let partitions = online.iter().map(|partition| {
         let log = partition.log();
@@ -55,7 +59,7 @@ pub(crate) fn scrape(shared: &Shared) -> Scrape {
         tier: crate::api::tier::scrape(shared),
         topics: shared.metadata.image().topics().len() as u64,
         topics_protected: protected as u64,
-        differing_settings: agreed.differing.clone(),
+        compared_settings: compared.collect(),
         partitions: partitions.collect(),
         partitions_offline: shared.partitions.failed_count() as u64,
         in_flight_bytes: shared.budgets.clients.used_bytes(),

@@ -30,8 +30,8 @@ pub(crate) struct Scrape {
     pub(crate) topics: u64,
     /// Number of topics that are protected against deletion.
     pub(crate) topics_protected: u64,
-    /// The compared settings of which the brokers have different values.
-    pub(crate) differing_settings: Vec<&'static str>,
+    /// The settings that brokers compare, each with whether they have different values.
+    pub(crate) compared_settings: Vec<(String, bool)>,
     /// Online partitions on this broker.
     pub(crate) partitions: Vec<PartitionScrape>,
     /// Partitions whose storage failed or is damaged.
@@ -161,10 +161,11 @@ impl Collector for Scrape {
         encoder.gauge("topics", "Number of topics", self.topics)?;
         let help = "Topics that are protected against deletion";
         encoder.gauge("topics_protected", help, self.topics_protected)?;
-        let help = "Settings that should be equal, and of which another broker has another value";
+        let help = "Whether another broker has another value of a setting that should be equal";
         let mut family = encoder.gauges("setting_differs", help)?;
-        for key in &self.differing_settings {
-            ConstGauge::new(1).encode(family.encode_family(&[("setting", *key)])?)?;
+        for (key, differs) in &self.compared_settings {
+ let label = [("setting", key.as_str())];
+            ConstGauge::new(u64::from(*differs)).encode(family.encode_family(&label)?)?;
         }
         let help = "Online partitions on this broker";
         encoder.gauge("partitions", help, self.partitions.len() as u64)?;

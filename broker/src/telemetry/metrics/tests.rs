@@ -125,7 +125,7 @@ fn the_metrics_output_includes_partition_storage_and_cluster_state() {
         is_brief: false,
         topics: 1,
         topics_protected: 1,
-        differing_settings: vec!["retention.ms"],
+        compared_settings: vec![("retention.ms".to_owned(), true)],
         partitions: vec![PartitionScrape {
             topic: TopicName::new("orders").unwrap(),
             partition: 7,

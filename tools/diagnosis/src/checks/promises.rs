@@ -27,9 +27,10 @@ pub(super) const CHECKS: &[Check] = &[
     },
     Check {
         code: "settings-differ",
-        title: "Brokers differ in a setting that guards data",
-        meaning: "Brokers have different values for a setting that removes data or weakens an acknowledgement. Until they agree, the safer value is in force on all of them.",
-        remedy: "Compare the values, correct the broker that has the wrong one, and restart it. If you are changing the setting, finish the rolling restart.",
+        title: "Brokers differ in a setting that should be equal",
+        meaning: "Brokers have different values of a setting that decides what is kept, promised or accepted. Where it could remove data or weaken an acknowledgement, all use the safest value or that of the majority.",
+        remedy: "Compare the values, correct the broker that has the wrong one, and restart it. If you are changing the setting, finish the rolling restart. The values of a broker that is away count until it is removed, and the logs of the others name them.",
+        see: Some("operating/SETTINGS.md"),
         command: Some("highwater cluster settings --check"),
         alert: alert("highwater_setting_differs == 1", 30),
         judge: Judge::Broker(|reading| {
