@@ -33,7 +33,8 @@ impl Divergence {
         (at.elapsed() < LASTS).then(|| {
             format!(
                 "entry {index} of the metadata log of the controller, node {leader}, contradicts what this broker has \
-                 committed, so this broker cannot follow it. The other voters have probably elected a controller without \
+                 committed, so this broker cannot follow it. If a copy of the cluster runs, stop the copy. Otherwise \
+                 the other voters have probably elected a controller without \
                  the latest metadata. Stop this broker and copy its data directory, which may have the only copy of that \
                  metadata and of its topics. Then run `highwater quorum rejoin --data-dir DIR --seed HOST:PORT`, which \
                  gives up that metadata, and start the broker"

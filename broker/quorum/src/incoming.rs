@@ -125,7 +125,19 @@ pub(super) fn check_snapshot(
     {
         return Err(order(log_id_in(set_by)));
     }
-    check_membership(&request.membership)
+    check_membership(&request.membership)?;
+    check_fits_applied(known, log_id_in(last))
+}
+
+/// An entry that fits may still come from another history; `impostors` covers that.
+fn check_fits_applied(known: &Known, id: LogId) -> Result<(), InvalidMessage> {
+    if known
+        .applied
+        .is_some_and(|applied| !precedes(id, applied) && !precedes(applied, id))
+    {
+        return Err(InvalidMessage::NotAsCommitted { index: id.index });
+    }
+    Ok(())
 }
 
 /// Checks entries and the commit index.
@@ -145,12 +157,7 @@ pub(super) fn check_entries(
         if (id.leader_id.term, id.leader_id.node_id) > (leader.term, leader.node_id) {
             return Err(order(id));
         }
-        if known
-            .applied
-            .is_some_and(|applied| !precedes(id, applied) && !precedes(applied, id))
-        {
-            return Err(InvalidMessage::NotAsCommitted { index: id.index });
-        }
+        check_fits_applied(known, id)?;
     }
     for id in ids {
         let expected = before.map_or(0, |before| before.index.saturating_add(1));

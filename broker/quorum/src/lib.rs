@@ -8,7 +8,7 @@
 //! - `patience`: waits for disk space instead of stopping
 //! - `peers`: what the quorum needs of the broker's connections
 //! - `network`: messages to other nodes; `incoming`: validation of their messages
-//! - `divergence`: reports a leader whose log contradicts a committed entry
+//! - `divergence`: reports a leader whose log contradicts a committed entry; `impostors`: keeps such a leader out
 //! - `heartbeats`: when the leader sends them; `links`: time limits and sizes of its messages
 //! - `followers`: the entries that the other nodes have stored, according to their responses
 //! - `elections`: when this node stands for election; `absence`: when there can be no leader
@@ -35,6 +35,7 @@ mod error;
 mod floor;
 mod followers;
 mod heartbeats;
+mod impostors;
 mod incoming;
 mod leadership;
 mod links;
@@ -96,9 +97,10 @@ pub use error::{ProposeError, QuorumError, reports_damage};
 pub use floor::{floor_path, write_floor};
 use followers::Followers;
 use futures_util::future::BoxFuture;
+use impostors::{Impostors, Sender};
 use incoming::{InvalidMessage, Known};
 use leadership::{Watcher, in_contact};
-use links::{Links, PART_BYTES_MAX, round_trip_max};
+use links::{Links, PART_BYTES_MAX};
 use log_store::LogStore;
 pub use log_store::{LogStoreError, RAFT_TOPIC, is_raft, raft_log_options, raft_partition};
 use mutant::{Mutant, is_on};
@@ -176,6 +178,7 @@ pub struct Quorum {
     silence: Arc<Silence>,
     proof: Arc<Proof>,
     divergence: Divergence,
+    impostors: Impostors,
     followers: Arc<Followers>,
     peers: Arc<Peers>,
     doubts: Doubts,
@@ -254,6 +257,7 @@ impl Quorum {
                 silence: Arc::clone(&network.silence),
                 proof,
                 divergence: Divergence::default(),
+                impostors: Impostors::default(),
                 followers,
                 peers: Arc::clone(&peers),
                 doubts: Doubts::default(),
@@ -398,6 +402,15 @@ impl Quorum {
         &self,
         request: RaftAppendRequest,
     ) -> BoxFuture<'_, Result<RaftAppendResponse, Refusal>> {
+        self.on_append_over(None, request)
+    }
+
+    /// Like [`Self::on_append`], with the number of the connection, on which a leader of another history stays rejected.
+    pub fn on_append_over(
+        &self,
+        connection: Option<u64>,
+        request: RaftAppendRequest,
+    ) -> BoxFuture<'_, Result<RaftAppendResponse, Refusal>> {
         Box::pin(async move {
             self.check_target(request.target)?;
             let known = self.known();
@@ -408,11 +421,12 @@ impl Quorum {
                 code: ErrorCode::MalformedRequest,
                 message: error.to_string(),
             })?;
-            self.reject_entries(leader, incoming::check_entries(&known, &request))?;
-            self.check_claim(&known, &ballot).await?;
+            let sender = Sender { connection, ballot };
+            let checked = incoming::check_entries(&known, &request);
+            self.admit(&known, &sender, checked).await?;
             // Before the entries are stored, so that a slow disk does not look like a leader without
             // heartbeats.
-            self.note_leader(&ballot);
+            self.note_leader(&sender.ballot);
             let Ok(turn) = Arc::clone(&self.appends).try_acquire_owned() else {
                 return Err(Refusal {
                     code: ErrorCode::Busy,
@@ -481,6 +495,15 @@ impl Quorum {
         &self,
         request: RaftSnapshotRequest,
     ) -> BoxFuture<'_, Result<RaftSnapshotResponse, Refusal>> {
+        self.on_snapshot_over(None, request)
+    }
+
+    /// Like [`Self::on_snapshot`], with the number of the connection, on which a leader of another history stays rejected.
+    pub fn on_snapshot_over(
+        &self,
+        connection: Option<u64>,
+        request: RaftSnapshotRequest,
+    ) -> BoxFuture<'_, Result<RaftSnapshotResponse, Refusal>> {
         Box::pin(async move {
             self.check_target(request.target)?;
             if request.offset > SNAPSHOT_BYTES_MAX {
@@ -490,8 +513,10 @@ impl Quorum {
                 });
             }
             let known = self.known();
-            reject_invalid(incoming::check_snapshot(&known, &request))?;
-            self.check_claim(&known, &request.ballot).await?;
+            let ballot = request.ballot.clone();
+            let sender = Sender { connection, ballot };
+            let checked = incoming::check_snapshot(&known, &request);
+            self.admit(&known, &sender, checked).await?;
             self.note_leader(&request.ballot);
             let leader = request.ballot.clone();
             let own = self.metrics(|metrics| metrics.vote);
@@ -591,64 +616,6 @@ impl Quorum {
     fn leads_in_contact(&self) -> bool {
         self.leadership.borrow().is_some()
             && self.metrics(|metrics| in_contact(metrics, self.election_timeout))
-    }
-
-    /// While there is a leader, a leader of a newer term must confirm its term at its own address.
-    /// Otherwise an attacker could depose the leader with messages in the name of another voter.
-    /// Without a leader the new one is accepted at once, so that a node which others cannot connect
-    /// to may still lead.
-    async fn check_claim(&self, known: &Known, ballot: &RaftBallot) -> Result<(), Refusal> {
-        let is_led =
-            self.leads_in_contact() || self.leader_contact.within(self.election_timeout).is_some();
-        let is_newer = wire::ballot_in(ballot).leader_id > known.vote.leader_id;
-        if !is_newer || !is_led || is_on(Mutant::PeersBelieved) {
-            return Ok(());
-        }
-        let request = RaftProbeRequest {
-            target: ballot.node,
-            from: self.me,
-        };
-        let timeout = round_trip_max(self.election_timeout);
-        match self.peers.call(ballot.node, &request, timeout).await {
-            Ok(answer)
-                if answer.term >= ballot.term
-                    && (ballot.term > known.vote.leader_id.term
-                        || answer.leader == Some(ballot.node)) =>
-            {
-                Ok(())
-            }
-            answer => {
-                warn!(node = %ballot.node, term = ballot.term, ?answer, "rejected a leader that does not confirm its term");
-                Err(Refusal {
-                    code: ErrorCode::NodeRefused,
-                    message: format!(
-                        "there is a leader, and node {} does not confirm that it is in term {}",
-                        ballot.node, ballot.term
-                    ),
-                })
-            }
-        }
-    }
-
-    /// Like [`reject_invalid`], but logs a divergence from the leader once, with its remedy. While this node leads, the
-    /// sender is the one that is wrong.
-    fn reject_entries(
-        &self,
-        leader: NodeId,
-        checked: Result<(), InvalidMessage>,
-    ) -> Result<(), Refusal> {
-        if let Err(error @ InvalidMessage::NotAsCommitted { index }) = &checked
-            && !self.leads_in_contact()
-            && !is_on(Mutant::PeersBelieved)
-        {
-            if self.divergence.note(leader, *index)
-                && let Some(report) = self.divergence.report()
-            {
-                tracing::error!("{report}");
-            }
-            return Err(invalid(error));
-        }
-        reject_invalid(checked)
     }
 
     /// Records contact with a leader, unless a newer leader or candidate is known.

@@ -3,6 +3,8 @@
 highwater_protocol::mutants! {
     /// Messages of other quorum nodes reach openraft without validation, and invalid ones stop it.
     PeersBelieved,
+    /// The leader of a copied cluster is followed as soon as the original elects the same node in the same term.
+    ImpostorForgotten,
     /// A leader that is cut off confirms its leadership by responses from before the question.
     EarlierRoundConfirms,
     /// A node gets a vote because it claims to be ready. Two nodes that do not exist then make the

@@ -12,7 +12,8 @@ use super::{Answer, Call, Handle};
 impl Handle for RaftAppendRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let quorum = Arc::clone(&call.shared.quorum);
-        call.later(async move { quorum.on_append(self).await })
+        let connection = Some(call.peer.connection);
+        call.later(async move { quorum.on_append_over(connection, self).await })
     }
 }
 
@@ -26,7 +27,8 @@ impl Handle for RaftVoteRequest {
 impl Handle for RaftSnapshotRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let quorum = Arc::clone(&call.shared.quorum);
-        call.later(async move { quorum.on_snapshot(self).await })
+        let connection = Some(call.peer.connection);
+        call.later(async move { quorum.on_snapshot_over(connection, self).await })
     }
 }
 

@@ -175,3 +175,35 @@ async fn a_damaged_snapshot_is_rejected_and_the_node_continues() {
     cluster.replicate([1], 2).await;
     cluster.stop(1).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_of_another_history_stays_rejected_when_its_ballot_becomes_that_of_the_real_leader()
+ {
+    let mut cluster = Cluster::new();
+    cluster.start(1).await;
+    let quorum = cluster.quorum(1);
+    let append = |term, previous, entries| RaftAppendRequest {
+        target: ME,
+        ballot: ballot(term, true),
+        previous,
+        entries,
+        commit: Some(id(1, 1)),
+    };
+    let (original, copy) = (Some(1), Some(2));
+    let first = append(1, None, vec![blank(1, 0), blank(1, 1)]);
+    quorum.on_append_over(original, first).await.unwrap();
+    until("it has applied the entries, and lost its leader", || {
+        quorum.known().applied.is_some_and(|last| last.index == 1)
+            && quorum.leader_contact.within(ELECTION_TIMEOUT).is_none()
+    })
+    .await;
+    let other = append(2, Some(id(1, 0)), vec![blank(2, 1)]);
+    quorum.on_append_over(copy, other).await.unwrap_err();
+    let elected = append(2, Some(id(1, 1)), vec![blank(2, 2)]);
+    quorum.on_append_over(original, elected).await.unwrap();
+    until("it follows the new term", || quorum.term() == 2).await;
+    let next = append(2, Some(id(2, 2)), vec![blank(2, 3)]);
+    quorum.on_append_over(copy, next.clone()).await.unwrap_err();
+    quorum.on_append_over(original, next).await.unwrap();
+    cluster.stop(1).await;
+}
