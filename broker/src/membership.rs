@@ -9,6 +9,7 @@ pub(crate) mod pings;
 pub(crate) mod probes;
 pub(crate) mod recovery;
 pub(crate) mod rejoin;
+pub(crate) mod relocation;
 pub(crate) mod seeds;
 pub(crate) mod stale_copy;
 pub(crate) mod succession;

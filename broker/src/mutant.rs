@@ -127,6 +127,8 @@ highwater_protocol::mutants! {
     VanishedMountWritten,
     /// That directory is claimed if nothing was uploaded yet.
     VanishedMountClaimed,
+    /// A broker on a copied directory starts although its original answers.
+    CopyPassesForMoved,
     /// A cluster that once owned the store writes catalogs while it recovers the topics of its successor.
     FormerOwnerHidesCatalog,
     /// `remote.storage.enable` turns tiering on with `tier.store = auto`, after which no second broker can join.

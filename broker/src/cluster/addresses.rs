@@ -43,6 +43,8 @@ struct Known {
     controller: Option<NodeId>,
     /// A seed says that the controller has this broker's node id.
     is_named_controller: bool,
+    /// No node has an address any more.
+    is_closed: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,7 +70,7 @@ impl Known {
             SecurityMode::Permissive => [for_brokers, found, for_clients],
             SecurityMode::On => [found, for_brokers, None],
         };
-        all.into_iter().flatten()
+        all.into_iter().flatten().filter(move |_| !self.is_closed)
     }
 }
 
@@ -85,6 +87,11 @@ impl Addresses {
     pub(crate) fn was_removed(&self, node: NodeId) -> bool {
         let applied = self.applied.get();
         applied.is_some_and(|applied| applied.borrow().image.was_removed(node))
+    }
+
+    /// Lets all further calls to other nodes fail.
+    pub(crate) fn close(&self) {
+        self.known.write().is_closed = true;
     }
 
     /// Further addresses at which a node may be.

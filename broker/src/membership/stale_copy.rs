@@ -8,7 +8,11 @@ use std::path::Path;
 use highwater_storage::Engine;
 
 /// Only the existence of this file matters. It contains the reason, for people.
-const FILE: &str = "stale-copy";
+pub(super) const FILE: &str = "stale-copy";
+
+/// The remedy for a copy that is meant to be one.
+pub(super) const CLONING: &str = "to run a copy beside its original, make it a cluster of its own with \
+    `highwater quorum recover --clone`";
 
 /// Marks the directory, and returns `reason` with the remedy. This blocks.
 pub(crate) fn mark(engine: &Engine, reason: &str) -> String {
@@ -17,6 +21,16 @@ pub(crate) fn mark(engine: &Engine, reason: &str) -> String {
     match marked {
         Ok(()) => format!("{reason}; {}", remedy(engine.dir())),
         Err(error) => format!("{reason}; do not start it again (cannot write {FILE}: {error})"),
+    }
+}
+
+/// Like [`mark`], for a copy that no controller has refused. Its replicas stop counting as complete, in case it replaces the
+/// original later.
+pub(crate) fn mark_as_restored(engine: &Engine, reason: &str) -> String {
+    let message = mark(engine, reason);
+    match engine.take_start_after(engine.start_number()) {
+        Ok(_) => message,
+        Err(error) => format!("{message} and the file `broker-epoch` ({error})"),
     }
 }
 
@@ -33,8 +47,8 @@ pub(crate) fn check(dir: &Path) -> Result<(), String> {
 
 fn remedy(dir: &Path) -> String {
     format!(
-        "for another broker use an empty directory; to replace the original with this copy, stop the \
-         original and delete {}",
+        "{CLONING}; for another broker use an empty directory; to replace the original with this copy, \
+         stop the original and delete {}",
         dir.join(FILE).display()
     )
 }

@@ -26,7 +26,7 @@ use tracing::{error, warn};
 use crate::cluster::identity::{Identity, Stage};
 use crate::membership::life;
 use crate::membership::succession::{GivenUp, until_given_up};
-use crate::membership::{death_report, mending, pings, probes, seeds};
+use crate::membership::{death_report, mending, pings, probes, relocation, seeds, stale_copy};
 use crate::replication::{self, Replication, follow_metadata};
 use crate::resources::spawn::{self, Threads};
 use crate::server::opening::{open_partitions, storage_error};
@@ -99,6 +99,7 @@ impl ClusterTasks {
 
     async fn start_tasks(&mut self, shared: &Arc<Shared>) -> Result<(), StartError> {
         self.spawn(watch_quorum(Arc::clone(shared)));
+        self.spawn(end_if_copy(Arc::clone(shared)));
         self.spawn(seeds::search(Arc::clone(shared)));
         self.spawn(seeds::refresh_names(Arc::clone(shared)));
         self.spawn(Arc::clone(&shared.controller).keep_up());
@@ -313,6 +314,18 @@ async fn watch_quorum(shared: Arc<Shared>) {
             end(&shared, reason);
         }
     }
+    shared.quorum.shutdown().await;
+}
+
+/// Cuts a broker that turns out to be a copy off from the original's brokers and store.
+async fn end_if_copy(shared: Arc<Shared>) {
+    let reason = relocation::until_exposed(&shared).await;
+    shared.addresses.close();
+    // Before `end`, which may end the start and this task with it.
+    let reason = stale_copy::mark_as_restored(&shared.engine, &reason);
+    error!("this broker has stopped serving, because {reason}");
+    end(&shared, &reason);
+    shared.tier.stop().await;
     shared.quorum.shutdown().await;
 }
 

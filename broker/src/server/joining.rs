@@ -12,7 +12,7 @@ use highwater_protocol::ids::{DirectoryId, NodeId};
 use highwater_protocol::messages::{AllocateProducerIdsRequest, Listener};
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_quorum::{
-    Quorum, QuorumError, QuorumOptions, SNAPSHOT_ENTRIES, Trust, raft_dir, raft_partition,
+    Quorum, QuorumError, QuorumOptions, SNAPSHOT_ENTRIES, Stored, Trust, raft_dir, raft_partition,
 };
 use highwater_replica::fetch::FetchSessions;
 use highwater_replica::partitions::Partitions;
@@ -36,6 +36,7 @@ use crate::controller::{Controller, ControllerSettings, millis};
 use crate::membership::formation::{Asked, Newcomer};
 use crate::membership::mending::{node_of, remedy};
 use crate::membership::seeds::{are_at_least, may_be_at_least};
+use crate::membership::{relocation, stale_copy};
 use crate::resources::admission::Budgets;
 use crate::resources::clock::Clock;
 use crate::resources::disk_space::DiskSpace;
@@ -100,6 +101,7 @@ impl Joining {
         let mut founders = 0;
         let identity = match directory.identity {
             Some(own) => {
+                self.refuse_copy(&newcomer, own, &directory).await?;
                 let seeds = &self.config.seeds;
                 let newer = newcomer.find_successor(&own).await?;
                 match newer.map(|newer| newer.quorum).or(own.successor) {
@@ -137,6 +139,26 @@ impl Joining {
                 Err(error)
             }
         }
+    }
+
+    /// Ends the start if the directory is a copy of a running broker's, before the original can hear of it.
+    async fn refuse_copy(
+        &self,
+        newcomer: &Newcomer,
+        own: Identity,
+        directory: &Directory,
+    ) -> Result<(), StartError> {
+        let data_dir = self.config.data_dir.clone();
+        let stored = blocking_step(move || Stored::read(&data_dir, own.quorum)).await?;
+        let stored =
+            stored.map_err(|error| quorum_error(&self.config, &own, &QuorumError::from(error)))?;
+        let checked = relocation::check(newcomer, &own, stored, &self.config, &self.readiness);
+        let Err(reason) = checked.await else {
+            return Ok(());
+        };
+        let engine = Arc::clone(&directory.engine);
+        let marking = blocking_step(move || stale_copy::mark_as_restored(&engine, &reason));
+        Err(StartError::Register(marking.await?))
     }
 
     async fn assemble(

@@ -1,0 +1,387 @@
+//! Tells a broker that has moved from one that runs on a copy of another's data directory.
+//!
+//! Both start at another address than the registered one. A copy has the ids and certificates of its original, so the
+//! original's brokers would vote for it and follow it. The difference is that the former addresses still answer. Silence
+//! proves nothing, because a route may appear later, so the broker goes on asking until all nodes follow its controller.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use highwater_config::BrokerConfig;
+use highwater_coordination::cluster_image::{BrokerImage, ClusterImage};
+use highwater_protocol::ids::{IncarnationId, NodeId};
+use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse, Listener};
+use highwater_quorum::Stored;
+use tracing::warn;
+
+use crate::cluster::addresses::address;
+use crate::cluster::identity::Identity;
+use crate::cluster::peers::Dialing;
+use crate::membership::formation::Newcomer;
+use crate::membership::{seeds, stale_copy};
+use crate::mutant::{Mutant, is_on};
+use crate::resources::spawn;
+use crate::shared::Shared;
+use crate::shared::readiness::Readiness;
+
+/// The addresses of all nodes before this one moved, one a line. The metadata forgets them when the nodes register.
+pub(super) const FILE: &str = "former-addresses";
+
+/// Lowest time limit for an answer: up to three round trips of a slow link.
+const ASK_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+
+/// Pause between two rounds of questions.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The registered address of each node.
+type Places = BTreeMap<NodeId, String>;
+
+/// The answers of this cluster's brokers, by address.
+type Answers = BTreeMap<String, DiscoverResponse>;
+
+/// This process, as it asks others who they are.
+struct Asker<'a> {
+    own: &'a Identity,
+    incarnation: IncarnationId,
+    dialing: &'a Dialing,
+    config: &'a BrokerConfig,
+}
+
+impl Asker<'_> {
+    async fn ask(&self, addresses: &BTreeSet<String>) -> Answers {
+        let incarnation = self.incarnation;
+        let request = DiscoverRequest { incarnation };
+        let timeout = self.config.cluster.election_timeout.max(ASK_TIMEOUT_MIN);
+        let mut asked = Vec::new();
+        for at in addresses {
+            asked.push(self.dialing.call_at(at, &request, timeout));
+        }
+        let outcomes = join_all(asked).await;
+        let mut answers = Answers::new();
+        for (at, outcome) in addresses.iter().zip(outcomes) {
+            if let Ok(answer) = outcome
+                && answer.cluster_id == Some(self.own.cluster_id)
+            {
+                answers.insert(at.clone(), answer);
+            }
+        }
+        answers
+    }
+
+    fn places(&self, image: &ClusterImage) -> Places {
+        let is_secured = self.dialing.certificates.is_some();
+        let places = image.brokers().map(|(node, broker)| {
+            let at = broker.for_brokers().filter(|_| is_secured);
+            (node, place(at.unwrap_or_else(|| broker.for_clients())))
+        });
+        places.collect()
+    }
+}
+
+fn place(listener: &Listener) -> String {
+    address(&listener.host, listener.port)
+}
+
+/// Returns when a starting broker may take part in its quorum: at once, unless it has moved.
+///
+/// # Errors
+/// Why its directory is a copy.
+pub(crate) async fn check(
+    newcomer: &Newcomer,
+    own: &Identity,
+    stored: Stored,
+    config: &BrokerConfig,
+    readiness: &Readiness,
+) -> Result<(), String> {
+    let (me, listeners) = (own.node_id, &newcomer.listeners);
+    let registered = stored.image.broker(me);
+    // A directory that is about to join a clone still has the original's metadata.
+    if stored.image.cluster_id() != Some(own.cluster_id)
+        || !registered.is_some_and(|broker| has_moved(broker, listeners))
+    {
+        return Ok(());
+    }
+    let asker = Asker {
+        own,
+        incarnation: newcomer.incarnation,
+        dialing: &newcomer.dialing,
+        config,
+    };
+    let places = asker.places(&stored.image);
+    // This process does not answer yet.
+    let here: BTreeSet<String> = listeners.iter().map(place).collect();
+    let mut former: BTreeSet<String> = places.values().cloned().collect();
+    former.retain(|at| !here.contains(at));
+    let mut reported = None;
+    loop {
+        let mut answers = asker.ask(&former).await;
+        if let Some(at) = twin(&answers, me, asker.incarnation) {
+            return Err(copy_of(me, at));
+        }
+        answers.retain(|at, answer| {
+            answer.quorum == own.quorum && has_stayed(at, answer, &places, &stored.voters)
+        });
+        if answers.is_empty() || config.seeds.iter().any(|seed| answers.contains_key(seed)) {
+            break;
+        }
+        let found = seeds::addresses(&config.seeds, config.cluster.session_timeout).await;
+        let found: BTreeSet<String> = found.into_iter().filter(|at| !here.contains(at)).collect();
+        let of_seeds = asker.ask(&found).await;
+        let Some(at) = apart_from_seeds(&answers, &of_seeds) else {
+            break;
+        };
+        let reason = format!(
+            "this broker has a new address, and none of its seeds leads to its cluster, which runs at {at}; if the \
+             broker has moved, add that address to cluster.seeds; {}",
+            stale_copy::CLONING
+        );
+        readiness.waits_for(&reason);
+        if reported.as_ref() != Some(&reason) {
+            warn!("{reason}");
+            reported = Some(reason);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    // A single broker dials nobody.
+    if places.len() > 1
+        && let Err(error) = remember(&config.data_dir, former)
+    {
+        // A full disk must not stop a start.
+        warn!(%error, "cannot write {FILE}; this broker will not notice later if it is a copy");
+    }
+    Ok(())
+}
+
+/// Returns the reason if a running broker turns out to be a copy, and otherwise never.
+pub(crate) async fn until_exposed(shared: &Shared) -> String {
+    let (me, config) = (shared.node_id, &shared.config);
+    let asker = Asker {
+        own: &shared.identity,
+        incarnation: shared.incarnation,
+        dialing: &shared.dialing,
+        config,
+    };
+    let former = remembered(&config.data_dir);
+    if !former.is_empty() {
+        if let Some(reason) = watch(shared, &asker, &former).await {
+            return reason;
+        }
+    } else if config.advertised_listen.is_some() && !config.seeds.is_empty() {
+        // A copy that has kept this setting does not seem to have moved, but the address leads to the original.
+        let advertised = asker.places(&shared.quorum.applied().image).remove(&me);
+        let answers = asker.ask(&BTreeSet::from_iter(advertised)).await;
+        if let Some(at) = twin(&answers, me, shared.incarnation)
+            && answers[at].controller.is_some()
+        {
+            return copy_of(me, at);
+        }
+    }
+    std::future::pending().await
+}
+
+/// Asks the former addresses until they expose this broker, or its move is complete.
+async fn watch(shared: &Shared, asker: &Asker<'_>, former: &BTreeSet<String>) -> Option<String> {
+    let me = shared.node_id;
+    loop {
+        let places = asker.places(&shared.quorum.applied().image);
+        let all: BTreeSet<String> = former.iter().chain(places.values()).cloned().collect();
+        let answers = asker.ask(&all).await;
+        if let Some((node, at)) = original(&answers, &places, me, shared.incarnation) {
+            return Some(copy_of(node, at));
+        }
+        if is_complete(&answers, &places, me) {
+            let path = shared.config.data_dir.join(FILE);
+            // If this fails, the next start asks again.
+            let _ = spawn::blocking(move || fs::remove_file(path)).await;
+            return None;
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+fn copy_of(node: NodeId, at: &str) -> String {
+    format!("this data directory is a copy: the original of node {node} is running at {at}")
+}
+
+fn has_moved(registered: &BrokerImage, listeners: &[Listener]) -> bool {
+    let before = [Some(registered.for_clients()), registered.for_brokers()];
+    before.into_iter().flatten().any(|before| {
+        let mut now = listeners.iter();
+        now.any(|now| now.name == before.name && place(now) != place(before))
+    })
+}
+
+/// Where another process than `incarnation` answers as `node`.
+fn twin(answers: &Answers, node: NodeId, incarnation: IncarnationId) -> Option<&String> {
+    let mut answers = answers.iter();
+    let found =
+        answers.find(|(_, one)| one.node_id == Some(node) && one.incarnation != incarnation);
+    found
+        .map(|(at, _)| at)
+        .filter(|_| !is_on(Mutant::CopyPassesForMoved))
+}
+
+/// Whether a broker shows that the cluster is still where it was. A learner without a controller does not, because its
+/// voters may all be moving.
+fn has_stayed(at: &str, answer: &DiscoverResponse, places: &Places, voters: &[NodeId]) -> bool {
+    answer.node_id.is_some_and(|node| {
+        places.get(&node).is_some_and(|registered| registered == at)
+            && (answer.controller.is_some() || voters.contains(&node))
+    })
+}
+
+/// The address of a broker that has stayed, unless a seed is one of them or has their controller.
+fn apart_from_seeds<'a>(stayed: &'a Answers, seeds: &Answers) -> Option<&'a String> {
+    let is_linked = stayed.values().any(|one| {
+        let mut seeds = seeds.values();
+        seeds.any(|seed| seed.incarnation == one.incarnation || share_controller(one, seed))
+    });
+    stayed.keys().next().filter(|_| !is_linked)
+}
+
+fn share_controller(one: &DiscoverResponse, other: &DiscoverResponse) -> bool {
+    one.controller.is_some() && one.controller == other.controller
+}
+
+/// A node of this cluster that also runs elsewhere, under another controller. Without one, that process is only an old disk
+/// that was started again, and must not stop the brokers that have moved.
+fn original<'a>(
+    answers: &'a Answers,
+    places: &Places,
+    me: NodeId,
+    incarnation: IncarnationId,
+) -> Option<(NodeId, &'a String)> {
+    let own = answers.values().find(|one| one.incarnation == incarnation);
+    answers.iter().find_map(|(at, answer)| {
+        let node = answer.node_id?;
+        let ours = if node == me {
+            incarnation
+        } else {
+            at_place(answers, places, node)?.incarnation
+        };
+        let is_apart =
+            answer.controller.is_some() && !own.is_some_and(|own| share_controller(own, answer));
+        (answer.incarnation != ours && is_apart).then_some((node, at))
+    })
+}
+
+/// Whether every node follows this one's controller. Then no registered address leads to another cluster.
+fn is_complete(answers: &Answers, places: &Places, me: NodeId) -> bool {
+    at_place(answers, places, me).is_some_and(|own| {
+        let mut all = places.keys().map(|node| at_place(answers, places, *node));
+        all.all(|one| one.is_some_and(|one| share_controller(own, one)))
+    })
+}
+
+/// The answer of a node at its registered address.
+fn at_place<'a>(
+    answers: &'a Answers,
+    places: &Places,
+    node: NodeId,
+) -> Option<&'a DiscoverResponse> {
+    let answer = answers.get(places.get(&node)?)?;
+    (answer.node_id == Some(node)).then_some(answer)
+}
+
+fn remembered(data_dir: &Path) -> BTreeSet<String> {
+    let text = fs::read_to_string(data_dir.join(FILE)).unwrap_or_default();
+    text.lines().map(str::to_owned).collect()
+}
+
+/// Keeps the addresses of an earlier move that is not complete, because an original would be there.
+fn remember(data_dir: &Path, addresses: BTreeSet<String>) -> io::Result<()> {
+    if !remembered(data_dir).is_empty() {
+        return Ok(());
+    }
+    let mut file = File::create(data_dir.join(FILE))?;
+    file.write_all(Vec::from_iter(addresses).join("\n").as_bytes())?;
+    file.sync_all()?;
+    File::open(data_dir)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::ids::{DirectoryId, QuorumGeneration};
+    use highwater_protocol::messages::BrokerEndpoint;
+
+    use super::*;
+
+    const ME: NodeId = NodeId::new(1);
+
+    /// An address, the node there, and the host of its controller.
+    type Row = (&'static str, u32, Option<&'static str>);
+
+    fn process_at(at: &str) -> IncarnationId {
+        IncarnationId::from_bytes([at.as_bytes()[0]; 16])
+    }
+
+    fn answers(rows: &[Row]) -> Answers {
+        let answers = rows.iter().map(|&(at, node, controller)| {
+            let answer = DiscoverResponse {
+                incarnation: process_at(at),
+                directory: DirectoryId::random(),
+                cluster_id: None,
+                node_id: Some(NodeId::new(node)),
+                controller: controller.map(|host| BrokerEndpoint {
+                    node_id: NodeId::new(2),
+                    host: host.to_owned(),
+                    port: 1,
+                    rack: None,
+                }),
+                quorum: QuorumGeneration::ZERO,
+            };
+            (at.to_owned(), answer)
+        });
+        answers.collect()
+    }
+
+    fn places(addresses: [&str; 3]) -> Places {
+        (1..)
+            .map(NodeId::new)
+            .zip(addresses.map(str::to_owned))
+            .collect()
+    }
+
+    #[test]
+    fn a_broker_is_a_copy_if_another_process_answers_with_its_node_id() {
+        let is_copy = |row: Row| twin(&answers(&[row]), ME, process_at("x")).is_some();
+        assert!(is_copy(("a", 1, None)));
+        assert!(!is_copy(("a", 2, None)), "the addresses were swapped");
+        assert!(!is_copy(("x", 1, None)), "it has reached itself");
+    }
+
+    #[test]
+    fn a_moved_broker_waits_while_no_seed_leads_to_the_brokers_that_have_stayed() {
+        let (places, voters) = (places(["a", "b", "c"]), [ME, NodeId::new(2)]);
+        let waits = |former: Row, seeds: &[Row]| {
+            let mut stayed = answers(&[former]);
+            stayed.retain(|at, answer| has_stayed(at, answer, &places, &voters));
+            apart_from_seeds(&stayed, &answers(seeds)).is_some()
+        };
+        assert!(waits(("b", 2, None), &[("z", 3, None)]));
+        assert!(waits(("c", 3, Some("b")), &[("y", 2, Some("y"))]));
+        assert!(!waits(("b", 2, None), &[("b", 2, None)]));
+        assert!(!waits(("c", 3, Some("y")), &[("y", 2, Some("y"))]));
+        assert!(!waits(("c", 3, None), &[]), "a learner");
+        assert!(!waits(("a", 2, None), &[]), "the addresses were swapped");
+    }
+
+    #[test]
+    fn a_running_broker_is_a_copy_if_a_node_also_runs_under_another_controller() {
+        let places = places(["x", "y", "c"]);
+        let judge = |row: Row| {
+            let all = answers(&[("x", 1, Some("y")), ("y", 2, Some("y")), row]);
+            let is_copy = original(&all, &places, ME, process_at("x")).is_some();
+            (is_copy, is_complete(&all, &places, ME))
+        };
+        assert_eq!(judge(("a", 1, Some("b"))), (true, false));
+        assert_eq!(judge(("b", 2, Some("b"))), (true, false));
+        assert_eq!(judge(("a", 1, None)), (false, false), "an old disk");
+        assert_eq!(judge(("c", 3, Some("b"))), (false, false));
+        assert_eq!(judge(("c", 3, Some("y"))), (false, true));
+    }
+}
