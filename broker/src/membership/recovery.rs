@@ -4,6 +4,8 @@
 //! `docs/internals/REPLICATION.md` describes the protocol. The new files are written beside the old ones, and
 //! the rename of the `identity` file is the commit point: after a crash either the old quorum or
 //! the new one is in force.
+//!
+//! A clone is a recovery under a new cluster id. Brokers, clients and the tier's store then all keep it apart from its original.
 
 use std::fmt;
 use std::fs::File;
@@ -17,6 +19,7 @@ use highwater_coordination::cluster_image::{ApplyError, ClusterImage};
 use highwater_coordination::controller::{NumbersSkipped, recovered_image};
 use highwater_protocol::ids::{ClusterId, IncarnationId, NodeId, QuorumGeneration};
 use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse, ListenerSecurity};
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::{MetadataVersions, UnknownMetadataVersion};
 use highwater_quorum::{RAFT_TOPIC, SnapshotError, Stored, raft_dir, write_first_snapshot};
 use highwater_storage::{DirectoryLock, OpenError, links};
@@ -25,6 +28,8 @@ use thiserror::Error;
 use crate::auth::certificates::{CertificateError, Certificates};
 use crate::cluster::identity::{Identity, IdentityError, Stage, give_to_owner_of};
 use crate::cluster::peers::Dialing;
+use crate::membership::rejoin::unless_missing;
+use crate::membership::{relocation, stale_copy};
 
 /// Time limit for the response of a node.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -281,9 +286,56 @@ impl LostQuorum {
     /// # Errors
     /// [`QuorumRecoveryError`]
     pub fn recover(self) -> Result<QuorumGeneration, QuorumRecoveryError> {
+        self.found(self.identity.cluster_id)
+    }
+
+    /// Like [`Self::recover`], but makes a copied directory the first node of a new cluster, which can run beside the
+    /// original. Returns the id of that cluster.
+    ///
+    /// # Errors
+    /// [`QuorumRecoveryError`]
+    pub fn found_clone(self) -> Result<ClusterId, QuorumRecoveryError> {
+        let cluster_id = ClusterId::random();
+        self.found(cluster_id)?;
+        self.forget_original()?;
+        Ok(cluster_id)
+    }
+
+    /// Lets a copied directory join the cluster that [`Self::found_clone`] has made of another one, at its next start.
+    ///
+    /// # Errors
+    /// [`QuorumRecoveryError`]; `Io` with the kind `InvalidInput` if the directory has the metadata of that cluster.
+    pub fn join_clone(self, cluster_id: ClusterId) -> Result<(), QuorumRecoveryError> {
+        if self.image.cluster_id() == Some(cluster_id) {
+            let reason = format!(
+                "it belongs to cluster {cluster_id} already; name the id that --clone has printed for another directory"
+            );
+            return Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, reason).into());
+        }
+        self.replace_identity(Identity {
+            cluster_id,
+            // Any value keeps the node out of its old quorum. The seeds name the real one.
+            successor: Some(self.identity.quorum.next(random())),
+            ..self.identity
+        })?;
+        self.forget_original()
+    }
+
+    /// Only after the new identity is in force, because until then these files protect the original.
+    fn forget_original(&self) -> Result<(), QuorumRecoveryError> {
+        for name in [stale_copy::FILE, relocation::FILE] {
+            unless_missing(std::fs::remove_file(self.data_dir.join(name)))?;
+        }
+        Ok(File::open(&self.data_dir)?.sync_all()?)
+    }
+
+    fn found(&self, cluster_id: ClusterId) -> Result<QuorumGeneration, QuorumRecoveryError> {
         let me = self.identity.node_id;
         let generation = self.identity.quorum.next(random());
-        let image = recovered_image(&self.image, generation)?;
+        let mut image = recovered_image(&self.image, generation)?;
+        if cluster_id != self.identity.cluster_id {
+            image.apply(&MetadataRecord::ClusterCreated { cluster_id })?;
+        }
         let dir = raft_dir(&self.data_dir, generation);
         // The snapshot has the keys of passwords.
         std::fs::DirBuilder::new().mode(0o700).create(&dir)?;
@@ -294,18 +346,22 @@ impl LostQuorum {
             give_to_owner_of(&self.data_dir, &written?.path())?;
         }
         give_to_owner_of(&self.data_dir, &dir)?;
-        let before = self.data_dir.join(IDENTITY_BEFORE);
-        std::fs::copy(self.data_dir.join("identity"), &before)?;
-        give_to_owner_of(&self.data_dir, &before)?;
-        File::open(&self.data_dir)?.sync_all()?;
-        let identity = Identity {
+        self.replace_identity(Identity {
+            cluster_id,
             stage: Stage::Joined,
             quorum: generation,
             successor: None,
             ..self.identity
-        };
-        identity.write(&self.data_dir)?;
+        })?;
         Ok(generation)
+    }
+
+    fn replace_identity(&self, identity: Identity) -> Result<(), QuorumRecoveryError> {
+        let before = self.data_dir.join(IDENTITY_BEFORE);
+        std::fs::copy(self.data_dir.join("identity"), &before)?;
+        give_to_owner_of(&self.data_dir, &before)?;
+        File::open(&self.data_dir)?.sync_all()?;
+        Ok(identity.write(&self.data_dir)?)
     }
 }
 

@@ -360,7 +360,7 @@ fn create_private(data_dir: &Path, dir: &Path) -> io::Result<()> {
     give_to_owner_of(data_dir, dir)
 }
 
-fn unless_missing(done: io::Result<()>) -> io::Result<()> {
+pub(super) fn unless_missing(done: io::Result<()>) -> io::Result<()> {
     match done {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         done => done,

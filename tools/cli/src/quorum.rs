@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use highwater_broker::{LostQuorum, QuorumRecoveryError};
+use highwater_protocol::ids::ClusterId;
 use serde_json::json;
 
 use crate::exit::{Exit, Failure, Outcome};
@@ -38,10 +39,12 @@ enum QuorumVerb {
 Without --accept-metadata-loss the command only reports. Compare the last entries of all remaining nodes, and
 recover the node with the highest term and, if terms are equal, the highest index. The broker must be stopped.
 docs/operating/REPAIRS.md, \"Quorum lost permanently\", has every step.
+docs/operating/SNAPSHOTS.md has the steps for restoring and cloning a cluster from volume snapshots.
 
 Examples:
   highwater quorum recover --data-dir highwater-data
-  highwater quorum recover --data-dir highwater-data --accept-metadata-loss")]
+  highwater quorum recover --data-dir highwater-data --accept-metadata-loss
+  highwater quorum recover --data-dir copied-data --accept-metadata-loss --clone")]
 struct RecoverArgs {
     /// The data directory of a stopped broker
     #[arg(long, value_name = "DIR")]
@@ -55,6 +58,17 @@ struct RecoverArgs {
     /// Start the new quorum even if a majority of the voters responds, or another node was recovered already
     #[arg(long, requires = "accept_metadata_loss")]
     force: bool,
+    /// Make this copy of a data directory the first node of a new cluster, which can run beside the original
+    #[arg(long, requires = "accept_metadata_loss")]
+    clone: bool,
+    /// Let this copy of a data directory join the cluster whose id --clone has printed
+    #[arg(
+        long,
+        value_name = "CLUSTER",
+        requires = "accept_metadata_loss",
+        conflicts_with = "clone"
+    )]
+    join_clone: Option<ClusterId>,
 }
 
 /// Runs the command.
@@ -70,23 +84,26 @@ async fn recover(quorum: &QuorumArgs, args: &RecoverArgs) -> Outcome {
     let lost = LostQuorum::read(&args.data_dir).map_err(|error| failure(&error))?;
     let (term, index) = lost.last_entry();
     let (topics, partitions) = lost.topics_and_partitions();
-    let (node, cluster) = (lost.node_id(), lost.cluster_id());
+    let (node, mut cluster) = (lost.node_id(), lost.cluster_id());
     let (voters, nodes) = (lost.voters().to_vec(), lost.nodes());
     let damage = lost.damage().map(str::to_owned);
-    if args.accept_metadata_loss && !args.force {
-        let config = crate::config::of_broker(args.config.clone())?;
-        lost.check_lost(&config)
-            .await
-            .map_err(|error| failure(&error))?;
+    if let Some(clone) = args.join_clone {
+        lost.join_clone(clone).map_err(|error| failure(&error))?;
+        cluster = clone;
+    } else if args.clone {
+        cluster = lost.found_clone().map_err(|error| failure(&error))?;
+    } else if args.accept_metadata_loss {
+        if !args.force {
+            let config = crate::config::of_broker(args.config.clone())?;
+            lost.check_lost(&config)
+                .await
+                .map_err(|error| failure(&error))?;
+        }
+        lost.recover().map_err(|error| failure(&error))?;
     }
-    let generation = if args.accept_metadata_loss {
-        Some(lost.recover().map_err(|error| failure(&error))?)
-    } else {
-        None
-    };
     if quorum.output.json() {
         output::print_json(&json!({
-            "recovered": generation.is_some(),
+            "recovered": args.accept_metadata_loss,
             "cluster_id": cluster.to_string(),
             "node": node.get(),
             "voters": voters,
@@ -114,7 +131,17 @@ async fn recover(quorum: &QuorumArgs, args: &RecoverArgs) -> Outcome {
             "metadata after the last entry may exist, but cannot be read: {damage}"
         ));
     }
-    if generation.is_some() {
+    if args.clone {
+        output::print(format_args!(
+            "\nThis directory now belongs to a new cluster. Prepare each other copied directory with:\n  \
+             highwater quorum recover --data-dir DIR --accept-metadata-loss --join-clone {cluster}\n"
+        ))?;
+    }
+    if args.join_clone.is_some() {
+        output::print(format_args!(
+            "\nNode {node} joins the clone at its next start. Give it the clone's first node as a seed.\n"
+        ))?;
+    } else if args.accept_metadata_loss {
         output::print(format_args!(
             "\nNode {node} is now the only voter of a new metadata quorum. Start it first, and then the other\n\
              remaining nodes with this one among their seeds. When every node that can come back has joined,\n\
@@ -143,7 +170,9 @@ fn failure(error: &QuorumRecoveryError) -> Failure {
             failure(Exit::Error, "locked").hint("stop the broker that uses this directory")
         }
         QuorumRecoveryError::NotLost { .. } | QuorumRecoveryError::RecoveredAlready { .. } => {
-            failure(Exit::Error, "not_lost").hint("to start a new quorum anyway, add --force")
+            failure(Exit::Error, "not_lost").hint(
+                "to start a new quorum anyway, add --force; for a copy of the cluster, add --clone",
+            )
         }
         _ => failure(Exit::Error, "not_recovered"),
     }
