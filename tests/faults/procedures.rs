@@ -9,6 +9,7 @@ mod page;
 mod repairs;
 mod shrinking;
 mod site;
+mod snapshots;
 
 use self::page::{Mode, Script};
 use self::site::Site;
@@ -52,6 +53,12 @@ const DISASTERS: &[Step] = &[
     ("What survives what", daily::verify),
     ("The last resort: unclean election", repairs::elect_unclean),
     ("Quorum lost permanently", repairs::recover_quorum),
+];
+
+const SNAPSHOTS: &[Step] = &[
+    (changes::FORM, changes::form),
+    ("Clone a cluster from snapshots", snapshots::clone),
+    ("Restore a cluster from snapshots", snapshots::restore),
 ];
 
 fn follow(chain: &[Step], mode: Mode) {
@@ -107,8 +114,18 @@ fn documented_steps_recover_a_secured_cluster_from_disasters() {
 }
 
 #[test]
+fn documented_steps_clone_and_restore_an_unsecured_cluster_from_snapshots() {
+    follow(SNAPSHOTS, Mode::Open);
+}
+
+#[test]
+fn documented_steps_clone_and_restore_a_secured_cluster_from_snapshots() {
+    follow(SNAPSHOTS, Mode::Closed);
+}
+
+#[test]
 fn every_documented_procedure_with_commands_has_a_test() {
-    let steps = [CHANGES, GROWTH, SHRINKING, DISASTERS].concat();
+    let steps = [CHANGES, GROWTH, SHRINKING, DISASTERS, SNAPSHOTS].concat();
     let sections = page::sections();
     for (heading, text) in &sections {
         // A script is found by its heading, so a second section of that name would never run.

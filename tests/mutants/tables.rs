@@ -511,6 +511,7 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         VanishedMountWritten | VanishedMountClaimed => {
             &["uploads_fail_instead_of_recreating_a_missing_tiered_storage_directory"]
         }
+        CopyPassesForMoved => &["a_broker_is_a_copy_if_another_process_answers_with_its_node_id"],
         FormerOwnerHidesCatalog => {
             &["a_cluster_may_not_upload_metadata_to_an_object_store_that_another_cluster_took_over"]
         }
@@ -663,6 +664,9 @@ pub(crate) fn of_quorum(mutant: QuorumMutant) -> &'static [&'static str] {
         }
         FencedVoterIsWitness => &[
             "no_leader_is_elected_while_the_only_running_voters_are_fenced_or_restored_from_backup",
+        ],
+        ImpostorForgotten => &[
+            "a_leader_of_another_history_stays_rejected_when_its_ballot_becomes_that_of_the_real_leader",
         ],
         FloorIgnored => &[
             "a_node_whose_disk_was_wiped_does_not_vote_for_a_candidate_that_lacks_committed_entries",

@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
+use highwater_broker::LostQuorum;
 use highwater_client::NodeId;
 use highwater_tests::embedded::{client_of, start_broker};
 use highwater_tests::tier::{until_evicted, until_replicas};
@@ -85,13 +86,14 @@ async fn a_broker_on_a_copied_data_directory_does_not_delete_the_originals_remot
         .arg(dir.path().join("copy"))
         .status();
     assert!(copied.unwrap().success());
-    original.restart().await.unwrap();
+    // While the original answers, the copy would not start.
     let copy = start_broker(|config| {
         use_store(config, dir.path());
         config.data_dir = dir.path().join("copy");
         config.tier.sweep_delay = Duration::from_secs(3600);
     });
     let copy = copy.await.unwrap();
+    original.restart().await.unwrap();
     let drill = client_of(&copy).await.admin();
     drill.delete_topic(TOPIC).await.unwrap();
     for admin in [drill, client.admin()] {
@@ -103,6 +105,59 @@ async fn a_broker_on_a_copied_data_directory_does_not_delete_the_originals_remot
     }
     assert_reads(&client, 0..10).await;
     for broker in [original, copy] {
+        broker.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_clone_changes_nothing_in_the_originals_store_and_owns_a_copy_of_it() {
+    let (dir, mut original, client) = start(&[]).await;
+    write(&client, 0..10).await;
+    until_evicted(&client.admin(), TOPIC, 10).await;
+    original.kill().await.unwrap();
+    let (data, own) = (dir.path().join("copy"), dir.path().join("own"));
+    std::fs::create_dir(&own).unwrap();
+    let store = dir.path().join("store");
+    for paths in [
+        [original.data_dir(), data.as_path()],
+        [store.as_path(), own.as_path()],
+    ] {
+        assert!(
+            Command::new("cp")
+                .arg("-a")
+                .args(paths)
+                .status()
+                .unwrap()
+                .success()
+        );
+    }
+    std::fs::remove_dir_all(own.join("store/owners")).unwrap();
+    // There may be no catalog yet.
+    let _ = std::fs::remove_dir_all(own.join("store/catalog"));
+    LostQuorum::read(&data).unwrap().found_clone().unwrap();
+    let clone = start_broker(|config| {
+        use_store(config, dir.path());
+        config.data_dir.clone_from(&data);
+    });
+    let mut clone = clone.await.unwrap();
+    let of_clone = client_of(&clone).await;
+    let admin = of_clone.admin();
+    eventually("it has seen the owner", || async {
+        let tier = admin.describe_tier(NodeId::new(1), None).await;
+        tier.is_ok_and(|tier| (tier.is_owner, tier.puts, tier.deletes) == (false, 0, 0))
+    })
+    .await;
+
+    clone.configure(|config| use_store(config, &own));
+    clone.restart().await.unwrap();
+    original.restart().await.unwrap();
+    // The only replica of a partition leads again without an election.
+    for client in [&of_clone, &client] {
+        write(client, 10..20).await;
+        until_evicted(&client.admin(), TOPIC, 20).await;
+        assert_reads(client, 0..20).await;
+    }
+    for broker in [original, clone] {
         broker.shutdown().await.unwrap();
     }
 }

@@ -9,7 +9,7 @@ use super::page::{Mode, Script};
 use super::site::{Site, all_have, id, items, nodes_where};
 
 /// Repeats a command that the cluster refuses until it knows the state of all replicas.
-fn repeat(site: &mut Site, line: &str) {
+pub(super) fn repeat(site: &mut Site, line: &str) {
     retry(line, || {
         let run = site.attempt(line, "");
         if run.status == 0 { Ok(()) } else { Err(run) }

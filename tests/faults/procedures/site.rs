@@ -236,7 +236,7 @@ impl Site {
         self.running.insert(node, command.spawn().unwrap());
     }
 
-    fn until_ready(&mut self) {
+    pub(super) fn until_ready(&mut self) {
         for (node, child) in &mut self.running {
             let out = self.dir.path().join(format!("{node}.out"));
             until(&format!("node {node} is ready"), || {
@@ -282,7 +282,15 @@ impl Site {
         fs::remove_dir_all(self.path(&format!("data-{node}"))).unwrap();
     }
 
-    fn log(&self, node: u32) -> String {
+    /// Copies the directory of a running node to `copy-N`, as it is at one moment.
+    pub(super) fn snapshot(&mut self, node: u32) {
+        self.until_ready();
+        command_line::signal(&self.running[&node], Signal::STOP);
+        self.run(&format!("cp -a data-{node} copy-{node}"));
+        command_line::signal(&self.running[&node], Signal::CONT);
+    }
+
+    pub(super) fn log(&self, node: u32) -> String {
         fs::read_to_string(self.path(&format!("{node}.log"))).unwrap_or_default()
     }
 }

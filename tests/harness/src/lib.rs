@@ -27,11 +27,12 @@ pub mod workload;
 pub use highwater_repository::{cargo, is_in_docker_context, read, workspace_root};
 
 /// The manual's pages with procedures. No heading occurs twice in them.
-pub const PROCEDURE_PAGES: [&str; 6] = [
+pub const PROCEDURE_PAGES: [&str; 7] = [
     "docs/operating/OPERATIONS.md",
     "docs/operating/FORMING.md",
     "docs/operating/CHANGING.md",
     "docs/operating/TOPICS.md",
     "docs/operating/FAILURES.md",
     "docs/operating/REPAIRS.md",
+    "docs/operating/SNAPSHOTS.md",
 ];
