@@ -16,8 +16,8 @@ mod clocks;
 mod comparisons;
 mod creation_rate;
 mod description;
-pub(crate) mod founders;
-mod identities;
+mod founders;
+pub(crate) mod identities;
 mod internal_topics;
 mod mandate;
 mod move_progress;
@@ -315,7 +315,7 @@ impl Controller {
             policy.configure(policy_settings(&this.agreed.at(now.image)));
             Ok(decide(&mut policy, now)?)
         })
-            .await
+        .await
     }
 
     async fn change_erased(self: &Arc<Self>, decide: Decide) -> Result<(Erased, u64), ChangeError> {

@@ -18,8 +18,10 @@ pub(crate) enum IfDifferent {
     Reported,
     /// All use the highest value. "No value", such as `unlimited`, is above all others.
     Highest,
-    /// All use the highest value. `auto` is between this number and the next.
-    HighestWithAutoAbove(u64),
+    /// All use the middle value, or the higher one of two. This is for settings of which a value that is too high does harm too.
+    Median,
+    /// The same, with `auto` between this number and the next.
+    MedianWithAutoAbove(u64),
     /// All use the lowest value.
     Lowest,
     /// All use this word, which is the safer one of two.
@@ -37,8 +39,9 @@ impl IfDifferent {
             Self::Harmless => return None,
             Self::Reported => "each uses its own value, and `doctor` warns".to_owned(),
             Self::Highest => "the highest value is in force".to_owned(),
-            Self::HighestWithAutoAbove(number) => {
-                format!("the highest value is in force, and auto is just above {number}")
+            Self::Median => "the median is in force".to_owned(),
+            Self::MedianWithAutoAbove(number) => {
+                format!("the median is in force, and auto is just above {number}")
             }
             Self::Lowest => "the lowest value is in force".to_owned(),
             Self::Prefer(word) => format!("{word} is in force"),
@@ -55,9 +58,8 @@ impl IfDifferent {
         match self {
             Self::Harmless | Self::Reported | Self::Store => None,
             Self::Highest => values.iter().max_by_key(|one| rank(one, u64::MAX)).cloned(),
-            Self::HighestWithAutoAbove(number) => {
-                values.iter().max_by_key(|one| rank(one, number)).cloned()
-            }
+            Self::Median => upper_median(values, u64::MAX),
+            Self::MedianWithAutoAbove(number) => upper_median(values, number),
             Self::Lowest => values.iter().min_by_key(|one| rank(one, u64::MAX)).cloned(),
             Self::Prefer(safer) => Some(word(safer)),
             Self::MajorityOr(safe) => Some(majority(values).cloned().unwrap_or_else(|| word(safe))),
@@ -72,6 +74,12 @@ fn rank(value: &Value, none_above: u64) -> (u128, bool) {
         Value::Duration(duration) => (duration.as_millis(), false),
         Value::None | Value::Text(_) | Value::List(_) => (none_above.into(), true),
     }
+}
+
+fn upper_median(values: &[Value], none_above: u64) -> Option<Value> {
+    let mut sorted = values.to_vec();
+    sorted.sort_by_key(|one| rank(one, none_above));
+    sorted.into_iter().nth(values.len() / 2)
 }
 
 fn majority(values: &[Value]) -> Option<&Value> {
@@ -140,8 +148,7 @@ impl ExtendedBrokerConfig {
             if setting.if_different == IfDifferent::Store {
                 values.retain(|value| *value != Value::None);
                 agreement.is_store_outvoted = majority(&values).is_some_and(|most| *most != own);
-            } else if let Some(value) = setting.if_different.choose(&values)
-            {
+            } else if let Some(value) = setting.if_different.choose(&values) {
                 setting.place.put(&mut agreement.config, value);
             }
         }

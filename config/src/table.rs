@@ -9,7 +9,9 @@ use highwater_protocol::metadata_version::{
     AGREED_SETTINGS, APPEND_TIME, COMPACTION, KAFKA_SETTINGS, OPERATIONS, SCHEMA_VALIDATION, TIERED,
 };
 
-use crate::agreement::IfDifferent::{Harmless, Highest, HighestWithAutoAbove, Lowest, MajorityOr, Prefer, Reported, Store};
+use crate::agreement::IfDifferent::{
+    Harmless, Highest, Lowest, MajorityOr, Median, MedianWithAutoAbove, Prefer, Reported, Store,
+};
 use crate::broker::{BrokerConfig, ExtendedBrokerConfig};
 use crate::field::Field;
 use crate::setting::{Choice, Kind, Setting, Value};
@@ -442,7 +444,7 @@ pub static SETTINGS: &[Setting] = settings! {
         aliases ["socket.listen.backlog.size"];
     "Maximum number of connections that wait in the kernel to be accepted. The kernel limits it to net.core.somaxconn."
 
-    "network.frame.bytes.max" => Broker network.frame_bytes_max, Harmless,
+    "network.frame.bytes.max" => Broker network.frame_bytes_max, Reported,
         size(64 * KIB, FRAME_BYTES_MAX_LIMIT as u64), "64MiB", aliases ["socket.request.max.bytes"];
     "Maximum size of a request. A connection that announces a larger one is closed before memory is reserved. Must exceed `max.message.bytes`, also that of every topic, by at least 64KiB."
 
@@ -519,7 +521,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "tier.store" => Broker tier.store, Store, Kind::Text, "auto", none "auto";
     "Where topics with `tiered = on` keep their records: s3://BUCKET/PREFIX, the same with gs or az, or file:///DIRECTORY. All brokers of a cluster need the same store, and no other cluster may use it. With auto, a broker without `cluster.seeds` uses the folder `tier` of its data directory, for tests and trials; a broker with seeds has no store. A bucket takes parameters, as in s3://BUCKET/PREFIX?addressing=virtual&kms-key=alias/NAME&proxy=http://HOST:PORT; proxy=environment uses HTTPS_PROXY."
 
-    "tier.endpoint" => Broker tier.endpoint, Harmless, Kind::Text, "auto", none "auto";
+    "tier.endpoint" => Broker tier.endpoint, Reported, Kind::Text, "auto", none "auto";
     "URL of the store's server, as https://HOST[:PORT]. With auto it is the provider's own, or for S3 that of AWS_ENDPOINT_URL if `tier.region` and `tier.credentials` have their defaults."
 
     "tier.region" => Broker tier.region, Harmless, Kind::Text, "auto", none "auto";
@@ -565,13 +567,13 @@ pub static SETTINGS: &[Setting] = settings! {
         aliases ["follower.replication.throttled.rate"];
     "Maximum rate, in bytes per second, at which a broker works off the backlog of its replicas that are not in sync, so that a broker that comes back does not starve producers. What producers write meanwhile is fetched on top of it, so catching up takes about the backlog divided by this rate. In-sync replicas are never throttled. With auto it is 128MiB for every four cores, at least 128MiB and at most 2GiB."
 
-    "heal.after" => Broker healing.after, Highest, time(100, YEAR), "10m", none "never";
+    "heal.after" => Broker healing.after, Median, time(100, YEAR), "10m", none "never";
     "Time after which the replicas of an unavailable broker are rebuilt on other brokers. A broker that comes back earlier continues with its data."
 
     "heal.moves.max" => Broker healing.moves_max, Harmless, number(1, 10_000), "20";
     "Maximum number of partitions that are rebuilt or moved at the same time."
 
-    "heal.disk.max.percent" => Broker healing.disk_percent_max, Lowest, number(1, 100), "85";
+    "heal.disk.max.percent" => Broker healing.disk_percent_max, Reported, number(1, 100), "85";
     "No replica is rebuilt on or moved to a broker whose disk is fuller than this, or would become so."
 
     "balance.on.node.add" => Broker healing.balance_on_add, Harmless, Kind::Choice(SWITCH), "on";
@@ -587,7 +589,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "num.partitions" => Broker new_topics.partitions, Reported, number(1, PARTITIONS_PER_TOPIC_MAX as u64), "1";
     "Number of partitions of a new topic, if the request names none. With 1 all records of the topic are in one order. Partitions can be added later, but not removed."
 
-    "default.replication.factor" => Broker new_topics.replicas, HighestWithAutoAbove(2), number(1, 32), "auto", none "auto";
+    "default.replication.factor" => Broker new_topics.replicas, MedianWithAutoAbove(2), number(1, 32), "auto", none "auto";
     "Number of replicas of a new topic, if the request names none. With auto it is 3, or the number of brokers, running or not, if there are fewer."
 
     "groups.partitions" => Broker coordinators.group_partitions, Harmless, number(1, 1000), "16";
@@ -619,7 +621,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "flush.bytes" => Topic flush_bytes, Lowest, size(4 * KIB, TIB), "64MiB";
     "With `durability = replicated`: this many unsynced bytes start a sync before `flush.max.delay` is over."
 
-    "min.insync.replicas" => Topic min_insync_replicas, HighestWithAutoAbove(1), number(1, 32), "auto", none "auto";
+    "min.insync.replicas" => Topic min_insync_replicas, MedianWithAutoAbove(1), number(1, 32), "auto", none "auto";
     "Minimum number of in-sync replicas for which produce requests with acks=all are accepted and new records become readable. With auto it is 2 for a topic with three or more replicas, otherwise 1. The controller sets it when a topic is created or changed, and it is the same for the whole cluster."
 
     "retention.ms" => Topic retention_ms, Highest, time(1, 1000 * YEAR), "7d", none "unlimited",
@@ -633,11 +635,11 @@ pub static SETTINGS: &[Setting] = settings! {
     "tiered" => Topic tiered, MajorityOr("off"), Kind::Choice(TIERINGS), "off", since TIERED;
     "Whether records are uploaded to `tier.store`. on: they are, and leave the brokers' disks after the local retention; `retention.ms` and `retention.bytes` cover both tiers. paused: nothing more is uploaded or evicted, and stored records stay readable. A compacted topic stays on the disks, and the store has a copy for recovery. The broker's default applies to new topics only."
 
-    "local.retention.ms" => Topic local_retention_ms, Highest, time(0, 1000 * YEAR), "1d", none "unlimited",
+    "local.retention.ms" => Topic local_retention_ms, Reported, time(0, 1000 * YEAR), "1d", none "unlimited",
         aliases ["log.local.retention.ms"], since TIERED;
     "With `tiered = on`: age at which a segment that is in the store is removed from the brokers' disks. It goes earlier if free space falls below twice `storage.min.free.bytes`."
 
-    "local.retention.bytes" => Topic local_retention_bytes, Highest, size(0, 1024 * TIB), "unlimited", none "unlimited",
+    "local.retention.bytes" => Topic local_retention_bytes, Reported, size(0, 1024 * TIB), "unlimited", none "unlimited",
         aliases ["log.local.retention.bytes"], since TIERED;
     "With `tiered = on`: bytes of each partition that are kept on the brokers' disks. Records that are not in the store yet always stay."
 

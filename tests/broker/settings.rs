@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use highwater_broker::EmbeddedCluster;
 use highwater_client::moment::now;
-use highwater_client::{Client, Election, ErrorCode, NewTopic, PartitionId, PartitionName, ProducerRecord, Timestamp};
+use highwater_client::{
+    Client, Election, ErrorCode, NewTopic, OffsetSpec, PartitionId, PartitionName, ProducerRecord,
+    Timestamp,
+};
 use highwater_config::{CleanupPolicy, Durability, ExtendedBrokerConfig};
 use highwater_tests::embedded::{client, quick, read_texts, start_extended_cluster};
 use highwater_tests::health::{Health, node};
@@ -35,8 +38,10 @@ async fn send_old(client: &Client, topic: &str) {
 
 async fn until_expired(client: &Client, topic: &str) {
     eventually("the old records are deleted", async || {
-        let ranges = client.admin().offset_ranges(topic).await;
-        ranges.is_ok_and(|ranges| ranges[0].start == ranges[0].end)
+        let admin = client.admin();
+        let start = admin.list_offsets(topic, OffsetSpec::Earliest).await;
+        let end = admin.list_offsets(topic, OffsetSpec::Latest).await;
+        matches!((start, end), (Ok(start), Ok(end)) if start[0].offset == end[0].offset)
     })
     .await;
 }
@@ -53,7 +58,8 @@ async fn lead(health: &Health, topic: &str, broker: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shorter_default_retention_deletes_nothing_until_the_last_broker_has_it() {
-    let shorten = |config: &mut ExtendedBrokerConfig| config.topic_defaults.retention_ms = Some(WEEK);
+    let shorten =
+        |config: &mut ExtendedBrokerConfig| config.topic_defaults.retention_ms = Some(WEEK);
     let mut cluster = start(shorten).await;
     let client = client(&cluster).await;
     let health = Health::of(cluster.addresses(), DEADLINE).await;

@@ -54,7 +54,9 @@ fn values_of(entries: &[ConfigEntry]) -> Values {
 
 fn entries_of(values: &Values) -> Vec<ConfigEntry> {
     let pairs = values.clone().into_iter();
-    pairs.map(|(key, value)| ConfigEntry { key, value }).collect()
+    pairs
+        .map(|(key, value)| ConfigEntry { key, value })
+        .collect()
 }
 
 /// A broker's values, if the metadata can store them and has others.
@@ -101,9 +103,17 @@ mod tests {
     fn the_values_of_a_broker_count_until_it_is_removed() {
         let (mut cluster, own) = (TestCluster::of(3), retention("unlimited"));
         let report = to_report(&cluster.image, node(3), &own).unwrap();
-        cluster.apply(store_report(&cluster.image, node(3), cluster.epoch(3), &report));
+        cluster.apply(store_report(
+            &cluster.image,
+            node(3),
+            cluster.epoch(3),
+            &report,
+        ));
         cluster.register(3, SessionEnd::Clean, &[]);
-        assert_eq!(to_report(&replay(&cluster.image.snapshot()), node(3), &own), None);
+        assert_eq!(
+            to_report(&replay(&cluster.image.snapshot()), node(3), &own),
+            None
+        );
         let again = store_report(&cluster.image, node(3), cluster.epoch(3), &report);
         assert_eq!(again.unwrap().records, []);
         cluster.remove(3, true);

@@ -23,12 +23,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_protocol::ids::{
-    ClusterId, LeaderEpoch, MetadataVersion, NodeId,
-    PartitionId, ProducerId, TopicId, TopicName,
+    ClusterId, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ProducerId, TopicId, TopicName,
 };
-use highwater_protocol::messages::{
-    ConfigEntry, TierPointer,
-};
+use highwater_protocol::messages::{ConfigEntry, TierPointer};
 use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_protocol::metadata_version::SCHEMAS;
 

@@ -32,7 +32,9 @@ use highwater_protocol::uptime_record::UptimeRecord;
 use crate::long_ids;
 use crate::moment::Moment;
 use crate::queues::Queues;
-use crate::shard::{Retentions, At, Decision, Machine, ShardRecord, ShardRefusal, Ticket, UnreadableRecord};
+use crate::shard::{
+    At, Decision, Machine, Retentions, ShardRecord, ShardRefusal, Ticket, UnreadableRecord,
+};
 
 mod assignment;
 mod assignor;

@@ -95,8 +95,8 @@ pub fn local_changes(
     };
     for new in topics {
         let old = before.topic_by_id(new.id).map(Arc::as_ref);
-        let is_reconfigured = has_other_defaults ||
-            old.is_some_and(|old| old.configs != new.configs || old.isr_min != new.isr_min);
+        let is_reconfigured = has_other_defaults
+            || old.is_some_and(|old| old.configs != new.configs || old.isr_min != new.isr_min);
         // A change of the settings or of a broker also concerns partitions that have not changed.
         let compared = old.filter(|_| !is_reconfigured && brokers.is_empty());
         for (index, partition) in new.changed_since(compared) {

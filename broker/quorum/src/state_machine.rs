@@ -11,7 +11,9 @@ use std::sync::Arc;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::IncarnationId;
 use highwater_protocol::messages::RaftRecords;
-use highwater_protocol::metadata_record::{ExtendedMetadataRecord as MetadataRecord, MetadataRecordError};
+use highwater_protocol::metadata_record::{
+    ExtendedMetadataRecord as MetadataRecord, MetadataRecordError,
+};
 use highwater_protocol::metadata_version::MetadataVersions;
 use openraft::storage::RaftStateMachine;
 use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageIOError};

@@ -110,7 +110,10 @@ mod tests {
                 settings: vec![ConfigEntry { key, value }],
             };
             image.apply(&record).unwrap();
-            settings.topics_at(&image).in_force(&BTreeMap::new()).retention_ms
+            settings
+                .topics_at(&image)
+                .in_force(&BTreeMap::new())
+                .retention_ms
         };
         let week = Some(Duration::from_hours(7 * 24));
         assert_eq!(retention_after(1, "unlimited"), week, "its last start");

@@ -477,8 +477,7 @@ impl Reconcile {
                     ),
                     lag_ms_max: u64::try_from(self.deps.lag_time_max.as_millis())
                         .unwrap_or(u64::MAX),
-                    session_ms: u64::try_from(session.as_millis())
-                        .unwrap_or(u64::MAX),
+                    session_ms: u64::try_from(session.as_millis()).unwrap_or(u64::MAX),
                 };
                 match held.become_leader(lead, now()) {
                     Ok(()) => self.deps.partitions.share_conditions(&held, now()),
@@ -611,12 +610,7 @@ impl Reconcile {
     ///
     /// A log that exists already belongs to a partition with the same number whose metadata was lost. It is set aside,
     /// because all replicas of a new partition must begin empty.
-    fn create_new(
-        &self,
-        before: &ClusterImage,
-        changes: &[LocalChange],
-        in_force: &mut InForce,
-    ) {
+    fn create_new(&self, before: &ClusterImage, changes: &[LocalChange], in_force: &mut InForce) {
         let mut wanted = Vec::new();
         for change in changes {
             let LocalChange::Hold {

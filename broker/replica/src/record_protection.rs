@@ -173,7 +173,6 @@ fn is_empty_before(partition: &Partition, before: Offset) -> bool {
 #[cfg(test)]
 mod tests {
     use highwater_config::{TopicOverrides, topic_settings};
-    use highwater_protocol::ids::MetadataVersion;
     use highwater_protocol::metadata_version::OPERATIONS;
 
     use super::*;
@@ -272,7 +271,10 @@ mod tests {
     #[test]
     fn protected_records_need_a_version_that_all_brokers_enforce() {
         let own = TopicOverrides::parse([(PROTECTED, "records")]).unwrap();
-        let needed = (PROTECTED, highwater_protocol::metadata_version::AGREED_SETTINGS);
+        let needed = (
+            PROTECTED,
+            highwater_protocol::metadata_version::AGREED_SETTINGS,
+        );
         assert_eq!(own.newer_than(OPERATIONS), Some(needed));
         assert!(own.extend(TopicConfig::default()).is_protected);
     }

@@ -17,7 +17,8 @@ impl ControllerRequest for ExtendedBrokerHeartbeatRequest {
         let (node, epoch, clock) = (self.base.node_id, self.base.broker_epoch, self.clock);
         // The settings of a broker count before it gets a lease.
         if let Some(settings) = self.settings {
-            let store = controller.change_image(move |image| store_report(image, node, epoch, &settings));
+            let store =
+                controller.change_image(move |image| store_report(image, node, epoch, &settings));
             store.await?;
         }
         // Before the rest, because the clock of a heartbeat that is refused must not count.

@@ -26,6 +26,7 @@ impl ControllerRequest for CreateInternalTopicRequest {
     const CATCHES_UP: bool = false;
 
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
+        controller.until_formed().await;
         let coordinators = &controller.settings.coordinators;
         let partitions = match self.kind {
             CoordinatorKind::Group => coordinators.group_partitions,
@@ -52,6 +53,7 @@ impl ControllerRequest for AllocateSchemaIdsRequest {
     const CATCHES_UP: bool = false;
 
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
+        controller.until_formed().await;
         let topic = CreateInternalTopic {
             id: TopicId::random(),
             kind: InternalTopic::Schemas,

@@ -14,10 +14,10 @@ use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_quorum::{
     Quorum, QuorumError, QuorumOptions, SNAPSHOT_ENTRIES, Stored, Trust, raft_dir, raft_partition,
 };
+use highwater_replica::agreed_settings::AgreedSettings;
 use highwater_replica::fetch::FetchSessions;
 use highwater_replica::partitions::Partitions;
 use highwater_replica::queues::LedQueues;
-use highwater_replica::agreed_settings::AgreedSettings;
 use tracing::{info, warn};
 
 use crate::auth::audit::Audit;

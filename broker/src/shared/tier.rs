@@ -143,10 +143,9 @@ impl Tier {
             .partitions
             .online_one(key)
             .filter(|one| needs_keeper(one))?;
-        if !keepers
-            .get(&key)
-            .is_some_and(|known| Arc::ptr_eq(known.partition(), &partition) && known.limits() == limits)
-        {
+        if !keepers.get(&key).is_some_and(|known| {
+            Arc::ptr_eq(known.partition(), &partition) && known.limits() == limits
+        }) {
             keepers.insert(key, Arc::new(Keeper::new(partition, limits)));
         }
         keepers.get(&key).cloned()

@@ -16,8 +16,8 @@ use tokio::time::{sleep, sleep_until};
 use tracing::{error, info, warn};
 
 use super::{group_watch, idle_queues, markers};
-use crate::controller::millis;
 use crate::api::decisions::{Now, lend_id};
+use crate::controller::millis;
 use crate::resources::spawn::{self, Threads};
 use crate::shared::Shared;
 

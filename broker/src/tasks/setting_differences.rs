@@ -26,11 +26,17 @@ impl Differences {
             });
             let values = values.collect::<Vec<_>>().join(", ");
             let in_force = agreed.config.compared_values().remove(setting);
-            warn!(setting, values, in_force, "the brokers have different values of a setting");
+            warn!(
+                setting,
+                values, in_force, "the brokers have different values of a setting"
+            );
         }
         for setting in std::mem::replace(&mut self.differing, agreed.differing.clone()) {
             if !self.differing.contains(&setting) {
-                info!(setting, "the brokers have the same value of a setting again");
+                info!(
+                    setting,
+                    "the brokers have the same value of a setting again"
+                );
             }
         }
     }

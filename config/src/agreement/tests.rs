@@ -1,7 +1,7 @@
 use super::*;
 use crate::table::find;
 
-/// Every setting of which all brokers use one value: a value that an operator means, and a slip that keeps or promises less.
+/// Every setting of which all brokers use one value: a value that an operator means, and a slip that would do harm.
 const SLIPS: [(&str, &str, &str); 30] = [
     ("cluster.voters", "3", "1"),
     ("cluster.session.timeout", "30s", "6s"),
@@ -9,7 +9,8 @@ const SLIPS: [(&str, &str, &str); 30] = [
     ("schemas.compatibility", "forward", "backward"),
     ("tier.sweep.delay", "1d", "1h"),
     ("heal.after", "never", "10m"),
-    ("heal.disk.max.percent", "70", "85"),
+    ("heal.after", "10m", "never"),
+    ("default.replication.factor", "auto", "5"),
     ("default.replication.factor", "auto", "2"),
     ("default.replication.factor", "3", "auto"),
     ("offsets.retention", "90d", "7d"),
@@ -19,12 +20,11 @@ const SLIPS: [(&str, &str, &str); 30] = [
     ("flush.bytes", "1MiB", "64MiB"),
     ("min.insync.replicas", "auto", "1"),
     ("min.insync.replicas", "2", "auto"),
+    ("min.insync.replicas", "auto", "3"),
     ("retention.ms", "unlimited", "7d"),
     ("retention.ms", "30d", "7d"),
     ("retention.bytes", "unlimited", "1GiB"),
     ("tiered", "on", "off"),
-    ("local.retention.ms", "3d", "1d"),
-    ("local.retention.bytes", "2GiB", "1GiB"),
     ("tier.upload.interval", "10s", "5m"),
     ("verify.compressed.batches", "on", "off"),
     ("cleanup.policy", "compact", "delete"),
@@ -94,6 +94,17 @@ fn every_setting_with_a_common_value_has_a_slip_in_these_tests() {
 #[test]
 fn a_shorter_retention_waits_for_the_last_broker() {
     assert_eq!(in_force("retention.ms", &["1d", "1d", "7d"]), ["7d"; 3]);
+}
+
+#[test]
+fn of_two_brokers_the_one_that_wants_more_replicas_decides() {
+    for (key, fewer, more) in [
+        ("min.insync.replicas", "1", "auto"),
+        ("min.insync.replicas", "auto", "2"),
+        ("default.replication.factor", "2", "auto"),
+    ] {
+        assert_eq!(in_force(key, &[fewer, more]), [more; 2], "{key}");
+    }
 }
 
 #[test]

@@ -25,6 +25,13 @@ async fn doctor_reports_mixed_versions_until_the_rolling_upgrade_finishes() {
         cluster.restart(index).await.unwrap();
     }
     operator.sees_cured("mixed-versions").await;
+
+    let finding = operator
+        .finds("upgrade-unfinished", &format!("{new} is possible"))
+        .await;
+    finding.advises("highwater cluster upgrade");
+    operator.run("highwater cluster upgrade -y").await;
+    operator.sees_cured("upgrade-unfinished").await;
 }
 
 /// Gives the first record of a group a kind that no build knows, with a valid checksum.

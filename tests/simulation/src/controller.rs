@@ -314,7 +314,10 @@ impl Cluster {
             Turn::Settings(_, request) => {
                 let settings = request.settings.as_deref().unwrap_or_default();
                 let stored = store_report(image, request.node_id, request.broker_epoch, settings);
-                (stored.map_err(|error| error.code())?.records, Reply::Nothing)
+                (
+                    stored.map_err(|error| error.code())?.records,
+                    Reply::Nothing,
+                )
             }
             Turn::Alter(_, request) => {
                 let decision =
@@ -433,12 +436,19 @@ impl Cluster {
     }
 
     /// Checks that no topic is refused for good because brokers are away, and counts those that are created without them.
-    fn check_creation<R>(&mut self, image: &ClusterImage, replicas: u16, created: &Result<Decision<R>, ControllerError>) {
+    fn check_creation<R>(
+        &mut self,
+        image: &ClusterImage,
+        replicas: u16,
+        created: &Result<Decision<R>, ControllerError>,
+    ) {
         let staying = || image.brokers().filter(|(_, one)| !one.draining);
         let active = staying().filter(|(_, one)| one.is_active()).count();
         match created {
             Ok(_) => self.oracle.created_short_handed += usize::from(active < replicas.into()),
-            Err(error @ ControllerError::ReplicationFactor { .. }) if staying().count() >= replicas.into() => {
+            Err(error @ ControllerError::ReplicationFactor { .. })
+                if staying().count() >= replicas.into() =>
+            {
                 self.oracle.broken("R40", error.to_string());
             }
             Err(_) => {}
@@ -567,7 +577,9 @@ impl Cluster {
         let (from, body) = match turn {
             Turn::Register(from, _) => (from, Message::Registered(Err(code))),
             Turn::Death(from, _) => (from, Message::DeathNoted(Err(code))),
-            Turn::Heartbeat(from, ..) | Turn::Settings(from, _) => (from, Message::Heard(Err(code))),
+            Turn::Heartbeat(from, ..) | Turn::Settings(from, _) => {
+                (from, Message::Heard(Err(code)))
+            }
             Turn::CommitTier(from, _) => (from, Message::TierCommitted(None)),
             Turn::Alter(from, _) => (from, Message::Altered(Err(code))),
             Turn::Upkeep(tick) => {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use highwater_config::ExtendedBrokerConfig;
 use highwater_coordination::cluster_image::ClusterImage;
+use highwater_replica::agreed_settings::AgreedSettings;
 use highwater_replica::fetch::{FetchSessions, Fetches, TierReads};
 use highwater_replica::following::Following;
 use highwater_replica::key::Key;
@@ -15,7 +16,6 @@ use highwater_replica::leaders::Leaders;
 use highwater_replica::partition::Partition;
 use highwater_replica::partitions::Partitions;
 use highwater_replica::reconcile::{OpenedPartition, Reconcile, ReconcileDeps};
-use highwater_replica::agreed_settings::AgreedSettings;
 use highwater_storage::{Engine, Log};
 
 use crate::cluster::{Cluster, partition_in};

@@ -159,4 +159,3 @@ pub(super) fn has_clients(node_id: NodeId, listeners: &[Listener]) -> Result<(),
         .map(|_| ())
         .ok_or(ApplyError::NoListener { node_id })
 }
-

@@ -170,13 +170,18 @@ pub enum ControllerError {
         brokers: usize,
     },
     /// A heartbeat has more settings than any build compares.
-    #[error("the broker's settings have {bytes} bytes, more than {}", crate::broker_settings::BYTES_MAX)]
+    #[error(
+        "the broker's settings have {bytes} bytes, more than {}",
+        crate::broker_settings::BYTES_MAX
+    )]
     SettingsTooLarge {
         /// The size of their names and values.
         bytes: usize,
     },
-    /// A new partition would have no leader.
-    #[error("all brokers of the new partition {partition} are away: try again when one is back")]
+    /// A new partition could not take writes, because most of its replicas would be on brokers that are away.
+    #[error(
+        "too many brokers of the new partition {partition} are away: try again when they are back, or remove those that are lost"
+    )]
     ReplicasAway {
         /// The partition.
         partition: PartitionId,

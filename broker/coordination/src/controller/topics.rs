@@ -328,11 +328,12 @@ impl NewPartitions {
         let records = placed.into_iter().enumerate().map(|(step, replicas)| {
             let partition = self.number(step);
             let isr = active_among(image, &replicas);
-            let Some(&leader) = isr.first() else {
+            // That is no restart. If those brokers are lost, the partition would never take a write.
+            if isr.len() < usize::from(self.isr_min.max(1)) && 2 * isr.len() < replicas.len() {
                 return Err(ControllerError::ReplicasAway { partition });
-            };
+            }
             let mut new = PartitionImage {
-                leader: Some(leader),
+                leader: isr.first().copied(),
                 leader_epoch: self.leader_epoch,
                 isr,
                 replicas,

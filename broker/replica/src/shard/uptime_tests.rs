@@ -77,7 +77,10 @@ fn four_days(version: MetadataVersion) -> ([usize; 4], Offset) {
 
 #[test]
 fn offsets_expire_by_the_uptime_of_all_their_coordinators_together() {
-    assert_eq!(four_days(highwater_protocol::metadata_version::AGREED_SETTINGS).0, [1, 1, 1, 0]);
+    assert_eq!(
+        four_days(highwater_protocol::metadata_version::AGREED_SETTINGS).0,
+        [1, 1, 1, 0]
+    );
 }
 
 #[test]

@@ -67,7 +67,12 @@ struct State {
 }
 
 impl Owner {
-    pub(super) fn new(identity: &Identity, config: &TierConfig, settings: &Arc<AgreedSettings>, metadata: &Arc<Metadata>) -> Self {
+    pub(super) fn new(
+        identity: &Identity,
+        config: &TierConfig,
+        settings: &Arc<AgreedSettings>,
+        metadata: &Arc<Metadata>,
+    ) -> Self {
         Self {
             cluster: identity.cluster_id,
             generation: identity.quorum,

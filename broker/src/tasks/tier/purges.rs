@@ -35,17 +35,17 @@ pub(super) async fn run(shared: Arc<Shared>) {
     let mut times = BTreeMap::<TopicId, (Instant, Instant)>::new();
     loop {
         sleep(INTERVAL).await;
-    let delay = if is_on(Mutant::PurgeMissesLateUploads) {
-        Duration::ZERO
-    } else {
-        shared.agreed().config.tier.sweep_delay
-    };
-    // A copy of the cluster is noticed before it deletes anything. A private store has no such risk, and its disk may be full.
-    let first = if shared.config.has_private_store() {
-        Duration::ZERO
-    } else {
-        delay
-    };
+        let delay = if is_on(Mutant::PurgeMissesLateUploads) {
+            Duration::ZERO
+        } else {
+            shared.agreed().config.tier.sweep_delay
+        };
+        // A copy of the cluster is noticed before it deletes anything. A private store has no such risk, and its disk may be full.
+        let first = if shared.config.has_private_store() {
+            Duration::ZERO
+        } else {
+            delay
+        };
         let deleted = deleted_topics(&shared);
         times.retain(|topic, _| deleted.contains(topic));
         for topic in deleted {

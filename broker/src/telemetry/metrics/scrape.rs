@@ -164,7 +164,7 @@ impl Collector for Scrape {
         let help = "Whether another broker has another value of a setting that should be equal";
         let mut family = encoder.gauges("setting_differs", help)?;
         for (key, differs) in &self.compared_settings {
- let label = [("setting", key.as_str())];
+            let label = [("setting", key.as_str())];
             ConstGauge::new(u64::from(*differs)).encode(family.encode_family(&label)?)?;
         }
         let help = "Online partitions on this broker";

@@ -16,7 +16,9 @@ pub(super) fn record(release: &Path) {
     story.feed("produce ledger", "2\n");
     let records = story.count("__offsets");
     std::thread::sleep(Duration::from_secs(60));
-    until("the uptime is stored", || story.count("__offsets") > records);
+    until("the uptime is stored", || {
+        story.count("__offsets") > records
+    });
     let expected = json!({
         "about": "One broker with its settings in the metadata, protected records, and the uptime of its coordinators.",
         "nodes": story.nodes,

@@ -143,6 +143,15 @@ pub(super) const CHECKS: &[Check] = &[
         judge: Judge::Survey(mixed_versions),
         ..NOTE
     },
+    Check {
+        code: "upgrade-unfinished",
+        title: "The cluster still uses the formats of an earlier release",
+        meaning: "All brokers know a higher `metadata.version`. The features and safeguards that need it are off: below version 12, one broker with a wrong retention deletes records on all replicas.",
+        remedy: "When you want to keep this build, run `highwater cluster upgrade`. There is no way back afterwards.",
+        see: Some("operating/CHANGING.md#versions-and-upgrades"),
+        judge: Judge::Survey(unfinished_upgrade),
+        ..NOTE
+    },
 ];
 
 /// A quorum of one or two voters may depend on a rack, too, but no rack is to blame if it has only one of them.
@@ -161,6 +170,16 @@ fn voters_share_rack(survey: &Survey) -> Part<Option<Seen>> {
         let evidence = format!("Rack {rack} has {votes} of the {all} voters: {names}.");
         (votes > 1 && votes * 2 >= all).then(|| Seen::new(Subject::Cluster, evidence))
     }))
+}
+
+fn unfinished_upgrade(survey: &Survey) -> Part<Option<Seen>> {
+    let cluster = survey.cluster.as_ref()?;
+    let (now, possible) = (
+        cluster.metadata_version,
+        cluster.metadata_version_possible(),
+    );
+    let evidence = format!("The metadata.version is {now}, and {possible} is possible.");
+    Ok((now < possible).then(|| Seen::new(Subject::Cluster, evidence)))
 }
 
 /// Builds between two releases have the same version, but may know different formats.

@@ -68,7 +68,10 @@ fn invalid_reassignment_targets_are_refused_with_their_error_codes() {
         refused(&cluster, &[1, 3]),
         precondition("node 3 is being drained: it takes no replicas")
     );
-    assert!(check(&cluster, &[1, 4], Factor::MayGrow).is_ok(), "it waits");
+    assert!(
+        check(&cluster, &[1, 4], Factor::MayGrow).is_ok(),
+        "it waits"
+    );
 
     let unknown = |topic, partition| {
         let checked = check_of(&cluster, (topic, partition), &[1], Factor::MayGrow);

@@ -101,7 +101,9 @@ impl Plan {
     ) -> Result<Self, Failure> {
         // A broker that is restarting gets its replicas too.
         let brokers = remote.admin.describe_cluster().await?.brokers;
-        let lasting = brokers.iter().filter(|one| one.broker_epoch.is_some() && !one.draining);
+        let lasting = brokers
+            .iter()
+            .filter(|one| one.broker_epoch.is_some() && !one.draining);
         Ok(Self {
             schemas: None,
             catalog,
