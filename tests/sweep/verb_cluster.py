@@ -41,12 +41,18 @@ class Cluster:
         holder.bind(("127.0.0.1", 0))
         return int(holder.getsockname()[1])
 
+    def bootstrap(self) -> str:
+        return ",".join(relay.address for relay in self.relays.values())
+
+    def port(self, node: int) -> int:
+        return self.relays[node].port
+
     def expand(self, text: str) -> str:
         return re.sub(r"\$([A-Z]+)", lambda name: self.variables[name[1]], text)
 
     def spawn(self, line: str, output: str, relays: Sequence[Relay] = (), is_endless: bool = False) -> subprocess.Popen[bytes]:
         """Starts `highwater LINE`, with one record as its input. It tries the `relays` in their order."""
-        seeds = ",".join(relay.address for relay in relays or self.relays.values())
+        seeds = ",".join(relay.address for relay in relays) or self.bootstrap()
         environment = {"PATH": os.environ["PATH"], "HOME": str(self.root)}
         if not line.startswith("broker "):
             environment["HIGHWATER_BOOTSTRAP"] = seeds
@@ -143,7 +149,7 @@ class Cluster:
         """Sends AlterThrottles with a rate of 0 for all followers, which no verb does."""
         hello = struct.pack(">HHI", 0, 1, 1) + b"HWP1" + string("sweep") + string("1") + b"\0\0"
         throttle = struct.pack(">HHIIBBBQB", 96, 1, 2, 1, 0, 1, 1, 0, 0)
-        with socket.create_connection(("127.0.0.1", self.relays[1].port), self.patience) as connection:
+        with socket.create_connection(("127.0.0.1", self.port(1)), self.patience) as connection:
             answers = frames(connection)
             for request in (hello, throttle):
                 connection.sendall(struct.pack(">I", len(request)) + request)

@@ -99,10 +99,18 @@ def succeed(*codes: int) -> None:
         raise (Rejected if code in FINAL_CODES else Refused)(f"the error code is {code}")
 
 
-def call(port: int, api: tuple[int, int], body: bytes) -> Answer:
+def connect(port: int) -> socket.socket:
+    try:
+        return socket.create_connection(("127.0.0.1", port), ANSWER_SECONDS)
+    except OSError as error:
+        raise Refused(f"port {port} does not answer: {error}") from error
+
+
+def call(port: int, api: tuple[int, int], body: bytes, kept: socket.socket | None = None) -> Answer:
+    """Each request has a connection of its own, unless the caller has `kept` one to this port."""
     request = struct.pack(">hhi", *api, 0) + string("sweep") + body
     try:
-        with socket.create_connection(("127.0.0.1", port), ANSWER_SECONDS) as connection, connection.makefile("rb") as answers:
+        with kept.dup() if kept else connect(port) as connection, connection.makefile("rb") as answers:
             connection.sendall(struct.pack(">i", len(request)) + request)
             (size,) = struct.unpack(">i", answers.read(4))
             data = answers.read(size)
