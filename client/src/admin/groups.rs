@@ -35,7 +35,7 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future only discards the responses.
     pub async fn list_groups(&self, states: &[GroupState]) -> Result<GroupList, AdminError> {
-        self.listing_groups(states).await
+        self.collect_list(|| self.listing_groups(states)).await
     }
 
     fn listing_groups<'a>(

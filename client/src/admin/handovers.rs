@@ -3,8 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::future::BoxFuture;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId};
 use highwater_protocol::messages as m;
+use tokio::time::Instant;
 
 use super::Admin;
 use crate::error::AdminError;
@@ -25,6 +27,28 @@ impl Leaders {
 }
 
 impl Admin {
+    /// Collects a list from the start again while a broker fails to respond, for at most one request timeout. A broker that has just
+    /// stopped is in the metadata until it is fenced, and others then take its part.
+    pub(super) async fn collect_list<'a, T>(
+        &self,
+        collect: impl Fn() -> BoxFuture<'a, Result<T, AdminError>>,
+    ) -> Result<T, AdminError> {
+        let deadline = Instant::now() + self.core.request_timeout;
+        let mut failures = 0;
+        loop {
+            let error = match collect().await {
+                Err(AdminError::Request(error)) if error.is_retriable() => error,
+                result => return result,
+            };
+            failures += 1;
+            let pause = self.core.backoff.wait(failures);
+            if Instant::now() + pause >= deadline {
+                return Err(error.into());
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+
     /// Adds what a broker says now. To be called before and after it is asked for its part of a list.
     pub(super) async fn note_leaders(
         &self,

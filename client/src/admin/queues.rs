@@ -287,7 +287,7 @@ impl Admin {
     /// # Errors
     /// [`AdminError`] if a broker does not respond.
     pub fn list_queues(&self) -> Call<'_, QueueList> {
-        self.listing_queues(false)
+        Box::pin(self.collect_list(|| self.listing_queues(false)))
     }
 
     /// Like [`Self::list_queues`], with the names that have only settings.
@@ -295,7 +295,7 @@ impl Admin {
     /// # Errors
     /// [`AdminError`] if a broker does not respond.
     pub fn list_all_queues(&self) -> Call<'_, QueueList> {
-        self.listing_queues(true)
+        Box::pin(self.collect_list(|| self.listing_queues(true)))
     }
 
     fn listing_queues(&self, with_reserved: bool) -> Call<'_, QueueList> {

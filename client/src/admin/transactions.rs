@@ -104,7 +104,8 @@ impl Admin {
         &self,
         open_for: Option<Duration>,
     ) -> Result<TransactionList, AdminError> {
-        self.listing_transactions(open_for).await
+        self.collect_list(|| self.listing_transactions(open_for))
+            .await
     }
 
     fn listing_transactions(

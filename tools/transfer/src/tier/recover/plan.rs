@@ -103,7 +103,7 @@ impl Plan {
         let brokers = remote.admin.describe_cluster().await?.brokers;
         let lasting = brokers
             .iter()
-            .filter(|one| one.broker_epoch.is_some() && !one.draining);
+            .filter(|one| !one.version.is_empty() && !one.draining);
         Ok(Self {
             schemas: None,
             catalog,
