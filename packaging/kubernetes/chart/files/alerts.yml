@@ -9,7 +9,7 @@ groups:
           severity: warning
           code: link-down
         annotations:
-          summary: "A link between brokers is down or slow{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A link between brokers is down or slow{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "The calls of a broker to another one that runs get no answer, or take far longer than other calls. The cluster avoids the link, so replicas may be out of sync, and a broker may be fenced."
           remedy: "Repair the network between these brokers: look for a firewall rule, lost packets, or a link that loses only large packets. If all these links have one broker in common, look at its processor and its disk, too. Do not remove a broker: the cluster is whole again by itself when the link works."
           documentation: "docs/operating/FAILURES.md#a-link-or-a-disk-fails"
@@ -20,7 +20,7 @@ groups:
           severity: warning
           code: disk-down
         annotations:
-          summary: "A disk hangs or is slow{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A disk hangs or is slow{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "The disk of a broker does not complete a sync, or takes far longer than those of the others. Other replicas take over its partitions. Writes to partitions without such a replica may wait."
           remedy: "Check the disk, its connection, and the other programs that use it; the kernel's log may name the cause. The broker is used again by itself when the disk works."
           command: "highwater node list"
@@ -32,7 +32,7 @@ groups:
           severity: critical
           code: no-controller
         annotations:
-          summary: "There is no controller{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "There is no controller{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "No leader is elected and no topic is created, and brokers stop serving clients when their leases expire."
           remedy: "Start the missing brokers, or repair the network between them: a majority of the voters must reach each other."
           command: "highwater node list"
@@ -44,7 +44,7 @@ groups:
           severity: warning
           code: broker-down
         annotations:
-          summary: "A broker is down{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A broker is down{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "The controller has fenced a broker, which has stopped, is starting, or sends no heartbeats."
           remedy: "Start the broker, or look at its log. If it runs, repair the link or the disk that `link-down` or `disk-down` names. Remove it only if it does not run and will not come back."
           command: "highwater node list"
@@ -56,7 +56,7 @@ groups:
           severity: warning
           code: broker-unreachable
         annotations:
-          summary: "A broker does not respond{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A broker does not respond{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "The observer gets no response from a broker: it has just failed, it hangs, or it cannot be reached from there."
           remedy: "Start the broker if it has failed; otherwise check its process, its machine and the network. If it has failed, other brokers take over within `cluster.session.timeout`."
           command: "highwater node list"
@@ -67,7 +67,7 @@ groups:
           severity: warning
           code: broker-cut-off
         annotations:
-          summary: "A broker has no lease{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A broker has no lease{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "A running broker is fenced, or reaches no controller or no other broker, so it serves no clients."
           remedy: "Repair the network between this broker and the others, or start the missing brokers. Its `/readyz` gives the reason."
           documentation: "docs/operating/REPAIRS.md#quorum-lost"
@@ -78,7 +78,7 @@ groups:
           severity: info
           code: healing-paused
         annotations:
-          summary: "No replicas are moved{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "No replicas are moved{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "The controller heals and moves nothing: it is in safe mode, many brokers are gone at once, or the disks are full."
           remedy: "Bring back missing brokers, or add brokers or disk space. Safe mode ends when no broker has come or gone for one session; if it lasts, look for a broker that keeps restarting."
           command: "highwater balance status"
@@ -90,11 +90,32 @@ groups:
           severity: info
           code: mixed-versions
         annotations:
-          summary: "Brokers run different versions{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Brokers run different versions{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "An upgrade has not reached all brokers."
           remedy: "Finish the rolling restart."
           command: "highwater node list"
           documentation: "docs/operating/CHANGING.md#versions-and-upgrades"
+      - alert: HighwaterDnsFailing
+        expr: "highwater_dns_failing_names > 0"
+        for: 5m
+        labels:
+          severity: warning
+          code: dns-failing
+        annotations:
+          summary: "DNS look-ups fail or are slow{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          description: "The look-up of a broker's name fails or takes over a second, on a broker or on this machine. Brokers that have met go on with the addresses that they know, but clients and starting brokers may not connect."
+          remedy: "Repair the name servers in `/etc/resolv.conf` of that machine, beginning with the first, or add the missing record. If the name is wrong, correct it in `cluster.seeds` or in the advertised address, and restart the broker."
+      - alert: HighwaterCertificateUnfit
+        expr: "highwater_tls_host_missing == 1"
+        for: 5m
+        labels:
+          severity: critical
+          code: certificate-unfit
+        annotations:
+          summary: "A certificate does not fit an advertised address{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          description: "The certificate of a broker lacks a host that the broker advertises, or this machine refuses it. Clients cannot open TLS connections to that address."
+          remedy: "Make a certificate with all hosts of the broker, separated by commas: `highwater security issue --node ID=HOSTS --dir DIR`. Copy it and its key to the broker, and run `highwater security reload`. If the host is wrong, correct the advertised address instead."
+          documentation: "docs/operating/SECURITY.md#rotation"
       - alert: HighwaterPartitionOffline
         expr: "max by (job) (highwater_partitions_leaderless) > 0"
         for: 1m
@@ -102,7 +123,7 @@ groups:
           severity: critical
           code: partition-offline
         annotations:
-          summary: "Partitions have no leader{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Partitions have no leader{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "These partitions can be neither read nor written."
           remedy: "Bring back a broker that was in sync. An unclean election is the last resort, because it can lose records."
           command: "highwater partition list --only offline"
@@ -114,7 +135,7 @@ groups:
           severity: critical
           code: partition-waiting
         annotations:
-          summary: "Partitions wait for a broker{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Partitions wait for a broker{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "All replicas that were in sync have failed, and only some are back. One disk may have lost records, so the partitions get a leader when two logs agree, or when the wait is over."
           remedy: "Start the broker. To end the wait without it, use `highwater partition elect --unclean --offline --accept-data-loss`, which loses the records that only the missing brokers have."
           command: "highwater partition list --only offline"
@@ -126,7 +147,7 @@ groups:
           severity: critical
           code: below-min-isr
         annotations:
-          summary: "Partitions have too few replicas in sync{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Partitions have too few replicas in sync{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "Fewer replicas are in sync than `min.insync.replicas`, so no record is committed, and producers get `NotEnoughReplicas`."
           remedy: "Bring back the brokers whose replicas are not in sync."
           command: "highwater partition list --only at-min-isr"
@@ -137,7 +158,7 @@ groups:
           severity: warning
           code: under-replicated
         annotations:
-          summary: "Replicas are missing or out of sync{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Replicas are missing or out of sync{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "These partitions work, but survive fewer failures than they should."
           remedy: "Bring back the missing broker. If it is running, its replicas are catching up, and gain at most `replication.catchup.rate` on their leaders. A link or a disk that fails, or has just recovered, keeps them out too; `highwater doctor` names it. If the broker was removed, add another one, or lower the number with `highwater topic set-replicas TOPIC --to N`."
           command: "highwater partition list --only under-replicated"
@@ -149,7 +170,7 @@ groups:
           severity: warning
           code: isr-unstable
         annotations:
-          summary: "Replicas keep falling out of sync{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Replicas keep falling out of sync{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "Followers leave the ISR again and again."
           remedy: "Look for a broker that restarts or misses heartbeats, for a slow disk or network, or for a `replica.lag.time.max` below the longest pause."
           command: "highwater node list"
@@ -160,7 +181,7 @@ groups:
           severity: warning
           code: unclean-election
         annotations:
-          summary: "There was an unclean election{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "There was an unclean election{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "An operator has elected a leader that was not in sync, so committed records may be lost."
           remedy: "Tell the owners of the topic's consumers. The broker's log names the partitions."
           documentation: "docs/operating/REPAIRS.md#the-last-resort-unclean-election"
@@ -171,7 +192,7 @@ groups:
           severity: warning
           code: uncompared-election
         annotations:
-          summary: "Leaders were elected after a wait had run out{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Leaders were elected after a wait had run out{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "The other eligible replicas stayed away, so nothing has confirmed the logs of these leaders. Committed records are lost only if such a leader's disk is wrong."
           remedy: "If the leader's disk was damaged or restored, copy the data directories of the missing brokers before you start them. The controller's log names the partitions."
           documentation: "docs/operating/OPERATIONS.md#waits-after-an-outage"
@@ -182,7 +203,7 @@ groups:
           severity: info
           code: leader-skew
         annotations:
-          summary: "Leaders are unevenly spread{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Leaders are unevenly spread{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "One broker leads more than twice as many partitions as another, and at least 10 more."
           remedy: "After a restart this passes within `leader.balance.interval`. Otherwise elect the preferred leaders, and if that does not help, use `highwater balance run`."
           command: "highwater partition elect"
@@ -193,11 +214,23 @@ groups:
           severity: warning
           code: falling-behind
         annotations:
-          summary: "Replicas fall further behind{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Replicas fall further behind{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "Replicas that are not in sync get fewer records than producers write. While that lasts they never catch up, and their moves never end."
           remedy: "If they are being moved, remove the throttles with `highwater balance unthrottle`. Otherwise the broker's disk, network or processor cannot keep up, or its disk is full: relieve it, or slow the producers down. `replication.catchup.rate` is not the cause, because it does not count new records."
           command: "highwater balance status"
           documentation: "docs/operating/CHANGING.md#throttling-moves"
+      - alert: HighwaterSettingsDiffer
+        expr: "highwater_setting_differs == 1"
+        for: 30m
+        labels:
+          severity: warning
+          code: settings-differ
+        annotations:
+          summary: "Brokers differ in a setting that should be equal{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          description: "Brokers have different values of a setting that decides what is kept, promised or accepted. Where it could remove data or weaken an acknowledgement, all use the safest value or that of the majority."
+          remedy: "Compare the values, correct the broker that has the wrong one, and restart it. If you are changing the setting, finish the rolling restart. The values of a broker that is away count until it is removed, and the logs of the others name them."
+          command: "highwater cluster settings --check"
+          documentation: "docs/operating/SETTINGS.md"
       - alert: HighwaterTierStoreFailing
         expr: "highwater_tier_store_failing == 1 or highwater_tier_problems{problem=\"store\"} > 0 or highwater_tier_problems{problem=\"unverified\"} > 0"
         for: 5m
@@ -205,7 +238,7 @@ groups:
           severity: warning
           code: tier-store-failing
         annotations:
-          summary: "A broker cannot use the store{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A broker cannot use the store{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "Tiered topics are not uploaded or evicted, so the disk fills, and records that are only in the store cannot be read."
           remedy: "Bring the store back, or correct `tier.store`, `tier.endpoint` and the credentials. All brokers need the same store, so a directory must be shared. Uploads then continue by themselves. If the store was emptied for good, run `highwater tier recover --take-back`, and then `highwater tier repair TOPIC` for each tiered topic."
           command: "highwater tier status"
@@ -217,7 +250,7 @@ groups:
           severity: warning
           code: tier-owned-elsewhere
         annotations:
-          summary: "Another cluster owns the store{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Another cluster owns the store{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "This cluster no longer uploads, evicts or deletes anything there, and the owner may delete records that it needs."
           remedy: "If the owner has lost its data directories and this cluster replaces it, run `highwater tier recover`. If two clusters were given the same store, set another `tier.store` here and restart the brokers. If a recovery has taken the store by mistake, or a copy of the data directories uses it, stop that cluster, and run `highwater tier recover --take-back` here."
           command: "highwater tier status"
@@ -229,7 +262,7 @@ groups:
           severity: warning
           code: tier-conflict
         annotations:
-          summary: "The store contradicts the local logs{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "The store contradicts the local logs{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "The store is newer than the metadata, as after the restore of a data directory. Uploads and retention wait for your decision, and nothing is deleted."
           remedy: "To keep the stored records and discard the local ones, run `highwater tier repair TOPIC --use-store`. To keep only the local ones, run `highwater tier drop TOPIC`. Either side may have the last copy of some records: first save the stored ones with `highwater tier recover --topic TOPIC --as NEW`, or the local ones with a backup."
           command: "highwater tier status"
@@ -241,7 +274,7 @@ groups:
           severity: warning
           code: tier-damaged
         annotations:
-          summary: "Objects in the store are missing or damaged{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Objects in the store are missing or damaged{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "Readers wait at their records, unless the leader still has them."
           remedy: "Put the objects back, or run `highwater tier repair TOPIC`, which uploads what the leader still has. `highwater tier repair TOPIC --give-up` lets readers skip the rest. Make sure that no lifecycle rule of the bucket deletes objects."
           command: "highwater tier status"
@@ -253,7 +286,7 @@ groups:
           severity: warning
           code: tier-behind
         annotations:
-          summary: "Uploads are behind{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Uploads are behind{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "Records should have been in the store 10 minutes ago. They cannot be evicted, and would be lost with the cluster."
           remedy: "If an open transaction holds them back, end it with `highwater txn abort ID`; `highwater txn hanging` finds those without an id. Otherwise cure the other findings about the store, or raise `tier.upload.rate`."
           command: "highwater tier status"
@@ -265,7 +298,7 @@ groups:
           severity: critical
           code: disk-low
         annotations:
-          summary: "A disk is full{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A disk is full{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "Less than `storage.min.free.bytes` is free, so the broker refuses writes."
           remedy: "Free space: reduce `retention.ms` or `retention.bytes`, run `highwater topic trim TOPIC --before @TIME`, delete topics, or enlarge the disk."
           command: "highwater node list"
@@ -277,7 +310,7 @@ groups:
           severity: warning
           code: disk-filling
         annotations:
-          summary: "A disk will be full within a day{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A disk will be full within a day{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "At the rate of the last hour, the broker will refuse writes within 24 hours."
           remedy: "Reduce `retention.ms` or `retention.bytes`, enlarge the disk, or add brokers. The finding can outlast its cause by up to an hour."
           command: "highwater node list"
@@ -289,7 +322,7 @@ groups:
           severity: warning
           code: disks-crowded
         annotations:
-          summary: "Replicas cannot leave a filling disk{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Replicas cannot leave a filling disk{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "A disk is fuller than `balance.disk.percent`, and no other broker can take any of its replicas: they are too full themselves, have these partitions already, or are in the wrong racks."
           remedy: "Free space, enlarge the disks, or add brokers. With racks, add them to the rack of the full disk."
           command: "highwater node list"
@@ -301,7 +334,7 @@ groups:
           severity: warning
           code: replica-offline
         annotations:
-          summary: "Replicas are damaged{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Replicas are damaged{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "The storage of replicas has failed or is damaged."
           remedy: "The broker rebuilds them from other replicas. Its log says which and why (`partition is offline`). If no replica is left of a tiered topic, continue with its stored records: `highwater partition elect TOPIC/N --unclean --accept-data-loss`, or for a compacted one `highwater tier recover --topic TOPIC --as NEW`. If there is no other replica and the topic is not tiered, save what can be read, and delete the topic; or stop the broker, remove the file `damaged` in the log's directory, start it, and delete the damaged segment with `highwater topic trim TOPIC -p N --before OFFSET`."
           command: "highwater partition list --only under-replicated"
@@ -313,7 +346,7 @@ groups:
           severity: warning
           code: disk-errors
         annotations:
-          summary: "A disk has lost or refused data{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A disk has lost or refused data{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "The scrubber has found a damaged segment, or a sync has failed."
           remedy: "The replica is rebuilt from the others. If this happens again on the same broker, replace the disk."
           documentation: "docs/operating/CHANGING.md#replace-a-node-or-its-disk"
@@ -324,7 +357,7 @@ groups:
           severity: warning
           code: slow-sync
         annotations:
-          summary: "A disk syncs slowly{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A disk syncs slowly{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "One sync in a hundred takes more than a second, and every `synced` record waits for a sync."
           remedy: "Check the disk and the other programs that use it. Drain the broker if the disk is failing."
           documentation: "docs/operating/CHANGING.md#take-a-node-away"
@@ -335,7 +368,7 @@ groups:
           severity: warning
           code: compaction-failing
         annotations:
-          summary: "Compaction fails{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Compaction fails{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "A log cannot be compacted, so it grows, and its other replicas must keep their tombstones."
           remedy: "Remove the cause that the broker's log names (`a log cannot be compacted`); it tries again after 10 minutes. A damaged replica is rebuilt from the others; without them, see `replica-offline`."
           documentation: "docs/operating/TOPICS.md#compacted-topics"
@@ -346,7 +379,7 @@ groups:
           severity: info
           code: compaction-memory
         annotations:
-          summary: "Compaction lacks memory{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Compaction lacks memory{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "`compaction.memory` does not hold the new keys of a partition, so every pass reads the whole partition for a part of them."
           remedy: "If this lasts, raise `compaction.memory` and restart the broker, or use more partitions. The finding ends with the first pass that needs less."
           documentation: "docs/operating/TOPICS.md#compacted-topics"
@@ -357,7 +390,7 @@ groups:
           severity: warning
           code: compaction-behind
         annotations:
-          summary: "Compaction is slower than the producers{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Compaction is slower than the producers{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "The bytes that wait for compaction have grown for hours, and are most of the topic."
           remedy: "If the broker's log says `compaction waits for disk space`, free some. Otherwise raise `compaction.rate`."
           documentation: "docs/operating/TOPICS.md#compacted-topics"
@@ -368,7 +401,7 @@ groups:
           severity: info
           code: tombstones-kept
         annotations:
-          summary: "Tombstones cannot be removed{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Tombstones cannot be removed{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "A replica has not compacted its log for hours, so the others must keep all tombstones."
           remedy: "Find the broker that is missing, or whose compaction fails."
           command: "highwater doctor"
@@ -380,7 +413,7 @@ groups:
           severity: warning
           code: clock-skew
         annotations:
-          summary: "Clocks differ{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Clocks differ{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "A broker's clock is more than 2 seconds from those of the other brokers, or from the observer's. Of three or more clocks, one wrong one is outvoted. Of two, one that is behind stops expiry, and one that is ahead can stamp the future. A single broker follows its clock, as does a cluster in which most clocks are wrong: records can then be deleted early, from 10 minutes after a jump. Certificates and tokens are checked by each broker's own clock."
           remedy: "Run NTP or chrony on every machine."
       - alert: HighwaterFileLimit
@@ -390,7 +423,7 @@ groups:
           severity: warning
           code: file-limit
         annotations:
-          summary: "A broker is short of file descriptors{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A broker is short of file descriptors{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "The limit is below 8,192, or more than 80% of it is used. The broker accepts fewer connections, and partitions beyond an eighth of the limit open their file for each write."
           remedy: "Raise the hard limit (`ulimit -Hn`, or `LimitNOFILE` with systemd) to 65536 or more, and restart the broker."
           documentation: "docs/operating/OPERATIONS.md#limits-for-clients"
@@ -401,7 +434,7 @@ groups:
           severity: warning
           code: connections-refused
         annotations:
-          summary: "Connections are refused{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Connections are refused{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "There are more connections than `network.connections.max`, or too many from one address."
           remedy: "Find the client that opens them, or raise `network.connections.max` or `network.connections.per.ip.max`. `GET /v1/limits` shows the limits in force."
           documentation: "docs/operating/OPERATIONS.md#limits-for-clients"
@@ -412,7 +445,7 @@ groups:
           severity: warning
           code: resource-short
         annotations:
-          summary: "A broker is running out of a resource{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A broker is running out of a resource{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "It uses 90% of the threads, mappings, inodes, memory or address space that it may have, or new replicas wait for inodes, memory, disk space or file descriptors. No records are lost, and what waits goes on when there is enough again."
           remedy: "Raise the limit: `TasksMax` or `ulimit -u` for threads, `vm.max_map_count` for mappings, that of the container for memory, `ulimit -v` for address space. For inodes, enlarge the file system, or delete topics with many partitions or tiny segments. The broker's log says what new replicas wait for."
           documentation: "docs/reference/LIMITS.md#when-a-resource-runs-out"
@@ -423,7 +456,7 @@ groups:
           severity: info
           code: quota-reached
         annotations:
-          summary: "Clients have reached a quota{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Clients have reached a quota{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "A quota slows clients down, or refuses their connections. Other clients are not affected."
           remedy: "The broker's log names the clients. If they need more, raise their quota."
           command: "highwater quota list"
@@ -435,7 +468,7 @@ groups:
           severity: warning
           code: overloaded
         annotations:
-          summary: "Requests wait for memory{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Requests wait for memory{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "Clients send more than the broker can process."
           remedy: "If this lasts, add brokers, reduce the load, or raise `network.in.flight.bytes.max`."
           documentation: "docs/operating/OPERATIONS.md#limits-for-clients"
@@ -446,7 +479,7 @@ groups:
           severity: info
           code: tiny-batches
         annotations:
-          summary: "Producers send tiny batches{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Producers send tiny batches{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "A broker gets many batches with fewer than 2 records and less than 1 KiB each. Every batch costs a header and processor time, and compresses badly."
           remedy: "Let producers send without waiting for each acknowledgement, and give them a linger time of a few milliseconds. The finding then ends within 20 seconds."
       - alert: HighwaterCoordinatorUnavailable
@@ -456,7 +489,7 @@ groups:
           severity: critical
           code: coordinator-unavailable
         annotations:
-          summary: "A coordinator is unavailable{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A coordinator is unavailable{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "A coordinator cannot read its log, so its groups or transactional ids cannot work."
           remedy: "The broker's log has the reason (`a coordinator is unavailable`). Start the newer build, or let another replica lead the partition that it names: `highwater partition elect TOPIC/N --to NODE`."
           documentation: "docs/operating/TOPICS.md#consumer-groups"
@@ -467,7 +500,7 @@ groups:
           severity: warning
           code: coordinator-loading
         annotations:
-          summary: "A coordinator is reading its log{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A coordinator is reading its log{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "Its groups or transactional producers wait until it has finished."
           remedy: "A large `__offsets` or `__transactions` takes long. If this lasts for minutes, the broker's log says whether the disk is at fault."
           documentation: "docs/operating/TOPICS.md#consumer-groups"
@@ -478,7 +511,7 @@ groups:
           severity: warning
           code: group-abandoned
         annotations:
-          summary: "A group has lost its consumers{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A group has lost its consumers{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "A group has no members and has not committed for 5 minutes while records wait. New records in partitions of its topics that have no committed offset count, too."
           remedy: "Start the consumer again. If the group is no longer used, delete it with `highwater group delete NAME`. If it reads only some partitions on purpose, exclude it from the alert."
           command: "highwater group list --state empty"
@@ -490,7 +523,7 @@ groups:
           severity: warning
           code: group-stuck
         annotations:
-          summary: "A group is stuck{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A group is stuck{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "A group is in use, but has not moved in a partition for 5 minutes while records wait."
           remedy: "Look at the member that owns the partition: it hangs, fails on one record, or does not commit. An open transaction also holds back readers of committed records. If consumers that assign partitions themselves have given up the topic, use `highwater group forget NAME --topic TOPIC`."
           command: "highwater group list"
@@ -502,7 +535,7 @@ groups:
           severity: info
           code: group-behind
         annotations:
-          summary: "A group is far behind{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A group is far behind{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "The next record of a group that is in use is older than 15 minutes."
           remedy: "Unless the group is catching up, add members, up to one for each partition, or make them faster."
           command: "highwater group list"
@@ -514,7 +547,7 @@ groups:
           severity: warning
           code: members-expiring
         annotations:
-          summary: "Members of groups keep timing out{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Members of groups keep timing out{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "Members are removed because they are silent, and each removal stops a part of their group."
           remedy: "Look at the logs of the members: they are killed, block their runtime, or lose the network."
           command: "highwater group list"
@@ -526,7 +559,7 @@ groups:
           severity: warning
           code: transaction-stuck
         annotations:
-          summary: "A transaction has been open for long{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A transaction has been open for long{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "A transaction has been open for more than 5 minutes. Readers of committed records get nothing new from its partitions."
           remedy: "Look at its producer. `highwater txn abort ID` ends the transaction before its timeout does."
           command: "highwater txn list --older 5m"
@@ -538,7 +571,7 @@ groups:
           severity: warning
           code: transaction-hanging
         annotations:
-          summary: "A transaction does not end{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A transaction does not end{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "A partition has had an open transaction for more than 20 minutes, so probably no coordinator knows it. Readers of committed records wait, and compaction stops there."
           remedy: "List the transactions that no coordinator knows, and end each with `highwater txn abort --partition TOPIC/N --producer ID`."
           command: "highwater txn hanging"
@@ -550,7 +583,7 @@ groups:
           severity: warning
           code: queue-dead-letters-failing
         annotations:
-          summary: "A queue cannot write its dead letters{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A queue cannot write its dead letters{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "Its dead records stay unfinished, and count against its limit."
           remedy: "If the dead-letter topic is missing, create it with `highwater topic create TOPIC`. Otherwise repair it, or name another one in the queue's setting `dead.letters`."
           command: "highwater queue list"
@@ -562,7 +595,7 @@ groups:
           severity: warning
           code: queue-full
         annotations:
-          summary: "A queue is at its limit{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A queue is at its limit{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "A partition has as many unfinished records as the queue may keep. Later records are not delivered until some of these are done."
           remedy: "`highwater queue peek NAME` shows these records, with the reasons of their last failures. If records are blocked, make the workers finish or reject the first record of the key. If they are backing off, fix what fails, or lower `attempts`. If they are dead, repair the dead-letter topic. Delayed ones make room when they are due; spread new ones over more partitions. If the coordinator is short of memory, delete unused queues or give the brokers more."
           command: "highwater queue list"
@@ -574,7 +607,7 @@ groups:
           severity: warning
           code: queue-abandoned
         annotations:
-          summary: "A queue has records and no workers{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A queue has records and no workers{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "A queue that is not paused has ready records but no workers, and its oldest record is more than 5 minutes old."
           remedy: "Start a worker. If the records are meant to wait, run `highwater queue pause NAME`. Delete a queue that is no longer used."
           command: "highwater queue list"
@@ -586,7 +619,7 @@ groups:
           severity: warning
           code: queue-expiring
         annotations:
-          summary: "A queue's records are about to expire{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A queue's records are about to expire{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "A record that is not done has reached 80% of `retention.ms`. Retention does not wait for queues."
           remedy: "Gain time with `highwater topic config TOPIC set retention.ms=TIME`. Then add workers, resume the queue, or fix the record that keeps failing, which `highwater queue peek NAME` shows."
           command: "highwater queue list"
@@ -598,7 +631,7 @@ groups:
           severity: warning
           code: queue-overtaken
         annotations:
-          summary: "Records were deleted before a queue finished them{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Records were deleted before a queue finished them{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "Retention or a trim has removed records that were not done. They count as expired, and get dead letters without their content if the queue has a dead-letter topic. The alert also fires for records that compaction has removed."
           remedy: "Raise `retention.ms` or `retention.bytes`, or turn compaction off, and start enough workers. `highwater queue dead NAME` lists the letters. The finding ends when a worker continues with the oldest record, or no record is left."
           command: "highwater queue list"
@@ -610,7 +643,7 @@ groups:
           severity: warning
           code: cluster-open
         annotations:
-          summary: "The cluster is open{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "The cluster is open{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "`security.mode` is not on, so everybody who reaches a broker can read, write and delete everything."
           remedy: "Close the cluster, unless its network is trusted: make certificates with `highwater security init --node ID=HOST`, and restart the brokers with them, first with `security.mode = permissive` and then with `on`. A single broker only needs `--secure`."
           documentation: "docs/operating/SECURITY.md#closing-a-running-cluster"
@@ -621,7 +654,7 @@ groups:
           severity: warning
           code: certificate-expiring
         annotations:
-          summary: "A certificate expires soon{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "A certificate expires soon{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "A certificate, or the last authority of a trust file, ends within 30 days. After that no connection can be opened."
           remedy: "Run `highwater security renew --dir DIR` on the directory of `security init`, which with `--secure` is `security` in the data directory; an authority needs `--authorities`. Copy the new files to the brokers, and run `highwater security reload`."
           documentation: "docs/operating/SECURITY.md#rotation"
@@ -632,8 +665,8 @@ groups:
           severity: warning
           code: certificate-refused
         annotations:
-          summary: "New certificate files are unusable{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
-          description: "The earlier certificates stay in force, but the next start of the broker fails."
+          summary: "New certificate files are unusable{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          description: "The earlier certificates stay in force, but the next start of the broker fails, or locks clients out."
           remedy: "Correct the file that the broker's log names (`new certificates are refused`), and run `highwater security reload`."
           documentation: "docs/operating/SECURITY.md#rotation"
       - alert: HighwaterLoginsFailing
@@ -643,7 +676,7 @@ groups:
           severity: warning
           code: logins-failing
         annotations:
-          summary: "Logins fail{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "Logins fail{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "A client has wrong credentials, or somebody guesses passwords."
           remedy: "Correct the client's credentials, or block its address. The broker's log has the address, the user and the reason (`login failed`)."
           documentation: "docs/operating/SECURITY.md#identity"
@@ -654,7 +687,7 @@ groups:
           severity: warning
           code: oidc-keys-failing
         annotations:
-          summary: "The keys of the identity provider cannot be read{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "The keys of the identity provider cannot be read{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "The last good keys stay in force, so logins fail once the provider uses new ones."
           remedy: "Make the keys readable at `oidc.keys.url` or `oidc.keys.file`, or correct that setting. The broker's log has the reason (`the last good keys stay in force`)."
           documentation: "docs/operating/SECURITY.md#identity"
@@ -665,7 +698,7 @@ groups:
           severity: warning
           code: audit-incomplete
         annotations:
-          summary: "The audit log misses events{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          summary: "The audit log misses events{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "The file cannot be written, or events arrive faster than the broker can write them. With `audit.required`, changes are refused meanwhile."
           remedy: "Make `audit.file` writable, or free space on its disk. If events are dropped, check whether `audit.all` is needed."
           documentation: "docs/operating/SECURITY.md#audit"
