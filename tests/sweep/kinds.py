@@ -29,6 +29,7 @@ SPARED = (
     r"([^/]*\.damaged|before-rejoin)-\d+(/.*)?",
     # They exist only while a broker recovers, and the sweep stops brokers that have recovered.
     "last-close",
+    "former-addresses",
     "raft/(unproven|unproven-cut|floor)",
     # They exist only after a fault or a truncation, so damage to them would be a second fault.
     "dir-died",

@@ -36,6 +36,7 @@ const ASK_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// Pause between two rounds of questions.
 const PAUSE: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(16);
 
 /// The registered address of each node.
 type Places = BTreeMap<NodeId, String>;
@@ -148,7 +149,7 @@ pub(crate) async fn check(
     }
     // A single broker dials nobody.
     if places.len() > 1
-        && let Err(error) = remember(&config.data_dir, former)
+        && let Err(error) = remember(&config.data_dir, &former)
     {
         // A full disk must not stop a start.
         warn!(%error, "cannot write {FILE}; this broker will not notice later if it is a copy");
@@ -170,17 +171,29 @@ pub(crate) async fn until_exposed(shared: &Shared) -> String {
         if let Some(reason) = watch(shared, &asker, &former).await {
             return reason;
         }
-    } else if config.advertised_listen.is_some() && !config.seeds.is_empty() {
-        // A copy that has kept this setting does not seem to have moved, but the address leads to the original.
-        let advertised = asker.places(&shared.quorum.applied().image).remove(&me);
-        let answers = asker.ask(&BTreeSet::from_iter(advertised)).await;
-        if let Some(at) = twin(&answers, me, shared.incarnation)
-            && answers[at].controller.is_some()
-        {
-            return copy_of(me, at);
-        }
+    } else if config.advertised_listen.is_some()
+        && !config.seeds.is_empty()
+        && let Some(reason) = watch_own_address(shared, &asker).await
+    {
+        return reason;
     }
     std::future::pending().await
+}
+
+/// A copy that has kept `advertised.listen` does not seem to have moved, but that address leads to the original. Asks there
+/// until this process or an original answers. Some brokers can never reach their own address, so the pauses grow.
+async fn watch_own_address(shared: &Shared, asker: &Asker<'_>) -> Option<String> {
+    let (me, mut pause) = (shared.node_id, PAUSE);
+    loop {
+        let advertised = asker.places(&shared.quorum.applied().image).remove(&me)?;
+        let answers = asker.ask(&BTreeSet::from([advertised])).await;
+        match twin(&answers, me, shared.incarnation) {
+            Some(at) if answers[at].controller.is_some() => return Some(copy_of(me, at)),
+            None if !answers.is_empty() => return None,
+            _ => tokio::time::sleep(pause).await,
+        }
+        pause = (pause * 2).min(PAUSE_MAX);
+    }
 }
 
 /// Asks the former addresses until they expose this broker, or its move is complete.
@@ -292,13 +305,16 @@ fn remembered(data_dir: &Path) -> BTreeSet<String> {
     text.lines().map(str::to_owned).collect()
 }
 
-/// Keeps the addresses of an earlier move that is not complete, because an original would be there.
-fn remember(data_dir: &Path, addresses: BTreeSet<String>) -> io::Result<()> {
-    if !remembered(data_dir).is_empty() {
-        return Ok(());
+/// Adds to the addresses of an earlier move that is not complete, because an original may be at either.
+fn remember(data_dir: &Path, addresses: &BTreeSet<String>) -> io::Result<()> {
+    let known = remembered(data_dir);
+    let mut file = File::options()
+        .create(true)
+        .append(true)
+        .open(data_dir.join(FILE))?;
+    for at in addresses.difference(&known) {
+        file.write_all(format!("{at}\n").as_bytes())?;
     }
-    let mut file = File::create(data_dir.join(FILE))?;
-    file.write_all(Vec::from_iter(addresses).join("\n").as_bytes())?;
     file.sync_all()?;
     File::open(data_dir)?.sync_all()
 }
@@ -352,6 +368,15 @@ mod tests {
         assert!(is_copy(("a", 1, None)));
         assert!(!is_copy(("a", 2, None)), "the addresses were swapped");
         assert!(!is_copy(("x", 1, None)), "it has reached itself");
+    }
+
+    #[test]
+    fn the_addresses_of_an_unfinished_move_are_kept_beside_those_of_the_next() {
+        let dir = tempfile::tempdir().unwrap();
+        let set = |text: &str| -> BTreeSet<String> { text.split(' ').map(str::to_owned).collect() };
+        remember(dir.path(), &set("a b")).unwrap();
+        remember(dir.path(), &set("b c")).unwrap();
+        assert_eq!(remembered(dir.path()), set("a b c"));
     }
 
     #[test]

@@ -128,6 +128,8 @@ struct History {
     complete: BTreeMap<Key, BTreeSet<NodeId>>,
     /// Partitions that lost replicas by force or by an unclean election, or whose minimum changed.
     tainted: BTreeSet<Key>,
+    /// Partitions that began with too few replicas in sync, and have not committed anything yet.
+    waiting: BTreeSet<Key>,
 }
 
 impl History {
@@ -341,6 +343,9 @@ impl History {
             let Some(old) = before.partition_of(topic.id, index) else {
                 let all = partition.isr.iter().copied().collect();
                 self.complete.insert(key, all);
+                if partition.isr.len() < usize::from(topic.isr_min) {
+                    self.waiting.insert(key);
+                }
                 continue;
             };
             let complete = self.complete.get_mut(&key).unwrap();
@@ -394,7 +399,9 @@ impl History {
             // The committed records are on some replica, or were until a broker lost them.
             let known = partition.isr.len() + partition.elr.len() + partition.last_known_elr.len();
             assert!(
-                known >= usize::from(topic.isr_min) || self.tainted.contains(&key),
+                known >= usize::from(topic.isr_min)
+                    || self.tainted.contains(&key)
+                    || self.waiting.contains(&key),
                 "{partition:?}"
             );
         }
@@ -408,6 +415,7 @@ impl History {
                 let key = (topic.id, index);
                 let all = partition.isr.iter().copied().collect();
                 self.complete.insert(key, all);
+                self.waiting.remove(&key);
             }
         }
     }
@@ -443,6 +451,7 @@ proptest! {
             created: 0,
             complete: BTreeMap::new(),
             tainted: BTreeSet::new(),
+            waiting: BTreeSet::new(),
         };
         for (topic, (replicas, isr_min)) in topics.into_iter().enumerate() {
             let isr_min = isr_min.min(replicas);

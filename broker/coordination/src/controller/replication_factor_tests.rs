@@ -226,8 +226,8 @@ fn an_invalid_replication_factor_is_refused_with_the_reason() {
     let unknown = ErrorCode::UnknownTopicOrPartition;
     for (name, replicas, default, code, cause) in [
         ("t", 0, None, invalid, "at least 1"),
-        ("t", 4, None, invalid, "only 3 can take"),
-        ("t", u16::MAX, None, invalid, "only 3 can take"),
+        ("t", 5, None, invalid, "only 4 can take"),
+        ("t", u16::MAX, None, invalid, "only 4 can take"),
         (
             "t",
             1,
