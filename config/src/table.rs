@@ -265,7 +265,7 @@ pub static SETTINGS: &[Setting] = settings! {
         aliases ["broker.heartbeat.interval.ms"];
     "Interval of the heartbeats that a broker sends to the controller. At most a third of `cluster.session.timeout`."
 
-    "cluster.session.timeout" => Broker cluster.session_timeout, Highest, time(200, HOUR), "6s",
+    "cluster.session.timeout" => Broker cluster.session_timeout, Median, time(200, HOUR), "6s",
         aliases ["broker.session.timeout.ms"];
     "Time without a heartbeat after which the controller fences a broker and elects other leaders. A broker that cannot reach the controller stops serving clients a little earlier. With three or more brokers, one from which no other broker hears is fenced after a fifth of this time, and stops serving after a sixth. That needs a sixth to be at least 1s, two heartbeat intervals and `cluster.election.timeout`."
 

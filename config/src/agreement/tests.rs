@@ -2,9 +2,10 @@ use super::*;
 use crate::table::find;
 
 /// Every setting of which all brokers use one value: a value that an operator means, and a slip that would do harm.
-const SLIPS: [(&str, &str, &str); 30] = [
+const SLIPS: [(&str, &str, &str); 31] = [
     ("cluster.voters", "3", "1"),
     ("cluster.session.timeout", "30s", "6s"),
+    ("cluster.session.timeout", "6s", "1h"),
     ("delete.topic.enable", "off", "on"),
     ("schemas.compatibility", "forward", "backward"),
     ("tier.sweep.delay", "1d", "1h"),

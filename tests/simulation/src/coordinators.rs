@@ -134,9 +134,9 @@ pub(crate) fn create(
     let mut image = image.clone();
     if plan.shards_begin_small {
         let others = image.brokers().skip(1);
-        let fenced =
-            others.map(|(node, broker)| broker.changed(node, |broker| broker.fenced = true));
-        for record in fenced.collect::<Vec<_>>() {
+        let draining =
+            others.map(|(node, broker)| broker.changed(node, |broker| broker.draining = true));
+        for record in draining.collect::<Vec<_>>() {
             let _ = image.apply(&record);
         }
     }

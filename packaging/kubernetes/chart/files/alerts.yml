@@ -11,7 +11,7 @@ groups:
         annotations:
           summary: "A link between brokers is down or slow{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "The calls of a broker to another one that runs get no answer, or take far longer than other calls. The cluster avoids the link, so replicas may be out of sync, and a broker may be fenced."
-          remedy: "Repair the network between these brokers: look for a firewall rule, lost packets, or a link that loses only large packets. If all these links have one broker in common, look at its processor and its disk, too. Do not remove a broker: the cluster is whole again by itself when the link works."
+          remedy: "Repair the network between these brokers: look for a firewall rule, a stale DNS record, lost packets, or a link that loses only large packets. If all these links have one broker in common, look at its processor and its disk, too. Do not remove a broker: the cluster is whole again by itself when the link works."
           documentation: "docs/operating/FAILURES.md#a-link-or-a-disk-fails"
       - alert: HighwaterDiskDown
         expr: "max by (job, broker) (max_over_time(highwater_disk_condition[1m])) >= 2"

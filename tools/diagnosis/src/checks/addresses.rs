@@ -31,7 +31,7 @@ pub(super) const CHECKS: &[Check] = &[
         code: "address-unreachable",
         title: "An advertised address cannot be reached",
         meaning: "Clients on this machine can connect to a bootstrap address, but not to the address that a broker then tells them.",
-        remedy: "Set `advertised.listen`, or `kafka.advertised.listeners` for Kafka's clients, to an address that clients can reach, and restart the broker; or open the port.",
+        remedy: "Set `advertised.listen`, or `kafka.advertised.listeners` for Kafka's clients, to an address that clients can reach, and restart the broker; or correct a stale DNS record; or open the port.",
         see: Some("operating/FORMING.md#ports"),
         judge: Judge::Survey(unreachable),
         ..WARNING

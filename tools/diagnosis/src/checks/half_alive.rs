@@ -20,7 +20,7 @@ pub(super) const CHECKS: &[Check] = &[
         effect: State::Degraded,
         title: "A link between brokers is down or slow",
         meaning: "The calls of a broker to another one that runs get no answer, or take far longer than other calls. The cluster avoids the link, so replicas may be out of sync, and a broker may be fenced.",
-        remedy: "Repair the network between these brokers: look for a firewall rule, lost packets, or a link that loses only large packets. If all these links have one broker in common, look at its processor and its disk, too. Do not remove a broker: the cluster is whole again by itself when the link works.",
+        remedy: "Repair the network between these brokers: look for a firewall rule, a stale DNS record, lost packets, or a link that loses only large packets. If all these links have one broker in common, look at its processor and its disk, too. Do not remove a broker: the cluster is whole again by itself when the link works.",
         see: SEE,
         alert: alert(
             "max by (job, from, to) (max_over_time(highwater_link_condition[1m])) >= 2",
