@@ -159,7 +159,7 @@ pub(crate) async fn check(
 
 /// Returns the reason if a running broker turns out to be a copy, and otherwise never.
 pub(crate) async fn until_exposed(shared: &Shared) -> String {
-    let (me, config) = (shared.node_id, &shared.config);
+    let config = &shared.config;
     let asker = Asker {
         own: &shared.identity,
         incarnation: shared.incarnation,
