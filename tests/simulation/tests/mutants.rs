@@ -74,7 +74,7 @@ const OF_STORAGE: [(StorageMutant, Option<Focus>); 17] = [
         StorageMutant::EntryOutlivesMarker,
         Some(Focus::Transactions),
     ),
-    (StorageMutant::GuardNotCompared, Some(Focus::Transactions)),
+    (StorageMutant::GuardNotCompared, Some(Focus::Rivals)),
 ];
 
 /// The rules of groups that the simulation reaches within 200 seeds. `tests/mutants` names a test for each of the others.
@@ -99,12 +99,12 @@ const OF_TRANSACTIONS: [TransactionMutant; 7] = [
 const OF_TIERS: [(TierMutant, u64); 8] = [
     (TierMutant::UploadBeyondStable, 1),
     (TierMutant::NamesRepeat, 0),
-    (TierMutant::SweepRunningRound, 25),
+    (TierMutant::SweepRunningRound, 47),
     (TierMutant::CopyAppendedPastSettled, 17),
-    (TierMutant::TrimMakesNoRound, 9),
-    (TierMutant::BlockNotVerified, 12),
-    (TierMutant::TierHidesAborted, 4),
-    (TierMutant::OneAnswerProvesLoss, 2),
+    (TierMutant::TrimMakesNoRound, 34),
+    (TierMutant::BlockNotVerified, 24),
+    (TierMutant::TierHidesAborted, 8),
+    (TierMutant::OneAnswerProvesLoss, 14),
 ];
 
 /// The same for the replicas of tiered partitions. `UnconfirmedFollowerContinued` has its own test: the local log of a leader
@@ -112,17 +112,17 @@ const OF_TIERS: [(TierMutant, u64); 8] = [
 const OF_TIERED_REPLICAS: [(ReplicaMutant, u64); 3] = [
     (ReplicaMutant::EvictedBeforeCommit, 0),
     (ReplicaMutant::ResumedWithoutProducers, 19),
-    (ReplicaMutant::TakeOverIgnoresTier, 1),
+    (ReplicaMutant::TakeOverIgnoresTier, 42),
 ];
 
 /// The same for queues. `tests/mutants` names a test for each of the others.
 const OF_QUEUES: [(QueueMutant, u64); 11] = [
     (QueueMutant::SettledBeforeCommit, 0),
-    (QueueMutant::LoadDoesNotFence, 20),
-    (QueueMutant::UnconfirmedPageForgotten, 1),
-    (QueueMutant::KeyFreedEarly, 0),
+    (QueueMutant::LoadDoesNotFence, 38),
+    (QueueMutant::UnconfirmedPageForgotten, 3),
+    (QueueMutant::KeyFreedEarly, 8),
     (QueueMutant::DoneBeforeDeadLetter, 0),
-    (QueueMutant::NextSurvivesTruncation, 6),
+    (QueueMutant::NextSurvivesTruncation, 8),
     (QueueMutant::KeyFreedByLoad, 49),
     (QueueMutant::LateVerdictCounts, 1),
     (QueueMutant::ExpiredNotCounted, 2),
