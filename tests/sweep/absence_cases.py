@@ -38,8 +38,6 @@ FILES = verb_cases.FILES | {
 }
 ERRORS = json.loads((Path(__file__).parents[2] / "protocol/schema.json").read_text())["errors"]
 RETRIED = [one["name"] for one in ERRORS if one["remedy"] in ("BackOff", "RefreshMetadata")]
-# `balance run` has this error for a plan that a broker's absence has cut short, and tells the operator to repeat the command.
-RETRIED.append("NotBalanced")
 TIMED_OUT = 3
 # These cases of the sweep of verbs end only when the absent broker has built or reported its replicas, or when the cluster is healthy.
 WAITING = ("partition move goes/0=3 --wait", "tier drop warm -y", "balance run -w", "cluster grow", "node replace 4 --with 5 -y")
