@@ -10,6 +10,7 @@ use highwater_config::units::format_duration;
 use serde::Serialize;
 use tokio::time::sleep;
 
+use crate::cluster::settle::Wait;
 use crate::connect::Session;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::options::{ConnectArgs, OutputArgs};
@@ -78,6 +79,9 @@ pub(crate) async fn run(args: &BalanceArgs) -> Outcome {
     match &args.verb {
         BalanceVerb::Plan => print(&admin.plan_balance().await?, "to make", session.json)?,
         BalanceVerb::Run(args) => {
+            if args.watch {
+                await_restarts(&session).await?;
+            }
             let begun = admin.run_balance().await?;
             if args.watch {
                 watch(&session, is_finished).await?;
@@ -98,6 +102,22 @@ pub(crate) async fn run(args: &BalanceArgs) -> Outcome {
         BalanceVerb::Unthrottle => unthrottle(&session).await?,
     }
     Ok(Exit::Ok)
+}
+
+/// A plan leaves out the partitions of a broker that is away, so this gives it `--timeout` to return. Planning again
+/// afterwards would undo a `balance cancel`.
+async fn await_restarts(session: &Session) -> Result<(), Failure> {
+    let mut wait = Wait::new(session, "`highwater node list` shows the brokers");
+    loop {
+        let status = session.admin().balance_status().await?;
+        let away = status.absent.iter().find(|node| node.replicas > 0);
+        let away = away.map(|node| format!("node {} is away", node.node_id));
+        match away.or(status.paused) {
+            Some(reason) if wait.pause(&reason).await.is_ok() => {}
+            // After the time-out, the other brokers are balanced without it.
+            _ => return Ok(()),
+        }
+    }
 }
 
 const UNDER_WAY: &str = "under way";
