@@ -14,7 +14,7 @@ use crate::text::count;
 pub enum State {
     /// Every broker is active and every replica is in sync.
     Healthy,
-    /// A broker, a replica, a link or a disk is missing or slow, but every partition can be read and written.
+    /// A broker, a replica, a link, a disk or an address is missing or slow, but every partition has a leader and enough replicas.
     Degraded,
     /// The survey lacks the brokers or the topics.
     Unknown,

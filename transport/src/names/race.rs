@@ -4,7 +4,7 @@
 
 use std::future::ready;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
@@ -12,8 +12,9 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
+use tracing::warn;
 
-use super::{GRACE, NAMES, Names, Query, SLOW, is_within};
+use super::{GRACE, NAMES, Names, Query, SLOW, WARNING_PAUSE, is_within};
 use crate::stream::open_socket;
 
 /// The next address is tried in parallel after this time.
@@ -143,12 +144,23 @@ impl<E> Race<E> {
     }
 
     fn remember(&self, query: &Query, at: SocketAddr) {
+        let listed = query.addresses();
+        let is_stale = query.failure().is_none() && !listed.contains(&at);
+        let (now, mut warns) = (Instant::now(), false);
         query.name.send_if_modified(|name| {
+            warns = is_stale && !is_within(WARNING_PAUSE, name.warned, now);
+            if warns {
+                name.warned = Some(now);
+            }
             if self.checks_peer || name.worked.is_none() {
                 name.worked = Some(at);
             }
             false
         });
+        if warns {
+            let host = &query.host;
+            warn!(%host, ?listed, %at, "DNS does not list the address at which a broker answers");
+        }
     }
 
     fn explain(&self, query: &Query, mut tried: Vec<(SocketAddr, Miss<E>)>) -> Miss<E> {
@@ -157,9 +169,10 @@ impl<E> Race<E> {
             (failure.is_none() && listed.contains(at))
                 || matches!(miss, Miss::Greeting(error) if (self.always_counts)(error))
         });
-        let misses = tried.into_iter().map(|(_, miss)| miss);
-        match (misses.max_by_key(Miss::rank), failure) {
-            (Some(miss), _) => miss,
+        let worst = tried.into_iter().max_by_key(|(_, miss)| miss.rank());
+        match (worst, failure) {
+            (Some((at, Miss::Io(error))), _) => Miss::Io(with_answer(error, &query.host, at)),
+            (Some((_, miss)), _) => miss,
             (None, Some(error)) if has_tried => {
                 let text = format!("{error}, and its last known addresses do not work");
                 Miss::Io(io::Error::new(error.kind(), text))
@@ -168,6 +181,15 @@ impl<E> Race<E> {
             (None, None) => Miss::TimedOut,
         }
     }
+}
+
+/// Adds the address that was tried, from which the reader can tell a stale record.
+fn with_answer(error: io::Error, host: &str, at: SocketAddr) -> io::Error {
+    if host == "localhost" || host.parse::<IpAddr>().is_ok() {
+        return error;
+    }
+    let text = format!("{error}; DNS resolves {host} to {}", at.ip());
+    io::Error::new(error.kind(), text)
 }
 
 /// Returns `index` with the outcome.

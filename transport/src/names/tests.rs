@@ -218,3 +218,16 @@ fn the_two_address_families_take_turns() {
     let (c, d) = (host(1, 1), host(2, 1));
     assert_eq!(alternate_families(&[a, b, c, d]), [a, c, b, d]);
 }
+
+#[tokio::test]
+async fn a_stale_answer_is_named_in_the_error_and_logged_if_the_peer_is_found_elsewhere() {
+    let scene = Scene::after_meeting().await;
+    scene.change_to(&[3]).await;
+    let outcome = scene.dial(Race::new(PATIENCE), 1, false).await;
+    assert_blames_dns(&outcome);
+    assert!(format!("{outcome:?}").contains("to 127.0.0.3"));
+    let has_warned = || scene.names.known.lock()[NAME].borrow().warned.is_some();
+    assert!(!has_warned());
+    scene.dial(checking(), 1, false).await.unwrap();
+    assert!(has_warned());
+}

@@ -10,6 +10,7 @@ use highwater_client::{BrokerDescription, Listener, NodeId};
 
 use crate::check::{CRITICAL, Check, Judge, Seen, WARNING, alert, despite};
 use crate::reading::Reading;
+use crate::report::State;
 use crate::survey::addresses::{Step, address, is_for_kafka, is_wildcard};
 use crate::survey::{Part, Probe, Survey};
 use crate::text::{count, listed, short_duration};
@@ -33,6 +34,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "Clients on this machine can connect to a bootstrap address, but not to the address that a broker then tells them.",
         remedy: "Set `advertised.listen`, or `kafka.advertised.listeners` for Kafka's clients, to an address that clients can reach, and restart the broker; or correct a stale DNS record; or open the port.",
         see: Some("operating/FORMING.md#ports"),
+        effect: State::Degraded,
         judge: Judge::Survey(unreachable),
         ..WARNING
     },

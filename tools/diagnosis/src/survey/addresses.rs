@@ -30,6 +30,7 @@ use tokio_rustls::rustls::{ClientConfig, Error as TlsError};
 
 use super::{Gap, Part};
 use crate::reading::Reading;
+use crate::text::listed;
 
 /// No broker's response to a probe is longer.
 const RESPONSE_BYTES_MAX: u32 = 1 << 20;
@@ -157,7 +158,11 @@ impl Prober {
         let look_up = began.elapsed();
         let is_loopback = found.iter().flatten().any(|at| at.ip().is_loopback());
         let outcome = match found {
-            Ok(found) => self.visit(&target, found).await,
+            Ok(found) => {
+                let answer = dns_answer(target.host, &found);
+                let outcome = self.visit(&target, found).await;
+                outcome.map_err(|(step, why)| (step, why + &answer))
+            }
             Err(why) => Err((
                 Step::LookUp,
                 format!("the DNS look-up on this machine fails ({why})"),
@@ -289,6 +294,15 @@ async fn look_up(host: String, port: u16, deadline: Duration) -> Result<Vec<Sock
     Ok(found)
 }
 
+/// An addition to the reason of a failure, from which the operator can tell a stale record.
+fn dns_answer(host: &str, found: &[SocketAddr]) -> String {
+    if host == "localhost" || host.parse::<IpAddr>().is_ok() {
+        return String::new();
+    }
+    let addresses = listed(found.iter().map(SocketAddr::ip));
+    format!("; DNS resolves {host} to {addresses}")
+}
+
 /// Frames of both protocols begin with their length.
 async fn exchange(stream: &mut impl Stream, request: Vec<Bytes>) -> Outcome<Bytes> {
     let failed = |error: io::Error| broken(&error);
@@ -349,4 +363,16 @@ pub(crate) fn address(host: &str, port: u16) -> String {
 
 fn bare(host: &str) -> &str {
     host.trim_matches(['[', ']'])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_probe_of_a_name_says_what_dns_has_answered() {
+        let found = ["10.0.0.7:1".parse().unwrap()];
+        assert_eq!(dns_answer("b1", &found), "; DNS resolves b1 to 10.0.0.7");
+        assert_eq!(dns_answer("10.0.0.7", &found), "");
+    }
 }

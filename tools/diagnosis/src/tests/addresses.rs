@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{Patient, find};
 use crate::Survey;
+use crate::report::{Report, State};
 use crate::survey::addresses::Step;
 
 fn codes(survey: &Survey) -> Vec<&'static str> {
@@ -33,6 +34,8 @@ async fn a_kafka_listener_for_another_network_is_no_finding_while_one_works() {
         }
         probes[1].outcome = Err((step, String::new()));
         probes[1].is_loopback = is_loopback;
+        let is_healthy = Report::of(&survey).verdict.state == State::Healthy;
+        assert_eq!(is_healthy, codes(&survey).is_empty());
         codes(&survey)
     };
     for step in [Step::LookUp, Step::Connection, Step::Response] {
