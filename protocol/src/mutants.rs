@@ -6,10 +6,13 @@
 
 /// Defines the mutants of a crate: the enum `Mutant`, and `is_on`, which is `false` at compile time except in the crate's
 /// unit tests and with its feature `mutants`. There, the variable `HIGHWATER_MUTANT` or `switch_on` selects the rule that
-/// is broken in a process.
+/// is broken in a process. The module also gets the macro `mutate!`, which breaks a rule where the code applies it.
 #[macro_export]
 macro_rules! mutants {
     ($($(#[$doc:meta])* $name:ident,)+) => {
+        #[allow(unused_imports, reason = "a caller may use only `is_on`")]
+        pub(crate) use $crate::mutate;
+
         /// A rule of this crate, broken.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Mutant {
@@ -19,6 +22,12 @@ macro_rules! mutants {
         impl Mutant {
             /// All mutants.
             pub const ALL: [Self; [$(stringify!($name)),+].len()] = [$(Self::$name),+];
+
+            /// Lets `mutate!` find the switch by the type, because a crate can have several enums.
+            #[inline]
+            pub(crate) fn is_on(self) -> bool {
+                is_on(self)
+            }
         }
 
         /// Whether a rule is broken in this process.
@@ -46,5 +55,35 @@ macro_rules! mutants {
             let number = mutant.map_or(usize::MAX, |mutant| mutant as usize);
             ON.store(number, std::sync::atomic::Ordering::Relaxed);
         }
+    };
+}
+
+/// Marks the place where a mutant breaks a rule. Without the arms `Name => …`, what remains is the shipped code.
+///
+/// | Form | Shipped | With the mutant `Name` |
+/// |---|---|---|
+/// | `mutate!(a == b, Name => true)` | `a == b` | `true` |
+/// | `mutate!(file.sync()?, Name => ());` | `file.sync()?;` | nothing |
+/// | `mutate!(Name => return Ok(()));` | nothing | `return Ok(());` |
+///
+/// `Name` is a variant of the `Mutant` that the caller has imported. A variant of another enum is given by its path.
+/// An expression can have several arms. It becomes a branch of an `if`, so its temporaries, such as the guard of a lock,
+/// are dropped where it ends.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! mutate {
+    (@is_on $name:ident) => {
+        Mutant::$name.is_on()
+    };
+    (@is_on $($path:ident)::+) => {
+        $($path)::+.is_on()
+    };
+    ($($name:ident)::+ => $wrong:expr $(,)?) => {
+        if $crate::mutate!(@is_on $($name)::+) {
+            $wrong;
+        }
+    };
+    ($shipped:expr, $($($name:ident)::+ => $wrong:expr),+ $(,)?) => {
+        $(if $crate::mutate!(@is_on $($name)::+) { $wrong } else)+ { $shipped }
     };
 }
