@@ -83,6 +83,11 @@ macro_rules! mutate {
             $wrong;
         }
     };
+    ($shipped:expr, $($name:ident)::+ => () $(,)?) => {
+        if !$crate::mutate!(@is_on $($name)::+) {
+            $shipped;
+        }
+    };
     ($shipped:expr, $($($name:ident)::+ => $wrong:expr),+ $(,)?) => {
         $(if $crate::mutate!(@is_on $($name)::+) { $wrong } else)+ { $shipped }
     };
