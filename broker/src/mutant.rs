@@ -51,8 +51,6 @@ highwater_protocol::mutants! {
     CertificateCheckedOnce,
     /// A reload takes files that have lost a revocation.
     RevocationsForgotten,
-    /// A reload takes a certificate that clients refuse.
-    ReloadLocksClientsOut,
     /// The keys of the identity provider stay in force when it publishes a set without any.
     WithdrawnKeysKept,
     /// An operation for which there is no rule is allowed.
@@ -93,7 +91,7 @@ highwater_protocol::mutants! {
     QueuedRequestKeepsRight,
     /// A broker whose metadata lags answers a change before it has applied it.
     LaggingImageConfirms,
-    /// A network thread waits awake for a producer that pauses between its requests.
+    /// Breaks nothing. The name stays because it is released.
     SpinsForPacedProducer,
     /// A deletion of records is acknowledged before the followers know of it.
     TrimmedByLeaderAlone,
@@ -115,7 +113,7 @@ highwater_protocol::mutants! {
     FetchSessionSkipsLoad,
     /// The same for a fetch that asks for no wait.
     FetchSkipsLoad,
-    /// Network threads with equally many connections get the next ones in turn.
+    /// Breaks nothing. The name stays because it is released.
     ThreadsInStrictTurns,
     /// Eviction frees a storage quota, so the store grows without a limit.
     QuotaIgnoresStore,
@@ -127,8 +125,6 @@ highwater_protocol::mutants! {
     VanishedMountWritten,
     /// That directory is claimed if nothing was uploaded yet.
     VanishedMountClaimed,
-    /// A broker on a copied directory starts although its original answers.
-    CopyPassesForMoved,
     /// A cluster that once owned the store writes catalogs while it recovers the topics of its successor.
     FormerOwnerHidesCatalog,
     /// `remote.storage.enable` turns tiering on with `tier.store = auto`, after which no second broker can join.

@@ -15,7 +15,7 @@ use crate::disk::Disk;
 use crate::error::{IoError, ReadError};
 use crate::layout::SegmentFileKind;
 use crate::log::Log;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::producer_snapshot;
 use crate::producer_tracking::{Rebuilt, rebuild};
 use crate::seal::Seal;
@@ -161,8 +161,10 @@ impl Log {
         match segment.seal() {
             Some(seal) if seal.aborted_bytes == 0 => Ok(Aborted::default()),
             Some(seal) => self.load_aborted(segment, &seal),
-            None if is_on(Mutant::SealForgetsAborted) => Ok(Aborted::default()),
-            None => Ok(self.transactions.aborted(offsets).into()),
+            None => Ok(mutate!(
+                self.transactions.aborted(offsets).into(),
+                SealForgetsAborted => Aborted::default()
+            )),
         }
     }
 }

@@ -28,7 +28,7 @@ use highwater_protocol::ids::{Offset, Timestamp};
 use crate::error::StorageError;
 use crate::identity::COMPACTION_FORMAT;
 use crate::log::Log;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::options::CompactionOptions;
 use crate::producer_snapshot;
 use crate::read::segment_of;
@@ -177,8 +177,10 @@ impl Log {
         };
         let range = self.log_start()..last.end;
         let cleaned = self.cleaned.lock();
-        cleaned.has_expired_tombstones(range, now, options.tombstone_retention_ms)
-            && !is_on(Mutant::TombstonesAwaitRecords)
+        mutate!(
+            cleaned.has_expired_tombstones(range, now, options.tombstone_retention_ms),
+            TombstonesAwaitRecords => false
+        )
     }
 
     /// Finishes the active segment if its first record has been there for `max.compaction.lag.ms`, so that the next pass
@@ -455,8 +457,10 @@ impl Drop for Compaction {
 fn note_batch(rules: &mut Rules, batch: &ReadBatch<'_>, at: Offset) -> Offset {
     let header = &batch.header;
     let next = header.next_offset();
-    let is_skipped = next > rules.last_record && is_on(Mutant::LastBatchClean);
-    if header.base_offset >= rules.end || !rules.has_keys(header) || is_skipped {
+    mutate!(LastBatchClean => if next > rules.last_record {
+        return next;
+    });
+    if header.base_offset >= rules.end || !rules.has_keys(header) {
         return next;
     }
     let Some(unpacked) = rules.open(header, batch.bytes) else {

@@ -15,7 +15,7 @@ use crate::inodes;
 use crate::journal::fence::Fence;
 use crate::layout::{self, SegmentFileKind};
 use crate::log::{Log, LogParts};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::options::LogOptions;
 use crate::parallel;
 use crate::partition_meta::{self, PartitionMeta};
@@ -106,9 +106,7 @@ impl Engine {
         self.try_each(dirs, |(meta, dir)| {
             write_files(&self.shared, meta, dir, fences.get(&key(meta)))
         })?;
-        if !is_on(Mutant::NewLogNotSynced) {
-            self.try_each(dirs, |(_, dir)| disk.sync_names(dir))?;
-        }
+        mutate!(self.try_each(dirs, |(_, dir)| disk.sync_names(dir))?, NewLogNotSynced => ());
         disk.sync_names(self.dir())?;
         self.know_logs(dirs.iter().map(|(meta, _)| key(meta)))
     }
@@ -141,7 +139,7 @@ fn write_files(
 ) -> Result<(), IoError> {
     let disk = shared.disk();
     partition_meta::write(disk, dir, meta)?;
-    if let Some(fence) = fence.filter(|_| !is_on(Mutant::NewLogNotFenced)) {
+    if let Some(fence) = mutate!(fence, NewLogNotFenced => None) {
         fence.write(shared, dir)?;
     }
     let first = layout::segment_path(dir, Offset::ZERO, SegmentFileKind::Log);

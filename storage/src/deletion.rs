@@ -10,7 +10,7 @@ use crate::engine::{Engine, key};
 use crate::error::{IoError, OfflineReason, StorageError};
 use crate::identity::DirId;
 use crate::layout;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::parallel;
 use crate::partition_meta::PartitionMeta;
 
@@ -39,9 +39,7 @@ impl Engine {
         partitions: &[PartitionMeta],
     ) -> Result<Vec<Result<(), StorageError>>, StorageError> {
         let unique = DirId::random();
-        if is_on(Mutant::UnpinnedBeforeRename) {
-            self.shared.journal.forget(partitions.iter().map(key));
-        }
+        mutate!(UnpinnedBeforeRename => self.shared.journal.forget(partitions.iter().map(key)));
         let renamed = partitions.iter().map(|meta| self.rename_log(meta, unique));
         let renamed: Vec<_> = renamed.collect();
         if renamed.iter().any(Result::is_ok) {

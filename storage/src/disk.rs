@@ -23,7 +23,7 @@ use crate::folios::{self, FOLIO_BYTES};
 use crate::layout::{SegmentFileKind, SegmentName, parse_segment_name};
 use crate::links::explain;
 use crate::map::{Map, MapWriter};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// Appends of at least this size use `write` instead of copying into the map. A write of whole pages needs no zeroed
 /// pages, uses large folios and leaves no dirty mapped pages for a sync to clean, so it needs less CPU than faulting
@@ -257,7 +257,7 @@ fn create_file(path: &Path, truncate: bool) -> io::Result<File> {
 /// Opens the file of a map again for writing.
 pub(crate) fn reopen(path: &Path, map: &Map) -> io::Result<Arc<dyn DiskFile>> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
-    if !map.is_of(&file) && !is_on(Mutant::ReopenedFileNotCompared) {
+    if mutate!(!map.is_of(&file), ReopenedFileNotCompared => false) {
         let reason = "another file has taken its name";
         return Err(io::Error::new(io::ErrorKind::NotFound, reason));
     }
@@ -428,7 +428,7 @@ impl FsFile {
     /// take them for part of the log.
     fn clear_leftover(&self, position: u64) -> io::Result<()> {
         let end = self.leftover_end.load(Ordering::Relaxed);
-        if end != 0 && !is_on(Mutant::LeftoverStays) {
+        if mutate!(end != 0, LeftoverStays => false) {
             self.write_zeros(position..end)?;
             self.leftover_end.store(0, Ordering::Relaxed);
         }

@@ -30,7 +30,7 @@ use crate::identity::COMPACTION_FORMAT;
 use crate::layout::SegmentFileKind::{Index, TimeIndex};
 use crate::layout::{self, SegmentFileKind};
 use crate::log::{DataState, IndexWritten, Log, SyncState};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::producer_snapshot::ProducerSnapshot;
 use crate::seal::{LogChecksum, Seal};
 use crate::segment::{Segment, SegmentIndex, Walk};
@@ -118,11 +118,7 @@ impl Log {
         let is_wanted = match reason {
             FlushReason::Requested => false,
             // With a short timer, a checkpoint would double the cost of each sync of a busy log.
-            FlushReason::Timer => {
-                dirty.segments.is_empty()
-                    || timer_ms >= CHECKPOINT_INTERVAL_MS
-                    || is_on(Mutant::CheckpointAtEveryTimer)
-            }
+            FlushReason::Timer => dirty.segments.is_empty() || timer_ms >= CHECKPOINT_INTERVAL_MS,
             FlushReason::Checkpoint => true,
         };
         if !is_wanted && !self.checkpoint_is_due(sync, &point) {
@@ -130,7 +126,7 @@ impl Log {
             self.arm_timer(timer_ms.min(CHECKPOINT_INTERVAL_MS));
             return Ok(point.offset);
         }
-        if dirty.epochs && !is_on(Mutant::CheckpointBeforeEpochs) {
+        if mutate!(dirty.epochs, CheckpointBeforeEpochs => false) {
             self.write_epochs_before_checkpoint(sync)?;
         }
         if sync.checkpoint_dirty {
@@ -178,11 +174,7 @@ impl Log {
         let synced_at = self.sync.try_lock()?.synced_at?;
         let timer_ms = self.sync_limits(&self.writer.lock()).after_ms;
         let interval = Duration::from_millis(timer_ms.min(CHECKPOINT_INTERVAL_MS));
-        let from = if is_on(Mutant::TimerPostponedForEver) {
-            now
-        } else {
-            synced_at
-        };
+        let from = mutate!(synced_at, TimerPostponedForEver => now);
         (from + interval).checked_duration_since(now)
     }
 
@@ -194,10 +186,8 @@ impl Log {
     /// Makes names and batches durable. The callbacks run under `data`, so none of them outlasts a truncation.
     fn sync_bytes(&self, data: &mut DataState, next: Next<'_>) -> Result<Dirty, StorageError> {
         let dirty = self.take_dirty(next)?;
-        let mut synced = self.sync_data(dirty.names, &dirty.segments);
-        if synced.is_err() && is_on(Mutant::FailedSyncRepeated) {
-            synced = self.sync_data(dirty.names, &dirty.segments);
-        }
+        let sync = || self.sync_data(dirty.names, &dirty.segments);
+        let synced = mutate!(sync(), FailedSyncRepeated => sync().or_else(|_| sync()));
         match synced {
             Ok(()) => {}
             Err(error) if error.is_shortage() => {
@@ -274,9 +264,9 @@ impl Log {
         self.check_online().map_err(StorageError::Offline)?;
         writer.syncs_begun += 1;
         writer.unrequested_bytes = 0;
-        if is_on(Mutant::PinReleasedAtSyncBegin) {
-            self.syncs_done.store(writer.syncs_begun, Ordering::Release);
-        }
+        mutate!(
+            PinReleasedAtSyncBegin => self.syncs_done.store(writer.syncs_begun, Ordering::Release)
+        );
         let point = self.present_point(&writer);
         // Under the lock, so that they end at the point: the journal skips synced bytes, and would not report their end.
         let segments = self.unsynced_segments();
@@ -322,7 +312,7 @@ impl Log {
 
     fn sync_data(&self, names: bool, segments: &[(Arc<Segment>, u64)]) -> Result<(), IoError> {
         let disk = self.shared.disk();
-        if names && !is_on(Mutant::DirectoryNotSynced) {
+        if mutate!(names, DirectoryNotSynced => false) {
             disk.sync_names(&self.dir)?;
         }
         for (segment, to) in segments {

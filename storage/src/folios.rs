@@ -7,7 +7,7 @@
 use std::ops::Range;
 use std::sync::LazyLock;
 
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 pub(crate) const FOLIO_BYTES: usize = 128 << 10;
 
@@ -41,7 +41,7 @@ pub(crate) fn around(range: &Range<usize>) -> Range<usize> {
 pub(crate) fn padding(append: &Range<usize>, allocated: usize) -> usize {
     let end = append.end.next_multiple_of(FOLIO_BYTES);
     let is_first = append.start.next_multiple_of(FOLIO_BYTES) < end;
-    let has_room = end <= allocated || is_on(Mutant::PaddingBeyondAllocation);
+    let has_room = mutate!(end <= allocated, PaddingBeyondAllocation => true);
     // Larger appends create large folios anyway, and the sync of each would write its zeros to the disk.
     let is_small = append.len() <= FOLIO_BYTES / 2;
     if is_first && is_small && has_room && append.start >= BUSY_BYTES_MIN {
@@ -70,11 +70,7 @@ pub(crate) fn zeros_for_store(
     allocated: usize,
 ) -> Range<usize> {
     let folio = mapped_folio_bytes(store.start);
-    let start = if is_on(Mutant::ZerosOverRecords) {
-        zeroed
-    } else {
-        zeroed.max(store.start)
-    };
+    let start = mutate!(zeroed.max(store.start), ZerosOverRecords => zeroed);
     start..store.end.next_multiple_of(folio).min(allocated)
 }
 

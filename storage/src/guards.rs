@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use highwater_protocol::ids::{ProducerEpoch, ProducerId};
 use highwater_protocol::transaction_record::TransactionVersion;
 
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// The most guards of a partition. Beyond it, the oldest are removed: their batches need another one.
 const GUARDS_MAX: usize = 10_000;
@@ -48,7 +48,7 @@ impl Guards {
 
     /// Whether a guard is still there.
     pub(crate) fn holds(&self, producer: ProducerId, epoch: ProducerEpoch, guard: Guard) -> bool {
-        self.taken.get(&(producer, epoch)) == Some(&guard) || is_on(Mutant::GuardNotCompared)
+        mutate!(self.taken.get(&(producer, epoch)) == Some(&guard), GuardNotCompared => true)
     }
 
     /// A marker was written. With version 2, a guard of the same epoch belongs to the next transaction.

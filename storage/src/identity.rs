@@ -21,7 +21,7 @@ use crate::engine::{Engine, LogKey};
 use crate::error::{IoError, OpenError, StorageError};
 use crate::journal::block::JournalId;
 use crate::layout::{self, SegmentFileKind, SegmentName};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::segment::Segment;
 use crate::small_file::{self, Fields, Kind, SmallFileError, require};
 
@@ -261,7 +261,7 @@ impl ClosedLogs {
         let mut fields = Fields::new(small_file::unwrap(MARKER_KIND, VERSION, bytes)?);
         let (directory, session) = (fields.bytes16()?, fields.bytes16()?);
         let is_ours = directory == identity.dir.into_bytes() && session == identity.session;
-        require(is_ours || is_on(Mutant::MarkerByExistence))?;
+        require(mutate!(is_ours, MarkerByExistence => true))?;
         let mut logs = HashMap::new();
         for _ in 0..fields.u32()? {
             let topic = TopicId::from_bytes(fields.bytes16()?);

@@ -39,7 +39,7 @@ use parking_lot::Mutex;
 use crate::background::Shared;
 use crate::engine::{Engine, LogKey};
 use crate::log::{Active, Log, Writer};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::options::EngineOptions;
 
 pub use replay::{Replayed, exists, replay};
@@ -122,9 +122,10 @@ impl Journal {
     /// callback could take the successor of such a log for the log itself.
     pub(crate) fn forget(&self, logs: impl IntoIterator<Item = LogKey>) {
         let logs: BTreeSet<_> = logs.into_iter().collect();
-        if let Some(mut ring) = self.await_commit()
-            && let Some(ring) = ring.as_mut()
-        {
+        mutate!(CommitNotAwaited => if self.ring.is_locked() {
+            return;
+        });
+        if let Some(ring) = self.ring.lock().as_mut() {
             ring.forget(&logs);
         }
     }
@@ -135,14 +136,6 @@ impl Journal {
             ring.stop(self);
             ring.drop_pins();
         }
-    }
-
-    /// Locks the ring. `None` only in a mutant.
-    fn await_commit(&self) -> Option<parking_lot::MutexGuard<'_, Option<Ring>>> {
-        if is_on(Mutant::CommitNotAwaited) {
-            return self.ring.try_lock();
-        }
-        Some(self.ring.lock())
     }
 
     /// Notes an append as a leader. It is urgent for followers, unless its gathering ends with a patient request.
@@ -246,7 +239,7 @@ impl Gathering<'_> {
         if self.has_requests()
             && let Some(mut ring) = self.shared.journal.ring.try_lock()
             && let Some(ring) = ring.as_mut()
-            && (!ring.is_slow || is_on(Mutant::SlowCommitBlocksCaller))
+            && mutate!(!ring.is_slow, SlowCommitBlocksCaller => true)
         {
             commit_to(Some(ring), self.shared);
         }
@@ -340,14 +333,23 @@ impl Log {
     fn journal_range(&self, writer: &Writer) -> Option<Range<u64>> {
         let active = writer.active.as_ref()?;
         let room = active.tail.synced_room.load(Ordering::Acquire);
-        let mut range = active.undurable();
-        if is_on(Mutant::JournalSkipsGap) {
-            let last_append = writer.places.first().map_or(0, |place| place.position);
-            range.start = last_append.clamp(range.start, range.end);
-        }
-        let has_room = (room > 0 && range.end <= room) || is_on(Mutant::JournalBeyondSyncedRoom);
+        let range = mutate!(
+            active.undurable(),
+            JournalSkipsGap => wrong::last_append(writer, &active.undurable())
+        );
+        let has_room = mutate!(room > 0 && range.end <= room, JournalBeyondSyncedRoom => true);
         let is_online = self.offline.get().is_none();
         (is_online && has_room && self.shared.journal.fits_entry(&range)).then_some(range)
+    }
+}
+
+/// What mutants do in place of the code above.
+mod wrong {
+    use super::{Range, Writer};
+
+    pub(super) fn last_append(writer: &Writer, undurable: &Range<u64>) -> Range<u64> {
+        let start = writer.places.first().map_or(0, |place| place.position);
+        start.clamp(undurable.start, undurable.end)..undurable.end
     }
 }
 

@@ -10,7 +10,7 @@ use crate::disk::Disk;
 use crate::error::{Damage, OfflineReason, OpenError};
 use crate::layout;
 use crate::log::Log;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::seal::Seal;
 use crate::segment::Segment;
 use crate::small_file;
@@ -48,7 +48,8 @@ impl Log {
     /// Records the damage for later starts. Only while the log is online: once it is offline, another log may take its
     /// directory.
     pub(crate) fn keep_damage(&self, damage: &Damage) {
-        if self.check_online().is_err() || is_on(Mutant::DamageForgotten) {
+        mutate!(DamageForgotten => return);
+        if self.check_online().is_err() {
             return;
         }
         let path = self.dir.join(layout::DAMAGED);

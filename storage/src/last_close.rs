@@ -9,7 +9,7 @@ use std::path::Path;
 use crate::disk::Disk;
 use crate::error::IoError;
 use crate::identity::{ClosedLogs, Identity};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::{layout, small_file};
 
 /// Writes the copy for the session that was closed. The caller makes its name durable.
@@ -19,9 +19,7 @@ pub(crate) fn keep(
     life: &Identity,
     closed: &ClosedLogs,
 ) -> Result<(), IoError> {
-    if is_on(Mutant::CloseForgotten) {
-        return Ok(());
-    }
+    mutate!(CloseForgotten => return Ok(()));
     let path = dir.join(layout::LAST_CLOSE);
     match small_file::replace_unsynced_name(disk, &path, &closed.encode(life)) {
         // A start needs no free space.

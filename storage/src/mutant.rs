@@ -9,8 +9,6 @@ highwater_protocol::mutants! {
     /// The recovery point passes the start of an epoch that is not in the epoch file: after a crash its records are taken
     /// for records of the epoch before.
     CheckpointBeforeEpochs,
-    /// Each timer of a busy log writes the checkpoint.
-    CheckpointAtEveryTimer,
     /// A timer that follows a sync waits for a whole interval again.
     TimerPostponedForEver,
     /// The log start passes the start of an epoch that is not in the epoch file: after a crash a log without records names
@@ -47,10 +45,6 @@ highwater_protocol::mutants! {
     PaddingBeyondAllocation,
     /// The zeros for a store begin where the last ones ended, although larger appends have passed that.
     ZerosOverRecords,
-    /// Logs that the journal has pinned together are synced together.
-    WriteBackInBursts,
-    /// Cold reads wait for syncs even on a disk that never catches up.
-    ColdReadsStarve,
     /// A copy of a data directory proves that the last incarnation has ended: a running broker is fenced within its lease.
     CopyProvesDeath,
     /// Recovery does not record evidence against a clean end of the last incarnation before it removes that evidence.
@@ -163,8 +157,6 @@ highwater_protocol::mutants! {
     MappedFileShrunk,
     /// Deleted segments are freed at a fixed pace, however many of them wait.
     FreeingFallsBehind,
-    /// A slow log allocates as far ahead as a fast one.
-    SlowLogAllocatesFar,
     /// Logs allocate ahead however little space is free.
     SpaceAheadUnlimited,
     /// A full disk gets no space back that was allocated ahead.

@@ -41,7 +41,7 @@
 use highwater_protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, Sequence, Timestamp};
 use highwater_protocol::record_batch::{BatchHeader, ProducerStamp};
 
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 mod table;
 mod transactions;
@@ -197,7 +197,7 @@ impl Producer {
         let Some(last) = self.last() else {
             return Verdict::Append;
         };
-        if header.is_transactional && !self.is_transactional && !is_on(Mutant::PlainBatchesCompared)
+        if header.is_transactional && mutate!(!self.is_transactional, PlainBatchesCompared => false)
         {
             return Verdict::Append;
         }
@@ -211,8 +211,10 @@ impl Producer {
             let asked = records_crc(header);
             let is_same = |known: &&KnownBatch| {
                 let both = known.records_crc.zip(asked);
-                both.is_none_or(|(known, asked)| known == asked)
-                    || is_on(Mutant::RecordsNotCompared)
+                mutate!(
+                    both.is_none_or(|(known, asked)| known == asked),
+                    RecordsNotCompared => true
+                )
             };
             let Some(known) = same_numbers.find(is_same) else {
                 return Verdict::NumbersTaken { first };

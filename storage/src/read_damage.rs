@@ -19,7 +19,7 @@ use crate::error::{Damage, DamageKind, IoError, OfflineReason, ReadError, is_tra
 use crate::layout::SegmentFileKind;
 use crate::log::Log;
 use crate::map::Map;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::segment::Segment;
 use crate::tail::to_usize;
 
@@ -91,7 +91,7 @@ impl Log {
         map: &Map,
         range: &Range<u64>,
     ) -> Result<(), ReadError> {
-        if !segment.unverified.overlaps(range) || is_on(Mutant::ReadsUnverified) {
+        if mutate!(!segment.unverified.overlaps(range), ReadsUnverified => true) {
             return Ok(());
         }
         segment.note_load(map, range);
@@ -166,7 +166,7 @@ impl Log {
             ReadError::Io(failed) => segment.damage(0, base, DamageKind::Unreadable(failed.source)),
             other => return other,
         };
-        if !self.has_other_copy() || is_on(Mutant::ReadDamageIgnored) {
+        if mutate!(!self.has_other_copy(), ReadDamageIgnored => true) {
             if segment.unverified.on_damage(damage.position) {
                 tracing::error!(%damage, "no other complete replica is running, so the log stays online without the damaged batches");
             }

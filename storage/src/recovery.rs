@@ -38,7 +38,7 @@ use crate::identity::ClosedLog;
 use crate::known_damage;
 use crate::layout::{self, SegmentFileKind, SegmentName, parse_segment_name, segment_path};
 use crate::log::{IndexWritten, Log, LogParts};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::offset_index;
 use crate::options::LogOptions;
 use crate::partition_meta::PartitionMeta;
@@ -310,9 +310,7 @@ impl Recovery<'_> {
 
     /// The point before which everything was synced, according to the checkpoint or the newest seal.
     fn durable_point(&self, checkpoint: &Checkpoint, found: &[Found]) -> RecoveryPoint {
-        if is_on(Mutant::DamageCut) {
-            return RecoveryPoint::at_start(checkpoint.log_start);
-        }
+        mutate!(DamageCut => return RecoveryPoint::at_start(checkpoint.log_start));
         let seals = found.iter().filter_map(|segment| segment.seal);
         match seals.map(|seal| seal.end_offset).max() {
             Some(end) if end > checkpoint.recovery_point.offset => RecoveryPoint::at_start(end),
@@ -373,10 +371,9 @@ impl Recovery<'_> {
     /// Records evidence against a clean end of the last incarnation for later starts, before recovery removes that
     /// evidence.
     fn note_doubt(&self, what: &str) {
-        if !is_on(Mutant::DoubtForgotten) {
-            let doubt = format!("{what} in the log at {}", self.dir.display());
-            session::note(self.disk(), small_file::parent(self.dir), &doubt);
-        }
+        mutate!(DoubtForgotten => return);
+        let doubt = format!("{what} in the log at {}", self.dir.display());
+        session::note(self.disk(), small_file::parent(self.dir), &doubt);
     }
 
     /// Newest first, so that an interruption leaves no gap in the log.

@@ -24,7 +24,7 @@ use crate::epoch_checkpoint::EpochCache;
 use crate::error::{Damage, DamageKind, IoError, OpenError, StorageError};
 use crate::layout::{self, parse_producer_snapshot_name, parse_segment_name};
 use crate::log::{IndexWritten, Log};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::producer_tracking::ProducersAt;
 use crate::shortage::outlast;
 use crate::small_file::{self, Fields, Kind, SmallFileError};
@@ -36,7 +36,7 @@ const VERSION: u16 = 2;
 
 /// Encodes a `restart` file.
 pub(crate) fn encode(start: &ProducersAt) -> Vec<u8> {
-    if start.is_none() || is_on(Mutant::RestartLacksProducers) {
+    if mutate!(start.is_none(), RestartLacksProducers => true) {
         return small_file::wrap(KIND, 1, &start.offset().get().to_le_bytes());
     }
     small_file::wrap(KIND, VERSION, &start.encode())
@@ -70,9 +70,7 @@ fn carry_out(
         remove_if_there(disk, &dir.join(name))?;
     }
     remove_if_there(disk, &dir.join(layout::LEADER_EPOCHS))?;
-    if !is_on(Mutant::CleanEndOutlivesRestart) {
-        remove_if_there(disk, &dir.join(layout::CLEANED))?;
-    }
+    mutate!(remove_if_there(disk, &dir.join(layout::CLEANED))?, CleanEndOutlivesRestart => ());
     if !start.is_none() {
         outlast(|| start.0.write(disk, dir))?;
     }
@@ -133,7 +131,10 @@ impl Log {
         }
         let mut sync = self.sync.lock();
         self.check_online().map_err(StorageError::Offline)?;
-        let data = self.leave_journal(&mut sync, Mutant::RestartNotFenced)?;
+        let data = mutate!(
+            self.leave_journal(&mut sync)?,
+            RestartNotFenced => self.leave_journal_unfenced()?
+        );
         let disk = self.shared.disk();
         let note = self.dir.join(layout::RESTART);
         let bytes = encode(start);
@@ -154,9 +155,7 @@ impl Log {
             return Err(self.failed_half_way(error));
         }
         self.history.fetch_add(1, Ordering::AcqRel);
-        if !is_on(Mutant::CleanEndOutlivesRestart) {
-            *self.cleaned.lock() = Cleaned::default();
-        }
+        mutate!(*self.cleaned.lock() = Cleaned::default(), CleanEndOutlivesRestart => ());
         let before = self.durable_end();
         let removed = self.begin_anew(start);
         for segment in removed.iter() {

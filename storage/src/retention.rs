@@ -4,7 +4,7 @@ use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, Timestamp};
 
 use crate::log::Log;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::segment::Segment;
 
 /// The properties of a segment that matter for retention.
@@ -91,8 +91,10 @@ pub fn plan(
 ) -> Option<Offset> {
     let mut left: u64 = segments.iter().map(|segment| segment.bytes).sum();
     let mut to = None;
-    let spared = usize::from(is_on(Mutant::LastSegmentStays));
-    let deletable = &segments[..segments.len().saturating_sub(spared)];
+    let deletable = mutate!(
+        segments,
+        LastSegmentStays => &segments[..segments.len().saturating_sub(1)]
+    );
     for segment in deletable.iter().filter(|segment| segment.bytes > 0) {
         let times = policy.retention_ms.zip(segment.max_timestamp_ms);
         let too_old = times

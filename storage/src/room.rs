@@ -12,7 +12,7 @@ use crate::inodes;
 use crate::layout::{self, SegmentFileKind};
 use crate::log::{Active, Log, Writer};
 use crate::map::MapWriter;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::options::LogOptions;
 use crate::segment::Segment;
 use crate::stats::count;
@@ -218,12 +218,11 @@ impl Log {
         // The log is busy if its segment was filled, not if it was closed because of its age.
         let active = writer.active.as_ref();
         let busy = active.is_some_and(|active| active.position >= capacity / 2);
-        let path = if is_on(Mutant::SegmentNamedEarly) {
-            segment_path.to_owned()
-        } else {
-            let number = self.shared.next_prepared_number();
-            self.dir.join(layout::prepared_name(number))
-        };
+        let number = self.shared.next_prepared_number();
+        let path = mutate!(
+            self.dir.join(layout::prepared_name(number)),
+            SegmentNamedEarly => segment_path.to_owned()
+        );
         let sizes = self.sizes();
         match Tail::create(self.shared.disk(), &path, capacity, bytes, sizes, busy) {
             Ok(tail) => Ok(Prepared { path, tail }),

@@ -56,7 +56,7 @@ use crate::disk::{Disk, Lock};
 use crate::engine::{Engine, OpenedLog};
 use crate::error::{IoError, OpenError, StorageError};
 use crate::identity::{Begun, ClosedLogs, DirId, Identity};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::small_file::{self, Fields, Kind, SmallFileError, require};
 use crate::{last_close, layout, parallel};
 
@@ -327,7 +327,8 @@ impl LastLife {
         let here = Surroundings::of(disk, dir);
         // The lock says something only about processes of this boot that used this very directory.
         let held_this_lock = |record: &&LifeRecord| {
-            (here.is_known() && record.life_in == here) || is_on(Mutant::CopyProvesDeath)
+            let is_here = here.is_known() && record.life_in == here;
+            mutate!(is_here, CopyProvesDeath => true)
         };
         let ended = record.as_ref().filter(held_this_lock);
         let ended = ended.filter(|_| lock.is_conclusive);
@@ -383,13 +384,11 @@ impl LastLife {
             };
             self.closed = last_close::read(disk, dir, &life)?;
         }
-        let mut taken = LifeRecord {
+        let taken = LifeRecord {
             sessions: [before.session, begun.identity.session],
             ..record.clone()
         };
-        if is_on(Mutant::BootOfTheStart) {
-            taken.life_in = Surroundings::of(disk, dir);
-        }
+        mutate!(BootOfTheStart => return wrong::write_with_this_boot(taken, disk, dir));
         taken.write(disk, dir)
     }
 
@@ -548,7 +547,7 @@ impl Engine {
     /// controller counts no replica in this directory as complete.
     pub(crate) fn disown_last_life(&self) -> Result<(), IoError> {
         let mut findings = self.last_life.findings.lock();
-        findings.is_disowned = !is_on(Mutant::JournalDamageKeepsRecord);
+        findings.is_disowned = mutate!(true, JournalDamageKeepsRecord => false);
         crate::trim::remove_if_there(self.disk(), &self.dir().join(layout::BROKER_EPOCH))?;
         self.disk().sync_names(self.dir())
     }
@@ -596,7 +595,7 @@ impl Engine {
                 return Err(Doubt::OtherDirectory);
             }
             let mounts = record.mount.zip(self.disk().mount(self.dir()));
-            if mounts.is_some_and(|(then, now)| then != now) && !is_on(Mutant::RemountIgnored) {
+            if mutate!(mounts.is_some_and(|(then, now)| then != now), RemountIgnored => false) {
                 return Err(Doubt::OtherMount);
             }
         }
@@ -650,6 +649,20 @@ impl Engine {
     #[must_use]
     pub const fn incarnation(&self) -> IncarnationId {
         IncarnationId::from_bytes(self.identity.session)
+    }
+}
+
+/// What mutants do in place of the code above.
+mod wrong {
+    use super::{Disk, IoError, LifeRecord, Path, Surroundings};
+
+    pub(super) fn write_with_this_boot(
+        mut record: LifeRecord,
+        disk: &dyn Disk,
+        dir: &Path,
+    ) -> Result<(), IoError> {
+        record.life_in = Surroundings::of(disk, dir);
+        record.write(disk, dir)
     }
 }
 

@@ -14,7 +14,7 @@ use crate::background::Shared;
 use crate::disk::is_local;
 use crate::layout::SegmentFileKind;
 use crate::map::page_bytes;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::segment::Segment;
 
 /// A socket may still refer to pages of the file, and a cut inside a folio would zero its rest. This is a multiple of the
@@ -60,9 +60,7 @@ struct Slack(u32);
 
 impl Slack {
     fn of(age: Duration, files_waiting: usize) -> Self {
-        if is_on(Mutant::FreeingFallsBehind) {
-            return Self(100);
-        }
+        mutate!(FreeingFallsBehind => return Self(100));
         let by_age = 100 * age.as_millis() / KEPT_MAX.as_millis();
         let used = by_age.max((100 * files_waiting / FILES_MAX) as u128);
         Self(100 - used.min(100) as u32)
@@ -131,8 +129,8 @@ impl Deleted {
             return false;
         };
         let is_unused = self.segment.strong_count() == 0
-            && (metadata.nlink() == 0 || is_on(Mutant::LinkedFileShrunk))
-            && (self.file.try_lock().is_ok() || is_on(Mutant::MappedFileShrunk))
+            && mutate!(metadata.nlink() == 0, LinkedFileShrunk => true)
+            && mutate!(self.file.try_lock().is_ok(), MappedFileShrunk => true)
             && !HAS_UNLOCKED_MAP.load(Ordering::SeqCst);
         let cut = |last: u64| self.file.set_len(last / STEP_BYTES * STEP_BYTES).is_ok();
         is_unused && page_bytes() == 4096 && metadata.len().checked_sub(1).is_some_and(cut)

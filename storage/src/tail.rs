@@ -20,7 +20,7 @@ use crate::disk::{Disk, DiskFile, WRITE_BYTES_MIN};
 use crate::error::{IoError, is_disk_full};
 use crate::folios;
 use crate::map::{Map, page_bytes};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::pages::allocation_end;
 use crate::tail_file::{Descriptors, REOPEN, TailFile};
 
@@ -172,7 +172,7 @@ impl Tail {
     /// The size of an allocation in the background. Each costs a sync of the file, so a fast log takes larger ones.
     fn next_step(&self, ahead: u64, now: Instant) -> u64 {
         let last = self.grown_at.lock().replace(now);
-        if last.is_some_and(|last| now - last < FAST_GROWTH || is_on(Mutant::SlowLogAllocatesFar)) {
+        if last.is_some_and(|last| now - last < FAST_GROWTH) {
             (FAST_STEPS * ahead)
                 .min(self.sizes.allocation_max)
                 .min(self.allowed(self.share.most()))
@@ -401,12 +401,14 @@ impl Tail {
         self.allocated.store(end, Ordering::Release);
         self.prefaulted.fetch_min(end, Ordering::Relaxed);
         self.wake_at.store(0, Ordering::Relaxed);
-        if !is_on(Mutant::SyncedRoomOutlastsCut) {
-            let mut room = self.syncing_room.lock();
-            *room = end.min(*room);
-            self.synced_room.fetch_min(end, Ordering::AcqRel);
-        }
+        mutate!(self.lower_synced_room(end), SyncedRoomOutlastsCut => ());
         file.set_len(end).map_err(IoError::on("cut", path))
+    }
+
+    fn lower_synced_room(&self, end: u64) {
+        let mut room = self.syncing_room.lock();
+        *room = end.min(*room);
+        self.synced_room.fetch_min(end, Ordering::AcqRel);
     }
 
     /// Ends appends to the file and frees the space after `length`.

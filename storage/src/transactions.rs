@@ -16,7 +16,7 @@ use highwater_protocol::transaction_record::TransactionResult;
 use parking_lot::Mutex;
 
 use crate::log::Log;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::producer_state::{EndedTransaction, OpenTransaction, Producers};
 
 /// An aborted transaction: readers leave out the batches of its producer from `first` on, until the marker.
@@ -207,9 +207,10 @@ impl Transactions {
         self.is_used.store(true, Ordering::Release);
         self.change(producers, |state| {
             for ended in ended {
-                if !is_on(Mutant::DecidedIsStable) {
-                    state.decided.push_back((ended.first, ended.marker));
-                }
+                mutate!(
+                    state.decided.push_back((ended.first, ended.marker)),
+                    DecidedIsStable => ()
+                );
                 state.aborted.extend(AbortedTransaction::of(ended));
             }
         });

@@ -21,7 +21,7 @@ use crate::disk::Disk;
 use crate::error::{IoError, ReadError, StorageError};
 use crate::layout::{self, SegmentFileKind};
 use crate::log::{IndexWritten, Log, SyncState, Writer};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::offset_index;
 use crate::producer_tracking::Derived;
 use crate::retention::{self, SegmentInfo};
@@ -138,16 +138,14 @@ impl Log {
 
     /// How far a trim may move log start and recovery point: recovery takes everything before them for synced.
     fn trimmable_end(&self) -> Offset {
-        if is_on(Mutant::TrimByDurableEnd) {
-            return self.durable_end();
-        }
-        self.synced_end()
+        mutate!(self.synced_end(), TrimByDurableEnd => self.durable_end())
     }
 
     /// Updates the epoch file before trimming, because it is the only record of the deleted batches' epochs. Trimming
     /// must work on a full disk, so a file that lacks an epoch and cannot be updated is removed.
     fn save_epochs_before_trim(&self, sync: &mut SyncState) -> Result<(), StorageError> {
-        if !self.writer.lock().epochs_dirty || is_on(Mutant::TrimBeforeEpochs) {
+        mutate!(TrimBeforeEpochs => return Ok(()));
+        if !self.writer.lock().epochs_dirty {
             return Ok(());
         }
         match self.write_epochs(sync) {
@@ -243,13 +241,16 @@ impl Log {
         let cut = self.find_cut(to).map_err(|error| self.cannot_read(error))?;
         // Compaction has removed records because of newer ones that would be truncated.
         let cut_min = self.cleaned.lock().cut_min();
-        let loses_both = cut.end < cut_min && !is_on(Mutant::CutBelowCleanEnd);
+        let loses_both = mutate!(cut.end < cut_min, CutBelowCleanEnd => false);
         if cut.end < start || loses_both {
             return Err(out_of_range);
         }
         let producers = self.producers_before(cut.end);
         let producers = producers.map_err(|error| self.cannot_read(error))?;
-        let _data = self.leave_journal(&mut sync, Mutant::TruncationNotFenced)?;
+        let _data = mutate!(
+            self.leave_journal(&mut sync)?,
+            TruncationNotFenced => self.leave_journal_unfenced()?
+        );
         let has_written_epochs = self.prepare_cut(&mut sync, &cut)?;
         self.history.fetch_add(1, Ordering::AcqRel);
         let mut writer = self.writer.lock();
@@ -526,11 +527,11 @@ impl Log {
         now: Timestamp,
         retention_ms: Option<i64>,
     ) -> Result<(), StorageError> {
-        let retention_ms = retention_ms.filter(|_| !is_on(Mutant::TrickleKeepsSegment));
-        let age_max_ms = self
-            .options()
-            .segment_ms
-            .min(retention_ms.unwrap_or(i64::MAX));
+        let retention_ms = mutate!(
+            retention_ms.unwrap_or(i64::MAX),
+            TrickleKeepsSegment => i64::MAX
+        );
+        let age_max_ms = self.options().segment_ms.min(retention_ms);
         if self.has_unsealed_segments() {
             // After a full disk, a quiet log has no roll that would try again.
             self.queue_seal();
@@ -551,7 +552,7 @@ impl Log {
             let first = list.first().filter(|first| first.log_bytes() > 0);
             first.is_some_and(|first| first.end() <= self.log_start())
         };
-        if is_left() && !is_on(Mutant::TrimmedSegmentStays) {
+        if mutate!(is_left(), TrimmedSegmentStays => false) {
             let mut sync = self.sync.lock();
             self.check_online().map_err(StorageError::Offline)?;
             self.trim_locked(&mut sync, self.log_start(), None)?;
@@ -568,7 +569,7 @@ impl Log {
         let list = self.segment_list();
         let bytes: u64 = list.iter().map(|segment| segment.log_bytes()).sum();
         let excess = bytes.saturating_sub(keep);
-        let is_due = self.is_worth_a_copy(excess) && !is_on(Mutant::LargeSegmentExceedsSize);
+        let is_due = mutate!(self.is_worth_a_copy(excess), LargeSegmentExceedsSize => false);
         let Some(first) = list.first().filter(|_| is_due) else {
             return Ok(None);
         };

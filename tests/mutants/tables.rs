@@ -58,10 +58,6 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         ZerosOverRecords => {
             &["preparing_pages_for_an_mmap_write_neither_overwrites_records_nor_grows_the_file"]
         }
-        WriteBackInBursts => {
-            &["logs_written_at_the_same_time_fsync_their_segments_at_different_times"]
-        }
-        ColdReadsStarve => &["queued_flushes_delay_a_disk_read_only_for_a_bounded_time"],
         LeftoverStays => &["leftover_bytes_of_a_failed_append_are_zeroed_by_the_next_append"],
         RemountIgnored => &[
             "an_unclean_shutdown_with_a_disk_remount_is_still_reported_after_crashes_during_startup",
@@ -177,9 +173,6 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         ZerosOverBlock => {
             &["records_survive_a_crash_while_the_journal_file_is_being_preallocated_with_zeros"]
         }
-        CheckpointAtEveryTimer => {
-            &["the_periodic_flush_checkpoints_the_recovery_point_only_once_the_log_is_idle"]
-        }
         TimerPostponedForEver => {
             &["the_flush_interval_is_measured_from_the_start_of_the_last_sync"]
         }
@@ -194,7 +187,6 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         }
         SpaceAheadKept => &["an_append_on_a_full_disk_gets_the_space_that_other_logs_hold_ahead"],
         SyncedRoomOutlastsCut => &["the_journal_does_not_rely_on_space_that_was_given_back"],
-        SlowLogAllocatesFar => &["the_preallocation_step_increases_only_while_the_log_grows_fast"],
         MappedFileShrunk => &["a_mapped_file_is_not_shrunk"],
         LinkedFileShrunk => &["a_file_that_still_has_a_hard_link_is_not_shrunk"],
         CommitNotAwaited => {
@@ -350,15 +342,9 @@ pub(crate) fn of_replica(mutant: ReplicaMutant) -> &'static [&'static str] {
         GrowthNotFetched | ProgressNotFetched => {
             &["incremental_fetches_replicate_records_and_advance_the_high_watermark"]
         }
-        ReplicatedWaitsForDisk => {
-            &["fetchers_wait_for_fsync_only_if_every_followed_topic_has_synced_durability"]
-        }
         AckAcrossOtherLeader => &[
             "a_pending_acks_all_write_succeeds_in_a_new_leader_epoch_only_if_no_epoch_was_skipped",
         ],
-        ReplicatedReportedAtOnce => {
-            &["a_follower_sends_no_extra_request_to_report_an_fsync_if_acks_do_not_require_fsync"]
-        }
         FormerLeaderAcknowledgesAll => &["a_former_leader_acknowledges_only_what_it_had_committed"],
         DueReportDropped => {
             &["a_follower_does_not_report_its_fsynced_offset_separately_if_a_fetch_already_sent_it"]
@@ -511,7 +497,6 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         VanishedMountWritten | VanishedMountClaimed => {
             &["uploads_fail_instead_of_recreating_a_missing_tiered_storage_directory"]
         }
-        CopyPassesForMoved => &["a_broker_is_a_copy_if_another_process_answers_with_its_node_id"],
         FormerOwnerHidesCatalog => {
             &["a_cluster_may_not_upload_metadata_to_an_object_store_that_another_cluster_took_over"]
         }
@@ -522,9 +507,6 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
             &["remote_storage_enable_does_not_turn_on_tiering_into_the_data_directory"]
         }
         FetchSessionSkipsLoad => &["a_completed_remote_read_wakes_a_waiting_fetch_session"],
-        ThreadsInStrictTurns => {
-            &["network_threads_get_equal_load_when_idle_and_busy_connections_arrive_alternately"]
-        }
         FetchSkipsLoad => &["a_fetch_with_zero_max_wait_still_waits_for_a_remote_read"],
         QuotaIgnoresStore | DeletionSparesStore => {
             &["list_offsets_follows_record_deletion_across_remote_and_local_segments"]
@@ -556,9 +538,7 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         QueuedRequestKeepsRight => {
             &["a_queued_request_is_denied_if_its_acl_is_deleted_before_it_runs"]
         }
-        SpinsForPacedProducer => {
-            &["a_network_thread_busy_polls_only_for_a_single_fast_synchronous_producer"]
-        }
+        SpinsForPacedProducer | ThreadsInStrictTurns => &[],
         LaggingImageConfirms => {
             &["a_broker_with_stale_metadata_catches_up_before_responding_to_delete_topics"]
         }
@@ -572,7 +552,6 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         BrokerByItsWord => &["anonymous_clients_and_users_cannot_act_as_brokers"],
         NodeNameNotChecked => &["a_node_certificate_is_valid_only_for_its_own_node_id"],
         RemovedNodeHeard => &["a_removed_node_is_refused_with_its_valid_certificate"],
-        ReloadLocksClientsOut => &["reloading_a_certificate_that_has_lost_a_host_is_refused"],
         RevocationsForgotten => &["reloading_an_older_revocation_list_is_refused"],
         SilentBrokerKept => {
             &["lowering_the_replication_factor_drops_the_replicas_on_a_just_failed_broker"]
@@ -593,6 +572,8 @@ pub(crate) fn of_broker_internals(mutant: InternalMutant) -> &'static [&'static 
         CompactionsOverlap => {
             &["a_pass_waits_for_memory_for_disk_space_and_for_another_pass_over_its_log"]
         }
+        ReloadLocksClientsOut => &["reloading_a_certificate_that_has_lost_a_host_is_refused"],
+        CopyPassesForMoved => &["a_broker_is_a_copy_if_another_process_answers_with_its_node_id"],
         ShareSessionsShared => &["another_principal_cannot_use_close_or_replace_a_share_session"],
         SessionFetchNotChecked => {
             &["a_native_session_gives_no_records_without_the_right_or_after_its_loss"]

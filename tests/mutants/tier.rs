@@ -32,9 +32,6 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
         }
         CatalogHidesTopics => &["catalogs_keep_what_restored_metadata_lacks_and_name_the_remedy"],
         RestoredMetadataTrusted => &["a_restored_shorter_retention_waits_until_it_is_set_again"],
-        SlowPartitionsHurry => {
-            &["a_low_traffic_partition_makes_at_most_fifty_object_store_puts_a_day"]
-        }
         RetentionCountsTwice => {
             &["retention_advances_the_log_start_offset_during_an_object_store_outage"]
         }

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 
-use crate::health::mutant::{Mutant as HealthMutant, is_on};
+use crate::health::mutant::{Mutant, mutate};
 use crate::moment::Moment;
 
 /// Growth that is older than this is backlog, so no credit is saved up for a burst.
@@ -66,9 +66,7 @@ impl Backlog {
                 if last.epoch == answer.epoch && now.millis_since(at) <= CREDIT_LAPSE_MS =>
             {
                 let growth = answer.high_watermark.records_since(last.high_watermark);
-                if !is_on(HealthMutant::GrowthEarnsNoCredit) {
-                    self.credit.earn(growth, now);
-                }
+                mutate!(self.credit.earn(growth, now), GrowthEarnsNoCredit => ());
             }
             _ => (self.credit, self.watermarks) = Default::default(),
         }
@@ -80,8 +78,7 @@ impl Backlog {
         let was_awaited = self.is_awaited;
         self.watermarks.note(answer.high_watermark, now);
         self.is_awaited = gap > 0
-            && self.watermarks.waits_for(answer.to, now)
-            && !is_on(HealthMutant::AwaitedReplicaThrottled);
+            && mutate!(self.watermarks.waits_for(answer.to, now), AwaitedReplicaThrottled => false);
         if offsets == 0 {
             return answer.bytes;
         }

@@ -13,7 +13,7 @@ use highwater_protocol::metadata_version::WITNESSES;
 
 use crate::cluster_image::ClusterImage;
 use crate::moment::Moment;
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 use crate::witness::WITNESSES_MIN;
 
 /// The lease as a fraction of the session. The rest allows for clocks that run at different rates, and for
@@ -114,7 +114,7 @@ impl LeaseState {
     /// The lease is valid before this time.
     #[must_use]
     pub fn valid_until(&self) -> Moment {
-        if self.is_watched && !mutant::is_on(Mutant::LeaseOutlastsVouch) {
+        if mutate!(self.is_watched, LeaseOutlastsVouch => false) {
             self.session_end.min(self.vouched_until)
         } else {
             self.session_end
@@ -132,7 +132,7 @@ impl LeaseState {
     /// although heartbeats renew its lease.
     #[must_use]
     pub fn may_vouch(&self, is_stopping: bool, now: Moment) -> bool {
-        !is_stopping && (now < self.session_end || mutant::is_on(Mutant::VouchWithoutSession))
+        !is_stopping && mutate!(now < self.session_end, VouchWithoutSession => true)
     }
 
     /// Whether to send a heartbeat at this round of pings, because they bring no vouches: less than two thirds of one are

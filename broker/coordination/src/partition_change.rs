@@ -22,7 +22,7 @@ use highwater_protocol::ids::{LeaderEpoch, NodeId};
 use highwater_protocol::metadata_version::UNPROVEN_REPLICAS;
 
 use crate::cluster_image::{ClusterImage, PartitionImage};
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 
 /// Brokers of this version never confirm a handover, so their moves cannot wait for that.
 const UNCONFIRMING_VERSION: &str = "0.1.0";
@@ -362,9 +362,8 @@ impl<'a> PartitionChange<'a> {
                 && self.standings.is_up(*node)
                 && (!self.is_confirmed || self.before.leader == Some(*node))
         };
-        if self.isr.iter().any(may_still_lead)
+        if mutate!(self.isr.iter().any(may_still_lead), MoveDropsFormerLeader => false)
             && !self.standings.unconfirming.contains(&leader)
-            && !mutant::is_on(Mutant::MoveDropsFormerLeader)
         {
             self.election = Election::Node(leader);
             return;

@@ -11,7 +11,7 @@
 use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset};
 use highwater_protocol::messages::EpochEnd;
 
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 
 /// A partition as one of its followers sees it.
 #[derive(Debug, Clone)]
@@ -167,14 +167,11 @@ impl PartitionFollower {
 
     /// The request to send now.
     #[must_use]
-    pub fn ask(&self, mut position: LogPosition) -> Ask {
-        if mutant::is_on(Mutant::LastEpochForgotten) && position.last_epoch < Some(self.epoch) {
-            position.last_epoch = None;
-        }
+    pub fn ask(&self, position: LogPosition) -> Ask {
         Ask {
             leader: self.leader,
             epoch: self.epoch,
-            position,
+            position: mutate!(position, LastEpochForgotten => wrong::forget_epoch(self, position)),
         }
     }
 
@@ -219,22 +216,18 @@ impl PartitionFollower {
         if !self.is_current(asked, now) {
             return FollowerStep::Drop;
         }
-        if mutant::is_on(Mutant::WatermarkBeforeDivergence) {
-            self.high_watermark = self
-                .high_watermark
-                .max(leader_high_watermark.min(now.log_end));
-        }
+        mutate!(
+            WatermarkBeforeDivergence => wrong::take_watermark(self, leader_high_watermark, now)
+        );
         match answer {
             FollowedAnswer::Agrees => {
                 self.leader_high_watermark = Some(leader_high_watermark);
                 FollowerStep::Append
             }
             FollowedAnswer::Diverges(leaders) => {
-                if mutant::is_on(Mutant::CutAtWatermark) && self.high_watermark < now.log_end {
-                    return FollowerStep::Truncate {
-                        to: self.high_watermark,
-                    };
-                }
+                mutate!(CutAtWatermark => if let Some(cut) = wrong::cut_at_watermark(self, now) {
+                    return cut;
+                });
                 let own = epoch_end(leaders.epoch);
                 let mut to = now.log_end;
                 if let Some(own) = &own {
@@ -307,5 +300,29 @@ impl PartitionFollower {
     pub fn on_restarted(&mut self, at: Offset) {
         self.is_confirmed = false;
         self.high_watermark = at;
+    }
+}
+
+/// What mutants do in place of the code above.
+mod wrong {
+    use super::{FollowerStep, LogPosition, Offset, PartitionFollower};
+
+    pub(super) fn forget_epoch(follower: &PartitionFollower, mut own: LogPosition) -> LogPosition {
+        if own.last_epoch < Some(follower.epoch) {
+            own.last_epoch = None;
+        }
+        own
+    }
+
+    pub(super) fn take_watermark(follower: &mut PartitionFollower, to: Offset, own: LogPosition) {
+        follower.high_watermark = follower.high_watermark.max(to.min(own.log_end));
+    }
+
+    pub(super) fn cut_at_watermark(
+        follower: &PartitionFollower,
+        own: LogPosition,
+    ) -> Option<FollowerStep> {
+        let to = follower.high_watermark;
+        (to < own.log_end).then_some(FollowerStep::Truncate { to })
     }
 }

@@ -18,7 +18,7 @@ use highwater_protocol::messages::{Acks, EpochEnd};
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
 use crate::health::FollowerConditions;
 use crate::moment::Moment;
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 
 mod follower;
 mod handover;
@@ -284,11 +284,7 @@ impl PartitionLeader {
             durable_end: from.durable_end.min(from.log_end),
             high_watermark: from.high_watermark.min(from.log_end),
         };
-        if mutant::is_on(Mutant::UnseenCounts) {
-            for follower in leader.followers.values_mut() {
-                follower.assume(leader.epoch_start);
-            }
-        }
+        mutate!(UnseenCounts => wrong::assume_progress(&mut leader));
         leader.advance();
         leader.check();
         leader
@@ -317,10 +313,11 @@ impl PartitionLeader {
     #[must_use]
     pub fn high_watermark_for(&self, answer: &FetchAnswer) -> Offset {
         match answer {
-            FetchAnswer::Diverging(_) if !mutant::is_on(Mutant::WatermarkBeforeDivergence) => {
-                Offset::ZERO
-            }
-            FetchAnswer::Diverging(_) | FetchAnswer::Records => self.high_watermark,
+            FetchAnswer::Diverging(_) => mutate!(
+                Offset::ZERO,
+                WatermarkBeforeDivergence => self.high_watermark
+            ),
+            FetchAnswer::Records => self.high_watermark,
         }
     }
 
@@ -523,7 +520,7 @@ impl PartitionLeader {
     /// join, which could otherwise never catch up with it. A follower that has not fetched in this epoch has
     /// an unknown log end and blocks the high watermark.
     fn advance(&mut self) {
-        let too_few = self.isr.len() < self.isr_min && !mutant::is_on(Mutant::CommitsBelowMinimum);
+        let too_few = mutate!(self.isr.len() < self.isr_min, CommitsBelowMinimum => false);
         if too_few || !self.isr.contains(&self.node) {
             return;
         }
@@ -532,11 +529,10 @@ impl PartitionLeader {
             WrittenMeans::Appended => self.log_end,
         };
         for (node, follower) in &self.followers {
-            let counts = if mutant::is_on(Mutant::CommittedIsrOnly) {
-                self.isr.contains(node)
-            } else {
-                self.is_in_maximal(*node)
-            };
+            let counts = mutate!(
+                self.is_in_maximal(*node),
+                CommittedIsrOnly => self.isr.contains(node)
+            );
             let counts = counts
                 || (follower.is_eligible()
                     && self.is_welcome(*node)
@@ -570,5 +566,14 @@ impl PartitionLeader {
     fn check(&self) {
         debug_assert!(self.high_watermark <= self.log_end, "{self:?}");
         debug_assert!(self.durable_end <= self.log_end, "{self:?}");
+    }
+}
+
+/// What mutants do in place of the code above.
+mod wrong {
+    pub(super) fn assume_progress(leader: &mut super::PartitionLeader) {
+        for follower in leader.followers.values_mut() {
+            follower.assume(leader.epoch_start);
+        }
     }
 }

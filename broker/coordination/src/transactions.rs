@@ -40,7 +40,7 @@ use crate::shard::{
 use connections::LastConnection;
 use held::Held;
 use idle::Idle;
-use mutant::{Mutant, is_on};
+use mutant::{Mutant, mutate};
 use round::Round;
 use unmarked::Unmarked;
 
@@ -556,15 +556,11 @@ impl Machine for Transactions {
                 self.undated.insert(Arc::clone(id));
             }
         }
-        if is_on(Mutant::TimeoutForgotten) {
-            self.undated.clear();
-        }
+        mutate!(TimeoutForgotten => self.undated.clear());
         self.date(at, false);
         self.unmarked.on_decision(at.cluster_index);
         self.unmarked.start(at.epoch);
-        if is_on(Mutant::MarkersForgotten) {
-            self.unmarked = Unmarked::default();
-        }
+        mutate!(MarkersForgotten => self.unmarked = Unmarked::default());
         self.held = Held::default();
         self.poll = None;
     }

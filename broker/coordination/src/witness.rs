@@ -17,7 +17,7 @@ use highwater_protocol::metadata_version::UNPROVEN_REPLICAS;
 use crate::cluster_image::{BrokerImage, ClusterImage};
 use crate::lease::is_watched;
 use crate::moment::Moment;
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 
 /// An early fencing needs this many witnesses.
 pub(crate) const WITNESSES_MIN: usize = 2;
@@ -146,9 +146,7 @@ impl Witness {
     pub fn on_vouch(&mut self, from: NodeId, sent: Moment) -> Option<Moment> {
         let peer = self.peers.get_mut(&from)?;
         peer.vouched = peer.vouched.max(Some(sent));
-        if mutant::is_on(Mutant::OneVouchSuffices) {
-            return Some(sent);
-        }
+        mutate!(OneVouchSuffices => return Some(sent));
         let mut times: Vec<Moment> = self.peers.values().filter_map(|one| one.vouched).collect();
         times.sort_unstable();
         let needed = vouches_needed(self.peers.len());
@@ -174,8 +172,10 @@ impl Witness {
             timeout_ms,
             session_ms: session_ms.min(SESSION_MAX_MS),
         });
-        let is_banned = peer.ban.is_some_and(|ban| now < ban.until)
-            && !mutant::is_on(Mutant::VouchedAfterGivingUp);
+        let is_banned = mutate!(
+            peer.ban.is_some_and(|ban| now < ban.until),
+            VouchedAfterGivingUp => false
+        );
         may_vouch && !peer.is_fenced && !is_banned
     }
 
@@ -200,8 +200,7 @@ impl Witness {
         now: Moment,
     ) -> Option<u64> {
         let (peer, witness) = (self.peers.get(&subject.0)?, self.peers.get(&to)?);
-        let is_known =
-            peer.applied >= witness.listed_at || mutant::is_on(Mutant::IntroducedToNewcomer);
+        let is_known = mutate!(peer.applied >= witness.listed_at, IntroducedToNewcomer => true);
         let heard = peer.heard?;
         (is_known && self.is_silent(subject, timeout_ms, now)).then_some(heard.session_ms)
     }
@@ -241,9 +240,9 @@ impl Witness {
             Some(heard) => {
                 heard.timeout_ms <= timeout_ms && now.millis_since(heard.at) >= timeout_ms
             }
-            None => mutant::is_on(Mutant::UnheardGivenUp),
+            None => mutate!(false, UnheardGivenUp => true),
         };
-        let was_missed = peer.missed >= MISSED_MIN || mutant::is_on(Mutant::OwnPauseCounts);
+        let was_missed = mutate!(peer.missed >= MISSED_MIN, OwnPauseCounts => true);
         has_run_out && was_missed && !peer.is_fenced
     }
 

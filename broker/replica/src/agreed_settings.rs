@@ -11,7 +11,7 @@ use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::ConfigEntry;
 
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::topic_settings::TopicSettings;
 
 /// Derives the settings in force from an image.
@@ -42,10 +42,10 @@ impl Agreed {
     fn of(node: NodeId, own: &ExtendedBrokerConfig, source: BrokerSettings) -> Self {
         // What the metadata has of this broker may be from its last start.
         let others = source.all().filter(|(other, _)| *other != node);
-        let mut others: Vec<_> = others.map(|(_, values)| values).collect();
-        if is_on(Mutant::OwnSettingsInForce) {
-            others.clear();
-        }
+        let others: Vec<_> = mutate!(
+            others.map(|(_, values)| values).collect(),
+            OwnSettingsInForce => Vec::new()
+        );
         let agreement = own.agree_with(&others);
         Self {
             topics: Arc::new(TopicSettings::of_extended(&agreement.config)),

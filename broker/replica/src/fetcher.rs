@@ -27,7 +27,7 @@ use tracing::{debug, error, warn};
 
 use crate::following::{Source, Standing};
 use crate::key::Key;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::partition::{Followed, Partition};
 
 mod pacing;
@@ -333,7 +333,7 @@ impl Fetcher {
         if self.pacing.is_looking() && matches!(outcome, Followed::Refused(_)) {
             return;
         }
-        if applied.is_caught_up && !is_on(Mutant::CaughtUpReplicaThrottled) {
+        if mutate!(applied.is_caught_up, CaughtUpReplicaThrottled => false) {
             self.caught_up.insert(key);
         } else {
             self.caught_up.remove(&key);

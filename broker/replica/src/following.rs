@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use crate::dirty_keys::DirtyKeys;
 use crate::key::Key;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::partition::Partition;
 
 /// How long a result of [`Following::is_all_synced`] is reused.
@@ -85,12 +85,16 @@ impl Standing {
     /// The standing of a node according to the metadata, which does not know who has caught up.
     pub fn of(partition: &PartitionImage, isr_min: u16, node: NodeId) -> Self {
         // A leftover throttle must not keep a partition unwritable.
-        let is_needed =
-            partition.isr.len() < usize::from(isr_min) && !is_on(Mutant::NeededReplicaThrottled);
+        let is_needed = mutate!(
+            partition.isr.len() < usize::from(isr_min),
+            NeededReplicaThrottled => false
+        );
         // A replica counts as being added until the whole move is done.
         let is_added = partition.adding.contains(&node) && !is_needed;
+        mutate!(InSyncReplicaThrottled => if is_added {
+            return Self::Added;
+        });
         match (partition.isr.contains(&node), is_added) {
-            (true, true) if is_on(Mutant::InSyncReplicaThrottled) => Self::Added,
             (true, _) => Self::InSync,
             (false, true) => Self::Added,
             (false, false) => Self::Behind,
@@ -161,7 +165,7 @@ impl Following {
                     .all(|(_, one)| one.partition.log().options().durability == Durability::Synced),
             )
         });
-        *is_all_synced || is_on(Mutant::ReplicatedWaitsForDisk)
+        *is_all_synced
     }
 
     /// Waits for a new leader.

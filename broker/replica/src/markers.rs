@@ -26,7 +26,7 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::transaction_record::{TransactionTopic, TransactionVersion};
 
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 pub mod fence;
 pub mod write;
@@ -172,8 +172,10 @@ impl MarkerSender {
     fn take_in(&mut self, all: Vec<Markers>, now: Moment) {
         for mut markers in all {
             let number = markers.number;
-            let is_finished =
-                self.finished.contains(&number) && !is_on(Mutant::FinishedMarkerRepeated);
+            let is_finished = mutate!(
+                self.finished.contains(&number),
+                FinishedMarkerRepeated => false
+            );
             if is_finished || self.transactions.contains_key(&number) {
                 continue;
             }
@@ -235,10 +237,8 @@ impl MarkerSender {
             };
             let marker = &delivery.request.markers[index];
             let pause_ms = match (outcome, marker.version) {
-                (Delivered::Unfenced, TransactionVersion::One)
-                    if !is_on(Mutant::MarkerRepeatedAtOnce) =>
-                {
-                    self.arrived_ms
+                (Delivered::Unfenced, TransactionVersion::One) => {
+                    mutate!(self.arrived_ms, MarkerRepeatedAtOnce => RETRY_MS)
                 }
                 _ => RETRY_MS,
             };

@@ -32,10 +32,6 @@ highwater_protocol::mutants! {
     LostReportForgotten,
     /// Within a fetch session, a fetch cancels the reports that are due, and does not have their partitions.
     DueReportDropped,
-    /// Each sync of a `replicated` follower costs a request to its leader.
-    ReplicatedReportedAtOnce,
-    /// Fetchers commit the journal themselves although they follow a `replicated` topic.
-    ReplicatedWaitsForDisk,
     /// A coordinator appends a decision in another leader epoch than the one in which it loaded its map.
     DecisionInAnyEpoch,
     /// A coordinator answers a change as soon as it is appended.

@@ -38,7 +38,7 @@ use tokio::sync::Notify;
 
 use crate::dirty_keys::DirtyKeys;
 use crate::key::Key;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::progress::{Progress, Reached, Watch};
 use crate::refusal::Refusal;
 use crate::volume::Volume;
@@ -325,9 +325,7 @@ impl Partition {
                 if let Some(reports) = &state.reports {
                     // In a `replicated` topic no acknowledgement waits for it.
                     match self.config().durability {
-                        highwater_config::Durability::Replicated
-                            if !is_on(Mutant::ReplicatedReportedAtOnce) =>
-                        {
+                        highwater_config::Durability::Replicated => {
                             reports.with_next_fetch.mark(self.key());
                         }
                         _ => report_to = Some(Arc::clone(&reports.at_once)),
@@ -463,7 +461,7 @@ impl Partition {
         if matches!(self.state.lock().role, Role::Idle) {
             return Ok(RetentionOutcome::default());
         }
-        if self.uses_tier() && !is_on(Mutant::TieredLogExpiresAlone) {
+        if mutate!(self.uses_tier(), TieredLogExpiresAlone => false) {
             return self.age(now).map(|()| RetentionOutcome::default());
         }
         self.log.apply_retention(now, self.high_watermark())

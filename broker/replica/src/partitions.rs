@@ -18,7 +18,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::by_topic;
 use crate::dirty_keys::DirtyKeys;
 use crate::key::Key;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::partition::Partition;
 use crate::refusal::Refusal;
 
@@ -115,8 +115,10 @@ impl Partitions {
             let key = (log.meta().topic_id, log.meta().partition);
             // A log that was deleted or set aside may still report, and its end says nothing about its successor.
             if let Some(partition) = partitions.and_then(|partitions| partitions.online_one(key))
-                && (std::ptr::eq(Arc::as_ptr(partition.log()), log)
-                    || is_on(Mutant::FormerLogReports))
+                && mutate!(
+                    std::ptr::eq(Arc::as_ptr(partition.log()), log),
+                    FormerLogReports => true
+                )
             {
                 partition.on_durable(log.durable_end());
             }

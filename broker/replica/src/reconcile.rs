@@ -41,7 +41,7 @@ use crate::by_topic;
 use crate::doubts::judge_suspect;
 use crate::following::{Following, Standing};
 use crate::key::Key;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::partition::{Follow, Lead, Opened, Partition, written_means};
 use crate::partitions::{Hosted, Partitions};
 use crate::topic_settings::{InForce, Settings};
@@ -264,12 +264,11 @@ impl Reconcile {
                 held.stop_leading(epoch);
             }
         }
+        mutate!(DeletedTopicLed => return);
         // Another broker may have led a deleted topic, in an image that this one has skipped.
-        if !is_on(Mutant::DeletedTopicLed) {
-            for topic in after.deleted_since(before) {
-                for held in self.deps.partitions.online_of(topic) {
-                    held.stop_leading(held.leader_epoch());
-                }
+        for topic in after.deleted_since(before) {
+            for held in self.deps.partitions.online_of(topic) {
+                held.stop_leading(held.leader_epoch());
             }
         }
     }
@@ -452,8 +451,10 @@ impl Reconcile {
             self.deps.following.unfollow(key);
             return;
         };
-        let becomes_synced = !is_on(Mutant::SettingsOfLastLife)
-            && held.configure(Arc::clone(&settings.config), settings.log_options.clone());
+        let becomes_synced = mutate!(
+            held.configure(Arc::clone(&settings.config), settings.log_options.clone()),
+            SettingsOfLastLife => false
+        );
         held.set_tier(partition.tier.clone());
         let node = self.deps.node;
         let mut complete = partition.isr.iter().chain(&partition.elr);
@@ -481,7 +482,7 @@ impl Reconcile {
                 };
                 match held.become_leader(lead, now()) {
                     Ok(()) => self.deps.partitions.share_conditions(&held, now()),
-                    Err(error) if error.is_transient() && !is_on(Mutant::FullDiskIsDamage) => {
+                    Err(error) if mutate!(error.is_transient(), FullDiskIsDamage => false) => {
                         warn!(topic = %topic.name, partition = %index, %error, "the partition cannot be led yet");
                         self.unfinished.lock().insert(key);
                     }
@@ -575,8 +576,10 @@ impl Reconcile {
         let is_required = topic
             .partition(partition)
             .is_none_or(|partition| is_required(partition, self.deps.node));
-        let is_new =
-            self.deps.engine.never_had_log(topic.id, partition) || is_on(Mutant::MissingLogIsNew);
+        let is_new = mutate!(
+            self.deps.engine.never_had_log(topic.id, partition),
+            MissingLogIsNew => true
+        );
         self.has_own_registration(image) && (is_new || !is_required)
     }
 
@@ -709,14 +712,13 @@ impl Reconcile {
     fn give_up_stray(&self, image: &ClusterImage, meta: &PartitionMeta) -> bool {
         let moved_away = partition_at(image, (meta.topic_id, meta.partition))
             .is_some_and(|partition| !partition.replicas.contains(&self.deps.node));
+        let is_empty = || has_no_records(&self.deps.engine.dir().join(meta.dir_name()));
         let reason = if image.was_deleted(meta.topic_id) {
             "its topic was deleted"
         } else if moved_away {
             "other brokers hold it now"
-        } else if has_no_records(&self.deps.engine.dir().join(meta.dir_name())) {
+        } else if mutate!(is_empty(), StrayDeleted => true) {
             "its creation was cut off"
-        } else if is_on(Mutant::StrayDeleted) {
-            "nobody knows it"
         } else {
             warn!(
                 topic = %meta.topic, id = %meta.topic_id, partition = %meta.partition,

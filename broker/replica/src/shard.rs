@@ -30,7 +30,7 @@ use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::panics::{Panicked, contain};
 use crate::partition::{Acknowledgement, Partition, PartitionAppendError};
 use crate::refusal::Refusal;
@@ -263,10 +263,12 @@ impl<M: Machine> Shard<M> {
         // A former coordinator may still answer those who seem silent here: their sessions begin when it has stopped.
         let has_rival =
             |leader: Option<&PartitionLeader>| leader.is_some_and(PartitionLeader::may_have_rival);
-        let has_rival =
-            self.partition.with_leader(has_rival) && !is_on(Mutant::SessionsCountBesideRival);
+        let has_rival = mutate!(
+            self.partition.with_leader(has_rival),
+            SessionsCountBesideRival => false
+        );
         let had_rival = self.had_rival.swap(has_rival, Ordering::Relaxed);
-        if has_rival || had_rival && is_on(Mutant::DecidedChangeRefused) {
+        if mutate!(has_rival, DecidedChangeRefused => has_rival || had_rival) {
             self.pause();
             return false;
         }
@@ -388,11 +390,7 @@ impl<M: Machine> Shard<M> {
             return Err(Failure::Refused(not_appended(&reason)));
         }
         let mut end = expected;
-        let in_a_batch = if is_on(Mutant::DecisionInParts) {
-            1
-        } else {
-            records.len()
-        };
+        let in_a_batch = mutate!(records.len(), DecisionInParts => 1);
         for records in records.chunks(in_a_batch) {
             let mut batch = BatchBuilder::new(Compression::None, None);
             for record in records {
@@ -410,7 +408,7 @@ impl<M: Machine> Shard<M> {
                 PartitionAppendError::NotLeader => Failure::Ended,
                 error => Failure::Refused(not_appended(&error)),
             })?;
-            if appended.base_offset != Some(end) && !is_on(Mutant::DecisionInAnyEpoch) {
+            if mutate!(appended.base_offset != Some(end), DecisionInAnyEpoch => false) {
                 tracing::error!(
                     topic = %self.partition.topic(), partition = %self.index(), expected = %end, found = ?appended.base_offset,
                     "the log of a coordinator has records that the coordinator has not written: it loads the log again"
@@ -428,21 +426,19 @@ impl<M: Machine> Shard<M> {
         while let Some(first) = serving.parked.front() {
             let when = AckWhen::Committed(first.end);
             let acknowledged = self.partition.acknowledgement(self.epoch, when);
-            let is_sent_early = match first.is_change {
-                true => is_on(Mutant::AnsweredBeforeWatermark),
-                false => is_on(Mutant::ReadNotParked),
-            };
-            let acknowledged = match acknowledged {
-                // A shard ends with its epoch, even if the leader stays.
-                _ if self.partition.leads_in() != Some(self.epoch) => Acknowledgement::NotLeader,
-                Acknowledgement::Waiting | Acknowledgement::NotEnoughReplicas if is_sent_early => {
-                    Acknowledgement::Done
-                }
-                other => other,
+            // A shard ends with its epoch, even if the leader stays.
+            let acknowledged = if self.partition.leads_in() == Some(self.epoch) {
+                mutate!(
+                    acknowledged,
+                    AnsweredBeforeWatermark => wrong::done_if(first.is_change, acknowledged),
+                    ReadNotParked => wrong::done_if(!first.is_change, acknowledged)
+                )
+            } else {
+                Acknowledgement::NotLeader
             };
             let refusal = match acknowledged {
                 // The controller replaces the leader of an offline log at once, whatever its lease says.
-                _ if self.partition.is_offline() && !is_on(Mutant::OfflineLeaderAnswers) => {
+                _ if mutate!(self.partition.is_offline(), OfflineLeaderAnswers => false) => {
                     Some(not_coordinator())
                 }
                 Acknowledgement::Waiting => return Ok(()),
@@ -620,5 +616,17 @@ impl<M: Machine> fmt::Debug for Shard<M> {
             .field("partition", &self.index())
             .field("epoch", &self.epoch)
             .finish_non_exhaustive()
+    }
+}
+
+/// What mutants do in place of the code above.
+mod wrong {
+    use super::Acknowledgement::{self, Done, NotEnoughReplicas, Waiting};
+
+    pub(super) fn done_if(is_sent_early: bool, acknowledged: Acknowledgement) -> Acknowledgement {
+        match acknowledged {
+            Waiting | NotEnoughReplicas if is_sent_early => Done,
+            other => other,
+        }
     }
 }

@@ -52,7 +52,7 @@ use super::{Visitor, applications};
 use crate::access::Rights;
 use crate::auth::caller::Origin;
 use crate::cluster::peers::Peers;
-use crate::mutant::internal::{Mutant, is_on};
+use crate::mutant::internal::{Mutant, mutate};
 use crate::resources::admission::{Budget, Reservation, Share};
 use crate::shared::Shared;
 
@@ -235,11 +235,12 @@ async fn writable_topic(
     name: &str,
 ) -> Result<Arc<TopicImage>, Failure> {
     TopicName::new(name).map_err(|error| Failure::new(codes::BAD_REQUEST, error))?;
-    if !is_on(Mutant::HttpRightsNotChecked) {
-        let rights = Rights::of(shared, origin, API);
-        let checked = rights.check(AclOperation::Write, (ResourceKind::Topic, name));
-        checked.map_err(|refusal| codes::failure(&refusal))?;
-    }
+    let resource = (ResourceKind::Topic, name);
+    let checked = mutate!(
+        Rights::of(shared, origin, API).check(AclOperation::Write, resource),
+        HttpRightsNotChecked => Ok(())
+    );
+    checked.map_err(|refusal| codes::failure(&refusal))?;
     if is_internal(name) {
         let message = format!("topic {name} is internal, so only the brokers write to it");
         return Err(Failure::new(codes::INVALID_PAYLOAD, message));

@@ -22,7 +22,7 @@ use super::{AdminError, Visitor};
 use crate::access::{CLUSTER, Resource, Rights};
 use crate::api::{Answered, Peer, carry_out};
 use crate::auth::caller::{Caller, Origin};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::resources::clock::Clock;
 use crate::shared::Shared;
 
@@ -159,9 +159,8 @@ pub(super) async fn admit(
         Err(_) if need == Need::Nothing => Visit::default(),
         Err(error) => return Err(error),
     };
-    match need {
+    match mutate!(need, RoutesOpen => Need::Nothing) {
         Need::Nothing => {}
-        _ if is_on(Mutant::RoutesOpen) => {}
         _ if visit.shared.is_none() && app.backend.security_mode() == SecurityMode::On => {
             return Err(not_ready());
         }

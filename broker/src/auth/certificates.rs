@@ -20,7 +20,7 @@ use rustls::pki_types::CertificateDer;
 use thiserror::Error;
 use tracing::{info, warn};
 
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, internal, mutate};
 use crate::resources::spawn;
 use crate::telemetry::metrics::TlsMetrics;
 
@@ -195,12 +195,11 @@ impl Certificates {
         if tls.is_same(&before.tls) {
             return Ok(false);
         }
-        if !is_on(Mutant::RevocationsForgotten) {
-            tls.check_keeps_revocations(&before.tls)?;
-        }
-        if !is_on(Mutant::ReloadLocksClientsOut) {
-            tls.check_keeps_clients(&before.tls, &self.hosts)?;
-        }
+        mutate!(tls.check_keeps_revocations(&before.tls)?, RevocationsForgotten => ());
+        mutate!(
+            tls.check_keeps_clients(&before.tls, &self.hosts)?,
+            internal::Mutant::ReloadLocksClientsOut => ()
+        );
         report_hosts(&tls, &self.hosts, &self.metrics);
         warn_of_unknown_issuers(&tls);
         let generation = before.generation + 1;
@@ -278,7 +277,7 @@ impl Credential {
     pub(crate) fn check(&mut self, certificates: &Certificates) -> Result<(), String> {
         let set = certificates.in_force.load();
         let is_current = set.generation == self.generation && tls::now() <= self.not_after;
-        if !is_current && !is_on(Mutant::CertificateCheckedOnce) {
+        if mutate!(!is_current, CertificateCheckedOnce => false) {
             *self = Self::of(
                 &self.chain,
                 matches!(self.principal, Principal::Node(_)),

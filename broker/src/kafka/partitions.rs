@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::{Call, Handlers};
 use crate::access::Rights;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// A topic as the client has named it: one of the two is empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,9 +82,9 @@ impl Use {
                 .map_or("", |topic| topic.name.as_str()),
         };
         let resource = (ResourceKind::Topic, name);
+        mutate!(PlanNotChecked => return found);
         match self {
             Self::Translated(operation) if rights.may(operation, resource) => found,
-            _ if is_on(Mutant::PlanNotChecked) => found,
             Self::Translated(operation) | Self::Direct(operation) => rights
                 .check(operation, resource)
                 .map_err(|refusal| refusal.code)

@@ -34,7 +34,7 @@ use super::{Call, Recipient, decoded, guarded, known};
 use crate::access::Rights;
 use crate::api::{Answer, Peer, Response, WAIT_MS_MAX};
 use crate::auth::caller::Origin;
-use crate::mutant::internal::{Mutant, is_on};
+use crate::mutant::internal::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// The size of a thread's table. Requests whose hashes have the same slot only share less often.
@@ -182,8 +182,10 @@ impl SharedPoll {
     }
 
     fn checks_rights(&self) -> bool {
-        self.shared.config.security_mode() != SecurityMode::Off
-            && !is_on(Mutant::SharedFetchNotChecked)
+        mutate!(
+            self.shared.config.security_mode() != SecurityMode::Off,
+            SharedFetchNotChecked => false
+        )
     }
 
     /// The ids of the topics, if the caller may read all of them. Nothing is counted or logged.
@@ -277,7 +279,7 @@ impl Guest {
         let delivery = original.delivery()?;
         let response = original.for_other_fetch(to.correlation_id)?;
         // The broker may have been suspended since the host's check.
-        let has_lease = shared.lease.is_valid() || is_on(Mutant::SharedFetchIgnoresLease);
+        let has_lease = mutate!(shared.lease.is_valid(), SharedFetchIgnoresLease => true);
         if !has_lease || !self.poll.authorizes(&self.origin) {
             return None;
         }

@@ -27,4 +27,8 @@ highwater_protocol::mutants! {
     HttpQuotaIgnored,
     /// Two threads compact the same log at once.
     CompactionsOverlap,
+    /// A reload takes a certificate that clients refuse.
+    ReloadLocksClientsOut,
+    /// A broker on a copied directory starts although its original answers.
+    CopyPassesForMoved,
 }

@@ -11,7 +11,6 @@ use socket2::SockRef;
 use tokio::net::TcpStream;
 use tracing::{debug, warn};
 
-use crate::mutant::{Mutant, is_on};
 use crate::net::connection::Dialect;
 use crate::net::network_thread::NetworkThread;
 use crate::net::port::ReservedPort;
@@ -80,7 +79,7 @@ fn next_thread(
     is_kafka: bool,
     connections: impl Fn(usize) -> usize,
 ) -> usize {
-    let repeats = is_kafka && threads.is_multiple_of(2) && !is_on(Mutant::ThreadsInStrictTurns);
+    let repeats = is_kafka && threads.is_multiple_of(2);
     let first = last + usize::from(!repeats);
     let order = (first..first + threads).map(|at| at % threads);
     order.min_by_key(|at| connections(*at)).unwrap_or(last)

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 pub(crate) use self::session::{Asked, Circumstances, Session, Size, TopicRef};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// Every session of a partition adds to the cost of an append there.
 const SESSIONS_MAX: usize = 2000;
@@ -65,7 +65,7 @@ pub(crate) struct Claim<'a> {
 
 impl Slot {
     fn belongs_to(&self, principal: &Principal) -> bool {
-        self.owner == *principal || is_on(Mutant::FetchSessionsShared)
+        mutate!(self.owner == *principal, FetchSessionsShared => true)
     }
 }
 
@@ -85,7 +85,7 @@ impl Table {
 
     fn has_room(&self, size: Size, bytes_max: usize) -> bool {
         let fits = self.slots.len() < SESSIONS_MAX && self.size.bytes + size.bytes <= bytes_max;
-        fits || is_on(Mutant::FetchSessionsUnbounded)
+        mutate!(fits, FetchSessionsUnbounded => true)
     }
 }
 
@@ -132,7 +132,7 @@ impl ConsumerSessions {
         let slot = table.slots.get_mut(&id);
         let slot = slot.filter(|slot| slot.belongs_to(claim.principal));
         let slot = slot.ok_or(FETCH_SESSION_ID_NOT_FOUND)?;
-        if slot.next_epoch != epoch && !is_on(Mutant::FetchSessionEpochIgnored) {
+        if mutate!(slot.next_epoch != epoch, FetchSessionEpochIgnored => false) {
             return Err(INVALID_FETCH_SESSION_EPOCH);
         }
         if slot.uses_topic_ids != claim.uses_topic_ids {

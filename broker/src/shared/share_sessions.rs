@@ -19,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use super::used_queues::UsedQueues;
-use crate::mutant::internal::{Mutant, is_on};
+use crate::mutant::internal::{Mutant, mutate};
 
 /// The epochs of the first and the last request of a session.
 pub(crate) const OPEN: i32 = 0;
@@ -113,13 +113,17 @@ impl ShareSessions {
     pub(crate) fn advance(
         &self,
         own: &mut OwnSessions,
-        mut key: SessionKey,
+        key: SessionKey,
         epoch: i32,
         change: impl FnOnce(&mut BTreeSet<TopicPartition>),
     ) -> Result<Advanced, Refused> {
-        if is_on(Mutant::ShareSessionsShared) {
-            key.principal = Principal::Anonymous;
-        }
+        let key = mutate!(
+            key,
+            ShareSessionsShared => SessionKey {
+                principal: Principal::Anonymous,
+                ..key
+            }
+        );
         let session = if epoch == OPEN {
             self.open(own, key)?
         } else {

@@ -30,7 +30,7 @@ use crate::load::{load_blocks, load_index};
 use crate::lookup::Searches;
 use crate::manifest::{Entry, Manifest};
 use crate::manifests::Manifests;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 mod slots;
 mod streams;
@@ -250,8 +250,7 @@ impl Cache {
         self.streams
             .lock()
             .serve(reader, offset..next, range.len() as u64);
-        let mut aborted = index.aborted_in(offset..next);
-        aborted.retain(|_| !is_on(Mutant::TierHidesAborted));
+        let aborted = mutate!(index.aborted_in(offset..next), TierHidesAborted => Vec::new());
         Ok(TierRead::Records {
             records: bytes.slice(range),
             next,

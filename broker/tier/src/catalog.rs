@@ -28,7 +28,7 @@ use crate::error::TierError;
 use crate::host::Host;
 use crate::listing::proof::list_twice;
 use crate::load::{unless_lost, verified};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::owner::{self, Claim};
 use crate::queues::{SavedLetters, SavedQueue};
 
@@ -292,7 +292,7 @@ impl Writer {
             self.other = Some((newest, now));
             self.sightings += 1;
         }
-        self.sightings >= TWIN_SIGHTINGS && !is_on(Mutant::TwinUnnoticed)
+        mutate!(self.sightings >= TWIN_SIGHTINGS, TwinUnnoticed => false)
     }
 
     /// Writes the catalog that follows the `earlier` ones. If it is too large to be read, its handled dead letters are left out,
@@ -314,9 +314,7 @@ impl Writer {
         }
         let listed = Listed {
             // If the claims were deleted, their numbers have begun again.
-            owner: earlier
-                .last()
-                .filter(|_| !is_on(Mutant::CatalogSortedByClaimAlone))
+            owner: mutate!(earlier.last(), CatalogSortedByClaimAlone => None)
                 .map_or(0, |last| {
                     last.owner
                         .saturating_add((last.cluster != claim.cluster).into())
@@ -387,7 +385,7 @@ impl Succession {
         let since = *self.since.get_or_insert(host.moment());
         if let Some((first, wait_ms)) = self.first {
             return Ok(now >= since.plus_millis(wait_ms)
-                && (newest == first || is_on(Mutant::LiveQuorumSucceeded)));
+                && mutate!(newest == first, LiveQuorumSucceeded => true));
         }
         let mut interval_ms = own_interval_ms;
         if let Some(listed) = &newest
@@ -410,7 +408,7 @@ pub async fn prune(host: &impl Host, listed: &[Listed]) -> Result<(), TierError>
         .windows(2)
         .take(listed.len().saturating_sub(KEPT_MIN))
     {
-        let is_last = pair[0].owner != pair[1].owner && !is_on(Mutant::FormerOwnersCatalogPruned);
+        let is_last = mutate!(pair[0].owner != pair[1].owner, FormerOwnersCatalogPruned => false);
         if now.age_ms(pair[0].written) > Some(KEPT_MS) && !is_last {
             host.confirm_owner().await?;
             host.delete(&pair[0].name()).await?;

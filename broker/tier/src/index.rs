@@ -9,7 +9,7 @@ use highwater_protocol::record_batch::Batches;
 
 use crate::envelope::{Flaw, Payload, require, stored};
 use crate::manifest::{Entry, Piece, is_epoch};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// No piece has more bytes of batches.
 pub(crate) const PIECE_BYTES_MAX: u64 = 2 * BATCH_BYTES_MAX_LIMIT as u64;
@@ -72,7 +72,7 @@ impl Block {
     }
 
     pub(crate) fn verify(&self, bytes: &[u8]) -> Result<(), Flaw> {
-        let is_intact = crc32c::crc32c(bytes) == self.crc || is_on(Mutant::BlockNotVerified);
+        let is_intact = mutate!(crc32c::crc32c(bytes) == self.crc, BlockNotVerified => true);
         require(is_intact, "the checksum of a block does not match")?;
         let end = Batches::new(bytes).try_fold(self.first, |next, batch| {
             let (header, _) = batch.ok()?;

@@ -27,8 +27,6 @@ highwater_protocol::mutants! {
     AdoptedWithoutAgreement,
     /// A new start makes no round due: deleted records stay in the store.
     TrimMakesNoRound,
-    /// A partition with few records uploads at every interval.
-    SlowPartitionsHurry,
     /// Retention counts records twice that are both local and stored.
     RetentionCountsTwice,
     /// The first wrong answer of the store counts as damage.

@@ -5,7 +5,7 @@
 use highwater_protocol::ids::{ClusterId, QuorumGeneration};
 
 use crate::host::{Host, StoreError};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// The cluster of a claim that only ends the one before it.
 const NOBODY: ClusterId = ClusterId::from_bytes([0; 16]);
@@ -84,8 +84,11 @@ impl Standing {
         let foreign = newest
             .iter()
             .find(|claim| !is_ours(claim) && !is_earlier(claim));
-        match (newest.iter().find(is_ours), foreign) {
-            (Some(own), _) if is_on(Mutant::TiedClaimOwns) => Self::Ours(*own),
+        let own = newest.iter().find(is_ours);
+        mutate!(TiedClaimOwns => if let Some(own) = own {
+            return Self::Ours(*own);
+        });
+        match (own, foreign) {
             (_, Some(other)) => Self::Foreign(*other),
             (Some(own), None) => Self::Ours(*own),
             (None, None) if newest.is_empty() => Self::Unclaimed,

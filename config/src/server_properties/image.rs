@@ -16,7 +16,7 @@ use super::{Assignments, Translation, limits, quorum};
 use crate::error::Fault;
 use crate::file::{Contents, FILE_BYTES_MAX};
 use crate::input;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 const PREFIX: &str = "KAFKA_";
 
@@ -77,7 +77,7 @@ impl KafkaImage {
         let is_set = |name: &&str| variables.get(name).is_some_and(|value| !value.is_empty());
         // A file in a folder that we may not enter must not pass for a missing one.
         let has_file = file.try_exists().unwrap_or(true);
-        if !has_file && !OF_A_BROKER.iter().any(is_set) && !is_on(Mutant::AnyContainerIsKafkas) {
+        if !has_file && mutate!(!OF_A_BROKER.iter().any(is_set), AnyContainerIsKafkas => false) {
             return None;
         }
         let mut translation = Translation::new(file);
@@ -170,16 +170,14 @@ impl Translation<'_> {
     }
 
     fn refuse_protection(&mut self, all: &mut Assignments) {
-        if let Some(one) =
-            listeners::protection(all).filter(|_| !is_on(Mutant::SecureListenerRunsOpen))
-        {
+        if let Some(one) = mutate!(listeners::protection(all), SecureListenerRunsOpen => None) {
             self.refuse(&one.key, one.line, PROTECTS);
             // The rules for a file would report it again.
             all.remove(PROTOCOLS);
         }
         all.retain(|_, one| {
             let is_refused = asks_for_protection(one);
-            if is_refused && !is_on(Mutant::ProtectionIsIgnored) {
+            if mutate!(is_refused, ProtectionIsIgnored => false) {
                 self.refuse(&one.key, one.line, PROTECTS);
             }
             !is_refused

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 use crate::log::Log;
-use crate::mutant::{Mutant, is_on};
 
 /// When more logs than this wait for a sync, there is a rush. One request over thousands of partitions causes one, such as
 /// the markers of a large transaction.
@@ -126,7 +125,7 @@ impl FlushQueue {
     /// See [`Log::let_syncs_pass`].
     pub(crate) fn delays_read(&self, waited: Duration, now: Instant) -> bool {
         let state = self.state.lock();
-        let is_brief = |since| now - since < BACKLOG_BRIEF || is_on(Mutant::ColdReadsStarve);
+        let is_brief = |since| now - since < BACKLOG_BRIEF;
         !state.requests.is_empty()
             && state.backlog_since.is_some_and(is_brief)
             && waited < READ_DELAY_MAX

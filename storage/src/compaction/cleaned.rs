@@ -16,7 +16,7 @@ use crate::disk::Disk;
 use crate::error::{IoError, StorageError};
 use crate::layout;
 use crate::log::Log;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::small_file::{self, Fields, Kind, SmallFileError, require};
 
 const KIND: Kind = *b"HWcl";
@@ -85,10 +85,7 @@ impl Cleaned {
         let kept_long_enough = |pass: &&Pass| now.age_ms(pass.at) >= Some(retention_ms);
         let expired = self.passes.iter().rev().find(kept_long_enough);
         let expired = expired.map_or(Offset::ZERO, |pass| pass.clean_end);
-        if is_on(Mutant::TombstonesNotSettled) {
-            return expired;
-        }
-        expired.min(self.settled)
+        mutate!(expired.min(self.settled), TombstonesNotSettled => expired)
     }
 
     /// Whether a pass may find tombstones in a range that can go. Not before those of the last pass have had their time, so
@@ -221,7 +218,7 @@ impl Log {
     /// earlier leader, which are lost.
     pub(crate) fn settle_within_log(&self) -> Result<(), StorageError> {
         let end = self.end();
-        if self.settled_end() > end && !is_on(Mutant::SettledBeyondEnd) {
+        if mutate!(self.settled_end() > end, SettledBeyondEnd => false) {
             self.write_settled(end)?;
         }
         Ok(())

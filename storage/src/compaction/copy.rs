@@ -13,7 +13,7 @@ use super::{Compaction, Phase, Stop};
 use crate::error::StorageError;
 use crate::layout::SegmentName;
 use crate::log::Log;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::transactions::AbortedTransaction;
 
 /// A copy of adjacent segments in progress.
@@ -186,8 +186,10 @@ impl Compaction {
         }
         // An entry without its marker would make readers leave out what the producer has written since.
         let has_marker = |one: &AbortedTransaction| {
-            copying.gone_markers.binary_search(&one.marker).is_err()
-                || is_on(Mutant::EntryOutlivesMarker)
+            mutate!(
+                copying.gone_markers.binary_search(&one.marker).is_err(),
+                EntryOutlivesMarker => true
+            )
         };
         aborted.retain(has_marker);
         // The offsets of removed records stay valid for as long as the records would have stayed.

@@ -9,7 +9,7 @@ use highwater_protocol::record_batch::BatchHeader;
 
 use super::key_map::{GROUP_KEYS, KeyMap, Place};
 use super::outcomes::Outcomes;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// Most records of a batch whose keys are noted. They take 64 MiB, whatever memory is configured. The number is the same
 /// in every pass: if a later one could read a batch that an earlier one could not, it would remove a tombstone whose value
@@ -84,7 +84,7 @@ impl Rules {
     /// Whether the keys of a batch count: not those of control batches, and not those of aborted transactions, or a
     /// record that never counted would replace one that does.
     pub(super) fn has_keys(&self, header: &BatchHeader) -> bool {
-        let is_aborted = self.outcomes.is_aborted(header) && !is_on(Mutant::AbortedKeyCounts);
+        let is_aborted = mutate!(self.outcomes.is_aborted(header), AbortedKeyCounts => false);
         header.record_count > 0 && !header.is_control && !is_aborted
     }
 
@@ -179,7 +179,7 @@ impl Rules {
     }
 
     fn is_last(&self, offset: Offset) -> bool {
-        offset == self.last_record && !is_on(Mutant::LastRecordGoes)
+        mutate!(offset == self.last_record, LastRecordGoes => false)
     }
 }
 

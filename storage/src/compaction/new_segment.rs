@@ -14,7 +14,7 @@ use crate::disk::{Disk, DiskFile};
 use crate::error::IoError;
 use crate::layout::SegmentFileKind::{Index, TimeIndex};
 use crate::layout::{SegmentFileKind, SegmentName, segment_path};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::offset_index::IndexEntry;
 use crate::seal::{LogChecksum, Seal};
 use crate::segment::{SavedTime, is_untimed, newest_ms};
@@ -108,7 +108,7 @@ impl NewSegment {
         let epoch = header.leader_epoch.unwrap_or_default();
         let (first, end) = (header.base_offset, header.next_offset());
         if let Some(gone) = &mut self.gone
-            && (gone.epoch == epoch || is_trimmed || is_on(Mutant::FillerOverEpochs))
+            && (mutate!(gone.epoch == epoch, FillerOverEpochs => true) || is_trimmed)
             && end.records_since(gone.first) <= FILLER_OFFSETS_MAX
         {
             gone.end = end;
@@ -184,7 +184,7 @@ impl NewSegment {
         self.fill_gap()?;
         // With an untimed batch and no file, the segment would look as if it had lost its file.
         let is_told = self.newest_ms >= Some(floor_ms) && !self.has_untimed;
-        if is_told || is_on(Mutant::CompactionForgetsTime) {
+        if mutate!(is_told, CompactionForgetsTime => true) {
             return Ok(None);
         }
         let end = self.end;
@@ -202,9 +202,7 @@ impl NewSegment {
     ) -> Result<Seal, IoError> {
         self.fill_gap()?;
         self.flush()?;
-        if !is_on(Mutant::SealBeforeSync) {
-            self.sync(&self.path(SegmentFileKind::Log))?;
-        }
+        mutate!(self.sync(&self.path(SegmentFileKind::Log))?, SealBeforeSync => ());
         small_file::replace_unsynced_name(disk, &self.path(Index), &self.index.offsets)?;
         small_file::replace_unsynced_name(disk, &self.path(TimeIndex), &self.index.times)?;
         let path = self.path(SegmentFileKind::Aborted);

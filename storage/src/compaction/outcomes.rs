@@ -13,7 +13,7 @@ use highwater_protocol::ids::{Offset, ProducerId, Timestamp};
 use highwater_protocol::record_batch::BatchHeader;
 
 use super::fate::Fate;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::transactions::AbortedTransaction;
 
 /// What a pass leaves of a producer's transaction.
@@ -96,7 +96,10 @@ impl Outcomes {
             return Fate::Stay;
         };
         let horizon = match self.unfinished.get(&stamp.id) {
-            Some(Left::Batches) if !is_on(Mutant::MarkerGoesFirst) => return Fate::Stay,
+            Some(Left::Batches) => mutate!(
+                return Fate::Stay,
+                MarkerGoesFirst => header.delete_horizon()
+            ),
             Some(Left::Nothing) => None,
             _ => header.delete_horizon(),
         };
@@ -115,7 +118,7 @@ impl Outcomes {
 
     /// Whether no replica needs a marker with this delete horizon.
     fn is_over(&self, horizon: Timestamp) -> bool {
-        let is_settled = Some(horizon) < self.horizons_end || is_on(Mutant::MarkerNotSettled);
+        let is_settled = mutate!(Some(horizon) < self.horizons_end, MarkerNotSettled => true);
         self.now.age_ms(horizon) >= Some(0) && is_settled
     }
 }

@@ -18,7 +18,7 @@ use crate::background::FlushReason;
 use crate::error::StorageError;
 use crate::identity::COMPACTION_FORMAT;
 use crate::log::Log;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::producer_snapshot;
 use crate::segment::{BatchPlace, Segment};
 
@@ -83,11 +83,15 @@ impl Log {
         // After a kill, the log start may be in the page cache alone.
         self.sync_locked(&mut sync, FlushReason::Checkpoint)?;
         self.seal_locked(&mut sync)?;
-        if !is_on(Mutant::ReclaimForgetsProducers) {
-            // As before segments are deleted: no start may rebuild the producers from batches that are gone.
-            self.save_producers_before_trim(&mut sync, segment.end())?;
-            producer_snapshot::remove(self.shared.disk(), &self.dir, |at| at < end)?;
-        }
+        // As before segments are deleted: no start may rebuild the producers from batches that are gone.
+        mutate!(
+            self.save_producers_before_trim(&mut sync, segment.end())?,
+            ReclaimForgetsProducers => ()
+        );
+        mutate!(
+            producer_snapshot::remove(self.shared.disk(), &self.dir, |at| at < end)?,
+            ReclaimForgetsProducers => ()
+        );
         self.dated_segments(now);
         Ok(Some(Compaction {
             log,

@@ -7,7 +7,7 @@ use crate::append::Unfinished;
 use crate::error::StorageError;
 use crate::layout::SegmentFileKind;
 use crate::log::Log;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::seal::Seal;
 use crate::segment::{SavedTime, Segment, SegmentState};
 use crate::shortage::outlast;
@@ -45,7 +45,7 @@ impl Log {
         let _sync = self.sync.lock();
         self.check_online().map_err(StorageError::Offline)?;
         let is_listed = |source: &Source| self.has_sealed(&source.segment, &source.seal);
-        if !sources.iter().all(is_listed) && !is_on(Mutant::SourcesNotCompared) {
+        if mutate!(!sources.iter().all(is_listed), SourcesNotCompared => false) {
             return Ok(false);
         }
         let state = SegmentState::sealed(seal);

@@ -19,7 +19,7 @@
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 
 use crate::engine::LogKey;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::options::LogOptions;
 use crate::small_file::{Fields, Kind, SmallFileError, require};
 use crate::tail::to_usize;
@@ -96,7 +96,7 @@ impl Header {
 
     /// Whether the journal `id` can have written this header at `offset` of a file of `file_bytes`.
     pub(crate) fn counts(&self, id: &JournalId, file_bytes: u64, offset: u64) -> bool {
-        (self.id == *id || is_on(Mutant::JournalIdIgnored))
+        mutate!(self.id == *id, JournalIdIgnored => true)
             && self.ring_bytes == file_bytes
             && file_bytes.is_multiple_of(PAGE_BYTES)
             && self.position.checked_rem(file_bytes) == Some(offset)

@@ -15,7 +15,7 @@ use crate::engine::{LogKey, key};
 use crate::error::{IoError, StorageError};
 use crate::layout;
 use crate::log::{DataState, Log, SyncState};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::small_file::{self, Fields, Kind, SmallFileError};
 use crate::stats::count;
 
@@ -57,8 +57,11 @@ impl Journal {
         &self,
         logs: impl IntoIterator<Item = LogKey>,
     ) -> BTreeMap<LogKey, Fence> {
-        let locked = self.await_commit();
-        let Some(ring) = locked.as_deref().and_then(Option::as_ref) else {
+        mutate!(CommitNotAwaited => if self.ring.is_locked() {
+            return BTreeMap::new();
+        });
+        let locked = self.ring.lock();
+        let Some(ring) = locked.as_ref() else {
             return BTreeMap::new();
         };
         let fenced = |log: LogKey| ring.fence_for(&log).map(|fence| (log, fence));
@@ -72,7 +75,6 @@ impl Log {
     pub(crate) fn leave_journal(
         &self,
         _sync: &mut SyncState,
-        unfenced: Mutant,
     ) -> Result<MutexGuard<'_, DataState>, StorageError> {
         let mut data = self.data.lock();
         // The sync that held the lock may have failed.
@@ -81,16 +83,34 @@ impl Log {
             active.tail.synced_room.store(0, Ordering::Release);
         }
         let mut fences = self.shared.journal.fences_for([key(self.meta())]);
-        if let Some((_, fence)) = fences.pop_first().filter(|_| !is_on(unfenced)) {
+        if let Some((_, fence)) = fences.pop_first() {
             // A crash after the fence may bring the log back whole.
-            if !is_on(Mutant::FenceBeforeSync) {
-                self.sync_before_fence(&mut data)?;
-            }
+            mutate!(self.sync_before_fence(&mut data)?, FenceBeforeSync => ());
             fence
                 .write(&self.shared, &self.dir)
                 .and_then(|()| self.shared.disk().sync_names(&self.dir))
                 .map_err(|error| self.failed(error))?;
         }
         Ok(data)
+    }
+}
+
+/// What mutants do in place of the code above.
+mod wrong {
+    use super::{DataState, Log, MutexGuard, Ordering, StorageError, key};
+
+    impl Log {
+        pub(crate) fn leave_journal_unfenced(
+            &self,
+        ) -> Result<MutexGuard<'_, DataState>, StorageError> {
+            let data = self.data.lock();
+            self.check_online().map_err(StorageError::Offline)?;
+            if let Some(active) = &self.writer.lock().active {
+                active.tail.synced_room.store(0, Ordering::Release);
+            }
+            // This waits for a commit in flight, which is a rule of its own.
+            drop(self.shared.journal.fences_for([key(self.meta())]));
+            Ok(data)
+        }
     }
 }

@@ -20,7 +20,7 @@ use crate::engine::{DirectoryLock, Engine, LogKey};
 use crate::error::{IoError, OpenError};
 use crate::identity::{NamedJournal, Stored};
 use crate::layout::{self, SegmentFileKind};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::{flush, parallel, session, small_file};
 
 /// The result of [`replay`].
@@ -95,9 +95,7 @@ fn run(
     replayed.damage = contents.damage;
     let mut logs: Vec<_> = contents.places.into_iter().collect();
     logs.retain(|(log, _)| journal.logs.is_empty() || journal.logs.contains(log));
-    if is_on(Mutant::JournalNotReplayed) {
-        logs.clear();
-    }
+    mutate!(JournalNotReplayed => logs.clear());
     let results = parallel::for_each(threads, &logs, |((topic, partition), places)| {
         let dir = dir.join(layout::partition_dir_name(*topic, *partition));
         let mut one = OneLog::default();
@@ -156,7 +154,7 @@ impl OneLog {
         let bytes = source.read(last.at, last.length)?;
         if let Some((header, _)) = Batches::new(&bytes).map_while(Result::ok).last() {
             let is_whole = reaches(disk, dir, header.next_offset())?;
-            self.is_incomplete = !is_whole && !is_on(Mutant::HoleBeforeEntryIgnored);
+            self.is_incomplete = mutate!(!is_whole, HoleBeforeEntryIgnored => false);
         }
         Ok(())
     }
@@ -195,7 +193,7 @@ impl OneLog {
         let mut found = Vec::new();
         for place in places {
             // The file has lost synced bytes. With its length restored, recovery would not notice.
-            if place.position > file_bytes && !is_on(Mutant::ReplayMakesHole) {
+            if mutate!(place.position > file_bytes, ReplayMakesHole => false) {
                 continue;
             }
             let bytes = source.read(place.at, place.length)?;
@@ -203,20 +201,20 @@ impl OneLog {
             let filled = file.read_at(&mut found, place.position);
             let is_there = filled.is_ok_and(|filled| found[..filled] == bytes[..]);
             // Equal bytes are written too: after a failed sync, they may be only in the page cache.
-            if !(is_there && is_on(Mutant::ReplaySkipsEqualBytes)) {
-                let written = file.write_all_at(&bytes, place.position);
-                written
-                    .map_err(IoError::on("write", path))
-                    .inspect_err(|error| self.is_poisoned = !error.is_transient())?;
-            }
+            let write = || file.write_all_at(&bytes, place.position);
+            let written = mutate!(
+                write(),
+                ReplaySkipsEqualBytes => if is_there { Ok(()) } else { write() }
+            );
+            written
+                .map_err(IoError::on("write", path))
+                .inspect_err(|error| self.is_poisoned = !error.is_transient())?;
             let length = bytes.len() as u64;
             file_bytes = file_bytes.max(place.position + length);
             self.bytes += length;
             self.restored_bytes += if is_there { 0 } else { length };
         }
-        if is_on(Mutant::JournalEndedBeforeSync) {
-            return Ok(());
-        }
+        mutate!(JournalEndedBeforeSync => return Ok(()));
         let synced = file.sync_data().map_err(IoError::on("sync", path));
         self.is_poisoned = synced.is_err();
         synced
@@ -264,11 +262,9 @@ impl Engine {
         // If no log of a kept journal is opened, its damage affects none. The start that opens one finds the damage again.
         let is_refused = |log: &LogKey| outcome.refused.contains_key(log);
         let is_unused = !journal.logs.is_empty() && journal.logs.iter().all(is_refused);
-        let counts = !is_unused && !is_on(Mutant::JournalDamageCut);
+        let counts = mutate!(!is_unused, JournalDamageCut => false);
         if let Some(damage) = replayed.damage.filter(|_| counts) {
-            if is_on(Mutant::JournalEndedBeforeDoubt) {
-                self.end_journal()?;
-            }
+            mutate!(JournalEndedBeforeDoubt => self.end_journal()?);
             self.disown_last_life()?;
             counters.journal_was_damaged.store(true, Ordering::Relaxed);
             tracing::error!(
@@ -278,9 +274,7 @@ impl Engine {
             );
         }
         for dir in &outcome.incomplete {
-            if is_on(Mutant::CutBeforeMarker) {
-                self.end_journal()?;
-            }
+            mutate!(CutBeforeMarker => self.end_journal()?);
             let why = "it ends before records that the journal has";
             if let Err(error) = Marks::default().add_incomplete(self.disk(), dir, why) {
                 // A removal needs no space.
@@ -308,10 +302,10 @@ impl Engine {
 
     /// Ends the journal for all logs but these, which the next start tries again.
     fn keep_for(&self, id: JournalId, refused: BTreeMap<LogKey, String>) -> Result<(), IoError> {
-        let logs = refused.keys().copied();
-        let logs = logs
-            .filter(|_| !is_on(Mutant::KeptJournalCountsForAll))
-            .collect();
+        let logs = mutate!(
+            refused.keys().copied().collect(),
+            KeptJournalCountsForAll => Default::default()
+        );
         self.update_identity(|stored| stored.journal = Some(NamedJournal { id, logs }))?;
         *self.shared.journal.ring.lock() = Some(Ring::kept(self.journal_path(), id, refused));
         Ok(())

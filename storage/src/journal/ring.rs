@@ -20,7 +20,7 @@ use crate::disk::DiskFile;
 use crate::engine::{LogKey, key};
 use crate::error::IoError;
 use crate::log::Log;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::small_file;
 use crate::stats::count;
 use crate::tail::{Tail, to_usize};
@@ -166,9 +166,11 @@ impl Ring {
 
     /// The fence that voids all entries of a log; `None` if it has none.
     pub(super) fn fence_for(&self, log: &LogKey) -> Option<Fence> {
-        let at = *self.last_entry.get(log)?;
-        let counts = at >= self.tail || !is_on(Mutant::EntriesForgottenAtTail);
-        counts.then_some(Fence {
+        let has_entries = mutate!(
+            self.last_entry.contains_key(log),
+            EntriesForgottenAtTail => *self.last_entry.get(log)? >= self.tail
+        );
+        has_entries.then_some(Fence {
             id: self.id,
             position: self.head,
         })
@@ -179,7 +181,7 @@ impl Ring {
         self.refused.retain(|log, _| !logs.contains(log));
         self.pins.retain(|pin| {
             // Another thread may have created a successor already.
-            let is_old = pin.log.offline.get().is_some() || is_on(Mutant::UnpinnedBeforeRename);
+            let is_old = mutate!(pin.log.offline.get().is_some(), UnpinnedBeforeRename => true);
             let goes = is_old && logs.contains(&key(pin.log.meta()));
             if goes {
                 pin.log.writer.lock().pinned_at = None;
@@ -237,9 +239,8 @@ impl Ring {
         self.review_pins();
         // An empty block takes a page itself.
         let gains_room = self.next_tail() > self.tail + PAGE_BYTES;
-        if gains_room
+        if mutate!(gains_room, RoomFromUnsyncedTail => false)
             && self.room() < block::block_bytes_max(self.bytes)
-            && !is_on(Mutant::RoomFromUnsyncedTail)
         {
             self.move_tail(shared, file)?;
         }
@@ -364,28 +365,20 @@ impl Ring {
             if turn > self.head {
                 break;
             }
-            if !is_on(Mutant::WriteBackInBursts) {
-                self.paced_to = turn;
-            }
+            self.paced_to = turn;
             pin.ask();
         }
     }
 
     /// The tail of the next block.
     fn next_tail(&self) -> Lsn {
-        let oldest = self
-            .pins
-            .front()
-            .filter(|_| !is_on(Mutant::TailIgnoresPins));
+        let oldest = mutate!(self.pins.front(), TailIgnoresPins => None);
         oldest.map_or(self.head, |pin| pin.at)
     }
 
     /// The position that the next block must not pass.
     fn limit(&self) -> Lsn {
-        if is_on(Mutant::RoomFromUnsyncedTail) {
-            return self.next_tail() + self.bytes;
-        }
-        self.tail + self.bytes
+        mutate!(self.tail, RoomFromUnsyncedTail => self.next_tail()) + self.bytes
     }
 
     /// The size of the largest block with entries that has room now.
@@ -408,20 +401,17 @@ impl Ring {
         let end = position + block.len() as u64;
         assert!(end <= limit, "a block must not overwrite the tail");
         // A block whose write has failed may be on the disk, so later fences must cover it.
-        if !is_on(Mutant::HeadAfterWrite) {
-            self.head = end;
-        }
+        mutate!(self.head = end, HeadAfterWrite => ());
         let written = write_wrapping(file, block, position % self.bytes, self.bytes);
         let written = written.and_then(|()| self.write_zeros_ahead(file, position, end));
         self.block.clear();
         written.map_err(IoError::on("write", &self.path))?;
-        if !is_on(Mutant::JournalNotSynced) {
-            let mut synced = file.sync_data();
-            if synced.is_err() && is_on(Mutant::FailedCommitRepeated) {
-                synced = file.sync_data();
-            }
-            synced.map_err(IoError::on("sync", &self.path))?;
-        }
+        let synced = mutate!(
+            file.sync_data(),
+            JournalNotSynced => Ok(()),
+            FailedCommitRepeated => wrong::sync_with_retry(file)
+        );
+        synced.map_err(IoError::on("sync", &self.path))?;
         (self.head, self.tail) = (end, tail);
         let written_bytes = &shared.counters.journal_bytes;
         written_bytes.fetch_add(end - position, Ordering::Relaxed);
@@ -434,11 +424,7 @@ impl Ring {
         if end <= self.zeroed_to || end >= self.bytes || end - start > SMALL_BLOCK_BYTES {
             return Ok(());
         }
-        let from = if is_on(Mutant::ZerosOverBlock) {
-            start
-        } else {
-            end
-        };
+        let from = mutate!(end, ZerosOverBlock => start);
         let zeros = self.block.zeros(ZEROED_BYTES);
         let to = self.bytes.min(end + ZEROED_BYTES);
         for offset in (from..to).step_by(zeros.len()) {
@@ -472,4 +458,13 @@ fn write_wrapping(
         return Ok(());
     }
     file.write_all_at(rest, 0)
+}
+
+/// What mutants do in place of the code above.
+mod wrong {
+    use super::{DiskFile, io};
+
+    pub(super) fn sync_with_retry(file: &dyn DiskFile) -> io::Result<()> {
+        file.sync_data().or_else(|_| file.sync_data())
+    }
 }

@@ -26,7 +26,7 @@ use highwater_protocol::transaction_record::{TransactionResult, TransactionVersi
 use thiserror::Error;
 
 use super::{Producer, Producers, Verdict};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// A leader accepts no more transactions at once: their producers cannot be forgotten. Followers record whatever the
 /// leader has.
@@ -120,12 +120,14 @@ impl Producer {
             }
             // A transaction of an earlier epoch is another one, whose marker is still to come.
             Verdict::Append if header.is_transactional => {
-                let is_same = |open: &Self| {
-                    open.epoch == stamp.epoch || is_on(Mutant::EpochOfTransactionIgnored)
-                };
-                match open {
-                    Some(open) if is_same(open) => Verdict::Append,
-                    _ => Verdict::Begins,
+                let is_same = mutate!(
+                    open.is_some_and(|open| open.epoch == stamp.epoch),
+                    EpochOfTransactionIgnored => open.is_some()
+                );
+                if is_same {
+                    Verdict::Append
+                } else {
+                    Verdict::Begins
                 }
             }
             Verdict::Append if open.is_some() => Verdict::InTransaction,
@@ -195,15 +197,13 @@ impl Producers {
         // With version 1, a later transaction has the same epoch, and a leader that was replaced lacks its batches. Only the
         // commit of a new marker proves that this log is the current one.
         let may_be_of_later = marker.epoch == known.epoch
-            && version == TransactionVersion::One
-            && !is_on(Mutant::MarkerNotRepeated);
+            && mutate!(version == TransactionVersion::One, MarkerNotRepeated => false);
         if marker.epoch <= known.epoch && known.transaction.is_none() && !may_be_of_later {
             let end_offset = known.last_offset.next();
             return Ok(MarkerVerdict::Duplicate { end_offset });
         }
         let is_of_transaction_before = marker.epoch == known.epoch
-            && version == TransactionVersion::Two
-            && !is_on(Mutant::LateMarkerAccepted);
+            && mutate!(version == TransactionVersion::Two, LateMarkerAccepted => false);
         if marker.epoch < known.epoch || is_of_transaction_before {
             return Err(MarkerError::Outdated {
                 producer: marker.producer,

@@ -13,7 +13,7 @@ use crate::disk::DiskFile;
 use crate::error::{Damage, DamageKind, IoError, OpenError};
 use crate::layout::SegmentFileKind::{self, Index, TimeIndex};
 use crate::log::IndexWritten;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::offset_index::IndexEntry;
 use crate::scan::{BUFFER_BYTES, ScanEnd, ScanStart, header_at, look_behind, scan};
 use crate::seal::Seal;
@@ -55,9 +55,8 @@ impl Recovery<'_> {
         }
         // A truncation shortens the epoch file before it writes the new seal. If it was interrupted in between, the
         // file lacks the last epochs of a segment that still has all its batches.
-        let is_complete = progress.epochs.latest() == Some(seal.last_epoch)
-            || (is_on(Mutant::EpochFileBelieved) && known.epochs.is_some());
-        if !is_complete {
+        let is_complete = progress.epochs.latest() == Some(seal.last_epoch);
+        if mutate!(!is_complete, EpochFileBelieved => !is_complete && known.epochs.is_none()) {
             self.epochs_of_sealed(&seal, progress)?;
         }
         let state = SegmentState::sealed(&seal);

@@ -25,7 +25,7 @@ use crate::disk::Disk;
 use crate::error::{IoError, ReadError, StorageError};
 use crate::layout::SegmentFileKind;
 use crate::log::{Log, SyncState};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::read_damage::is_damage;
 use crate::small_file::{self, Fields, Kind, SmallFileError};
 
@@ -106,12 +106,14 @@ impl Segment {
         }
         times.last_append.store(now, Ordering::Relaxed);
         let has_untimed = batches.iter().any(|place| is_untimed(&place.header));
-        if has_untimed && !is_on(Mutant::UntimedIsAncient) {
+        if mutate!(has_untimed, UntimedIsAncient => false) {
             times.floor.store(now, Ordering::Relaxed);
         }
         let last = batches.last();
-        let ends_empty = last.is_some_and(|last| last.header.record_count == 0)
-            && !is_on(Mutant::CopiedGapIsAncient);
+        let ends_empty = mutate!(
+            last.is_some_and(|last| last.header.record_count == 0),
+            CopiedGapIsAncient => false
+        );
         times.ends_empty.store(ends_empty, Ordering::Relaxed);
     }
 
@@ -127,7 +129,7 @@ impl Segment {
         };
         self.times.floor.store(floor, Ordering::Relaxed);
         // The check would hide the file that this mutant fails to write.
-        let is_unchecked = saved.is_none() && !is_on(Mutant::FloorNotSynced);
+        let is_unchecked = mutate!(saved.is_none(), FloorNotSynced => false);
         self.times
             .is_unchecked
             .store(is_unchecked, Ordering::Relaxed);
@@ -151,10 +153,8 @@ impl Segment {
             // Fails if the time is known.
             let _ = time.compare_exchange(UNKNOWN, now, order, order);
         }
-        if !is_on(Mutant::FirstAppendInFuture) {
-            // After a start this is a producer's timestamp.
-            self.first_append.fetch_min(now, order);
-        }
+        // After a start this is a producer's timestamp.
+        mutate!(self.first_append.fetch_min(now, order), FirstAppendInFuture => ());
     }
 
     /// Whether [`Self::time_ms`] may be too early until [`Log::check_floor`] has run. A floor from an append since the start is
@@ -186,10 +186,7 @@ impl Segment {
 
     /// Like [`Self::time_ms`], but a timestamp in the future counts as the time of its append.
     pub(crate) fn written_ms(&self) -> i64 {
-        if is_on(Mutant::FutureDelaysCompaction) {
-            return self.time_ms();
-        }
-        self.time_ms().min(self.last_append_ms())
+        mutate!(self.time_ms().min(self.last_append_ms()), FutureDelaysCompaction => self.time_ms())
     }
 
     /// A file that only says that the segment has a floor: no segment ends at its base offset.
@@ -289,9 +286,7 @@ impl Log {
 
     /// Writes the files that unsealed segments lack, before a checkpoint or a seal lets a start skip their batches.
     pub(crate) fn save_new_times(&self, sync: &mut SyncState) -> Result<(), StorageError> {
-        if is_on(Mutant::FloorNotSynced) {
-            return Ok(());
-        }
+        mutate!(FloorNotSynced => return Ok(()));
         let list = self.segment_list();
         let mut unsealed = list.iter().rev().take_while(|segment| !segment.is_sealed());
         unsealed.try_for_each(|segment| self.save_time(sync, segment, false))
@@ -301,7 +296,7 @@ impl Log {
     pub(crate) fn save_times(&self) -> Result<(), StorageError> {
         for segment in self.segment_list().iter() {
             let is_due = segment.unsaved_time(self.durable_end(), true).is_some();
-            if is_due && !is_on(Mutant::FloorNotUpdated) {
+            if mutate!(is_due, FloorNotUpdated => false) {
                 self.save_time(&mut self.sync.lock(), segment, true)?;
             }
         }

@@ -7,7 +7,7 @@ use highwater_protocol::messages::ClockMedians;
 use super::{PAUSE_MS, Reading, STEP_MS, TOLERANCE_MS};
 use crate::lease::lease_ms;
 use crate::moment::Moment;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// Longest time for which a broker that has just started does without a lease until a second clock is heard, in ms.
 const SECOND_CLOCK_MS: u64 = 2000;
@@ -39,7 +39,7 @@ impl Stamper {
     #[must_use]
     pub fn stamp(self, now: Moment, own: Timestamp) -> Timestamp {
         let is_right = self == Self::OWN || self.0.is_within(TOLERANCE_MS, Reading::of(own, now));
-        if is_right || is_on(Mutant::StampsByOwnClock) {
+        if mutate!(is_right, StampsByOwnClock => true) {
             own
         } else {
             self.0.at(now)
@@ -191,9 +191,7 @@ impl ClusterClock {
     /// The time of expiry. `own` is the broker's wall clock at `now`.
     #[must_use]
     pub fn expiry(&self, now: Moment, own: Timestamp) -> ExpiryTime {
-        if is_on(Mutant::ExpiresByOwnClock) {
-            return ExpiryTime::exact(own);
-        }
+        mutate!(ExpiresByOwnClock => return ExpiryTime::exact(own));
         let due = self.common.map_or(own, |common| common.earlier.at(now));
         let is_valid = |lower: &Lower| self.paused_until <= now && now < lower.valid_until;
         let ages_until = self

@@ -12,7 +12,7 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 
-use self::mutant::{Mutant, is_on};
+use self::mutant::{Mutant, mutate};
 use super::quorum_recovery::EPOCHS_SKIPPED;
 use super::{ControllerError, Decision, protection, registered_broker, topic_by_id};
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
@@ -94,9 +94,8 @@ pub fn commit_tier(
         if pointer == old {
             return Ok(pointer);
         }
-        if commit.change == TierChange::Override
+        if mutate!(commit.change == TierChange::Override, OverrideKeepsLogs => false)
             && !pointer.is_copy
-            && !is_on(Mutant::OverrideKeepsLogs)
         {
             give_up_logs(now, &mut pointer)?;
             records.push(now.record(topic_id, partition));
@@ -130,9 +129,8 @@ fn pointer_of(partition: &PartitionImage) -> TierPointer {
 }
 
 fn check_leader(now: &PartitionImage, node: NodeId, epoch: LeaderEpoch) -> Result<(), Refused> {
-    if (now.leader, now.leader_epoch) == (Some(node), epoch)
-        || simulated::is_on(simulated::Mutant::TierCommitUnfenced)
-    {
+    let leads = (now.leader, now.leader_epoch) == (Some(node), epoch);
+    if mutate!(leads, simulated::Mutant::TierCommitUnfenced => true) {
         return Ok(());
     }
     Err((ErrorCode::NotLeader, "the leader epoch is over"))
@@ -146,7 +144,7 @@ fn moved(old: &TierPointer, commit: &TierCommit, used: Use) -> Result<TierPointe
     } else {
         Use::Records
     };
-    if used != meant && !is_on(Mutant::CommitAfterDrop) {
+    if mutate!(used != meant, CommitAfterDrop => false) {
         return Err((ErrorCode::Busy, "the topic's settings have changed"));
     }
     if is_trim {
@@ -169,18 +167,17 @@ fn moved(old: &TierPointer, commit: &TierCommit, used: Use) -> Result<TierPointe
     }
     if new.round <= old.round
         || (commit.change == TierChange::Round
-            && new.round - old.round > 1
-            && !is_on(Mutant::RoundSkipped))
+            && mutate!(new.round - old.round > 1, RoundSkipped => false))
     {
         return Err((ErrorCode::PreconditionFailed, "another round was committed"));
     }
-    if old.has_records() && new.end < old.end && !is_on(Mutant::StoredEndGoesBack) {
+    if old.has_records() && mutate!(new.end < old.end, StoredEndGoesBack => false) {
         return Err((
             ErrorCode::PreconditionFailed,
             "the manifest lacks stored records",
         ));
     }
-    Ok(if new.is_copy || is_on(Mutant::RoundUndoesTrim) {
+    Ok(if mutate!(new.is_copy, RoundUndoesTrim => true) {
         new.clone()
     } else {
         trimmed(new.clone(), old.start)
@@ -257,12 +254,11 @@ pub(super) fn with_settings(
         return Ok(Vec::new());
     }
     check_recovered(topic)?;
-    if topic
+    let has_records = topic
         .partitions
         .iter()
-        .any(|one| pointer_of(one).has_records())
-        && !is_on(Mutant::SettingDropsRecords)
-    {
+        .any(|one| pointer_of(one).has_records());
+    if mutate!(has_records, SettingDropsRecords => false) {
         let name = &topic.name;
         return Err(refused(format!(
             "topic {name} may have records that exist only in the store, so it must stay tiered and cannot be compacted: \
@@ -348,7 +344,7 @@ pub fn private_store() -> ControllerError {
 
 /// Until a recovery is complete, the copy of a compacted topic has records that no log has.
 fn check_recovered(topic: &TopicImage) -> Result<(), ControllerError> {
-    if !topic.is_being_recovered() || is_on(Mutant::DroppedDuringRecovery) {
+    if mutate!(!topic.is_being_recovered(), DroppedDuringRecovery => true) {
         return Ok(());
     }
     let name = &topic.name;

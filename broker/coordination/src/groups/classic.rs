@@ -17,7 +17,7 @@ use highwater_protocol::messages::{GroupEngine, GroupState};
 use super::draft::Draft;
 use super::heartbeat::unknown_member;
 use super::live::{LiveGroup, Session};
-use super::mutant::{self, Mutant};
+use super::mutant::{Mutant, mutate};
 use super::stored::StoredGroup;
 use super::turn::{GroupId, MemberId, Turn, refusal};
 use crate::moment::Moment;
@@ -313,8 +313,7 @@ impl<'a, 't> Classic<'a, 't> {
             for protocol in &member.protocols {
                 match consumer_protocol::subscribed(&protocol.metadata, self.turn.at.cluster) {
                     Some(topics) => subscribed.extend(topics),
-                    None if mutant::is_on(Mutant::UnreadableSubscriptionIgnored) => {}
-                    None => return Ok(None),
+                    None => mutate!(return Ok(None), UnreadableSubscriptionIgnored => continue),
                 }
             }
         }
@@ -388,7 +387,7 @@ pub(super) fn state(stored: &StoredGroup, live: &LiveGroup) -> ClassicState {
         Some(value) if !stored.members.is_empty() => {
             // The stored assignments may be those of an earlier generation.
             let is_old = value.target_epoch < value.epoch;
-            match is_old && !mutant::is_on(Mutant::OldAssignmentIsStable) {
+            match mutate!(is_old, OldAssignmentIsStable => false) {
                 true => ClassicState::Completing,
                 false => ClassicState::Stable,
             }

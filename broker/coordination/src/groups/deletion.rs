@@ -9,7 +9,7 @@ use highwater_protocol::group_record::GroupRecord;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::messages::DeletedGroup;
 
-use super::mutant::{Mutant, is_on};
+use super::mutant::{Mutant, mutate};
 use super::offsets::group_not_found;
 use super::stored::StoredGroup;
 use super::turn::{GroupId, Turn, refusal};
@@ -96,7 +96,7 @@ fn is_unused(stored: &StoredGroup, horizon: Option<Timestamp>, turn: &Turn<'_>) 
     let Some(last_use) = stored.last_use() else {
         return true;
     };
-    if horizon < Some(last_use) && !is_on(Mutant::DowntimeExpiresOffsets) {
+    if mutate!(horizon < Some(last_use), DowntimeExpiresOffsets => false) {
         return false;
     }
     let retention = i64::try_from(turn.settings.offsets_retention_ms).unwrap_or(i64::MAX);

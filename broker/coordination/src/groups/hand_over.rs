@@ -9,7 +9,7 @@ use highwater_protocol::messages::{GroupHeartbeatResponse, PartitionsOfTopic};
 use super::GroupReply;
 use super::draft::Draft;
 use super::live::LiveGroup;
-use super::mutant::{self, Mutant};
+use super::mutant::{Mutant, mutate};
 use super::turn::{MemberId, Turn};
 
 /// A member that does not wait for changes sends heartbeats at this interval, in ms, or more often if its session is short.
@@ -90,12 +90,10 @@ pub(super) fn release(draft: &mut Draft<'_>, id: &MemberId, owned: &[TopicPartit
 pub(super) fn advance_waiting(draft: &mut Draft<'_>, live: &mut LiveGroup, turn: &mut Turn<'_>) {
     draft.has_freed = false;
     for (id, session) in &mut live.sessions {
-        if session.held.is_none() && !mutant::is_on(Mutant::AdvancedUnheard) {
+        if mutate!(session.held.is_none(), AdvancedUnheard => false) {
             continue;
         }
-        if mutant::is_on(Mutant::HeldReportReleases) {
-            release(draft, id, &[]);
-        }
+        mutate!(HeldReportReleases => release(draft, id, &[]));
         if turn.is_full(draft.bytes) {
             turn.wake_at(turn.at.now);
             return;

@@ -14,7 +14,7 @@ use super::draft::{Draft, new_member};
 use super::hand_over::{advance, advance_waiting, flat, release, respond};
 use super::limits::{PROFILES_BYTES_MAX, check_name, check_timeouts, profile_bytes};
 use super::live::{LiveGroup, Session};
-use super::mutant::{self, Mutant};
+use super::mutant::{Mutant, mutate};
 use super::rebalances::RebalanceReason;
 use super::stored::StoredGroup;
 use super::subscription::subscribe;
@@ -95,7 +95,7 @@ pub(super) fn heartbeat(
         // A second copy of a join would free the partitions that the first one has assigned.
         let is_copy = request.number == session.heartbeat && request.intent == GroupIntent::Join;
         let is_late = (request.number < session.heartbeat || is_copy) && request.number != 0;
-        if is_late && !mutant::is_on(Mutant::LateHeartbeatCounts) {
+        if mutate!(is_late, LateHeartbeatCounts => false) {
             return Err(overtaken());
         }
         session.heartbeat = session.heartbeat.max(request.number);

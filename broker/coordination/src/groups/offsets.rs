@@ -22,7 +22,7 @@ use super::limits::{
     record_bytes,
 };
 use super::live::LiveGroup;
-use super::mutant::{self, Mutant};
+use super::mutant::{Mutant, mutate};
 use super::origin::{Origin, without_pending};
 use super::stored::{StoredGroup, find};
 use super::turn::{GroupId, Turn, refusal};
@@ -49,9 +49,7 @@ pub(super) fn resolve_advance(request: &mut OffsetCommitRequest, stored: Option<
     let Some(stored) = nobody.and(stored) else {
         return;
     };
-    if mutant::is_on(Mutant::AdvanceRewinds) {
-        return;
-    }
+    mutate!(AdvanceRewinds => return);
     // A commit would discard these, and their transaction may be committed already.
     let pending: BTreeSet<TopicPartition> = stored.pending.keys().map(|(_, at)| *at).collect();
     for topic in &mut request.topics {
@@ -113,7 +111,7 @@ pub(super) fn commit(
     });
     let partitions: BTreeSet<TopicPartition> = partitions.collect();
     let origin = Origin::of(&request, &partitions, stored);
-    if origin.is_overtaken() && !mutant::is_on(Mutant::LateCommitCounts) {
+    if mutate!(origin.is_overtaken(), LateCommitCounts => false) {
         return Err(refusal(
             ErrorCode::RequestTimedOut,
             "a later commit of this member has arrived",
@@ -188,9 +186,10 @@ pub(super) fn commit(
         })
         .collect();
     let replaced_pending = match (&request.transaction, stored) {
-        (None, Some(stored)) if !mutant::is_on(Mutant::EarlierOffsetReturns) => {
-            without_pending(stored, &partitions, &request.group_id)
-        }
+        (None, Some(stored)) => mutate!(
+            without_pending(stored, &partitions, &request.group_id),
+            EarlierOffsetReturns => Vec::new()
+        ),
         _ => Vec::new(),
     };
     let bytes: usize = records
@@ -324,8 +323,7 @@ fn committer<'a>(
     // `UnknownMember`, Kafka's clients report a failed commit and stay in the group.
     let is_final = dialect == Dialect::Kafka
         && request.transaction.is_none()
-        && sender.member_epoch == member.epoch
-        && !mutant::is_on(Mutant::PresentEpochIsStale);
+        && mutate!(sender.member_epoch == member.epoch, PresentEpochIsStale => false);
     let not_owner = match is_final {
         true => ErrorCode::UnknownMember,
         false => ErrorCode::StaleMemberEpoch,
@@ -346,9 +344,7 @@ fn classic_committer(
         );
         return Err(refusal(ErrorCode::IllegalGeneration, message));
     }
-    if mutant::is_on(Mutant::ClassicCommitUnchecked) {
-        return Ok(Committer::Anybody);
-    }
+    mutate!(ClassicCommitUnchecked => return Ok(Committer::Anybody));
     // `IllegalGeneration` makes a consumer drop all its partitions, but a transactional producer knows no milder error.
     let not_owner = match in_transaction {
         true => ErrorCode::IllegalGeneration,

@@ -11,7 +11,7 @@ use highwater_protocol::ids::{ProducerId, Timestamp};
 use highwater_protocol::messages::{GroupEngine, GroupState};
 
 use super::limits::{profile_bytes, stored_bytes};
-use super::mutant::{self, Mutant};
+use super::mutant::{Mutant, mutate};
 use super::turn::MemberId;
 
 /// The durable state of a group. It changes only in [`StoredGroup::apply`].
@@ -91,8 +91,10 @@ impl StoredGroup {
             self.profiles_bytes -= profile_bytes(&id, old);
             for owned in owned_by(old) {
                 // The new owner's record may be the earlier one.
-                let is_owner = self.owners.get(&owned.at) == Some(&id)
-                    || mutant::is_on(Mutant::OwnerLostWhenReassigned);
+                let is_owner = mutate!(
+                    self.owners.get(&owned.at) == Some(&id),
+                    OwnerLostWhenReassigned => true
+                );
                 if is_owner {
                     self.owners.remove(&owned.at);
                 }

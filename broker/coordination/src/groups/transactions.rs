@@ -10,7 +10,7 @@ use highwater_protocol::messages::CommitInTransaction;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
 
 use super::limits::{pending_bytes, record_bytes};
-use super::mutant::{self, Mutant};
+use super::mutant::{Mutant, mutate};
 use super::origin::is_replaced;
 use super::stored::StoredGroup;
 use super::turn::{GroupId, Turn, refusal};
@@ -112,7 +112,7 @@ impl Producers {
         // With the first version of the protocol, the next transaction has the same epoch. So only the time tells whether the
         // marker was that of the commit's transaction: then no other one would end the pending offset.
         let may_be_over = |ended: &Ended| verified_from.is_some_and(|from| from <= ended.seen);
-        if ended.is_some_and(may_be_over) && !mutant::is_on(Mutant::CommitAfterMarker) {
+        if mutate!(ended.is_some_and(may_be_over), CommitAfterMarker => false) {
             return Err(refusal(
                 ErrorCode::Busy,
                 "a transaction of the producer has just ended: send the offsets again if they belong to the next one",
@@ -128,9 +128,8 @@ impl Producers {
                 if pending.producer_epoch > *producer_epoch {
                     return Err(fenced(pending.producer_epoch));
                 }
-                if pending.producer_epoch < *producer_epoch
-                    && !mutant::is_on(Mutant::PendingOffsetReplaced)
-                {
+                let is_older = pending.producer_epoch < *producer_epoch;
+                if mutate!(is_older, PendingOffsetReplaced => false) {
                     return Err(refusal(
                         ErrorCode::ConcurrentTransactions,
                         "the marker of the producer's last transaction has not arrived yet",
@@ -185,8 +184,10 @@ impl Producers {
                 if pending.producer_epoch >= end.producer_epoch && !is_own {
                     continue;
                 }
-                let is_replaced = is_replaced(&pending.committed, stored.offsets.get(at))
-                    && !mutant::is_on(Mutant::EarlierOffsetReturns);
+                let is_replaced = mutate!(
+                    is_replaced(&pending.committed, stored.offsets.get(at)),
+                    EarlierOffsetReturns => false
+                );
                 if end.result == TransactionResult::Commit && !is_replaced {
                     turn.write(GroupRecord::Offset {
                         group_id: group_id.to_string(),
@@ -205,7 +206,7 @@ impl Producers {
         }
         // A coordinator that was replaced lacks the offsets that its successor has stored. Only a commit proves that there are
         // none, so the marker writes a tombstone for a key that never has a value.
-        if !has_written && !mutant::is_on(Mutant::EmptyMarkerNotWritten) {
+        if mutate!(!has_written, EmptyMarkerNotWritten => false) {
             turn.write(GroupRecord::PendingOffset {
                 group_id: String::new(),
                 producer_id: end.producer_id,

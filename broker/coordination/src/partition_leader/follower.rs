@@ -4,7 +4,7 @@ use highwater_protocol::ids::{BrokerEpoch, Offset};
 
 use super::{ReplicaView, WrittenMeans};
 use crate::moment::Moment;
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 
 /// A follower as its leader sees it.
 #[derive(Debug, Clone)]
@@ -72,8 +72,9 @@ impl Follower {
     /// The end of what counts as written on the follower, by the topic's durability.
     pub(super) fn end(&self, means: WrittenMeans) -> Option<Offset> {
         self.progress.map(|progress| match means {
-            WrittenMeans::Durable if mutant::is_on(Mutant::MemoryCountsAsDisk) => progress.log_end,
-            WrittenMeans::Durable => progress.durable_end,
+            WrittenMeans::Durable => {
+                mutate!(progress.durable_end, MemoryCountsAsDisk => progress.log_end)
+            }
             WrittenMeans::Appended => progress.log_end,
         })
     }

@@ -10,7 +10,7 @@ use highwater_protocol::ids::NodeId;
 
 use super::PartitionLeader;
 use crate::cluster_image::{PartitionImage, TopicImage};
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 use crate::partition_change::can_do_without;
 
 /// The replicas that a move removes.
@@ -52,11 +52,9 @@ impl PartitionLeader {
     pub(super) fn may_still_lead(&self, node: NodeId) -> bool {
         self.now < self.former_leases_end
             && self.isr.contains(&node)
-            && self
-                .followers
-                .get(&node)
-                .is_some_and(|follower| follower.progress.is_none())
-            && !mutant::is_on(Mutant::UnheardReplicaDropped)
+            && self.followers.get(&node).is_some_and(
+                |follower| mutate!(follower.progress.is_none(), UnheardReplicaDropped => false),
+            )
     }
 
     /// Whether a proposal could complete a move too early.

@@ -16,7 +16,7 @@ use highwater_protocol::messages::{IsrDecision, IsrMember, IsrProposal};
 
 use super::{PartitionLeader, PartitionView};
 use crate::moment::Moment;
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 
 /// A proposal that is not resolved yet.
 #[derive(Debug, Clone)]
@@ -182,11 +182,8 @@ impl PartitionLeader {
                 self.is_held = true;
                 self.give_up();
             }
-            AlterOutcome::Unknown if mutant::is_on(Mutant::RollBackWhenUnknown) => {
-                self.is_held = true;
-                self.pending = None;
-            }
             AlterOutcome::Unknown => {
+                mutate!(RollBackWhenUnknown => (self.is_held, self.pending) = (true, None));
                 if let Some(pending) = &mut self.pending {
                     pending.is_in_doubt = true;
                 }
@@ -213,10 +210,7 @@ impl PartitionLeader {
                 follower.broker = *broker;
             }
         }
-        if mutant::is_on(Mutant::SettingsBeforeIsr) {
-            (self.isr_min, self.written_means) = (view.isr_min, view.written_means);
-            self.advance();
-        }
+        mutate!(SettingsBeforeIsr => wrong::apply_settings(self, view));
         self.written_means = view.written_means;
         if view.partition_epoch >= self.partition_epoch {
             // Every change of the minimum is a change of the partition.
@@ -362,7 +356,7 @@ impl PartitionLeader {
             && self.has_trimmed(follower)
             && follower.end(self.written_means).is_some_and(|end| {
                 end >= self.high_watermark
-                    && (end >= self.epoch_start || mutant::is_on(Mutant::JoinsBelowEpochStart))
+                    && mutate!(end >= self.epoch_start, JoinsBelowEpochStart => true)
             })
     }
 
@@ -394,5 +388,15 @@ impl PartitionLeader {
             is_in_doubt: false,
             doubted,
         });
+    }
+}
+
+/// What mutants do in place of the code above.
+mod wrong {
+    use super::{PartitionLeader, PartitionView};
+
+    pub(super) fn apply_settings(leader: &mut PartitionLeader, view: &PartitionView) {
+        (leader.isr_min, leader.written_means) = (view.isr_min, view.written_means);
+        leader.advance();
     }
 }

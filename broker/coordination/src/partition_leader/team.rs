@@ -9,7 +9,7 @@ use highwater_protocol::ids::NodeId;
 use super::PartitionLeader;
 use crate::health::{Condition, FollowerConditions, worst_of_best};
 use crate::moment::Moment;
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 
 impl PartitionLeader {
     /// Takes the conditions of the followers. Must be called again from time to time while one of them is troubled.
@@ -28,8 +28,7 @@ impl PartitionLeader {
         let condition = self.condition_of(node);
         condition >= Condition::Slow
             && self.conditions.may_drop
-            && condition > self.team_condition()
-            && !mutant::is_on(Mutant::TroubledFollowerStays)
+            && mutate!(condition > self.team_condition(), TroubledFollowerStays => false)
     }
 
     /// Whether the condition of a follower lets it join the ISR.

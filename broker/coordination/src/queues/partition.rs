@@ -19,7 +19,7 @@ use highwater_protocol::messages::LeasedRange;
 use highwater_protocol::queue_settings::{QueueDelay, QueueSettings};
 
 use super::entries::{Entries, Entry, Holder, State};
-use super::mutant::{Mutant, is_on};
+use super::mutant::{Mutant, mutate};
 use super::page;
 use crate::moment::Moment;
 
@@ -145,8 +145,8 @@ impl QueuePartition {
     /// How many records can be added.
     #[must_use]
     pub fn room_left(&self) -> usize {
+        mutate!(RoomIgnored => return usize::MAX);
         match self.dirty.len() + self.writes.pages() {
-            _ if is_on(Mutant::RoomIgnored) => usize::MAX,
             DIRTY_PAGES_MAX.. => 0,
             _ => (self.room as usize).saturating_sub(self.entries.len()),
         }
@@ -260,9 +260,8 @@ impl QueuePartition {
 
     /// A suspect runs alone for its last two attempts.
     fn must_run_alone(&self, entry: &Entry) -> bool {
-        entry.is_suspect()
+        mutate!(entry.is_suspect(), SuspectNotAlone => false)
             && entry.attempts.saturating_add(2) >= self.settings.attempts
-            && !is_on(Mutant::SuspectNotAlone)
     }
 
     /// A record with a key is leased only once it is stored, so that the next leader knows which keys may be in use.

@@ -9,7 +9,7 @@ use highwater_protocol::schema_record::{
     StoredSchema, SubjectSettings, VersionKey, VersionValue,
 };
 
-use super::mutant::{Mutant, is_on};
+use super::mutant::{Mutant, mutate};
 use super::{Schemas, size};
 
 /// Maximum number of versions of a subject, so that its deletion fits into one batch.
@@ -251,11 +251,11 @@ impl Schemas {
             .iter()
             .rfind(|(_, value)| self.is_meant_by(new, value.id));
         if let Some((version, value)) =
-            same.filter(|_| new.import.is_none() && !is_on(Mutant::RegisteredTwice))
+            same.filter(|_| mutate!(new.import.is_none(), RegisteredTwice => false))
         {
             return Ok((done(*version, value.id), Vec::new()));
         }
-        if new.basis != basis && !is_on(Mutant::BasisNotCompared) {
+        if mutate!(new.basis != basis, BasisNotCompared => false) {
             return Err(Refused::Outdated);
         }
         let next = self.next_version(subject);
@@ -298,7 +298,7 @@ impl Schemas {
         if new.is_dry_run {
             return Ok((Done::Nothing, records));
         }
-        if self.schema(id).is_none() || is_on(Mutant::ImportTakesUsedId) {
+        if mutate!(self.schema(id).is_none(), ImportTakesUsedId => true) {
             let guid = self.schemas.get(&id).unwrap_or(schema).guid.clone();
             let stored = StoredSchema {
                 guid,
@@ -313,10 +313,10 @@ impl Schemas {
     fn id_for(&self, schema: &StoredSchema) -> Result<u32, Refused> {
         let is_same = |id: &u32| self.schemas[id].hash == schema.hash;
         let after_log = self.id_after_last();
-        let fresh = match is_on(Mutant::SchemaIdFromLog) {
-            true => Some(after_log),
-            false => (self.fresh.start.max(after_log)..self.fresh.end).next(),
-        };
+        let fresh = mutate!(
+            (self.fresh.start.max(after_log)..self.fresh.end).next(),
+            SchemaIdFromLog => Some(after_log)
+        );
         self.ids_of(&schema.hash)
             .find(is_same)
             .or(fresh)
@@ -327,19 +327,19 @@ impl Schemas {
         let StoredSchema { hash, guid, .. } = &*new.schema;
         let differs =
             |old: &Arc<StoredSchema>| old.hash != *hash || ![hash, &old.guid].contains(&guid);
-        let taken =
-            if self.schemas.get(&id).is_some_and(differs) && !is_on(Mutant::ImportTakesUsedId) {
-                format!("id {id}")
-            } else if self.ids_of(guid).any(|id| self.schemas[&id].hash != *hash) {
-                format!("the GUID of id {id}")
-            } else if self
-                .version(&new.subject, version)
-                .is_some_and(|old| old.id != id)
-            {
-                format!("version {version} of {}", new.subject)
-            } else {
-                return Ok(());
-            };
+        let is_used = self.schemas.get(&id).is_some_and(differs);
+        let taken = if mutate!(is_used, ImportTakesUsedId => false) {
+            format!("id {id}")
+        } else if self.ids_of(guid).any(|id| self.schemas[&id].hash != *hash) {
+            format!("the GUID of id {id}")
+        } else if self
+            .version(&new.subject, version)
+            .is_some_and(|old| old.id != id)
+        {
+            format!("version {version} of {}", new.subject)
+        } else {
+            return Ok(());
+        };
         refuse(
             42205,
             format!("{taken} means another schema here: import into an unused registry"),
@@ -383,9 +383,8 @@ impl Schemas {
         };
         let (mut records, mut ids) = (Vec::new(), BTreeSet::new());
         for &&(version, VersionValue { id, .. }) in &meant {
-            if let Some(id) = self.referrers(subject, version).find(stays)
-                && !is_on(Mutant::ReferencedDeleted)
-            {
+            let referrer = self.referrers(subject, version).find(stays);
+            if let Some(id) = mutate!(referrer, ReferencedDeleted => None) {
                 return refuse(
                     42206,
                     format!(

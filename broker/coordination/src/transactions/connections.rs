@@ -12,7 +12,7 @@
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::transaction_record::{Transaction, TransactionState, TransactionVersion};
 
-use super::mutant::{Mutant, is_on};
+use super::mutant::{Mutant, mutate};
 use super::request::{Identity, ProducerRequest};
 use super::rules::{identity, refusal};
 use crate::shard::ShardRefusal;
@@ -46,9 +46,8 @@ impl LastConnection {
             return Ok(());
         }
         let last = self.0.filter(|(of, _)| *of == asked);
-        if last.is_some_and(|(_, last)| connection < last)
-            && !is_on(Mutant::OutdatedConnectionCounts)
-        {
+        let is_outdated = last.is_some_and(|(_, last)| connection < last);
+        if mutate!(is_outdated, OutdatedConnectionCounts => false) {
             return refusal(
                 OUTDATED_CONNECTION,
                 "the producer has used a later connection",
@@ -58,7 +57,7 @@ impl LastConnection {
         let would_end = is_end
             && transaction.state == TransactionState::Ongoing
             && transaction.version == TransactionVersion::One;
-        if would_end && last.is_none() && !is_on(Mutant::UnknownConnectionCounts) {
+        if would_end && mutate!(last.is_none(), UnknownConnectionCounts => false) {
             return refusal(
                 ErrorCode::CoordinatorLoading,
                 "the transaction began at another coordinator: send the request again",

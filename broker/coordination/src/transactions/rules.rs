@@ -10,7 +10,7 @@ use highwater_protocol::transaction_record::{
     Transaction, TransactionResult, TransactionState, TransactionVersion,
 };
 
-use super::mutant::{Mutant, is_on};
+use super::mutant::{Mutant, mutate};
 use super::request::{Identity, ProducerRequest, Reply, TopicPartition, takes_markers};
 use super::version_one;
 use crate::cluster_image::ClusterImage;
@@ -92,7 +92,7 @@ impl Circumstances<'_> {
 
     /// The identity after another one, if no transaction is open.
     fn successor(&mut self, of: Identity) -> Result<Identity, ShardRefusal> {
-        if of.epoch < self.epoch_max || is_on(Mutant::EpochsNotExhausted) {
+        if mutate!(of.epoch < self.epoch_max, EpochsNotExhausted => true) {
             let epoch = ProducerEpoch::new(of.epoch.get() + 1);
             return Ok(Identity { epoch, ..of });
         }
@@ -242,12 +242,9 @@ fn initialize(
     let next = at.successor(current)?;
     // A producer whose transaction has ended may ask for the result again, but not after another one has started: it
     // would get the identity of that one. So the state does not remain Complete.
-    if is_on(Mutant::ResultOutlivesProducer) {
-        replace_identity(transaction, next, Some(current));
-    } else {
-        replace_identity(transaction, next, present);
-        transaction.state = TransactionState::Empty;
-    }
+    let last = mutate!(present, ResultOutlivesProducer => Some(current));
+    replace_identity(transaction, next, last);
+    mutate!(transaction.state = TransactionState::Empty, ResultOutlivesProducer => ());
     transaction.timeout_ms = timeout_ms;
     transaction.changed = at.wall;
     Ok(Some(Reply::Identity(next)))
@@ -256,7 +253,7 @@ fn initialize(
 /// Whether a request of a producer belongs to the transaction that is open or about to begin. `Ok(false)`: the previous
 /// one has not ended yet, and the request must wait.
 fn is_in_force(transaction: &Transaction, asked: Identity) -> Result<bool, ShardRefusal> {
-    if transaction.state.is_prepared() && !is_on(Mutant::NothingHeld) {
+    if mutate!(transaction.state.is_prepared(), NothingHeld => false) {
         if asked == next_identity(transaction) {
             return Ok(false);
         }
@@ -297,14 +294,14 @@ fn add(
             let message = format!("topic {name} is internal: only coordinators write to it");
             return refusal(ErrorCode::InvalidTopic, message);
         }
-        if topic.configs.contains_key(MIRROR_ID) && !is_on(Mutant::MirrorAdded) {
+        if mutate!(topic.configs.contains_key(MIRROR_ID), MirrorAdded => false) {
             let message = format!(
                 "topic {name} is a mirror, and is read-only until `highwater mirror promote`"
             );
             return refusal(ErrorCode::InvalidTopic, message);
         }
         // It takes no marker, so the transaction could not end before the restore. Clients wait as for a new topic.
-        if topic.configs.contains_key(RESTORE_ID) && !is_on(Mutant::LockedTopicAdded) {
+        if mutate!(topic.configs.contains_key(RESTORE_ID), LockedTopicAdded => false) {
             let message = format!("topic {name} is being restored from a backup");
             return refusal(ErrorCode::UnknownTopicId, message);
         }
@@ -315,7 +312,7 @@ fn add(
         let topic = at.cluster.topic_by_id(*topic_id);
         topic.is_none_or(|topic| topic.partition(*partition).is_none())
     });
-    if let Some((topic_id, partition)) = unknown.filter(|_| !is_on(Mutant::UnknownTopicAdded)) {
+    if let Some((topic_id, partition)) = mutate!(unknown, UnknownTopicAdded => None) {
         let message =
             format!("the coordinator does not know partition {partition} of topic {topic_id} yet");
         return refusal(ErrorCode::UnknownTopicId, message);
@@ -368,7 +365,7 @@ pub(super) fn end(
     if last_identity(transaction) == Some(asked)
         && let Some(decided) = transaction.state.result()
     {
-        if decided == result || is_on(Mutant::OtherResultAccepted) {
+        if mutate!(decided == result, OtherResultAccepted => true) {
             return Ok(Some(Reply::Identity(next_identity(transaction))));
         }
         return Err(not_in_force(transaction, asked));
@@ -390,9 +387,7 @@ pub(super) fn end(
         );
     }
     // A partition of the transaction may still be about to be added. With a new epoch it is refused.
-    if is_on(Mutant::EmptyAbortKeepsEpoch) {
-        return Ok(Some(Reply::Identity(asked)));
-    }
+    mutate!(EmptyAbortKeepsEpoch => return Ok(Some(Reply::Identity(asked))));
     let next = at.successor(asked)?;
     replace_identity(transaction, next, Some(asked));
     transaction.state = TransactionState::CompleteAbort;
@@ -425,7 +420,7 @@ fn prepare(
     at: &mut Circumstances<'_>,
 ) -> Result<(), ShardRefusal> {
     let ended = identity(transaction);
-    if ended.epoch >= at.epoch_max && !is_on(Mutant::EpochsNotExhausted) {
+    if mutate!(ended.epoch >= at.epoch_max, EpochsNotExhausted => false) {
         transaction.next_producer_id = Some(at.take_fresh_id()?);
     }
     let epoch = ProducerEpoch::new(ended.epoch.get() + 1);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use highwater_protocol::ids::LeaderEpoch;
 use highwater_protocol::transaction_record::{Transaction, TransactionRecord};
 
-use super::mutant::{Mutant, is_on};
+use super::mutant::{Mutant, mutate};
 use super::request::{Markers, MarkersWritten, TopicPartition, takes_markers};
 use super::rules::identity;
 use crate::cluster_image::ClusterImage;
@@ -120,9 +120,7 @@ impl Unmarked {
             for partition in &written.partitions {
                 lacking.partitions.remove(partition);
             }
-            if is_on(Mutant::OneMarkerSuffices) {
-                lacking.partitions.clear();
-            }
+            mutate!(OneMarkerSuffices => lacking.partitions.clear());
         }
     }
 
@@ -131,7 +129,7 @@ impl Unmarked {
     /// A tick may have looked at the metadata before a request that was decided first. A topic that the request has added
     /// can be new: it is missing in the older metadata, but not deleted. So that metadata does not count.
     pub(super) fn on_cluster(&mut self, index: u64, cluster: &ClusterImage) {
-        if index < self.newest && !is_on(Mutant::OldMetadataCounts) {
+        if mutate!(index < self.newest, OldMetadataCounts => false) {
             return;
         }
         let has_changed = self.cluster_index.replace(index) != Some(index);

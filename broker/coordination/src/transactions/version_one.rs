@@ -25,7 +25,7 @@ use highwater_protocol::transaction_record::{
     Transaction, TransactionResult, TransactionState, TransactionVersion,
 };
 
-use super::mutant::{Mutant, is_on};
+use super::mutant::{Mutant, mutate};
 use super::request::{Identity, ProducerRequest, Reply};
 use super::rules::{
     self, Circumstances, Outcome, decided, identity, is_foreign, last_identity, next_identity,
@@ -39,8 +39,7 @@ const FENCED: &str = "the transaction was aborted after its timeout, or another 
 fn is_repeated_end(transaction: &Transaction, asked: Identity, result: TransactionResult) -> bool {
     transaction.version == TransactionVersion::Two
         && last_identity(transaction) == Some(asked)
-        && transaction.state.result() == Some(result)
-        && !is_on(Mutant::ResumedEndNotRepeated)
+        && mutate!(transaction.state.result() == Some(result), ResumedEndNotRepeated => false)
 }
 
 /// Checks the sender of a request of version 1. Other requests pass.
@@ -69,14 +68,14 @@ pub(super) fn check_sender(
         | ProducerRequest::Verify { identity, .. } => *identity,
         _ => return Ok(()),
     };
-    if is_foreign(transaction, asked.producer_id) && !is_on(Mutant::ForeignIdIsFenced) {
+    if mutate!(is_foreign(transaction, asked.producer_id), ForeignIdIsFenced => false) {
         return refusal(
             ErrorCode::TransactionNotFound,
             "the transactional id has another producer id",
         );
     }
     let is_in_force = asked == identity(transaction) || asked == next_identity(transaction);
-    if !is_in_force && !is_on(Mutant::TimeoutDoesNotFence) {
+    if mutate!(!is_in_force, TimeoutDoesNotFence => false) {
         return refusal(ErrorCode::ProducerFenced, FENCED);
     }
     Ok(())
@@ -97,7 +96,7 @@ pub(super) fn end(
     }
     let is_open = transaction.state == TransactionState::Ongoing;
     let is_resumed = is_open && transaction.version == TransactionVersion::Two;
-    if is_resumed && !is_on(Mutant::ResumedEndKeepsEpoch) {
+    if mutate!(is_resumed, ResumedEndKeepsEpoch => false) {
         return rules::end(transaction, asked, result, at);
     }
     if is_open {

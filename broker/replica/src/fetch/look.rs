@@ -23,7 +23,7 @@ use super::Fetches;
 use super::route::{Route, back_to_leader};
 use super::tier::Offer;
 use crate::key::Key;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::partition::{FollowerRefusal, Partition};
 use crate::partitions::not_leader;
 use crate::refusal::Refusal;
@@ -197,16 +197,23 @@ impl Found {
             return Ok(result);
         }
         let is_at_follower = route == Route::Follower;
-        let is_committed =
-            isolation == Isolation::ReadCommitted && !is_on(Mutant::OpenTransactionReadable);
+        let is_committed = mutate!(
+            isolation == Isolation::ReadCommitted,
+            OpenTransactionReadable => false
+        );
         let bounds = Bounds {
             offset: asked.offset,
             end: if is_committed {
                 last_stable
-            } else if is_at_follower && is_on(Mutant::FollowerServesLogEnd) {
-                partition.log().end()
             } else {
-                high_watermark
+                mutate!(
+                    high_watermark,
+                    FollowerServesLogEnd => if is_at_follower {
+                        partition.log().end()
+                    } else {
+                        high_watermark
+                    }
+                )
             },
             is_committed,
             checks_batches: fetches.is_for_own_consumer() && !is_at_follower,

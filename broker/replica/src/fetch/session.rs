@@ -24,7 +24,7 @@ use super::look::{Ends, ends_if_idle};
 use super::{Fetch, Fetches, Found};
 use crate::dirty_keys::DirtyKeys;
 use crate::key::Key;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::partition::Partition;
 use crate::progress::Watch;
 use crate::refusal::Refusal;
@@ -239,9 +239,7 @@ impl Session {
 
     fn take_marks(&mut self) {
         let marks = self.marks.take();
-        if !is_on(Mutant::GrowthNotFetched) {
-            self.examined.add(marks);
-        }
+        mutate!(self.examined.add(marks), GrowthNotFetched => ());
     }
 
     /// Adds the requested partitions to the session, and returns them.

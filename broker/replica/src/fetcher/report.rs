@@ -10,7 +10,7 @@ use super::Situation;
 use super::request::{Asked, Draft};
 use crate::following::{Source, Standing};
 use crate::key::Key;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 impl Source {
     /// A report about these partitions; `None` if none of them is followed here any more. The leader neither
@@ -40,9 +40,7 @@ impl Source {
     /// what did not arrive. A fetch of a session would omit those partitions otherwise, because their logs
     /// have not grown.
     pub fn on_reported(&self, keys: &BTreeSet<Key>, answer: Option<&FetchResponse>) {
-        if is_on(Mutant::LostReportForgotten) {
-            return;
-        }
+        mutate!(LostReportForgotten => return);
         let Some(answer) = answer else {
             keys.iter().for_each(|key| self.unreported().mark(*key));
             return;

@@ -15,7 +15,7 @@ use super::Received;
 use super::request::{Asked, Draft};
 use crate::following::{Revision, Source, Standing};
 use crate::key::Key;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// A fetch session, as far as the leader knows it.
 #[derive(Debug)]
@@ -58,8 +58,8 @@ impl Session {
         self.round = self.round.checked_add(1)?;
         // This request replaces the reports that are due. If it is lost, the session ends, and full fetches follow.
         let due = source.reports().take().into_iter();
-        let due = due.filter(|_| !is_on(Mutant::DueReportDropped));
-        let unreported = due.chain(source.unreported().take());
+        let unreported = mutate!(due, DueReportDropped => BTreeSet::new().into_iter())
+            .chain(source.unreported().take());
         self.changed
             .extend(unreported.filter(|key| self.asked.contains_key(key)));
         for key in std::mem::take(&mut self.changed) {
@@ -95,7 +95,7 @@ impl Session {
                 let key = (topic.topic_id, result.partition);
                 let asked = self.asked.get(&key)?.clone();
                 let is_error = result.error != ErrorCode::None;
-                let has_records = !result.records.is_empty() && !is_on(Mutant::ProgressNotFetched);
+                let has_records = mutate!(!result.records.is_empty(), ProgressNotFetched => false);
                 let is_trimmed = result.log_start > asked.ask.position.log_start;
                 if is_error || result.diverging.is_some() || has_records || is_trimmed {
                     self.changed.insert(key);

@@ -17,7 +17,7 @@ use highwater_protocol::messages::MarkerFence;
 use parking_lot::Mutex;
 
 use crate::key::Key;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::refusal::Refusal;
 
 /// The epoch of a coordinator, and the time at which it sent a request.
@@ -64,11 +64,11 @@ impl Fence {
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         };
         let sent = (coordinator_epoch, self.sent_ms);
-        if sent < *newest && !is_on(Mutant::OvertakenMarkerWritten) {
+        if mutate!(sent < *newest, OvertakenMarkerWritten => false) {
             let message = "a later request of the coordinator has arrived";
             return Err(Refusal::new(ErrorCode::CoordinatorFenced, message));
         }
         *newest = sent;
-        Ok((!is_on(Mutant::MarkerInAnyEpoch)).then_some(*epoch))
+        Ok(mutate!(Some(*epoch), MarkerInAnyEpoch => None))
     }
 }

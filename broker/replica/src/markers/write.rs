@@ -16,7 +16,7 @@ use highwater_protocol::transaction_record::TransactionVersion;
 
 use super::fence::{Arrivals, Fence};
 use crate::key::Key;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::refusal::Refusal;
 use crate::shard::not_coordinator;
 
@@ -105,7 +105,7 @@ fn check_epoch(found: LeaderEpoch, present: Option<LeaderEpoch>) -> Result<(), R
         return Err(not_coordinator());
     }
     match present {
-        Some(present) if found < present && !is_on(Mutant::MarkerOfFormerCoordinator) => {
+        Some(present) if mutate!(found < present, MarkerOfFormerCoordinator => false) => {
             let message =
                 format!("coordinator epoch {found} is outdated: the present one is {present}");
             Err(Refusal::new(ErrorCode::CoordinatorFenced, message))

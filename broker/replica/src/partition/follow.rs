@@ -14,7 +14,7 @@ use highwater_storage::{AppendError, Durability, ReadError, SmallFileError, Stor
 use thiserror::Error;
 
 use super::{Partition, Role};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// Batches are verified and appended in runs of this size, so that the verified bytes are still in the
 /// processor's cache when they are copied.
@@ -212,12 +212,13 @@ impl Partition {
         // This log lacks records that replaced or deleted others. It is being filled, or was not counted when the
         // tombstones were removed: its broker was down while the partition was moved away from it and back.
         if leaders > settled && own.start < own.end {
-            return Ok(is_on(Mutant::StaleLogContinued));
+            return Ok(mutate!(false, StaleLogContinued => true));
         }
-        if leaders > settled || !is_on(Mutant::FillsMixed) {
-            // From here on it may get values whose tombstones are before the old settled end.
-            self.log.settle_at(leaders.max(own.end))?;
-        }
+        mutate!(FillsMixed => if leaders <= settled {
+            return Ok(true);
+        });
+        // From here on it may get values whose tombstones are before the old settled end.
+        self.log.settle_at(leaders.max(own.end))?;
         Ok(true)
     }
 
@@ -230,10 +231,10 @@ impl Partition {
         };
         // Markers are removed only below the settled end. The last stable offset alone does not show that a marker is below
         // the high watermark: after a loss of power, the leader's high watermark may be older than its producer snapshot.
-        let mut ended_before = result.last_stable;
-        if !is_on(Mutant::LaterMarkerTakenForLost) {
-            ended_before = ended_before.min(settled);
-        }
+        let ended_before = mutate!(
+            result.last_stable.min(settled),
+            LaterMarkerTakenForLost => result.last_stable
+        );
         // Transactions that are older than the leader's log start do not hold back its last stable offset.
         let ended = result.log_start..ended_before;
         let open = self.log.open_transactions(usize::MAX);
@@ -278,8 +279,10 @@ impl Partition {
         // Now this log reaches the high watermark, and so has every marker that there is. Until now the leader cannot have
         // taken it for in sync, so it may be emptied.
         let lacks_marker = end >= result.high_watermark
-            && self.may_lack_marker(asked.position.log_end, result)
-            && !is_on(Mutant::LostMarkerAwaited);
+            && mutate!(
+                self.may_lack_marker(asked.position.log_end, result),
+                LostMarkerAwaited => false
+            );
         if lacks_marker {
             return Ok(false);
         }

@@ -15,7 +15,7 @@ use highwater_storage::{AppendError, IdempotentAppend, StorageError};
 use thiserror::Error;
 
 use super::{Partition, Role, State};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// The parameters for becoming leader.
 #[derive(Debug)]
@@ -180,8 +180,7 @@ impl Partition {
             }
             state.is_renewing = matches!(state.role, Role::Leader(_))
                 && !restarts
-                && (lead.epoch.get() - state.epoch.get() == 1
-                    || is_on(Mutant::AckAcrossOtherLeader));
+                && mutate!(lead.epoch.get() - state.epoch.get() == 1, AckAcrossOtherLeader => true);
             state.give_up_role();
             if !state.is_renewing {
                 state.led_since = lead.epoch;
@@ -199,7 +198,7 @@ impl Partition {
             Ok(()) => None,
             // The log is as good as before, and the epoch is valid in memory. Another leader would have a
             // disk that is as full, or would lack records.
-            Err(error) if error.is_transient() && !is_on(Mutant::FullDiskIsDamage) => {
+            Err(error) if mutate!(error.is_transient(), FullDiskIsDamage => false) => {
                 tracing::warn!(
                     topic = %self.topic, partition = %self.partition, leader_epoch = %lead.epoch, %error,
                     "no appends until the leader epoch can be written"
@@ -341,9 +340,8 @@ impl Partition {
         let Role::Leader(leader) = &mut state_now.role else {
             return Err(PartitionAppendError::NotLeader);
         };
-        if expected.is_some_and(|expected| expected != leader.epoch())
-            && !is_on(Mutant::DecisionInAnyEpoch)
-        {
+        let is_other_epoch = expected.is_some_and(|expected| expected != leader.epoch());
+        if mutate!(is_other_epoch, DecisionInAnyEpoch => false) {
             return Err(PartitionAppendError::NotLeader);
         }
         if let Some(reason) = &state_now.unwritten_epoch {
@@ -362,10 +360,15 @@ impl Partition {
             volume.on_appended(bytes as u64, appended.end_offset());
         }
         // A duplicate waits like its first attempt: an acknowledgement says that the records are safe.
-        let mut ack = leader.on_appended(appended.end_offset(), acks);
-        if appended.is_duplicate() && is_on(Mutant::DuplicateNotAwaited) {
-            ack = AckWhen::Now;
-        }
+        let ack = leader.on_appended(appended.end_offset(), acks);
+        let ack = mutate!(
+            ack,
+            DuplicateNotAwaited => if appended.is_duplicate() {
+                AckWhen::Now
+            } else {
+                ack
+            }
+        );
         let has_followers = leader.has_followers();
         // With `acks=0` no producer waits, but readers do. In a `replicated` topic nobody waits for the disk.
         let wants_sync = leader.waits_for_disk();
@@ -408,7 +411,7 @@ impl Partition {
             _ => match (&state.led_before, when) {
                 (Some((epochs, committed)), AckWhen::Committed(end))
                     if epochs.contains(&epoch)
-                        && (end <= *committed || is_on(Mutant::FormerLeaderAcknowledgesAll)) =>
+                        && mutate!(end <= *committed, FormerLeaderAcknowledgesAll => true) =>
                 {
                     Acknowledgement::Done
                 }
@@ -450,11 +453,11 @@ impl Partition {
         let log_start = self.start_for(leader, fetch, follower_start == Some(fetch.offset));
         let log_start = log_start.ok_or(FollowerRefusal::Tiered)?;
         // If the tier has earlier records, `start_for` has compared the epochs.
-        if follower_start.is_some_and(|start| start < log_start)
+        let starts_earlier = follower_start.is_some_and(|start| start < log_start);
+        if mutate!(starts_earlier, TrimHidesDivergence => false)
             && leader.cannot_confirm(fetch, log_start, || self.log.epoch_at(log_start))
             && log_start == self.log_start()
             && leader.check_fetch(fetch, log_start, epoch_end) == Ok(FetchAnswer::Records)
-            && !is_on(Mutant::TrimHidesDivergence)
         {
             return Err(FollowerRefusal::Fetch(FetchRefusal::OutOfRange));
         }

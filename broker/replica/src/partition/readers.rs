@@ -10,7 +10,7 @@ use highwater_coordination::partition_leader::PartitionLeader;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset};
 
 use super::{Partition, Role, State};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// After so many commits without a read, the consumers of a follower count as gone. Time is no measure for that, because a
 /// consumer of a quiet partition may wait for minutes.
@@ -75,7 +75,7 @@ impl Partition {
         if self.readers.on_read() {
             self.report_at_once(&state);
         }
-        if !is_confirmed && !is_on(Mutant::FollowerServesBeforeAgreement) {
+        if mutate!(!is_confirmed, FollowerServesBeforeAgreement => false) {
             return Err("it waits for an answer of the leader");
         }
         Ok(())
@@ -119,8 +119,7 @@ impl Partition {
             let leader = leader?;
             let able = nearby.iter().copied().filter(|node| {
                 leader.readable_at(*node).is_some_and(|(first, last)| {
-                    (first <= offset || is_on(Mutant::RedirectedBelowFollowerStart))
-                        && offset <= last
+                    mutate!(first <= offset, RedirectedBelowFollowerStart => true) && offset <= last
                 })
             });
             // The followers in a rack share the partitions, and the consumers of one partition share a page cache.

@@ -24,7 +24,7 @@ use highwater_storage::{ProducersAt, ReadError, SmallFileError};
 
 use super::follow::FollowError;
 use super::{Followed, Partition, Role};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 const VERSION: u8 = 1;
 
@@ -57,8 +57,11 @@ impl Partition {
         let resumes = match leader.check_fetch(fetch, start, |epoch| self.epoch_end(epoch)) {
             Err(FetchRefusal::OutOfRange) => fetch.offset < start,
             Ok(FetchAnswer::Records) => {
-                leader.must_resume(fetch, is_empty, &log)
-                    && (is_empty || !is_on(Mutant::UnconfirmedFollowerContinued))
+                mutate!(
+                    leader.must_resume(fetch, is_empty, &log),
+                    UnconfirmedFollowerContinued =>
+                        is_empty && leader.must_resume(fetch, is_empty, &log)
+                )
             }
             Ok(FetchAnswer::Diverging(_)) | Err(_) => false,
         };
@@ -103,20 +106,19 @@ impl Partition {
             }
             _ => return Err(SmallFileError::Content.into()),
         };
-        let mut producers = ProducersAt::decode(snapshot)?;
+        let producers = ProducersAt::decode(snapshot)?;
         let at = producers.offset();
         let _removal = self.tier.removal.write();
         let waits = Ok(Followed::Refused(ErrorCode::OffsetTiered));
         let is_allowed =
-            is_paused || self.config().tiered == Tiered::On || is_on(Mutant::PausedFollowerResumes);
+            is_paused || mutate!(self.config().tiered == Tiered::On, PausedFollowerResumes => true);
         if !self.uses_tier() || !is_allowed || at < own.log_end {
             return waits;
         }
         // If the store is not shared, this log and the leader's store may be the only two copies.
         let has_records = own.log_end > own.log_start.max(result.log_start);
         if has_records
-            && self.tier_verified_end() < own.log_end
-            && !is_on(Mutant::ResumedUnverified)
+            && mutate!(self.tier_verified_end() < own.log_end, ResumedUnverified => false)
         {
             if self.tier.wanted.swap(own.log_end.get(), Ordering::AcqRel) != own.log_end.get() {
                 tracing::info!(
@@ -126,10 +128,7 @@ impl Partition {
             }
             return waits;
         }
-        if is_on(Mutant::ResumedWithoutProducers) {
-            producers = ProducersAt::none(at);
-        }
-        self.resume(&producers)?;
+        self.resume(&mutate!(producers, ResumedWithoutProducers => ProducersAt::none(at)))?;
         Ok(Followed::Cut)
     }
 
@@ -146,7 +145,7 @@ impl Partition {
 
     /// Empties a log that agrees with the leader's only before `at`.
     pub(super) fn empty_from(&self, at: Offset) -> Result<(), FollowError> {
-        if self.uses_tier() && at < self.log.log_start() && !is_on(Mutant::CutForgetsProducers) {
+        if self.uses_tier() && mutate!(at < self.log.log_start(), CutForgetsProducers => false) {
             // The producers at that offset are unknown. From here the leader sends all records, or an offer.
             let start = self.tier().map_or(Offset::ZERO, |pointer| pointer.start);
             return self.restart(start.min(at));
@@ -156,7 +155,7 @@ impl Partition {
 
     /// Restarts the log at `at`, which is in the same batch as its start. A tiered log keeps the producers before that batch.
     pub(super) fn restart_at_own_start(&self, at: Offset) -> Result<(), FollowError> {
-        if self.uses_tier() && !is_on(Mutant::CutForgetsProducers) {
+        if mutate!(self.uses_tier(), CutForgetsProducers => false) {
             let (producers, _) = self.log.producers_at(self.log.log_start())?;
             if let Some(producers) = producers.moved_to(at) {
                 return self.resume(&producers);

@@ -14,7 +14,7 @@ use highwater_storage::retention::Policy;
 use parking_lot::RwLock;
 
 use super::{Partition, Role};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// When the disk runs low, the last segment is finished if the tier has this much of it.
 const ROLL_BYTES_MIN: u64 = 1 << 20;
@@ -174,16 +174,12 @@ impl Partition {
             Role::Leader(_) => true,
             // Eviction would remove the epochs that show where a log diverges.
             Role::Follower(follower) => {
-                follower.has_agreed() || is_on(Mutant::EvictedBeforeAgreement)
+                mutate!(follower.has_agreed(), EvictedBeforeAgreement => true)
             }
             Role::Idle => false,
         };
-        let stored = if is_on(Mutant::EvictedBeforeCommit) {
-            Offset::MAX
-        } else {
-            stored
-        };
-        (is_evicting && agrees).then(|| stored.min(self.high_watermark()))
+        (is_evicting && agrees)
+            .then(|| mutate!(stored, EvictedBeforeCommit => Offset::MAX).min(self.high_watermark()))
     }
 
     /// Whether much could be evicted if the last segment did not keep growing past `bound`.
@@ -248,7 +244,7 @@ impl Partition {
 
     /// Whether the log may be led as it is.
     pub(super) fn continues_tier(&self, is_unclean: bool) -> bool {
-        let pointer = self.tier().filter(|_| !is_on(Mutant::TakeOverIgnoresTier));
+        let pointer = mutate!(self.tier(), TakeOverIgnoresTier => None);
         pointer.is_none_or(|pointer| {
             let own = self.log.position();
             continues_tier(&pointer, own.start..own.end, is_unclean, |at| {

@@ -16,7 +16,7 @@ use super::list::ELEMENTS_MAX;
 use super::{Gateway, codes};
 use crate::api::{Client, Peer};
 use crate::auth::caller::Origin;
-use crate::mutant::internal::{Mutant, is_on};
+use crate::mutant::internal::{Mutant, mutate};
 use crate::net::connection::memory_quotas;
 use crate::net::connection::throttle::Throttle;
 use crate::net::pace::{Direction, Pace};
@@ -80,9 +80,10 @@ impl Session {
         let (budget, share) = self.gateway.memory(shared);
         let mut memory = Reservation::empty(share);
         let (payers, wait_as_new) = self.follow_quotas(shared, origin, &mut memory)?;
-        if !is_on(Mutant::HttpQuotaIgnored) {
-            wait_for_turn(shared, &payers, announced, wait_as_new, wait_max).await?;
-        }
+        mutate!(
+            wait_for_turn(shared, &payers, announced, wait_as_new, wait_max).await?,
+            HttpQuotaIgnored => ()
+        );
         let mut bytes = Vec::with_capacity(announced.min(FIRST_BUFFER_BYTES_MAX));
         let mut pace = Pace::new(Direction::Sending);
         loop {

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use super::PIPELINED_BYTES_MIN;
-use crate::mutant::{Mutant, is_on};
 
 /// A client that takes longer to send its next request has a pace of its own, or is too far away to notice a wake-up.
 const REACTION_MAX: Duration = Duration::from_micros(250);
@@ -45,7 +44,7 @@ impl Lockstep<'_> {
     /// A request waits for the journal. Returns the time until which the thread should stay awake.
     pub(super) fn on_commit(&mut self, heard: Instant, received: u64) -> Option<Instant> {
         let (began, (at, before)) = self.round_began.replace(heard).zip(self.answered.take())?;
-        let is_prompt = heard <= at + REACTION_MAX || is_on(Mutant::SpinsForPacedProducer);
+        let is_prompt = heard <= at + REACTION_MAX;
         let is_small = (1..PIPELINED_BYTES_MIN as u64).contains(&(received - before));
         let is_alone = || self.latest.swap(self.connection, Ordering::Relaxed) == self.connection;
         (is_prompt && is_small && heard <= began + ROUND_MAX && is_alone())

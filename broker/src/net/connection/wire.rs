@@ -20,7 +20,7 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 
 use super::Dialect;
 use crate::auth::certificates::{Certificates, Credential};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::net::handshake::{self, Failure, Port};
 use crate::net::slots::Slot;
 use crate::shared::Shared;
@@ -88,8 +88,10 @@ impl Wire {
                 return Ok(Self::plain(stream));
             }
             if let Dialect::Kafka(listener) = dialect
-                && (shared.config.takes_plain_text_logins(listener)
-                    || is_on(Mutant::PlainTextOnEveryListener))
+                && mutate!(
+                    shared.config.takes_plain_text_logins(listener),
+                    PlainTextOnEveryListener => true
+                )
             {
                 return Ok(Self::plain(stream));
             }

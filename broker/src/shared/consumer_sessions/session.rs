@@ -22,7 +22,7 @@ use highwater_replica::progress::Watch;
 use uuid::Uuid;
 
 use crate::auth::caller::Caller;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// Memory of a partition in a session: its entries in three maps, its mark and its waiter.
 const PARTITION_BYTES: usize = 512;
@@ -207,7 +207,7 @@ impl Session {
         readable: impl Fn(&TopicRef) -> Option<TopicId>,
     ) {
         if let Some((at, before)) = &self.reviewed
-            && (*before == circumstances || is_on(Mutant::FetchSessionKeepsRight))
+            && mutate!(*before == circumstances, FetchSessionKeepsRight => true)
             && now.millis_since(*at) < REVIEW_MS
         {
             return;
@@ -273,9 +273,11 @@ impl Session {
         for key in self.marks.take() {
             if let Some(place) = self.places.get(&key)
                 && let Some(entry) = self.entries.get(place)
-                && !is_on(Mutant::FetchSessionMissesRecords)
             {
-                self.pending.insert(entry.turn, place.clone());
+                mutate!(
+                    self.pending.insert(entry.turn, place.clone()),
+                    FetchSessionMissesRecords => ()
+                );
             }
         }
     }
@@ -316,7 +318,7 @@ impl Session {
             // Records in the store may have to be loaded first.
             let local = partition.log().log_start()..end;
             is_due |= bytes_min == 1
-                && (local.contains(&entry.asked.offset) || is_on(Mutant::FetchSessionSkipsLoad));
+                && mutate!(local.contains(&entry.asked.offset), FetchSessionSkipsLoad => true);
             if !is_due {
                 unread.push(Unread {
                     readable: partition.readable_bytes(),
@@ -416,7 +418,7 @@ impl Session {
         let Some(entry) = self.entries.get_mut(&place) else {
             return true;
         };
-        if has_records && !is_on(Mutant::FetchSessionStarves) {
+        if mutate!(has_records, FetchSessionStarves => false) {
             self.last_turn += 1;
             entry.turn = self.last_turn;
         }

@@ -19,7 +19,7 @@ use super::commits::Commits;
 use super::owner::Owner;
 use super::store::{TierStore, is_of_cluster};
 use crate::cluster::lease;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::resources::clock::Clock;
 use crate::resources::spawn;
 
@@ -63,7 +63,7 @@ impl BrokerHost {
 
 impl Host for BrokerHost {
     async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), StoreError> {
-        if !self.store.is_directory() || is_of_cluster(name) || is_on(Mutant::VanishedMountWritten)
+        if mutate!(!self.store.is_directory(), VanishedMountWritten => true) || is_of_cluster(name)
         {
             return self.store.put(name, parts).await;
         }

@@ -22,7 +22,7 @@ use super::{CacheLimits, Charge, Lent, Load, Miss, Reader};
 use crate::error::TierError;
 use crate::index::Index;
 use crate::manifest::Entry;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 pub(super) mod waits;
 
@@ -124,7 +124,7 @@ impl Slot {
             return false;
         };
         let is_kept = self.is_claimed(now) && now.millis_since(loaded.at) < CLAIM_MS;
-        !self.is_lent() && (!is_kept || is_on(Mutant::CacheDropsUnread))
+        !self.is_lent() && mutate!(!is_kept, CacheDropsUnread => true)
     }
 }
 
@@ -197,19 +197,14 @@ impl Slots {
         }
         self.has_news |= std::mem::replace(claim, now.plus_millis(CLAIM_MS)) <= now;
         if need < slot.turn.0 {
-            let id = if is_on(Mutant::LoadsNotInTurns) {
-                0
-            } else {
-                reader.id
-            };
+            let id = mutate!(reader.id, LoadsNotInTurns => 0);
             let turn = self.turns.entry(id).or_default();
             *turn = self.turn.max(*turn) + 1;
             (slot.turn, slot.since, self.has_news) = ((need, *turn), now, true);
         }
         let timeout = self.limits.timeout;
-        if u128::from(now.millis_since(slot.since)) < timeout.as_millis()
-            || is_on(Mutant::ReadersWaitForEver)
-        {
+        let waited_ms = u128::from(now.millis_since(slot.since));
+        if mutate!(waited_ms < timeout.as_millis(), ReadersWaitForEver => true) {
             return Err(Miss::Loading);
         }
         Err(Miss::Unavailable(match (&slot.failure, &slot.stage) {
@@ -317,7 +312,7 @@ impl Slots {
         let loaded = self.want(reader, spot, Work::Blocks(*entry, index, blocks), Need::Now)?;
         let lent = Lent {
             bytes: loaded.bytes.slice(skipped..),
-            _charge: (!is_on(Mutant::CacheForgetsResponses)).then_some(loaded.charge),
+            _charge: mutate!(Some(loaded.charge), CacheForgetsResponses => None),
         };
         Ok((loaded.index, Bytes::from_owner(lent)))
     }

@@ -11,7 +11,7 @@ use super::doubts::{Doubts, RETENTION, TIERED, pointer_of};
 use super::{Catalog, CatalogTopic};
 use crate::error::TierError;
 use crate::host::Host;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::names;
 
 async fn has_objects(host: &impl Host, topic: TopicId) -> Result<bool, TierError> {
@@ -65,8 +65,8 @@ impl Catalog {
         }
         for stored in &before.topics {
             let id = stored.id;
-            if !stored.is_tiered() || image.has_tier_purge(id) || is_on(Mutant::CatalogHidesTopics)
-            {
+            mutate!(CatalogHidesTopics => continue);
+            if !stored.is_tiered() || image.has_tier_purge(id) {
                 continue;
             }
             if let (Some(local), Some(next)) = (image.topic_by_id(id), topics.get_mut(&id)) {

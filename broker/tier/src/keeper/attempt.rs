@@ -19,7 +19,7 @@ use crate::host::Host;
 use crate::index::Index;
 use crate::manifest::{Entry, Manifest, Piece, place_of};
 use crate::manifests::Manifests;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::names::{self, FIRST_PAGE, HEAD};
 
 const PUTS_AT_ONCE: usize = 4;
@@ -52,11 +52,7 @@ impl<'a, H: Host> Attempt<'a, H> {
             host,
             view,
             epoch: view.leads_in.ok_or_else(TierError::overtaken)?,
-            nonce: if is_on(Mutant::NamesRepeat) {
-                0
-            } else {
-                host.random()
-            },
+            nonce: mutate!(host.random(), NamesRepeat => 0),
             pieces: AtomicU32::new(HEAD + 1),
             had_orphans,
             uploaded: host.stamp(),

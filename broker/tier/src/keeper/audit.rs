@@ -19,7 +19,7 @@ use crate::listing::Listing;
 use crate::load::unless_lost;
 use crate::manifest::{Entry, Manifest};
 use crate::manifests::Manifests;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 impl View {
     /// Fails unless the object with the manifest exists in its full length.
@@ -45,7 +45,7 @@ impl Keeper {
         let is_used = self.partition.config().tiered != Tiered::Off || view.pointer.round > 0;
         let is_restoring =
             !self.is_copy() && self.upload_bound() > view.pointer.end.max(view.local_start);
-        let is_open = !self.is_locked() || is_restoring || is_on(Mutant::CopyReplacedWhileLocked);
+        let is_open = mutate!(!self.is_locked(), CopyReplacedWhileLocked => true) || is_restoring;
         view.leads_in.is_some() && is_used && is_open
     }
 
@@ -110,7 +110,7 @@ impl Keeper {
         let is_new = state.manifest(view).is_none();
         let known = std::mem::take(&mut state.dead);
         for object in listing.sizes.keys().filter(|object| !live.contains(object)) {
-            if object.round <= round || is_on(Mutant::SweepRunningRound) {
+            if mutate!(object.round <= round, SweepRunningRound => true) {
                 state
                     .dead
                     .insert(*object, known.get(object).copied().unwrap_or(now));
@@ -145,7 +145,7 @@ impl Keeper {
         has_lost: bool,
     ) -> Result<bool, TierError> {
         let ((epoch, round), highest) = (term, listing.highest_round());
-        if highest <= round || is_on(Mutant::StalePointerTrusted) {
+        if mutate!(highest <= round, StalePointerTrusted => true) {
             return Ok(false);
         }
         let proven = host.proven_round(self.partition.key());
@@ -166,7 +166,7 @@ impl Keeper {
             if is_off || newer.is_copy != self.is_copy() {
                 why = "the topic had other settings then";
                 remedy = "set `tiered` and `cleanup.policy` as they were";
-            } else if is_stale && (agrees || is_on(Mutant::AdoptedWithoutAgreement)) {
+            } else if is_stale && mutate!(agrees, AdoptedWithoutAgreement => true) {
                 self.commit(host, epoch, TierChange::Adopt, pointer, true)
                     .await?;
                 return match self.view().pointer.round > round {

@@ -20,7 +20,7 @@ use crate::load::{
 };
 use crate::manifest::{Entry, Manifest};
 use crate::manifests::Manifests;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::names;
 
 mod readable;
@@ -280,8 +280,8 @@ impl<H: Host> Check<'_, H> {
             Err(error) => (vec![error], None),
         };
         // A recovery has no pointer, and finds the manifest by the footer.
-        if let (Some(_), Some(&size)) = (&rest, self.listing.sizes.get(&place.object))
-            && !is_on(Mutant::FooterUnchecked)
+        let size = mutate!(self.listing.sizes.get(&place.object), FooterUnchecked => None);
+        if let (Some(_), Some(&size)) = (&rest, size)
             && discover::<Manifest>(host, key, (place.object, size), Trailer::Manifest)
                 .await?
                 .is_none()

@@ -10,7 +10,7 @@ use crate::error::TierError;
 use crate::host::Host;
 use crate::manifest::{Entry, Manifest};
 use crate::manifests::Manifests;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::names::{FIRST_PAGE, HEAD};
 
 /// A round commits after this many pieces, unless it replaces a copy.
@@ -62,20 +62,17 @@ impl Keeper {
 
     /// Every transaction with records before this offset has ended, and no crash takes them from this log.
     pub(super) fn upload_bound(&self) -> Offset {
-        let stable = match is_on(Mutant::UploadBeyondStable) {
-            true => self.partition.high_watermark(),
-            false => self.partition.last_stable(),
-        };
-        match is_on(Mutant::UploadBeyondDurable) {
-            true => stable,
-            false => stable.min(self.partition.log().durable_end()),
-        }
+        let stable = mutate!(
+            self.partition.last_stable(),
+            UploadBeyondStable => self.partition.high_watermark()
+        );
+        mutate!(stable.min(self.partition.log().durable_end()), UploadBeyondDurable => stable)
     }
 
     /// Compaction may have removed tombstones before this offset, so a copy cannot be continued from there.
     fn settled_end(&self) -> Offset {
         let log = self.partition.log();
-        match self.is_copy() && !is_on(Mutant::CopyAppendedPastSettled) {
+        match mutate!(self.is_copy(), CopyAppendedPastSettled => false) {
             true => log.settled_end().min(log.end()),
             false => Offset::ZERO,
         }
@@ -138,11 +135,8 @@ impl Keeper {
             .iter()
             .any(|lost| lost.index >= FIRST_PAGE || Some(*lost) == view.head());
         let buries = state.has_orphans && self.partition.log().end() > Offset::ZERO;
-        let is_needed = bound > from
-            || has_gap
-            || heals
-            || buries
-            || (drops && !is_on(Mutant::TrimMakesNoRound));
+        let is_needed =
+            bound > from || has_gap || heals || buries || mutate!(drops, TrimMakesNoRound => false);
         is_needed.then_some(Plan {
             start,
             continues,
@@ -154,7 +148,7 @@ impl Keeper {
 
     fn continues_copy(&self, state: &State, copy: &Manifest, now: Timestamp) -> bool {
         let log = self.partition.log();
-        let is_same_log = self.has_end_of(copy) || is_on(Mutant::CopyAppendedToOtherLog);
+        let is_same_log = mutate!(self.has_end_of(copy), CopyAppendedToOtherLog => true);
         if !is_same_log || self.settled_end() > copy.end || !state.lost.is_empty() {
             return false;
         }
@@ -195,7 +189,7 @@ impl Keeper {
         let waited = now.millis_since(*state.waits_since.get_or_insert(now));
         let interval = millis(self.partition.config().tier_upload_interval);
         let bytes = self.bytes_of(&plan);
-        let is_small = bytes < self.limits.small_bytes && !is_on(Mutant::SlowPartitionsHurry);
+        let is_small = bytes < self.limits.small_bytes;
         // A copy frees no disk and spares a new replica nothing.
         let helps = plan.from < plan.bound && !self.is_copy();
         let replaces = self.is_copy() && !plan.continues;

@@ -11,7 +11,7 @@ use super::{Keeper, State, View, millis};
 use crate::error::TierError;
 use crate::host::Host;
 use crate::listing::delete;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// A round waits for at most this many deletions.
 const OBJECTS_MAX: usize = 128;
@@ -22,11 +22,7 @@ impl Keeper {
         if state.manifest(view).is_none() || !state.lost.is_empty() || self.is_locked() {
             return Vec::new();
         }
-        let delay = if is_on(Mutant::SweepWithoutDelay) {
-            0
-        } else {
-            millis(self.limits.sweep_delay)
-        };
+        let delay = mutate!(millis(self.limits.sweep_delay), SweepWithoutDelay => 0);
         let ripe = state
             .dead
             .iter()

@@ -13,7 +13,7 @@ use crate::error::TierError;
 use crate::host::Host;
 use crate::manifest::Manifest;
 use crate::manifests::Manifests;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// What retention by size must read from the local log.
 #[derive(Debug, Clone, Copy, Default)]
@@ -198,11 +198,7 @@ impl Keeper {
                 max_timestamp_ms: None,
             }],
         };
-        let from = if is_on(Mutant::RetentionCountsTwice) {
-            Offset::ZERO
-        } else {
-            pointer.end
-        };
+        let from = mutate!(pointer.end, RetentionCountsTwice => Offset::ZERO);
         let mut pending = log.segments_from(from.max(view.local_start));
         if let Some(first) = pending.first_mut()
             && let Some(bytes) = measured.pending_bytes
@@ -238,9 +234,10 @@ impl Keeper {
         manifests: &Manifests,
     ) -> Result<(), TierError> {
         let pointer = self.view().pointer;
-        if !is_on(Mutant::VerifiedWithoutReading) {
-            manifests.load(host, self.partition.key(), &pointer).await?;
-        }
+        mutate!(
+            manifests.load(host, self.partition.key(), &pointer).await?,
+            VerifiedWithoutReading => ()
+        );
         if pointer.has_records() && self.view().pointer.has_records() {
             self.partition.on_tier_verified(pointer.end);
         }
@@ -250,7 +247,7 @@ impl Keeper {
     /// Whether the log may be all that is left of some stored records.
     fn must_keep(&self, view: &View) -> bool {
         let state = self.state.lock();
-        if state.lost.is_empty() || is_on(Mutant::LostPieceEvicted) {
+        if mutate!(state.lost.is_empty(), LostPieceEvicted => true) {
             return state.conflict(view).is_some();
         }
         state

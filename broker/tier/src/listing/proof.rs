@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::error::TierError;
 use crate::host::{Host, StoreError};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// After this many reads that a listing contradicts, the store counts as failing.
 const READS_MAX: usize = 3;
@@ -44,9 +44,7 @@ pub(crate) async fn get(
 
 /// Whether a new listing has the object, with at least this size.
 async fn is_listed(host: &impl Host, name: &str, bytes: u64) -> Result<bool, StoreError> {
-    if is_on(Mutant::OneAnswerProvesLoss) {
-        return Ok(false);
-    }
+    mutate!(OneAnswerProvesLoss => return Ok(false));
     let folder = name.trim_end_matches(|letter: char| letter != '/');
     let listed = host.list(folder).await?;
     Ok(listed
@@ -68,11 +66,10 @@ pub(crate) async fn list_twice(
     prefix: &str,
 ) -> Result<Vec<(String, u64)>, StoreError> {
     let mut sizes = BTreeMap::from_iter(host.list(prefix).await?);
-    if !is_on(Mutant::OneListingIsComplete) {
-        for (name, size) in host.list(prefix).await? {
-            let known = sizes.entry(name).or_default();
-            *known = size.max(*known);
-        }
+    mutate!(OneListingIsComplete => return Ok(sizes.into_iter().collect()));
+    for (name, size) in host.list(prefix).await? {
+        let known = sizes.entry(name).or_default();
+        *known = size.max(*known);
     }
     Ok(sizes.into_iter().collect())
 }

@@ -21,7 +21,7 @@ use crate::groups::limits::{
     ASSIGNMENTS_BYTES_MAX, LARGEST_STEP_BYTES, PARTITIONS_MAX, member_bytes,
 };
 use crate::groups::live::LiveGroup;
-use crate::groups::mutant::{self, Mutant};
+use crate::groups::mutant::{Mutant, mutate};
 use crate::groups::rebalances::RebalanceReason;
 use crate::groups::stored::{StoredGroup, owned_by};
 use crate::groups::turn::{GroupId, Turn, refusal};
@@ -46,7 +46,7 @@ fn not_upgradable(reason: &str) -> ShardRefusal {
 /// Classic members name their topics. A partition that this broker's metadata lacks would drop out of an assignment or a
 /// report, and be free for others once the metadata arrives.
 fn check_known(has_unknown: bool) -> Result<(), ShardRefusal> {
-    if !has_unknown || mutant::is_on(Mutant::UnknownPartitionsAreFree) {
+    if mutate!(!has_unknown, UnknownPartitionsAreFree => true) {
         return Ok(());
     }
     let message = "a classic member has a partition that the coordinator does not know: the coordinator's metadata is outdated, or the group has not rebalanced since the topic was deleted";
@@ -103,7 +103,7 @@ pub(in crate::groups) fn upgrade(
         // A cooperative member may still read what it owned when it joined, although the leader has assigned it to nobody.
         let revoking = subscription.owned.into_iter();
         let revoking =
-            revoking.filter(|at| !mutant::is_on(Mutant::UpgradeFreesRevoked) && taken.insert(*at));
+            revoking.filter(|at| mutate!(taken.insert(*at), UpgradeFreesRevoked => false));
         let next = MemberValue {
             epoch,
             previous_epoch: epoch,
@@ -193,7 +193,7 @@ pub(in crate::groups) fn downgrade<'a>(
 ) -> Option<Draft<'a>> {
     let members = || stored.all_members().map(|(_, member)| member);
     if !members().all(is_classic)
-        || (stored.state() != GroupState::Stable && !mutant::is_on(Mutant::DowngradeBeforeStable))
+        || mutate!(stored.state() != GroupState::Stable, DowngradeBeforeStable => false)
         || members().any(|member| check_partitions(member, cluster).is_err())
     {
         return None;

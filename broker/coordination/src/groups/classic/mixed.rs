@@ -21,7 +21,7 @@ use crate::groups::heartbeat::{
     check_room, finish, instance_in_use, unknown_member, want_the_same,
 };
 use crate::groups::live::Session;
-use crate::groups::mutant::{self, Mutant};
+use crate::groups::mutant::{Mutant, mutate};
 use crate::groups::rebalances::RebalanceReason;
 use crate::groups::turn::{MemberId, refusal};
 use crate::groups::{GroupReply, assignment};
@@ -49,7 +49,7 @@ impl Classic<'_, '_> {
             preferred.and_then(|one| Subscription::read(&one.metadata, turn.at.cluster));
         let Some(Subscription {
             topics,
-            mut owned,
+            owned,
             rack,
             ..
         }) = subscription
@@ -106,10 +106,10 @@ impl Classic<'_, '_> {
         if assignment::due(&draft, live, turn).is_some_and(|due| due <= turn.at.now) {
             assignment::assign(&mut draft, live, turn);
         }
-        if mutant::is_on(Mutant::ClassicReportIgnored) {
-            owned.clear();
-        }
-        let owned: Vec<TopicPartition> = owned.into_iter().collect();
+        let owned: Vec<TopicPartition> = mutate!(
+            owned.into_iter().collect(),
+            ClassicReportIgnored => Vec::new()
+        );
         release(&mut draft, id, &owned);
         advance(&mut draft, id, Some(&owned));
         let joined = ClassicJoined {

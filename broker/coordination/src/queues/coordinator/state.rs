@@ -16,7 +16,7 @@ use super::{
     PARTITION_BYTES, PARTITIONS_MAX, Queues, RECORD_BYTES, Turn, not_found, too_many_partitions,
 };
 use crate::cluster_image::ClusterImage;
-use crate::queues::mutant::{Mutant, is_on};
+use crate::queues::mutant::{Mutant, mutate};
 use crate::queues::refusal;
 use crate::shard::{At, ShardRefusal};
 
@@ -42,8 +42,10 @@ impl Queues {
         let mut start_time = None;
         let mut state = match partitions.get(&at) {
             Some(state)
-                if state.leader_epoch > request.leader_epoch
-                    && !is_on(Mutant::LoadDoesNotFence) =>
+                if mutate!(
+                    state.leader_epoch > request.leader_epoch,
+                    LoadDoesNotFence => false
+                ) =>
             {
                 return Err(refusal(
                     ErrorCode::NotLeader,
@@ -114,10 +116,11 @@ impl Queues {
         let (value, state) =
             found.ok_or_else(|| fenced("the queue no longer reads the partition"))?;
         if state.token != write.token {
-            if !is_on(Mutant::LoadDoesNotFence) {
-                return Err(fenced("the queue was reset or loaded again"));
-            }
-        } else if state.serial < write.base && !is_on(Mutant::BaseNotChecked) {
+            mutate!(
+                return Err(fenced("the queue was reset or loaded again")),
+                LoadDoesNotFence => ()
+            );
+        } else if mutate!(state.serial < write.base, BaseNotChecked => false) {
             return Err(fenced("the coordinator has lost an earlier write"));
         } else if state.serial >= write.serial {
             return Err(refusal(

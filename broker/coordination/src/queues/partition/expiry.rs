@@ -7,7 +7,7 @@ use highwater_protocol::ids::Offset;
 use super::{QueuePartition, Seen};
 use crate::moment::Moment;
 use crate::queues::entries::{Entry, State};
-use crate::queues::mutant::{Mutant, is_on};
+use crate::queues::mutant::{Mutant, mutate};
 
 /// How the log has lost a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -135,16 +135,16 @@ impl QueuePartition {
     }
 
     fn has_letters_for_expired(&self) -> bool {
-        self.settings.dead_letters.is_some() && !is_on(Mutant::ExpiredWithoutLetter)
+        mutate!(self.settings.dead_letters.is_some(), ExpiredWithoutLetter => false)
     }
 
     fn count_expired(&mut self, loss: Loss, offsets: u64) {
-        let mutant = match loss {
-            Loss::Deleted(_) => Mutant::ExpiredNotCounted,
-            Loss::Compacted => Mutant::CompactedNotCounted,
-        };
-        if !is_on(mutant) {
-            self.expired_total = self.expired_total.saturating_add(offsets);
-        }
+        mutate!(ExpiredNotCounted => if matches!(loss, Loss::Deleted(_)) {
+            return;
+        });
+        mutate!(CompactedNotCounted => if matches!(loss, Loss::Compacted) {
+            return;
+        });
+        self.expired_total = self.expired_total.saturating_add(offsets);
     }
 }

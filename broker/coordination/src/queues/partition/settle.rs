@@ -10,7 +10,7 @@ use highwater_protocol::random::Random;
 use super::{Loss, QueuePartition};
 use crate::moment::Moment;
 use crate::queues::entries::{Entry, Holder, State, Suspicion};
-use crate::queues::mutant::{Mutant, is_on};
+use crate::queues::mutant::{Mutant, mutate};
 use crate::queues::page::shorten;
 use crate::queues::refusal;
 use crate::shard::ShardRefusal;
@@ -182,9 +182,7 @@ impl QueuePartition {
                 last.get() + 1,
             );
         }
-        if is_on(Mutant::KeyFreedEarly) {
-            self.entries.remove_done(u64::MAX, now.millis());
-        }
+        mutate!(KeyFreedEarly => self.entries.remove_done(u64::MAX, now.millis()));
         Ok(lost)
     }
 
@@ -228,10 +226,12 @@ impl QueuePartition {
     /// Whether a lease still entitles its worker to a verdict: nobody has leased the record since, and it has had none.
     fn claim(&mut self, index: usize, holder: Holder, token: u64, attempt: u16) -> bool {
         let (entry, is_older) = (self.entries[index], token != self.token);
+        mutate!(LateVerdictCounts => if entry.state == State::Leased {
+            return attempt != 0;
+        });
         let is_valid = match (entry.state, entry.holder) {
             (State::Blocked, _) => false,
             _ if attempt == 0 => false,
-            (State::Leased, _) if is_on(Mutant::LateVerdictCounts) => true,
             (_, None) => is_older && attempt > entry.attempts && self.is_known(&entry),
             (state, Some(last)) => {
                 (last, entry.attempts, entry.is_adopted) == (holder, attempt, is_older)
@@ -338,7 +338,7 @@ impl QueuePartition {
 
     pub(super) fn bury(&mut self, index: usize, reason: &str) {
         self.dead_total += 1;
-        if self.settings.dead_letters.is_none() || is_on(Mutant::DoneBeforeDeadLetter) {
+        if mutate!(self.settings.dead_letters.is_none(), DoneBeforeDeadLetter => true) {
             return self.finish(index);
         }
         self.conclude(index, State::Dead);

@@ -17,7 +17,7 @@ use highwater_protocol::queue_settings::QueueSettings;
 use super::{QueuePartition, Time};
 use crate::moment::Moment;
 use crate::queues::entries::{Entries, State};
-use crate::queues::mutant::{Mutant, is_on};
+use crate::queues::mutant::{Mutant, mutate};
 use crate::queues::{page, refusal};
 use crate::shard::ShardRefusal;
 
@@ -61,10 +61,7 @@ impl QueuePartition {
         time: Time,
     ) -> Result<Self, ShardRefusal> {
         let progress = &loaded.progress;
-        let next = match is_on(Mutant::NextSurvivesTruncation) {
-            true => progress.next,
-            false => progress.next.min(log_end),
-        };
+        let next = mutate!(progress.next.min(log_end), NextSurvivesTruncation => progress.next);
         // The wall clock may have been set back.
         let backoff_end = time.now.millis() + settings.backoff_ms.end();
         let is_outdated = next < progress.next || progress.epochs.is_empty() && next > Offset::ZERO;
@@ -121,7 +118,7 @@ impl QueuePartition {
         }
         // A worker may still be at any of these keys, even after another one's verdict, and could finish after the key's next
         // record.
-        if !progress.is_idle && !is_on(Mutant::KeyFreedByLoad) {
+        if mutate!(!progress.is_idle, KeyFreedByLoad => false) {
             this.entries
                 .hold_keys(time.now.millis() + u64::from(this.settings.lease_ms));
         }
@@ -142,7 +139,7 @@ impl QueuePartition {
     /// Whether this write is confirmed, or a later one.
     #[must_use]
     pub fn is_confirmed(&self, Serial(serial): Serial) -> bool {
-        serial <= self.writes.confirmed || is_on(Mutant::SettledBeforeCommit)
+        mutate!(serial <= self.writes.confirmed, SettledBeforeCommit => true)
     }
 
     /// Whether a write is due.
@@ -170,10 +167,8 @@ impl QueuePartition {
         is_last: bool,
         time: Time,
     ) -> QueueWrite {
-        if let Some((_, mut pages)) = self.writes.in_flight.take()
-            && !is_on(Mutant::UnconfirmedPageForgotten)
-        {
-            self.dirty.append(&mut pages);
+        if let Some((_, mut pages)) = self.writes.in_flight.take() {
+            mutate!(self.dirty.append(&mut pages), UnconfirmedPageForgotten => ());
         }
         self.calendar.follow(time);
         self.workers

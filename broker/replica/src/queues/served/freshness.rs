@@ -5,7 +5,7 @@
 
 use highwater_coordination::moment::Moment;
 
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// Settings are valid for this time after the request for them began, in ms.
 pub const SETTINGS_VALID_MS: u64 = 5000;
@@ -33,7 +33,7 @@ impl Freshness {
     }
 
     pub(crate) fn is_valid(&self, now: Moment) -> bool {
-        now < self.valid_until || is_on(Mutant::OldSettingsUsed)
+        mutate!(now < self.valid_until, OldSettingsUsed => true)
     }
 }
 
