@@ -44,6 +44,7 @@ use crate::health::HealthView;
 use crate::node_loads::{NodeLoad, NodeLoads};
 use crate::reassignment::MovesBegun;
 use crate::safe_mode::SafeMode;
+use crate::timers::Timers;
 
 pub use comparisons::{Awaited, Compared, Grounds, LogQuestion, log_questions};
 pub use heartbeats::Judged;
@@ -196,6 +197,10 @@ impl ActiveController {
     /// when no broker has a longer one, and a lease never exceeds the broker's own.
     pub const fn configure(&mut self, settings: PolicySettings) {
         self.settings = settings;
+    }
+
+    const fn timers(&self) -> Timers {
+        Timers::of(self.settings.session_ms)
     }
 
     /// Makes sure that this node may decide, and that nothing is remembered from an earlier term: other

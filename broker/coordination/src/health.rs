@@ -31,18 +31,7 @@ pub use self::view::HealthView;
 pub(crate) use self::view::worst_of_best;
 use crate::cluster_image::BrokerImage;
 use crate::mutant::{Mutant, is_on};
-
-/// Rounds of probes within the [`patience_ms`].
-pub const ROUNDS_PER_PATIENCE: u64 = 4;
-
-/// A shorter patience would take the stalls of an ordinary busy machine for faults.
-const PATIENCE_MIN_MS: u64 = 2000;
-
-/// The time without an answer after which a link or a disk is down, for brokers with this session timeout.
-#[must_use]
-pub fn patience_ms(session_ms: u64) -> u64 {
-    (session_ms / 3).max(PATIENCE_MIN_MS)
-}
+pub use crate::timers::ROUNDS_PER_PATIENCE;
 
 /// Whether the build of a broker sends and answers probes, and acts on the verdicts. That came with the same release as this
 /// `metadata.version`, but does not need it to be in force.

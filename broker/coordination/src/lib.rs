@@ -34,6 +34,7 @@
 //! - [`lease`] until when a broker may answer clients
 //! - [`witness`] when a broker vouches for another one, and when it gives it up
 //! - [`health`] which links and disks work, and what a broker does that is half alive
+//! - [`timers`] how long the rules of liveness wait, and why
 //! - [`groups`] consumer groups: members, their assignments, and committed offsets
 //! - [`queues`] queues: leases of single records, and their stored state
 //! - [`schemas`] the state of the schema registry
@@ -88,5 +89,6 @@ pub mod security_image;
 pub mod shard;
 mod surplus;
 pub mod throttles;
+pub mod timers;
 pub mod transactions;
 pub mod witness;

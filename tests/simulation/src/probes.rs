@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use highwater_coordination::health::{
-    Condition, Facts, Fitness, HealthView, Monitor, Outlook, Presence, Stance, patience_ms,
+    Condition, Facts, Fitness, HealthView, Monitor, Outlook, Presence, Stance,
 };
 use highwater_coordination::lease::{LeaseChange, LeaseState};
 use highwater_coordination::moment::Moment;
+use highwater_coordination::timers::Timers;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{BrokerHeartbeatResponse, Probe};
 
@@ -179,7 +180,8 @@ impl Cluster {
 
     pub(crate) fn on_probed(&mut self, node: usize, from: usize, call: ProbeCall) {
         let now = self.probe_time(node, self.now);
-        let is_in_time = now.millis_since(call.sent) <= patience_ms(DEFAULT_SESSION_MS);
+        let is_in_time =
+            now.millis_since(call.sent) <= Timers::of(DEFAULT_SESSION_MS).patience_ms();
         if let Some(health) = self.health_mut(node).filter(|_| is_in_time) {
             let monitor = &mut health.monitor;
             monitor.on_answer(node_id(from), call.probe, call.due, now);

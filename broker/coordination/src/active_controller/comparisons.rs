@@ -32,10 +32,6 @@ use crate::reassignment::partitions_of;
 /// One question names at most this many partitions, so that its answer fits into a frame.
 const PARTITIONS_PER_QUESTION_MAX: usize = 1000;
 
-/// A broker that has reported its death gets this many sessions to register: two minutes by default. A start with many logs
-/// is slow, and an election without its log is a risk, but a broker whose starts keep failing never registers.
-const START_SESSIONS: u64 = 20;
-
 type Key = (TopicId, PartitionId);
 
 /// A question to one broker about its logs.
@@ -239,7 +235,7 @@ impl ActiveController {
         // The next process of a broker reports the death of the last one long before it has opened its logs.
         let end_of_start = |node: &NodeId| {
             let reported_ms = self.death_reported_ms(*node, now.image.broker(*node)?.epoch()?)?;
-            Some(reported_ms + START_SESSIONS * self.settings.session_ms)
+            Some(reported_ms + self.timers().start_ms())
         };
         let after_ms = self.settings.healing.after_ms;
         let long_ms = after_ms.map(|after_ms| short_ms.max(last_gone_ms.saturating_add(after_ms)));

@@ -14,12 +14,6 @@ use crate::controller::{
 };
 use crate::mutant::{self, Mutant};
 
-/// A routine heartbeat may wait for this share of a session: 250 ms by default.
-const PATIENCE_PER_SESSION: u64 = 24;
-
-/// A heartbeat is routine only within this share of a session after the last one, while the broker's lease is fresh.
-const FRESH_PER_SESSION: u64 = 4;
-
 /// The decision about a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Judged {
@@ -41,11 +35,10 @@ impl ActiveController {
     /// has no news, and neither the broker's session nor its lease is about to end.
     #[must_use]
     pub fn patience_ms(&self, now: &Situation<'_>, request: &BrokerHeartbeatRequest) -> u64 {
-        let session_ms = self.settings.session_ms;
         let vitals = self.memory.registry.vitals(request.node_id);
         let silent_ms = self.memory.registry.silent_ms(request.node_id, now.now_ms);
         let is_as_before = vitals.is_some_and(|one| one.metadata_index == request.metadata_index)
-            && silent_ms.is_some_and(|ms| ms <= session_ms / FRESH_PER_SESSION);
+            && silent_ms.is_some_and(|ms| ms <= self.timers().overdue_ms());
         let broker = now.image.broker(request.node_id);
         let is_routine = is_as_before
             && broker.is_some_and(BrokerImage::is_active)
@@ -53,7 +46,7 @@ impl ActiveController {
             && heartbeat(now.image, request, now.index)
                 .is_ok_and(|decision| decision.records.is_empty());
         match is_routine {
-            true => session_ms / PATIENCE_PER_SESSION,
+            true => self.timers().routine_delay_ms(),
             false => 0,
         }
     }

@@ -21,9 +21,6 @@ use crate::health::mutant::{Mutant as HealthMutant, is_on};
 use crate::mutant::{self, Mutant};
 use crate::reassignment::partitions_of;
 
-/// A broker is overdue after this share of a session without a heartbeat.
-const OVERDUE_PER_SESSION: u64 = 4;
-
 impl ActiveController {
     /// Whether a fencing is deferred. The upkeep should then run often, because it makes that decision.
     #[must_use]
@@ -80,7 +77,7 @@ impl ActiveController {
     pub(super) fn is_overdue(&self, now: &Situation<'_>, node: NodeId) -> bool {
         self.memory.registry.vitals(node).is_none_or(|vitals| {
             let missed_ms = now.now_ms.saturating_sub(vitals.last_seen_ms);
-            !vitals.has_reported || missed_ms > self.settings.session_ms / OVERDUE_PER_SESSION
+            !vitals.has_reported || missed_ms > self.timers().overdue_ms()
         })
     }
 
@@ -88,7 +85,7 @@ impl ActiveController {
     /// heartbeats, but does not prove that the broker is still there.
     pub(super) fn may_be_gone(&self, now: &Situation<'_>, node: NodeId) -> bool {
         let silent_ms = self.memory.registry.silent_ms(node, now.now_ms);
-        silent_ms.is_none_or(|ms| ms > self.settings.session_ms / OVERDUE_PER_SESSION)
+        silent_ms.is_none_or(|ms| ms > self.timers().overdue_ms())
     }
 
     /// Whether a broker that shuts down must stay in its ISRs until other brokers are heard or fenced.

@@ -18,6 +18,7 @@ use crate::cluster_image::{BrokerImage, ClusterImage};
 use crate::controller::{ControllerError, Decision, fence_brokers, registered_broker};
 use crate::health::Condition;
 use crate::mutant::{self, Mutant};
+use crate::timers::quiet_witness_ms;
 use crate::witness::{Incarnation, WITNESSES_MIN, counts_vouches, vouches_needed, witnesses_of};
 
 /// A silent broker, and the question about it.
@@ -214,7 +215,7 @@ impl ActiveController {
     fn to_ask(&self, now: &Situation<'_>, panel: Panel, timeout_ms: u64) -> Vec<Incarnation> {
         let is_absent = |node: &NodeId| {
             let silent_ms = self.memory.registry.silent_ms(*node, now.now_ms);
-            let is_quiet = silent_ms.is_none_or(|ms| ms > timeout_ms / 2);
+            let is_quiet = silent_ms.is_none_or(|ms| ms > quiet_witness_ms(timeout_ms));
             *node != self.me && (is_quiet || self.health.link(self.me, *node) >= Condition::Slow)
         };
         let nodes = panel.witnesses.iter().map(|(node, _)| *node);

@@ -17,19 +17,10 @@ use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecor
 use super::{ActiveController, Event, Situation};
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
 use crate::health::mutant::{Mutant as HealthMutant, is_on};
-use crate::health::{
-    Condition, Fitness, HealthView, Outlook, measures_health, patience_ms, worst_of_best,
-};
+use crate::health::{Condition, Fitness, HealthView, Outlook, measures_health, worst_of_best};
 use crate::mutant::{self, Mutant};
 use crate::partition_change::{Election, PartitionChange, Standings};
 use crate::reassignment::{LeaderTarget, partitions_of};
-
-/// A leader is replaced when it has lacked its team for this share of the patience. The verdicts about one fault come from
-/// several brokers within a round or two, and the first of them may point at the wrong end of a link.
-const SETTLE_PER_PATIENCE: u64 = 3;
-
-/// The comparison of logs may elect the former leader again. It then keeps its place for this many times the patience.
-const VACANCY_PAUSE: u64 = 5;
 
 type Key = (TopicId, PartitionId);
 
@@ -120,13 +111,12 @@ impl ActiveController {
             self.memory.teams = teams;
             return Vec::new();
         }
-        let patience_ms = patience_ms(self.settings.session_ms);
         let has_lasted = |since_ms: u64, ms: u64| now.now_ms.saturating_sub(since_ms) >= ms;
         let may_vacate = standings.compares_logs()
             && !is_on(HealthMutant::NoWayForEligibleReplicas)
             && before
                 .vacated_ms
-                .is_none_or(|ms| has_lasted(ms, patience_ms * VACANCY_PAUSE));
+                .is_none_or(|ms| has_lasted(ms, self.timers().vacancy_pause_ms()));
         let mut records = Vec::new();
         let mut replaced: BTreeMap<NodeId, usize> = BTreeMap::new();
         for (topic, index, partition) in partitions_of(now.image) {
@@ -217,11 +207,10 @@ impl ActiveController {
         vitals.is_some_and(|vitals| vitals.has_reported) || is_on(HealthMutant::UnheardBrokerLeads)
     }
 
-    /// Whether the verdicts on a broker may still be those on its absence. One heartbeat unfences it, whereas verdicts are renewed
-    /// and passed on in rounds. A fault that begins after its return takes the patience to be found anyway.
+    /// Whether the verdicts on a broker may still be those on its absence.
     fn has_just_returned(&self, now: &Situation<'_>, node: NodeId) -> bool {
         let back_for_ms = self.memory.registry.back_for_ms(node, now.now_ms);
-        back_for_ms.is_some_and(|ms| ms < patience_ms(self.settings.session_ms))
+        back_for_ms.is_some_and(|ms| ms < self.timers().return_grace_ms())
             && !is_on(HealthMutant::AbsenceCountsAfterReturn)
     }
 
@@ -238,7 +227,6 @@ impl ActiveController {
         partition: &PartitionImage,
         election: Election,
     ) -> u64 {
-        let patience_ms = patience_ms(self.settings.session_ms);
         let is_plainly_ill = partition.leader.is_some_and(|leader| {
             let others = partition.replicas.iter().filter(|node| **node != self.me);
             let is_cut = |node: &&NodeId| {
@@ -250,13 +238,12 @@ impl ActiveController {
         match election {
             // Further verdicts cannot put the blame on another broker.
             _ if is_plainly_ill || is_on(HealthMutant::FirstVerdictMovesLeaders) => 0,
-            // The links of a controller that loses packets fail in turn, and it must not move the leaders back and forth.
             Election::Node(node)
                 if self.strength(standings, topic, partition, node).1 != Condition::Sound =>
             {
-                patience_ms
+                self.timers().settle_in_doubt_ms()
             }
-            _ => patience_ms / SETTLE_PER_PATIENCE,
+            _ => self.timers().settle_ms(),
         }
     }
 

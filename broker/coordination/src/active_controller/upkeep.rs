@@ -271,7 +271,7 @@ impl ActiveController {
             return;
         };
         let gap_ms = tick.began_ms.saturating_sub(idle_since_ms);
-        if gap_ms > self.settings.session_ms / 2 {
+        if gap_ms > self.timers().suspended_ms() {
             self.memory.registry.stood_still(tick.began_ms);
             // A deferred fencing has to outlast the extended sessions.
             self.memory.deferred_since_ms = None;

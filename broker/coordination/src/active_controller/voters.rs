@@ -21,9 +21,6 @@ use crate::failure_domains::FailureDomains;
 use crate::mutant::{self, Mutant};
 use crate::quorum_members::{Members, MembersPlan, Outlook, plan_members};
 
-/// A former voter that keeps running is passed over for this many sessions: a minute by default.
-const PASSED_OVER_SESSIONS: u64 = 10;
-
 /// The voters as this process last saw them, and the nodes that have recently lost their votes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Votes {
@@ -63,7 +60,7 @@ impl ActiveController {
     /// Records the present voters. Every node calls this when the metadata log has advanced, and the controller before
     /// [`Self::plan_members`].
     pub fn observe_voters(&mut self, now: &Situation<'_>, voters: &BTreeSet<NodeId>) {
-        let wait_ms = PASSED_OVER_SESSIONS * self.settings.session_ms;
+        let wait_ms = self.timers().passed_over_ms();
         let votes = &mut self.votes;
         let former: Vec<NodeId> = votes.voters.difference(voters).copied().collect();
         // An operator can remove a drained node, or end its drain, before this process has seen that its vote has ended.

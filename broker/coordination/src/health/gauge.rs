@@ -8,12 +8,10 @@ use super::Condition;
 use crate::health::mutant::{Mutant as HealthMutant, is_on};
 use crate::moment::Moment;
 use crate::mutant::{self, Mutant};
+use crate::timers::{HOLD_ROUNDS_MAX, HOLD_ROUNDS_MIN, PROBATION_HOLDS, SLOW_ROUNDS};
 
 /// The usual latency is the median of this many rounds.
 const WINDOW_ROUNDS: usize = 6;
-
-/// Parts that become slow together are not all seen to be so in the same round, so a part must be slow in this many.
-const SLOW_ROUNDS: u64 = 3;
 
 /// A part is slow if it takes this many times as long as it did before, and as the other parts do.
 const SLOW_FACTOR: u64 = 10;
@@ -30,15 +28,6 @@ const DISK_BEST_MS: u64 = 25;
 
 /// The same for a link. No distance explains ten times as much, and such a link would soon bring no vouch in time.
 const LINK_BEST_MS: u64 = 50;
-
-/// A part that works again is held for this many rounds at first: 5 s by default.
-const HOLD_ROUNDS_MIN: u64 = 10;
-
-/// Each relapse doubles the hold, up to this many rounds: 40 s by default.
-const HOLD_ROUNDS_MAX: u64 = 80;
-
-/// A fault is a relapse within this many times the last hold after its end.
-const PROBATION_HOLDS: u64 = 4;
 
 /// See the module.
 #[derive(Debug, Clone)]

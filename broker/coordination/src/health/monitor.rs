@@ -10,11 +10,12 @@ use highwater_protocol::ids::{IncarnationId, NodeId};
 use highwater_protocol::messages::{LinkHealth, PartHealth, Probe};
 
 use super::gauge::Gauge;
-use super::{Condition, HealthView, ROUNDS_PER_PATIENCE, measures_health, patience_ms};
+use super::{Condition, HealthView, measures_health};
 use crate::cluster_image::ClusterImage;
 use crate::health::mutant::{Mutant as HealthMutant, is_on};
 use crate::moment::Moment;
 use crate::mutant::{self, Mutant};
+use crate::timers::{FRESH_ROUNDS, ROUNDS_PER_PATIENCE, Timers};
 
 /// Every probe is larger than a packet of Ethernet.
 const PADDING_BYTES: usize = 1600;
@@ -27,9 +28,6 @@ const SMALL_PROBES: u64 = 7;
 
 /// A part is down only if it has been silent for this many times the latency of the disks.
 const DOWN_FACTOR: u64 = 3;
-
-/// The measurements of another broker count for this many rounds.
-const FRESH_ROUNDS: u64 = 2 * ROUNDS_PER_PATIENCE;
 
 static ZEROS: [u8; PADDING_BYTES_MAX] = [0; PADDING_BYTES_MAX];
 
@@ -47,7 +45,7 @@ pub struct Round {
 pub struct Monitor {
     me: NodeId,
     incarnation: IncarnationId,
-    patience_ms: u64,
+    pause_ms: u64,
     round: u64,
     disk: Gauge,
     is_syncing: bool,
@@ -89,7 +87,7 @@ impl Monitor {
         Self {
             me,
             incarnation,
-            patience_ms: patience_ms(session_ms),
+            pause_ms: Timers::of(session_ms).round_ms(),
             round: 0,
             disk: Gauge::of_disk(),
             is_syncing: false,
@@ -101,7 +99,7 @@ impl Monitor {
     /// The pause between two rounds, in ms.
     #[must_use]
     pub const fn pause_ms(&self) -> u64 {
-        self.patience_ms / ROUNDS_PER_PATIENCE
+        self.pause_ms
     }
 
     /// Begins a round, and renews the verdicts. `due` is when it should have begun: its calls count from then, so that a

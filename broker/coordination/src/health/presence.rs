@@ -6,17 +6,12 @@
 
 use highwater_protocol::messages::BrokerHeartbeatResponse;
 
-use super::{Fitness, Outlook, patience_ms};
+use super::{Fitness, Outlook};
 use crate::health::mutant::{Mutant as HealthMutant, is_on};
 use crate::lease::LeaseState;
 use crate::moment::Moment;
 use crate::mutant::{self, Mutant};
-
-/// A broker that knows why it is behind falls silent after this share of the patience.
-const ILL_PER_PATIENCE: u64 = 4;
-
-/// A broker without a majority stops its pings after this share of the patience without an answer to a heartbeat.
-const UNFIT_PER_PATIENCE: u64 = 2;
+use crate::timers::Timers;
 
 /// The state of a broker on which its [`Stance`] depends.
 #[derive(Debug, Clone, Copy)]
@@ -45,7 +40,7 @@ pub struct Stance {
 /// See the module.
 #[derive(Debug, Clone)]
 pub struct Presence {
-    patience_ms: u64,
+    timers: Timers,
     /// The first position that an answer has named and that is not applied, with the time of that answer.
     awaited: Option<(u64, Moment)>,
     /// The time of the last answer, and whether it said that the broker is fenced.
@@ -66,7 +61,7 @@ impl Presence {
     #[must_use]
     pub fn new(session_ms: u64) -> Self {
         Self {
-            patience_ms: patience_ms(session_ms),
+            timers: Timers::of(session_ms),
             awaited: None,
             answered: None,
             is_silent: false,
@@ -95,23 +90,24 @@ impl Presence {
         let behind_ms = self.awaited.map_or(0, |(_, since)| now.millis_since(since));
         let unanswered_ms = self.answered.map_or(0, |(at, _)| now.millis_since(at));
         let is_fenced = self.answered.is_none_or(|(_, is_fenced)| is_fenced);
-        let is_behind = behind_ms >= self.patience_ms;
+        let is_behind = behind_ms >= self.timers.outdated_ms();
         // A healthy broker that is behind may only be busy, as all others are. It waits until it serves nobody anyway.
         let is_useless = match facts.outlook.is_ill {
-            true => behind_ms >= self.patience_ms / ILL_PER_PATIENCE,
+            true => behind_ms >= self.timers.behind_while_ill_ms(),
             false => is_behind && now >= facts.lease.session_end(),
         };
         self.is_silent |= is_useless && !is_fenced && !mutant::is_on(Mutant::BehindBrokerStays);
         self.was_behind |= self.is_silent || is_behind;
         // Its heartbeats go on, and hold its lease again as soon as they reach a controller.
         let is_cut_off = facts.outlook.fitness == Fitness::Unfit
-            && unanswered_ms >= self.patience_ms / UNFIT_PER_PATIENCE
+            && unanswered_ms >= self.timers.cut_off_ms()
             && !is_on(HealthMutant::CutOffBrokerPings);
-        // The controller will fence it anyway. The wait lets the verdicts of the others show whether that is deaf.
+        // The controller will fence it anyway.
         let is_shut_out = facts.outlook.is_shut_out
-            && unanswered_ms >= self.patience_ms * 3 / 2
+            && unanswered_ms >= self.timers.shut_out_ms()
             && !is_on(HealthMutant::ShutOutBrokerPings);
-        let is_lost = unanswered_ms >= self.patience_ms && now >= facts.lease.valid_until();
+        let is_lost =
+            unanswered_ms >= self.timers.outdated_ms() && now >= facts.lease.valid_until();
         self.was_lost = is_lost;
         let is_recent = !self.was_behind
             && !is_lost
