@@ -24,6 +24,7 @@ mod heartbeats;
 mod joint_fencing;
 mod moves;
 mod newcomers;
+mod presence;
 mod silence;
 mod teams;
 mod upkeep;

@@ -21,6 +21,7 @@ use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, TopicId, TopicNa
 use highwater_protocol::messages::{ExtendedReplicaLogsResponse, PartitionsOfTopic};
 use highwater_protocol::metadata_version::UNPROVEN_REPLICAS;
 
+use super::presence::{Contact, Standing};
 use super::{ActiveController, Situation};
 use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
 use crate::controller::{ControllerError, Decision};
@@ -228,9 +229,11 @@ impl ActiveController {
         let last_gone_ms = last_gone_ms.max().unwrap_or(since_ms);
         let is_proven = |node: &NodeId| !partition.unproven.contains(node);
         let is_back = |node: &NodeId| {
+            let presence = self.presence(now, *node);
             // An early fencing comes before the broker is overdue.
-            let is_heard = !self.is_overdue(now, *node) && !memory.registry.is_given_up(*node);
-            is_heard || now.image.broker(*node).is_some_and(BrokerImage::is_active)
+            let is_heard = matches!(presence.contact, Contact::Recent | Contact::Excused)
+                && !memory.registry.is_given_up(*node);
+            is_heard || presence.standing == Standing::Active
         };
         // The next process of a broker reports the death of the last one long before it has opened its logs.
         let end_of_start = |node: &NodeId| {

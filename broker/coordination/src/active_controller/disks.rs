@@ -11,6 +11,7 @@ use highwater_protocol::messages::{DiskReport, MoveReason};
 use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 
 use super::moves::hand_leaderships;
+use super::presence::Contact;
 use super::{ActiveController, Event, Situation};
 use crate::balance::split_by_room;
 use crate::cluster_image::ClusterImage;
@@ -343,7 +344,8 @@ impl ActiveController {
         }
         let mut successors = candidates(now.image);
         successors.retain(|node| {
-            self.has_space_to_lead(now, *node) == Some(true) && !self.may_be_gone(now, *node)
+            self.has_space_to_lead(now, *node) == Some(true)
+                && self.presence(now, *node).contact == Contact::Recent
         });
         let mut targets: Vec<LeaderTarget> = Vec::new();
         for (topic, index, partition) in partitions_of(now.image) {

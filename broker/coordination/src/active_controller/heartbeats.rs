@@ -6,8 +6,9 @@ use highwater_protocol::messages::{
     RemoveNodeResponse,
 };
 
+use super::presence::{Contact, Session, Standing};
 use super::{ActiveController, Situation};
-use crate::cluster_image::{BrokerImage, TopicImage};
+use crate::cluster_image::TopicImage;
 use crate::controller::{
     ControllerError, Decision, HeartbeatOutcome, Registered, check_modes, heartbeat,
     proves_end_of_last_life, register_broker, registered_broker, remove_node,
@@ -36,12 +37,10 @@ impl ActiveController {
     #[must_use]
     pub fn patience_ms(&self, now: &Situation<'_>, request: &BrokerHeartbeatRequest) -> u64 {
         let vitals = self.memory.registry.vitals(request.node_id);
-        let silent_ms = self.memory.registry.silent_ms(request.node_id, now.now_ms);
-        let is_as_before = vitals.is_some_and(|one| one.metadata_index == request.metadata_index)
-            && silent_ms.is_some_and(|ms| ms <= self.timers().overdue_ms());
-        let broker = now.image.broker(request.node_id);
-        let is_routine = is_as_before
-            && broker.is_some_and(BrokerImage::is_active)
+        let presence = self.presence(now, request.node_id);
+        let is_routine = vitals.is_some_and(|one| one.metadata_index == request.metadata_index)
+            && presence.contact == Contact::Recent
+            && presence.standing == Standing::Active
             && !(request.wants_fence || request.wants_shutdown)
             && heartbeat(now.image, request, now.index)
                 .is_ok_and(|decision| decision.records.is_empty());
@@ -165,9 +164,8 @@ impl ActiveController {
         if let Some(answer) = self.answer_to_copy(request) {
             return answer;
         }
-        let registry = &self.memory.registry;
         check_modes(now.image, request, |node| {
-            registry.is_alive(node, now.now_ms, self.settings.session_ms)
+            self.presence(now, node).session == Session::Live
         })?;
         let has_live_session = !proves_end_of_last_life(now.image, request)
             && self.memory.registry.has_live_session_of_another(
@@ -216,9 +214,8 @@ impl ActiveController {
         request: &RemoveNodeRequest,
     ) -> Result<Decision<RemoveNodeResponse>, ControllerError> {
         self.take_turn(now)?;
-        let registry = &self.memory.registry;
-        let is_alive = registry.is_alive(request.node_id, now.now_ms, self.settings.session_ms);
-        remove_node(now.image, request, is_alive)
+        let session = self.presence(now, request.node_id).session;
+        remove_node(now.image, request, session == Session::Live)
     }
 
     /// A node was removed from the cluster.

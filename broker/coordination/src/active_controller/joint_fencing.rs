@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 
+use super::presence::{Contact, Session};
 use super::{ActiveController, Situation};
 use crate::cluster_image::ClusterImage;
 use crate::controller::fence_brokers;
@@ -36,7 +37,7 @@ impl ActiveController {
                 .epoch()
                 .is_some_and(|epoch| self.is_dead(*node, epoch));
             let is_replaced = self.memory.replaced.contains(node)
-                && !registry.is_alive(*node, now.now_ms, session_ms);
+                && self.presence(now, *node).session == Session::Ended;
             !broker.fenced && (is_dead || is_replaced)
         });
         let expired = registry.expired(now.image, self.memory.round_began_ms, session_ms);
@@ -72,22 +73,6 @@ impl ActiveController {
         fence_brokers(now.image, failed)
     }
 
-    /// Whether a broker has missed heartbeats, or has sent none to this controller. A suspension of this controller excuses it,
-    /// so this is for decisions that give up waiting for the broker.
-    pub(super) fn is_overdue(&self, now: &Situation<'_>, node: NodeId) -> bool {
-        self.memory.registry.vitals(node).is_none_or(|vitals| {
-            let missed_ms = now.now_ms.saturating_sub(vitals.last_seen_ms);
-            !vitals.has_reported || missed_ms > self.timers().overdue_ms()
-        })
-    }
-
-    /// Like [`Self::is_overdue`], for decisions that rely on the broker. A suspension of this controller excuses missing
-    /// heartbeats, but does not prove that the broker is still there.
-    pub(super) fn may_be_gone(&self, now: &Situation<'_>, node: NodeId) -> bool {
-        let silent_ms = self.memory.registry.silent_ms(node, now.now_ms);
-        silent_ms.is_none_or(|ms| ms > self.timers().overdue_ms())
-    }
-
     /// Whether a broker that shuts down must stay in its ISRs until other brokers are heard or fenced.
     ///
     /// Nobody is overdue in the first moments of a network split. So an active broker counts only when it has applied
@@ -113,14 +98,14 @@ impl ActiveController {
             && loses_candidates(now.image, &leaving, &awaited)
     }
 
-    /// The unfenced brokers that are overdue and have not failed yet.
+    /// The unfenced brokers that were not heard lately and have not failed yet.
     fn overdue_brokers(&self, now: &Situation<'_>, failed: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let overdue = now.image.brokers().filter(|(node, broker)| {
             let registration = broker.registration.as_ref();
             let is_this_process =
                 registration.is_some_and(|one| one.incarnation == self.incarnation);
             !(broker.fenced || is_this_process || failed.contains(node))
-                && self.may_be_gone(now, *node)
+                && self.presence(now, *node).contact != Contact::Recent
         });
         overdue.map(|(node, _)| node).collect()
     }

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, TopicId};
 use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 
+use super::presence::Contact;
 use super::{ActiveController, Event, Situation};
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
 use crate::health::mutant::{Mutant as HealthMutant, is_on};
@@ -216,7 +217,9 @@ impl ActiveController {
 
     /// Whether a broker may be on the far side of a network split, which looks sound until the verdicts on it arrive.
     fn is_silent(&self, now: &Situation<'_>, node: NodeId) -> bool {
-        node != self.me && self.may_be_gone(now, node) && !is_on(HealthMutant::SilentBrokerIsSound)
+        node != self.me
+            && self.presence(now, node).contact != Contact::Recent
+            && !is_on(HealthMutant::SilentBrokerIsSound)
     }
 
     /// For how long a leader must have lacked its team before this election.

@@ -14,6 +14,7 @@ mod comparisons;
 mod copies;
 mod deaths;
 mod disks;
+mod presence;
 mod silence;
 mod teams;
 mod voters;

@@ -6,6 +6,7 @@
 use highwater_protocol::ids::{NodeId, PartitionId, TopicId, TopicName};
 use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 
+use super::presence::{Session, Standing};
 use super::{ActiveController, Situation};
 use crate::controller::{
     ControllerError, Decision, follow_moves, resize_internal_topics, settle_topics,
@@ -331,23 +332,22 @@ impl ActiveController {
     }
 
     fn observe(&mut self, now: &Situation<'_>, events: &mut Vec<Event>) {
-        let (now_ms, session_ms) = (now.now_ms, self.settings.session_ms);
-        let memory = &mut self.memory;
-        for (node, broker) in now.image.brokers() {
-            if broker.is_active() {
+        let now_ms = now.now_ms;
+        for (node, _) in now.image.brokers() {
+            let presence = self.presence(now, node);
+            let memory = &mut self.memory;
+            if presence.standing == Standing::Active {
                 memory.active_since.entry(node).or_insert(now_ms);
             } else {
                 memory.active_since.remove(&node);
             }
-            let is_absent = broker.registration.is_some()
-                && broker.fenced
-                && !memory.registry.is_alive(node, now_ms, session_ms);
-            if is_absent {
+            if presence.standing == Standing::Fenced && presence.session == Session::Ended {
                 memory.absent_since.entry(node).or_insert(now_ms);
             } else {
                 memory.absent_since.remove(&node);
             }
         }
+        let memory = &mut self.memory;
         let is_member = |node: &NodeId| now.image.broker(*node).is_some();
         memory.active_since.retain(|node, _| is_member(node));
         memory.absent_since.retain(|node, _| is_member(node));

@@ -13,8 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 
+use super::presence::{Session, Stability, Standing};
 use super::{ActiveController, Situation};
-use crate::cluster_image::{BrokerImage, ClusterImage};
+use crate::cluster_image::ClusterImage;
 use crate::controller::ControllerError;
 use crate::drain::is_drained;
 use crate::failure_domains::FailureDomains;
@@ -126,11 +127,10 @@ impl ActiveController {
         voters: &BTreeSet<NodeId>,
         keeps_up: impl Fn(NodeId) -> bool,
     ) -> Result<(), ControllerError> {
-        let registry = &self.memory.registry;
         let may_run = now.image.broker(node_id).is_some_and(|one| !one.fenced)
-            || registry.is_alive(node_id, now.now_ms, self.settings.session_ms);
+            || self.presence(now, node_id).session == Session::Live;
         let stays = |node: NodeId| {
-            let is_active = now.image.broker(node).is_some_and(BrokerImage::is_active);
+            let is_active = self.presence(now, node).standing == Standing::Active;
             node != node_id && is_active && keeps_up(node)
         };
         let staying = voters.iter().filter(|node| stays(**node)).count();
@@ -145,23 +145,17 @@ impl ActiveController {
     fn outlook(&self, now: &Situation<'_>) -> Outlook {
         let nodes = || now.image.brokers().map(|(node, _)| node);
         let is_calm = self.safe_mode_reason().is_none();
-        let is_settled = |node: &NodeId| {
-            let since = self.memory.active_since.get(node);
-            since.is_some_and(|since| now.now_ms.saturating_sub(*since) >= self.settings.session_ms)
-        };
+        let stability = |node: &NodeId| self.presence(now, *node).stability;
         Outlook {
             controller: self.me,
             voters_wanted: self.settings.voters,
             passed_over: self.votes.passed_over.keys().copied().collect(),
-            lost: nodes().filter(|node| self.is_lost(now, *node)).collect(),
-            settled: nodes().filter(|node| is_calm && is_settled(node)).collect(),
+            lost: nodes()
+                .filter(|node| stability(node) == Stability::Lost)
+                .collect(),
+            settled: nodes()
+                .filter(|node| is_calm && stability(node) == Stability::Settled)
+                .collect(),
         }
-    }
-
-    /// Whether a node has been absent for so long that another one gets its vote.
-    fn is_lost(&self, now: &Situation<'_>, node: NodeId) -> bool {
-        let since = self.memory.absent_since.get(&node);
-        matches!((since, self.settings.healing.after_ms), (Some(since), Some(after_ms))
-            if now.now_ms.saturating_sub(*since) >= after_ms)
     }
 }
