@@ -7,10 +7,10 @@
 use highwater_protocol::messages::BrokerHeartbeatResponse;
 
 use super::{Fitness, Outlook};
-use crate::health::mutant::{Mutant as HealthMutant, is_on};
+use crate::health::mutant::Mutant as HealthMutant;
 use crate::lease::LeaseState;
 use crate::moment::Moment;
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 use crate::timers::Timers;
 
 /// The state of a broker on which its [`Stance`] depends.
@@ -37,6 +37,20 @@ pub struct Stance {
     pub guides_clients: bool,
 }
 
+/// How well a broker keeps up with the controller. It guides clients only while it is `Current`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// Nothing shows that its metadata is outdated.
+    Current,
+    /// At the last decision, it had neither a lease nor a recent answer.
+    Unanswered,
+    /// It has been behind for too long. The awaited position is old by the time it is applied, so only a later answer can tell
+    /// that the metadata is recent again.
+    Outdated,
+    /// It sends neither heartbeats nor pings until it has applied the awaited position, and is then `Outdated`.
+    Silent,
+}
+
 /// See the module.
 #[derive(Debug, Clone)]
 pub struct Presence {
@@ -45,14 +59,8 @@ pub struct Presence {
     awaited: Option<(u64, Moment)>,
     /// The time of the last answer, and whether it said that the broker is fenced.
     answered: Option<(Moment, bool)>,
-    /// The broker is silent until it has applied `awaited`.
-    is_silent: bool,
-    /// The broker has been behind. `awaited` is old by the time it is applied, so only a later answer can tell that the
-    /// metadata is recent again.
-    was_behind: bool,
-    /// At the last decision, the broker had neither a lease nor a recent answer.
-    was_lost: bool,
-    /// The broker guides no client until it has published this position: that of the first answer after it was behind or lost.
+    state: State,
+    /// The broker guides no client until it has published this position: that of the answer that made it `Current` again.
     missed: u64,
 }
 
@@ -64,9 +72,7 @@ impl Presence {
             timers: Timers::of(session_ms),
             awaited: None,
             answered: None,
-            is_silent: false,
-            was_behind: false,
-            was_lost: false,
+            state: State::Current,
             missed: 0,
         }
     }
@@ -75,8 +81,8 @@ impl Presence {
     pub fn on_answer(&mut self, answer: &BrokerHeartbeatResponse, applied: u64, now: Moment) {
         self.on_applied(applied);
         self.answered = Some((now, answer.fenced));
-        if self.awaited.is_none() && (self.was_behind || self.was_lost) {
-            (self.was_behind, self.was_lost) = (false, false);
+        if self.awaited.is_none() && self.state != State::Current {
+            self.state = State::Current;
             self.missed = answer.metadata_index;
         }
         if applied < answer.metadata_index {
@@ -87,45 +93,54 @@ impl Presence {
     /// Decides how the broker presents itself now.
     pub fn stance(&mut self, facts: Facts<'_>, now: Moment) -> Stance {
         self.on_applied(facts.applied);
-        let behind_ms = self.awaited.map_or(0, |(_, since)| now.millis_since(since));
         let unanswered_ms = self.answered.map_or(0, |(at, _)| now.millis_since(at));
+        self.state = self.next_state(facts, unanswered_ms, now);
+        let is_silent = self.state == State::Silent;
+        // Its heartbeats go on, and hold its lease again as soon as they reach a controller.
+        let is_cut_off =
+            facts.outlook.fitness == Fitness::Unfit && unanswered_ms >= self.timers.cut_off_ms();
+        // The controller will fence it anyway.
+        let is_shut_out = facts.outlook.is_shut_out && unanswered_ms >= self.timers.shut_out_ms();
+        let is_recent = self.state == State::Current
+            && mutate!(
+                facts.published >= self.missed,
+                HealthMutant::OldPositionGuidesClients => true
+            );
+        Stance {
+            sends_heartbeats: !is_silent,
+            sends_pings: !is_silent
+                && mutate!(!is_cut_off, HealthMutant::CutOffBrokerPings => true)
+                && mutate!(!is_shut_out, HealthMutant::ShutOutBrokerPings => true),
+            guides_clients: mutate!(is_recent, LostBrokerGuidesClients => true),
+        }
+    }
+
+    fn next_state(&self, facts: Facts<'_>, unanswered_ms: u64, now: Moment) -> State {
+        let behind_ms = self.awaited.map_or(0, |(_, since)| now.millis_since(since));
         let is_fenced = self.answered.is_none_or(|(_, is_fenced)| is_fenced);
         let is_behind = behind_ms >= self.timers.outdated_ms();
         // A healthy broker that is behind may only be busy, as all others are. It waits until it serves nobody anyway.
-        let is_useless = match facts.outlook.is_ill {
-            true => behind_ms >= self.timers.behind_while_ill_ms(),
-            false => is_behind && now >= facts.lease.session_end(),
+        let is_useless = if facts.outlook.is_ill {
+            behind_ms >= self.timers.behind_while_ill_ms()
+        } else {
+            is_behind && now >= facts.lease.session_end()
         };
-        self.is_silent |= is_useless && !is_fenced && !mutant::is_on(Mutant::BehindBrokerStays);
-        self.was_behind |= self.is_silent || is_behind;
-        // Its heartbeats go on, and hold its lease again as soon as they reach a controller.
-        let is_cut_off = facts.outlook.fitness == Fitness::Unfit
-            && unanswered_ms >= self.timers.cut_off_ms()
-            && !is_on(HealthMutant::CutOffBrokerPings);
-        // The controller will fence it anyway.
-        let is_shut_out = facts.outlook.is_shut_out
-            && unanswered_ms >= self.timers.shut_out_ms()
-            && !is_on(HealthMutant::ShutOutBrokerPings);
-        let is_lost =
-            unanswered_ms >= self.timers.outdated_ms() && now >= facts.lease.valid_until();
-        self.was_lost = is_lost;
-        let is_recent = !self.was_behind
-            && !is_lost
-            && (facts.published >= self.missed || is_on(HealthMutant::OldPositionGuidesClients));
-        Stance {
-            sends_heartbeats: !self.is_silent,
-            sends_pings: !self.is_silent && !is_cut_off && !is_shut_out,
-            guides_clients: is_recent || mutant::is_on(Mutant::LostBrokerGuidesClients),
+        let falls_silent = mutate!(is_useless && !is_fenced, BehindBrokerStays => false);
+        if self.state == State::Silent || falls_silent {
+            State::Silent
+        } else if self.state == State::Outdated || is_behind {
+            State::Outdated
+        } else if unanswered_ms >= self.timers.outdated_ms() && now >= facts.lease.valid_until() {
+            State::Unanswered
+        } else {
+            State::Current
         }
     }
 
     fn on_applied(&mut self, applied: u64) {
-        if self
-            .awaited
-            .take_if(|(index, _)| applied >= *index)
-            .is_some()
-        {
-            self.is_silent = false;
+        let reached = self.awaited.take_if(|(index, _)| applied >= *index);
+        if reached.is_some() && self.state == State::Silent {
+            self.state = State::Outdated;
         }
     }
 }
