@@ -30,7 +30,7 @@ pub use self::presence::{Facts, Presence, Stance};
 pub use self::view::HealthView;
 pub(crate) use self::view::worst_of_best;
 use crate::cluster_image::BrokerImage;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 pub use crate::timers::ROUNDS_PER_PATIENCE;
 
 /// Whether the build of a broker sends and answers probes, and acts on the verdicts. That came with the same release as this
@@ -122,7 +122,7 @@ fn fitness(view: &HealthView, me: NodeId, voters: &BTreeSet<NodeId>) -> Fitness 
     let is_outdone = voters
         .iter()
         .any(|voter| with_majority(view, *voter, voters) < own);
-    if !is_outdone || is_on(Mutant::UnfitControllerStays) {
+    if mutate!(!is_outdone, UnfitControllerStays => true) {
         Fitness::Fit
     } else if own == Condition::Held {
         Fitness::Doubtful

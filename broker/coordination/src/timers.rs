@@ -87,7 +87,7 @@ impl Timers {
 
 /// The controller waits for brokers.
 impl Timers {
-    /// A routine heartbeat may wait this long, so that several share one confirmation of the controller's leadership.
+    /// A routine heartbeat may wait this long, so that Raft's next heartbeats can confirm the controller's leadership for it.
     pub(crate) const fn routine_delay_ms(self) -> u64 {
         self.session_ms / 24
     }

@@ -26,7 +26,7 @@ use super::{ActiveController, Situation};
 use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
 use crate::controller::{ControllerError, Decision};
 use crate::log_comparison::{LogOutline, confirmed, confirmed_by_rank, longest};
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 use crate::partition_change::{Election, PartitionChange, Standings};
 use crate::reassignment::partitions_of;
 
@@ -242,9 +242,7 @@ impl ActiveController {
         };
         let after_ms = self.settings.healing.after_ms;
         let long_ms = after_ms.map(|after_ms| short_ms.max(last_gone_ms.saturating_add(after_ms)));
-        let until_ms = if mutant::is_on(Mutant::CandidateLeadsUnseen) {
-            Some(now.now_ms)
-        } else if answered.iter().any(is_proven) && !missing.iter().any(is_back) {
+        let until_ms = if answered.iter().any(is_proven) && !missing.iter().any(is_back) {
             let starts = missing.iter().filter_map(end_of_start);
             let started_ms = starts.fold(short_ms, u64::max);
             Some(long_ms.map_or(started_ms, |long_ms| long_ms.min(started_ms)))
@@ -254,7 +252,7 @@ impl ActiveController {
         Wait {
             leader_epoch: partition.leader_epoch,
             since_ms,
-            until_ms,
+            until_ms: mutate!(until_ms, CandidateLeadsUnseen => Some(now.now_ms)),
             missing,
         }
     }

@@ -10,7 +10,7 @@ use highwater_protocol::messages::{ReportDeathRequest, ReportDeathResponse};
 use super::{ActiveController, Situation};
 use crate::cluster_image::BrokerImage;
 use crate::controller::{ControllerError, Decision};
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 
 impl ActiveController {
     /// Fences the registered incarnation of a node, if it is the one that the report names. In a turn. A report may
@@ -25,9 +25,9 @@ impl ActiveController {
     ) -> Result<Decision<ReportDeathResponse>, ControllerError> {
         self.take_turn(now)?;
         let node = report.node_id;
-        let is_named = |epoch: &BrokerEpoch| {
-            *epoch == report.broker_epoch || mutant::is_on(Mutant::DeathOfAnyIncarnation)
-        };
+        let named = report.broker_epoch;
+        let is_named =
+            |epoch: &BrokerEpoch| mutate!(*epoch == named, DeathOfAnyIncarnation => true);
         let broker = now.image.broker(node);
         let broker = broker.filter(|broker| broker.directory == report.directory);
         let Some(epoch) = broker.and_then(BrokerImage::epoch).filter(is_named) else {
@@ -54,7 +54,7 @@ impl ActiveController {
     /// Whether an incarnation is known to be dead. Its last heartbeats may still arrive, and must neither renew its
     /// session nor unfence it: if it was fenced before it died, it has applied that fencing.
     pub(super) fn is_dead(&self, node: NodeId, epoch: BrokerEpoch) -> bool {
-        self.death_reported_ms(node, epoch).is_some() && !mutant::is_on(Mutant::DeadUnfenced)
+        mutate!(self.death_reported_ms(node, epoch).is_some(), DeadUnfenced => false)
     }
 
     /// When the death of an incarnation was first reported here. Every start that fails before it registers repeats the report.

@@ -13,7 +13,7 @@ use crate::controller::{
     ControllerError, Decision, HeartbeatOutcome, Registered, check_modes, heartbeat,
     proves_end_of_last_life, register_broker, registered_broker, remove_node,
 };
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 
 /// The decision about a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,8 +71,10 @@ impl ActiveController {
             self.memory.registry.touch(request, now.now_ms);
         }
         let registry = &self.memory.registry;
-        let must_wait = registry.is_being_fenced(request.node_id)
-            && !mutant::is_on(Mutant::AnsweredWhileFencing);
+        let must_wait = mutate!(
+            registry.is_being_fenced(request.node_id),
+            AnsweredWhileFencing => false
+        );
         if decision.reply.has_changes || must_wait {
             return Ok(None);
         }

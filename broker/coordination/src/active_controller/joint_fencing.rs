@@ -18,8 +18,8 @@ use super::presence::{Contact, Session};
 use super::{ActiveController, Situation};
 use crate::cluster_image::ClusterImage;
 use crate::controller::fence_brokers;
-use crate::health::mutant::{Mutant as HealthMutant, is_on};
-use crate::mutant::{self, Mutant};
+use crate::health::mutant::Mutant as HealthMutant;
+use crate::mutant::{Mutant, mutate};
 use crate::reassignment::partitions_of;
 
 impl ActiveController {
@@ -55,8 +55,10 @@ impl ActiveController {
         let waited_ms = self.memory.round_began_ms.saturating_sub(since_ms);
         let defers = !failed.is_empty()
             && waited_ms < self.settings.session_ms
-            && !mutant::is_on(Mutant::FailedLeaveOneByOne)
-            && loses_candidates(now.image, failed, &self.overdue_brokers(now, failed));
+            && mutate!(
+                loses_candidates(now.image, failed, &self.overdue_brokers(now, failed)),
+                FailedLeaveOneByOne => false
+            );
         self.memory.deferred_since_ms = defers.then_some(since_ms);
         defers
     }
@@ -88,14 +90,15 @@ impl ActiveController {
         let has_begun = now.image.broker(node).is_some_and(|one| one.shutting_down);
         let mut awaited = self.overdue_brokers(now, &leaving);
         for (other, broker) in now.image.brokers() {
-            let is_heard = (has_begun && self.memory.registry.has_applied(other, deposed_at))
-                || is_on(HealthMutant::ShutdownTrustsOldHeartbeats);
+            let is_heard = mutate!(
+                has_begun && self.memory.registry.has_applied(other, deposed_at),
+                HealthMutant::ShutdownTrustsOldHeartbeats => true
+            );
             if other != node && other != self.me && broker.is_active() && !is_heard {
                 awaited.insert(other);
             }
         }
-        !mutant::is_on(Mutant::FailedLeaveOneByOne)
-            && loses_candidates(now.image, &leaving, &awaited)
+        mutate!(loses_candidates(now.image, &leaving, &awaited), FailedLeaveOneByOne => false)
     }
 
     /// The unfenced brokers that were not heard lately and have not failed yet.

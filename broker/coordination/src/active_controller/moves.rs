@@ -15,7 +15,7 @@ use crate::balance::{BalancePlan, next_wave, plan_balance, preferred_leaders};
 use crate::cluster_image::ClusterImage;
 use crate::controller::{ControllerError, Decision, cancel_move, elect_nodes, set_replicas};
 use crate::healing::{HealingPlan, plan_healing};
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 use crate::placement::candidates;
 use crate::reassignment::{LeaderTarget, ReplicaTarget, under_way};
 
@@ -214,7 +214,7 @@ impl ActiveController {
         let has_relief = loads.values().any(|load| load.room_until_relief.is_some());
         let mut without_room = 0;
         // An empty plan must not pass for a balanced cluster if only the disks are in the way.
-        if plan.moves.is_empty() && !mutant::is_on(Mutant::NoRoomIsBalanced) {
+        if mutate!(plan.moves.is_empty(), NoRoomIsBalanced => false) {
             for load in loads.values_mut() {
                 (load.disk_free_bytes, load.disk_total_bytes) = (u64::MAX, u64::MAX);
                 (load.disk, load.room_until_relief) = (None, None);

@@ -17,7 +17,7 @@ use super::{ActiveController, Situation};
 use crate::cluster_image::{BrokerImage, ClusterImage};
 use crate::controller::{ControllerError, Decision, fence_brokers, registered_broker};
 use crate::health::Condition;
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 use crate::timers::quiet_witness_ms;
 use crate::witness::{Incarnation, WITNESSES_MIN, counts_vouches, vouches_needed, witnesses_of};
 
@@ -57,15 +57,14 @@ impl Panel {
     fn missing(self, agreed: &[Incarnation]) -> Option<BTreeSet<NodeId>> {
         let has_agreed = |(node, epoch): &Incarnation| {
             agreed.iter().any(|answer| {
-                answer.0 == *node
-                    && (answer.1 == *epoch || mutant::is_on(Mutant::WitnessEpochIgnored))
+                answer.0 == *node && mutate!(answer.1 == *epoch, WitnessEpochIgnored => true)
             })
         };
         let others = self.witnesses.iter().filter(|one| !has_agreed(one));
-        let mut missing: BTreeSet<NodeId> = others.map(|(node, _)| *node).collect();
-        if mutant::is_on(Mutant::OneWitnessSuffices) && missing.len() < self.witnesses.len() {
-            missing.clear();
-        }
+        let missing: BTreeSet<NodeId> = others.map(|(node, _)| *node).collect();
+        mutate!(OneWitnessSuffices => if missing.len() < self.witnesses.len() {
+            return Some(self.former);
+        });
         (missing.len() <= self.spare).then(|| &missing | &self.former)
     }
 }
@@ -173,9 +172,7 @@ impl ActiveController {
             return Ok(Decision::nothing(BTreeSet::new()));
         }
         for node in &given_up {
-            if mutant::is_on(Mutant::EarlyFencingEndsSession) {
-                self.memory.registry.ended(*node);
-            }
+            mutate!(EarlyFencingEndsSession => self.memory.registry.ended(*node));
             self.memory.registry.fencing_early(*node);
         }
         Ok(Decision::new(fence_brokers(now.image, &given_up), given_up))
@@ -183,14 +180,11 @@ impl ActiveController {
 
     /// The witnesses of a broker; `None` if they are too few, or if brokers that have left lately could give it a lease.
     fn panel(&self, now: &Situation<'_>, subject: NodeId, timeout_ms: u64) -> Option<Panel> {
-        let period_ms = match mutant::is_on(Mutant::EarlyFencedForgotten) {
-            true => timeout_ms,
-            false => self.settings.session_ms,
-        };
-        let mut former = self.memory.departures.recent(now, subject, period_ms);
-        if mutant::is_on(Mutant::FormerWitnessForgotten) {
-            former.clear();
-        }
+        let period_ms = mutate!(self.settings.session_ms, EarlyFencedForgotten => timeout_ms);
+        let former = mutate!(
+            self.memory.departures.recent(now, subject, period_ms),
+            FormerWitnessForgotten => BTreeSet::new()
+        );
         let mut witnesses: Vec<Incarnation> = witnesses_of(now.image, subject).collect();
         witnesses.sort_by_key(|(node, _)| *node != self.me);
         // The subject's metadata may be old, so it may count fewer brokers. But it has never pinged one that it does not know,
@@ -233,6 +227,6 @@ impl ActiveController {
         let registry = &self.memory.registry;
         let silent = registry.expired(now.image, suspicion.asked_ms, suspicion.timeout_ms);
         registered_broker(now.image, node, epoch).is_ok_and(|broker| !broker.fenced)
-            && (silent.contains(&node) || mutant::is_on(Mutant::HeartbeatAfterQuestionIgnored))
+            && mutate!(silent.contains(&node), HeartbeatAfterQuestionIgnored => true)
     }
 }

@@ -13,7 +13,7 @@ use highwater_protocol::messages::{
 use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 
 use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 use crate::partition_change::{Election, PartitionChange, Standings};
 use crate::reassignment::{origin_of, partitions_of};
 
@@ -114,9 +114,7 @@ pub fn register_broker(
         if registration.incarnation == request.incarnation {
             return Ok(Decision::nothing(Registered::As(registration.epoch)));
         }
-        if !request.start.follows(registration.start)
-            && !mutant::is_on(Mutant::LateRegistrationCounts)
-        {
+        if mutate!(!request.start.follows(registration.start), LateRegistrationCounts => false) {
             return Ok(Decision::nothing(Registered::Outdated {
                 by: registration.start,
             }));
@@ -138,10 +136,12 @@ pub fn register_broker(
 
     let is_proven = proves_end_of_last_life(image, request);
     // A broker records its epoch in its data directory before its first heartbeat, so before it is active.
-    let has_last_life = request
-        .last_broker_epoch
-        .is_some_and(|last| Some(last) >= broker.last_active)
-        || mutant::is_on(Mutant::RestoredStaysEligible);
+    let has_last_life = mutate!(
+        request
+            .last_broker_epoch
+            .is_some_and(|last| Some(last) >= broker.last_active),
+        RestoredStaysEligible => true
+    );
     let damaged = partition_set(&request.damaged);
     let standings = Standings::of(image).without(node_id);
     let mut records = vec![MetadataRecord::BrokerRegistered {
@@ -165,9 +165,8 @@ pub fn register_broker(
             let change = change.out_of_sync(node_id);
             let is_kept = is_proven
                 || is_only_copy(partition, node_id)
-                || (has_last_life && synced(topic) && topic.is_settled)
-                || mutant::is_on(Mutant::LostStaysEligible);
-            if is_damaged || !is_kept {
+                || (has_last_life && synced(topic) && topic.is_settled);
+            if is_damaged || mutate!(!is_kept, LostStaysEligible => false) {
                 change.lost(node_id).build()
             } else if is_proven {
                 change.build()
@@ -472,8 +471,10 @@ impl<'a> Step<'a> {
         }
         if self.wanted.shutting_down {
             let leads = partition.leader == Some(node);
-            let may_leave = (self.has_stepped_down && !leads)
-                || mutant::is_on(Mutant::ShutdownDropsFormerLeader);
+            let may_leave = mutate!(
+                self.has_stepped_down && !leads,
+                ShutdownDropsFormerLeader => true
+            );
             let after = if is_in_sync && may_leave {
                 change.out_of_sync(node).build()
             } else if leads {

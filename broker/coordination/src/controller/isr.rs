@@ -10,7 +10,7 @@ use highwater_protocol::messages::{
 };
 
 use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 use crate::partition_change::{PartitionChange, Standings};
 
 use super::{ControllerError, Decision, registered_broker};
@@ -112,9 +112,10 @@ fn decide(
     }
     for member in &proposal.isr {
         let node = member.node_id;
-        let is_same_incarnation = image.broker(node).and_then(BrokerImage::epoch)
-            == Some(member.broker_epoch)
-            || mutant::is_on(Mutant::BrokerEpochIgnored);
+        let is_same_incarnation = mutate!(
+            image.broker(node).and_then(BrokerImage::epoch) == Some(member.broker_epoch),
+            BrokerEpochIgnored => true
+        );
         let may = standings.is_active(node) || (node == proposer && standings.is_up(node));
         if !is_same_incarnation || !may {
             return Err(ErrorCode::IneligibleReplica);

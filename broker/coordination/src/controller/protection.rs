@@ -5,7 +5,7 @@
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{PROTECTED, PROTECTED_RECORDS};
 
-use self::mutant::{Mutant, is_on};
+use self::mutant::{Mutant, mutate};
 use super::{ControllerError, topic};
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
 
@@ -35,7 +35,7 @@ impl TopicImage {
     #[must_use]
     pub fn protects_records(&self) -> bool {
         let text = self.configs.get(PROTECTED);
-        text.is_some_and(|text| means_records(text)) && !is_on(Mutant::ProtectedRecordsGivenUp)
+        mutate!(text.is_some_and(|text| means_records(text)), ProtectedRecordsGivenUp => false)
     }
 }
 
@@ -86,7 +86,7 @@ pub fn count(image: &ClusterImage, deletes_topics: bool) -> usize {
 }
 
 pub(super) fn check_own(topic: &TopicImage) -> Result<(), ControllerError> {
-    if topic.own_protection() == Some(true) && !is_on(Mutant::ProtectedTopicDeleted) {
+    if mutate!(topic.own_protection() == Some(true), ProtectedTopicDeleted => false) {
         let name = topic.name.to_string();
         return Err(ControllerError::Protected { name });
     }
@@ -103,7 +103,7 @@ pub fn check_default(
     deletes_topics: bool,
 ) -> Result<(), ControllerError> {
     let has_own = topic(image, name)?.own_protection().is_some();
-    if has_own || deletes_topics || is_on(Mutant::OlderTopicsUnprotected) {
+    if has_own || mutate!(deletes_topics, OlderTopicsUnprotected => true) {
         return Ok(());
     }
     let name = name.to_owned();

@@ -20,7 +20,7 @@ use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecor
 use highwater_protocol::metadata_version::REPLICATION_FACTOR;
 
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 use crate::node_loads::NodeLoads;
 use crate::partition_change::{PartitionChange, Standings};
 use crate::placement::{Spread, lasting_brokers};
@@ -121,9 +121,7 @@ pub fn follow_moves(
         }
         let mut change = TopicChange::of(topic, isr_min_default);
         let factor = change.factor;
-        if change.check_in_force(image, factor).is_ok()
-            && !mutant::is_on(Mutant::RaisedFactorForgotten)
-        {
+        if mutate!(change.check_in_force(image, factor).is_ok(), RaisedFactorForgotten => false) {
             change.replicas = factor;
         }
         // Never above `auto`: without a request, a topic must not begin to need all of its replicas.
@@ -250,9 +248,7 @@ impl<'a> TopicChange<'a> {
             factor = Factor::MayGrow;
         } else if (1..self.factor).contains(&count) && target.len() < now.target().len() {
             isr_min = isr_min.min(self.minimum_for(count)?);
-            if !mutant::is_on(Mutant::LoweredFactorForgotten) {
-                replicas = replicas.min(count);
-            }
+            replicas = mutate!(replicas.min(count), LoweredFactorForgotten => replicas);
             self.check_in_force(image, replicas)?;
         }
         let after = with_target(image, topic, index, now, target, factor, isr_min)?;

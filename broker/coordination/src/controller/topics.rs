@@ -9,7 +9,7 @@ use highwater_protocol::messages::{ConfigChange, ConfigEntry};
 use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 use crate::partition_change::{PartitionChange, Standings};
 use crate::placement::{active_among, lasting_brokers, place_new};
 use crate::reassignment::{ReassignmentError, check_takes_replicas};
@@ -218,15 +218,14 @@ pub fn alter_topic_config(
         changes,
     }];
     records.extend(pointers);
-    let becomes_synced =
-        durability == DurabilityChange::ToSynced && !mutant::is_on(Mutant::SyncedAtOnce);
+    let becomes_synced = mutate!(durability == DurabilityChange::ToSynced, SyncedAtOnce => false);
     if becomes_synced {
         records.push(MetadataRecord::TopicSettled {
             id: topic.id,
             settled: false,
         });
     }
-    if becomes_synced || (is_other_min && !mutant::is_on(Mutant::MinimumKeepsEligible)) {
+    if becomes_synced || mutate!(is_other_min, MinimumKeepsEligible => false) {
         records.extend(with_minimum(image, topic, isr_min, becomes_synced));
     }
     Ok(Decision {
@@ -332,16 +331,13 @@ impl NewPartitions {
             if isr.len() < usize::from(self.isr_min.max(1)) && 2 * isr.len() < replicas.len() {
                 return Err(ControllerError::ReplicasAway { partition });
             }
-            let mut new = PartitionImage {
+            let new = PartitionImage {
                 leader: isr.first().copied(),
                 leader_epoch: self.leader_epoch,
-                isr,
+                isr: mutate!(isr, AbsentReplicaBeginsInSync => replicas.clone()),
                 replicas,
                 ..PartitionImage::default()
             };
-            if mutant::is_on(Mutant::AbsentReplicaBeginsInSync) {
-                new.isr.clone_from(&new.replicas);
-            }
             Ok(new.record(self.topic_id, partition))
         });
         records.collect()

@@ -5,9 +5,9 @@
 use highwater_protocol::messages::PartHealth;
 
 use super::Condition;
-use crate::health::mutant::{Mutant as HealthMutant, is_on};
+use crate::health::mutant::Mutant as HealthMutant;
 use crate::moment::Moment;
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 use crate::timers::{HOLD_ROUNDS_MAX, HOLD_ROUNDS_MIN, PROBATION_HOLDS, SLOW_ROUNDS};
 
 /// The usual latency is the median of this many rounds.
@@ -137,8 +137,7 @@ impl Gauge {
         // The parts that this one is compared with may fall silent too, and that is no recovery.
         let is_down = is_down
             || (self.trouble == Some(Condition::Down)
-                && !self.has_answered
-                && !is_on(HealthMutant::SilenceIsRecovery));
+                && mutate!(!self.has_answered, HealthMutant::SilenceIsRecovery => false));
         self.has_answered = false;
         let exceeds = |factor: u64| {
             self.is_slower()
@@ -156,21 +155,22 @@ impl Gauge {
             let is_held = self.good_rounds <= self.hold_rounds;
             // The hold counts from now, but the part is not said to work again while it has stalled lately. A link that loses
             // packets has quick rounds, and the parts that a disk is compared with have slow ones.
-            let has_stalled = self.window_ms.iter().any(|ms| self.is_stall(*ms));
+            let has_stalled = mutate!(
+                self.window_ms.iter().any(|ms| self.is_stall(*ms)),
+                HealthMutant::StallingPartRecovers => false
+            );
             let condition = match self.trouble {
-                Some(Condition::Slow)
-                    if has_stalled && !is_on(HealthMutant::StallingPartRecovers) =>
-                {
-                    Condition::Slow
-                }
+                Some(Condition::Slow) if has_stalled => Condition::Slow,
                 _ => Condition::Held,
             };
-            self.trouble = (is_held && !mutant::is_on(Mutant::NothingIsHeld)).then_some(condition);
+            self.trouble = mutate!(is_held, NothingIsHeld => false).then_some(condition);
             return;
         }
         if self.trouble.is_none() {
-            let is_relapse = self.good_rounds <= self.hold_rounds * (1 + PROBATION_HOLDS)
-                && !is_on(HealthMutant::RelapseIsForgiven);
+            let is_relapse = mutate!(
+                self.good_rounds <= self.hold_rounds * (1 + PROBATION_HOLDS),
+                HealthMutant::RelapseIsForgiven => false
+            );
             let doubled = if is_relapse { self.hold_rounds * 2 } else { 0 };
             self.hold_rounds = doubled.clamp(HOLD_ROUNDS_MIN, HOLD_ROUNDS_MAX);
         }

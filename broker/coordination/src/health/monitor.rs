@@ -12,9 +12,9 @@ use highwater_protocol::messages::{LinkHealth, PartHealth, Probe};
 use super::gauge::Gauge;
 use super::{Condition, HealthView, measures_health};
 use crate::cluster_image::ClusterImage;
-use crate::health::mutant::{Mutant as HealthMutant, is_on};
+use crate::health::mutant::Mutant as HealthMutant;
 use crate::moment::Moment;
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 use crate::timers::{FRESH_ROUNDS, ROUNDS_PER_PATIENCE, Timers};
 
 /// Every probe is larger than a packet of Ethernet.
@@ -296,8 +296,11 @@ impl Monitor {
         // A broker that another one cannot call must judge its other links without delay, or it would blame that one alone.
         let is_accused = self.peers.values().any(|peer| {
             let back = peer.link_to(me, round);
-            back.is_some_and(|back| back.condition == Condition::Down)
-        }) && !is_on(HealthMutant::SlowDiskHidesCut);
+            mutate!(
+                back.is_some_and(|back| back.condition == Condition::Down),
+                HealthMutant::SlowDiskHidesCut => false
+            )
+        });
         // Probes are answered by threads that also append, and so may wait for a disk. If this broker's is slow, so may
         // theirs be, unless the comparison has shown that they are not.
         let silence_min_ms = match self.disk.condition() {
@@ -313,8 +316,10 @@ impl Monitor {
             let link = &peer.link;
             let is_down = link.missed() >= missed_min && link.waited_ms() >= silence_min_ms;
             // A broker that is only busy is slow to answer, but gets quick answers to its own calls.
-            let is_mutual = peer.link_to(me, round).is_some_and(|back| back.is_slower)
-                || is_on(HealthMutant::BusyBrokerIsAccused);
+            let is_mutual = mutate!(
+                peer.link_to(me, round).is_some_and(|back| back.is_slower),
+                HealthMutant::BusyBrokerIsAccused => true
+            );
             peer.link.judge(is_down, is_mutual.then_some(quickest_ms));
         }
     }
@@ -338,15 +343,10 @@ impl Monitor {
 
 /// The latency of another part, as the measure of this one.
 fn compared(latency_ms: u64) -> u64 {
-    match mutant::is_on(Mutant::SlownessIsNotCompared) {
-        true => 0,
-        false => latency_ms,
-    }
+    mutate!(latency_ms, SlownessIsNotCompared => 0)
 }
 
 fn padding(bytes: usize) -> Bytes {
-    if is_on(HealthMutant::ProbesAreSmall) {
-        return Bytes::new();
-    }
-    Bytes::from_static(&ZEROS[..bytes.min(PADDING_BYTES_MAX)])
+    let bytes = mutate!(bytes.min(PADDING_BYTES_MAX), HealthMutant::ProbesAreSmall => 0);
+    Bytes::from_static(&ZEROS[..bytes])
 }
