@@ -30,19 +30,8 @@ pub use self::presence::{Facts, Presence, Stance};
 pub use self::view::HealthView;
 pub(crate) use self::view::worst_of_best;
 use crate::cluster_image::BrokerImage;
-use crate::mutant::{Mutant, is_on};
-
-/// Rounds of probes within the [`patience_ms`].
-pub const ROUNDS_PER_PATIENCE: u64 = 4;
-
-/// A shorter patience would take the stalls of an ordinary busy machine for faults.
-const PATIENCE_MIN_MS: u64 = 2000;
-
-/// The time without an answer after which a link or a disk is down, for brokers with this session timeout.
-#[must_use]
-pub fn patience_ms(session_ms: u64) -> u64 {
-    (session_ms / 3).max(PATIENCE_MIN_MS)
-}
+use crate::mutant::{Mutant, mutate};
+pub use crate::timers::ROUNDS_PER_PATIENCE;
 
 /// Whether the build of a broker sends and answers probes, and acts on the verdicts. That came with the same release as this
 /// `metadata.version`, but does not need it to be in force.
@@ -133,7 +122,7 @@ fn fitness(view: &HealthView, me: NodeId, voters: &BTreeSet<NodeId>) -> Fitness 
     let is_outdone = voters
         .iter()
         .any(|voter| with_majority(view, *voter, voters) < own);
-    if !is_outdone || is_on(Mutant::UnfitControllerStays) {
+    if mutate!(!is_outdone, UnfitControllerStays => true) {
         Fitness::Fit
     } else if own == Condition::Held {
         Fitness::Doubtful

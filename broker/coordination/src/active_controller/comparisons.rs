@@ -21,20 +21,17 @@ use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, TopicId, TopicNa
 use highwater_protocol::messages::{ExtendedReplicaLogsResponse, PartitionsOfTopic};
 use highwater_protocol::metadata_version::UNPROVEN_REPLICAS;
 
+use super::presence::{Contact, Standing};
 use super::{ActiveController, Situation};
 use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
 use crate::controller::{ControllerError, Decision};
 use crate::log_comparison::{LogOutline, confirmed, confirmed_by_rank, longest};
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
 use crate::partition_change::{Election, PartitionChange, Standings};
 use crate::reassignment::partitions_of;
 
 /// One question names at most this many partitions, so that its answer fits into a frame.
 const PARTITIONS_PER_QUESTION_MAX: usize = 1000;
-
-/// A broker that has reported its death gets this many sessions to register: two minutes by default. A start with many logs
-/// is slow, and an election without its log is a risk, but a broker whose starts keep failing never registers.
-const START_SESSIONS: u64 = 20;
 
 type Key = (TopicId, PartitionId);
 
@@ -232,20 +229,20 @@ impl ActiveController {
         let last_gone_ms = last_gone_ms.max().unwrap_or(since_ms);
         let is_proven = |node: &NodeId| !partition.unproven.contains(node);
         let is_back = |node: &NodeId| {
+            let presence = self.presence(now, *node);
             // An early fencing comes before the broker is overdue.
-            let is_heard = !self.is_overdue(now, *node) && !memory.registry.is_given_up(*node);
-            is_heard || now.image.broker(*node).is_some_and(BrokerImage::is_active)
+            let is_heard = matches!(presence.contact, Contact::Recent | Contact::Excused)
+                && !memory.registry.is_given_up(*node);
+            is_heard || presence.standing == Standing::Active
         };
         // The next process of a broker reports the death of the last one long before it has opened its logs.
         let end_of_start = |node: &NodeId| {
             let reported_ms = self.death_reported_ms(*node, now.image.broker(*node)?.epoch()?)?;
-            Some(reported_ms + START_SESSIONS * self.settings.session_ms)
+            Some(reported_ms + self.timers().start_ms())
         };
         let after_ms = self.settings.healing.after_ms;
         let long_ms = after_ms.map(|after_ms| short_ms.max(last_gone_ms.saturating_add(after_ms)));
-        let until_ms = if mutant::is_on(Mutant::CandidateLeadsUnseen) {
-            Some(now.now_ms)
-        } else if answered.iter().any(is_proven) && !missing.iter().any(is_back) {
+        let until_ms = if answered.iter().any(is_proven) && !missing.iter().any(is_back) {
             let starts = missing.iter().filter_map(end_of_start);
             let started_ms = starts.fold(short_ms, u64::max);
             Some(long_ms.map_or(started_ms, |long_ms| long_ms.min(started_ms)))
@@ -255,7 +252,7 @@ impl ActiveController {
         Wait {
             leader_epoch: partition.leader_epoch,
             since_ms,
-            until_ms,
+            until_ms: mutate!(until_ms, CandidateLeadsUnseen => Some(now.now_ms)),
             missing,
         }
     }

@@ -6,19 +6,14 @@ use highwater_protocol::messages::{
     RemoveNodeResponse,
 };
 
+use super::presence::{Contact, Session, Standing};
 use super::{ActiveController, Situation};
-use crate::cluster_image::{BrokerImage, TopicImage};
+use crate::cluster_image::TopicImage;
 use crate::controller::{
     ControllerError, Decision, HeartbeatOutcome, Registered, check_modes, heartbeat,
     proves_end_of_last_life, register_broker, registered_broker, remove_node,
 };
-use crate::mutant::{self, Mutant};
-
-/// A routine heartbeat may wait for this share of a session: 250 ms by default.
-const PATIENCE_PER_SESSION: u64 = 24;
-
-/// A heartbeat is routine only within this share of a session after the last one, while the broker's lease is fresh.
-const FRESH_PER_SESSION: u64 = 4;
+use crate::mutant::{Mutant, mutate};
 
 /// The decision about a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,19 +36,16 @@ impl ActiveController {
     /// has no news, and neither the broker's session nor its lease is about to end.
     #[must_use]
     pub fn patience_ms(&self, now: &Situation<'_>, request: &BrokerHeartbeatRequest) -> u64 {
-        let session_ms = self.settings.session_ms;
         let vitals = self.memory.registry.vitals(request.node_id);
-        let silent_ms = self.memory.registry.silent_ms(request.node_id, now.now_ms);
-        let is_as_before = vitals.is_some_and(|one| one.metadata_index == request.metadata_index)
-            && silent_ms.is_some_and(|ms| ms <= session_ms / FRESH_PER_SESSION);
-        let broker = now.image.broker(request.node_id);
-        let is_routine = is_as_before
-            && broker.is_some_and(BrokerImage::is_active)
+        let presence = self.presence(now, request.node_id);
+        let is_routine = vitals.is_some_and(|one| one.metadata_index == request.metadata_index)
+            && presence.contact == Contact::Recent
+            && presence.standing == Standing::Active
             && !(request.wants_fence || request.wants_shutdown)
             && heartbeat(now.image, request, now.index)
                 .is_ok_and(|decision| decision.records.is_empty());
         match is_routine {
-            true => session_ms / PATIENCE_PER_SESSION,
+            true => self.timers().routine_delay_ms(),
             false => 0,
         }
     }
@@ -79,8 +71,10 @@ impl ActiveController {
             self.memory.registry.touch(request, now.now_ms);
         }
         let registry = &self.memory.registry;
-        let must_wait = registry.is_being_fenced(request.node_id)
-            && !mutant::is_on(Mutant::AnsweredWhileFencing);
+        let must_wait = mutate!(
+            registry.is_being_fenced(request.node_id),
+            AnsweredWhileFencing => false
+        );
         if decision.reply.has_changes || must_wait {
             return Ok(None);
         }
@@ -172,9 +166,8 @@ impl ActiveController {
         if let Some(answer) = self.answer_to_copy(request) {
             return answer;
         }
-        let registry = &self.memory.registry;
         check_modes(now.image, request, |node| {
-            registry.is_alive(node, now.now_ms, self.settings.session_ms)
+            self.presence(now, node).session == Session::Live
         })?;
         let has_live_session = !proves_end_of_last_life(now.image, request)
             && self.memory.registry.has_live_session_of_another(
@@ -223,9 +216,8 @@ impl ActiveController {
         request: &RemoveNodeRequest,
     ) -> Result<Decision<RemoveNodeResponse>, ControllerError> {
         self.take_turn(now)?;
-        let registry = &self.memory.registry;
-        let is_alive = registry.is_alive(request.node_id, now.now_ms, self.settings.session_ms);
-        remove_node(now.image, request, is_alive)
+        let session = self.presence(now, request.node_id).session;
+        remove_node(now.image, request, session == Session::Live)
     }
 
     /// A node was removed from the cluster.

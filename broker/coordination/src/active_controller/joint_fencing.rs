@@ -14,15 +14,13 @@ use std::collections::BTreeSet;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 
+use super::presence::{Contact, Session};
 use super::{ActiveController, Situation};
 use crate::cluster_image::ClusterImage;
 use crate::controller::fence_brokers;
-use crate::health::mutant::{Mutant as HealthMutant, is_on};
-use crate::mutant::{self, Mutant};
+use crate::health::mutant::Mutant as HealthMutant;
+use crate::mutant::{Mutant, mutate};
 use crate::reassignment::partitions_of;
-
-/// A broker is overdue after this share of a session without a heartbeat.
-const OVERDUE_PER_SESSION: u64 = 4;
 
 impl ActiveController {
     /// Whether a fencing is deferred. The upkeep should then run often, because it makes that decision.
@@ -39,7 +37,7 @@ impl ActiveController {
                 .epoch()
                 .is_some_and(|epoch| self.is_dead(*node, epoch));
             let is_replaced = self.memory.replaced.contains(node)
-                && !registry.is_alive(*node, now.now_ms, session_ms);
+                && self.presence(now, *node).session == Session::Ended;
             !broker.fenced && (is_dead || is_replaced)
         });
         let expired = registry.expired(now.image, self.memory.round_began_ms, session_ms);
@@ -57,8 +55,10 @@ impl ActiveController {
         let waited_ms = self.memory.round_began_ms.saturating_sub(since_ms);
         let defers = !failed.is_empty()
             && waited_ms < self.settings.session_ms
-            && !mutant::is_on(Mutant::FailedLeaveOneByOne)
-            && loses_candidates(now.image, failed, &self.overdue_brokers(now, failed));
+            && mutate!(
+                loses_candidates(now.image, failed, &self.overdue_brokers(now, failed)),
+                FailedLeaveOneByOne => false
+            );
         self.memory.deferred_since_ms = defers.then_some(since_ms);
         defers
     }
@@ -73,22 +73,6 @@ impl ActiveController {
             self.memory.registry.fencing(*node);
         }
         fence_brokers(now.image, failed)
-    }
-
-    /// Whether a broker has missed heartbeats, or has sent none to this controller. A suspension of this controller excuses it,
-    /// so this is for decisions that give up waiting for the broker.
-    pub(super) fn is_overdue(&self, now: &Situation<'_>, node: NodeId) -> bool {
-        self.memory.registry.vitals(node).is_none_or(|vitals| {
-            let missed_ms = now.now_ms.saturating_sub(vitals.last_seen_ms);
-            !vitals.has_reported || missed_ms > self.settings.session_ms / OVERDUE_PER_SESSION
-        })
-    }
-
-    /// Like [`Self::is_overdue`], for decisions that rely on the broker. A suspension of this controller excuses missing
-    /// heartbeats, but does not prove that the broker is still there.
-    pub(super) fn may_be_gone(&self, now: &Situation<'_>, node: NodeId) -> bool {
-        let silent_ms = self.memory.registry.silent_ms(node, now.now_ms);
-        silent_ms.is_none_or(|ms| ms > self.settings.session_ms / OVERDUE_PER_SESSION)
     }
 
     /// Whether a broker that shuts down must stay in its ISRs until other brokers are heard or fenced.
@@ -106,24 +90,25 @@ impl ActiveController {
         let has_begun = now.image.broker(node).is_some_and(|one| one.shutting_down);
         let mut awaited = self.overdue_brokers(now, &leaving);
         for (other, broker) in now.image.brokers() {
-            let is_heard = (has_begun && self.memory.registry.has_applied(other, deposed_at))
-                || is_on(HealthMutant::ShutdownTrustsOldHeartbeats);
+            let is_heard = mutate!(
+                has_begun && self.memory.registry.has_applied(other, deposed_at),
+                HealthMutant::ShutdownTrustsOldHeartbeats => true
+            );
             if other != node && other != self.me && broker.is_active() && !is_heard {
                 awaited.insert(other);
             }
         }
-        !mutant::is_on(Mutant::FailedLeaveOneByOne)
-            && loses_candidates(now.image, &leaving, &awaited)
+        mutate!(loses_candidates(now.image, &leaving, &awaited), FailedLeaveOneByOne => false)
     }
 
-    /// The unfenced brokers that are overdue and have not failed yet.
+    /// The unfenced brokers that were not heard lately and have not failed yet.
     fn overdue_brokers(&self, now: &Situation<'_>, failed: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let overdue = now.image.brokers().filter(|(node, broker)| {
             let registration = broker.registration.as_ref();
             let is_this_process =
                 registration.is_some_and(|one| one.incarnation == self.incarnation);
             !(broker.fenced || is_this_process || failed.contains(node))
-                && self.may_be_gone(now, *node)
+                && self.presence(now, *node).contact != Contact::Recent
         });
         overdue.map(|(node, _)| node).collect()
     }

@@ -5,15 +5,13 @@
 use highwater_protocol::messages::PartHealth;
 
 use super::Condition;
-use crate::health::mutant::{Mutant as HealthMutant, is_on};
+use crate::health::mutant::Mutant as HealthMutant;
 use crate::moment::Moment;
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
+use crate::timers::{HOLD_ROUNDS_MAX, HOLD_ROUNDS_MIN, PROBATION_HOLDS, SLOW_ROUNDS};
 
 /// The usual latency is the median of this many rounds.
 const WINDOW_ROUNDS: usize = 6;
-
-/// Parts that become slow together are not all seen to be so in the same round, so a part must be slow in this many.
-const SLOW_ROUNDS: u64 = 3;
 
 /// A part is slow if it takes this many times as long as it did before, and as the other parts do.
 const SLOW_FACTOR: u64 = 10;
@@ -30,15 +28,6 @@ const DISK_BEST_MS: u64 = 25;
 
 /// The same for a link. No distance explains ten times as much, and such a link would soon bring no vouch in time.
 const LINK_BEST_MS: u64 = 50;
-
-/// A part that works again is held for this many rounds at first: 5 s by default.
-const HOLD_ROUNDS_MIN: u64 = 10;
-
-/// Each relapse doubles the hold, up to this many rounds: 40 s by default.
-const HOLD_ROUNDS_MAX: u64 = 80;
-
-/// A fault is a relapse within this many times the last hold after its end.
-const PROBATION_HOLDS: u64 = 4;
 
 /// See the module.
 #[derive(Debug, Clone)]
@@ -148,8 +137,7 @@ impl Gauge {
         // The parts that this one is compared with may fall silent too, and that is no recovery.
         let is_down = is_down
             || (self.trouble == Some(Condition::Down)
-                && !self.has_answered
-                && !is_on(HealthMutant::SilenceIsRecovery));
+                && mutate!(!self.has_answered, HealthMutant::SilenceIsRecovery => false));
         self.has_answered = false;
         let exceeds = |factor: u64| {
             self.is_slower()
@@ -167,21 +155,22 @@ impl Gauge {
             let is_held = self.good_rounds <= self.hold_rounds;
             // The hold counts from now, but the part is not said to work again while it has stalled lately. A link that loses
             // packets has quick rounds, and the parts that a disk is compared with have slow ones.
-            let has_stalled = self.window_ms.iter().any(|ms| self.is_stall(*ms));
+            let has_stalled = mutate!(
+                self.window_ms.iter().any(|ms| self.is_stall(*ms)),
+                HealthMutant::StallingPartRecovers => false
+            );
             let condition = match self.trouble {
-                Some(Condition::Slow)
-                    if has_stalled && !is_on(HealthMutant::StallingPartRecovers) =>
-                {
-                    Condition::Slow
-                }
+                Some(Condition::Slow) if has_stalled => Condition::Slow,
                 _ => Condition::Held,
             };
-            self.trouble = (is_held && !mutant::is_on(Mutant::NothingIsHeld)).then_some(condition);
+            self.trouble = mutate!(is_held, NothingIsHeld => false).then_some(condition);
             return;
         }
         if self.trouble.is_none() {
-            let is_relapse = self.good_rounds <= self.hold_rounds * (1 + PROBATION_HOLDS)
-                && !is_on(HealthMutant::RelapseIsForgiven);
+            let is_relapse = mutate!(
+                self.good_rounds <= self.hold_rounds * (1 + PROBATION_HOLDS),
+                HealthMutant::RelapseIsForgiven => false
+            );
             let doubled = if is_relapse { self.hold_rounds * 2 } else { 0 };
             self.hold_rounds = doubled.clamp(HOLD_ROUNDS_MIN, HOLD_ROUNDS_MAX);
         }

@@ -10,11 +10,12 @@ use highwater_protocol::ids::{IncarnationId, NodeId};
 use highwater_protocol::messages::{LinkHealth, PartHealth, Probe};
 
 use super::gauge::Gauge;
-use super::{Condition, HealthView, ROUNDS_PER_PATIENCE, measures_health, patience_ms};
+use super::{Condition, HealthView, measures_health};
 use crate::cluster_image::ClusterImage;
-use crate::health::mutant::{Mutant as HealthMutant, is_on};
+use crate::health::mutant::Mutant as HealthMutant;
 use crate::moment::Moment;
-use crate::mutant::{self, Mutant};
+use crate::mutant::{Mutant, mutate};
+use crate::timers::{FRESH_ROUNDS, ROUNDS_PER_PATIENCE, Timers};
 
 /// Every probe is larger than a packet of Ethernet.
 const PADDING_BYTES: usize = 1600;
@@ -27,9 +28,6 @@ const SMALL_PROBES: u64 = 7;
 
 /// A part is down only if it has been silent for this many times the latency of the disks.
 const DOWN_FACTOR: u64 = 3;
-
-/// The measurements of another broker count for this many rounds.
-const FRESH_ROUNDS: u64 = 2 * ROUNDS_PER_PATIENCE;
 
 static ZEROS: [u8; PADDING_BYTES_MAX] = [0; PADDING_BYTES_MAX];
 
@@ -47,7 +45,7 @@ pub struct Round {
 pub struct Monitor {
     me: NodeId,
     incarnation: IncarnationId,
-    patience_ms: u64,
+    pause_ms: u64,
     round: u64,
     disk: Gauge,
     is_syncing: bool,
@@ -89,7 +87,7 @@ impl Monitor {
         Self {
             me,
             incarnation,
-            patience_ms: patience_ms(session_ms),
+            pause_ms: Timers::of(session_ms).round_ms(),
             round: 0,
             disk: Gauge::of_disk(),
             is_syncing: false,
@@ -101,7 +99,7 @@ impl Monitor {
     /// The pause between two rounds, in ms.
     #[must_use]
     pub const fn pause_ms(&self) -> u64 {
-        self.patience_ms / ROUNDS_PER_PATIENCE
+        self.pause_ms
     }
 
     /// Begins a round, and renews the verdicts. `due` is when it should have begun: its calls count from then, so that a
@@ -298,8 +296,11 @@ impl Monitor {
         // A broker that another one cannot call must judge its other links without delay, or it would blame that one alone.
         let is_accused = self.peers.values().any(|peer| {
             let back = peer.link_to(me, round);
-            back.is_some_and(|back| back.condition == Condition::Down)
-        }) && !is_on(HealthMutant::SlowDiskHidesCut);
+            mutate!(
+                back.is_some_and(|back| back.condition == Condition::Down),
+                HealthMutant::SlowDiskHidesCut => false
+            )
+        });
         // Probes are answered by threads that also append, and so may wait for a disk. If this broker's is slow, so may
         // theirs be, unless the comparison has shown that they are not.
         let silence_min_ms = match self.disk.condition() {
@@ -315,8 +316,10 @@ impl Monitor {
             let link = &peer.link;
             let is_down = link.missed() >= missed_min && link.waited_ms() >= silence_min_ms;
             // A broker that is only busy is slow to answer, but gets quick answers to its own calls.
-            let is_mutual = peer.link_to(me, round).is_some_and(|back| back.is_slower)
-                || is_on(HealthMutant::BusyBrokerIsAccused);
+            let is_mutual = mutate!(
+                peer.link_to(me, round).is_some_and(|back| back.is_slower),
+                HealthMutant::BusyBrokerIsAccused => true
+            );
             peer.link.judge(is_down, is_mutual.then_some(quickest_ms));
         }
     }
@@ -340,15 +343,10 @@ impl Monitor {
 
 /// The latency of another part, as the measure of this one.
 fn compared(latency_ms: u64) -> u64 {
-    match mutant::is_on(Mutant::SlownessIsNotCompared) {
-        true => 0,
-        false => latency_ms,
-    }
+    mutate!(latency_ms, SlownessIsNotCompared => 0)
 }
 
 fn padding(bytes: usize) -> Bytes {
-    if is_on(HealthMutant::ProbesAreSmall) {
-        return Bytes::new();
-    }
-    Bytes::from_static(&ZEROS[..bytes.min(PADDING_BYTES_MAX)])
+    let bytes = mutate!(bytes.min(PADDING_BYTES_MAX), HealthMutant::ProbesAreSmall => 0);
+    Bytes::from_static(&ZEROS[..bytes])
 }
