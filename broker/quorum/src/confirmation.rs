@@ -69,6 +69,7 @@ impl Quorum {
         };
         let mut leadership = self.watch_leadership();
         tokio::select! {
+            biased;
             () = self.followers.until(is_confirmed) => {}
             _ = leadership.wait_for(|leads| *leads != Some(term)) => return None,
         }

@@ -126,8 +126,9 @@ impl Elections {
         let mut vote = self.raft.metrics().borrow().vote;
         loop {
             tokio::select! {
-                () = self.resignation.sleep(vote, pause.max(std::mem::take(&mut rest))) => {}
+                biased;
                 () = self.stop.cancelled() => return,
+                () = self.resignation.sleep(vote, pause.max(std::mem::take(&mut rest))) => {}
             }
             self.proof.review_files().await;
             let metrics = self.raft.metrics().borrow().clone();
@@ -339,9 +340,16 @@ pub(super) fn is_majority(nodes: &BTreeSet<u64>, voters: &BTreeSet<u64>) -> bool
 
 /// A random time below `limit`.
 fn jitter(limit: Duration) -> Duration {
-    let random = IncarnationId::random().into_bytes();
-    let [a, b, ..] = random;
-    limit * u32::from(u16::from_be_bytes([a, b])) / (u32::from(u16::MAX) + 1)
+    limit * u32::from(random()) / (u32::from(u16::MAX) + 1)
+}
+
+fn random() -> u16 {
+    #[cfg(test)]
+    if let Some(machine) = crate::simulation::machine::Machine::current() {
+        return machine.random();
+    }
+    let [a, b, ..] = IncarnationId::random().into_bytes();
+    u16::from_be_bytes([a, b])
 }
 
 #[cfg(test)]

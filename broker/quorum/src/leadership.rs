@@ -66,6 +66,7 @@ impl Watcher {
                 let _ = self.raft.trigger().snapshot().await;
             }
             tokio::select! {
+                biased;
                 changed = metrics.changed() => {
                     if changed.is_err() {
                         return self.end("its task has ended");

@@ -54,6 +54,8 @@ mod recovery;
 mod reluctance;
 mod resignation;
 mod silence;
+#[cfg(test)]
+mod simulation;
 mod snapshot_file;
 mod snapshot_store;
 mod state_files;

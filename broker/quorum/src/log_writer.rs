@@ -5,7 +5,9 @@
 //! (`patience`).
 
 use std::fmt;
+use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
@@ -77,7 +79,7 @@ pub(super) struct LogWriter {
 /// Waits for the end of the thread when the last [`LogWriter`] is dropped, also after a failed start: the thread
 /// holds the storage engine, and with it the lock of the data directory.
 struct WriterThread {
-    handle: Mutex<Option<std::thread::JoinHandle<()>>>,
+    handle: Mutex<Option<JoinHandle<()>>>,
     patience: Patience,
 }
 
@@ -100,11 +102,8 @@ impl LogWriter {
             patience: patience.clone(),
             failed: None,
         };
-        let thread = std::thread::Builder::new()
-            .name("metadata-log".to_owned())
-            .spawn(move || worker.run(waiting))?;
         let thread = WriterThread {
-            handle: Mutex::new(Some(thread)),
+            handle: Mutex::new(worker.spawn(waiting)?),
             patience: patience.clone(),
         };
         Ok(Self {
@@ -151,10 +150,39 @@ struct Worker {
 }
 
 impl Worker {
-    fn run(mut self, mut waiting: mpsc::Receiver<Job>) {
-        let mut next = None;
+    /// Returns the thread. A simulated node has none.
+    fn spawn(
+        mut self,
+        mut waiting: mpsc::Receiver<Job>,
+    ) -> std::io::Result<Option<JoinHandle<()>>> {
+        #[cfg(test)]
+        if let Some(machine) = crate::simulation::machine::Machine::current() {
+            tokio::spawn(async move {
+                while let Some(job) = waiting.recv().await {
+                    machine.wait_for_disk().await;
+                    if self.carry_out(job, &mut waiting).is_break() {
+                        return;
+                    }
+                }
+            });
+            return Ok(None);
+        }
+        let work = move || {
+            while let Some(job) = waiting.blocking_recv() {
+                if self.carry_out(job, &mut waiting).is_break() {
+                    return;
+                }
+            }
+        };
+        let thread = std::thread::Builder::new().name("metadata-log".to_owned());
+        thread.spawn(work).map(Some)
+    }
+
+    /// Carries out a job. An append takes along those that wait behind it.
+    fn carry_out(&mut self, job: Job, waiting: &mut mpsc::Receiver<Job>) -> ControlFlow<()> {
+        let mut next = Some(job);
         let mut unsynced = Vec::new();
-        while let Some(job) = next.take().or_else(|| waiting.blocking_recv()) {
+        while let Some(job) = next.take() {
             match job {
                 Job::Append {
                     entries,
@@ -178,10 +206,11 @@ impl Worker {
                 }
                 Job::Close(done) => {
                     let _ = done.send(Ok(()));
-                    return;
+                    return ControlFlow::Break(());
                 }
             }
         }
+        ControlFlow::Continue(())
     }
 
     fn unless_failed(

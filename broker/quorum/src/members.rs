@@ -170,6 +170,7 @@ impl Quorum {
             }
             drop(quorum);
             tokio::select! {
+                biased;
                 () = tokio::time::sleep(pause) => {}
                 () = stop.cancelled() => return,
             }

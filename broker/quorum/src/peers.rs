@@ -31,6 +31,10 @@ impl Peers {
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response, RequestError> {
+        #[cfg(test)]
+        if let Some(machine) = crate::simulation::machine::Machine::current() {
+            return machine.call(node, request, timeout).await;
+        }
         let deadline = Instant::now() + timeout;
         let connection = self.0.to(node, timeout).await?;
         let left = deadline.saturating_duration_since(Instant::now());

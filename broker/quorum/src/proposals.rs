@@ -150,6 +150,7 @@ impl Quorum {
         });
         let limit = self.election_timeout * PROPOSE_TIMEOUTS;
         let answered = tokio::select! {
+            biased;
             answered = tokio::time::timeout(limit, &mut waiting.answer) => answered
                 .map_err(|_| ProposeError::Unknown("it was not committed in time".to_owned()))?,
             () = self.is_deposed(term) => {

@@ -96,6 +96,7 @@ impl Resignation {
     pub(super) async fn sleep(&self, vote: Vote, pause: Duration) {
         let pause = self.about(vote).map_or(pause, |_| pause.min(PROBE_PAUSE));
         tokio::select! {
+            biased;
             () = tokio::time::sleep(pause) => {}
             () = self.heard.notified() => {}
         }

@@ -172,6 +172,7 @@ impl Silencer {
                 }
             }
             tokio::select! {
+                biased;
                 () = tokio::time::sleep_until(next_round) => {}
                 // The sender exists as long as this task.
                 _ = verdicts.changed() => {}

@@ -16,3 +16,5 @@ mod snapshots;
 #[path = "../../src/cluster/peers/test_broker.rs"]
 mod test_broker;
 mod witnesses;
+
+pub(crate) use cluster::{has_topic, topic};

@@ -119,7 +119,7 @@ pub(super) fn node(id: u32) -> NodeId {
     NodeId::new(id)
 }
 
-pub(super) fn topic(number: u32) -> MetadataRecord {
+pub(crate) fn topic(number: u32) -> MetadataRecord {
     let mut id = [7; 16];
     id[..4].copy_from_slice(&number.to_be_bytes());
     MetadataRecord::TopicCreated {
@@ -171,7 +171,7 @@ pub(super) fn followers(leader: u32) -> [u32; 2] {
 }
 
 /// Whether this topic is in the image.
-pub(super) fn has_topic(applied: &Applied, number: u32) -> bool {
+pub(crate) fn has_topic(applied: &Applied, number: u32) -> bool {
     applied.image.topic(&format!("topic-{number}")).is_some()
 }
 

@@ -1,0 +1,117 @@
+//! What the code of a simulated node gets in place of sockets, a disk's delays and randomness.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use fastrand::Rng;
+use highwater_protocol::api_key::{ApiKey, Request};
+use highwater_protocol::codec::{Decoder, Encoder, Wire};
+use highwater_protocol::frame::decode_body;
+use highwater_protocol::ids::NodeId;
+use highwater_transport::RequestError;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::checker::Report;
+use super::network::{Content, Packet};
+
+thread_local! {
+    static CURRENT: RefCell<Option<Arc<Machine>>> = const { RefCell::new(None) };
+}
+
+/// The machine of one node. It outlasts the node's processes.
+pub(crate) struct Machine {
+    pub(super) id: u32,
+    random: Mutex<Rng>,
+    pub(super) write_time: Mutex<Duration>,
+    pub(super) sent: Mutex<Vec<Packet>>,
+    pub(super) reports: Mutex<Vec<Report>>,
+}
+
+impl Machine {
+    pub(super) fn new(id: u32, random: Rng) -> Arc<Self> {
+        Arc::new(Self {
+            id,
+            random: Mutex::new(random),
+            write_time: Mutex::default(),
+            sent: Mutex::default(),
+            reports: Mutex::default(),
+        })
+    }
+
+    /// The machine on which the calling code runs; `None` outside the simulation.
+    pub(crate) fn current() -> Option<Arc<Self>> {
+        CURRENT.with_borrow(Clone::clone)
+    }
+
+    pub(super) fn enter(self: &Arc<Self>) {
+        CURRENT.set(Some(Arc::clone(self)));
+    }
+
+    pub(super) fn leave() {
+        CURRENT.set(None);
+    }
+
+    pub(crate) fn random(&self) -> u16 {
+        self.random.lock().u16(..)
+    }
+
+    /// Waits for as long as a write takes. A disk may recover in the meantime.
+    pub(crate) async fn wait_for_disk(&self) {
+        let began = Instant::now();
+        while began.elapsed() < *self.write_time.lock() {
+            sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    pub(super) fn send(&self, to: u32, api: ApiKey, content: Content) {
+        let from = self.id;
+        self.sent.lock().push(Packet {
+            from,
+            to,
+            api,
+            content,
+        });
+    }
+
+    pub(crate) async fn call<R: Request>(
+        &self,
+        node: NodeId,
+        request: &R,
+        after: Duration,
+    ) -> Result<R::Response, RequestError> {
+        let (api, (caller, answer)) = (R::API, oneshot::channel());
+        self.send(
+            node.get(),
+            api,
+            Content::Request(encode(api, request), caller),
+        );
+        let answer = async {
+            match answer.await {
+                Ok(answer) => answer,
+                // A caller does not learn of a lost message.
+                Err(_) => std::future::pending().await,
+            }
+        };
+        let timed_out = |_| RequestError::TimedOut {
+            address: node.to_string().into(),
+            api,
+            after,
+        };
+        let body = timeout(after, answer).await.map_err(timed_out)??;
+        Ok(decode(api, body))
+    }
+}
+
+pub(super) fn encode(api: ApiKey, message: &impl Wire) -> Bytes {
+    let mut out = Encoder::new();
+    message.encode(&mut out, api.versions().1);
+    out.into_bytes()
+}
+
+pub(super) fn decode<T: Wire>(api: ApiKey, body: Bytes) -> T {
+    decode_body(Decoder::new(body), api.versions().1).unwrap()
+}
