@@ -32,7 +32,7 @@ ARG LTO=thin
 ENV CARGO_INCREMENTAL=0 CARGO_PROFILE_DIST_LTO=$LTO
 WORKDIR /src
 COPY --from=outline /src .
-RUN cargo build --profile "$PROFILE" --locked --package highwater
+RUN cargo build --profile "$PROFILE" --locked --no-default-features --package highwater
 
 FROM dependencies AS build
 ARG PROFILE
@@ -40,7 +40,7 @@ LABEL org.opencontainers.image.title=highwater
 COPY . .
 # Cargo goes by times, and those of the sources are older than those of the empty ones above.
 RUN find . -path ./target -prune -o -name '*.rs' -exec touch {} + \
-    && cargo build --profile "$PROFILE" --locked --package highwater \
+    && cargo build --profile "$PROFILE" --locked --no-default-features --package highwater \
     && cp target/*/highwater /usr/local/bin/
 
 # packaging/image builds this stage around a finished binary. It needs files above the COPYs, and configuration below them.

@@ -19,7 +19,8 @@ def output(*command):
 
 
 def linked_crates():
-    tree = output("cargo", "tree", "--locked", "--package=highwater", f"--target={TARGET}", "--edges=normal,no-proc-macro",
+    tree = output("cargo", "tree", "--locked", "--package=highwater", "--no-default-features",
+                  f"--target={TARGET}", "--edges=normal,no-proc-macro",
                   "--prefix=none")
     linked = {tuple(line.split()[:2]) for line in tree.splitlines()}
     metadata = json.loads(output("cargo", "metadata", "--locked", "--format-version=1", f"--filter-platform={TARGET}"))

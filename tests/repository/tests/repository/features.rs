@@ -1,4 +1,5 @@
-//! The tests of each crate get the features that those of the workspace get, and the binary gets none that are for tests.
+//! `cargo run` and the tests of each crate get the features that the tests of the workspace get. A packaged binary gets
+//! none that are for tests.
 
 use std::collections::BTreeMap;
 
@@ -65,20 +66,30 @@ fn testing_one_crate_resolves_the_same_features_as_testing_the_workspace() {
 }
 
 #[test]
-fn normal_builds_enable_no_test_only_features() {
-    for ((package, _), features) in features(&["--workspace", "--edges=normal,build"]) {
-        for feature in features.split(',') {
-            let is_for_tests = matches!(feature, "mutants" | "test-util");
-            assert!(!is_for_tests, "{package} has {feature}");
-        }
+fn the_tests_reuse_every_crate_that_cargo_run_has_compiled() {
+    let of_tests = features(&["--workspace"]);
+    let of_binary = features(&["--package=highwater", "--edges=normal,build"]);
+    assert!(of_binary.len() > 100, "{of_binary:?}");
+    for (unit, has) in of_binary {
+        assert_eq!(has, of_tests[&unit], "{unit:?}");
     }
 }
 
-/// The simulation is a program that needs the feature, so this does not hold for the whole workspace.
 #[test]
-fn the_binary_is_built_without_the_testing_feature() {
-    for ((package, _), features) in features(&["--package=highwater", "--edges=normal,build"]) {
-        let has_it = features.split(',').any(|feature| feature == "testing");
-        assert!(!has_it, "{package} has the feature testing");
+fn no_ordinary_build_has_mutants() {
+    for ((package, _), features) in features(&["--workspace", "--edges=normal,build"]) {
+        let has_them = features.split(',').any(|feature| feature == "mutants");
+        assert!(!has_them, "{package} has the feature mutants");
+    }
+}
+
+#[test]
+fn the_packaged_binary_has_no_features_that_are_for_tests() {
+    let packaged = ["--package=highwater", "--no-default-features", "--edges=normal,build"];
+    for ((package, _), features) in features(&packaged) {
+        for feature in features.split(',') {
+            let is_for_tests = matches!(feature, "testing" | "test-util");
+            assert!(!is_for_tests, "{package} has {feature}");
+        }
     }
 }

@@ -56,7 +56,7 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
         "cli",
         "broker client config console coordination diagnosis kafka storage protocol verify rig security bench conformance terminal transfer registry schemas",
     ),
-    ("highwater", "cli"),
+    ("highwater", "cli features quorum replica"),
     (
         "simulation",
         "tier replica storage coordination config protocol",
