@@ -14,11 +14,8 @@ use highwater_protocol::metadata_version::WITNESSES;
 use crate::cluster_image::ClusterImage;
 use crate::moment::Moment;
 use crate::mutant::{Mutant, mutate};
+use crate::timers::LEASE_OF_SESSION;
 use crate::witness::WITNESSES_MIN;
-
-/// The lease as a fraction of the session. The rest allows for clocks that run at different rates, and for
-/// the time between the check of the lease and the answer to the client.
-const LEASE_OF_SESSION: (u64, u64) = (5, 6);
 
 /// What the answer to a heartbeat changes about the broker's lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -18,18 +18,11 @@ use crate::cluster_image::{BrokerImage, ClusterImage};
 use crate::lease::is_watched;
 use crate::moment::Moment;
 use crate::mutant::{Mutant, mutate};
+use crate::timers::MISSED_ROUNDS_MIN;
+pub use crate::timers::{LOOKS_PER_TIMEOUT, ROUNDS_PER_TIMEOUT};
 
 /// An early fencing needs this many witnesses.
 pub(crate) const WITNESSES_MIN: usize = 2;
-
-/// Rounds of pings in one failover timeout.
-pub const ROUNDS_PER_TIMEOUT: u64 = 6;
-
-/// How often the controller looks for suspects in one failover timeout.
-pub const LOOKS_PER_TIMEOUT: u64 = 12;
-
-/// A broker is given up only after this many of the witness's own rounds without a sign of life.
-const MISSED_MIN: u8 = 5;
 
 /// The longest session that can be configured, and so the longest ban.
 const SESSION_MAX_MS: u64 = 3_600_000;
@@ -242,7 +235,7 @@ impl Witness {
             }
             None => mutate!(false, UnheardGivenUp => true),
         };
-        let was_missed = mutate!(peer.missed >= MISSED_MIN, OwnPauseCounts => true);
+        let was_missed = mutate!(peer.missed >= MISSED_ROUNDS_MIN, OwnPauseCounts => true);
         has_run_out && was_missed && !peer.is_fenced
     }
 

@@ -42,11 +42,8 @@ impl Agreed {
     fn of(node: NodeId, own: &ExtendedBrokerConfig, source: BrokerSettings) -> Self {
         // What the metadata has of this broker may be from its last start.
         let others = source.all().filter(|(other, _)| *other != node);
-        let others: Vec<_> = mutate!(
-            others.map(|(_, values)| values).collect(),
-            OwnSettingsInForce => Vec::new()
-        );
-        let agreement = own.agree_with(&others);
+        let others: Vec<_> = others.map(|(_, values)| values).collect();
+        let agreement = own.agree_with(mutate!(&others, OwnSettingsInForce => &[]));
         Self {
             topics: Arc::new(TopicSettings::of_extended(&agreement.config)),
             config: agreement.config,

@@ -8,13 +8,11 @@ use highwater_coordination::active_controller::{Event, Tick};
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::health::Outlook;
 use highwater_coordination::quorum_members::{Members, MembersPlan};
+use highwater_coordination::timers::TICKS_PER_SESSION;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{debug, info, warn};
 
 use super::{ChangeError, Controller, now_ms, when_free};
-
-/// Ticks per session timeout, which determine how soon an expired session is noticed.
-const TICKS_PER_SESSION: u32 = 12;
 
 /// Bounds of the time between two ticks.
 const TICK_MIN: Duration = Duration::from_millis(20);

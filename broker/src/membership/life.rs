@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_coordination::lease::{LeaseChange, after_heartbeat};
+use highwater_coordination::timers::HEARTBEAT_TIMEOUTS_PER_SESSION;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, StartNumber};
 use highwater_protocol::messages::{
@@ -143,8 +144,7 @@ pub(crate) async fn send_heartbeats(shared: Arc<Shared>) {
             request.disk = shared.disk.take_report();
         }
         let mut pause = interval;
-        // A later answer would renew the lease for hardly any time.
-        let timeout = shared.config.cluster.session_timeout / 3;
+        let timeout = shared.config.cluster.session_timeout / HEARTBEAT_TIMEOUTS_PER_SESSION;
         match client.call(request, timeout).await {
             Ok(answer) => {
                 shared.clock.take_answer(sent.moment(), &answer);

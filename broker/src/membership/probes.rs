@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use highwater_coordination::health::{Condition, HealthView, Outlook, ROUNDS_PER_PATIENCE};
 use highwater_coordination::moment::Moment;
+use highwater_coordination::timers::STUCK_PATIENCES;
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::{ExtendedWitnessRequest, Probe, WitnessRequest};
 use tokio::sync::watch;
@@ -17,9 +18,6 @@ use crate::controller::millis;
 use crate::resources::disk_probe::DiskProbe;
 use crate::resources::spawn;
 use crate::shared::Shared;
-
-/// A registration is stuck after this many times the patience, which is a session with the default settings.
-const STUCK_PATIENCES: u32 = 3;
 
 /// Starts the thread that probes the disk.
 pub(crate) fn start_disk_probe(shared: &Shared) -> std::io::Result<DiskProbe> {
