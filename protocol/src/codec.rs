@@ -7,7 +7,7 @@
 //! `wire_struct!` declares a message and derives [`Wire`] from the same list of fields, so that
 //! encoder and decoder cannot disagree. A field added later stands at the end with `since N`: peers
 //! that negotiated a lower version neither send nor expect it, and a decoder fills in its default.
-//! A struct that has been released gets such a field with `extended_struct!`.
+//! An exhaustive struct that has been released gets such a field with `extended_struct!`.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use thiserror::Error;

@@ -195,12 +195,33 @@ mod versions {
 
     wire_struct! {
         /// Grew a field.
+        #[non_exhaustive]
         pub struct Grown {
             /// There from the start.
             pub old: u16;
             /// Came with version 2.
             pub new: Option<u32>, since 2;
         }
+    }
+
+    wire_enum! {
+        /// May get further values.
+        #[non_exhaustive]
+        pub enum Open {
+            /// The only one so far.
+            First = 3,
+        }
+    }
+
+    #[test]
+    fn a_later_field_does_not_change_the_constructor_of_a_non_exhaustive_struct() {
+        assert_eq!(Grown::new(7), Grown { old: 7, new: None });
+    }
+
+    #[test]
+    fn a_non_exhaustive_enum_still_rejects_unknown_values() {
+        assert_eq!(decoded::<Open>(&[3]), Ok(Open::First));
+        decoded::<Open>(&[4]).unwrap_err();
     }
 
     #[test]

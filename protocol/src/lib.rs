@@ -66,6 +66,7 @@ pub mod text;
 pub mod transaction_record;
 mod unfenced_markers;
 pub mod units;
+#[doc(hidden)]
 pub mod uptime_record;
 pub mod variable;
 mod varint;

@@ -12,7 +12,8 @@ const VERSION: u16 = 1;
 
 wire_struct! {
     /// A time in which a coordinator served.
-    pub struct UptimeSpan non_exhaustive {
+    #[doc(hidden)]
+    pub struct UptimeSpan {
         /// When it began.
         pub from: Timestamp;
         /// Its length by the monotonic clock, without pauses, in ms.
@@ -22,7 +23,8 @@ wire_struct! {
 
 wire_struct! {
     /// The latest times in which a partition had a coordinator.
-    pub struct UptimeRecord non_exhaustive {
+    #[doc(hidden)]
+    pub struct UptimeRecord {
         /// The oldest comes first.
         pub spans: Vec<UptimeSpan>;
     }

@@ -5,19 +5,33 @@
 /// Declares a struct and its [`Wire`] form in one place. `field: Type, since N` marks a field that
 /// exists from version N of its API on.
 ///
-/// `pub struct Name non_exhaustive` is for responses that the client passes to applications: a new
-/// field must not break them. Crates that create responses enable the feature `answer`, and must
-/// set every field.
+/// A new struct has one of these attributes after its comment, so that it can get further fields:
+///
+/// - `#[non_exhaustive]`, if programs use it. It gets a function `new`, which takes the fields without `since`.
+/// - `#[doc(hidden)]`, if only brokers send or store it. It is then not part of the public API.
+///
+/// `pub struct Name non_exhaustive` is only for released structs: the default feature `answer` makes them exhaustive.
 macro_rules! wire_struct {
+    ($(#[doc = $doc:literal])* #[non_exhaustive] pub struct $name:ident { $($fields:tt)* }) => {
+        wire_struct!(@declare [#[non_exhaustive]] [$($doc)*] $name { $($fields)* });
+        wire_struct!(@new $name [] [] $($fields)*);
+    };
+    ($(#[doc = $doc:literal])* #[doc(hidden)] pub struct $name:ident { $($fields:tt)* }) => {
+        wire_struct!(@declare [#[doc(hidden)]] [$($doc)*] $name { $($fields)* });
+    };
+    ($(#[doc = $doc:literal])* pub struct $name:ident $($non_exhaustive:ident)? { $($fields:tt)* }) => {
+        wire_struct!(
+            @declare [$(#[cfg_attr(not(feature = "answer"), $non_exhaustive)])?] [$($doc)*] $name { $($fields)* }
+        );
+    };
     (
-        $(#[doc = $doc:literal])*
-        pub struct $name:ident $($non_exhaustive:ident)? {
+        @declare [$($attribute:tt)*] [$($doc:literal)*] $name:ident {
             $( $(#[doc = $field_doc:literal])* pub $field:ident : $ty:ty $(, since $since:literal)? ; )*
         }
     ) => {
         $(#[doc = $doc])*
         #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
-        $(#[cfg_attr(not(feature = "answer"), $non_exhaustive)])?
+        $($attribute)*
         pub struct $name {
             $( $(#[doc = $field_doc])* pub $field: $ty, )*
         }
@@ -54,6 +68,28 @@ macro_rules! wire_struct {
             }
         }
     };
+    // These rules sort the fields, one at a time, into those of version 1 and the later ones.
+    (
+        @new $name:ident [$($first:tt)*] [$($later:tt)*]
+        $(#[doc = $doc:literal])* pub $field:ident : $ty:ty; $($rest:tt)*
+    ) => {
+        wire_struct!(@new $name [$($first)* $field: $ty,] [$($later)*] $($rest)*);
+    };
+    (
+        @new $name:ident [$($first:tt)*] [$($later:tt)*]
+        $(#[doc = $doc:literal])* pub $field:ident : $ty:ty, since $since:literal; $($rest:tt)*
+    ) => {
+        wire_struct!(@new $name [$($first)*] [$($later)* $field] $($rest)*);
+    };
+    (@new $name:ident [$($first:ident : $ty:ty,)*] [$($later:ident)*]) => {
+        impl $name {
+            /// Takes the fields of version 1. Those of later versions get their defaults.
+            #[must_use]
+            pub fn new($($first: $ty),*) -> Self {
+                Self { $( $first, )* $( $later: Default::default(), )* }
+            }
+        }
+    };
     (@field $schema:ident, $field:ident, $ty:ty, [$($doc:literal)*] $(, $since:literal)?) => {
         $crate::schema::Field {
             name: stringify!($field),
@@ -82,15 +118,25 @@ macro_rules! wire_struct {
     };
 }
 
-/// Declares an enum that is one byte on the wire.
+/// Declares an enum that is one byte on the wire. A new one has the same attributes as a new struct.
 macro_rules! wire_enum {
+    ($(#[doc = $doc:literal])* #[non_exhaustive] pub enum $name:ident { $($values:tt)* }) => {
+        $crate::codec::wire_enum!(@declare [#[non_exhaustive]] [$($doc)*] $name { $($values)* });
+    };
+    ($(#[doc = $doc:literal])* #[doc(hidden)] pub enum $name:ident { $($values:tt)* }) => {
+        $crate::codec::wire_enum!(@declare [#[doc(hidden)]] [$($doc)*] $name { $($values)* });
+    };
+    ($(#[doc = $doc:literal])* pub enum $name:ident { $($values:tt)* }) => {
+        $crate::codec::wire_enum!(@declare [] [$($doc)*] $name { $($values)* });
+    };
     (
-        $(#[doc = $doc:literal])*
-        pub enum $name:ident { $( $(#[doc = $value_doc:literal])* $variant:ident = $value:literal, )* }
+        @declare [$($attribute:tt)*] [$($doc:literal)*]
+        $name:ident { $( $(#[doc = $value_doc:literal])* $variant:ident = $value:literal, )* }
     ) => {
         $(#[doc = $doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize)]
         #[serde(rename_all = "snake_case")]
+        $($attribute)*
         pub enum $name { $( $(#[doc = $value_doc])* $variant, )* }
 
         impl $crate::codec::Wire for $name {
