@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use highwater_config::SecurityMode;
 use highwater_coordination::authorizer::{Ruling, Subject};
-use highwater_protocol::api_key::Request;
+use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, TopicId};
 use highwater_protocol::messages::{Acl, AclOperation, ResourceKind};

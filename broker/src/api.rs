@@ -1,6 +1,6 @@
 //! The APIs, one file each. A handler receives a decoded request and responds at once or later.
 //!
-//! The row of an API in `highwater_protocol::api_key` defines its permitted senders, its
+//! The row of an API in `highwater_protocol::api` defines its permitted senders, its
 //! preconditions and the broker that answers; this module enforces them for all APIs. An API that
 //! the controller answers has a [`ControllerRequest`](crate::controller::client::ControllerRequest)
 //! instead of a handler, and an API that coordinators answer a `CoordinatorRequest`.
@@ -47,6 +47,7 @@ pub(crate) mod log_level;
 pub(crate) mod login;
 mod metadata;
 pub(crate) mod nodes;
+mod old_forms;
 mod open_transactions;
 pub(crate) mod own_registry;
 mod produce;
@@ -86,7 +87,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use highwater_config::SecurityMode;
-use highwater_protocol::api_key::{ApiKey, Needs, Request};
+use highwater_protocol::api::{Api, Needs, Request};
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{RequestHeader, decode_body, decode_request_header};
@@ -323,7 +324,8 @@ macro_rules! answer_each {
         /// Passes a request to its handler.
         fn answer(incoming: Incoming<'_>) -> Answer {
             match incoming.api {
-                $( ApiKey::$name => incoming.decoded::<m::$request>(), )*
+                $( Api::$name => incoming.decoded::<m::$request>(Call::guarded), )*
+                api => unreachable!("{api} has no row in the table from which it was made"),
             }
         }
 
@@ -386,7 +388,7 @@ pub(crate) fn dispatch(
         version,
         correlation,
     } = header;
-    let api = ApiKey::from_code(api_code);
+    let api = Api::from_code(api_code);
     if peer.client.is_none() && api.is_none_or(|api| api.needs() != Needs::Nothing) {
         if let Some(remote) = peer.remote.filter(|_| begins_kafka(api_code)) {
             let listeners = shared.config.kafka.listeners.as_deref();
@@ -441,7 +443,7 @@ pub(crate) fn dispatch(
     if let Err(refusal) = gate::check(shared, api, peer.node_id()) {
         return Answer::Now(sender.refuse(api, shared, &refusal));
     }
-    answer(Incoming {
+    old_forms::answer(Incoming {
         shared,
         peer,
         api,
@@ -454,13 +456,13 @@ pub(crate) fn dispatch(
 struct Incoming<'a> {
     shared: &'a Arc<Shared>,
     peer: &'a mut Peer,
-    api: ApiKey,
+    api: Api,
     sender: Sender,
     input: Decoder,
 }
 
-impl Incoming<'_> {
-    fn decoded<R: Answered>(self) -> Answer {
+impl<'a> Incoming<'a> {
+    fn decoded<R: Answered>(self, pass_on: fn(Call<'a, R>, R) -> Answer) -> Answer {
         let Self {
             shared,
             peer,
@@ -499,7 +501,7 @@ impl Incoming<'_> {
             reply: Reply::to(sender),
             held,
         };
-        call.guarded(request)
+        pass_on(call, request)
     }
 }
 

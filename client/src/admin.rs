@@ -28,7 +28,7 @@ mod types;
 
 use std::sync::Arc;
 
-use highwater_protocol::api_key::Request;
+use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
 
 use crate::client::ClientCore;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use highwater_protocol::api_key::{AnsweredBy, ApiKey, Repeat, Request};
+use highwater_protocol::api::{AnsweredBy, Api, Repeat, Request};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ClusterId, NodeId, TopicName};
 use highwater_protocol::limits::{FRAME_BYTES_MAX_LIMIT, PORT_DEFAULT};
@@ -407,7 +407,7 @@ impl ClientCore {
 
     /// Time limit for one broker. A request that another broker can answer is not worth a long
     /// wait.
-    fn patience(&self, api: ApiKey) -> Duration {
+    fn patience(&self, api: Api) -> Duration {
         if api.repeat() == Repeat::Freely && self.brokers.has_several() {
             self.request_timeout
                 .min(ANY_BROKER_TIMEOUT.max(self.request_timeout / 10))
@@ -484,7 +484,7 @@ impl ClientCore {
             if let Some(controller) = answer.controller.filter(|controller| *controller != node)
                 && unknown(&answer)
                 && let Ok(last_word) = self
-                    .ask_within(controller, &request, self.patience(ApiKey::Metadata))
+                    .ask_within(controller, &request, self.patience(Api::Metadata))
                     .await
             {
                 answer = last_word;
@@ -523,7 +523,7 @@ impl ClientCore {
 /// The attempts of a request that any broker can answer: the part of [`ClientCore::ask_until`] that is not generic.
 struct Turns<'a> {
     core: &'a ClientCore,
-    api: ApiKey,
+    api: Api,
     avoid: Vec<NodeId>,
     deadline: Instant,
     failures: u32,
@@ -533,7 +533,7 @@ struct Turns<'a> {
 }
 
 impl<'a> Turns<'a> {
-    fn new(core: &'a ClientCore, api: ApiKey, avoid: Vec<NodeId>) -> Self {
+    fn new(core: &'a ClientCore, api: Api, avoid: Vec<NodeId>) -> Self {
         Self {
             core,
             api,
@@ -561,7 +561,7 @@ impl<'a> Turns<'a> {
             }
             let mut connection = self.core.brokers.any(&self.avoid).await?;
             if self.avoid.contains(&connection.node_id())
-                && self.api != ApiKey::Metadata
+                && self.api != Api::Metadata
                 && self.core.learn_brokers(&connection).await
             {
                 connection = self.core.brokers.any(&self.avoid).await?;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use highwater_protocol::api_key::{ApiKey, Request};
+use highwater_protocol::api::{Api, Request};
 use highwater_protocol::error_code::{ErrorCode, Remedy};
 use highwater_protocol::ids::{LeaderEpoch, NodeId};
 use highwater_protocol::messages::{
@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::client::{CONNECT_DELAY_MAX, ClientCore, address_of};
-use crate::error::RequestError;
+use crate::error::{CallFault, RequestError};
 use crate::retry::may_have_moved;
 
 /// Number of attempts without a response that fit into the request timeout.
@@ -53,12 +53,9 @@ impl Coordinated {
     }
 
     /// The error of a request to which the coordinator has not responded.
-    pub(crate) fn timed_out(&self, api: ApiKey, after: Duration) -> RequestError {
-        RequestError::TimedOut {
-            address: Arc::from(format!("the coordinator of {self}")),
-            api,
-            after,
-        }
+    pub(crate) fn timed_out(&self, api: Api, after: Duration) -> RequestError {
+        let address = Arc::from(format!("the coordinator of {self}"));
+        RequestError::of_call(address, api, CallFault::TimedOut(after))
     }
 
     fn find_request(&self) -> FindCoordinatorRequest {

@@ -12,7 +12,7 @@ mod transaction;
 
 pub use admin::AdminError;
 pub use consume::ConsumeError;
-pub use highwater_transport::{ConnectError, RequestError};
+pub use highwater_transport::{CallFault, ConnectError, RequestError};
 pub use queue::QueueError;
 pub use read::ReadError;
 pub use send::{CloseError, PartlyEnqueued, Rejected, SendError, Undelivered};

@@ -155,8 +155,8 @@ pub use consumer::{
     RevokedPartitions,
 };
 pub use error::{
-    AdminError, CloseError, ConnectError, ConsumeError, PartlyEnqueued, QueueError, ReadError,
-    Rejected, RequestError, SendError, TransactionError, Undelivered,
+    AdminError, CallFault, CloseError, ConnectError, ConsumeError, PartlyEnqueued, QueueError,
+    ReadError, Rejected, RequestError, SendError, TransactionError, Undelivered,
 };
 #[cfg(feature = "serde")]
 pub use json::JsonValue;

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::api_key::{ApiKey, Request};
+use crate::api::{Api, Request};
 use crate::error_code::ErrorCode;
 use crate::frame::decode_body;
 use crate::ids::{Offset, Timestamp, TopicId, TopicName};
@@ -73,7 +73,7 @@ proptest! {
     #[test]
     fn every_message_round_trips(seed: u64) {
         let mut source = Random::new(seed);
-        for api in ApiKey::ALL {
+        for api in Api::ALL {
             api.visit_sampled(RoundTrip(&mut source));
         }
     }

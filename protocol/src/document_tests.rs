@@ -11,7 +11,7 @@ mod vector_tests;
 
 use std::path::Path;
 
-use crate::api_key::ApiKey;
+use crate::api::Api;
 use crate::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use crate::partitioner::murmur2;
 use crate::schema::Schema;
@@ -70,7 +70,7 @@ fn the_code_the_schema_and_the_docs_have_the_same_number_of_message_structs() {
 #[test]
 fn every_api_is_documented() {
     let document = document();
-    for api in ApiKey::ALL {
+    for api in Api::ALL {
         let heading = format!("### {api} (api {})", api.code());
         let has_heading = document.lines().any(|line| line == heading);
         assert!(has_heading, "no line {heading:?}");

@@ -11,7 +11,7 @@
 use bytes::{Buf, Bytes, BytesMut};
 use thiserror::Error;
 
-use crate::api_key::Request;
+use crate::api::Request;
 use crate::codec::{ApiVersion, DecodeError, Decoder, Encoder, Wire};
 use crate::error_code::ErrorCode;
 use crate::ids::CorrelationId;

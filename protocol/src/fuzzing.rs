@@ -6,7 +6,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::api_key::{ApiKey, ApiVisitor, Request};
+use crate::api::{Api, ApiVisitor, Request};
 use crate::batch_builder::{BatchBuilder, HeaderPair};
 use crate::codec::{ApiVersion, Decoder, Encoder, Wire};
 use crate::compression::{self, Compression};
@@ -128,8 +128,8 @@ pub fn response(data: &[u8]) {
     }
 }
 
-fn known_api(api: u16, version: ApiVersion) -> Option<ApiKey> {
-    ApiKey::from_code(api).filter(|api| {
+fn known_api(api: u16, version: ApiVersion) -> Option<Api> {
+    Api::from_code(api).filter(|api| {
         let (lowest, highest) = api.versions();
         (lowest..=highest).contains(&version)
     })

@@ -2,7 +2,7 @@
 //!
 //! - [`ids`] the newtypes, [`limits`] the hard bounds, [`error_code`] the one table of errors
 //! - [`codec`] how values lie on the wire; [`frame`] how requests and responses are delimited;
-//!   [`api_key`] which there are; [`messages`] one file per API; [`schema`] their layouts as values
+//!   [`api`] which there are; [`messages`] one file per API; [`schema`] their layouts as values
 //! - [`record_batch`] the batch header and its checks, [`record`] records inside of it,
 //!   [`batch_builder`] making one, [`compression`] the codecs; [`compacted_batch`] what compaction leaves of one,
 //!   [`control_batch`] those that brokers write themselves
@@ -16,15 +16,17 @@
 //!   syntax for settings, [`variable`] the values of environment variables
 //! - [`fuzzing`] what must hold of any bytes whatever
 //! - [`mutants`] rules that tests can break
+//! - [`api_key`] and [`legacy_cluster`] exist only for programs of earlier releases
 //!
 //! Nothing here opens a file or a socket, or knows the time.
 #![forbid(unsafe_code)]
 
 pub mod aborted;
-pub mod api_key;
+pub mod api;
 pub mod batch_builder;
 pub mod codec;
 pub mod compacted_batch;
+mod compat;
 pub mod compression;
 pub mod control_batch;
 #[cfg(test)]
@@ -38,7 +40,6 @@ pub mod group_record;
 pub mod hold_notice;
 pub mod ids;
 pub mod internal_topics;
-pub mod legacy_cluster;
 pub mod limits;
 pub mod masked;
 pub mod messages;
@@ -64,7 +65,6 @@ pub mod schema_record;
 pub mod shard_record;
 pub mod text;
 pub mod transaction_record;
-mod unfenced_markers;
 pub mod units;
 #[doc(hidden)]
 pub mod uptime_record;
@@ -72,3 +72,7 @@ pub mod variable;
 mod varint;
 #[doc(hidden)]
 pub mod views;
+
+#[doc(hidden)]
+pub use compat::old_forms;
+pub use compat::{api_key, legacy_cluster};

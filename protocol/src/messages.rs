@@ -132,4 +132,4 @@ pub use transactions::*;
 pub use users::*;
 pub use witness::*;
 
-pub use crate::unfenced_markers::WriteMarkersRequest;
+pub use crate::compat::unfenced_markers::WriteMarkersRequest;

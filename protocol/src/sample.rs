@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::api_key::Request;
+use crate::api::Request;
 use crate::error_code::ErrorCode;
 use crate::ids::{
     BrokerEpoch, ClusterId, DirectoryId, GroupEpoch, IncarnationId, LeaderEpoch, MetadataVersion,

@@ -2,7 +2,7 @@
 //! make a client in another language.
 //!
 //! `wire_struct!` and `wire_enum!` make these layouts from the same declaration as the encoder and the
-//! decoder, so they say what brokers speak. Begin with [`Schema::of_messages`]; [`ApiKey`] has the rest of
+//! decoder, so they say what brokers speak. Begin with [`Schema::of_messages`]; [`Api`] has the rest of
 //! what an API is. The text of a `doc` is Markdown.
 //!
 //! ```
@@ -17,7 +17,7 @@
 
 use std::fmt;
 
-use crate::api_key::{ApiKey, ApiVisitor, Request};
+use crate::api::{Api, ApiVisitor, Request};
 use crate::codec::Wire;
 use crate::messages as m;
 
@@ -143,7 +143,7 @@ impl Schema {
             }
         }
         let mut schema = Self::default();
-        for api in ApiKey::ALL {
+        for api in Api::ALL {
             api.visit(Describe(&mut schema));
         }
         // The body of a RaftEntry, which most code handles as opaque bytes.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::numbered_table_tests::written_prose;
 use super::{document, table};
-use crate::api_key::{ApiKey, ApiVisitor, Request};
+use crate::api::{Api, ApiVisitor, Request};
 use crate::error_code::ErrorCode;
 use crate::limits;
 use crate::messages::HELLO_MAGIC;
@@ -95,7 +95,7 @@ fn enums(schema: &Schema) -> Vec<Value> {
 
 fn apis(document: &str) -> Vec<Value> {
     let rows = table(document, "## APIs");
-    let apis = ApiKey::ALL.iter().map(|api| {
+    let apis = Api::ALL.iter().map(|api| {
         let (lowest, highest) = api.versions();
         let (request, response) = api.visit(TypeNames);
         json!({

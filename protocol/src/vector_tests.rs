@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
 use super::schema_tests::{assert_checked_in, schema};
-use crate::api_key::{ApiKey, ApiVisitor, Request};
+use crate::api::{Api, ApiVisitor, Request};
 use crate::codec::{ApiVersion, Decoder};
 use crate::error_code::ErrorCode;
 use crate::frame::{
@@ -235,7 +235,7 @@ fn refusal(name: &str, bytes: &Bytes) -> ErrorCode {
     }
     let mut frame = Decoder::new(bytes.slice(4..));
     let header = decode_request_header(&mut frame).unwrap();
-    let Some(api) = ApiKey::from_code(header.api) else {
+    let Some(api) = Api::from_code(header.api) else {
         return ErrorCode::UnknownApi;
     };
     let (lowest, highest) = api.versions();

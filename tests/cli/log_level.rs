@@ -58,7 +58,7 @@ fn a_temporary_log_level_shows_no_secret_cannot_hide_the_audit_log_and_ends_by_i
     admin("node log-level 1 off,highwater::audit=off");
     admin("topic create recorded -p 1");
     logs("Topic:recorded");
-    let is_change = |line: &str| line.contains("DescribeSettings") && line.contains("audit=off");
+    let is_change = |line: &str| line.contains("SetLogLevel") && line.contains("audit=off");
     assert!(log().lines().any(is_change));
 
     admin("node log-level 1 debug --for 100ms");

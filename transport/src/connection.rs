@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_protocol::api_key::{ApiKey, Request};
+use highwater_protocol::api::{Api, Request};
 use highwater_protocol::codec::{ApiVersion, Decoder};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{
@@ -25,8 +25,9 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
+use crate::compat::encode_old_form;
 use crate::dialer::{Dialer, Greeting, Line, OnSilence, malformed};
-use crate::error::RequestError;
+use crate::error::{CallFault, RequestError};
 use crate::holds::Holds;
 use crate::pending::{Entry, PendingRequests};
 use crate::reader;
@@ -49,7 +50,7 @@ pub type Written = Box<dyn FnOnce(Result<(), RequestError>) + Send>;
 pub struct Answer {
     body: Decoder,
     version: ApiVersion,
-    api: ApiKey,
+    api: Api,
     address: Arc<str>,
 }
 
@@ -58,7 +59,7 @@ impl Answer {
     pub(crate) fn new(
         header: ResponseHeader,
         body: Decoder,
-        (api, version): (ApiKey, ApiVersion),
+        (api, version): (Api, ApiVersion),
         address: &Arc<str>,
     ) -> Result<Self, RequestError> {
         if header.error == ErrorCode::None {
@@ -79,9 +80,14 @@ impl Answer {
     /// # Errors
     /// [`RequestError::MalformedAnswer`]
     pub fn decode<R: Request>(self) -> Result<R::Response, RequestError> {
-        debug_assert_eq!(self.api, R::API);
-        decode_body(self.body, self.version)
-            .map_err(|source| malformed(&self.address, self.api, source))
+        let decoded = match R::OLD_FORM {
+            Some(old) if old.api == self.api => (old.decode)(self.body, self.version),
+            _ => {
+                debug_assert_eq!(self.api, R::API);
+                decode_body(self.body, self.version)
+            }
+        };
+        decoded.map_err(|source| malformed(&self.address, self.api, source))
     }
 }
 
@@ -137,6 +143,8 @@ struct Encoded {
     frame: Vec<Bytes>,
     bytes: usize,
     correlation: CorrelationId,
+    /// The API of the frame, which for an old form is not that of the request.
+    api: Api,
     version: ApiVersion,
 }
 
@@ -219,7 +227,7 @@ impl Connection {
 
     /// The version in which requests of this API are sent; `None` if the broker has none in common with this build.
     #[must_use]
-    pub fn version_of(&self, api: ApiKey) -> Option<ApiVersion> {
+    pub fn api_version(&self, api: Api) -> Option<ApiVersion> {
         self.inner.greeting.version_of(api)
     }
 
@@ -315,28 +323,23 @@ impl Connection {
     ) -> Result<R::Response, RequestError> {
         let deadline = Instant::now() + timeout;
         let encoded = self.inner.encode(request)?;
-        let answer = self.exchange(R::API, encoded, timeout, deadline).await?;
+        let answer = self.exchange(encoded, timeout, deadline).await?;
         answer.decode::<R>()
     }
 
     /// The part of [`Self::call`] that is the same for all APIs.
     async fn exchange(
         &self,
-        api: ApiKey,
         encoded: Encoded,
         timeout: Duration,
         deadline: Instant,
     ) -> Result<Answer, RequestError> {
-        let (inner, after) = (&*self.inner, timeout);
+        let (inner, api, after) = (&*self.inner, encoded.api, timeout);
         let holds = &inner.pending.holds;
         let mark = holds.mark();
         let room = pin!(inner.room(encoded.bytes));
         let room = holds.timeout_at(deadline, mark, room).await;
-        let (place, memory) = room.map_err(|_| RequestError::NotSent {
-            address: Arc::clone(inner.address()),
-            api,
-            after,
-        })??;
+        let (place, memory) = room.map_err(|_| inner.failed(api, CallFault::NotSent(after)))??;
         let (sender, receiver) = oneshot::channel();
         let completion: Completion = Box::new(move |answer| {
             // The request was in flight until now, even if its caller is gone.
@@ -378,7 +381,7 @@ impl Inner {
             Err(error) => return Err(TurnedAway { error, completion }),
         };
         let entry = Entry {
-            api: R::API,
+            api: encoded.api,
             version: encoded.version,
             timeout,
             deadline: Instant::now() + timeout,
@@ -390,12 +393,16 @@ impl Inner {
     }
 
     fn encode<R: Request>(&self, request: &R) -> Result<Encoded, RequestError> {
-        let Some(version) = self.greeting.version_of(R::API) else {
-            let (address, api) = (Arc::clone(self.address()), R::API);
-            return Err(RequestError::NoCommonVersion { address, api });
-        };
         let correlation = self.pending.next_correlation();
-        let frame = encode_request(request, version, correlation);
+        let (api, version, frame) = match self.greeting.version_of(R::API) {
+            Some(version) => (
+                R::API,
+                version,
+                encode_request(request, version, correlation),
+            ),
+            None => encode_old_form(&self.greeting, request, correlation)
+                .ok_or_else(|| self.failed(R::API, CallFault::NoCommonVersion))?,
+        };
         let bytes = frame.iter().map(Bytes::len).sum::<usize>() - LENGTH_BYTES;
         let bytes_max = self.greeting.frame_bytes_max;
         if bytes > bytes_max {
@@ -409,6 +416,7 @@ impl Inner {
             frame,
             bytes,
             correlation,
+            api,
             version,
         })
     }
@@ -467,12 +475,12 @@ impl Inner {
         self.lost(reason.unwrap_or("it is being closed"), false)
     }
 
-    pub(crate) fn timed_out(&self, api: ApiKey, after: Duration) -> RequestError {
-        RequestError::TimedOut {
-            address: Arc::clone(self.address()),
-            api,
-            after,
-        }
+    pub(crate) fn timed_out(&self, api: Api, after: Duration) -> RequestError {
+        self.failed(api, CallFault::TimedOut(after))
+    }
+
+    fn failed(&self, api: Api, fault: CallFault) -> RequestError {
+        RequestError::of_call(Arc::clone(self.address()), api, fault)
     }
 
     /// Closes the connection: completes every pending request with the error and rejects new ones.

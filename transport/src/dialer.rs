@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_protocol::api_key::{ApiKey, Needs, Request};
+use highwater_protocol::api::{Api, Needs, Request};
 use highwater_protocol::codec::{ApiVersion, DecodeError, Decoder};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{decode_response_header, encode_request};
@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::connection::{Answer, Connection};
 use crate::encryption::tls_failure;
-use crate::error::{ConnectError, RequestError};
+use crate::error::{CallFault, ConnectError, RequestError};
 use crate::holds::Holds;
 use crate::login::Credentials;
 use crate::names::NAMES;
@@ -83,11 +83,11 @@ pub(crate) struct Greeting {
     pub(crate) requests_max: usize,
     pub(crate) chain: Chain,
     /// For each API that both sides know, the highest common version.
-    versions: Vec<(ApiKey, ApiVersion)>,
+    versions: Vec<(Api, ApiVersion)>,
 }
 
 impl Greeting {
-    pub(crate) fn version_of(&self, api: ApiKey) -> Option<ApiVersion> {
+    pub(crate) fn version_of(&self, api: Api) -> Option<ApiVersion> {
         let found = self.versions.iter().find(|(key, _)| *key == api);
         found.map(|(_, version)| *version)
     }
@@ -280,11 +280,11 @@ pub async fn ask<R: Request>(
         Ok((frame, chain)) => Ok((read_answer::<R>(address, frame)?, chain)),
         Err(Miss::Greeting(error)) => Err(error),
         Err(Miss::Io(source)) => Err(failed(address, source).into()),
-        Err(Miss::TimedOut) => Err(RequestError::TimedOut {
-            address: Arc::clone(address),
-            api: R::API,
-            after: time,
-        }),
+        Err(Miss::TimedOut) => Err(RequestError::of_call(
+            Arc::clone(address),
+            R::API,
+            CallFault::TimedOut(time),
+        )),
     }
 }
 
@@ -354,16 +354,12 @@ fn read_answer<R: Request>(address: &Arc<str>, frame: Bytes) -> Result<R::Respon
     Answer::new(header, body, (api, api.versions().1), address)?.decode::<R>()
 }
 
-pub(crate) fn malformed(address: &Arc<str>, api: ApiKey, source: DecodeError) -> RequestError {
-    RequestError::MalformedAnswer {
-        address: Arc::clone(address),
-        api,
-        source,
-    }
+pub(crate) fn malformed(address: &Arc<str>, api: Api, source: DecodeError) -> RequestError {
+    RequestError::of_call(Arc::clone(address), api, CallFault::MalformedAnswer(source))
 }
 
-fn common_version(theirs: &ApiRange) -> Option<(ApiKey, ApiVersion)> {
-    let api = ApiKey::from_code(theirs.api)?;
+fn common_version(theirs: &ApiRange) -> Option<(Api, ApiVersion)> {
+    let api = Api::from_code(theirs.api)?;
     let (lowest, highest) = api.versions();
     let version = highest.0.min(theirs.version_max);
     (version >= lowest.0 && version >= theirs.version_min).then_some((api, ApiVersion(version)))

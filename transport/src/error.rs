@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_protocol::api::Api;
 use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::codec::DecodeError;
 use highwater_protocol::error_code::ErrorCode;
@@ -230,9 +231,57 @@ pub enum RequestError {
         /// The limit.
         bytes_max: usize,
     },
+    /// A request failed, and its API has no [`ApiKey`] for the variant of that failure. [`Self::is_timed_out`] and
+    /// [`Self::has_no_common_version`] cover all APIs.
+    #[error("{api} to {address} failed: {fault}")]
+    #[non_exhaustive]
+    Call {
+        /// Address of the broker.
+        address: Arc<str>,
+        /// The API of the request.
+        api: Api,
+        /// The reason.
+        fault: CallFault,
+    },
+}
+
+/// The reason of a [`RequestError::Call`].
+#[derive(Debug, Clone, Error)]
+#[non_exhaustive]
+pub enum CallFault {
+    /// Too many requests were in flight until this time limit.
+    #[error("it was not sent within {} ms, because too many requests are in flight", .0.as_millis())]
+    NotSent(Duration),
+    /// There was no response within this time limit.
+    #[error("there was no response within {} ms", .0.as_millis())]
+    TimedOut(Duration),
+    /// The response is invalid.
+    #[error("the response is invalid: {0}")]
+    MalformedAnswer(DecodeError),
+    /// Client and broker support no common version of the API.
+    #[error("the broker and this client have no common version of it")]
+    NoCommonVersion,
 }
 
 impl RequestError {
+    /// Whether the request was sent, and had no response in time.
+    #[must_use]
+    pub const fn is_timed_out(&self) -> bool {
+        match self {
+            Self::Call { fault, .. } => matches!(fault, CallFault::TimedOut(_)),
+            other => matches!(other, Self::TimedOut { .. }),
+        }
+    }
+
+    /// Whether the request was not sent because the broker lacks its API, as one of an older release may.
+    #[must_use]
+    pub const fn has_no_common_version(&self) -> bool {
+        match self {
+            Self::Call { fault, .. } => matches!(fault, CallFault::NoCommonVersion),
+            other => matches!(other, Self::NoCommonVersion { .. }),
+        }
+    }
+
     /// Whether the same request can succeed later.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
@@ -240,6 +289,9 @@ impl RequestError {
             Self::Connect(error) => error.is_retriable(),
             Self::ConnectionLost { .. } | Self::NotSent { .. } | Self::TimedOut { .. } => true,
             Self::Refused { code, .. } => code.is_retriable(),
+            Self::Call { fault, .. } => {
+                matches!(fault, CallFault::NotSent(_) | CallFault::TimedOut(_))
+            }
             Self::MalformedAnswer { .. } | Self::NoCommonVersion { .. } | Self::TooLarge { .. } => {
                 false
             }
@@ -253,6 +305,10 @@ impl RequestError {
             Self::ConnectionLost { sent, .. } => *sent,
             Self::TimedOut { .. } | Self::MalformedAnswer { .. } => true,
             Self::Refused { code, .. } => code.may_have_committed(),
+            Self::Call { fault, .. } => matches!(
+                fault,
+                CallFault::TimedOut(_) | CallFault::MalformedAnswer(_)
+            ),
             Self::Connect(_)
             | Self::NotSent { .. }
             | Self::NoCommonVersion { .. }
@@ -272,6 +328,12 @@ impl RequestError {
             Self::MalformedAnswer { .. } => "MalformedAnswer",
             Self::NoCommonVersion { .. } => "UnsupportedVersion",
             Self::TooLarge { .. } => "FrameTooLarge",
+            Self::Call { fault, .. } => match fault {
+                CallFault::NotSent(_) => "NotSent",
+                CallFault::TimedOut(_) => "TimedOut",
+                CallFault::MalformedAnswer(_) => "MalformedAnswer",
+                CallFault::NoCommonVersion => "UnsupportedVersion",
+            },
         }
     }
 

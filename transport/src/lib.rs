@@ -16,6 +16,7 @@
 //!   +- holds           the time for which quotas have held requests back
 //!   +- silence         decides when to give up a broker that no longer responds
 //! spin           waits awake for the next message while that pays; for clients and for a broker's network threads
+//! compat         what only programs and brokers of earlier releases need
 //! runtimes       for servers: runtimes that outlast a limit of threads
 //! accepted, timed_stream    for servers: limits on the connections of strangers, and on writes that nobody reads
 //! ```
@@ -26,6 +27,7 @@
 
 mod accepted;
 mod buffers;
+mod compat;
 mod connection;
 mod dialer;
 mod encryption;
@@ -54,7 +56,7 @@ pub use accepted::{Pending, PendingConnections};
 pub use connection::{Answer, Completion, Connection, TurnedAway, Written};
 pub use dialer::{Dialer, OnSilence, Tls, ask};
 pub use encryption::{CIPHERTEXT_BYTES_MAX, Encryption, tls_failure};
-pub use error::{ConnectError, RequestError};
+pub use error::{CallFault, ConnectError, RequestError};
 pub use holds::{HoldMark, Holds};
 pub use login::Credentials;
 #[doc(hidden)]

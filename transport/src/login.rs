@@ -5,7 +5,7 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::{AuthenticateRequest, AuthenticateResponse, ScramHash};
 use highwater_security::Secret;
@@ -156,7 +156,7 @@ async fn step(
     let (sender, receiver) = oneshot::channel();
     let completion = Box::new(move |answer| drop(sender.send(answer)));
     let limit = STEP_TIMEOUT.max(connection.silence_max);
-    let timed_out = |_| Err(connection.timed_out(ApiKey::Authenticate, limit));
+    let timed_out = |_| Err(connection.timed_out(Api::Authenticate, limit));
     let answer = match connection.submit(&request, limit, completion) {
         Ok(()) => receiver.await.unwrap_or_else(timed_out),
         Err(turned_away) => Err(turned_away.error),

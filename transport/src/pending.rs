@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::codec::ApiVersion;
 use highwater_protocol::ids::CorrelationId;
 use parking_lot::Mutex;
@@ -17,7 +17,7 @@ use crate::silence::{ASK_AFTER, LOOK_PAUSE};
 
 /// A request without a response yet.
 pub(crate) struct Entry {
-    pub(crate) api: ApiKey,
+    pub(crate) api: Api,
     pub(crate) version: ApiVersion,
     pub(crate) timeout: Duration,
     pub(crate) deadline: Instant,
@@ -189,7 +189,7 @@ mod tests {
         let at = |ms| start + Duration::from_millis(ms);
         let insert = |timeout_ms, may_expire_late| {
             let entry = Entry {
-                api: ApiKey::Metadata,
+                api: Api::Metadata,
                 version: ApiVersion(1),
                 timeout: Duration::from_millis(timeout_ms),
                 deadline: at(timeout_ms),

@@ -1,11 +1,13 @@
 //! Tests of a connection over real sockets. Each test plays the broker.
 
+mod old_brokers;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::codec::{Decoder, Wire};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{
@@ -80,6 +82,14 @@ fn dialer() -> Dialer {
 
 /// Both ends of a connection after Hello.
 async fn connect(dialer: &Dialer) -> (Arc<Connection>, Broker) {
+    connect_offering(dialer, Api::ALL, 1).await
+}
+
+async fn connect_offering(
+    dialer: &Dialer,
+    apis: &[Api],
+    version_max: u16,
+) -> (Arc<Connection>, Broker) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback");
     let address = Arc::from(listener.local_addr().expect("bound").to_string());
     let accepting = async {
@@ -87,11 +97,11 @@ async fn connect(dialer: &Dialer) -> (Arc<Connection>, Broker) {
         let receiver = Receiver::new(FRAME_BYTES_MAX_DEFAULT as usize);
         let mut broker = Broker { stream, receiver };
         let (header, _) = broker.request().await;
-        assert_eq!(header.api, ApiKey::Hello.code());
-        let apis = ApiKey::ALL.iter().map(|api| ApiRange {
+        assert_eq!(header.api, Api::Hello.code());
+        let apis = apis.iter().map(|api| ApiRange {
             api: api.code(),
             version_min: 1,
-            version_max: 1,
+            version_max,
         });
         let hello = HelloResponse {
             cluster_id: ClusterId::random(),
@@ -159,9 +169,9 @@ async fn a_connection_closes_if_the_broker_responds_to_neither_a_request_nor_a_l
     let began = Instant::now();
     let call = ask(&connection);
     let (asked, _) = broker.request().await;
-    assert_eq!(asked.api, ApiKey::RaftProbe.code());
+    assert_eq!(asked.api, Api::RaftProbe.code());
     let (asked, _) = broker.request().await;
-    assert_eq!(asked.api, ApiKey::Metadata.code());
+    assert_eq!(asked.api, Api::Metadata.code());
     assert_eq!(connection.silent_since(), None);
 
     let error = call.await.expect("no panic").expect_err("nobody answers");

@@ -51,11 +51,11 @@ whole! {
         true => rights.check_node(None),
         false => rights.check(Describe, CLUSTER),
     };
-    ExtendedDescribeSettingsRequest => |request, rights| match &request.log_level {
-        Some(change) if !internal::is_on(internal::Mutant::ReaderChangesLogLevel) => {
-            rights.check_change(&json!({ "log_level": change }))
-        }
-        _ => rights.check(DescribeConfigs, CLUSTER),
+    ExtendedDescribeSettingsRequest => |_, rights| rights.check(DescribeConfigs, CLUSTER);
+    SetLogLevelRequest => |request, rights| if internal::is_on(internal::Mutant::ReaderChangesLogLevel) {
+        rights.check(DescribeConfigs, CLUSTER)
+    } else {
+        rights.check_change(&json!({ "log_level": request }))
     };
     AlterThrottlesRequest => |request, rights| rights.check_settings_change(&Json(request));
     // Log lines name every topic, user and client, whatever the rules say. The audit log records who has read them.
@@ -68,6 +68,7 @@ whole! {
     RaiseMetadataVersionRequest, AbortHangingTransactionRequest, CreateAclsRequest, DeleteAclsRequest,
     AlterQuotasRequest, SetReplicasRequest, DropTierRequest, ExtendedCheckTierRequest, ExtendedRecoverTierRequest
         => |request, rights| rights.check_change(&Json(request));
+    FlushTierRequest, SaveCatalogRequest => |request, rights| rights.check_change(&Json(request));
     RecoverTopicRequest => |request, rights| rights.check_change(&Json(&request.topic));
     DeleteUserRequest, RevokeTokenRequest, ReloadCertificatesRequest => |request, rights| rights.check_change(&Json(request));
     CreateTokenRequest => |request, rights| {
@@ -79,7 +80,7 @@ whole! {
     RaftAppendRequest, RaftVoteRequest, RaftSnapshotRequest, ExtendedRaftProbeRequest, ExtendedReplicaLogsRequest, FencedMarkersRequest,
     VerifyTransactionRequest, CreateInternalTopicRequest, ForwardRequest, MeasureStorageRequest, ReportDeathRequest,
     RaftResignRequest, ExtendedWitnessRequest, CommitTierRequest, LoadQueueRequest, StoreQueueRequest, AppendDeadLettersRequest,
-    ExtendedStoreQueueRequest, AllocateSchemaIdsRequest
+    ExtendedStoreQueueRequest, AllocateSchemaIdsRequest, RemindQueueRequest, ProbeLinkRequest
         => |_, rights| rights.check_node(None);
 }
 

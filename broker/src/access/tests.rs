@@ -7,6 +7,7 @@ mod kafka;
 mod kafka_acls;
 mod native;
 pub(crate) mod nodes;
+mod old_forms;
 mod producers;
 mod queues;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use highwater_config::SecurityMode;
 use highwater_coordination::cluster_image::ClusterImage;
-use highwater_protocol::api_key::{ApiKey, Request};
+use highwater_protocol::api::{Api, Request};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, Offset};
 use highwater_protocol::internal_topics::partition_of_id;
@@ -110,7 +110,7 @@ impl ClusterClient {
         request: &R,
     ) -> Result<R::Response, Refusal> {
         let timeout = match R::API {
-            ApiKey::AlterQueue | ApiKey::DeleteGroups => TIMEOUT + reminders::WAIT_MAX,
+            Api::AlterQueue | Api::DeleteGroups => TIMEOUT + reminders::WAIT_MAX,
             _ => TIMEOUT,
         };
         let timeout = self.peers.stretched(timeout);

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use highwater_coordination::shard::Machine;
-use highwater_protocol::api_key::Request;
+use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicName;
 use highwater_protocol::internal_topics::is_internal;

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use highwater_coordination::moment::Moment;
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, TopicId};
 use highwater_protocol::messages::{
@@ -140,7 +140,7 @@ fn update(
     let rack = request.rack.as_deref().unwrap_or_default();
     let circumstances = circumstances(shared, peer, limits, rack);
     let (image, origin) = (shared.metadata.published().load(), peer.origin());
-    let rights = Rights::of(shared, &origin, ApiKey::Fetch.name());
+    let rights = Rights::of(shared, &origin, Api::Fetch.name());
     let readable = |topic: &TopicRef| {
         let topic = image.topic_by_id(topic_id(topic))?;
         let resource = (ResourceKind::Topic, topic.name.as_str());

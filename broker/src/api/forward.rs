@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use highwater_protocol::api_key::{AnsweredBy, ApiKey};
+use highwater_protocol::api::{AnsweredBy, Api};
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::decode_request_header;
@@ -36,7 +36,7 @@ impl Peer {
 impl Handle for ForwardRequest {
     fn handle(self, mut call: Call<'_, Self>) -> Answer {
         let header = decode_request_header(&mut Decoder::new(self.request.clone()));
-        let api = header.ok().and_then(|header| ApiKey::from_code(header.api));
+        let api = header.ok().and_then(|header| Api::from_code(header.api));
         let Some(api) = api.filter(|api| is_wrapped(*api)) else {
             return call.refuse(invalid("brokers do not forward this request"));
         };
@@ -62,7 +62,7 @@ impl Handle for ForwardRequest {
             client.node_id = None;
         }
         let answer = dispatch(call.shared, &mut peer, self.request, Instant::now());
-        if let (ApiKey::Produce, Answer::Later(_, held)) = (api, &answer) {
+        if let (Api::Produce, Answer::Later(_, held)) = (api, &answer) {
             // Batches that are in the log no longer take memory.
             call.held = *held;
         }

@@ -5,7 +5,7 @@
 //! With security on, `nodes.rs` has proved that name; otherwise these checks only catch mistakes,
 //! delayed messages and messages on the wrong connection.
 
-use highwater_protocol::api_key::{AnsweredBy, ApiKey, AskedBy, Needs};
+use highwater_protocol::api::{AnsweredBy, Api, AskedBy, Needs};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_replica::refusal::Refusal;
@@ -16,14 +16,14 @@ use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 
 /// Whether the state of the client's login allows this API. The connection ends after a refusal.
-pub(super) fn check_login(shared: &Shared, api: ApiKey, peer: &Peer) -> Result<(), Refusal> {
+pub(super) fn check_login(shared: &Shared, api: Api, peer: &Peer) -> Result<(), Refusal> {
     let message = match api {
-        ApiKey::Hello | ApiKey::Authenticate => return Ok(()),
+        Api::Hello | Api::Authenticate => return Ok(()),
         _ if login::is_required(shared, peer) => {
             format!("{api} needs a login or a client certificate: security.mode is on")
         }
         // The connection looks at intervals, which costs these two nothing.
-        ApiKey::Produce | ApiKey::Fetch => return Ok(()),
+        Api::Produce | Api::Fetch => return Ok(()),
         _ if peer.login.has_ended(shared) => {
             "the password of this connection was changed or removed, or its token has expired"
                 .to_owned()
@@ -35,7 +35,7 @@ pub(super) fn check_login(shared: &Shared, api: ApiKey, peer: &Peer) -> Result<(
 
 /// Whether this API may be used now by a peer that has said Hello, as the broker `node` or as a
 /// client.
-pub(super) fn check(shared: &Shared, api: ApiKey, node: Option<NodeId>) -> Result<(), Refusal> {
+pub(super) fn check(shared: &Shared, api: Api, node: Option<NodeId>) -> Result<(), Refusal> {
     match (api.asked_by(), node) {
         (AskedBy::Both, _) | (AskedBy::Clients, None) | (AskedBy::Brokers, Some(_)) => {}
         // The controller receives it from the broker that forwards it.

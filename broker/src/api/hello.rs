@@ -1,6 +1,6 @@
 //! Hello: the handshake.
 
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::hold_notice;
 use highwater_protocol::legacy_cluster::is_legacy_client;
@@ -81,7 +81,7 @@ fn greet(
     if request.node_id.is_some()
         && let Err(refusal) = super::nodes::check_claim(shared, peer, request.node_id)
     {
-        peer.audit_refusal(shared, ApiKey::Hello.name(), NOT_THIS_NODE);
+        peer.audit_refusal(shared, Api::Hello.name(), NOT_THIS_NODE);
         return Answer::Last(reply.refuse(shared, refusal));
     }
     // Brokers name their quorum, because an abandoned quorum of the same cluster has other
@@ -104,7 +104,7 @@ fn greet(
     if peer.is_beyond_limits && request.node_id.is_none() {
         // A removed node gets no place on the port for brokers. After `Busy` it would try to join forever.
         if let Err(refusal) = super::nodes::check_not_removed(shared, &peer.caller.principal) {
-            peer.audit_refusal(shared, ApiKey::Hello.name(), NOT_THIS_NODE);
+            peer.audit_refusal(shared, Api::Hello.name(), NOT_THIS_NODE);
             return Answer::Last(reply.refuse(shared, refusal));
         }
         if !TOOLS.contains(&request.client_name.as_str()) {
@@ -131,7 +131,7 @@ fn greet(
         cluster_id: own,
         node_id: shared.node_id,
         broker_version: env!("CARGO_PKG_VERSION").to_owned(),
-        apis: ApiKey::ALL.iter().map(|api| api_range(*api)).collect(),
+        apis: Api::ALL.iter().map(|api| api_range(*api)).collect(),
         frame_bytes_max: peer.frame_bytes_max(shared),
         in_flight_bytes_max: u32::try_from(network.connection_in_flight_bytes_max)
             .unwrap_or(u32::MAX),
@@ -145,7 +145,7 @@ fn greet(
     Answer::Now(reply.ok(shared, response))
 }
 
-fn api_range(api: ApiKey) -> ApiRange {
+fn api_range(api: Api) -> ApiRange {
     let (lowest, highest) = api.versions();
     ApiRange {
         api: api.code(),

@@ -28,12 +28,7 @@ impl Handle for DescribeLoadRequest {
 
 impl Handle for ExtendedDescribeSettingsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let settings = match self.log_level.as_ref().map(log_level::change) {
-            None => settings(&call.shared.config, &call.shared.origins),
-            // The right to change the level does not include that to read the settings.
-            Some(Ok(())) => Vec::new(),
-            Some(Err(refusal)) => return call.refuse(refusal),
-        };
+        let settings = settings(&call.shared.config, &call.shared.origins);
         let base = DescribeSettingsResponse { settings };
         let mut response = ExtendedDescribeSettingsResponse::from(base);
         response.log_level = Some(log_level::describe(call.shared));

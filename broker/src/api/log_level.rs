@@ -1,11 +1,11 @@
-//! The part of DescribeSettings that shows and changes the log level.
+//! SetLogLevel, and the log level that DescribeSettings shows.
 
 use std::time::Duration;
 
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::messages::{LogLevel, LogLevelChange};
+use highwater_protocol::messages::{LogLevel, SetLogLevelRequest, SetLogLevelResponse};
 
-use super::{Refusal, refusal};
+use super::{Answer, Call, Handle, Refusal, refusal};
 use crate::shared::Shared;
 use crate::telemetry::log_filter::LogFilter;
 use crate::telemetry::log_level;
@@ -21,7 +21,16 @@ pub(crate) fn describe(shared: &Shared) -> LogLevel {
     }
 }
 
-pub(super) fn change(change: &LogLevelChange) -> Result<(), Refusal> {
+impl Handle for SetLogLevelRequest {
+    fn handle(self, call: Call<'_, Self>) -> Answer {
+        match change(&self).map(|()| describe(call.shared)) {
+            Ok(level) => call.now(SetLogLevelResponse::new(level)),
+            Err(refusal) => call.refuse(refusal),
+        }
+    }
+}
+
+fn change(change: &SetLogLevelRequest) -> Result<(), Refusal> {
     let filter = change.filter.as_deref().map(LogFilter::parse).transpose();
     let filter = filter.map_err(|message| refusal(ErrorCode::InvalidConfig, message))?;
     let duration = Duration::from_millis(change.duration_ms.into());

@@ -2,7 +2,7 @@
 //! for brokers accepts. Everything else relies on the node that Hello has named (`gate.rs`), so this is where it is proved.
 
 use highwater_config::SecurityMode;
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::principal::Principal;
@@ -39,11 +39,11 @@ pub(super) fn check_claim(
 ///
 /// Raft does not ask whether a sender is a member, so a removed node could lead the metadata with its certificate. It gets
 /// only as far as its registration, whose refusal tells its operator what has happened.
-pub(super) fn check_request(shared: &Shared, peer: &Peer, api: ApiKey) -> Result<(), Refusal> {
+pub(super) fn check_request(shared: &Shared, peer: &Peer, api: Api) -> Result<(), Refusal> {
     match (&peer.caller.principal, api) {
-        (Principal::Node(_), ApiKey::Hello | ApiKey::Discover | ApiKey::RegisterBroker) => Ok(()),
+        (Principal::Node(_), Api::Hello | Api::Discover | Api::RegisterBroker) => Ok(()),
         (Principal::Node(_), _) => check_not_removed(shared, &peer.caller.principal),
-        (_, ApiKey::Discover | ApiKey::JoinCluster)
+        (_, Api::Discover | Api::JoinCluster)
             if shared.config.security_mode() == SecurityMode::On =>
         {
             Err(not_a_broker())

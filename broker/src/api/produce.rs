@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use highwater_config::{ExtendedTopicConfig, Switch, TimestampPolicy, TopicConfig};
 use highwater_coordination::partition_leader::AckWhen;
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Timestamp;
@@ -483,7 +483,7 @@ fn check_owner(shared: &Shared, peer: &Peer, header: &BatchHeader) -> Result<(),
     if !id.has_owner() || header.is_transactional || is_own() || is_on(Mutant::ProducerIdsShared) {
         return Ok(());
     }
-    Rights::of(shared, &peer.origin(), ApiKey::Produce.name()).refuse_foreign_producer()
+    Rights::of(shared, &peer.origin(), Api::Produce.name()).refuse_foreign_producer()
 }
 
 /// Verified records as the log gets them: with the time of the append, if the topic wants that. A repetition of the batch is

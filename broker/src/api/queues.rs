@@ -162,16 +162,6 @@ impl CoordinatorRequest for m::ExtendedStoreQueueRequest {
         }
         Ok(response.into())
     }
-
-    fn coordinate(self, call: Call<'_, Self>) -> Answer {
-        let Some(reminder) = &self.reminder else {
-            return coordinated::answer(self, call);
-        };
-        match reminders::apply(call.shared, &self, reminder) {
-            Ok(response) => call.now(response),
-            Err(refusal) => call.refuse(refusal),
-        }
-    }
 }
 
 impl Handle for m::ListQueuesRequest {

@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use highwater_protocol::api_key::{ApiKey, Repeat, Request};
+use highwater_protocol::api::{Api, Repeat, Request};
 use highwater_protocol::codec::ApiVersion;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::encode_response;
@@ -27,7 +27,7 @@ pub(super) struct Sender {
 
 impl Sender {
     /// An error for the whole request.
-    pub(super) fn refuse(&self, api: ApiKey, shared: &Shared, refusal: &Refusal) -> Response {
+    pub(super) fn refuse(&self, api: Api, shared: &Shared, refusal: &Refusal) -> Response {
         shared.metrics.request_failed(api, refusal.code);
         shared
             .metrics

@@ -1,7 +1,7 @@
 //! A peer that asks a broker of the same process, without a connection.
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
-use highwater_protocol::api_key::AskedBy;
+use highwater_protocol::api::AskedBy;
 
 use super::*;
 use crate::access::tests::{decoded, frame, peer};

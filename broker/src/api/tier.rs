@@ -1,6 +1,6 @@
 //! DescribeTier and CheckTier, and the same state for the metrics.
 
-pub(super) mod flush;
+mod flush;
 
 use std::sync::Arc;
 
@@ -103,9 +103,6 @@ impl Handle for ExtendedCheckTierRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let shared = Arc::clone(call.shared);
         call.later(async move {
-            if let Some(asked) = &self.flush {
-                return flush::partition(&shared, (self.topic_id, self.partition), asked.end);
-            }
             let runtime = shared.tier.runtime()?;
             let checked = spawn::returning(&runtime, check(shared, self.base)).await;
             let checked = checked.map_err(|error| refusal(ErrorCode::Busy, error.to_string()))?;

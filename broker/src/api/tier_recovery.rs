@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicId;
@@ -13,7 +12,6 @@ use highwater_protocol::messages::{
 use highwater_replica::refusal::Refusal;
 use highwater_tier::{Host, StoreError};
 
-use super::tier::flush;
 use super::{Answer, Call, Handle, refusal};
 use crate::resources::spawn;
 use crate::shared::Shared;
@@ -49,10 +47,7 @@ async fn answer(
     shared: Arc<Shared>,
     request: ExtendedRecoverTierRequest,
 ) -> Result<ExtendedRecoverTierResponse, Refusal> {
-    match request.save_within_ms {
-        Some(ms) => flush::metadata(&shared, Duration::from_millis(ms.into())).await,
-        None => Ok(take_step(&shared, &request.base).await?.into()),
-    }
+    Ok(take_step(&shared, &request.base).await?.into())
 }
 
 async fn take_step(

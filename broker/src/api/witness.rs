@@ -1,23 +1,26 @@
-//! Witness: answers the probes and pings of other brokers, and the controller's questions about them.
+//! ProbeLink and Witness: answers the probes and pings of other brokers, and the controller's questions about them.
 
 use std::sync::Arc;
 
 use highwater_protocol::ids::BrokerEpoch;
 use highwater_protocol::messages::{
-    ExtendedWitnessRequest, ExtendedWitnessResponse, WitnessResponse,
+    ExtendedWitnessRequest, ExtendedWitnessResponse, ProbeLinkRequest, ProbeLinkResponse,
+    WitnessResponse,
 };
 
 use super::{Answer, Call, Handle};
 use crate::shared::heartbeats::Wish;
 
+impl Handle for ProbeLinkRequest {
+    fn handle(self, call: Call<'_, Self>) -> Answer {
+        let probe = call.shared.health.monitor().on_probe(self.from, self.probe);
+        call.now(ProbeLinkResponse { probe })
+    }
+}
+
 impl Handle for ExtendedWitnessRequest {
-    fn handle(mut self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Answer {
         let shared = call.shared;
-        if let Some(probe) = self.probe.take() {
-            let mut response = answer(BrokerEpoch::ZERO, false);
-            response.probe = Some(shared.health.monitor().on_probe(self.from, probe));
-            return call.now(response);
-        }
         if shared.heartbeats.has_ended() || !shared.stance().sends_pings {
             // With its epoch, the answer would be a sign of life of a broker that serves nothing.
             return call.now(answer(BrokerEpoch::ZERO, false));

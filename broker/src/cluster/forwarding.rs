@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_protocol::api_key::{AnsweredBy, ApiKey, AskedBy, Request};
+use highwater_protocol::api::{AnsweredBy, Api, AskedBy, Request};
 use highwater_protocol::codec::{ApiVersion, Decoder};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{
@@ -22,8 +22,8 @@ pub(crate) const RECORDS_LINK: &str = "forwarded records";
 
 /// Whether a broker wraps the requests of this API when it passes them on: those for the controller, the changes that the
 /// admin endpoint asks of coordinators and leaders, and the records that arrive over HTTP.
-pub(crate) const fn is_wrapped(api: ApiKey) -> bool {
-    use ApiKey::{
+pub(crate) const fn is_wrapped(api: Api) -> bool {
+    use Api::{
         AbortHangingTransaction, AbortTransaction, AlterQueue, CallRegistry, DeleteGroups,
         JoinCluster, OffsetCommit, Produce,
     };
@@ -66,7 +66,7 @@ async fn call_wrapped(
     peers: &Peers,
     node: NodeId,
     origin: &Origin,
-    api: ApiKey,
+    api: Api,
     encode: &(dyn Fn(ApiVersion) -> Vec<Bytes> + Sync),
     timeout: Duration,
 ) -> Result<Option<(Decoder, ApiVersion)>, RequestError> {

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use highwater_protocol::api_key::{ApiKey, Request};
+use highwater_protocol::api::{Api, Request};
 use highwater_protocol::ids::{ClusterId, NodeId};
 use highwater_protocol::limits::FRAME_BYTES_MAX_DEFAULT;
 use highwater_transport::{ConnectError, Connection, Dialer, RequestError};
@@ -55,10 +55,10 @@ enum Lane {
 }
 
 impl Lane {
-    const fn of(api: ApiKey) -> Self {
+    const fn of(api: Api) -> Self {
         match api {
-            ApiKey::Fetch | ApiKey::Produce => Self::Records,
-            ApiKey::WriteMarkers => Self::Markers,
+            Api::Fetch | Api::Produce => Self::Records,
+            Api::WriteMarkers => Self::Markers,
             _ => Self::Control,
         }
     }
@@ -196,7 +196,7 @@ impl Peers {
     pub(crate) async fn connection(
         &self,
         node: NodeId,
-        api: ApiKey,
+        api: Api,
         timeout: Duration,
     ) -> Result<Arc<Connection>, RequestError> {
         let (lane, deadline) = (Lane::of(api), Instant::now() + timeout);
@@ -299,7 +299,7 @@ impl highwater_quorum::Connections for Peers {
         node: NodeId,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Arc<Connection>, RequestError>> {
-        Box::pin(self.connection(node, ApiKey::RaftAppend, timeout))
+        Box::pin(self.connection(node, Api::RaftAppend, timeout))
     }
 }
 

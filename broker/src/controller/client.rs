@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use highwater_config::SecurityMode;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::controller::{ControllerError, open_members};
-use highwater_protocol::api_key::{ApiKey, AskedBy, Repeat, Request};
+use highwater_protocol::api::{Api, AskedBy, Repeat, Request};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{MetadataVersion, NodeId};
 use highwater_protocol::principal::Principal;
@@ -79,7 +79,7 @@ pub(crate) trait ControllerRequest:
 
 /// A [`ControllerRequest`] without its type, so that the search for the controller is compiled once.
 trait Errand: Sync {
-    fn api(&self) -> ApiKey;
+    fn api(&self) -> Api;
 
     fn is_optional(&self) -> bool;
 
@@ -96,7 +96,7 @@ trait Errand: Sync {
 }
 
 impl<R: ControllerRequest> Errand for R {
-    fn api(&self) -> ApiKey {
+    fn api(&self) -> Api {
         R::API
     }
 
@@ -164,7 +164,7 @@ impl ControllerClient {
         // With raised time-outs, a controller that was found in time gets longer to answer. The limit of a heartbeat follows the
         // session already, and a broker can describe the cluster by itself.
         let extra = match api {
-            ApiKey::BrokerHeartbeat | ApiKey::DescribeCluster => Duration::ZERO,
+            Api::BrokerHeartbeat | Api::DescribeCluster => Duration::ZERO,
             _ => self
                 .controller
                 .peers
@@ -210,7 +210,7 @@ impl ControllerClient {
         let known = known.or_else(|| self.addresses.controller());
         // A copy of the controller's data directory registers with the original, at the node's registered address. Otherwise
         // it would not be recognized, and would take over when the original stops.
-        let asks_original = api == ApiKey::RegisterBroker && self.addresses.is_named_controller();
+        let asks_original = api == Api::RegisterBroker && self.addresses.is_named_controller();
         let Some(leader) = known.or(asks_original.then_some(me)) else {
             return Attempt::Again(nobody("no controller is known"));
         };
@@ -238,7 +238,7 @@ impl ControllerClient {
                 let is_passing = may_go_elsewhere(api, code) || code == ErrorCode::Busy;
                 Attempt::failed(Refusal { code, message }, is_passing)
             }
-            Err(error @ RequestError::NoCommonVersion { .. }) if request.is_optional() => {
+            Err(error) if error.has_no_common_version() && request.is_optional() => {
                 let code = ErrorCode::UnsupportedVersion;
                 Attempt::Done(Err(refusal(code, error.to_string())))
             }
@@ -269,7 +269,7 @@ impl ControllerClient {
         let (api, peers) = (request.api(), &self.controller.peers);
         let origin = origin.filter(|_| !is_on(Mutant::CallerNotForwarded));
         let is_anonymous = origin.is_some_and(|origin| *origin.caller == Caller::default())
-            && api != ApiKey::JoinCluster;
+            && api != Api::JoinCluster;
         if self.mode == SecurityMode::Off || !is_wrapped(api) || is_anonymous {
             return request.send(peers, node, None, timeout).await;
         }
@@ -294,7 +294,7 @@ impl ControllerClient {
 }
 
 /// Whether the request may be executed twice without harm.
-fn may_repeat(api: ApiKey) -> bool {
+fn may_repeat(api: Api) -> bool {
     match api.repeat() {
         Repeat::Freely | Repeat::Harmless => true,
         Repeat::Never => false,
@@ -303,7 +303,7 @@ fn may_repeat(api: ApiKey) -> bool {
 
 /// Whether to try another broker after this refusal: the refusing one is not the controller, or lost the
 /// quorum while it decided.
-fn may_go_elsewhere(api: ApiKey, code: ErrorCode) -> bool {
+fn may_go_elsewhere(api: Api, code: ErrorCode) -> bool {
     code == ErrorCode::NotController || (code == ErrorCode::RequestTimedOut && may_repeat(api))
 }
 

@@ -73,12 +73,8 @@ async fn alter(
     if validate_only || resource.configs.is_empty() {
         return Ok(());
     }
-    let base = m::DescribeSettingsRequest { reserved: false };
-    let mut request = m::ExtendedDescribeSettingsRequest::from(base);
-    request.log_level = Some(m::LogLevelChange {
-        filter: Some(filter.to_string()).filter(|text| !text.is_empty()),
-        duration_ms: DURATION_MS,
-    });
+    let filter = Some(filter.to_string()).filter(|text| !text.is_empty());
+    let request = m::SetLogLevelRequest::new(filter, DURATION_MS);
     let answer = handlers.ask(request).await;
     answer
         .map(drop)

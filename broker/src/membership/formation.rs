@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::{BoxFuture, join_all};
-use highwater_protocol::api_key::{ApiKey, Request};
+use highwater_protocol::api::{Api, Request};
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{
@@ -659,7 +659,7 @@ pub(crate) async fn answer(
 fn reply(frame: Bytes, me: &Answerer) -> Vec<Bytes> {
     let mut input = Decoder::new(frame);
     match decode_request_header(&mut input) {
-        Ok(header) if header.api == ApiKey::Discover.code() => {
+        Ok(header) if header.api == Api::Discover.code() => {
             let request = decode_body::<DiscoverRequest>(input, header.version);
             if request.is_ok_and(|request| !me.promise.admits(request.incarnation)) {
                 let message = "it lets another broker form the cluster";

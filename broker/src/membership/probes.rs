@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use highwater_coordination::health::{Condition, HealthView, Outlook, ROUNDS_PER_PATIENCE};
 use highwater_coordination::moment::Moment;
-use highwater_protocol::ids::{BrokerEpoch, NodeId};
-use highwater_protocol::messages::{ExtendedWitnessRequest, Probe, WitnessRequest};
+use highwater_protocol::ids::NodeId;
+use highwater_protocol::messages::{Probe, ProbeLinkRequest};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -80,19 +80,11 @@ async fn call(
     due: Moment,
     within: Duration,
 ) {
-    // A build without probes reads this as a question about a broker that was never registered, and says no.
-    let mut request = ExtendedWitnessRequest::from(WitnessRequest {
-        from: shared.node_id,
-        subject: node,
-        subject_epoch: BrokerEpoch::ZERO,
-        timeout_ms: 0,
-        session_ms: 0,
-        metadata_index: 0,
-    });
-    request.probe = Some(probe);
+    let from = shared.node_id;
+    let request = ProbeLinkRequest { from, probe };
     let answer = peers.call(node, &request, within).await;
     let mut monitor = shared.health.monitor();
-    match answer.ok().and_then(|answer| answer.probe) {
+    match answer.ok().map(|answer| answer.probe) {
         Some(answer) => monitor.on_answer(node, answer, due, now()),
         None => monitor.on_failure(node),
     }

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
 use highwater_kafka::api::ApiKey as KafkaKey;
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::FrameError;
 use highwater_protocol::ids::CorrelationId;
@@ -405,7 +405,7 @@ impl Connection<'_> {
     fn note_role(&self, frame: &[u8]) {
         let fetch = match self.peer.kafka_listener {
             Some(_) => KafkaKey::Fetch.number().to_be_bytes(),
-            None => ApiKey::Fetch.code().to_be_bytes(),
+            None => Api::Fetch.code().to_be_bytes(),
         };
         let client = self.peer.client.as_ref();
         let is_consumer = frame.starts_with(&fetch)

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use highwater_coordination::health::Outlook;
 use highwater_coordination::partition_leader::AlterOutcome;
-use highwater_protocol::api_key::{Repeat, Request};
+use highwater_protocol::api::{Repeat, Request};
 use highwater_protocol::ids::{BrokerEpoch, NodeId, TopicId};
 use highwater_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, IsrProposal};
 use highwater_replica::by_topic;

@@ -8,7 +8,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::transactions::{Reply, Request, Transactions};
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::codec::ApiVersion;
 use highwater_replica::markers::{ARRIVED_MS, Delivered, Delivery, MarkerSender};
 use highwater_replica::shard::Shard;
@@ -90,13 +90,13 @@ async fn send(shared: &Shared, delivery: &Delivery) -> Delivered {
     let leads_none = |image: &ClusterImage| !delivery.is_for_a_leader(image);
     let connection = tokio::select! {
         biased;
-        connection = peers.connection(delivery.to, ApiKey::WriteMarkers, timeout) => connection,
+        connection = peers.connection(delivery.to, Api::WriteMarkers, timeout) => connection,
         () = shared.metadata.until(leads_none) => return Delivered::Refused,
     };
     let Ok(connection) = connection else {
         return Delivered::Refused;
     };
-    let knows_fences = connection.version_of(ApiKey::WriteMarkers) >= Some(FENCED_FROM);
+    let knows_fences = connection.api_version(Api::WriteMarkers) >= Some(FENCED_FROM);
     let answer = tokio::select! {
         biased;
         answer = connection.call(&delivery.request, timeout) => answer,

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
@@ -220,7 +220,7 @@ impl Metrics {
     }
 
     /// Counts a response, and the time since the request was received.
-    pub(crate) fn request_answered(&self, api: ApiKey, took: Duration) {
+    pub(crate) fn request_answered(&self, api: Api, took: Duration) {
         if let Some(api) = self.apis.of(api) {
             api.duration.observe(took);
         }
@@ -233,7 +233,7 @@ impl Metrics {
     }
 
     /// Counts a request that failed as a whole.
-    pub(crate) fn request_failed(&self, api: ApiKey, code: ErrorCode) {
+    pub(crate) fn request_failed(&self, api: Api, code: ErrorCode) {
         if let Some(api) = self.apis.of(api) {
             api.errors.add(code);
         }
@@ -343,7 +343,7 @@ pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0
 /// The metrics of one API.
 #[derive(Debug)]
 struct ApiMetric {
-    api: ApiKey,
+    api: Api,
     duration: DurationHistogram,
     errors: Codes,
 }
@@ -358,7 +358,7 @@ struct ApiMetrics {
 impl ApiMetrics {
     fn new() -> Self {
         let mut by_code = Vec::new();
-        for api in ApiKey::ALL {
+        for api in Api::ALL {
             let place = usize::from(api.code());
             if by_code.len() <= place {
                 by_code.resize_with(place + 1, || None);
@@ -375,7 +375,7 @@ impl ApiMetrics {
         }
     }
 
-    fn of(&self, api: ApiKey) -> Option<&ApiMetric> {
+    fn of(&self, api: Api) -> Option<&ApiMetric> {
         self.by_code.get(usize::from(api.code()))?.as_ref()
     }
 

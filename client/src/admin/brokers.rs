@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_protocol::api_key::Request;
+use highwater_protocol::api::Request;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages as m;
 
 use super::settings::ClusterSettings;
 use super::{Admin, BrokerDiagnostics, BrokerLoad, ClusterDescription, LoadQuery};
 use crate::client::address;
-use crate::error::{AdminError, RequestError};
+use crate::error::{AdminError, CallFault, RequestError};
 
 /// The result of each broker, in the order of [`ClusterDescription::brokers`].
 pub type PerBroker<T> = Vec<(NodeId, Result<T, AdminError>)>;
@@ -103,11 +103,7 @@ impl Admin {
             // The metadata for clients leaves out fenced brokers, which are the interesting ones here.
             self.core.brokers.set_address(node, Arc::clone(&address));
             let asked = tokio::time::timeout(timeout, self.core.ask(node, request)).await;
-            let timed_out = RequestError::TimedOut {
-                address,
-                api: R::API,
-                after: timeout,
-            };
+            let timed_out = RequestError::of_call(address, R::API, CallFault::TimedOut(timeout));
             (node, asked.unwrap_or(Err(timed_out)).map_err(Into::into))
         });
         futures_util::future::join_all(asked).await

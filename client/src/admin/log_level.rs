@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{self as m, LogLevel};
@@ -21,7 +22,10 @@ impl Admin {
         node: Option<NodeId>,
         timeout: Duration,
     ) -> PerBroker<LogLevel> {
-        self.ask_log_level(cluster, node, None, timeout).await
+        let base = m::DescribeSettingsRequest { reserved: false };
+        let request = m::ExtendedDescribeSettingsRequest::from(base);
+        self.ask_log_level(cluster, node, request, timeout, |found| found.log_level)
+            .await
     }
 
     /// Like [`Self::log_level`], but first applies a filter such as `debug` or `highwater_replica=debug` on top of the setting
@@ -38,11 +42,9 @@ impl Admin {
         duration: Duration,
         timeout: Duration,
     ) -> PerBroker<LogLevel> {
-        let change = m::LogLevelChange {
-            filter: Some(filter.to_owned()),
-            duration_ms: u32::try_from(duration.as_millis()).unwrap_or(u32::MAX),
-        };
-        self.ask_log_level(cluster, node, Some(change), timeout)
+        let duration_ms = u32::try_from(duration.as_millis()).unwrap_or(u32::MAX);
+        let request = m::SetLogLevelRequest::new(Some(filter.to_owned()), duration_ms);
+        self.ask_log_level(cluster, node, request, timeout, |set| Some(set.log_level))
             .await
     }
 
@@ -56,20 +58,18 @@ impl Admin {
         node: Option<NodeId>,
         timeout: Duration,
     ) -> PerBroker<LogLevel> {
-        let change = m::LogLevelChange {
-            filter: None,
-            duration_ms: 0,
-        };
-        self.ask_log_level(cluster, node, Some(change), timeout)
+        let request = m::SetLogLevelRequest::new(None, 0);
+        self.ask_log_level(cluster, node, request, timeout, |set| Some(set.log_level))
             .await
     }
 
-    async fn ask_log_level(
+    async fn ask_log_level<R: Request>(
         &self,
         cluster: &ClusterDescription,
         node: Option<NodeId>,
-        change: Option<m::LogLevelChange>,
+        request: R,
         timeout: Duration,
+        level_in: fn(R::Response) -> Option<LogLevel>,
     ) -> PerBroker<LogLevel> {
         let mut chosen = cluster.clone();
         if let Some(node) = node {
@@ -79,17 +79,15 @@ impl Admin {
                 return vec![(node, Err(error))];
             }
         }
-        let base = m::DescribeSettingsRequest { reserved: false };
-        let mut request = m::ExtendedDescribeSettingsRequest::from(base);
-        request.log_level = change;
         let responses = self.ask_each(&chosen, request, timeout).await;
         let levels = responses.into_iter().map(|(node, response)| {
             let message = "it is too old for temporary log levels: upgrade it";
             let too_old = || refused(node, ErrorCode::UnsupportedVersion, message);
-            (
-                node,
-                response.and_then(|found| found.log_level.ok_or_else(too_old)),
-            )
+            let level = match response {
+                Err(error) if error.has_no_common_version() => Err(too_old()),
+                response => response.and_then(|found| level_in(found).ok_or_else(too_old)),
+            };
+            (node, level)
         });
         levels.collect()
     }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use highwater_protocol::api_key::Request;
+use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::TopicMetadata;
 use tokio::time::{Instant, sleep, timeout, timeout_at};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
-use highwater_protocol::api_key::Request;
+use highwater_protocol::api::Request;
 use highwater_protocol::error_code::{ErrorCode, Remedy};
 use highwater_protocol::ids::{NodeId, Offset, PartitionId, TopicId, TopicName};
 use highwater_protocol::messages as m;

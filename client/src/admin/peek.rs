@@ -229,25 +229,19 @@ impl Admin {
         partition: &Partition,
         asked: m::QueuePeek,
     ) -> Result<m::PeekedPartition, AdminError> {
-        let mut request = m::ExtendedLeaseRequest::from(m::LeaseRequest {
-            queue: queue.to_owned(),
-            member_id: "peek".to_owned(),
-            wait_ms_max: 0,
-            records_max: 0,
-            bytes_max: 0,
-            partitions: Vec::new(),
-        });
-        request.peek = Some(asked);
+        let request = m::PeekQueueRequest::new(queue.to_owned(), asked);
         let (topic, request) = (topic_name(&partition.topic)?, |_| request.clone());
         let number = partition.at.partition;
-        let answer = self.core.ask_leader(&topic, number, request, Ok).await;
-        let answer = answer.map_err(|error| partitions::naming(&partition.to_string(), error))?;
-        answer.peeked.ok_or_else(|| {
-            let message = format!(
-                "the broker that leads {partition} is too old to show its jobs: upgrade it"
-            );
-            refused(queue, ErrorCode::UnsupportedVersion, &message)
-        })
+        match self.core.ask_leader(&topic, number, request, Ok).await {
+            Ok(answer) => Ok(answer.peeked),
+            Err(error) if error.has_no_common_version() => {
+                let message = format!(
+                    "the broker that leads {partition} is too old to show its jobs: upgrade it"
+                );
+                Err(refused(queue, ErrorCode::UnsupportedVersion, &message))
+            }
+            Err(error) => Err(partitions::naming(&partition.to_string(), error)),
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_protocol::messages::{self as m, BrokerEndpoint, MetadataRequest};
-use highwater_protocol::{api_key::Request, error_code::ErrorCode::UnsupportedVersion};
+use highwater_protocol::{api::Request, error_code::ErrorCode::UnsupportedVersion};
 
 use super::Admin;
 use crate::error::{AdminError, RequestError};

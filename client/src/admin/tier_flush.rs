@@ -247,21 +247,15 @@ impl Admin {
     }
 
     async fn ask_to_flush(&self, upload: &Upload<'_>) -> Result<m::FlushProgress, AdminError> {
-        // An older broker takes this for a check of no records.
-        let mut request = m::ExtendedCheckTierRequest::from(m::CheckTierRequest {
-            topic_id: upload.topic.topic_id,
-            partition: upload.partition,
-            from: Offset::MAX,
-            deep: false,
-            action: m::TierAction::Check,
-        });
-        request.flush = Some(m::PartitionFlush { end: upload.end });
+        let request = m::FlushTierRequest::new(upload.topic.topic_id, upload.partition, upload.end);
         let (name, request) = (topic_name(&upload.topic.name)?, |_: TopicId| {
             request.clone()
         });
         let answer = self.core.ask_leader(&name, upload.partition, request, Ok);
-        let progress = answer.await?.flush;
-        progress.ok_or_else(|| too_old(&upload.subject()))
+        match answer.await {
+            Err(error) if error.has_no_common_version() => Err(too_old(&upload.subject())),
+            answer => Ok(answer?.progress),
+        }
     }
 
     async fn save_catalog(&self, deadline: Instant) -> Result<Timestamp, AdminError> {
@@ -283,15 +277,10 @@ impl Admin {
             let message = "the cluster has no controller";
             return Err(refused(CATALOG, ErrorCode::NotController, message));
         };
-        // An older broker only lists the claims.
-        let mut request = m::ExtendedRecoverTierRequest::from(m::RecoverTierRequest {
-            step: m::RecoveryStep::List,
-            name: "owners/".to_owned(),
-            position: 0,
-            length: 0,
-        });
-        request.save_within_ms = Some(millis(self.core.request_timeout / 2));
-        let answer = self.ask_broker(controller, &request).await?;
-        answer.catalog_time.ok_or_else(|| too_old(CATALOG))
+        let request = m::SaveCatalogRequest::new(millis(self.core.request_timeout / 2));
+        match self.ask_broker(controller, &request).await {
+            Err(error) if error.has_no_common_version() => Err(too_old(CATALOG)),
+            answer => Ok(answer?.catalog_time),
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::TopicPartition;
 use parking_lot::Mutex;
@@ -165,7 +165,7 @@ impl Group {
     /// Why the consumer could not join within the time limit.
     pub(super) fn cannot_join(&self) -> ConsumeError {
         let (trouble, after) = (self.trouble.lock().take(), self.client.request_timeout);
-        let timed_out = || self.subject.timed_out(ApiKey::GroupHeartbeat, after);
+        let timed_out = || self.subject.timed_out(Api::GroupHeartbeat, after);
         let error = trouble.map_or_else(timed_out, |(error, _)| error);
         self.coordinator_failed(error)
     }

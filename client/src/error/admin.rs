@@ -31,6 +31,11 @@ pub enum AdminError {
 }
 
 impl AdminError {
+    /// Whether the broker lacks the API of the request.
+    pub(crate) const fn has_no_common_version(&self) -> bool {
+        matches!(self, Self::Request(source) if source.has_no_common_version())
+    }
+
     pub(crate) fn incomplete(subject: impl Into<String>) -> Self {
         let subject = subject.into();
         Self::Incomplete { subject }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::codec::ApiVersion;
 use highwater_protocol::messages::{
     ConsumerSession, ExtendedFetchRequest, FetchRequest, Isolation, PartitionsOfTopic,
@@ -63,7 +63,7 @@ pub(super) struct Session {
 impl Session {
     /// `None` if the broker is too old.
     pub(super) fn begin(client: &ClientCore, connection: &Arc<Connection>) -> Option<Box<Self>> {
-        if connection.version_of(ApiKey::Fetch)? < SESSIONS_FROM {
+        if connection.api_version(Api::Fetch)? < SESSIONS_FROM {
             return None;
         }
         Some(Box::new(Self {

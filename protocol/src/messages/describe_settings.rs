@@ -1,4 +1,4 @@
-//! DescribeSettings: the settings with which one broker runs, and temporary changes of its log level.
+//! DescribeSettings and SetLogLevel: the settings with which one broker runs, and temporary changes of its log level.
 
 use crate::codec::{extended_struct, wire_struct};
 
@@ -65,5 +65,25 @@ wire_struct! {
         pub temporary: Option<String>;
         /// The time until that filter ends, in ms; 0 without one.
         pub left_ms: u32;
+    }
+}
+
+wire_struct! {
+    /// Gives the log of the broker that receives the request a temporary filter, which replaces an earlier one.
+    #[non_exhaustive]
+    pub struct SetLogLevelRequest {
+        /// A level, or a list of `target=level`. Absent: the broker returns to its setting `log.level`.
+        pub filter: Option<String>;
+        /// The time after which the filter ends, in ms; from 1 ms to 24 hours.
+        pub duration_ms: u32;
+    }
+}
+
+wire_struct! {
+    /// The filter is in force.
+    #[non_exhaustive]
+    pub struct SetLogLevelResponse {
+        /// The log level after the change.
+        pub log_level: LogLevel;
     }
 }

@@ -1,4 +1,4 @@
-//! Probes, with which brokers measure the links between them and tell each other what they have measured.
+//! ProbeLink and its probes, with which brokers measure the links between them and tell each other what they have measured.
 
 use std::cmp::Ordering;
 
@@ -68,5 +68,25 @@ wire_struct! {
         pub links: Vec<LinkHealth>;
         /// Bytes without a meaning, which find a link that loses only large packets. An answer has as many as its call.
         pub padding: Bytes;
+    }
+}
+
+wire_struct! {
+    /// Measures the link to the receiver.
+    #[doc(hidden)]
+    pub struct ProbeLinkRequest {
+        /// The sender.
+        pub from: NodeId;
+        /// What the sender has measured.
+        pub probe: Probe;
+    }
+}
+
+wire_struct! {
+    /// The answer to a probe.
+    #[doc(hidden)]
+    pub struct ProbeLinkResponse {
+        /// What the receiver has measured.
+        pub probe: Probe;
     }
 }

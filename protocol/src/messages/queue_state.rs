@@ -1,5 +1,5 @@
 //! LoadQueue, StoreQueue and AppendDeadLetters: what the leader of a partition sends for its queues.
-//! A StoreQueue request with a reminder goes the other way, from the coordinator to a leader.
+//! RemindQueue goes the other way, from the coordinator to a leader.
 
 use bytes::Bytes;
 
@@ -193,5 +193,25 @@ wire_struct! {
     pub struct AppendDeadLettersResponse {
         /// Offset of the first one.
         pub base_offset: Option<Offset>;
+    }
+}
+
+wire_struct! {
+    /// Tells a broker to lease nothing more from a queue until it has fetched the settings again.
+    #[doc(hidden)]
+    pub struct RemindQueueRequest {
+        /// The queue.
+        pub queue: String;
+        /// Partitions that the broker should load, even if no worker asks for them.
+        pub load: Vec<TopicPartition>;
+    }
+}
+
+wire_struct! {
+    /// The broker has applied the reminder.
+    #[doc(hidden)]
+    pub struct RemindQueueResponse {
+        /// Reserved, false.
+        pub reserved: bool;
     }
 }

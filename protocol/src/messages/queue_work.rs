@@ -1,4 +1,4 @@
-//! QueueHeartbeat, Lease and Settle: what the workers of a queue send.
+//! QueueHeartbeat, Lease and Settle: what the workers of a queue send. PeekQueue shows their jobs.
 
 use bytes::Bytes;
 
@@ -61,6 +61,26 @@ extended_struct! {
     pub extension ExtendedLeaseRequest {
         /// Lists jobs instead of leasing them. `records_max` must then be 0 and `partitions` empty, and `member_id` is ignored.
         pub peek: Option<QueuePeek>, since 2;
+    }
+}
+
+wire_struct! {
+    /// Lists the unfinished records of one partition, and leases nothing.
+    #[non_exhaustive]
+    pub struct PeekQueueRequest {
+        /// The queue.
+        pub queue: String;
+        /// The jobs to list.
+        pub peek: QueuePeek;
+    }
+}
+
+wire_struct! {
+    /// The result of a peek.
+    #[non_exhaustive]
+    pub struct PeekQueueResponse {
+        /// The jobs that were found.
+        pub peeked: PeekedPartition;
     }
 }
 

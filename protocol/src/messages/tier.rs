@@ -1,4 +1,5 @@
 //! CommitTier, DropTier, DescribeTier and CheckTier: the pointers to the records in the store, and their state.
+//! FlushTier and SaveCatalog bring the store up to date.
 
 use std::cmp::Ordering;
 
@@ -344,6 +345,46 @@ extended_struct! {
     pub extension ExtendedCheckTierResponse {
         /// The answer to `flush`.
         pub flush: Option<FlushProgress>, since 2;
+    }
+}
+
+wire_struct! {
+    /// Has the leader begin an upload that does not wait for `tier.upload.interval`.
+    #[non_exhaustive]
+    pub struct FlushTierRequest {
+        /// The topic.
+        pub topic_id: TopicId;
+        /// The partition.
+        pub partition: PartitionId;
+        /// `end` of an earlier response; none for the high watermark.
+        pub end: Option<Offset>;
+    }
+}
+
+wire_struct! {
+    /// The leader responds at once, without waiting for the upload.
+    #[non_exhaustive]
+    pub struct FlushTierResponse {
+        /// How far the upload is.
+        pub progress: FlushProgress;
+    }
+}
+
+wire_struct! {
+    /// Has the controller's broker write the catalog and the schemas.
+    #[non_exhaustive]
+    pub struct SaveCatalogRequest {
+        /// Maximum time to wait for that, in ms.
+        pub wait_ms_max: u32;
+    }
+}
+
+wire_struct! {
+    /// The store has the catalog and the schemas.
+    #[non_exhaustive]
+    pub struct SaveCatalogResponse {
+        /// The time of a complete catalog that was begun after the request.
+        pub catalog_time: Timestamp;
     }
 }
 

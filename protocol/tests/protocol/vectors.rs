@@ -14,6 +14,7 @@ mod identity_messages;
 mod load_messages;
 mod messages;
 mod metadata_records;
+mod old_forms;
 mod queue_messages;
 mod rack_messages;
 mod schema_messages;
@@ -25,7 +26,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
@@ -74,7 +75,7 @@ fn snake_case(name: &str) -> String {
 #[test]
 fn the_vector_files_cover_exactly_all_apis_metadata_records_errors_and_batches() {
     let mut expected: BTreeSet<String> = BTreeSet::new();
-    for api in ApiKey::ALL {
+    for api in Api::ALL {
         let (lowest, highest) = api.versions();
         for version in lowest.0..=highest.0 {
             let name = snake_case(api.name());

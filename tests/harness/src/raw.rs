@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use highwater_client::ClientTls;
-use highwater_protocol::api_key::Request;
+use highwater_protocol::api::Request;
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::codec::{ApiVersion, Decoder};
 use highwater_protocol::compression::Compression;

@@ -78,7 +78,7 @@ impl From<RequestError> for Failure {
         let code = error.code();
         let failure = match error {
             RequestError::Connect(error) => return error.into(),
-            RequestError::TimedOut { .. } => Self::error(error.to_string())
+            _ if error.is_timed_out() => Self::error(error.to_string())
                 .exit(Exit::Timeout)
                 .hint("the broker may be busy: try again, or with a larger --timeout"),
             RequestError::Refused { code, .. } => Self::error(error.to_string()).of_broker(code),

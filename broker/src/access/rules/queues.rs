@@ -246,12 +246,15 @@ impl Guarded for m::LeaseRequest {
 
 impl Guarded for m::ExtendedLeaseRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::ExtendedLeaseResponse> {
-        let Some(peek) = &self.peek else {
-            return for_base(self.base.guard(rights), |response| &mut response.base);
-        };
+        for_base(self.base.guard(rights), |response| &mut response.base)
+    }
+}
+
+impl Guarded for m::PeekQueueRequest {
+    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::PeekQueueResponse> {
         // The reasons of failures may quote the records.
         rights.check(Read, (Group, &self.queue))?;
-        rights.check_topic(Read, peek.at.topic_id)?;
+        rights.check_topic(Read, self.peek.at.topic_id)?;
         Ok(None)
     }
 }

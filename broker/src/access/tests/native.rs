@@ -1,6 +1,6 @@
 //! The rules of Highwater's own protocol.
 
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::frame::decode_request_header;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{BrokerEpoch, GroupEpoch, LeaderEpoch, TopicName};
@@ -8,6 +8,7 @@ use highwater_protocol::messages::AclOperation::{
     Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
 };
 use highwater_protocol::messages::ResourceKind::{Cluster, Group, Topic, TransactionalId};
+use highwater_protocol::old_forms::HasOldForm;
 use highwater_protocol::transaction_record::TransactionResult;
 
 use super::*;
@@ -23,16 +24,19 @@ pub(super) struct Native;
 
 macro_rules! for_types {
     ($( $name:ident $request:ident $answered_by:ident; )*) => {
-        fn shown(api: ApiKey, response: Bytes) -> String {
-            match api { $( ApiKey::$name => format!("{:?}", decoded::<m::$request>(response)), )* }
+        fn shown(api: Api, response: Bytes) -> String {
+            match api {
+                $( Api::$name => format!("{:?}", decoded::<m::$request>(response)), )*
+                _ => unreachable!(),
+            }
         }
 
         /// The request of the API's test vector, and the broker that it names as its sender.
-        fn example(api: ApiKey) -> (Bytes, Option<NodeId>) {
-            match api { $( ApiKey::$name => {
+        fn example(api: Api) -> (Bytes, Option<NodeId>) {
+            match api { $( Api::$name => {
                 let request = vector::<m::$request>();
                 (frame(&request), request.sender())
-            } )* }
+            } )* _ => unreachable!() }
         }
     };
 }
@@ -64,15 +68,15 @@ fn needs<R: Request>(needs: &[Need], request: &R) -> (Rule, Bytes) {
 }
 
 impl Protocol for Native {
-    type Api = ApiKey;
-    const APIS: &[ApiKey] = ApiKey::ALL;
+    type Api = Api;
+    const APIS: &[Api] = Api::ALL;
     const TABLE: &str = "### The rules of Highwater's protocol";
 
     fn dispatch(world: &World, mut peer: Peer, frame: Bytes) -> Answer {
         dispatch(world.shared(), &mut peer, frame, Instant::now())
     }
 
-    fn shown(api: ApiKey, response: Bytes) -> String {
+    fn shown(api: Api, response: Bytes) -> String {
         shown(api, response)
     }
 
@@ -83,7 +87,7 @@ impl Protocol for Native {
             && (shown.contains("NotAuthorized") || shown.contains("AuthenticationRequired"))
     }
 
-    fn cases(api: ApiKey, world: &World, names: Names) -> Vec<(Rule, Bytes)> {
+    fn cases(api: Api, world: &World, names: Names) -> Vec<(Rule, Bytes)> {
         let (example, sender) = example(api);
         let (topic_id, partition) = (world.topic_id, PartitionId::ZERO);
         let [name, group_id, transactional_id] = names.owned();
@@ -98,26 +102,26 @@ impl Protocol for Native {
         };
         let of_cluster = |operation| Rule::Needs(vec![(operation, Cluster)]);
         vec![match api {
-            ApiKey::Hello | ApiKey::Authenticate => (Rule::Everybody, example),
-            ApiKey::InitProducerId
-            | ApiKey::ListGroups
-            | ApiKey::ListQueues
-            | ApiKey::CallRegistry
-            | ApiKey::ListTransactions => (Rule::LoggedIn, example),
-            ApiKey::Metadata => {
+            Api::Hello | Api::Authenticate => (Rule::Everybody, example),
+            Api::InitProducerId
+            | Api::ListGroups
+            | Api::ListQueues
+            | Api::CallRegistry
+            | Api::ListTransactions => (Rule::LoggedIn, example),
+            Api::Metadata => {
                 let all = (Rule::LoggedIn, frame(&m::MetadataRequest { topics: None }));
                 let topics = Some(vec![name]);
                 let one = needs(&[(Describe, Topic)], &m::MetadataRequest { topics });
                 return vec![all, one];
             }
-            ApiKey::Produce => {
+            Api::Produce => {
                 let in_transaction = world.produce(Some(names.transaction));
                 return vec![
                     needs(&[(Write, Topic)], &world.produce(None)),
                     needs(&[(Write, Topic), (Write, TransactionalId)], &in_transaction),
                 ];
             }
-            ApiKey::Fetch => {
+            Api::Fetch => {
                 let replica = Some(m::FetchReplica {
                     node_id: OTHER,
                     broker_epoch: BrokerEpoch::new(1),
@@ -132,11 +136,11 @@ impl Protocol for Native {
                     (Rule::Node(OTHER), frame(&of_follower)),
                 ];
             }
-            ApiKey::ListOffsets => {
+            Api::ListOffsets => {
                 let request = requests::list_offsets(topic_id, m::OffsetSpec::Latest);
                 needs(&[(Describe, Topic)], &request)
             }
-            ApiKey::EndOfEpoch => {
+            Api::EndOfEpoch => {
                 let partitions = vec![m::EndOfEpochPartition {
                     partition,
                     leader_epoch: None,
@@ -150,11 +154,11 @@ impl Protocol for Native {
                 };
                 needs(&[(Describe, Topic)], &request)
             }
-            ApiKey::DeleteRecords => {
+            Api::DeleteRecords => {
                 let request = requests::delete_records(topic_id, None);
                 needs(&[(Delete, Topic)], &request)
             }
-            ApiKey::RestoreBatches => needs(
+            Api::RestoreBatches => needs(
                 &[(Write, Topic), (Read, Topic)],
                 &m::RestoreBatchesRequest {
                     topic_id,
@@ -162,21 +166,21 @@ impl Protocol for Native {
                     ..vector()
                 },
             ),
-            ApiKey::OpenTransactions => needs(
+            Api::OpenTransactions => needs(
                 &[(Read, Topic)],
                 &m::OpenTransactionsRequest { topics: partitions },
             ),
-            ApiKey::CreateTopics => {
+            Api::CreateTopics => {
                 return vec![
                     needs(&[(Create, Topic)], &new_topics(&[&name])),
                     needs(&[(Create, Cluster)], &new_topics(&["new"])),
                 ];
             }
-            ApiKey::DeleteTopics => {
+            Api::DeleteTopics => {
                 let (topics, ids) = (vec![name], Vec::new());
                 needs(&[(Delete, Topic)], &m::DeleteTopicsRequest { topics, ids })
             }
-            ApiKey::CreatePartitions => {
+            Api::CreatePartitions => {
                 let topics = vec![m::MorePartitions {
                     name,
                     total: 2,
@@ -188,17 +192,17 @@ impl Protocol for Native {
                 };
                 needs(&[(Alter, Topic)], &request)
             }
-            ApiKey::DescribeConfigs => {
+            Api::DescribeConfigs => {
                 let (topics, keys) = (vec![name], None);
                 let request = m::DescribeConfigsRequest { topics, keys };
                 needs(&[(DescribeConfigs, Topic)], &request)
             }
-            ApiKey::AlterConfigs => {
+            Api::AlterConfigs => {
                 let request = requests::alter_config(&name, "retention.ms", Some("9d"));
                 needs(&[(AlterConfigs, Topic)], &request)
             }
 
-            ApiKey::FindCoordinator => {
+            Api::FindCoordinator => {
                 let find = |resource, kind, id| {
                     let request = m::FindCoordinatorRequest {
                         kind,
@@ -215,10 +219,10 @@ impl Protocol for Native {
                     ),
                 ];
             }
-            ApiKey::GroupHeartbeat => {
+            Api::GroupHeartbeat => {
                 needs(&[(Read, Group), (Describe, Topic)], &joining(names, None))
             }
-            ApiKey::OffsetCommit => {
+            Api::OffsetCommit => {
                 return vec![
                     needs(&[(Read, Group), (Read, Topic)], &world.commit(names, false)),
                     needs(
@@ -227,7 +231,7 @@ impl Protocol for Native {
                     ),
                 ];
             }
-            ApiKey::OffsetFetch => {
+            Api::OffsetFetch => {
                 let groups = vec![m::OffsetFetchGroup {
                     group_id,
                     topics: Some(partitions),
@@ -238,15 +242,15 @@ impl Protocol for Native {
                 };
                 needs(&[(Describe, Group), (Describe, Topic)], &request)
             }
-            ApiKey::DescribeGroups => {
+            Api::DescribeGroups => {
                 let groups = vec![group_id];
                 needs(&[(Describe, Group)], &m::DescribeGroupsRequest { groups })
             }
-            ApiKey::DeleteGroups => {
+            Api::DeleteGroups => {
                 let groups = vec![group_id];
                 needs(&[(Delete, Group)], &m::DeleteGroupsRequest { groups })
             }
-            ApiKey::OffsetDelete => needs(
+            Api::OffsetDelete => needs(
                 &[(Delete, Group), (Read, Topic)],
                 &m::OffsetDeleteRequest {
                     group_id,
@@ -254,15 +258,15 @@ impl Protocol for Native {
                 },
             ),
 
-            ApiKey::AlterQueue => return queue_changes(names, at),
-            ApiKey::DescribeQueue => {
+            Api::AlterQueue => return queue_changes(names, at),
+            Api::DescribeQueue => {
                 let request = m::DescribeQueueRequest {
                     queue: group_id,
                     pages_of: vec![at],
                 };
                 needs(&[(Describe, Group), (Read, Topic)], &request)
             }
-            ApiKey::QueueHeartbeat => needs(
+            Api::QueueHeartbeat => needs(
                 &[(Read, Group), (Describe, Topic)],
                 &m::QueueHeartbeatRequest {
                     queue: group_id,
@@ -270,8 +274,9 @@ impl Protocol for Native {
                     ..vector()
                 },
             ),
-            ApiKey::Lease => return lease_and_peek(names, at),
-            ApiKey::Settle => {
+            Api::Lease => return lease_and_peek(names, at),
+            Api::PeekQueue => needs(&[(Read, Group), (Read, Topic)], &peek(names, at)),
+            Api::Settle => {
                 let partitions = vec![m::SettlePartition {
                     at,
                     token: None,
@@ -287,8 +292,8 @@ impl Protocol for Native {
                 )
             }
 
-            ApiKey::InitTransactions => needs(&[(Write, TransactionalId)], &initialize(names)),
-            ApiKey::EndTransaction => {
+            Api::InitTransactions => needs(&[(Write, TransactionalId)], &initialize(names)),
+            Api::EndTransaction => {
                 let result = TransactionResult::Abort;
                 let request = m::EndTransactionRequest {
                     transactional_id,
@@ -297,14 +302,14 @@ impl Protocol for Native {
                 };
                 needs(&[(Write, TransactionalId)], &request)
             }
-            ApiKey::AbortTransaction => needs(
+            Api::AbortTransaction => needs(
                 &[(Write, TransactionalId)],
                 &m::AbortTransactionRequest {
                     transactional_id,
                     identity,
                 },
             ),
-            ApiKey::DescribeTransactions => {
+            Api::DescribeTransactions => {
                 let transactional_ids = vec![transactional_id];
                 needs(
                     &[(Describe, TransactionalId)],
@@ -312,23 +317,23 @@ impl Protocol for Native {
                 )
             }
 
-            ApiKey::DescribeCluster
-            | ApiKey::DescribeQuorum
-            | ApiKey::DescribeUsers
-            | ApiKey::DescribeTokens
-            | ApiKey::DescribeAcls
-            | ApiKey::DescribeThrottles
-            | ApiKey::DescribeQuotas => (of_cluster(Describe), example),
-            ApiKey::DescribeLoad | ApiKey::DescribeTier => {
+            Api::DescribeCluster
+            | Api::DescribeQuorum
+            | Api::DescribeUsers
+            | Api::DescribeTokens
+            | Api::DescribeAcls
+            | Api::DescribeThrottles
+            | Api::DescribeQuotas => (of_cluster(Describe), example),
+            Api::DescribeLoad | Api::DescribeTier => {
                 let of_client = (of_cluster(Describe), example.clone());
                 return vec![of_client, (Rule::Node(OTHER), example)];
             }
-            ApiKey::DescribeSettings => return settings_and_log_level(),
-            ApiKey::DropTier | ApiKey::CheckTier | ApiKey::RecoverTier | ApiKey::RecoverTopic => {
+            Api::DescribeSettings => return settings_and_log_level(),
+            Api::DropTier | Api::CheckTier | Api::RecoverTier | Api::RecoverTopic => {
                 (of_cluster(Alter), example)
             }
-            ApiKey::AlterThrottles => (of_cluster(AlterConfigs), example),
-            ApiKey::Balance => {
+            Api::AlterThrottles => (of_cluster(AlterConfigs), example),
+            Api::Balance => {
                 use m::BalanceAction::{Cancel, Plan, Run, Status};
                 let of = |operation, action| {
                     needs(&[(operation, Cluster)], &m::BalanceRequest { action })
@@ -336,60 +341,66 @@ impl Protocol for Native {
                 let looks = [Plan, Status].map(|action| of(Describe, action));
                 return [looks, [Run, Cancel].map(|action| of(Alter, action))].concat();
             }
-            ApiKey::DrainNode => {
+            Api::DrainNode => {
                 let (node_id, drain) = (world.shared().node_id, true);
                 needs(&[(Alter, Cluster)], &m::DrainNodeRequest { node_id, drain })
             }
-            ApiKey::AlterVoters => {
+            Api::AlterVoters => {
                 let (add, remove) = (Vec::new(), Vec::new());
                 needs(&[(Alter, Cluster)], &m::AlterVotersRequest { add, remove })
             }
-            ApiKey::AbortHangingTransaction
-            | ApiKey::RemoveNode
-            | ApiKey::MoveReplicas
-            | ApiKey::SetReplicas
-            | ApiKey::ElectLeaders
-            | ApiKey::RaiseMetadataVersion
-            | ApiKey::AlterUser
-            | ApiKey::DeleteUser
-            | ApiKey::CreateToken
-            | ApiKey::RevokeToken
-            | ApiKey::ReloadCertificates
-            | ApiKey::DumpDiagnostics
-            | ApiKey::AlterQuotas
-            | ApiKey::CreateAcls
-            | ApiKey::DeleteAcls => (of_cluster(Alter), example),
+            Api::AbortHangingTransaction
+            | Api::RemoveNode
+            | Api::MoveReplicas
+            | Api::SetReplicas
+            | Api::ElectLeaders
+            | Api::RaiseMetadataVersion
+            | Api::AlterUser
+            | Api::DeleteUser
+            | Api::CreateToken
+            | Api::RevokeToken
+            | Api::ReloadCertificates
+            | Api::DumpDiagnostics
+            | Api::SetLogLevel
+            | Api::FlushTier
+            | Api::SaveCatalog
+            | Api::AlterQuotas
+            | Api::CreateAcls
+            | Api::DeleteAcls => (of_cluster(Alter), example),
 
-            ApiKey::JoinCluster => {
+            Api::JoinCluster => {
                 let own = m::JoinClusterRequest {
                     node_id: Some(OTHER),
                     ..vector()
                 };
                 (Rule::Node(OTHER), frame(&own))
             }
-            ApiKey::Discover
-            | ApiKey::RegisterBroker
-            | ApiKey::BrokerHeartbeat
-            | ApiKey::AlterPartition
-            | ApiKey::AllocateProducerIds
-            | ApiKey::RaftAppend
-            | ApiKey::RaftVote
-            | ApiKey::RaftSnapshot
-            | ApiKey::RaftProbe
-            | ApiKey::RaftResign
-            | ApiKey::ReportDeath
-            | ApiKey::ReplicaLogs
-            | ApiKey::WriteMarkers
-            | ApiKey::VerifyTransaction
-            | ApiKey::CreateInternalTopic
-            | ApiKey::MeasureStorage
-            | ApiKey::CommitTier
-            | ApiKey::Witness
-            | ApiKey::LoadQueue
-            | ApiKey::StoreQueue
-            | ApiKey::AppendDeadLetters
-            | ApiKey::AllocateSchemaIds
-            | ApiKey::Forward => (Rule::Node(sender.unwrap_or(OTHER)), example),
+            Api::Discover
+            | Api::RegisterBroker
+            | Api::BrokerHeartbeat
+            | Api::AlterPartition
+            | Api::AllocateProducerIds
+            | Api::RaftAppend
+            | Api::RaftVote
+            | Api::RaftSnapshot
+            | Api::RaftProbe
+            | Api::RaftResign
+            | Api::ReportDeath
+            | Api::ReplicaLogs
+            | Api::WriteMarkers
+            | Api::VerifyTransaction
+            | Api::CreateInternalTopic
+            | Api::MeasureStorage
+            | Api::CommitTier
+            | Api::Witness
+            | Api::LoadQueue
+            | Api::StoreQueue
+            | Api::AppendDeadLetters
+            | Api::AllocateSchemaIds
+            | Api::RemindQueue
+            | Api::ProbeLink
+            | Api::Forward => (Rule::Node(sender.unwrap_or(OTHER)), example),
+            _ => panic!("{api} has no case"),
         }]
     }
 }
@@ -414,16 +425,21 @@ fn lease_and_peek(names: Names, at: TopicPartition) -> Vec<(Rule, Bytes)> {
         partitions: vec![at],
         ..vector()
     };
-    let mut peek = m::ExtendedLeaseRequest::from(lease.clone());
-    (peek.base.records_max, peek.base.partitions) = (0, Vec::new());
-    peek.peek = Some(m::QueuePeek {
+    let read = [(Read, Group), (Read, Topic)];
+    vec![
+        needs(&read, &lease),
+        needs(&read, &peek(names, at).to_old()),
+    ]
+}
+
+fn peek(names: Names, at: TopicPartition) -> m::PeekQueueRequest {
+    let jobs = m::QueuePeek {
         at,
         from: Offset::ZERO,
         states: Vec::new(),
         jobs_max: 1,
-    });
-    let read = [(Read, Group), (Read, Topic)];
-    vec![needs(&read, &lease), needs(&read, &peek)]
+    };
+    m::PeekQueueRequest::new(names.group.to_owned(), jobs)
 }
 
 fn queue_changes(names: Names, at: TopicPartition) -> Vec<(Rule, Bytes)> {

@@ -1,6 +1,6 @@
 //! The rights of nodes, and clusters whose brokers have different modes.
 
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::ids::DirectoryId;
 use highwater_protocol::metadata_version::MetadataVersions;
 
@@ -18,7 +18,7 @@ async fn a_broker_principal_is_allowed_only_describe_operations_on_client_apis()
             let Rule::Needs(needs) = rule else {
                 continue;
             };
-            let only_looks = *api == ApiKey::OpenTransactions
+            let only_looks = *api == Api::OpenTransactions
                 || needs
                     .iter()
                     .all(|need| matches!(need.0, Describe | DescribeConfigs));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{
@@ -189,7 +189,7 @@ impl Delivery<'_> {
         let answer = carry_out(self.shared, peer, request).await;
         self.shared
             .metrics
-            .request_answered(ApiKey::Produce, began.elapsed());
+            .request_answered(Api::Produce, began.elapsed());
         answer
     }
 }

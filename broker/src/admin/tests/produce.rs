@@ -7,7 +7,7 @@ mod limits;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use highwater_config::ExtendedBrokerConfig;
-use highwater_protocol::api_key::Request;
+use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, PartitionId};
 use highwater_protocol::messages as m;

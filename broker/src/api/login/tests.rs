@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use bytes::Bytes;
-use highwater_protocol::api_key::{ApiKey, Request};
+use highwater_protocol::api::{Api, Request};
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::frame::{decode_body, decode_response_header};
 use highwater_protocol::ids::NodeId;
@@ -140,8 +140,8 @@ async fn set_password(broker: &EmbeddedBroker, user: &str, password: &str) {
 #[tokio::test]
 async fn a_secured_broker_accepts_only_hello_and_authenticate_before_a_login() {
     let broker = Closed::start().await.broker;
-    let others = ApiKey::ALL.iter();
-    for api in others.filter(|api| !matches!(api, ApiKey::Hello | ApiKey::Authenticate)) {
+    let others = Api::ALL.iter();
+    for api in others.filter(|api| !matches!(api, Api::Hello | Api::Authenticate)) {
         for node_id in [None, Some(broker.running().node_id())] {
             let mut stranger = Visitor::new(&broker, 1);
             stranger.peer.client.as_mut().unwrap().node_id = node_id;

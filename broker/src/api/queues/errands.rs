@@ -9,7 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::groups::limits::ID_BYTES_MAX;
 use highwater_coordination::queues::Time;
-use highwater_protocol::api_key::Request;
+use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{NodeId, PartitionId, TopicName};

@@ -1,4 +1,4 @@
-//! Peek: a Lease request that lists the unfinished jobs of a partition. It leases nothing, and registers no worker.
+//! PeekQueue: lists the unfinished jobs of a partition. It leases nothing, and registers no worker.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
-    ExtendedLeaseRequest, ExtendedLeaseResponse, LeaseRequest, LeaseResponse, PeekedPartition,
-    QueuePeek,
+    PeekQueueRequest, PeekQueueResponse, PeekedPartition, QueuePeek,
 };
 use highwater_replica::queues::LedQueue;
 use highwater_replica::refusal::Refusal;
@@ -15,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::errands;
 use super::work::no_lease;
-use crate::api::{Answer, Call, refusal};
+use crate::api::{Answer, Call, Handle, refusal};
 use crate::cluster::lease;
 use crate::shared::Shared;
 
@@ -25,36 +24,21 @@ const LOAD_WAIT: Duration = Duration::from_secs(3);
 /// Pause between two looks at a partition that is being loaded.
 const PAUSE: Duration = Duration::from_millis(10);
 
-pub(super) fn answer(
-    request: &LeaseRequest,
-    mut asked: QueuePeek,
-    call: Call<'_, ExtendedLeaseRequest>,
-) -> Answer {
-    if request.records_max != 0 || !request.partitions.is_empty() {
-        return call.refuse(refusal(
-            ErrorCode::InvalidRequest,
-            "a peek leases nothing: records_max must be 0, and partitions must be empty",
-        ));
+impl Handle for PeekQueueRequest {
+    fn handle(self, call: Call<'_, Self>) -> Answer {
+        let queue = match errands::open(call.shared, &self.queue) {
+            Ok(queue) => queue,
+            Err(refusal) => return call.refuse(refusal),
+        };
+        // The leader compares every unfinished record with this list, while it holds the partition's lock.
+        let (mut asked, mut seen) = (self.peek, HashSet::new());
+        asked.states.retain(|state| seen.insert(*state));
+        let shared = Arc::clone(call.shared);
+        call.later(async move {
+            let peeked = look(&shared, &queue, &asked).await?;
+            Ok(PeekQueueResponse::new(peeked))
+        })
     }
-    let queue = match errands::open(call.shared, &request.queue) {
-        Ok(queue) => queue,
-        Err(refusal) => return call.refuse(refusal),
-    };
-    // The leader compares every unfinished record with this list, while it holds the partition's lock.
-    let mut seen = HashSet::new();
-    asked.states.retain(|state| seen.insert(*state));
-    let shared = Arc::clone(call.shared);
-    call.later(async move {
-        let mut response = ExtendedLeaseResponse::from(LeaseResponse {
-            throttle_ms: 0,
-            waited_ms: 0,
-            lease_ms: 0,
-            is_alone: false,
-            partitions: Vec::new(),
-        });
-        response.peeked = Some(look(&shared, &queue, &asked).await?);
-        Ok(response)
-    })
 }
 
 async fn look(

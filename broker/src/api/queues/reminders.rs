@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use highwater_coordination::cluster_image::ClusterImage;
-use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages as m;
@@ -20,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use super::errands;
-use crate::api::refusal;
+use crate::api::{Answer, Call, Handle};
 use crate::cluster::lease;
 use crate::shared::Shared;
 
@@ -34,13 +33,9 @@ const OLDER_BUILD_WAIT: Duration = Duration::from_millis(1500);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// A reminder that also asks for these partitions to be loaded.
-pub(crate) fn request(queue: &str, load: Vec<TopicPartition>) -> m::ExtendedStoreQueueRequest {
-    let mut request = m::ExtendedStoreQueueRequest::from(m::StoreQueueRequest {
-        queue: queue.to_owned(),
-        partitions: Vec::new(),
-    });
-    request.reminder = Some(m::QueueReminder { load });
-    request
+pub(crate) fn request(queue: &str, load: Vec<TopicPartition>) -> m::RemindQueueRequest {
+    let queue = queue.to_owned();
+    m::RemindQueueRequest { queue, load }
 }
 
 /// Whether a change can forbid a lease that was allowed before it.
@@ -98,10 +93,9 @@ pub(super) async fn remind(shared: &Shared, node: NodeId, queue: &str) -> bool {
     };
     let reminder = request(queue, Vec::new());
     match links.call(node, &reminder, WAIT_MAX).await {
-        Ok(response) => {
-            if !response.is_reminded {
-                sleep(OLDER_BUILD_WAIT).await;
-            }
+        Ok(_) => true,
+        Err(error) if error.has_no_common_version() => {
+            sleep(OLDER_BUILD_WAIT).await;
             true
         }
         // A broker that has shut down stays unfenced until its session ends. Neither sign proves the stop alone: a broker
@@ -115,30 +109,24 @@ pub(super) async fn remind(shared: &Shared, node: NodeId, queue: &str) -> bool {
     }
 }
 
-/// Applies the reminder of a coordinator.
-pub(super) fn apply(
-    shared: &Arc<Shared>,
-    request: &m::StoreQueueRequest,
-    reminder: &m::QueueReminder,
-) -> Result<m::ExtendedStoreQueueResponse, Refusal> {
-    if !request.partitions.is_empty() {
-        return Err(refusal(
-            ErrorCode::InvalidRequest,
-            "a reminder stores nothing: partitions must be empty",
-        ));
+impl Handle for m::RemindQueueRequest {
+    fn handle(self, call: Call<'_, Self>) -> Answer {
+        match apply(call.shared, &self) {
+            Ok(()) => call.now(m::RemindQueueResponse { reserved: false }),
+            Err(refusal) => call.refuse(refusal),
+        }
     }
-    shared.queues.expire_settings(&request.queue);
+}
+
+/// Applies the reminder of a coordinator.
+fn apply(shared: &Arc<Shared>, reminder: &m::RemindQueueRequest) -> Result<(), Refusal> {
+    shared.queues.expire_settings(&reminder.queue);
     if !reminder.load.is_empty() && shared.lease.is_valid() {
-        let queue = errands::open(shared, &request.queue)?;
+        let queue = errands::open(shared, &reminder.queue)?;
         for at in &reminder.load {
             // The coordinator asks again as long as the partition needs a load.
             let _ = queue.load(shared.leaders(), *at, lease::now());
         }
     }
-    let mut response = m::ExtendedStoreQueueResponse::from(m::StoreQueueResponse {
-        definition: None,
-        partitions: Vec::new(),
-    });
-    response.is_reminded = true;
-    Ok(response)
+    Ok(())
 }

@@ -106,6 +106,11 @@ async fn a_peek_lists_jobs_without_becoming_a_worker_and_cannot_also_lease() {
     let jobs = world.insist(&peek).await.peeked.unwrap().jobs;
     let seen = jobs.iter().map(|job| (job.offset, job.worker.as_deref()));
     assert_eq!(Vec::from_iter(seen), [(Offset::ZERO, Some("bob"))]);
+    let own_api = m::PeekQueueRequest::new("jobs".to_owned(), peek.peek.unwrap());
+    assert_eq!(
+        world.insist(&own_api).await.peeked.jobs[0].offset,
+        Offset::ZERO
+    );
     assert!(world.shared().queues.topics_of("jobs", "peek").is_empty());
     world.broker.shutdown().await.unwrap();
 }

@@ -19,7 +19,6 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::errands::{self, time};
-use super::peek;
 use crate::api::{Answer, Call, Handle, Peer, refusal};
 use crate::cluster::lease;
 use crate::shared::Shared;
@@ -70,10 +69,7 @@ pub(super) fn no_lease() -> Refusal {
 }
 
 impl Handle for ExtendedLeaseRequest {
-    fn handle(mut self, mut call: Call<'_, Self>) -> Answer {
-        if let Some(asked) = self.peek.take() {
-            return peek::answer(&self, asked, call);
-        }
+    fn handle(self, mut call: Call<'_, Self>) -> Answer {
         let (queue, worker) = match open(call.shared, call.peer, &self.queue, &self.member_id) {
             Ok(opened) => opened,
             Err(refusal) => return call.refuse(refusal),

@@ -1,12 +1,13 @@
-//! The two halves of `highwater tier flush`: leaders upload records, and the controller's broker writes the catalog.
+//! FlushTier and SaveCatalog, the two halves of `highwater tier flush`: leaders upload records, and the controller's broker
+//! writes the catalog.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::messages::{
-    ExtendedCheckTierResponse, ExtendedRecoverTierResponse, FlushProgress, RecoverTierResponse,
-    TierCheck,
+    FlushProgress, FlushTierRequest, FlushTierResponse, SaveCatalogRequest, SaveCatalogResponse,
 };
 use highwater_replica::key::Key;
 use highwater_replica::refusal::Refusal;
@@ -14,12 +15,35 @@ use highwater_tier::owner::Standing;
 use highwater_tier::{TierError, catalog};
 
 use super::store_problem;
-use crate::api::refusal;
+use crate::api::{Answer, Call, Handle, refusal};
+use crate::resources::spawn;
 use crate::shared::Shared;
 use crate::shared::tier::store::NO_STORE;
 
 /// A request outlives its connection.
 const WAIT_MAX: Duration = Duration::from_secs(300);
+
+impl Handle for FlushTierRequest {
+    fn handle(self, call: Call<'_, Self>) -> Answer {
+        match partition(call.shared, (self.topic_id, self.partition), self.end) {
+            Ok(progress) => call.now(FlushTierResponse::new(progress)),
+            Err(refusal) => call.refuse(refusal),
+        }
+    }
+}
+
+impl Handle for SaveCatalogRequest {
+    fn handle(self, call: Call<'_, Self>) -> Answer {
+        let shared = Arc::clone(call.shared);
+        let wait = Duration::from_millis(self.wait_ms_max.into());
+        call.later(async move {
+            let runtime = shared.tier.runtime()?;
+            let saving = async move { metadata(&shared, wait).await };
+            let saved = spawn::returning(&runtime, saving).await;
+            saved.map_err(|error| refusal(ErrorCode::Busy, error.to_string()))?
+        })
+    }
+}
 
 /// Fails if this broker cannot write to a store until an operator acts.
 fn check_store(shared: &Shared) -> Result<(), Refusal> {
@@ -32,11 +56,7 @@ fn check_store(shared: &Shared) -> Result<(), Refusal> {
 }
 
 /// Hastens the upload of a partition, and reports how far it is.
-pub(super) fn partition(
-    shared: &Shared,
-    key: Key,
-    end: Option<Offset>,
-) -> Result<ExtendedCheckTierResponse, Refusal> {
+fn partition(shared: &Shared, key: Key, end: Option<Offset>) -> Result<FlushProgress, Refusal> {
     shared.leader(key, None)?;
     check_store(shared)?;
     if !shared.lease.is_valid() {
@@ -54,33 +74,16 @@ pub(super) fn partition(
     if progress.obstacle.is_some() && !shared.tier.owner.is_owner() {
         progress.obstacle = store_problem(shared, true).or(progress.obstacle);
     }
-    let mut response = ExtendedCheckTierResponse::from(TierCheck {
-        objects: 0,
-        bytes: 0,
-        faults: Vec::new(),
-        next: None,
-    });
-    response.flush = Some(progress);
-    Ok(response)
+    Ok(progress)
 }
 
 /// Has the catalog and the schemas written.
-pub(in crate::api) async fn metadata(
-    shared: &Shared,
-    wait: Duration,
-) -> Result<ExtendedRecoverTierResponse, Refusal> {
+async fn metadata(shared: &Shared, wait: Duration) -> Result<SaveCatalogResponse, Refusal> {
     check_store(shared)?;
     let busy = |_| refusal(ErrorCode::Busy, "too many requests wait for the store");
     let _turn = shared.tier.checks.try_acquire().map_err(busy)?;
     let problem = match tokio::time::timeout(wait.min(WAIT_MAX), save(shared)).await {
-        Ok(Ok(written)) => {
-            let mut response = ExtendedRecoverTierResponse::from(RecoverTierResponse {
-                objects: Vec::new(),
-                bytes: None,
-            });
-            response.catalog_time = Some(written);
-            return Ok(response);
-        }
+        Ok(Ok(written)) => return Ok(SaveCatalogResponse::new(written)),
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the catalog is still being written".to_owned(),
     };

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_config::ClusterConfig;
-use highwater_protocol::api_key::{Needs, Request};
+use highwater_protocol::api::{Needs, Request};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::limits::FRAME_BYTES_MAX_DEFAULT;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::codec::{Decoder, Wire};
 use highwater_protocol::frame::{
     FrameReader, RequestHeader, decode_body, decode_request_header, encode_response,
@@ -122,7 +122,7 @@ async fn serve(
                 let Ok(header) = decode_request_header(&mut input) else {
                     return;
                 };
-                if header.api == ApiKey::Hello.code() {
+                if header.api == Api::Hello.code() {
                     let _: HelloRequest = decode_body(input, header.version).expect("a Hello");
                     hellos.fetch_add(1, Ordering::SeqCst);
                     let hello = answer(header, &hello(node, cluster)).expect("an answer");
@@ -158,12 +158,12 @@ async fn serve(
 }
 
 fn hello(node_id: NodeId, cluster_id: ClusterId) -> HelloResponse {
-    let apis = ApiKey::ALL.iter().map(|api| ApiRange {
+    let apis = Api::ALL.iter().map(|api| ApiRange {
         api: api.code(),
         version_min: 1,
         // A voter that answers probes in version 1 counts as proven.
         version_max: match api {
-            ApiKey::RaftProbe => api.versions().1.0,
+            Api::RaftProbe => api.versions().1.0,
             _ => 1,
         },
     });

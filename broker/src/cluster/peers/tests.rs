@@ -133,7 +133,7 @@ async fn write_markers_is_not_blocked_by_pending_transaction_verifications() {
     let (_broker, peers) = pair(move |header, _| {
         let counter = Arc::clone(&counter);
         Box::pin(async move {
-            if header.api != ApiKey::WriteMarkers.code() {
+            if header.api != Api::WriteMarkers.code() {
                 counter.fetch_add(1, Ordering::SeqCst);
                 std::future::pending::<()>().await;
             }

@@ -8,7 +8,7 @@ use highwater_config::SecurityMode;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::quotas::{Limits, Quotas, address_name};
 use highwater_kafka::api::ApiKey as KafkaKey;
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::decode_request_header;
@@ -30,12 +30,7 @@ use crate::shared::Shared;
 const NOTICE_MAX: Duration = super::TICK.saturating_mul(2);
 
 /// The requests with which a command does the work of an application.
-const WITH_RECORDS: [ApiKey; 4] = [
-    ApiKey::Produce,
-    ApiKey::Fetch,
-    ApiKey::RestoreBatches,
-    ApiKey::Lease,
-];
+const WITH_RECORDS: [Api; 4] = [Api::Produce, Api::Fetch, Api::RestoreBatches, Api::Lease];
 
 /// See the module.
 #[derive(Default)]
@@ -106,7 +101,7 @@ fn refused(peer: &Peer, frame: Bytes, refusal: &Refusal) -> Response {
 /// Beyond the limits of connections, commands may look and repair. Those that move records would stay, and take the places
 /// of the others.
 fn check_beyond_limits(peer: &Peer, frame: &[u8]) -> Result<(), Refusal> {
-    let is_asked = |api: &ApiKey| frame.starts_with(&api.code().to_be_bytes());
+    let is_asked = |api: &Api| frame.starts_with(&api.code().to_be_bytes());
     if peer.is_command_line() && WITH_RECORDS.iter().any(is_asked) {
         return Err(Refusal {
             code: ErrorCode::Busy,
@@ -170,14 +165,14 @@ impl Throttle {
                 KafkaKey::Fetch.number().to_be_bytes(),
             ),
             None => (
-                ApiKey::Produce.code().to_be_bytes(),
-                ApiKey::Fetch.code().to_be_bytes(),
+                Api::Produce.code().to_be_bytes(),
+                Api::Fetch.code().to_be_bytes(),
             ),
         };
         let waits_as_new = !wait.is_zero();
         wait = wait.max(peer.payers.charge(QuotaLimit::Requests, 1));
         let restores = peer.kafka_listener.is_none()
-            && frame.starts_with(&ApiKey::RestoreBatches.code().to_be_bytes());
+            && frame.starts_with(&Api::RestoreBatches.code().to_be_bytes());
         let appends = restores || frame.starts_with(&produce);
         if appends {
             wait = wait.max(peer.payers.charge(QuotaLimit::ProduceBytes, frame.len()));

@@ -3,7 +3,7 @@
 
 use highwater_kafka::api::{encode_request, read_response};
 use highwater_kafka::messages::fetch as k;
-use highwater_protocol::api_key::Request;
+use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{self as m, Quota};

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::messages::MetricValue;
 
 use super::histogram::Counts;
@@ -48,7 +48,7 @@ impl Metrics {
         for durations in self.api_durations() {
             totals.requests += durations.counts.iter().sum::<u64>();
             // Both protocols have the same name for it.
-            if durations.api == ApiKey::Produce.name() {
+            if durations.api == Api::Produce.name() {
                 for (sum, count) in totals.produce.iter_mut().zip(durations.counts) {
                     *sum += count;
                 }

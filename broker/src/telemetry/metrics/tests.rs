@@ -17,10 +17,10 @@ fn line<'a>(text: &'a str, start: &str) -> Option<&'a str> {
 #[test]
 fn recorded_events_appear_in_the_rendered_metrics() {
     let metrics = Metrics::new();
-    metrics.request_answered(ApiKey::Produce, Duration::from_micros(3));
-    metrics.request_answered(ApiKey::Produce, Duration::from_secs(100));
-    metrics.request_failed(ApiKey::Fetch, ErrorCode::Busy);
-    metrics.request_failed(ApiKey::Fetch, ErrorCode::Unrecognized(9999));
+    metrics.request_answered(Api::Produce, Duration::from_micros(3));
+    metrics.request_answered(Api::Produce, Duration::from_secs(100));
+    metrics.request_failed(Api::Fetch, ErrorCode::Busy);
+    metrics.request_failed(Api::Fetch, ErrorCode::Unrecognized(9999));
     metrics.produce_refused(ErrorCode::DiskFull);
     metrics.produced(100);
     metrics.fetched(200);
@@ -350,7 +350,7 @@ fn health_with_a_slow_link() -> HealthScrape {
 #[test]
 fn each_metric_family_is_declared_once_and_followed_by_its_samples() {
     let metrics = Metrics::new();
-    metrics.request_failed(ApiKey::Hello, ErrorCode::Busy);
+    metrics.request_failed(Api::Hello, ErrorCode::Busy);
     let text = metrics.render(Scrape {
         storage: Some(StorageScrape::default()),
         cluster: Some(ClusterScrape {

@@ -1,7 +1,7 @@
 //! The frames of requests and responses of producers and consumers.
 
 use bytes::{Bytes, BytesMut};
-use highwater_protocol::api_key::Request;
+use highwater_protocol::api::Request;
 use highwater_protocol::codec::{ApiVersion, Decoder};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{

@@ -1,82 +1,13 @@
-//! The APIs, with all of their properties in one row each.
-//!
-//! A row without one of the columns does not compile. Brokers use the rows to dispatch, reject and
-//! forward requests; brokers and clients use them to decide whether a request can be repeated.
+//! The table of the APIs, with all of their properties in one row each. A row without one of the columns does not compile.
 
 use std::fmt;
 
-use crate::codec::{ApiVersion, Wire};
+use super::{AnsweredBy, ApiVisitor, AskedBy, Needs, Repeat, Request};
+use crate::codec::ApiVersion;
+use crate::compat::api_key;
+use crate::compat::old_forms::OldForm;
 use crate::ids::NodeId;
 use crate::messages as m;
-
-/// The body of a request, with the type of its response.
-pub trait Request: Wire + fmt::Debug + PartialEq {
-    /// The API of the request.
-    const API: ApiKey;
-    /// The body of the response.
-    type Response: Wire + fmt::Debug + PartialEq;
-
-    /// The broker that the request names as its sender, if it does. It must be the node that Hello
-    /// named on the same connection, because a broker may only send reports about itself.
-    fn sender(&self) -> Option<NodeId>;
-}
-
-/// The permitted senders of a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum AskedBy {
-    /// Applications and administrators. A broker only forwards it to the controller.
-    Clients,
-    /// Brokers of the cluster, which have named their node in Hello.
-    Brokers,
-    /// Clients and brokers.
-    Both,
-}
-
-/// The broker that answers a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum AnsweredBy {
-    /// Any broker.
-    AnyBroker,
-    /// The leader of the partition; other brokers respond with `NotLeader`.
-    Leader,
-    /// The active controller; other brokers forward the request.
-    Controller,
-    /// The coordinator of the group or the transactional id; other brokers respond with `NotCoordinator`.
-    Coordinator,
-}
-
-/// Whether a request can be repeated after its response was lost, when its outcome is unknown.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Repeat {
-    /// Yes, even to another broker while the first one is only slow: a repetition does no harm.
-    Freely,
-    /// Yes: executing it twice has the same effect and the same response as once.
-    Harmless,
-    /// No: only the sender can find out the outcome, or make a repetition harmless.
-    Never,
-}
-
-/// The preconditions of a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Needs {
-    /// None but a connection.
-    Nothing,
-    /// Hello on the same connection. The request is also answered while the broker starts or
-    /// recovers, because other brokers and administrators may need it to complete the start.
-    Hello,
-    /// Hello, and for clients also a broker that has recovered its partitions and is active in the
-    /// cluster; before that the response is `Busy`. Other brokers are answered earlier, because the
-    /// start may depend on them.
-    Recovery,
-}
-
-/// An operation on the types of an API that is only known by its number.
-pub(crate) trait ApiVisitor {
-    /// The result.
-    type Output;
-    /// Runs the operation.
-    fn visit<R: Request>(self) -> Self::Output;
-}
 
 /// Picks the first request type of each row for `for_each_extended_api!`.
 #[doc(hidden)]
@@ -87,20 +18,17 @@ macro_rules! with_newest_requests {
     };
 }
 
-macro_rules! apis {
-    // The first token is `$`, which the macro made below needs.
-    (($d:tt) $(
+/// Declares an enum of APIs with their properties.
+macro_rules! api_enum {
+    ($(#[$attribute:meta])* $enum:ident { $(
         $(#[$doc:meta])*
-        $name:ident = $key:literal, versions $min:literal ..= $max:literal, $request:ident => $response:ident,
-            $( extended $extended_request:ident => $extended_response:ident, )?
-            asked by $asked_by:ident $(($($sender:tt)+))?, answered by $answered_by:ident,
-            repeat $repeat:ident, needs $needs:ident;
-    )*) => {
-        /// An API.
+        $name:ident = $key:literal, $min:literal, $max:literal, $asked_by:ident, $answered_by:ident, $repeat:ident, $needs:ident;
+    )* }) => {
+        $(#[$attribute])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum ApiKey { $( $(#[$doc])* $name, )* }
+        pub enum $enum { $( $(#[$doc])* $name, )* }
 
-        impl ApiKey {
+        impl $enum {
             /// Every API, in the order of its number.
             pub const ALL: &[Self] = &[$( Self::$name, )*];
 
@@ -151,26 +79,83 @@ macro_rules! apis {
             pub const fn needs(self) -> Needs {
                 match self { $( Self::$name => Needs::$needs, )* }
             }
+        }
 
+        impl fmt::Display for $enum {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.pad(self.name())
+            }
+        }
+    };
+}
+
+macro_rules! apis {
+    // The first token is `$`, which the macros made below need.
+    (($d:tt) frozen { $(
+        $(#[$doc:meta])*
+        $name:ident = $key:literal, versions $min:literal ..= $max:literal, $request:ident => $response:ident,
+            $( extended $extended_request:ident => $extended_response:ident, )?
+            asked by $asked_by:ident $(($($sender:tt)+))?, answered by $answered_by:ident,
+            repeat $repeat:ident, needs $needs:ident;
+    )* } later { $(
+        $(#[$l_doc:meta])*
+        $l_name:ident = $l_key:literal, versions $l_min:literal ..= $l_max:literal, $l_request:ident => $l_response:ident,
+            $( formerly $old:ident, )?
+            asked by $l_asked_by:ident $(($($l_sender:tt)+))?, answered by $l_answered_by:ident,
+            repeat $l_repeat:ident, needs $l_needs:ident;
+    )* }) => {
+        api_enum! {
+            /// An API.
+            #[non_exhaustive]
+            Api {
+                $( $(#[$doc])* $name = $key, $min, $max, $asked_by, $answered_by, $repeat, $needs; )*
+                $( $(#[$l_doc])* $l_name = $l_key, $l_min, $l_max, $l_asked_by, $l_answered_by, $l_repeat, $l_needs; )*
+            }
+        }
+
+        api_enum! {
+            /// An API of release 0.3.0. [`Api`] has all.
+            ApiKey { $( $(#[$doc])* $name = $key, $min, $max, $asked_by, $answered_by, $repeat, $needs; )* }
+        }
+
+        impl ApiKey {
+            /// The same API in the enum that has all.
+            #[must_use]
+            pub const fn api(self) -> Api {
+                match self { $( Self::$name => Api::$name, )* }
+            }
+        }
+
+        impl Api {
             /// Calls the visitor with the types of this API.
             pub(crate) fn visit<V: ApiVisitor>(self, visitor: V) -> V::Output {
-                match self { $( Self::$name => visitor.visit::<apis!(@newest $($extended_request)? $request)>(), )* }
+                match self {
+                    $( Self::$name => visitor.visit::<apis!(@newest $($extended_request)? $request)>(), )*
+                    $( Self::$l_name => visitor.visit::<m::$l_request>(), )*
+                }
             }
 
             /// Calls the visitor with the types of this API.
             #[cfg(test)]
             pub(crate) fn visit_sampled<V: crate::sample::SampledVisitor>(self, visitor: V) {
-                match self { $( Self::$name => visitor.visit::<apis!(@newest $($extended_request)? $request)>(), )* }
+                match self {
+                    $( Self::$name => visitor.visit::<apis!(@newest $($extended_request)? $request)>(), )*
+                    $( Self::$l_name => visitor.visit::<m::$l_request>(), )*
+                }
             }
         }
 
-        impl fmt::Display for ApiKey {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.pad(self.name())
-            }
-        }
+        $( impl Request for m::$l_request {
+            const API: Api = Api::$l_name;
+            $( const OLD_FORM: Option<OldForm<Self>> = Some(OldForm::<Self>::of::<m::$old>()); )?
+            type Response = m::$l_response;
 
-        $( impl Request for m::$request {
+            fn sender(&self) -> Option<NodeId> {
+                apis!(@sender self $l_asked_by $(($($l_sender)+))?)
+            }
+        } )*
+
+        $( impl api_key::Request for m::$request {
             const API: ApiKey = ApiKey::$name;
             type Response = m::$response;
 
@@ -179,28 +164,32 @@ macro_rules! apis {
             }
         } )*
 
-        $( $( impl Request for m::$extended_request {
+        $( $( impl api_key::Request for m::$extended_request {
             const API: ApiKey = ApiKey::$name;
             type Response = m::$extended_response;
 
             fn sender(&self) -> Option<NodeId> {
-                self.base.sender()
+                api_key::Request::sender(&self.base)
             }
         } )? )*
 
-        /// Calls a macro with every API: `Name RequestType AnsweredBy;`.
+        /// Calls a macro with every [`ApiKey`]: `Name RequestType AnsweredBy;`.
         #[macro_export]
         macro_rules! for_each_api {
             ($d then:ident) => { $d then! { $( $name $request $answered_by; )* } };
         }
 
-        /// Like [`for_each_api`], with the extension of each request that has one. The broker's dispatcher is
-        /// generated with it, so that an API without a handler does not compile.
+        /// Like [`for_each_api`], for every [`Api`], and with the extension of each request that has one. The broker's
+        /// dispatcher is generated with it, so that an API without a handler does not compile.
         #[doc(hidden)]
         #[macro_export]
         macro_rules! for_each_extended_api {
             ($d then:ident) => {
-                $crate::with_newest_requests! { $d then $( $name [$($extended_request)? $request] $answered_by; )* }
+                $crate::with_newest_requests! {
+                    $d then
+                    $( $name [$($extended_request)? $request] $answered_by; )*
+                    $( $l_name [$l_request] $l_answered_by; )*
+                }
             };
         }
     };
@@ -214,9 +203,8 @@ macro_rules! apis {
     (@sender $request:ident Clients) => { None };
 }
 
-apis! {
-    ($)
-
+// The rows of `frozen` are the variants of `ApiKey`. They get new versions, but a new row belongs at the end of `later`.
+apis! { ($) frozen {
     /// First request of a connection: identities, limits and supported APIs.
     Hello = 0, versions 1..=1, HelloRequest => HelloResponse,
         asked by Both, answered by AnyBroker, repeat Freely, needs Nothing;
@@ -471,11 +459,11 @@ apis! {
     /// Describe a broker's store and its tiered replicas.
     DescribeTier = 102, versions 1..=1, DescribeTierRequest => DescribeTierResponse,
         asked by Both, answered by AnyBroker, repeat Freely, needs Hello;
-    /// Check, repair or flush the tier of a partition.
+    /// Check or repair the tier of a partition.
     CheckTier = 103, versions 1..=2, CheckTierRequest => CheckTierResponse,
         extended ExtendedCheckTierRequest => ExtendedCheckTierResponse,
         asked by Clients, answered by Leader, repeat Harmless, needs Recovery;
-    /// Read the store of a lost cluster, take it over, or write the catalog.
+    /// Read the store of a lost cluster, or take it over.
     RecoverTier = 104, versions 1..=2, RecoverTierRequest => RecoverTierResponse,
         extended ExtendedRecoverTierRequest => ExtendedRecoverTierResponse,
         asked by Clients, answered by AnyBroker, repeat Harmless, needs Recovery;
@@ -521,4 +509,31 @@ apis! {
     /// Between brokers: reserve ids for schemas.
     AllocateSchemaIds = 120, versions 1..=1, AllocateSchemaIdsRequest => AllocateSchemaIdsResponse,
         asked by Brokers(_), answered by Controller, repeat Harmless, needs Hello;
-}
+} later {
+    /// Change the log level of one broker for a while.
+    SetLogLevel = 121, versions 1..=1, SetLogLevelRequest => SetLogLevelResponse,
+        formerly ExtendedDescribeSettingsRequest,
+        asked by Clients, answered by AnyBroker, repeat Harmless, needs Hello;
+    /// List the unfinished records of a queue without leasing them.
+    PeekQueue = 122, versions 1..=1, PeekQueueRequest => PeekQueueResponse,
+        formerly ExtendedLeaseRequest,
+        asked by Clients, answered by Leader, repeat Freely, needs Recovery;
+    /// Upload a partition to the tier now.
+    FlushTier = 123, versions 1..=1, FlushTierRequest => FlushTierResponse,
+        formerly ExtendedCheckTierRequest,
+        asked by Clients, answered by Leader, repeat Harmless, needs Recovery;
+    /// Write the catalog and the schemas to the tier now.
+    SaveCatalog = 124, versions 1..=1, SaveCatalogRequest => SaveCatalogResponse,
+        formerly ExtendedRecoverTierRequest,
+        asked by Clients, answered by AnyBroker, repeat Harmless, needs Recovery;
+    /// Between brokers: a queue has changed, or needs to be loaded.
+    #[doc(hidden)]
+    RemindQueue = 125, versions 1..=1, RemindQueueRequest => RemindQueueResponse,
+        formerly ExtendedStoreQueueRequest,
+        asked by Brokers(_), answered by AnyBroker, repeat Harmless, needs Hello;
+    /// Between brokers: measure a link.
+    #[doc(hidden)]
+    ProbeLink = 126, versions 1..=1, ProbeLinkRequest => ProbeLinkResponse,
+        formerly ExtendedWitnessRequest,
+        asked by Brokers(from), answered by AnyBroker, repeat Freely, needs Hello;
+} }
