@@ -52,6 +52,7 @@ pub use membership::recovery::{LostQuorum, QuorumRecoveryError};
 pub use membership::rejoin::{RejoinError, Rejoined, rejoin_quorum};
 pub use membership::voter_wait::{VoterWait, VoterWaitError};
 pub use server::embedded::{EmbeddedBroker, EmbeddedError};
+pub use server::embedded_builder::EmbeddedBuilder;
 pub use server::embedded_cluster::EmbeddedCluster;
 pub use server::opening::check_security_mode;
 pub use server::{Broker, RunningBroker, ShutdownError, StartError, check_store};

@@ -27,7 +27,9 @@
 //! and finally releases the lock.
 
 mod cluster_tasks;
+mod compat;
 pub(crate) mod embedded;
+pub(crate) mod embedded_builder;
 pub(crate) mod embedded_cluster;
 mod first_user;
 mod http;

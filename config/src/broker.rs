@@ -9,11 +9,12 @@ use highwater_protocol::schema_record::Level;
 
 use crate::audit::AuditConfig;
 use crate::console::ConsoleConfig;
-use crate::error::ConfigErrors;
+use crate::error::{ConfigErrors, Fault};
 use crate::login::LoginConfig;
+use crate::origin::Origin;
 use crate::relations::FRAME_OVERHEAD_BYTES;
 use crate::security::{SecurityConfig, TlsConfig};
-use crate::table::{Place, SETTINGS};
+use crate::table::{Place, SETTINGS, find};
 use crate::tier::TierConfig;
 use crate::topic::TopicConfig;
 
@@ -460,6 +461,28 @@ pub struct ExtendedBrokerConfig {
 }
 
 impl ExtendedBrokerConfig {
+    /// Changes a setting by its name, like `--set`. Only [`Self::validate`] checks it against other settings.
+    ///
+    /// # Errors
+    /// If brokers have no such setting, or the value is not valid for it.
+    pub fn set(&mut self, key: &str, value: &str) -> Result<(), ConfigErrors> {
+        let origin = Origin::Code;
+        let Some(setting) = find(key).filter(|setting| !setting.is_topic_only()) else {
+            return Err(ConfigErrors::one(Fault::no_setting(origin, key, SETTINGS)));
+        };
+        let parsed = setting.parse(key, value).map_err(|problem| {
+            let (key, value) = (key.to_owned(), value.to_owned());
+            ConfigErrors::one(Fault::BadValue {
+                origin,
+                key,
+                value,
+                problem,
+            })
+        })?;
+        setting.place.put(self, parsed);
+        Ok(())
+    }
+
     /// As [`BrokerConfig::validate`], for all settings.
     ///
     /// # Errors

@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use highwater_config::{BrokerConfig, ExtendedBrokerConfig, KafkaConfig, SecurityMode};
+use highwater_config::{
+    BrokerConfig, ConfigErrors, ExtendedBrokerConfig, KafkaConfig, SecurityMode,
+};
 use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::metadata_version::MetadataVersions;
 use socket2::Socket;
@@ -31,7 +33,7 @@ use crate::server::{Broker, Launch, RunningBroker, ShutdownError, StartError};
 #[derive(Debug)]
 pub struct EmbeddedBroker {
     running: Option<RunningBroker>,
-    config: ExtendedBrokerConfig,
+    pub(super) config: ExtendedBrokerConfig,
     known: MetadataVersions,
     data_dir: TempDir,
     /// The ports that a restart needs again.
@@ -117,7 +119,8 @@ impl EmbeddedBroker {
         Self::start_with(|_| {}).await
     }
 
-    /// Starts a broker with modified settings. Addresses and data directory are already set.
+    /// Starts a broker with modified settings. Addresses and data directory are already set. A [`BrokerConfig`] lacks
+    /// some settings; [`Self::builder`] has all.
     ///
     /// # Errors
     /// [`EmbeddedError`].
@@ -133,28 +136,10 @@ impl EmbeddedBroker {
         data_dir: TempDir,
         change: impl FnOnce(&mut BrokerConfig),
     ) -> Result<Self, EmbeddedError> {
-        Self::start_extended_in(data_dir, |config| change(&mut config.base)).await
-    }
-
-    /// Like [`Self::start_with`], with the settings that a [`BrokerConfig`] has no fields for.
-    ///
-    /// # Errors
-    /// [`EmbeddedError`].
-    pub async fn start_extended(
-        change: impl FnOnce(&mut ExtendedBrokerConfig),
-    ) -> Result<Self, EmbeddedError> {
-        Self::start_extended_in(temporary()?, change).await
-    }
-
-    /// Like [`Self::start_in`], with the settings that a [`BrokerConfig`] has no fields for.
-    ///
-    /// # Errors
-    /// [`EmbeddedError`].
-    pub async fn start_extended_in(
-        data_dir: TempDir,
-        change: impl FnOnce(&mut ExtendedBrokerConfig),
-    ) -> Result<Self, EmbeddedError> {
-        Self::start_known(MetadataVersions::KNOWN, data_dir, change).await
+        Self::start_known(MetadataVersions::KNOWN, data_dir, |config| {
+            change(&mut config.base)
+        })
+        .await
     }
 
     /// Starts a broker with a build that supports versions of the metadata up to `highest`, which is the version of its new
@@ -192,7 +177,7 @@ impl EmbeddedBroker {
         })
     }
 
-    async fn start_known(
+    pub(super) async fn start_known(
         known: MetadataVersions,
         data_dir: TempDir,
         change: impl FnOnce(&mut ExtendedBrokerConfig),
@@ -321,9 +306,12 @@ impl EmbeddedBroker {
         change(&mut self.config.base);
     }
 
-    /// Like [`Self::configure`], with the settings that a [`BrokerConfig`] has no fields for.
-    pub fn configure_extended(&mut self, change: impl FnOnce(&mut ExtendedBrokerConfig)) {
-        change(&mut self.config);
+    /// Changes a setting by its name, for the next [`Self::restart`].
+    ///
+    /// # Errors
+    /// If there is no such setting, or the value is not valid for it.
+    pub fn set(&mut self, key: &str, value: &str) -> Result<(), ConfigErrors> {
+        self.config.set(key, value)
     }
 
     /// Shuts the broker down cleanly, and removes its data.

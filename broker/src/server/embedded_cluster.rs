@@ -69,25 +69,14 @@ impl EmbeddedCluster {
         brokers: usize,
         change: impl Fn(usize, &mut BrokerConfig),
     ) -> Result<Self, EmbeddedError> {
-        Self::start_extended(brokers, move |index, config| {
-            change(index, &mut config.base);
-        })
-        .await
-    }
-
-    /// Like [`Self::start_with`], with the settings that a [`BrokerConfig`] has no fields for.
-    ///
-    /// # Errors
-    /// [`EmbeddedError`].
-    pub async fn start_extended(
-        brokers: usize,
-        change: impl Fn(usize, &mut ExtendedBrokerConfig),
-    ) -> Result<Self, EmbeddedError> {
-        let plan = Self::plan(brokers, &change)?;
+        let plan = Self::plan(brokers, &|index, config| change(index, &mut config.base))?;
         Self::launch(plan).await
     }
 
-    fn plan(brokers: usize, change: &dyn Fn(usize, &mut ExtendedBrokerConfig)) -> io::Result<Plan> {
+    pub(super) fn plan(
+        brokers: usize,
+        change: &dyn Fn(usize, &mut ExtendedBrokerConfig),
+    ) -> io::Result<Plan> {
         let addresses = free_loopback_addresses(brokers)?;
         let seeds: Vec<String> = addresses.iter().map(ToString::to_string).collect();
         let mut planned = Vec::with_capacity(brokers);
@@ -102,7 +91,7 @@ impl EmbeddedCluster {
     }
 
     /// Boxed, because an `async fn` is compiled in every crate that awaits it.
-    fn launch((seeds, planned): Plan) -> super::Boxed<Result<Self, EmbeddedError>> {
+    pub(super) fn launch((seeds, planned): Plan) -> super::Boxed<Result<Self, EmbeddedError>> {
         let starting = planned.into_iter().map(|(config, data_dir)| {
             EmbeddedBroker::launch(config, MetadataVersions::KNOWN, data_dir)
         });
@@ -153,28 +142,27 @@ impl EmbeddedCluster {
         &mut self,
         change: impl FnOnce(&mut BrokerConfig),
     ) -> Result<usize, EmbeddedError> {
-        self.add_extended(|config| change(&mut config.base)).await
+        let (mut config, data_dir) = self.plan_another()?;
+        change(&mut config.base);
+        self.launch_another(config, data_dir).await
     }
 
-    /// Like [`Self::add`], with the settings that a [`BrokerConfig`] has no fields for.
-    ///
-    /// # Errors
-    /// [`EmbeddedError`].
-    pub async fn add_extended(
+    pub(super) fn plan_another(&self) -> io::Result<(ExtendedBrokerConfig, TempDir)> {
+        let (address, data_dir) = (free_loopback_addresses(1)?[0], temporary()?);
+        let mut config = config_in(&data_dir);
+        Self::prepare(&mut config, &self.seeds, self.brokers.len(), &address);
+        config.seeds.clone_from(&self.seeds);
+        Ok((config, data_dir))
+    }
+
+    pub(super) async fn launch_another(
         &mut self,
-        change: impl FnOnce(&mut ExtendedBrokerConfig),
+        config: ExtendedBrokerConfig,
+        data_dir: TempDir,
     ) -> Result<usize, EmbeddedError> {
-        let address = free_loopback_addresses(1)?[0];
-        let index = self.brokers.len();
-        let seeds = self.seeds.clone();
-        let broker = EmbeddedBroker::start_extended(|config| {
-            Self::prepare(config, &seeds, index, &address);
-            config.seeds = seeds.clone();
-            change(config);
-        })
-        .await?;
+        let broker = EmbeddedBroker::launch(config, MetadataVersions::KNOWN, data_dir).await?;
         self.brokers.push(broker);
-        Ok(index)
+        Ok(self.brokers.len() - 1)
     }
 
     /// The addresses for clients, which are also the seeds.

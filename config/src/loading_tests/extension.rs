@@ -85,3 +85,14 @@ fn the_http_listener_cannot_share_its_address() {
     }
     extended(&["http.listen=127.0.0.1:0", "listen=127.0.0.1:0"]).unwrap();
 }
+
+#[test]
+fn setting_a_value_by_name_has_the_same_effect_as_the_flag() {
+    let mut config = ExtendedBrokerConfig::default();
+    config.set("delete.topic.enable", "false").unwrap();
+    config.set("retention.ms", "9d").unwrap();
+    config.set("retention.ms", "soon").unwrap_err();
+    config.set(crate::RESTORE_ID, "1").unwrap_err();
+    let flags = extended(&["delete.topic.enable=false", "retention.ms=9d"]);
+    assert_eq!(config, flags.unwrap().config);
+}

@@ -32,3 +32,32 @@ async fn the_ports_of_an_embedded_broker_are_reserved_while_it_stops() {
         broker.restart().await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn settings_that_are_given_by_name_reach_the_broker_at_its_start_and_its_restart() {
+    let builder = EmbeddedBroker::builder().set("delete.topic.enable", "false");
+    let mut broker = builder.start().await.unwrap();
+    assert!(!broker.running().shared().config.deletes_topics);
+    broker.set("delete.topic.enable", "true").unwrap();
+    broker.restart().await.unwrap();
+    assert!(broker.running().shared().config.deletes_topics);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_broker_of_a_cluster_has_the_settings_of_its_builder() {
+    let in_rack = |rack: &str| EmbeddedBroker::builder().set("rack", rack);
+    let mut cluster = in_rack("a").start_cluster(2).await.unwrap();
+    assert_eq!(in_rack("b").join(&mut cluster).await.unwrap(), 2);
+    for (index, rack) in ["a", "a", "b"].into_iter().enumerate() {
+        let shared = cluster.broker(index).running().shared();
+        assert_eq!(shared.config.rack.as_deref(), Some(rack));
+    }
+    cluster.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_misspelled_setting_fails_the_start_with_a_suggestion() {
+    let builder = EmbeddedBroker::builder().set("retension.ms", "9d");
+    let error = builder.start().await.unwrap_err().to_string();
+    assert!(error.contains("retention.ms"), "{error}");
+}
