@@ -103,6 +103,7 @@ pub mod address;
 mod admin;
 mod brokers;
 mod client;
+mod compat;
 mod config;
 mod consumer;
 mod coordinators;

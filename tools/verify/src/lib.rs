@@ -37,6 +37,7 @@
 #![forbid(unsafe_code)]
 
 mod checks;
+mod compat;
 pub mod event;
 pub mod file;
 mod finding;

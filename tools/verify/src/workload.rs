@@ -277,20 +277,6 @@ impl Workload {
         self.shared.acked.load(Ordering::Relaxed)
     }
 
-    /// Progress so far.
-    #[deprecated(since = "0.2.0", note = "use `monitor().state()`")]
-    #[must_use]
-    pub fn state(&self) -> Progress {
-        self.monitor().state()
-    }
-
-    /// Records acknowledged in a partition so far; 0 if the workload does not write to it.
-    #[deprecated(since = "0.2.0", note = "use `monitor().acked_in()`")]
-    #[must_use]
-    pub fn acked_in(&self, partition: u32) -> u64 {
-        self.monitor().acked_in(partition)
-    }
-
     /// A monitor for the progress.
     #[must_use]
     pub fn monitor(&self) -> Monitor {

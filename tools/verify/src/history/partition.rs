@@ -215,13 +215,6 @@ impl PartitionHistory {
         sightings.map(|(offset, seen)| (*offset, seen))
     }
 
-    /// Whether a final read has returned the record at an offset.
-    #[deprecated(since = "0.2.0", note = "use `has_read`")]
-    #[must_use]
-    pub fn final_saw(&self, read: &FinalRead, offset: u64) -> bool {
-        self.has_read(read.process, offset)
-    }
-
     /// When the last of its records got an outcome.
     #[must_use]
     pub fn last_write(&self) -> Option<Moment> {
