@@ -34,7 +34,10 @@ fn the_generated_reference_files_match_the_settings_table() {
 /// Clients read and write these settings, and their authors read only the description of the protocol.
 #[test]
 fn the_topic_settings_table_in_the_protocol_docs_is_up_to_date() {
-    const MESSAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/MESSAGES.md");
+    const MESSAGES: &str = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../docs/reference/MESSAGES-TOPICS.md"
+    );
     const HEAD: &str = "| setting | default | values |\n|---|---|---|\n";
     let rows = topic_settings().map(|setting| {
         let values = setting.describe_values();
@@ -50,7 +53,7 @@ fn the_topic_settings_table_in_the_protocol_docs_is_up_to_date() {
     }
     assert!(
         format!("{found}\n") == expected,
-        "docs/reference/MESSAGES.md is out of date: HIGHWATER_TEST_BLESS=1 cargo test -p highwater-config"
+        "docs/reference/MESSAGES-TOPICS.md is out of date: HIGHWATER_TEST_BLESS=1 cargo test -p highwater-config"
     );
 }
 

@@ -1,4 +1,4 @@
-//! `docs/reference/PROTOCOL.md` and `docs/reference/MESSAGES.md` against the code: a client that is written from them must be right.
+//! `docs/reference/PROTOCOL.md` and the reference of messages against the code: a client that is written from them must be right.
 
 #[path = "field_table_tests.rs"]
 mod field_table_tests;
@@ -9,7 +9,7 @@ mod schema_tests;
 #[path = "vector_tests.rs"]
 mod vector_tests;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::api::Api;
 use crate::metadata_record::ExtendedMetadataRecord as MetadataRecord;
@@ -20,14 +20,44 @@ fn protocol() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Both pages as one text.
+fn reference() -> PathBuf {
+    protocol().join("../docs/reference")
+}
+
+fn read_page(name: &str) -> String {
+    std::fs::read_to_string(reference().join(name)).unwrap()
+}
+
+/// The name of a page's file, and its text.
+type Page = (String, String);
+
+/// `MESSAGES.md`, and the page of each topic.
+fn message_pages() -> Vec<Page> {
+    let mut pages = Vec::new();
+    for entry in std::fs::read_dir(reference()).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        if name.starts_with("MESSAGES") && name.ends_with(".md") {
+            let text = read_page(&name);
+            pages.push((name, text));
+        }
+    }
+    pages.sort();
+    pages
+}
+
+/// The name of the one page that describes an API.
+fn page_of<'a>(pages: &'a [Page], api: &str, number: u64) -> &'a str {
+    let heading = format!("\n## {api} (api {number})\n");
+    let found = Vec::from_iter(pages.iter().filter(|(_, text)| text.contains(&heading)));
+    assert_eq!(found.len(), 1, "one page must have the line {heading:?}");
+    &found[0].0
+}
+
+/// All pages as one text.
 fn document() -> String {
-    let pages = [
-        "../docs/reference/PROTOCOL.md",
-        "../docs/reference/MESSAGES.md",
-    ];
-    let read = |page| std::fs::read_to_string(protocol().join(page)).unwrap();
-    pages.map(read).join("\n")
+    let mut texts = vec![read_page("PROTOCOL.md")];
+    texts.extend(message_pages().into_iter().map(|(_, text)| text));
+    texts.join("\n")
 }
 
 fn cells(row: &str) -> Vec<&str> {
@@ -64,14 +94,14 @@ fn the_code_the_schema_and_the_docs_have_the_same_number_of_message_structs() {
             .and_then(|line| line.strip_suffix("**"));
         name.is_some_and(|name| name.chars().all(char::is_alphanumeric))
     });
-    assert_eq!(tables.count(), declared, "MESSAGES.md has a table too many");
+    assert_eq!(tables.count(), declared, "the pages have a table too many");
 }
 
 #[test]
 fn every_api_is_documented() {
     let document = document();
     for api in Api::ALL {
-        let heading = format!("### {api} (api {})", api.code());
+        let heading = format!("## {api} (api {})", api.code());
         let has_heading = document.lines().any(|line| line == heading);
         assert!(has_heading, "no line {heading:?}");
     }

@@ -1,4 +1,4 @@
-//! The tables of fields in `docs/reference/MESSAGES.md`, made from the same values as `protocol/schema.json`.
+//! The tables of fields in the reference of messages, made from the same values as `protocol/schema.json`.
 //!
 //! The page decides where a table stands: after its title in bold, from the line `| field | type | meaning |` on.
 //! Only the rows are generated. The schema has no meanings for the fields of metadata records, so these are taken
@@ -9,10 +9,13 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::numbered_table_tests::with_numbered_tables;
-use super::protocol;
 use super::schema_tests::schema;
+use super::{message_pages, reference};
 
 const HEAD: &str = "| field | type | meaning |\n|---|---|---|";
+
+/// Ends each page while all are one text, in which every table must occur once. It is a paragraph of its own.
+const PAGE_END: &str = "\n\u{c}\n\n";
 
 pub(super) fn list<'a>(value: &'a Value, key: &str) -> &'a [Value] {
     value[key].as_array().unwrap()
@@ -118,7 +121,7 @@ fn with_generated_tables(page: &str, schema: &Value) -> String {
     let missing: Vec<String> = missing.into_keys().collect();
     assert!(
         missing.is_empty() && surplus.is_empty(),
-        "MESSAGES.md lacks the tables {missing:?}, and should not have the tables {surplus:?}. \
+        "The reference of messages lacks the tables {missing:?}, and should not have the tables {surplus:?}. \
          To add a table, write its title, an empty line, and these two lines:\n{HEAD}"
     );
     paragraphs.join("\n\n")
@@ -126,25 +129,28 @@ fn with_generated_tables(page: &str, schema: &Value) -> String {
 
 #[test]
 fn the_documented_tables_match_the_schema() {
-    let path = protocol().join("../docs/reference/MESSAGES.md");
-    let page = std::fs::read_to_string(&path).unwrap();
-    let schema = schema();
-    let expected = with_numbered_tables(&with_generated_tables(&page, &schema), &schema);
-    if std::env::var_os("HIGHWATER_TEST_BLESS").is_some() && page != expected {
+    let (pages, schema) = (message_pages(), schema());
+    let texts = pages.iter().flat_map(|(_, text)| [text.as_str(), PAGE_END]);
+    let whole = with_generated_tables(&texts.collect::<String>(), &schema);
+    let whole = with_numbered_tables(&whole, &schema, &pages);
+    for ((name, page), expected) in pages.iter().zip(whole.split(PAGE_END)) {
+        if page == expected {
+            continue;
+        }
+        let difference = page.lines().zip(expected.lines()).find(|(a, b)| a != b);
+        assert!(
+            std::env::var_os("HIGHWATER_TEST_BLESS").is_some(),
+            "{name} is out of date: HIGHWATER_TEST_BLESS=1 cargo test -p highwater-protocol --lib\n\
+             The first line that differs, and what it should be: {difference:#?}"
+        );
         // Other tests read the page at the same time, and must never see a part of it.
+        let path = reference().join(name);
         let temporary = path.with_extension("new");
-        std::fs::write(&temporary, &expected).unwrap();
+        std::fs::write(&temporary, expected).unwrap();
         std::fs::rename(&temporary, &path).unwrap();
     }
-    let page = std::fs::read_to_string(&path).unwrap();
-    let difference = page.lines().zip(expected.lines()).find(|(a, b)| a != b);
-    assert!(
-        page == expected,
-        "docs/reference/MESSAGES.md is out of date: HIGHWATER_TEST_BLESS=1 cargo test -p highwater-protocol --lib\n\
-         The first line that differs, and what it should be: {difference:#?}"
-    );
-    let unexplained = page.lines().find(|line| line.ends_with("|  |"));
-    assert_eq!(unexplained, None, "write this meaning in MESSAGES.md");
+    let unexplained = whole.lines().find(|line| line.ends_with("|  |"));
+    assert_eq!(unexplained, None, "write this meaning on its page");
 }
 
 fn small_schema() -> Value {

@@ -1,12 +1,12 @@
-//! The tables of APIs, errors and enum values in `docs/reference/MESSAGES.md`, made from the same values as
+//! The tables of APIs, errors and enum values in the reference of messages, made from the same values as
 //! `protocol/schema.json`.
 //!
 //! A table is found by its first line. Its last column is written on the page, and stays with the number of its row.
 
 use serde_json::{Value, json};
 
-use super::cells;
 use super::field_table_tests::{list, text};
+use super::{Page, cells, page_of};
 
 const APIS: &str = "| api | name | versions | purpose |";
 const ERRORS: &str = "| code | name | remedy | meaning |";
@@ -29,11 +29,12 @@ pub(super) fn written_prose<'a>(rows: &[Vec<&'a str>], number: &str) -> &'a str 
     row.and_then(|row| row.last().copied()).unwrap_or_default()
 }
 
-fn api_row(api: &Value) -> Row {
+fn api_row(api: &Value, pages: &[Page]) -> Row {
     let (number, name) = (&api["api"], text(api, "name"));
+    let page = page_of(pages, name, number.as_u64().unwrap());
     vec![
         number.to_string(),
-        format!("[{name}](#{}-api-{number})", name.to_lowercase()),
+        format!("[{name}]({page}#{}-api-{number})", name.to_lowercase()),
         format!("{} to {}", api["version_min"], api["version_max"]),
     ]
 }
@@ -65,7 +66,7 @@ fn with_rows(page: &str, head: &str, rows: &[Row]) -> String {
         .split("\n\n")
         .filter(|paragraph| paragraph.starts_with(head))
         .collect();
-    assert_eq!(tables.len(), 1, "MESSAGES.md must have one table {head}");
+    assert_eq!(tables.len(), 1, "the pages must have one table {head}");
     let table = tables[0].trim_end();
     let columns = cells(head).len();
     // Text that touches the table, or precedes a `|` within a cell, would be lost.
@@ -84,9 +85,12 @@ fn with_rows(page: &str, head: &str, rows: &[Row]) -> String {
     page.replacen(table, &lines.join("\n"), 1)
 }
 
-/// The page with the APIs, errors and enum values of the schema.
-pub(super) fn with_numbered_tables(page: &str, schema: &Value) -> String {
-    let apis: Vec<Row> = list(schema, "apis").iter().map(api_row).collect();
+/// The page with the APIs, errors and enum values of the schema. Each API links to its heading in `pages`.
+pub(super) fn with_numbered_tables(page: &str, schema: &Value, pages: &[Page]) -> String {
+    let apis: Vec<Row> = list(schema, "apis")
+        .iter()
+        .map(|api| api_row(api, pages))
+        .collect();
     let errors: Vec<Row> = list(schema, "errors").iter().map(error_row).collect();
     let mut page = with_rows(page, APIS, &apis);
     page = with_rows(&page, ERRORS, &errors);
