@@ -103,6 +103,7 @@ pub mod address;
 mod admin;
 mod brokers;
 mod client;
+mod compat;
 mod config;
 mod consumer;
 mod coordinators;
@@ -155,8 +156,8 @@ pub use consumer::{
     RevokedPartitions,
 };
 pub use error::{
-    AdminError, CloseError, ConnectError, ConsumeError, PartlyEnqueued, QueueError, ReadError,
-    Rejected, RequestError, SendError, TransactionError, Undelivered,
+    AdminError, CallFault, CloseError, ConnectError, ConsumeError, PartlyEnqueued, QueueError,
+    ReadError, Rejected, RequestError, SendError, TransactionError, Undelivered,
 };
 #[cfg(feature = "serde")]
 pub use json::JsonValue;
