@@ -5,7 +5,11 @@ use std::path::Path;
 use highwater_tests::{PROCEDURE_PAGES, read, workspace_root};
 
 fn document() -> String {
-    let reference = ["docs/reference/ALARMS.md", "docs/reference/LIMITS.md"];
+    let reference = [
+        "docs/reference/ALARMS.md",
+        "docs/reference/GUARANTEES.md",
+        "docs/reference/LIMITS.md",
+    ];
     let pages = PROCEDURE_PAGES.into_iter().chain(reference);
     pages.map(read).collect()
 }
