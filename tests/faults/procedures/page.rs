@@ -47,7 +47,7 @@ pub(super) fn commands(text: &str) -> Vec<(String, Option<Mode>)> {
         };
         match comment {
             "open" => assert_eq!(only, Some(Mode::Open), "{line}"),
-            "closed" => assert_eq!(only, Some(Mode::Closed), "{line}"),
+            "secured" => assert_eq!(only, Some(Mode::Closed), "{line}"),
             _ => {}
         }
         commands.push((command.to_owned(), only));
