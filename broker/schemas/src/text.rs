@@ -1,4 +1,4 @@
-//! Strings of JSON, eight bytes at a time: most of the work of decoding a record is in them.
+//! Strings and numbers of JSON. Strings are read eight bytes at a time: most of the work of decoding a record is in them.
 
 use crate::{Invalid, invalid};
 
@@ -37,6 +37,24 @@ pub(crate) fn plain(bytes: &[u8]) -> usize {
     }
     let is_plain = |byte: &&u8| !matches!(byte, ..0x20 | b'"' | b'\\' | 0x80..);
     words.len() * 8 + rest.iter().take_while(is_plain).count()
+}
+
+/// What follows the number without a sign that `rest` begins with. A leading zero is the whole integer part.
+#[inline(always)]
+pub(crate) fn after_number(rest: &[u8]) -> Option<&[u8]> {
+    fn digits(rest: &[u8]) -> Option<&[u8]> {
+        let count = rest.iter().take_while(|one| one.is_ascii_digit()).count();
+        (count > 0).then(|| &rest[count..])
+    }
+    let after_integer = rest.strip_prefix(b"0").or_else(|| digits(rest))?;
+    let after_fraction = match after_integer {
+        [b'.', fraction @ ..] => digits(fraction)?,
+        rest => rest,
+    };
+    match after_fraction {
+        [b'e' | b'E', b'+' | b'-', rest @ ..] | [b'e' | b'E', rest @ ..] => digits(rest),
+        rest => Some(rest),
+    }
 }
 
 /// The bytes of JSON outside its strings, with their positions.

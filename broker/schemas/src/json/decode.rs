@@ -1,6 +1,7 @@
 //! Checks in one pass that a record is JSON, and copies it without its white space.
 
-use crate::{DEPTH_MAX, Invalid, OUTPUT_BYTES_MAX, invalid, text::plain};
+use crate::text::{after_number, plain};
+use crate::{DEPTH_MAX, Invalid, OUTPUT_BYTES_MAX, invalid};
 
 pub(super) fn check_size(record: &[u8]) -> Result<(), Invalid> {
     if record.len() > OUTPUT_BYTES_MAX {
@@ -68,7 +69,7 @@ impl<'a> Copier<'a> {
             [b't', rest @ ..] => rest.strip_prefix(b"rue")?,
             [b'f', rest @ ..] => rest.strip_prefix(b"alse")?,
             [b'n', rest @ ..] => rest.strip_prefix(b"ull")?,
-            [b'-', rest @ ..] | rest => number(rest)?,
+            [b'-', rest @ ..] | rest => after_number(rest)?,
         };
         Some(self.skip_space(rest))
     }
@@ -112,24 +113,6 @@ fn string(mut rest: &[u8]) -> Option<&[u8]> {
 fn non_ascii(rest: &[u8]) -> Option<&[u8]> {
     let (run, rest) = rest.split_at(rest.iter().take_while(|one| !one.is_ascii()).count());
     str::from_utf8(run).is_ok().then_some(rest)
-}
-
-/// A number, from after its sign. A leading zero is the whole integer part.
-#[inline(always)]
-fn number(rest: &[u8]) -> Option<&[u8]> {
-    fn digits(rest: &[u8]) -> Option<&[u8]> {
-        let count = rest.iter().take_while(|one| one.is_ascii_digit()).count();
-        (count > 0).then(|| &rest[count..])
-    }
-    let after_integer = rest.strip_prefix(b"0").or_else(|| digits(rest))?;
-    let after_fraction = match after_integer {
-        [b'.', fraction @ ..] => digits(fraction)?,
-        rest => rest,
-    };
-    match after_fraction {
-        [b'e' | b'E', b'+' | b'-', rest @ ..] | [b'e' | b'E', rest @ ..] => digits(rest),
-        rest => Some(rest),
-    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! JSON, token by token. Numbers keep their digits, which serde would round before the type of their field is known.
 
 use crate::protobuf::Result;
-use crate::{Invalid, invalid, text::plain};
+use crate::text::{after_number, plain};
+use crate::{Invalid, invalid};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use std::borrow::Cow;
 
@@ -131,24 +132,8 @@ impl<'a> Reader<'a> {
 
 /// The length of the JSON number that `text` begins with.
 fn number_length(text: &[u8]) -> Option<usize> {
-    let after_digits = |start: usize| {
-        let count = text[start..]
-            .iter()
-            .take_while(|byte| byte.is_ascii_digit())
-            .count();
-        (count > 0).then_some(start + count)
-    };
-    let start = usize::from(text.starts_with(b"-"));
-    let mut end = after_digits(start)?;
-    if text[start] == b'0' && end > start + 1 {
-        return None;
-    }
-    if text.get(end) == Some(&b'.') {
-        end = after_digits(end + 1)?;
-    }
-    match text[end..] {
-        [b'e' | b'E', b'+' | b'-', ..] => after_digits(end + 2),
-        [b'e' | b'E', ..] => after_digits(end + 1),
-        _ => Some(end),
-    }
+    let rest = after_number(text.strip_prefix(b"-").unwrap_or(text))?;
+    // Only a leading zero leaves a digit behind.
+    let is_whole = !rest.first().is_some_and(u8::is_ascii_digit);
+    is_whole.then_some(text.len() - rest.len())
 }
