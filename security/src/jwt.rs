@@ -3,6 +3,10 @@
 //! The key decides the algorithm; only an RSA key without `alg` leaves the padding and the hash to the token. So `none` and
 //! HMAC, with which a token could choose how it is checked, do not exist here. Nothing of the claims is read before the
 //! signature is verified.
+//!
+//! `ring` checks the signatures. jsonwebtoken 12 has providers only for aws-lc and RustCrypto, so every program with our client would
+//! compile a second cryptographic library, or we would keep our code as its provider. It also reads the system's clock itself, and
+//! checks neither `crit` nor `iat`.
 
 mod keys;
 #[cfg(test)]

@@ -1,6 +1,9 @@
 //! The product's HTTP client, and the transport of the library `object_store`: HTTP/1.1 with keep-alive, without redirections.
 //!
 //! Each answer for the library is read to its end here. So it has a size limit, and the library's retries cover a body that is cut off.
+//!
+//! HTTP itself is hyper's. reqwest 0.13 does not let us wrap its sockets in [`Watched`], and its `read_timeout` runs from the start
+//! of a request to the head of the answer, so it would end a slow upload that still makes progress.
 
 use std::error::Error as StdError;
 use std::io;

@@ -1,4 +1,7 @@
 //! Reaches a store through an HTTP proxy. No message repeats the proxy's URL, which may have a password.
+//!
+//! The proxy support of hyper-util 0.1, which reqwest uses, does less. Its tunnel has one error for 403 and 503, of which only the
+//! second is worth a retry. Its `NO_PROXY` knows neither ports nor `*.example.com`.
 
 use std::net::IpAddr;
 use std::time::Duration;

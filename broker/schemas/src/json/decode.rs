@@ -1,4 +1,7 @@
 //! Checks in one pass that a record is JSON, and copies it without its white space.
+//!
+//! `serde_json` cannot do both. Its `Value` rounds numbers and drops repeated keys. Its `RawValue` keeps the white space and has
+//! no limit of depth, so every record would need a second pass.
 
 use crate::text::{after_number, plain};
 use crate::{DEPTH_MAX, Invalid, OUTPUT_BYTES_MAX, invalid};

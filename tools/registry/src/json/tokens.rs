@@ -1,4 +1,7 @@
 //! Splits JSON into tokens, without recursion.
+//!
+//! Indenting needs the position of every token, also in a text that is cut off, and a search must be able to stop after any token.
+//! `serde_json` has no public tokenizer, and the scanners of `highwater-schemas` take only whole records of at most 64 levels.
 
 use super::{DEPTH_MAX, NotJson};
 

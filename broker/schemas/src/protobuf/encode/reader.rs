@@ -1,4 +1,7 @@
-//! JSON, token by token. Numbers keep their digits, which serde would round before the type of their field is known.
+//! JSON, token by token, for an encoder that knows from the schema what comes next.
+//!
+//! `serde_json` reads the escapes and the skipped values. It cannot drive the encoder, which looks ahead for the `@type` of an
+//! `Any`: its deserializer cannot go back. It also gives a visitor `9007199254740993.0` as a rounded `f64`.
 
 use crate::protobuf::Result;
 use crate::text::{after_number, plain};
