@@ -43,34 +43,54 @@ pub(crate) fn number(report: &Value, field: &str) -> f64 {
 }
 
 #[track_caller]
-pub(crate) fn has_numbers(report: &Value, fields: &[&str]) {
+pub(crate) fn assert_positive(report: &Value, fields: &[&str]) {
     for field in fields {
-        assert!(number(report, field) >= 0.0, "{field} in {report}");
+        assert!(number(report, field) > 0.0, "{field} in {report}");
     }
 }
 
-const WORKLOAD_FIELDS: [&str; 12] = [
-    "/plain_write_bytes_per_s",
-    "/records_per_s",
-    "/bytes_per_s",
-    "/limit_bytes_per_s",
-    "/ratio",
-    "/latency_us/p50",
-    "/latency_us/p99",
-    "/latency_us/p999",
-    "/latency_us/max",
-    "/broker_cpu_s_per_gb",
-    "/broker_faults_per_mb",
-    "/client_cpu_s_per_gb",
-];
+/// For what a short run may not use at all: page faults, and CPU time that is idle or counted in ticks of 10 ms.
+#[track_caller]
+fn assert_reported(report: &Value, field: &str) {
+    let value = report.pointer(field);
+    assert!(value.is_some_and(Value::is_number), "{field} in {report}");
+}
+
+/// Figures depend on the machine, but the relations between them do not.
+#[track_caller]
+fn assert_quotient(report: &Value, quotient: &str, dividend: &str, divisor: &str) {
+    assert_positive(report, &[quotient, dividend, divisor]);
+    let expected = number(report, dividend) / number(report, divisor);
+    let error = (number(report, quotient) / expected - 1.0).abs();
+    assert!(error < 1e-9, "{quotient} is not {expected} in {report}");
+}
+
+/// Checks a report of `produce`, `consume` or `e2e`.
+#[track_caller]
+fn assert_workload(report: &Value) {
+    assert_quotient(report, "/ratio", "/bytes_per_s", "/limit_bytes_per_s");
+    assert_quotient(report, "/records_per_s", "/bytes_per_s", "/record_bytes");
+    // With several runs, the records are a sum and the other figures are medians.
+    if number(report, "/runs") < 2.0 {
+        assert_quotient(report, "/records_per_s", "/records", "/seconds");
+    }
+    let latencies = ["/p50", "/p99", "/p999", "/max"].map(|at| number(&report["latency_us"], at));
+    assert!(latencies[0] > 0.0 && latencies.is_sorted(), "{report}");
+    assert_positive(
+        report,
+        &["/plain_write_bytes_per_s", "/broker_cpu_s_per_gb"],
+    );
+    assert_reported(report, "/broker_faults_per_mb");
+    assert_reported(report, "/client_cpu_s_per_gb");
+}
 
 #[test]
 fn bench_produce_and_bench_consume_work_over_tls() {
     let report = bench("consume --tls --records 2000");
-    has_numbers(&report, &WORKLOAD_FIELDS);
+    assert_workload(&report);
     assert_eq!(report["tls"], true);
     assert_eq!(report["limit_method"], "map", "sendfile cannot encrypt");
-    has_numbers(
+    assert_positive(
         &bench("produce --tls --records 2000"),
         &["/checked_limit_bytes_per_s"],
     );
@@ -86,7 +106,7 @@ fn the_bench_compare_command_can_pass_extra_options_to_the_new_build_only() {
     assert_eq!(ran.stderr.matches("Measuring a").count(), 1, "{ran:?}");
     let report = ran.json();
     assert_eq!(report["figures"][0]["name"], "records/s");
-    has_numbers(&report["figures"][0], &["/old", "/new", "/ratio"]);
+    assert_quotient(&report["figures"][0], "/ratio", "/new", "/old");
     // Only the second program gets the option, and its failure is shown.
     args[5] = "--new-with=--acls=0";
     run_args(&args).fails_with(1, "--acls");
@@ -100,7 +120,7 @@ fn bench_produce_reports_the_number_of_acknowledged_records() {
     let method = report["limit_method"].as_str();
     assert!(matches!(method, Some("write" | "splice")), "{report}");
     assert_eq!(report["records"], 20_000);
-    has_numbers(&report, &WORKLOAD_FIELDS);
+    assert_workload(&report);
 }
 
 #[test]
@@ -115,8 +135,11 @@ fn the_produce_benchmark_total_includes_records_already_deleted_by_retention() {
 fn the_produce_benchmark_compares_single_request_latency_with_an_echo_server() {
     let report = bench("produce --records 300 --in-flight 1");
     assert_eq!(report["limit"], "echo");
-    has_numbers(&report["latency_ratio"], &["/p50", "/p99"]);
-    has_numbers(&report, &["/limit_latency_us/p50"]);
+    for at in ["p50", "p99"] {
+        let [ratio, own, limit] =
+            ["latency_ratio", "latency_us", "limit_latency_us"].map(|of| format!("/{of}/{at}"));
+        assert_quotient(&report, &ratio, &own, &limit);
+    }
 }
 
 #[test]
@@ -132,9 +155,9 @@ fn the_network_baseline_of_the_produce_benchmark_has_one_record_in_flight_per_pr
 #[test]
 fn the_bench_limits_command_measures_raw_network_and_disk_performance() {
     let report = bench("limits --records 1 --duration 10ms");
-    let fields = ["/sink", "/source", "/relay", "/relay_cpu_s_per_gb"];
-    has_numbers(&report, &fields);
-    has_numbers(&report, &["/echo_us/p50", "/fdatasync_us/p50"]);
+    assert_positive(&report, &["/sink", "/source", "/relay"]);
+    assert_reported(&report, "/relay_cpu_s_per_gb");
+    assert_positive(&report, &["/echo_us/p50", "/fdatasync_us/p50"]);
 }
 
 #[test]
@@ -142,7 +165,7 @@ fn the_bench_produce_command_applies_its_rate_limit_to_all_producers_together() 
     let report = bench("produce --records 2000 --rate 4000 --producers 3 --acks all");
     assert_eq!(report["records"], 2000);
     let rate = report["records_per_s"].as_f64().unwrap();
-    assert!(rate < 4100.0, "{report}");
+    assert!(rate > 0.0 && rate < 4100.0, "{report}");
 }
 
 /// Each repetition starts another single broker for comparison.
@@ -151,7 +174,7 @@ fn bench_produce_with_replication_uses_a_single_broker_as_its_baseline() {
     let report = bench("produce --records 300 --replicas 3 --acks all --repeat 2");
     assert_eq!(report["limit"], "alone");
     assert_eq!(report["runs"], 2);
-    has_numbers(&report, &WORKLOAD_FIELDS);
+    assert_workload(&report);
 }
 
 #[test]
@@ -169,7 +192,7 @@ fn bench_consume_reads_all_produced_records() {
     assert!(matches!(method, Some("map" | "sendfile")), "{report}");
     // One more record per partition, which creates its segment before the measurement starts.
     assert_eq!(report["records"], 20_002);
-    has_numbers(&report, &WORKLOAD_FIELDS);
+    assert_workload(&report);
 }
 
 #[test]
@@ -178,7 +201,7 @@ fn the_bench_e2e_command_reports_results_for_the_requested_number_of_records() {
     let report = bench(line);
     assert_eq!(report["workload"], "e2e");
     assert_eq!(report["records"], 500);
-    has_numbers(&report, &WORKLOAD_FIELDS);
+    assert_workload(&report);
     run("bench e2e --size 4").fails_with(1, "--size");
 }
 
@@ -207,8 +230,8 @@ fn conflicting_or_invalid_arguments_are_usage_errors() {
 fn bench_compaction_reports_throughput_for_each_record_size() {
     let report = bench("compaction --size 8MiB --record 1KiB,100");
     for log in [&report["logs"][0], &report["logs"][1]] {
-        has_numbers(log, &["/bytes_per_s", "/limit_bytes_per_s"]);
-        has_numbers(log, &["/ratio", "/cpu_s_per_gb"]);
+        assert_quotient(log, "/ratio", "/bytes_per_s", "/limit_bytes_per_s");
+        assert_reported(log, "/cpu_s_per_gb");
         assert!((0.2..0.8).contains(&number(log, "/left")), "{report}");
     }
 }
@@ -218,22 +241,22 @@ fn the_bench_groups_command_reports_offset_commit_rates_or_rebalance_times() {
     let report = bench("groups --consumers 3 --duration 1s");
     assert_eq!(len(&report["loads"]), 2, "{report}");
     let load = &report["loads"][1];
-    has_numbers(load, &["/per_s", "/limit_records_per_s", "/ratio"]);
-    has_numbers(load, &["/latency_us/p50", "/limit_latency_us/p99"]);
+    assert_quotient(load, "/ratio", "/per_s", "/limit_records_per_s");
+    assert_positive(load, &["/latency_us/p50", "/limit_latency_us/p99"]);
     let report = bench("groups --members 4 --partitions 9");
-    has_numbers(&report, &["/joined_s", "/left_s"]);
+    assert_positive(&report, &["/joined_s", "/left_s"]);
 }
 
 #[test]
 fn bench_transactions_reports_a_non_transactional_baseline() {
     let report = bench("transactions --producers 3 --duration 1s");
     for load in [&report["loads"][0], &report["loads"][1]] {
-        has_numbers(load, &["/per_s", "/limit_records_per_s"]);
-        has_numbers(load, &["/ratio", "/latency_us/p50"]);
+        assert_quotient(load, "/ratio", "/per_s", "/limit_records_per_s");
+        assert_positive(load, &["/latency_us/p50"]);
     }
     let report = bench("transactions --read 20000 --repeat 1");
     for read in [&report["reads"][0], &report["reads"][1]] {
-        has_numbers(read, &["/committed_per_s", "/all_per_s", "/ratio"]);
+        assert_quotient(read, "/ratio", "/committed_per_s", "/all_per_s");
     }
 }
 
@@ -263,8 +286,12 @@ fn the_schema_benchmark_reports_a_baseline_for_each_measurement() {
 #[test]
 fn bench_compaction_reports_produce_latency_during_and_after_compaction() {
     let report = bench("compaction --latency --size 8MiB");
-    let fields = ["/latency_us/p99", "/limit_latency_us/p99", "/p99_ratio"];
-    has_numbers(&report, &fields);
+    assert_quotient(
+        &report,
+        "/p99_ratio",
+        "/latency_us/p99",
+        "/limit_latency_us/p99",
+    );
 }
 
 #[test]
@@ -283,7 +310,7 @@ fn bench_kafka_compares_the_kafka_protocol_with_the_native_protocol() {
     let loads = report["loads"].as_array().unwrap();
     assert_eq!(loads.len(), 7, "{report}");
     for load in loads {
-        has_numbers(load, &["/kafka", "/own", "/ratio"]);
+        assert_positive(load, &["/kafka", "/own", "/ratio"]);
     }
 }
 
@@ -291,7 +318,7 @@ fn bench_kafka_compares_the_kafka_protocol_with_the_native_protocol() {
 fn bench_kafka_reports_idle_cpu_use_with_and_without_a_fetch_session() {
     let report = bench("kafka --idle 20 --duration 100ms");
     assert_eq!(report["partitions"], 20);
-    has_numbers(&report, &["/no_consumer_cpu_ms_per_s"]);
+    assert_reported(&report, "/no_consumer_cpu_ms_per_s");
     for field in [
         "/without_session_cpu_ms_per_s",
         "/with_session_cpu_ms_per_s",
@@ -305,7 +332,7 @@ fn bench_mirror_reports_throughput_relative_to_a_plain_reader_and_producer() {
     let report = bench("mirror --size 4MiB --warm=false --repeat 2");
     // One more record creates the segment before the measurement starts.
     assert_eq!(report["records"], 4097);
-    has_numbers(&report, &["/mirror_cpu_s_per_gb"]);
+    assert_reported(&report, "/mirror_cpu_s_per_gb");
     for field in [
         "/reader_bytes_per_s",
         "/mirror_bytes_per_s",
@@ -403,10 +430,10 @@ fn bench_suite_starts_its_own_brokers_and_reports_their_cpu_and_memory_use() {
     let report = bench(&format!("{line} {}", binary().display()));
     let (lone, topics) = (&report["workloads"][0], &report["workloads"][1]);
     assert_eq!(lone["replicas"], 3);
-    has_numbers(lone, &["/broker_cpu_s_per_gb", "/limit_latency_us/p50"]);
+    assert_positive(lone, &["/broker_cpu_s_per_gb", "/limit_latency_us/p50"]);
     assert_eq!(topics["requests"], 10);
     for row in [lone, topics] {
-        has_numbers(row, &["/broker_cpu_s", "/broker_cpu_us_per_request"]);
+        assert_positive(row, &["/broker_cpu_s", "/broker_cpu_us_per_request"]);
         assert!(number(row, "/broker_memory_bytes") > 0.0, "{row}");
     }
 }

@@ -3,7 +3,7 @@
 use highwater_tests::cluster_process::free_addresses;
 use highwater_tests::command_line::{Broker, run};
 
-use crate::bench::{bench, has_numbers, number};
+use crate::bench::{assert_positive, bench, number};
 use crate::output::Outcome as _;
 
 #[test]
@@ -24,7 +24,7 @@ fn crowds_are_measured_beside_a_bare_server_and_leave_nothing_in_the_cluster() {
         for field in ["/stored_bytes", "/latency_us/p50", "/bare/latency_us/p50"] {
             assert!(number(row, field) > 0.0, "{field} in {row}");
         }
-        has_numbers(
+        assert_positive(
             row,
             &["/broker_cpu_us_per_request", "/bare/cpu_us_per_request"],
         );
