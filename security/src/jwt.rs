@@ -6,7 +6,7 @@
 //!
 //! `ring` checks the signatures. jsonwebtoken 12 has providers only for aws-lc and RustCrypto, so every program with our client would
 //! compile a second cryptographic library, or we would keep our code as its provider. It also reads the system's clock itself, and
-//! checks neither `crit` nor `iat`.
+//! does not check `iat`.
 
 mod keys;
 #[cfg(test)]
