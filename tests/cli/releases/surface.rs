@@ -80,6 +80,16 @@ fn exceptions(release: &Path) -> Vec<String> {
     lines.map(str::to_owned).collect()
 }
 
+/// The title of a part of a page, and the number of its paragraphs, list items and table rows. A new exception adds one of
+/// those, and better wording does not.
+fn title_and_entries(part: &str) -> (&str, usize) {
+    let (title, body) = part.split_once("\n\n").unwrap();
+    let is_entry = |line: &&str| line.starts_with("| ") || line.starts_with("- ");
+    let blocks = body.split("\n\n").filter(|block| !block.starts_with('#'));
+    let entries = blocks.map(|block| block.lines().filter(is_entry).count().max(1));
+    (title, entries.sum())
+}
+
 #[test]
 fn the_list_of_allowed_breaking_changes_has_not_grown() {
     const REMEDY: &str = "no exception is added: keep what the release offered";
@@ -104,9 +114,8 @@ fn the_list_of_allowed_breaking_changes_has_not_grown() {
     }
     let page = highwater_tests::workspace_root().join("docs/operating/UPGRADING.md");
     let page = std::fs::read_to_string(page).unwrap();
-    let is_part = |line: &&str| line.starts_with("## ");
-    let parts: Vec<&str> = page.lines().filter(is_part).collect();
-    let closed = ["## From 52977083 to 0.2.0", "## From 07874dc"];
+    let parts: Vec<_> = page.split("\n## ").skip(1).map(title_and_entries).collect();
+    let closed = [("From 52977083 to 0.2.0", 32), ("From 07874dc", 27)];
     assert_eq!(parts, closed, "UPGRADING.md: {REMEDY}");
 }
 
