@@ -81,7 +81,9 @@ async fn metrics_and_the_http_api_show_a_broker_failing_and_rejoining() {
     })
     .await;
     let (_, topic) = json(&cluster, 0, "/v1/topics/t").await;
-    for partition in topic["partitions"].as_array().unwrap() {
+    let partitions = topic["partitions"].as_array().unwrap();
+    assert_eq!(partitions.len(), 4, "{topic}");
+    for partition in partitions {
         assert_eq!(partition["isr"].as_array().unwrap().len(), 2, "{partition}");
         assert_eq!(partition["offline"], Value::Null);
     }

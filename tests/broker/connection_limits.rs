@@ -279,6 +279,7 @@ async fn appends_are_acknowledged_while_partial_frames_hold_the_memory_budget() 
     for _ in 0..PIPELINED {
         let response = client.any_answer::<ProduceRequest>().unwrap();
         let results = &response.topics[0].partitions;
+        assert_eq!(results.len(), 300);
         assert!(results.iter().all(|result| result.error == ErrorCode::None));
     }
     broker.shutdown().await.unwrap();

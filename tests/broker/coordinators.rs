@@ -35,7 +35,9 @@ async fn finding_a_coordinator_creates_the_offsets_topic_which_clients_cannot_ch
     let (broker, mut client) = connected().await;
     let unknown = topics(&mut client, Some(&[OFFSETS]));
     assert_eq!(unknown[0].error, ErrorCode::UnknownTopicOrPartition);
-    for found in find(&mut client, &["billing", "shipping"]) {
+    let coordinators = find(&mut client, &["billing", "shipping"]);
+    assert_eq!(coordinators.len(), 2);
+    for found in coordinators {
         assert_eq!(found.error, ErrorCode::None);
         assert_eq!(found.broker.unwrap().port, broker.address().port());
     }

@@ -16,6 +16,7 @@ fn the_journal_file_survives_a_kill_and_is_removed_by_a_clean_shutdown() {
     broker.ok("topic create t -p 1");
     let metrics = || broker.http("GET", "/metrics", "").1;
     metrics().assert_has("\nhighwater_journal_running 0\n");
+    metrics().assert_has("\nhighwater_journal_commits_total 0\n");
     let mut sent = 0;
     until("the journal has taken a record", || {
         broker.feed("produce t", "a\n");

@@ -56,6 +56,7 @@ fn verify_passes_a_run_with_kills_and_pauses_and_rejects_a_tampered_history() {
     assert!(verdict["faults"].as_u64() >= Some(2), "{verdict}");
     assert!(verdict["acked"].as_u64() > Some(100), "{verdict}");
     let checks = verdict["checks"].as_array().unwrap();
+    assert!(!checks.is_empty(), "{verdict}");
     assert!(checks.iter().all(|check| check["excused"].is_null()));
     assert_eq!(check(&history).json()["acked"], verdict["acked"]);
     // Members of the group have come and gone.

@@ -102,14 +102,17 @@ async fn users_created_by_the_initial_administrator_survive_a_restart() {
     assert_eq!(old.code(), "AuthenticationFailed", "the file counts once");
     assert!(!old.is_retriable());
 
+    let mut checked = 0;
     for entry in std::fs::read_dir(broker.data_dir()).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_string_lossy();
         if name == "raft" || name.starts_with("68696768-") {
             let mode = path.metadata().unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o700, "{name} has the keys");
+            checked += 1;
         }
     }
+    assert_eq!(checked, 2, "the state and the log of the quorum");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -403,6 +403,7 @@ fn a_registry_without_normalize_writes_only_records_that_every_build_reads() {
         },
     ] {
         let (_, records) = schemas.change(change).unwrap();
+        assert!(!records.is_empty());
         for record in records {
             SchemaRecord::decode(&record.key(), record.value().as_ref()).unwrap();
         }
