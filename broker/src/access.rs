@@ -32,7 +32,7 @@ use highwater_replica::refusal::Refusal;
 
 use crate::auth::audit::{Event, NOT_LOGGED_IN, NOT_THIS_NODE, Outcome};
 use crate::auth::caller::Origin;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// The kind of a resource, and its name.
@@ -95,7 +95,7 @@ impl Ground<'_> {
         match self {
             Self::Administrator | Self::Broker | Self::OwnPassword => true,
             Self::Rule(ruling) => ruling.allows(),
-            Self::NoRule => is_on(Mutant::AllowedWithoutRule),
+            Self::NoRule => mutate!(false, AllowedWithoutRule => true),
             Self::NotLoggedIn | Self::NoBroker | Self::OnlyBroker | Self::ForeignProducer => false,
         }
     }
@@ -202,7 +202,7 @@ impl<'a> Rights<'a> {
         };
         match &caller.principal {
             // A client's request that a broker in the mode `off` has forwarded: its caller is unknown.
-            Principal::Node(_) if self.origin.link.is_some() && !is_on(Mutant::ForwardedAsNode) => {
+            Principal::Node(_) if mutate!(self.origin.link.is_some(), ForwardedAsNode => false) => {
                 Err(Ground::NotLoggedIn)
             }
             Principal::Node(node) if applied.image.was_removed(*node) => Err(Ground::NotLoggedIn),
@@ -223,9 +223,9 @@ impl<'a> Rights<'a> {
                 if !matches!(
                     operation,
                     AclOperation::Describe | AclOperation::DescribeConfigs
-                ) && !is_on(Mutant::NodesAdminister) =>
+                ) =>
             {
-                return Ground::OnlyBroker;
+                return mutate!(Ground::OnlyBroker, NodesAdminister => Ground::Broker);
             }
             Err(ground) => return ground,
         };
@@ -358,9 +358,9 @@ impl<'a> Rights<'a> {
     /// the `named` one.
     fn check_node(&self, named: Option<NodeId>) -> Result<(), Refusal> {
         let claimed = self.origin.link.or(named);
+        let is_claimed = |node: NodeId| claimed.is_none_or(|claimed| claimed == node);
         match self.origin.caller.principal {
-            Principal::Node(node) if claimed.is_none_or(|claimed| claimed == node) => Ok(()),
-            Principal::Node(_) if is_on(Mutant::AnyNodeAccepted) => Ok(()),
+            Principal::Node(node) if mutate!(is_claimed(node), AnyNodeAccepted => true) => Ok(()),
             _ => self.settle(Ground::NoBroker, None, None),
         }
     }
@@ -369,7 +369,7 @@ impl<'a> Rights<'a> {
     /// certificate of its link covers only itself.
     fn check_joining(&self, node: Option<NodeId>) -> Result<(), Refusal> {
         match self.origin.link {
-            Some(link) if node != Some(link) && !is_on(Mutant::JoinRelayedAsNode) => {
+            Some(link) if mutate!(node != Some(link), JoinRelayedAsNode => false) => {
                 self.settle(Ground::NoBroker, None, None)
             }
             _ => self.check_node(node),

@@ -34,8 +34,6 @@ highwater_protocol::mutants! {
     MirrorTakesMarkers,
     /// A Kafka client deletes records of a mirror, which its source still has.
     MirrorTrimmedByKafkaClients,
-    /// A topic with `protected=records` is trimmed.
-    ProtectedRecordsTrimmed,
     /// A connection that says Hello as one broker may send requests in the name of another. A
     /// client's fetch can then commit records in the name of a follower.
     SenderNotChecked,

@@ -1,4 +1,6 @@
 //! Points in time, as typed and as printed. All times are UTC.
+//!
+//! The calendar is two short functions here, because chrono would be one more dependency of every program that uses this crate.
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -3,7 +3,7 @@
 use crate::broker::{BrokerConfig, ExtendedBrokerConfig};
 use crate::environment;
 use crate::error::{ConfigErrors, Fault};
-use crate::load::{ExtendedLoaded, Loaded, Origins};
+use crate::load::{ExtendedLoaded, Origins};
 use crate::origin::Origin;
 use crate::setting::Setting;
 use crate::table::{SETTINGS, find};
@@ -70,20 +70,15 @@ impl ExtendedBrokerConfig {
         Some(setting.render(&setting.place.get(self)))
     }
 
-    fn values<'a>(&self, origins: &'a Origins) -> Vec<(&'static Setting, String, &'a Origin)> {
+    pub(crate) fn values<'a>(
+        &self,
+        origins: &'a Origins,
+    ) -> Vec<(&'static Setting, String, &'a Origin)> {
         let value = |setting: &Setting| setting.render(&setting.place.get(self));
         SETTINGS
             .iter()
             .map(|setting| (setting, value(setting), origins.of(setting.key)))
             .collect()
-    }
-}
-
-impl Loaded {
-    /// As [`ExtendedLoaded::values`]. The settings of the extension have their defaults.
-    #[must_use]
-    pub fn values(&self) -> Vec<(&'static Setting, String, &Origin)> {
-        ExtendedBrokerConfig::from(self.config.clone()).values(&self.origins)
     }
 }
 

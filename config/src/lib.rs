@@ -21,6 +21,7 @@ mod address;
 mod agreement;
 mod audit;
 mod broker;
+mod compat;
 mod console;
 mod environment;
 mod error;
@@ -60,13 +61,13 @@ pub use broker::{
     ExtendedBrokerConfig, HealingConfig, KafkaConfig, LogConfig, LogFormat, NetworkConfig,
     NewTopicConfig, ReplicationConfig, SchemasConfig, StorageConfig, Switch,
 };
+#[allow(deprecated)]
+pub use compat::{Loaded, load, load_text};
 pub use console::{ConsoleAllow, ConsoleConfig};
 pub use environment::{ENVIRONMENT_PREFIX, variable};
 pub use error::{ConfigErrors, Fault};
 pub use explain::{Explanation, explain};
-pub use load::{
-    ConfigFile, ExtendedLoaded, Flag, LoadOptions, Loaded, Origins, load, load_extended, load_text,
-};
+pub use load::{ConfigFile, ExtendedLoaded, Flag, LoadOptions, Origins, load_extended};
 pub use login::{LoginConfig, OidcConfig};
 pub use origin::Origin;
 pub use reference::{reference_document, reference_file};

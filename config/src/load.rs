@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use highwater_protocol::variable::meant;
 
-use crate::broker::{BrokerConfig, ExtendedBrokerConfig, KafkaConfig};
+use crate::broker::{ExtendedBrokerConfig, KafkaConfig};
 use crate::environment::{self, ENVIRONMENT_PREFIX, FILE_VARIABLE};
 use crate::error::{ConfigErrors, Fault};
 use crate::file::{self, Contents, Raw};
@@ -71,17 +71,6 @@ impl LoadOptions {
 
 /// A configuration that was put together.
 #[derive(Debug, Clone)]
-pub struct Loaded {
-    /// The values.
-    pub config: BrokerConfig,
-    /// Where each comes from.
-    pub origins: Origins,
-    /// What is allowed but probably not meant, one sentence each.
-    pub warnings: Vec<String>,
-}
-
-/// A [`Loaded`] with all settings.
-#[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ExtendedLoaded {
     /// The values.
@@ -92,30 +81,9 @@ pub struct ExtendedLoaded {
     pub warnings: Vec<String>,
 }
 
-impl ExtendedLoaded {
-    /// Drops the extension. A program that starts a broker from the rest must learn which values that broker will not have.
-    fn into_base(mut self) -> Loaded {
-        let kept = ExtendedBrokerConfig::from(self.config.base.clone());
-        for setting in SETTINGS {
-            if setting.place.get(&self.config) != setting.place.get(&kept) {
-                self.origins.0.remove(setting.key);
-                self.warnings.push(format!(
-                    "`{}` is ignored, because this program does not use `load_extended`",
-                    setting.key
-                ));
-            }
-        }
-        Loaded {
-            config: kept.base,
-            origins: self.origins,
-            warnings: self.warnings,
-        }
-    }
-}
-
 /// Where each value comes from.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Origins(BTreeMap<&'static str, Origin>);
+pub struct Origins(pub(crate) BTreeMap<&'static str, Origin>);
 
 impl Origins {
     /// The origin of a setting's value, by its canonical name.
@@ -144,14 +112,6 @@ impl Origins {
 ///
 /// # Errors
 /// All faults of all layers, and those between values.
-pub fn load(options: &LoadOptions) -> Result<Loaded, ConfigErrors> {
-    ConfigFile::read(options).load(options)
-}
-
-/// As [`load`], with the settings that a [`BrokerConfig`] has no fields for.
-///
-/// # Errors
-/// As [`load`].
 pub fn load_extended(options: &LoadOptions) -> Result<ExtendedLoaded, ConfigErrors> {
     ConfigFile::read(options).load_extended(options)
 }
@@ -165,7 +125,7 @@ pub struct ConfigFile {
 }
 
 impl ConfigFile {
-    /// Reads the file of the options, if they have one. [`Self::load`] reports what is wrong with it.
+    /// Reads the file of the options, if they have one. [`Self::load_extended`] reports what is wrong with it.
     #[must_use]
     pub fn read(options: &LoadOptions) -> Self {
         let Some(mut path) = options.file.as_deref() else {
@@ -199,6 +159,14 @@ impl ConfigFile {
         }
     }
 
+    pub(crate) fn of_text(name: &Path, text: &str) -> Self {
+        Self {
+            path: name.to_owned(),
+            contents: file::parse(name, text),
+            kafka_image: None,
+        }
+    }
+
     /// Adds the settings of a container that was written for Kafka's image. They override the file and our own variables,
     /// among which are the defaults of our image. Unless some layer sets `security.mode` or a certificate, they open the broker.
     #[must_use]
@@ -207,18 +175,10 @@ impl ConfigFile {
         self
     }
 
-    /// As [`load`], with this file in place of that of the options.
-    ///
-    /// # Errors
-    /// As [`load`].
-    pub fn load(&self, options: &LoadOptions) -> Result<Loaded, ConfigErrors> {
-        self.load_extended(options).map(ExtendedLoaded::into_base)
-    }
-
     /// As [`load_extended`], with this file in place of that of the options.
     ///
     /// # Errors
-    /// As [`load`].
+    /// As [`load_extended`].
     pub fn load_extended(&self, options: &LoadOptions) -> Result<ExtendedLoaded, ConfigErrors> {
         let mut builder = Builder::default();
         builder.contents(&self.path, &self.contents);
@@ -234,20 +194,6 @@ impl ConfigFile {
         }
         builder.finish()
     }
-}
-
-/// As [`load`], with the text of a file in place of a file.
-///
-/// # Errors
-/// As [`load`].
-pub fn load_text(name: &Path, text: &str) -> Result<Loaded, ConfigErrors> {
-    let (path, contents) = (name.to_owned(), file::parse(name, text));
-    ConfigFile {
-        path,
-        contents,
-        kafka_image: None,
-    }
-    .load(&LoadOptions::default())
 }
 
 #[derive(Default)]

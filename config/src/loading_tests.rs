@@ -1,4 +1,5 @@
 //! Loading configurations as a broker's start does, with everything that can be wrong with them.
+#![allow(deprecated, reason = "the released `load` must keep working")]
 
 mod extension;
 mod forms;

@@ -21,7 +21,7 @@ pub fn nearest_word<'a>(text: &str, words: impl IntoIterator<Item = &'a str>) ->
     }
     let distances = words
         .into_iter()
-        .map(|word| (distance(&wanted, &comparable(word)), word));
+        .map(|word| (strsim::osa_distance(&wanted, &comparable(word)), word));
     let (distance, word) = distances.min_by_key(|(distance, _)| *distance)?;
     // A third of the letters wrong is another word, not a slip.
     (distance <= (wanted.chars().count() / 3).clamp(1, 5)).then_some(word)
@@ -32,26 +32,6 @@ fn comparable(name: &str) -> String {
     name.to_ascii_lowercase().replace(['_', '-'], ".")
 }
 
-/// Optimal string alignment: insertions, deletions, substitutions, swaps of neighbours.
-fn distance(a: &str, b: &str) -> usize {
-    let a: Vec<char> = a.chars().collect();
-    let b: Vec<char> = b.chars().collect();
-    let mut before_last: Vec<usize> = vec![0; b.len() + 1];
-    let mut last: Vec<usize> = (0..=b.len()).collect();
-    for i in 1..=a.len() {
-        let mut row = vec![i; b.len() + 1];
-        for j in 1..=b.len() {
-            let cost = usize::from(a[i - 1] != b[j - 1]);
-            row[j] = (last[j] + 1).min(row[j - 1] + 1).min(last[j - 1] + cost);
-            if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
-                row[j] = row[j].min(before_last[j - 2] + 1);
-            }
-        }
-        before_last = std::mem::replace(&mut last, row);
-    }
-    last[b.len()]
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -59,10 +39,11 @@ mod tests {
 
     #[test]
     fn edit_distance_counts_insertions_substitutions_and_transpositions() {
-        assert_eq!(distance("", "abc"), 3);
-        assert_eq!(distance("abc", "abc"), 0);
-        assert_eq!(distance("abc", "acb"), 1);
-        assert_eq!(distance("kitten", "sitting"), 3);
+        // A word this short may have one mistake.
+        for slip in ["rck", "raack", "reck", "rakc"] {
+            assert_eq!(nearest_word(slip, ["rack"]), Some("rack"), "{slip}");
+        }
+        assert_eq!(nearest_word("arkc", ["rack"]), None);
     }
 
     #[test]

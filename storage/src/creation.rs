@@ -1,5 +1,5 @@
 //! Creates logs. All logs of a call take each step together, so that they share the commits of the file system's journal,
-//! the sync of the data directory and the write of `known-logs`. `docs/internals/STORAGE.md` has the state after a crash at each step.
+//! the sync of the data directory and the write of `known-logs`. `docs/internals/SYNCING.md` has the state after a crash at each step.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //!
 //! A file is replaced as a whole: written to `<name>.tmp`, synced, renamed over the old one, and then the directory is
 //! synced. A crash leaves the old content or the new one, never a mixture; after [`replace`] has returned, it is the
-//! new one. The content is in an envelope with a kind, a version and a checksum (`docs/internals/STORAGE.md`, "Small files").
+//! new one. The content is in an envelope with a kind, a version and a checksum (`docs/internals/DISK-FORMATS.md`, "Small files").
 //!
 //! A file that exists but is unreadable is an error and never counts as missing: a node that forgets a vote could vote
 //! twice.

@@ -1,8 +1,8 @@
 //! The storage engine: the logs of a broker, in memory-mapped segment files.
 //!
 //! Synchronous, without network access and without a clock: times are passed in. The engine knows offsets, batches and
-//! files, but no brokers, replicas or protocols. `docs/internals/STORAGE.md` specifies the file formats, and
-//! `docs/internals/INVARIANTS.md` lists the invariants with the tests that check them.
+//! files, but no brokers, replicas or protocols. `docs/internals/DISK-FORMATS.md` specifies the file formats, and
+//! `docs/internals/INVARIANTS-STORAGE.md` lists the invariants with the tests that check them.
 //!
 //! - `engine`: a data directory with its logs; `background`: its threads; `identity`: its ids and the clean-shutdown
 //!   marker; `session`: how its last incarnation ended; `known_logs`: which logs have existed in it; `set_aside`:

@@ -1,6 +1,6 @@
 //! Tests of the engine against a model, on a disk that loses power.
 //!
-//! Invariants checked here (`docs/internals/INVARIANTS.md` has the list):
+//! Invariants checked here (`docs/internals/INVARIANTS-STORAGE.md` has the list):
 //! - S1 after a crash the log is a prefix of what was written, ends at a batch boundary, and includes everything before
 //!   the durable end
 //! - S2 recovery gives the same result if it is interrupted at any of its steps and repeated

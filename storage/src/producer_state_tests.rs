@@ -505,7 +505,7 @@ fn a_full_producer_state_table_evicts_idle_producers_before_active_ones() {
     assert_eq!(budget.active_removed(), 10);
 }
 
-/// `EngineOptions::producers_max` and docs/internals/STORAGE.md say how much memory a producer takes: a hash table is
+/// `EngineOptions::producers_max` and docs/internals/PRODUCER-STATE.md say how much memory a producer takes: a hash table is
 /// about two thirds full on average.
 #[test]
 fn a_producer_takes_no_more_memory_than_documented() {

@@ -458,9 +458,6 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         MirrorTakesProducers | MirrorTakesMarkers => {
             &["a_mirror_topic_can_be_fetched_but_refuses_produce_requests_and_transaction_markers"]
         }
-        ProtectedRecordsTrimmed => {
-            &["the_leader_of_a_protected_mirror_gives_up_only_offsets_without_records"]
-        }
         MirrorTrimmedByKafkaClients => &[
             "delete_records_on_a_mirrored_topic_is_allowed_for_native_clients_but_not_for_kafka_clients",
         ],
@@ -574,6 +571,9 @@ pub(crate) fn of_broker_internals(mutant: InternalMutant) -> &'static [&'static 
         }
         ReloadLocksClientsOut => &["reloading_a_certificate_that_has_lost_a_host_is_refused"],
         CopyPassesForMoved => &["a_broker_is_a_copy_if_another_process_answers_with_its_node_id"],
+        ProtectedRecordsTrimmed => {
+            &["the_leader_of_a_protected_mirror_gives_up_only_offsets_without_records"]
+        }
         ShareSessionsShared => &["another_principal_cannot_use_close_or_replace_a_share_session"],
         SessionFetchNotChecked => {
             &["a_native_session_gives_no_records_without_the_right_or_after_its_loss"]

@@ -1,4 +1,4 @@
-"""The kinds of files in a data directory (docs/internals/STORAGE.md#the-data-directory). A file of any other kind fails the sweep."""
+"""The kinds of files in a data directory (docs/internals/DISK-FORMATS.md#the-data-directory). A file of any other kind fails the sweep."""
 
 import re
 from pathlib import Path

@@ -2,7 +2,7 @@
 //! replicas.
 //!
 //! All ends are exclusive. `high_watermark <= log_end` and `durable_end <= log_end` hold after every
-//! event. What counts as written on a replica depends on the topic's durability (docs/internals/STORAGE.md): with
+//! event. What counts as written on a replica depends on the topic's durability (docs/internals/SYNCING.md): with
 //! `synced`, what `fdatasync` covered; with `replicated`, what is in the page cache.
 //!
 //! - `follower` the leader's knowledge of one follower; `isr` changes of the in-sync replicas

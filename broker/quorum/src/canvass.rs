@@ -10,7 +10,7 @@ use std::time::Duration;
 use highwater_protocol::messages::ExtendedRaftProbeResponse;
 
 use super::elections::is_majority;
-use super::mutant::{Mutant, is_on};
+use super::mutant::{Mutant, mutate};
 use super::types::LogId;
 use super::wire::log_id_in;
 
@@ -113,7 +113,7 @@ impl<'a> Canvass<'a> {
             let shares_two = (voters.len().div_ceil(2) + 1).min(voters.len());
             is_majority(&proven, voters) || all.intersection(voters).count() >= shares_two
         };
-        self.configs.iter().all(is_enough) || is_on(Mutant::UnprovenVoterCounts)
+        mutate!(self.configs.iter().all(is_enough), UnprovenVoterCounts => true)
     }
 
     /// The longest rest of a wait among the voters that vouch; `None` if all of them are proven.

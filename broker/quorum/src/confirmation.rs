@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use super::Quorum;
 use super::error::ProposeError;
 use super::types::{node_id, raft_id};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 impl Quorum {
     /// Confirms that this node led at some time after the call began, and that every entry committed by then is applied.
@@ -44,10 +44,10 @@ impl Quorum {
     /// `None` if this node does not lead, or no longer.
     pub(super) async fn confirm_by_next_round(&self) -> Option<()> {
         // Before the voters are read: a leader that was elected by now was elected by voters that are known here.
-        let mut asked = Instant::now();
-        if is_on(Mutant::EarlierRoundConfirms) {
-            asked -= self.election_timeout * 4;
-        }
+        let asked = mutate!(
+            Instant::now(),
+            EarlierRoundConfirms => Instant::now() - self.election_timeout * 4
+        );
         // This node has applied an entry of the term, so its commit index covers all earlier terms.
         let term = (*self.leadership.borrow())?;
         let state = self.raft.with_raft_state(|state| {

@@ -40,7 +40,7 @@ use super::canvass::Canvass;
 use super::error::QuorumError;
 use super::links::round_trip_max;
 use super::log_store::LogStore;
-use super::mutant::{Mutant, is_on};
+use super::mutant::{Mutant, mutate};
 use super::proof::Proof;
 use super::reluctance::Reluctance;
 use super::resignation::Resignation;
@@ -319,7 +319,7 @@ pub(super) fn missing_witness(
         && answered
             .iter()
             .all(|voter| is_active(*voter) == Some(false));
-    if !relies_on_own_log || is_on(Mutant::FencedVoterIsWitness) {
+    if mutate!(!relies_on_own_log, FencedVoterIsWitness => true) {
         return None;
     }
     silent

@@ -17,7 +17,7 @@ use tracing::warn;
 use super::incoming::{InvalidMessage, Known};
 use super::links::round_trip_max;
 use super::{Quorum, invalid, reject_invalid, wire};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// Beyond this number, the oldest sender is forgotten.
 const SENDERS_MAX: usize = 64;
@@ -52,7 +52,8 @@ impl Impostors {
     }
 
     fn note(&self, sender: &Sender, evidence: Evidence) {
-        if sender.connection.is_none() || is_on(Mutant::ImpostorForgotten) {
+        mutate!(ImpostorForgotten => return);
+        if sender.connection.is_none() {
             return;
         }
         let mut all = self.0.lock();
@@ -101,7 +102,7 @@ impl Quorum {
         let is_led =
             self.leads_in_contact() || self.leader_contact.within(self.election_timeout).is_some();
         let is_newer = wire::ballot_in(ballot).leader_id > known.vote.leader_id;
-        if !is_newer || !is_led || is_on(Mutant::PeersBelieved) {
+        if mutate!(!is_newer || !is_led, PeersBelieved => true) {
             return Ok(());
         }
         let request = RaftProbeRequest {
@@ -135,8 +136,7 @@ impl Quorum {
         checked: Result<(), InvalidMessage>,
     ) -> Result<(), Refusal> {
         if let Err(error @ InvalidMessage::NotAsCommitted { index }) = &checked
-            && !self.leads_in_contact()
-            && !is_on(Mutant::PeersBelieved)
+            && mutate!(!self.leads_in_contact(), PeersBelieved => false)
         {
             if self.divergence.note(sender.ballot.node, *index)
                 && let Some(report) = self.divergence.report()

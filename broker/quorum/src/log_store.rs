@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use thiserror::Error;
 
 use super::log_writer::{Job, LogWriter, WriteError};
-use super::mutant::{Mutant, is_on};
+use super::mutant::{Mutant, mutate};
 use super::patience::Patience;
 use super::state_files::StateFiles;
 use super::types::{Entry, LogId, StorageError, TypeConfig, Vote, raft_id};
@@ -230,7 +230,7 @@ impl LogStore {
                 return Err(LogStoreError::Lost(what.to_owned()));
             }
         };
-        let floor = floor::read(engine.disk(), dir)?.filter(|_| !is_on(Mutant::FloorIgnored));
+        let floor = mutate!(floor::read(engine.disk(), dir)?, FloorIgnored => None);
         if let Some(leader) = floor.map(|floor| floor.leader_id)
             && vote.is_none_or(|vote| vote.leader_id < leader)
         {

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::types::{Member, Membership, node_id, raft_id};
 use super::{ProposeError, Quorum};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// The outcome of a membership change is unknown if it is not committed after this many election
 /// timeouts.
@@ -78,8 +78,8 @@ impl Quorum {
     /// votes, a majority could be missing permanently.
     pub fn keeps_up(&self, node: NodeId) -> bool {
         let (term, last) = self.metrics(|metrics| (metrics.current_term, metrics.last_log_index));
+        mutate!(VotesForTheAsking => return true);
         node == self.me
-            || is_on(Mutant::VotesForTheAsking)
             || self
                 .followers
                 .keeps_up(node, term, last.unwrap_or_default())

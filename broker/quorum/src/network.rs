@@ -29,7 +29,7 @@ use super::links::{Links, PART_BYTES_MIN};
 use super::silence::Silence;
 use super::types::{LogId, Member, TypeConfig, Vote, node_id, raft_id};
 use super::{incoming, wire};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::peers::Peers;
 
 /// Pause before a retry to an unreachable node, to which calls fail at once.
@@ -154,9 +154,10 @@ fn answer_to_part(
     last_sent: Option<LogId>,
 ) -> AppendEntriesResponse<u64> {
     match answer {
-        AppendEntriesResponse::Success if !is_on(Mutant::UnsentEntriesAcknowledged) => {
-            AppendEntriesResponse::PartialSuccess(last_sent)
-        }
+        AppendEntriesResponse::Success => mutate!(
+            AppendEntriesResponse::PartialSuccess(last_sent),
+            UnsentEntriesAcknowledged => answer
+        ),
         other => other,
     }
 }

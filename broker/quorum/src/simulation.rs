@@ -50,7 +50,9 @@ fn check(seeds: impl IntoIterator<Item = u64>) {
             Ok(()) => {}
             Err(Stop::BeyondPromise) => beyond += 1,
             Err(Stop::Violation(what)) => {
-                failures.push(format!("ELECTION_SEEDS={seed}..{}: {what}", seed + 1));
+                let failure = format!("ELECTION_SEEDS={seed}..{}: {what}", seed + 1);
+                println!("{failure}");
+                failures.push(failure);
             }
         }
     }

@@ -14,7 +14,7 @@ use highwater_coordination::health::Fitness;
 use tokio::time::Instant;
 
 use super::elections::is_majority;
-use super::mutant::{Mutant, is_on};
+use super::mutant::{Mutant, mutate};
 
 /// An unfit leader stands aside for this many election timeouts. That is enough even for a voter that stands late.
 const ASIDE_TIMEOUTS: u32 = 6;
@@ -90,7 +90,7 @@ impl Tenure {
             self.asking_since = None;
             return Conduct::Leads;
         }
-        let is_unfit = fitness == Fitness::Unfit && !is_on(Mutant::UnfitLeaderGoesOn);
+        let is_unfit = mutate!(fitness == Fitness::Unfit, UnfitLeaderGoesOn => false);
         if is_unfit && now >= self.serves_until {
             self.aside_until.get_or_insert(now + period);
         }
@@ -99,7 +99,7 @@ impl Tenure {
             Conduct::StandsAside
         } else if in_contact {
             Conduct::Leads
-        } else if self.is_cut_off(configs, now) && !is_on(Mutant::CutOffLeaderGoesOn) {
+        } else if mutate!(self.is_cut_off(configs, now), CutOffLeaderGoesOn => false) {
             Conduct::CutOff
         } else {
             Conduct::Asks

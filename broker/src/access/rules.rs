@@ -16,7 +16,7 @@ use highwater_replica::refusal::Refusal;
 use serde_json::json;
 
 use super::{CLUSTER, Guard, Guarded, Rights};
-use crate::mutant::{Mutant, internal, is_on};
+use crate::mutant::{Mutant, internal, mutate};
 
 /// `Request, Request => |request, rights| check;`
 macro_rules! whole {
@@ -52,11 +52,10 @@ whole! {
         false => rights.check(Describe, CLUSTER),
     };
     ExtendedDescribeSettingsRequest => |_, rights| rights.check(DescribeConfigs, CLUSTER);
-    SetLogLevelRequest => |request, rights| if internal::is_on(internal::Mutant::ReaderChangesLogLevel) {
-        rights.check(DescribeConfigs, CLUSTER)
-    } else {
-        rights.check_change(&json!({ "log_level": request }))
-    };
+    SetLogLevelRequest => |request, rights| mutate!(
+        rights.check_change(&json!({ "log_level": request })),
+        internal::Mutant::ReaderChangesLogLevel => rights.check(DescribeConfigs, CLUSTER)
+    );
     AlterThrottlesRequest => |request, rights| rights.check_settings_change(&Json(request));
     // Log lines name every topic, user and client, whatever the rules say. The audit log records who has read them.
     DumpDiagnosticsRequest => |request, rights| rights.check_change(&Json(request));
@@ -90,9 +89,7 @@ impl Guarded for m::DescribeLoadRequest {
             return rights.check_node(None).map(|()| None);
         }
         rights.check(Describe, CLUSTER)?;
-        if is_on(Mutant::LoadShowsAll) {
-            return Ok(None);
-        }
+        mutate!(LoadShowsAll => return Ok(None));
         Ok(Some(Box::new(|rights, response| {
             let topics = &mut response.topics;
             topics.retain(|topic| rights.may(Describe, (Topic, &topic.name)));

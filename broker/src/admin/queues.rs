@@ -82,7 +82,9 @@ async fn alter(
 ) -> Result<m::QueueDefinition, AdminError> {
     let asking = client.ask_coordinator(KIND, &request.queue, request, Ok);
     let altered = asking.await.map_err(|refusal| match refusal.code {
-        ErrorCode::InvalidConfig => AdminError::from(refusal).hint("see docs/guides/QUEUES.md"),
+        ErrorCode::InvalidConfig => {
+            AdminError::from(refusal).hint("see docs/reference/QUEUE-RULES.md")
+        }
         _ => refusal.into(),
     });
     Ok(altered?.definition)

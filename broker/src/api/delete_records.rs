@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::coordinated::check_not_internal;
 use super::{Answer, Call, Handle, refusal};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, internal, mutate};
 use crate::shared::Shared;
 
 /// Time limit for the followers. It is longer than the default session, after which a dead follower is no longer in sync, and
@@ -141,7 +141,7 @@ async fn commit(
 ) -> Result<Offset, Refusal> {
     let partition = shared.leader(key, None)?;
     let (pointer, start) = (partition.tier().unwrap_or_default(), accepted.before);
-    if pointer.start < start && !is_on(Mutant::DeletionSparesStore) {
+    if mutate!(pointer.start < start, DeletionSparesStore => false) {
         let manifest = shared.tier.manifests.cached(&partition);
         let commit = TierCommit {
             topic_id: key.0,
@@ -180,9 +180,9 @@ async fn followed(
 ) -> Result<(), Refusal> {
     let partition = shared.leader(key, None)?;
     loop {
-        match partition.trim_state(start) {
+        let state = partition.trim_state(start);
+        match mutate!(state, TrimmedByLeaderAlone => state.and(Some(AckState::Done))) {
             Some(AckState::Done) => return Ok(()),
-            Some(_) if is_on(Mutant::TrimmedByLeaderAlone) => return Ok(()),
             Some(AckState::NotEnoughReplicas) => {
                 let message = "the leader has deleted the records, but fewer replicas than min.insync.replicas are in sync: \
                                the records return if one of the others is elected; try again when they are back";
@@ -206,13 +206,12 @@ fn trim(shared: &Shared, &(key, before, may_restore): &Trim) -> Result<Accepted,
     if !may_restore {
         partition.check_live(ErrorCode::Busy)?;
         // A mirror would be promoted as complete without records that its source still has.
-        if !is_on(Mutant::MirrorTrimmedByKafkaClients) {
-            partition.check_not_mirror()?;
-        }
+        mutate!(partition.check_not_mirror()?, MirrorTrimmedByKafkaClients => ());
     }
-    if !is_on(Mutant::ProtectedRecordsTrimmed) {
-        record_protection::check_trim(&partition, before.unwrap_or(Offset::MAX))?;
-    }
+    mutate!(
+        record_protection::check_trim(&partition, before.unwrap_or(Offset::MAX))?,
+        internal::Mutant::ProtectedRecordsTrimmed => ()
+    );
     let config = partition.config();
     // A restore or a mirror sets the log start, which a compacted topic may have from an earlier policy.
     let policy = config.cleanup_policy;
@@ -255,9 +254,7 @@ fn trim(shared: &Shared, &(key, before, may_restore): &Trim) -> Result<Accepted,
     }
     let trimmed = partition.log().trim_prefix(before);
     let start = trimmed.map_err(|error| storage_error::storage_refusal(&partition, &error))?;
-    if !is_on(Mutant::TrimmedByLeaderAlone) {
-        partition.announce_log_start();
-    }
+    mutate!(partition.announce_log_start(), TrimmedByLeaderAlone => ());
     Ok(accepted(Some(start)))
 }
 

@@ -27,7 +27,7 @@ use tokio::time::Instant;
 
 use super::{Answer, Call, Handle, Peer, Reply, Response};
 use crate::cluster::lease;
-use crate::mutant::{Mutant, internal, is_on};
+use crate::mutant::{Mutant, internal, mutate};
 use crate::shared::Shared;
 use crate::telemetry::metrics::Delivery;
 
@@ -65,9 +65,11 @@ impl Handle for ExtendedFetchRequest {
         // The rule of the API has not checked the topics of such a request.
         if self.replica.is_none()
             && let Some(named) = self.session.take()
-            && !internal::is_on(internal::Mutant::SessionFetchNotChecked)
         {
-            return super::fetch_session::answer(self, &named, call);
+            mutate!(
+                return super::fetch_session::answer(self, &named, call),
+                internal::Mutant::SessionFetchNotChecked => ()
+            );
         }
         call.reply.payers = call.peer.payers.clone();
         fetch(call.shared, call.peer, self, call.reply)
@@ -97,7 +99,7 @@ fn fetch(
         Err(refusal) => return Answer::Now(reply.refuse(shared, refusal)),
     };
     let had_lease = shared.lease.is_valid();
-    if fetch.is_loading() && !is_on(Mutant::FetchSkipsLoad) {
+    if mutate!(fetch.is_loading(), FetchSkipsLoad => false) {
         wait.longest = wait.longest.max(LOAD_WAIT);
     }
     let is_ready =
@@ -380,12 +382,9 @@ fn respond(
     reply: Reply<ExtendedFetchRequest>,
 ) -> Response {
     let mut answer = fetch.finish(&shared.fetch_sessions);
-    if internal::is_on(internal::Mutant::FollowerOmitsAborted) && answer.follower_bytes > 0 {
-        let topics = answer.topics.iter_mut();
-        for result in topics.flat_map(|topic| &mut topic.partitions) {
-            result.aborted.clear();
-        }
-    }
+    mutate!(internal::Mutant::FollowerOmitsAborted => if answer.follower_bytes > 0 {
+        wrong::omit_aborted(&mut answer.topics);
+    });
     // Check the lease after reading, so that a broker that was suspended in between sends nothing stale.
     let has_lease = had_lease && shared.lease.is_valid();
     if !is_for_follower && !has_lease {
@@ -436,6 +435,15 @@ fn fence(topics: &mut [FetchTopicResult]) {
         result.message = Some("this broker's session is over".to_owned());
         result.records = Bytes::new();
         result.aborted = Vec::new();
+    }
+}
+
+/// What mutants do in place of the code above.
+mod wrong {
+    pub(super) fn omit_aborted(topics: &mut [super::FetchTopicResult]) {
+        for result in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            result.aborted.clear();
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use highwater_protocol::ids::{Sequence, TopicName};
 use highwater_protocol::record_batch::ProducerStamp;
 use uuid::Uuid;
 
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 
 /// Most gaps of a connection; they take 17 KiB. With more, it is closed, which makes the client go back in all partitions.
 const GAPS_MAX: usize = 896;
@@ -92,7 +92,7 @@ impl Gaps {
         }
         let sequence = batch.base_sequence.unwrap_or_default();
         match self.refused.get_mut(&key) {
-            Some(last) if is_after(sequence, *last) && !is_on(Mutant::RefusedBatchOvertaken) => {
+            Some(last) if mutate!(is_after(sequence, *last), RefusedBatchOvertaken => false) => {
                 *last = sequence;
                 true
             }

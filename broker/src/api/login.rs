@@ -31,7 +31,7 @@ use tokio::sync::oneshot;
 use self::judge::Attempt;
 use crate::api::Peer;
 use crate::auth::caller::Caller;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// Size limit of frames until a client that has to log in has done so.
@@ -82,8 +82,7 @@ enum Proof {
 /// Whether the client gets nothing until it has logged in.
 pub(crate) fn is_required(shared: &Shared, peer: &Peer) -> bool {
     peer.caller.principal == Principal::Anonymous
-        && shared.config.security_mode() == SecurityMode::On
-        && !is_on(Mutant::LoginNotRequired)
+        && mutate!(shared.config.security_mode() == SecurityMode::On, LoginNotRequired => false)
 }
 
 /// The mechanisms that this client may use. Those that send the secret itself need TLS.
@@ -200,7 +199,7 @@ impl Login {
                 user.is_some() || shared.clock.of_machine().millis() >= end
             }
         };
-        has_ended && !is_on(Mutant::LoginNeverEnds)
+        mutate!(has_ended, LoginNeverEnds => false)
     }
 }
 

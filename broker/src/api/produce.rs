@@ -39,7 +39,7 @@ use super::coordinated::check_not_internal;
 use super::decompression::Decompression;
 use super::{Answer, Call, Handle, Peer, Reply, refusal};
 use crate::access::Rights;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 mod in_transaction;
@@ -344,7 +344,7 @@ fn check(
     if config.restore_id.is_some() {
         partition.check_live(ErrorCode::Busy)?;
     }
-    if config.mirror_id.is_some() && !is_on(Mutant::MirrorTakesProducers) {
+    if mutate!(config.mirror_id.is_some(), MirrorTakesProducers => false) {
         partition.check_not_mirror()?;
     }
     check_lease(shared)?;
@@ -480,7 +480,7 @@ fn check_owner(shared: &Shared, peer: &Peer, header: &BatchHeader) -> Result<(),
         return Ok(());
     };
     let is_own = || matches!(&peer.caller.principal, Principal::User(name) if id.belongs_to(ProducerOwner::User(name)));
-    if !id.has_owner() || header.is_transactional || is_own() || is_on(Mutant::ProducerIdsShared) {
+    if !id.has_owner() || header.is_transactional || mutate!(is_own(), ProducerIdsShared => true) {
         return Ok(());
     }
     Rights::of(shared, &peer.origin(), Api::Produce.name()).refuse_foreign_producer()
@@ -536,7 +536,7 @@ impl AtFault {
 
     /// In a compacted topic, records without a key would stay for ever.
     fn refuse_as_keyless(self, partition: &Partition) -> Result<(), Rejection> {
-        if self.indexes.is_empty() || is_on(Mutant::KeylessAccepted) {
+        if mutate!(self.indexes.is_empty(), KeylessAccepted => true) {
             return Ok(());
         }
         let topic = partition.topic();

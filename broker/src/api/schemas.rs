@@ -46,7 +46,7 @@ use super::decisions::{Now, ask};
 use super::{Answer, Call, Handle};
 use crate::access::Rights;
 use crate::auth::caller::{Caller, Origin};
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::resources::spawn;
 use crate::shared::Shared;
 
@@ -208,10 +208,10 @@ async fn coordinate(shared: &Arc<Shared>, origin: &Origin, request: &CallRegistr
         let plan = plan(shared, origin, request, Some(Arc::clone(&shard))).await;
         // A refusal needs the confirmation too: a former coordinator would miss a schema that exists.
         let Plan { change, respond } = plan.unwrap_or_else(|failure| refused(&failure).into());
+        mutate!(SchemaReadUnconfirmed => if matches!(change, Change::Confirm) {
+            return Ok(respond(Done::Nothing));
+        });
         let lowest = match &change {
-            Change::Confirm if is_on(Mutant::SchemaReadUnconfirmed) => {
-                return Ok(respond(Done::Nothing));
-            }
             Change::Grant(ids) => ids.start,
             Change::Register(new) if !new.is_dry_run => {
                 new.import.as_ref().map_or(0, |one| one.value.id + 1)

@@ -1,7 +1,7 @@
 //! Starts a new quorum after the old one was lost permanently: offline, in the data directory of
 //! one node.
 //!
-//! `docs/internals/REPLICATION.md` describes the protocol. The new files are written beside the old ones, and
+//! `docs/internals/QUORUM.md` describes the protocol. The new files are written beside the old ones, and
 //! the rename of the `identity` file is the commit point: after a crash either the old quorum or
 //! the new one is in force.
 //!

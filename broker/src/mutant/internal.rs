@@ -31,4 +31,6 @@ highwater_protocol::mutants! {
     ReloadLocksClientsOut,
     /// A broker on a copied directory starts although its original answers.
     CopyPassesForMoved,
+    /// A topic with `protected=records` is trimmed.
+    ProtectedRecordsTrimmed,
 }

@@ -137,7 +137,7 @@ impl EmbeddedBroker {
         change: impl FnOnce(&mut BrokerConfig),
     ) -> Result<Self, EmbeddedError> {
         Self::start_known(MetadataVersions::KNOWN, data_dir, |config| {
-            change(&mut config.base)
+            change(&mut config.base);
         })
         .await
     }

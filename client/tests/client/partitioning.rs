@@ -16,6 +16,8 @@ async fn keyed_records_are_partitioned_by_the_hash_of_their_key() {
     }
     let pairs = keys.iter().map(|key| (&key[..], &b"many"[..]));
     send_many(&producer, None, pairs).await;
+    let stored = (0..7).flat_map(|partition| broker.records("t", partition));
+    assert_eq!(stored.count(), 2 * keys.len());
     for partition in 0..7 {
         for record in broker.records("t", partition) {
             assert_eq!(partition_for_key(&record.key.unwrap(), 7).get(), partition);

@@ -109,7 +109,9 @@ pub(crate) async fn run(args: &QueueArgs) -> Outcome {
 fn with_hint(failure: Failure) -> Failure {
     match &*failure.code {
         "GroupNotFound" => failure.hint("`highwater queue list` lists all queues"),
-        "InvalidConfig" => failure.hint("docs/guides/QUEUES.md#settings describes the settings"),
+        "InvalidConfig" => {
+            failure.hint("docs/reference/QUEUE-RULES.md#settings describes the settings")
+        }
         "QueueExists" => failure.hint("with `--if-not-exists` this is not an error"),
         _ => failure,
     }

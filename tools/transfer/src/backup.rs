@@ -1,4 +1,4 @@
-//! `highwater backup`: copies topics to files, and restores them at the same offsets. `docs/internals/STORAGE.md` has the format,
+//! `highwater backup`: copies topics to files, and restores them at the same offsets. `docs/internals/BACKUP-FORMAT.md` has the format,
 //! `docs/operating/BACKUP.md` the guarantees.
 //!
 //! [`create`] chooses the [`ends`] of partitions, and reads them through [`capture`] into a [`sink`]. [`restore`] opens an

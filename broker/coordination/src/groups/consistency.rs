@@ -1,4 +1,4 @@
-//! What holds for the groups of a shard after every step (`docs/internals/INVARIANTS.md`): checked by the random histories of this crate
+//! What holds for the groups of a shard after every step (`docs/internals/INVARIANTS-CLIENTS.md`): checked by the random histories of this crate
 //! and by the simulation.
 
 use std::collections::BTreeMap;

@@ -198,7 +198,7 @@ impl Partition {
     /// Whether this log may be continued with the leader's, which may lack tombstones below its settled end. `false`: this
     /// log may have values that such a tombstone has deleted, and would not get the tombstone.
     ///
-    /// `docs/internals/STORAGE.md` has the cases.
+    /// `docs/internals/COMPACTION.md` has the cases.
     fn check_settled(&self, leaders: Offset) -> Result<bool, StorageError> {
         let own = self.log.position();
         let settled = self.log.settled_end();

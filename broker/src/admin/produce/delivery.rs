@@ -25,7 +25,7 @@ use crate::api::{Peer, carry_out, refusal};
 use crate::auth::caller::Origin;
 use crate::cluster::forwarding::{RECORDS_LINK, forward};
 use crate::cluster::peers::{self, Peers};
-use crate::mutant::internal::{Mutant, is_on};
+use crate::mutant::internal::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// The pause before the first repetition. It doubles with each further one.
@@ -159,11 +159,7 @@ impl Delivery<'_> {
         partitions: Vec<ProducePartition>,
     ) -> Result<ProduceResponse, Refusal> {
         let request = ProduceRequest {
-            acks: if is_on(Mutant::HttpAcknowledgedByLeader) {
-                Acks::Leader
-            } else {
-                Acks::All
-            },
+            acks: mutate!(Acks::All, HttpAcknowledgedByLeader => Acks::Leader),
             timeout_ms: u32::try_from(self.patience.as_millis()).unwrap_or(u32::MAX),
             topics: vec![ProduceTopic {
                 topic_id: self.topic_id,
@@ -171,10 +167,10 @@ impl Delivery<'_> {
             }],
             transactional_id: None,
         };
-        let mut origin = self.origin.clone();
-        if is_on(Mutant::HttpDeliveredAsAdministrator) {
-            Arc::make_mut(&mut origin.caller).is_local_administrator = true;
-        }
+        let origin = mutate!(
+            self.origin.clone(),
+            HttpDeliveredAsAdministrator => wrong::as_administrator(self.origin.clone())
+        );
         if leader != self.shared.node_id {
             let timeout = self.patience + TRANSIT;
             let answer = forward(self.links, leader, Some(&origin), &request, timeout).await;
@@ -227,6 +223,16 @@ fn refusal_of(leader: NodeId, error: RequestError) -> Refusal {
             ErrorCode::NotLeader,
             format!("broker {leader}, which leads the partition, cannot be reached: {error}"),
         ),
+    }
+}
+
+/// What mutants do in place of the code above.
+mod wrong {
+    use super::{Arc, Origin};
+
+    pub(super) fn as_administrator(mut origin: Origin) -> Origin {
+        Arc::make_mut(&mut origin.caller).is_local_administrator = true;
+        origin
     }
 }
 

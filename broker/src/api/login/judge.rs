@@ -23,7 +23,7 @@ use super::{Progress, Proof, Session};
 use crate::api::refusal;
 use crate::auth::audit::{Event, Outcome};
 use crate::auth::caller::Caller;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// A refusal waits for this time, and for up to twice as long in addition.
@@ -194,7 +194,7 @@ impl Attempt {
     /// Comes before a password is checked: a right guess must not stand out from the refused ones.
     fn check_turn(&self, user: &str) -> Result<(), Denial> {
         let failures = &self.shared.logins.failures;
-        if failures.allows(self.ip(), user, Instant::now()) || is_on(Mutant::GuessesNotLimited) {
+        if mutate!(failures.allows(self.ip(), user, Instant::now()), GuessesNotLimited => true) {
             return Ok(());
         }
         Err(Denial::NotNow(

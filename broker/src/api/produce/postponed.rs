@@ -14,7 +14,7 @@ use super::{
     Checked, PARTITION_BYTES, Place, Producing, Rejection, check_disk, check_lease, stored,
 };
 use crate::api::{Answer, Peer};
-use crate::mutant::internal::{Mutant, is_on};
+use crate::mutant::internal::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// The batches for one partition.
@@ -38,9 +38,7 @@ pub(super) fn answer(
         .map(|asked| asked.records.len() + PARTITION_BYTES)
         .sum();
     let (give_back, lent_turns) = oneshot::channel();
-    if !is_on(Mutant::ValidatedBatchOvertaken) {
-        peer.lent_turns = Some(lent_turns);
-    }
+    mutate!(peer.lent_turns = Some(lent_turns), ValidatedBatchOvertaken => ());
     let mut peer = Peer {
         producer_turns: std::mem::take(&mut peer.producer_turns),
         ..peer.for_one_request()

@@ -29,7 +29,7 @@ use self::judge::{Findings, Judge, Rules, has_known_ids};
 use super::{REJECTED_MAX, Rejection, batch_bytes_max};
 use crate::api::decompression::Decompression;
 use crate::api::refusal;
-use crate::mutant::internal::{Mutant, is_on};
+use crate::mutant::internal::{Mutant, mutate};
 use crate::resources::spawn;
 use crate::shared::Shared;
 use crate::shared::demanded_schemas::{DemandingTopic, Subjects};
@@ -238,7 +238,7 @@ impl Pass {
             topic: self.topic.name.as_str(),
             demand: self.demand,
             subjects: &known.subjects,
-            is_current: known.as_of >= Some(self.arrived) || is_on(Mutant::NewSchemaRefused),
+            is_current: mutate!(known.as_of >= Some(self.arrived), NewSchemaRefused => true),
             parsed: &parsed,
         });
         for (header, batch) in Batches::new(&self.records).map_while(Result::ok) {

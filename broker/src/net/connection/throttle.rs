@@ -21,7 +21,7 @@ use tracing::info;
 
 use crate::api::{Peer, Response};
 use crate::auth::caller::Caller;
-use crate::mutant::{Mutant, is_on};
+use crate::mutant::{Mutant, mutate};
 use crate::resources::quotas::{Payers, Seat};
 use crate::shared::Shared;
 
@@ -180,7 +180,7 @@ impl Throttle {
             // Its bytes are counted with its response.
             wait = wait.max(peer.payers.charge(QuotaLimit::FetchBytes, 0));
         }
-        if wait.is_zero() || is_on(Mutant::QuotaOnlyAnnounced) {
+        if mutate!(wait.is_zero(), QuotaOnlyAnnounced => true) {
             return Ok(Some(frame));
         }
         report_hold(shared, peer, wait);

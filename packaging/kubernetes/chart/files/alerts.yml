@@ -139,7 +139,7 @@ groups:
           description: "All replicas that were in sync have failed, and only some are back. One disk may have lost records, so the partitions get a leader when two logs agree, or when the wait is over."
           remedy: "Start the broker. To end the wait without it, use `highwater partition elect --unclean --offline --accept-data-loss`, which loses the records that only the missing brokers have."
           command: "highwater partition list --only offline"
-          documentation: "docs/operating/OPERATIONS.md#waits-after-an-outage"
+          documentation: "docs/operating/FAILURES.md#waits-after-an-outage"
       - alert: HighwaterBelowMinIsr
         expr: "highwater_partitions_below_min_isr > 0"
         for: 1m
@@ -195,7 +195,7 @@ groups:
           summary: "Leaders were elected after a wait had run out{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "The other eligible replicas stayed away, so nothing has confirmed the logs of these leaders. Committed records are lost only if such a leader's disk is wrong."
           remedy: "If the leader's disk was damaged or restored, copy the data directories of the missing brokers before you start them. The controller's log names the partitions."
-          documentation: "docs/operating/OPERATIONS.md#waits-after-an-outage"
+          documentation: "docs/operating/FAILURES.md#waits-after-an-outage"
       - alert: HighwaterLeaderSkew
         expr: "max by (job) (highwater_partitions_led) > 2 * min by (job) (highwater_partitions_led) and max by (job) (highwater_partitions_led) - min by (job) (highwater_partitions_led) >= 10"
         for: 60m
@@ -338,7 +338,7 @@ groups:
           description: "The storage of replicas has failed or is damaged."
           remedy: "The broker rebuilds them from other replicas. Its log says which and why (`partition is offline`). If no replica is left of a tiered topic, continue with its stored records: `highwater partition elect TOPIC/N --unclean --accept-data-loss`, or for a compacted one `highwater tier recover --topic TOPIC --as NEW`. If there is no other replica and the topic is not tiered, save what can be read, and delete the topic; or stop the broker, remove the file `damaged` in the log's directory, start it, and delete the damaged segment with `highwater topic trim TOPIC -p N --before OFFSET`."
           command: "highwater partition list --only under-replicated"
-          documentation: "docs/internals/STORAGE.md#scrubbing"
+          documentation: "docs/internals/LOG-RECOVERY.md#scrubbing"
       - alert: HighwaterDiskErrors
         expr: "increase(highwater_scrub_damaged_segments_total[10m]) > 0 or increase(highwater_sync_failures_total[10m]) > 0"
         for: 0m
@@ -599,7 +599,7 @@ groups:
           description: "A partition has as many unfinished records as the queue may keep. Later records are not delivered until some of these are done."
           remedy: "`highwater queue peek NAME` shows these records, with the reasons of their last failures. If records are blocked, make the workers finish or reject the first record of the key. If they are backing off, fix what fails, or lower `attempts`. If they are dead, repair the dead-letter topic. Delayed ones make room when they are due; spread new ones over more partitions. If the coordinator is short of memory, delete unused queues or give the brokers more."
           command: "highwater queue list"
-          documentation: "docs/guides/QUEUES.md#limits"
+          documentation: "docs/reference/QUEUE-RULES.md#limits"
       - alert: HighwaterQueueAbandoned
         expr: "max by (job, queue) (highwater_queue_records{state=\"ready\"} > 0 and on (job, instance, queue) highwater_queue_workers + highwater_queue_paused == 0)"
         for: 10m
@@ -611,7 +611,7 @@ groups:
           description: "A queue that is not paused has ready records but no workers, and its oldest record is more than 5 minutes old."
           remedy: "Start a worker. If the records are meant to wait, run `highwater queue pause NAME`. Delete a queue that is no longer used."
           command: "highwater queue list"
-          documentation: "docs/guides/QUEUES.md#failures"
+          documentation: "docs/reference/QUEUE-RULES.md#failures"
       - alert: HighwaterQueueExpiring
         expr: "max by (job, queue) (highwater_queue_retention_used_ratio) > 0.8"
         for: 1m
@@ -623,7 +623,7 @@ groups:
           description: "A record that is not done has reached 80% of `retention.ms`. Retention does not wait for queues."
           remedy: "Gain time with `highwater topic config TOPIC set retention.ms=TIME`. Then add workers, resume the queue, or fix the record that keeps failing, which `highwater queue peek NAME` shows."
           command: "highwater queue list"
-          documentation: "docs/guides/QUEUES.md#limits"
+          documentation: "docs/reference/QUEUE-RULES.md#limits"
       - alert: HighwaterQueueOvertaken
         expr: "max by (job, queue) (delta(highwater_queue_expired_total[15m])) > 0"
         for: 0m
@@ -635,7 +635,7 @@ groups:
           description: "Retention or a trim has removed records that were not done. They count as expired, and get dead letters without their content if the queue has a dead-letter topic. The alert also fires for records that compaction has removed."
           remedy: "Raise `retention.ms` or `retention.bytes`, or turn compaction off, and start enough workers. `highwater queue dead NAME` lists the letters. The finding ends when a worker continues with the oldest record, or no record is left."
           command: "highwater queue list"
-          documentation: "docs/guides/QUEUES.md#limits"
+          documentation: "docs/reference/QUEUE-RULES.md#limits"
       - alert: HighwaterClusterOpen
         expr: "min by (job) (highwater_security_mode{mode=\"on\"}) == 0"
         for: 60m
@@ -646,7 +646,7 @@ groups:
           summary: "The cluster is open{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "`security.mode` is not on, so everybody who reaches a broker can read, write and delete everything."
           remedy: "Close the cluster, unless its network is trusted: make certificates with `highwater security init --node ID=HOST`, and restart the brokers with them, first with `security.mode = permissive` and then with `on`. A single broker only needs `--secure`."
-          documentation: "docs/operating/SECURITY.md#closing-a-running-cluster"
+          documentation: "docs/operating/SECURITY.md#securing-a-running-cluster"
       - alert: HighwaterCertificateExpiring
         expr: "highwater_tls_certificate_expiry_seconds < 30 * 86400"
         for: 10m

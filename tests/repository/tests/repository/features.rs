@@ -85,7 +85,11 @@ fn no_ordinary_build_has_mutants() {
 
 #[test]
 fn the_packaged_binary_has_no_features_that_are_for_tests() {
-    let packaged = ["--package=highwater", "--no-default-features", "--edges=normal,build"];
+    let packaged = [
+        "--package=highwater",
+        "--no-default-features",
+        "--edges=normal,build",
+    ];
     for ((package, _), features) in features(&packaged) {
         for feature in features.split(',') {
             let is_for_tests = matches!(feature, "testing" | "test-util");

@@ -41,7 +41,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "All replicas that were in sync have failed, and only some are back. One disk may have lost records, so the partitions get a leader when two logs agree, or when the wait is over.",
         remedy: "Start the broker. To end the wait without it, use `highwater partition elect --unclean --offline --accept-data-loss`, which loses the records that only the missing brokers have.",
         command: Some("highwater partition list --only offline"),
-        see: Some("operating/OPERATIONS.md#waits-after-an-outage"),
+        see: Some("operating/FAILURES.md#waits-after-an-outage"),
         alert: alert("highwater_partitions_waiting > 0", 1),
         judge: Judge::Survey(awaited_brokers),
         ..CRITICAL
@@ -119,7 +119,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "Leaders were elected after a wait had run out",
         meaning: "The other eligible replicas stayed away, so nothing has confirmed the logs of these leaders. Committed records are lost only if such a leader's disk is wrong.",
         remedy: "If the leader's disk was damaged or restored, copy the data directories of the missing brokers before you start them. The controller's log names the partitions.",
-        see: Some("operating/OPERATIONS.md#waits-after-an-outage"),
+        see: Some("operating/FAILURES.md#waits-after-an-outage"),
         alert: alert("increase(highwater_uncompared_elections_total[10m]) > 0", 0),
         judge: Judge::Recent(|reading| {
             grown(

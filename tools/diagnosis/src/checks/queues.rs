@@ -17,7 +17,7 @@ const ABANDONED: Duration = Duration::from_secs(5 * 60);
 
 const QUEUE: Check = Check {
     command: Some("highwater queue list"),
-    see: Some("guides/QUEUES.md#limits"),
+    see: Some("reference/QUEUE-RULES.md#limits"),
     ..WARNING
 };
 
@@ -68,7 +68,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "A queue has records and no workers",
         meaning: "A queue that is not paused has ready records but no workers, and its oldest record is more than 5 minutes old.",
         remedy: "Start a worker. If the records are meant to wait, run `highwater queue pause NAME`. Delete a queue that is no longer used.",
-        see: Some("guides/QUEUES.md#failures"),
+        see: Some("reference/QUEUE-RULES.md#failures"),
         alert: alert(
             "max by (job, queue) (highwater_queue_records{state=\"ready\"} > 0 and on (job, instance, queue) highwater_queue_workers + highwater_queue_paused == 0)",
             10,

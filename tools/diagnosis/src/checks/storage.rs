@@ -82,7 +82,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "The storage of replicas has failed or is damaged.",
         remedy: "The broker rebuilds them from other replicas. Its log says which and why (`partition is offline`). If no replica is left of a tiered topic, continue with its stored records: `highwater partition elect TOPIC/N --unclean --accept-data-loss`, or for a compacted one `highwater tier recover --topic TOPIC --as NEW`. If there is no other replica and the topic is not tiered, save what can be read, and delete the topic; or stop the broker, remove the file `damaged` in the log's directory, start it, and delete the damaged segment with `highwater topic trim TOPIC -p N --before OFFSET`.",
         command: Some("highwater partition list --only under-replicated"),
-        see: Some("internals/STORAGE.md#scrubbing"),
+        see: Some("internals/LOG-RECOVERY.md#scrubbing"),
         alert: alert("highwater_partitions_offline > 0", 5),
         judge: Judge::Broker(|reading| {
             let offline = reading.load.replicas_offline;
