@@ -628,21 +628,28 @@ pub(crate) fn of_transactions(mutant: TransactionMutant) -> &'static [&'static s
 /// The tests that must detect a mutant of the metadata quorum.
 pub(crate) fn of_quorum(mutant: QuorumMutant) -> &'static [&'static str] {
     use QuorumMutant::*;
+    const SIMULATION: &str =
+        "elections_are_safe_and_end_under_cuts_pauses_crashes_and_a_wrong_disk";
     match mutant {
         PeersBelieved => &[
             "invalid_messages_are_rejected_and_the_node_continues",
             "a_damaged_snapshot_is_rejected_and_the_node_continues",
         ],
-        EarlierRoundConfirms => {
-            &["confirming_leadership_needs_new_responses_from_a_majority_of_voters"]
-        }
+        EarlierRoundConfirms => &[
+            "confirming_leadership_needs_new_responses_from_a_majority_of_voters",
+            SIMULATION,
+        ],
         VotesForTheAsking => &["a_learner_that_has_not_replicated_the_log_cannot_become_a_voter"],
         UnsentEntriesAcknowledged => {
             &["a_split_append_entries_request_reports_partial_success_when_one_part_is_stored"]
         }
-        UnprovenVoterCounts => {
-            &["a_voter_that_lost_a_committed_entry_does_not_help_elect_a_leader_that_lacks_it"]
-        }
+        UnprovenVoterCounts => &[
+            "a_voter_that_lost_a_committed_entry_does_not_help_elect_a_leader_that_lacks_it",
+            SIMULATION,
+        ],
+        OldCanvassCounts => &[
+            "a_candidate_that_its_disk_has_held_up_does_not_win_by_a_voter_that_has_since_lost_entries",
+        ],
         FencedVoterIsWitness => &[
             "no_leader_is_elected_while_the_only_running_voters_are_fenced_or_restored_from_backup",
         ],
@@ -652,10 +659,14 @@ pub(crate) fn of_quorum(mutant: QuorumMutant) -> &'static [&'static str] {
         FloorIgnored => &[
             "a_node_whose_disk_was_wiped_does_not_vote_for_a_candidate_that_lacks_committed_entries",
         ],
-        UnfitLeaderGoesOn => &["any_two_of_three_voters_that_can_call_each_other_get_a_leader"],
-        CutOffLeaderGoesOn => {
-            &["a_new_leader_is_elected_if_the_old_leader_reaches_only_one_of_four_followers"]
-        }
+        UnfitLeaderGoesOn => &[
+            "any_two_of_three_voters_that_can_call_each_other_get_a_leader",
+            SIMULATION,
+        ],
+        CutOffLeaderGoesOn => &[
+            "a_new_leader_is_elected_if_the_old_leader_reaches_only_one_of_four_followers",
+            SIMULATION,
+        ],
     }
 }
 

@@ -27,9 +27,6 @@ use futures_util::stream::FuturesUnordered;
 use highwater_coordination::cluster_image::{BrokerImage, ClusterImage};
 use highwater_coordination::health::Fitness;
 use highwater_protocol::ids::{IncarnationId, NodeId};
-use highwater_protocol::messages::{
-    ExtendedRaftProbeRequest, ExtendedRaftProbeResponse, RaftProbeRequest,
-};
 use openraft::ServerState;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -38,17 +35,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::canvass::Canvass;
 use super::error::QuorumError;
-use super::links::round_trip_max;
 use super::log_store::LogStore;
 use super::mutant::{Mutant, mutate};
 use super::proof::Proof;
+use super::recount::Recount;
 use super::reluctance::Reluctance;
 use super::resignation::Resignation;
 use super::silence::Silence;
 use super::state_machine::Applied;
 use super::stopped;
 use super::types::{Metrics, Raft, node_id, raft_id};
-use crate::peers::Peers;
 
 /// This node's last contact with a leader.
 #[derive(Debug, Default)]
@@ -81,7 +77,7 @@ pub(super) struct Elections {
     pub(super) me: NodeId,
     pub(super) raft: Raft,
     pub(super) log: LogStore,
-    pub(super) peers: Arc<Peers>,
+    pub(super) recount: Arc<Recount>,
     pub(super) leader_contact: Arc<LeaderContact>,
     pub(super) resignation: Arc<Resignation>,
     pub(super) silence: Arc<Silence>,
@@ -204,6 +200,7 @@ impl Elections {
             if fitness == Fitness::Unfit {
                 self.silence.note_last_resort(vote.leader_id.term + 1);
             }
+            self.recount.configs.lock().clone_from(configs);
             tracing::info!(term = metrics.current_term + 1, "standing for election");
             if self.raft.trigger().elect().await.is_err() {
                 return;
@@ -230,7 +227,7 @@ impl Elections {
         let applied = Arc::clone(&self.applied.borrow());
         let mut behind = None;
         let (mut answered, mut silent) = (BTreeSet::new(), BTreeSet::new());
-        let mut answers: FuturesUnordered<_> = others.map(|id| self.probe(*id)).collect();
+        let mut answers: FuturesUnordered<_> = others.map(|id| self.recount.probe(*id)).collect();
         // Do not wait for nodes that cannot change the result.
         while canvass.is_open()
             && let Some((voter, answer)) = answers.next().await
@@ -276,17 +273,6 @@ impl Elections {
             self.proof.note_awaited(awaited);
         }
         false
-    }
-
-    /// The answer of a voter, if it gives one in time.
-    async fn probe(&self, voter: u64) -> (u64, Option<ExtendedRaftProbeResponse>) {
-        let target = node_id(voter);
-        let request = ExtendedRaftProbeRequest::from(RaftProbeRequest {
-            target,
-            from: self.me,
-        });
-        let timeout = round_trip_max(self.timeout);
-        (voter, self.peers.call(target, &request, timeout).await.ok())
     }
 }
 

@@ -13,6 +13,7 @@
 //! - `followers`: the entries that the other nodes have stored, according to their responses
 //! - `elections`: when this node stands for election; `absence`: when there can be no leader
 //! - `canvass`: counts the answers to its probes; `proof`: what a node that has just started asks of an election
+//! - `recount`: repeats that count when a voter that has just started grants its vote
 //! - `trust`: whether a start may have lost entries; `floor`: a node that has lost all; `purge_mark`: a file that is rebuilt
 //! - `resignation`: a leader that was started again or stands aside lets the others elect at once
 //! - `silence`, `tenure`: a leader that is unfit or cut off falls silent; `reluctance`: a voter that is not fit stands late
@@ -50,6 +51,7 @@ mod preflight;
 mod proof;
 mod proposals;
 mod purge_mark;
+mod recount;
 mod recovery;
 mod reluctance;
 mod resignation;
@@ -112,6 +114,7 @@ use peers::Peers;
 pub use preflight::check_files;
 use proof::Proof;
 use proposals::Doubts;
+use recount::Recount;
 pub use recovery::{Stored, raft_dir, write_first_snapshot};
 use resignation::Resignation;
 use silence::{Silence, Silencer};
@@ -235,7 +238,15 @@ impl Quorum {
             let (log, machine, proof) = opened.await.map_err(std::io::Error::other)??;
             let applied = machine.watch();
             let followers = Arc::new(Followers::new(options.election_timeout));
+            let recount = Arc::new(Recount {
+                me,
+                peers: Arc::clone(&peers),
+                proof: Arc::clone(&proof),
+                election_timeout: options.election_timeout,
+                configs: parking_lot::Mutex::default(),
+            });
             let network = Network {
+                recount: Arc::clone(&recount),
                 peers: Arc::clone(&peers),
                 followers: Arc::clone(&followers),
                 links: Arc::new(Links::new(options.election_timeout)),
@@ -306,7 +317,7 @@ impl Quorum {
                 me,
                 raft: raft.clone(),
                 log: quorum.log.clone(),
-                peers,
+                recount,
                 leader_contact: Arc::clone(&quorum.leader_contact),
                 resignation: Arc::clone(&quorum.resignation),
                 silence: Arc::clone(&quorum.silence),

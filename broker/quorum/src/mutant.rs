@@ -14,6 +14,8 @@ highwater_protocol::mutants! {
     UnsentEntriesAcknowledged,
     /// A voter that may have lost entries counts like any other, so a majority elects a log without a committed entry.
     UnprovenVoterCounts,
+    /// A candidate that was held up wins by the vote of a node that has lost committed entries in the meantime.
+    OldCanvassCounts,
     /// An unproven voter waits only briefly although its supporter was fenced, so the two elect a log without a committed entry.
     FencedVoterIsWitness,
     /// A node that has lost its log votes for a candidate that lacks entries which the node had acknowledged.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use highwater_protocol::api_key::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
@@ -26,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::followers::Followers;
 use super::links::{Links, PART_BYTES_MIN};
+use super::recount::Recount;
 use super::silence::Silence;
 use super::types::{LogId, Member, TypeConfig, Vote, node_id, raft_id};
 use super::{incoming, wire};
@@ -46,6 +48,7 @@ pub(super) struct Network {
     pub(super) peers: Arc<Peers>,
     pub(super) followers: Arc<Followers>,
     pub(super) links: Arc<Links>,
+    pub(super) recount: Arc<Recount>,
     pub(super) silence: Arc<Silence>,
     pub(super) stop: CancellationToken,
 }
@@ -176,6 +179,11 @@ fn call_failed<E: std::error::Error>(error: &RequestError) -> Failed<E> {
 #[error("the response of node {0} is incomplete")]
 struct Incomplete(NodeId);
 
+/// A vote that does not count.
+#[derive(Debug, thiserror::Error)]
+#[error("node {0} may have lost entries, and too few other voters confirm this node's log")]
+struct Unproven(NodeId);
+
 impl RaftNetwork<TypeConfig> for Connection {
     async fn append_entries(
         &mut self,
@@ -256,12 +264,20 @@ impl RaftNetwork<TypeConfig> for Connection {
         option: RPCOption,
     ) -> Result<VoteResponse<u64>, Failed> {
         let term = request.vote.leader_id.term;
+        let is_admitted = self
+            .network
+            .recount
+            .admits(raft_id(self.target), request.last_log_id);
         let request = wire::vote_out(self.target, &request);
         let answer = self
             .network
             .peers
             .call(self.target, &request, option.hard_ttl());
-        let response = answer.await.map_err(|error| call_failed(&error))?;
+        let (answer, is_admitted) = join(answer, is_admitted).await;
+        let response = answer.map_err(|error| call_failed(&error))?;
+        if response.granted && mutate!(!is_admitted, OldCanvassCounts => false) {
+            return Err(RPCError::Network(NetworkError::new(&Unproven(self.target))));
+        }
         incoming::check_term(term, response.ballot.term)
             .map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         Ok(wire::vote_answer_in(&response))

@@ -23,6 +23,9 @@ use std::time::Duration;
 /// The default of `cluster.election.timeout`.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Each of these exposes a mutant. If a change makes one miss, find another with `HIGHWATER_MUTANT` and a range of seeds.
+const SEEDS: &[u64] = &[13, 19, 22, 54];
+
 /// Why a run has ended early.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Stop {
@@ -37,11 +40,10 @@ fn chosen_seeds() -> Option<Range<u64>> {
     Some(first.parse().unwrap()..end.parse().unwrap())
 }
 
-fn check(seeds: impl IntoIterator<Item = u64>) {
-    let seeds = Vec::from_iter(seeds);
+fn check(seeds: &[u64]) {
     assert!(!seeds.is_empty(), "there are no seeds");
     let (mut failures, mut beyond) = (Vec::new(), 0);
-    for seed in &seeds {
+    for seed in seeds {
         let (events, outcome) = plan::run(*seed);
         if seeds.len() == 1 {
             println!("{}", events.join("\n"));
@@ -58,11 +60,12 @@ fn check(seeds: impl IntoIterator<Item = u64>) {
     }
     println!("{} seeds, {beyond} beyond the promise", seeds.len());
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+    assert!(beyond <= 1 + seeds.len() / 40, "too many runs are excused");
 }
 
 #[test]
 fn elections_are_safe_and_end_under_cuts_pauses_crashes_and_a_wrong_disk() {
-    check(chosen_seeds().unwrap_or(0..8));
+    check(&chosen_seeds().map_or(SEEDS.to_vec(), Vec::from_iter));
 }
 
 #[test]
@@ -72,6 +75,10 @@ fn a_seed_repeats_its_run() {
         for (one, other) in first.0.iter().zip(&second.0) {
             assert_eq!(one, other, "seed {seed}");
         }
-        assert_eq!(first.1, second.1, "seed {seed}");
+        assert_eq!(
+            (first.0.len(), first.1),
+            (second.0.len(), second.1),
+            "seed {seed}"
+        );
     }
 }

@@ -12,6 +12,8 @@ pub(super) enum Report {
     Acknowledged { topic: u32, index: u64 },
     /// The node has confirmed its leadership. Entries up to `committed` were known when it was asked.
     Confirmed { committed: u64, applied: u64 },
+    /// A handler or a call has panicked, which would end a broker.
+    Panicked,
 }
 
 #[derive(Default)]
@@ -40,6 +42,7 @@ impl Checker {
                 "confirms its leadership at entry {applied}, although entry {committed} is committed"
             )),
             Report::Confirmed { .. } => Ok(()),
+            Report::Panicked => Err("has panicked".to_owned()),
         }
     }
 

@@ -18,6 +18,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::checker::Report;
 use super::network::{Content, Packet};
 
+/// The transport closes a silent connection within this time.
+const SILENCE_MAX: Duration = Duration::from_secs(4);
+
 thread_local! {
     static CURRENT: RefCell<Option<Arc<Machine>>> = const { RefCell::new(None) };
 }
@@ -92,8 +95,15 @@ impl Machine {
         let answer = async {
             match answer.await {
                 Ok(answer) => answer,
-                // A caller does not learn of a lost message.
-                Err(_) => std::future::pending().await,
+                // TCP loses no single message, so its connection has fallen silent.
+                Err(_) => {
+                    sleep(SILENCE_MAX).await;
+                    Err(RequestError::ConnectionLost {
+                        address: node.to_string().into(),
+                        reason: "it is silent".into(),
+                        sent: true,
+                    })
+                }
             }
         };
         let timed_out = |_| RequestError::TimedOut {

@@ -42,7 +42,8 @@ pub(super) struct Process {
     pub(super) is_paused: bool,
     /// The time by which its clock jumps when it resumes.
     missed: Duration,
-    pub(super) age: Duration,
+    age: Duration,
+    trust: Trust,
 }
 
 #[derive(Debug)]
@@ -115,11 +116,12 @@ impl Node {
             is_paused: false,
             missed: Duration::ZERO,
             age: Duration::ZERO,
+            trust,
         });
         Ok(trust)
     }
 
-    /// Ends the process like a loss of power: the writes that wait for the disk are lost, and the next start has no proof.
+    /// Ends the process at once. Writes that wait for the disk are lost whole, and the next start has no proof.
     pub(super) fn crash(&mut self) {
         self.process = None;
     }
@@ -195,6 +197,15 @@ impl Process {
             }
             tokio::time::sleep(time).await;
         });
+    }
+
+    /// Whether it has waited for one more voter as long as the manual promises.
+    pub(super) fn has_kept_its_promise(&self) -> bool {
+        match self.trust {
+            Trust::Proven => self.age >= TIMEOUT * 2,
+            Trust::Unproven => self.age >= TIMEOUT * 6,
+            Trust::Cut => false,
+        }
     }
 
     /// The rest of its wait for one more voter; `None` once it has caught up.

@@ -23,8 +23,8 @@ use crate::SNAPSHOT_ENTRIES;
 /// of an unfit leader, and some split votes.
 const VACANCY_MAX: Duration = TIMEOUT.saturating_mul(20);
 
-/// The longest time until a node has caught up. A lost part of a snapshot is sent again only after 32 s.
-const CATCHING_UP_MAX: Duration = TIMEOUT.saturating_mul(50);
+/// A leader that lasts for this long is not being deposed again and again.
+const STEADY: Duration = TIMEOUT.saturating_mul(3);
 
 struct Plan {
     world: World,
@@ -228,6 +228,7 @@ impl Plan {
             world
                 .node(id)
                 .lose_entries(count, self.formed, leaves_trace);
+            world.note_loss();
             world.note(format_args!("node {id} loses up to {count} entries"));
         }
         world.wrong = Some(id);
@@ -332,16 +333,19 @@ impl Plan {
                 process.quorum.set_fitness(Fitness::Unfit);
             }
         }
-        for _ in 0..3 {
-            self.world.pass(TIMEOUT)?;
-            let since = self.world.now;
-            self.world
-                .until("a sound majority commits", VACANCY_MAX, |world| {
-                    let (at, by) = world.acknowledged;
-                    at > since && (!is_judged || core.contains(&by))
-                })?;
-        }
-        Ok(())
+        // A leader that has just lost its majority goes on deciding for two timeouts.
+        let settled = self.world.now + STEADY;
+        self.world.until(
+            "a sound majority commits under a steady leader",
+            VACANCY_MAX + STEADY,
+            |world| {
+                let (at, by) = world.acknowledged;
+                at == world.now
+                    && at > settled
+                    && world.tenure() >= STEADY
+                    && (!is_judged || core.contains(&by))
+            },
+        )
     }
 
     /// A node whose disk has lost entries is not sound before it has caught up.
@@ -368,7 +372,7 @@ impl Plan {
         self.mend_all(&self.world.ids())?;
         let committed = self.world.checker.committed();
         self.world
-            .until("all nodes have caught up", CATCHING_UP_MAX, |world| {
+            .until("all nodes have caught up", VACANCY_MAX, |world| {
                 let mut all = world.processes().map(|(_, process)| process);
                 all.all(|one| one.quorum.applied().index > committed && one.wait_left().is_none())
             })?;
@@ -378,4 +382,40 @@ impl Plan {
         }
         Ok(())
     }
+}
+
+#[test]
+fn a_candidate_that_its_disk_has_held_up_does_not_win_by_a_voter_that_has_since_lost_entries() {
+    let mut plan = (0..)
+        .map(Plan::new)
+        .find(|plan| plan.world.nodes.len() == 3)
+        .unwrap();
+    plan.form().unwrap();
+    plan.world
+        .until("all logs are equal", VACANCY_MAX, |world| {
+            let ends = world.processes().map(|(_, one)| one.quorum.log.last_id());
+            BTreeSet::from_iter(ends).len() == 1
+        })
+        .unwrap();
+    plan.world.node(1).stop();
+    plan.world.pass(TIMEOUT / 10).unwrap();
+    // After the resignation of node 1, node 3 stands first, and cannot store its vote. So node 2 wins.
+    *plan.world.node(3).machine.write_time.lock() = Duration::MAX;
+    plan.mend(1).unwrap();
+    plan.world
+        .until("node 2 commits", VACANCY_MAX, |world| {
+            world.acknowledged.1 == 2
+        })
+        .unwrap();
+
+    plan.world.node(2).crash();
+    plan.world
+        .node(1)
+        .lose_entries(u64::MAX, plan.formed, false);
+    plan.mend(1).unwrap();
+    plan.world.pass(TIMEOUT * 2).unwrap();
+    plan.mend(3).unwrap();
+    plan.world.pass(TIMEOUT * 2).unwrap();
+    assert_eq!(plan.world.leader().map(|(id, _)| id), None);
+    plan.recover().unwrap();
 }

@@ -18,9 +18,6 @@ use crate::types::{LogId, Vote};
 /// Also the least time that a message takes.
 const STEP: Duration = Duration::from_millis(20);
 
-/// For how long a voter that has started without a proof promises to wait for one more voter.
-const PROMISED_WAIT: Duration = TIMEOUT.saturating_mul(6);
-
 pub(super) struct World {
     pub(super) now: Duration,
     pub(super) random: Rng,
@@ -30,10 +27,14 @@ pub(super) struct World {
     pub(super) events: Vec<String>,
     /// The node whose disk has lost entries.
     pub(super) wrong: Option<u32>,
+    /// While that node has not applied a later entry than this, it may lack one that it has acknowledged.
+    lost_up_to: Option<u64>,
     /// That node has finished its wait without catching up.
     is_beyond_promise: bool,
     /// When the last change was acknowledged, and by which node.
     pub(super) acknowledged: (Duration, u32),
+    /// The leader with its term, and since when.
+    tenure: (Option<(u32, u64)>, Duration),
     topics: u32,
     seen: BTreeMap<u32, Seen>,
 }
@@ -59,6 +60,8 @@ impl World {
             wrong: None,
             is_beyond_promise: false,
             acknowledged: (Duration::ZERO, 0),
+            lost_up_to: None,
+            tenure: (None, Duration::ZERO),
             topics: 0,
             seen: BTreeMap::new(),
         }
@@ -136,18 +139,37 @@ impl World {
                 self.network.send(packet, self.now, &mut self.random);
             }
         }
-        if let Some(wrong) = self.wrong.and_then(|id| self.nodes[&id].process.as_ref()) {
-            self.is_beyond_promise |=
-                wrong.age >= PROMISED_WAIT && wrong.wait_left() == Some(Duration::ZERO);
+        self.review_loss();
+        let leader = self
+            .leader()
+            .and_then(|(id, process)| Some((id, process.quorum.deciding_term()?)));
+        if leader.is_none() || self.tenure.0 != leader {
+            self.tenure = (leader, self.now);
         }
-        for id in self.ids() {
-            match self.check(id) {
-                Ok(()) => {}
-                Err(_) if self.is_beyond_promise => return Err(Stop::BeyondPromise),
-                Err(what) => return Err(Stop::Violation(format!("node {id} {what}"))),
-            }
+        self.ids().into_iter().try_for_each(|id| self.check(id))
+    }
+
+    /// For how long the same node has been deciding without a break.
+    pub(super) fn tenure(&self) -> Duration {
+        self.now - self.tenure.1
+    }
+
+    /// The wrong disk has lost entries. A node that rejoins is no such case, because its floor has no time limit.
+    pub(super) fn note_loss(&mut self) {
+        let ends = self.seen.values().filter_map(|seen| Some(seen.last?.index));
+        self.lost_up_to = self.lost_up_to.max(ends.max());
+    }
+
+    fn review_loss(&mut self) {
+        let wrong = self.wrong.and_then(|id| self.nodes[&id].process.as_ref());
+        let Some((wrong, lost_up_to)) = wrong.zip(self.lost_up_to) else {
+            return;
+        };
+        if wrong.quorum.applied().index > lost_up_to {
+            (self.lost_up_to, self.is_beyond_promise) = (None, false);
+        } else {
+            self.is_beyond_promise |= wrong.has_kept_its_promise();
         }
-        Ok(())
     }
 
     /// Proposes a change or asks for a confirmation. A deposed leader that has not noticed it is called, too.
@@ -180,10 +202,19 @@ impl World {
         }
     }
 
-    fn check(&mut self, id: u32) -> Result<(), String> {
+    fn check(&mut self, id: u32) -> Result<(), Stop> {
+        let violation = |what: String| Stop::Violation(format!("node {id} {what}"));
+        let is_excused = self.is_beyond_promise;
+        let loss = |what| {
+            if is_excused {
+                Stop::BeyondPromise
+            } else {
+                violation(what)
+            }
+        };
         let node = &self.nodes[&id];
         for report in std::mem::take(&mut *node.machine.reports.lock()) {
-            self.checker.on_report(&report)?;
+            self.checker.on_report(&report).map_err(violation)?;
             if matches!(report, Report::Acknowledged { .. }) {
                 self.acknowledged = (self.now, id);
             }
@@ -195,10 +226,12 @@ impl World {
             return Ok(());
         };
         if let Some(failure) = &*quorum.failure.borrow() {
-            return Err(format!("has failed: {failure}"));
+            return Err(violation(format!("has failed: {failure}")));
         }
         if runtime.look(|| quorum.divergence()).is_some() {
-            return Err("reports that the leader contradicts a committed entry".to_owned());
+            return Err(loss(
+                "reports that the leader contradicts a committed entry".to_owned(),
+            ));
         }
         let seen = quorum.metrics(|metrics| Seen {
             role: metrics.state,
@@ -219,5 +252,6 @@ impl World {
         ));
         seen.applied
             .map_or(Ok(()), |applied| self.checker.on_applied(applied))
+            .map_err(loss)
     }
 }

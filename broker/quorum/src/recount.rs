@@ -1,0 +1,70 @@
+//! Repeats the comparison of logs when a voter that may have lost entries grants its vote.
+//!
+//! A slow disk or a pause can put any time between a candidate's `canvass` and its requests for votes. Meanwhile another leader
+//! may have committed entries, and a voter may have lost them. That voter would then elect a log without them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use highwater_protocol::ids::NodeId;
+use highwater_protocol::messages::{
+    ExtendedRaftProbeRequest, ExtendedRaftProbeResponse, RaftProbeRequest,
+};
+use parking_lot::Mutex;
+
+use super::canvass::Canvass;
+use super::links::round_trip_max;
+use super::peers::Peers;
+use super::proof::Proof;
+use super::types::{LogId, node_id, raft_id};
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Recount {
+    pub(super) me: NodeId,
+    pub(super) peers: Arc<Peers>,
+    pub(super) proof: Arc<Proof>,
+    pub(super) election_timeout: Duration,
+    /// The sets of voters when this node last stood for election.
+    pub(super) configs: Mutex<Vec<BTreeSet<u64>>>,
+}
+
+impl Recount {
+    /// Whether the vote of `voter` may count for this node, whose log ends at `last`. This runs beside the request for the
+    /// vote, so it delays only an election with a voter that still waits.
+    pub(super) async fn admits(&self, voter: u64, last: Option<LogId>) -> bool {
+        let (_, answer) = self.probe(voter).await;
+        if answer
+            .as_ref()
+            .is_some_and(|answer| matches!(answer.unproven_ms, None | Some(0)))
+        {
+            return true;
+        }
+        let (me, configs) = (raft_id(self.me), self.configs.lock().clone());
+        let mut canvass = Canvass::new(&configs, None, me, last, self.proof.wait_left());
+        canvass.count(voter, answer.as_ref(), u64::MAX);
+        let mut others: BTreeSet<u64> = configs.iter().flatten().copied().collect();
+        others.retain(|id| ![me, voter].contains(id));
+        let mut answers: FuturesUnordered<_> = others.iter().map(|id| self.probe(*id)).collect();
+        while !canvass.is_complete()
+            && let Some((other, answer)) = answers.next().await
+        {
+            canvass.count(other, answer.as_ref(), u64::MAX);
+        }
+        canvass.is_complete()
+    }
+
+    /// The answer of a voter, if it gives one in time.
+    pub(super) async fn probe(&self, voter: u64) -> (u64, Option<ExtendedRaftProbeResponse>) {
+        let target = node_id(voter);
+        let request = ExtendedRaftProbeRequest::from(RaftProbeRequest {
+            target,
+            from: self.me,
+        });
+        let timeout = round_trip_max(self.election_timeout);
+        (voter, self.peers.call(target, &request, timeout).await.ok())
+    }
+}
