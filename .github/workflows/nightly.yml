@@ -22,16 +22,12 @@ jobs:
         first=$((3600 + (GITHUB_RUN_NUMBER * 4 + ${{ matrix.part }}) * 2400))
         SIMULATION_SEEDS=$first..$((first + 2400)) .ci/run simulation
 
-  mutants:
-    uses: ./.github/workflows/job.yml
-    with:
-      command: MUTANTS_THIRD=all .ci/run mutants
-
   all-steps:
     uses: ./.github/workflows/job.yml
     with:
-      command: TESTS_THIRD=all .ci/run
-      minutes: 180
+      # Without the recorded trees, no step counts as done.
+      command: sed -i '/^#/!s/[^ ]*$/-/' .ci/results.txt && .ci/run --all
+      minutes: 330
 
   fuzz:
     uses: ./.github/workflows/job.yml

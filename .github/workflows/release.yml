@@ -14,7 +14,7 @@ jobs:
     with:
       command: |
         grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml || { echo "Cargo.toml is not $GITHUB_REF_NAME" >&2; exit 1; }
-        MUTANTS_THIRD=all .ci/run mutants semver rolling-upgrade cargo-install
+        .ci/run mutants semver semver-checks rolling-upgrade cargo-install
 
   files:
     needs: promises

@@ -12,7 +12,6 @@ mod conformance;
 mod console;
 mod consume;
 mod container_files;
-mod demo;
 mod doctor;
 mod errors;
 mod group_client;

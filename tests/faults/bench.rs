@@ -1,11 +1,9 @@
 //! `highwater bench failover` with the faults of a broker that is half alive, and with a lost zone. The times depend on the
 //! machine, and are not checked.
 
-use std::process::Command;
 use std::time::Duration;
 
 use highwater_tests::command_line::{command, run_command_within};
-use highwater_tests::workspace_root;
 
 /// Each takes about half a minute, so they take turns.
 const FAULTS: [&str; 3] = ["deaf", "hung-disk", "lost-zone"];
@@ -21,19 +19,12 @@ const SETTINGS: [&str; 4] = [
     "storage.journal.bytes=1MiB",
 ];
 
-/// The fault in `HIGHWATER_TEST_FAULT`, or else another one after every commit. Without a git history, it is the first.
+/// The fault in `HIGHWATER_TEST_FAULT`, or else the one whose turn CI names.
 fn chosen_fault() -> String {
     std::env::var("HIGHWATER_TEST_FAULT").unwrap_or_else(|_| {
-        let commits = commits().unwrap_or(0);
-        FAULTS[commits % FAULTS.len()].to_owned()
+        let turn = std::env::var("HIGHWATER_TEST_TURN").map_or(0, |turn| turn.parse().unwrap());
+        FAULTS[turn % FAULTS.len()].to_owned()
     })
-}
-
-fn commits() -> Option<usize> {
-    let mut git = Command::new("git");
-    git.args(["rev-list", "--count", "HEAD"]);
-    let output = git.current_dir(workspace_root()).output().ok()?;
-    String::from_utf8(output.stdout).ok()?.trim().parse().ok()
 }
 
 #[test]

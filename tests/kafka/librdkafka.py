@@ -1,10 +1,9 @@
 """Runs tests of librdkafka against Highwater: those in librdkafka.txt, with the numbers that are given, or all for `all`.
-Without either, it begins no test after two minutes; the commit decides with which one it begins.
+Without either, it runs the part that HIGHWATER_TEST_TURN chooses.
 
 `.ci/librdkafka` builds the tests and starts this: librdkafka.py HIGHWATER DIRECTORY-OF-LIBRDKAFKA LOGS [all | NUMBER...]
 """
 
-import itertools
 import os
 import re
 import shutil
@@ -15,13 +14,13 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-SECONDS = 120
+TURNS = 3
 LISTED_MIN = 101
 # The tests have time limits, and share two cores with six brokers.
 AT_ONCE = 6
 # The parts of a test that are run, if not all: those whose names contain this.
 PARTS = {"0081": "do_test_Create"}
-# The tests of share consumers take a minute or two, so a run with a deadline begins with two of them and has no others.
+# The tests of share consumers take a minute or two, so a part begins with two of them and has no others.
 FIRST_SHARE = "0170"
 # These take longer than such a run.
 LONG = {"0170", "0171", "0172", "0173", "0177", "0184"}
@@ -99,15 +98,12 @@ def rotated(tests, steps):
 def main():
     tests = listed()
     assert sum(len(names) for _, names in tests) >= LISTED_MIN, "the list only grows"
-    deadline = time.monotonic() + SECONDS
     if wanted:
         tests = [test for test in tests if wanted == ["all"] or test[0][0] in wanted]
-        deadline = float("inf")
     else:
-        commits = subprocess.run(["git", "rev-list", "--count", "HEAD"], cwd=HERE, stdout=subprocess.PIPE, check=False)
-        steps = int(commits.stdout or 0) * 37
+        steps = int(os.environ["HIGHWATER_TEST_TURN"])
         shares = [test for test in tests if test[0][0] >= FIRST_SHARE and test[0][0] not in LONG]
-        tests = rotated(shares, steps)[:2] + rotated([test for test in tests if test[0][0] < FIRST_SHARE], steps)
+        tests = rotated(shares, 2 * steps)[:2] + [test for test in tests if test[0][0] < FIRST_SHARE][steps % TURNS :: TURNS]
 
     shutil.rmtree(logs, ignore_errors=True)
     logs.mkdir(parents=True)
@@ -130,16 +126,8 @@ def main():
             for broker in brokers:
                 if not broker.stdout.readline():
                     sys.exit(f"a broker did not start: {logs}")
-            begun = itertools.count()
-
-            def run_in_time(test):
-                if time.monotonic() > deadline:
-                    return []
-                next(begun)
-                return run(test, servers)
-
             with ThreadPoolExecutor(AT_ONCE) as pool:
-                failed = sum(pool.map(run_in_time, tests), [])
+                failed = sum(pool.map(lambda test: run(test, servers), tests), [])
             for broker in brokers:
                 if broker.poll() is not None:
                     failed.append(f"a broker ended with status {broker.returncode}: {logs}")
@@ -148,7 +136,7 @@ def main():
                 broker.terminate()
             for broker in brokers:
                 broker.wait()
-    print(f"{next(begun)} of {len(tests)} runs, {len(failed)} failed")
+    print(f"{len(tests)} runs, {len(failed)} failed")
     if failed:
         sys.exit("\n".join(failed))
 

@@ -97,15 +97,6 @@ fn check(executable: &str, test: &str, mutant: Option<&str>) -> Result<(), Strin
     }
 }
 
-/// Whether the mutant at this place of its list runs. All do, unless `MUTANTS_THIRD` chooses a third of them.
-fn is_chosen(place: usize) -> bool {
-    match std::env::var("MUTANTS_THIRD").as_deref() {
-        Err(_) | Ok("all") => true,
-        Ok(third @ ("0" | "1" | "2")) => third.parse() == Ok(place % 3),
-        Ok(other) => panic!("MUTANTS_THIRD must be 0, 1, 2 or all, not {other}"),
-    }
-}
-
 fn hunt<M>(library: &str, mutants: &[M], tests_of: fn(M) -> &'static [&'static str])
 where
     M: Copy + std::fmt::Debug,
@@ -118,14 +109,11 @@ where
     let list = String::from_utf8(list.stdout).unwrap();
     // As a set, it has each test only once without a mutant.
     let mut runs = BTreeSet::new();
-    for (place, &mutant) in mutants.iter().enumerate() {
+    for &mutant in mutants {
         let tests = tests_of(mutant);
         assert!(!tests.is_empty(), "{mutant:?}: some test must notice");
         for test in tests.iter().map(|name| path_of(&list, name)) {
-            // The names of all mutants' tests are looked up, so that a renamed test is noticed at once.
-            if is_chosen(place) {
-                runs.extend([(None, test), (Some(format!("{mutant:?}")), test)]);
-            }
+            runs.extend([(None, test), (Some(format!("{mutant:?}")), test)]);
         }
     }
     let (runs, failures) = (Mutex::new(runs), Mutex::new(Vec::new()));

@@ -145,7 +145,7 @@ fn every_test_file_is_declared_as_a_module_and_every_suite_is_run() {
     let mut checked = 0;
     for suite in targets.iter().filter(|target| target["kind"][0] == "test") {
         let name = suite["name"].as_str().unwrap();
-        let is_run = suite["test"] == true || ci_calls("suite", name);
+        let is_run = suite["test"] == true || ci_calls("suite", name) || ci_calls("--test", name);
         assert!(is_run, ".ci does not run {name}");
         let folder = Path::new("tests").join(name);
         let main = folder.join("main.rs");

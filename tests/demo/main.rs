@@ -1,4 +1,9 @@
 //! `highwater demo`: the main use case on a small scale.
+#![allow(clippy::unwrap_used)] // In a test, a panic is the report.
+
+#[expect(dead_code, reason = "the suite `cli` uses the rest")]
+#[path = "../cli/output.rs"]
+mod output;
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
