@@ -647,6 +647,7 @@ pub(crate) fn of_quorum(mutant: QuorumMutant) -> &'static [&'static str] {
             "a_voter_that_lost_a_committed_entry_does_not_help_elect_a_leader_that_lacks_it",
             SIMULATION,
         ],
+        FormerLeaderGoesOn => &[SIMULATION],
         OldCanvassCounts => &[
             "a_candidate_that_its_disk_has_held_up_does_not_win_by_a_voter_that_has_since_lost_entries",
         ],

@@ -251,10 +251,12 @@ impl Quorum {
                 followers: Arc::clone(&followers),
                 links: Arc::new(Links::new(options.election_timeout)),
                 silence: Arc::default(),
+                metrics: Arc::default(),
                 stop: CancellationToken::new(),
             };
             let raft = Raft::new(raft_id(me), config, network.clone(), log.clone(), machine);
             let raft = raft.await.map_err(stopped)?;
+            network.metrics.get_or_init(|| raft.metrics());
             let (leadership, leads) = watch::channel(None);
             let (failure, failed) = watch::channel(None);
             let quorum = Arc::new(Self {

@@ -24,4 +24,6 @@ highwater_protocol::mutants! {
     UnfitLeaderGoesOn,
     /// A leader without a majority goes on sending heartbeats, so the voters that it reaches elect nobody else.
     CutOffLeaderGoesOn,
+    /// A former leader goes on sending to a voter that has missed the election, so that voter supports no candidate.
+    FormerLeaderGoesOn,
 }

@@ -3,7 +3,7 @@
 //! Every call of openraft is answered by the response to its own message. openraft and `followers` date an
 //! acknowledgement by the start of the call, so the response to an earlier message would prove too much.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join;
@@ -22,6 +22,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -29,7 +30,7 @@ use super::followers::Followers;
 use super::links::{Links, PART_BYTES_MIN};
 use super::recount::Recount;
 use super::silence::Silence;
-use super::types::{LogId, Member, TypeConfig, Vote, node_id, raft_id};
+use super::types::{LogId, Member, Metrics, TypeConfig, Vote, node_id, raft_id};
 use super::{incoming, wire};
 use crate::mutant::{Mutant, mutate};
 use crate::peers::Peers;
@@ -50,6 +51,8 @@ pub(super) struct Network {
     pub(super) links: Arc<Links>,
     pub(super) recount: Arc<Recount>,
     pub(super) silence: Arc<Silence>,
+    /// Set as soon as openraft has started.
+    pub(super) metrics: Arc<OnceLock<watch::Receiver<Metrics>>>,
     pub(super) stop: CancellationToken,
 }
 
@@ -99,6 +102,15 @@ impl Connection {
             Err(_) => PART_BYTES_MIN,
         };
         answer
+    }
+
+    /// This node's vote, if it has given up the leadership of `vote`.
+    ///
+    /// openraft leaves a former leader's tasks running until a response names a later vote. A voter that has missed the election
+    /// names none, and as long as it gets their messages, it supports no candidate.
+    fn vote_after(&self, vote: Vote) -> Option<Vote> {
+        let own = self.network.metrics.get()?.borrow().vote;
+        mutate!(own.leader_id > vote.leader_id, FormerLeaderGoesOn => false).then_some(own)
     }
 
     /// An error after which openraft pauses, as for an unreachable node.
@@ -190,6 +202,9 @@ impl RaftNetwork<TypeConfig> for Connection {
         mut request: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, Failed> {
+        if let Some(later) = self.vote_after(request.vote) {
+            return Ok(AppendEntriesResponse::HigherVote(later));
+        }
         let mut message = wire::append_out(self.target, &request);
         let (count, bytes) = first_part(&message.entries, self.part_bytes);
         let is_whole = count == request.entries.len();
@@ -233,6 +248,9 @@ impl RaftNetwork<TypeConfig> for Connection {
         request: InstallSnapshotRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<InstallSnapshotResponse<u64>, Failed<RaftError<u64, InstallSnapshotError>>> {
+        if let Some(vote) = self.vote_after(request.vote) {
+            return Ok(InstallSnapshotResponse { vote });
+        }
         let term = request.vote.leader_id.term;
         let request = wire::snapshot_out(self.target, request);
         let answer = self.send_chunk(&request).await;

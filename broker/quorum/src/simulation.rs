@@ -24,7 +24,7 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Each of these exposes a mutant. If a change makes one miss, find another with `HIGHWATER_MUTANT` and a range of seeds.
-const SEEDS: &[u64] = &[13, 19, 22, 54];
+const SEEDS: &[u64] = &[13, 19, 22, 54, 3317];
 
 /// Why a run has ended early.
 #[derive(Debug, Clone, PartialEq, Eq)]
