@@ -16,6 +16,10 @@ use super::items;
 use super::record::fill_metadata_log;
 use super::workdir::{Workdir, start, until};
 
+/// Records per second in each topic of a checker. With more, unoptimized workers on two slow cores fall so far behind that they
+/// cannot finish their queues in the end.
+const RATE: u32 = 30;
+
 /// `highwater verify run`: producers with `acks=all`, a group, a compacted table and transactions. Killed when dropped.
 struct Checker<'a> {
     work: &'a Workdir,
@@ -26,7 +30,7 @@ struct Checker<'a> {
 
 impl<'a> Checker<'a> {
     fn start(work: &'a Workdir, topic: &'a str, reach: &'a str) -> Self {
-        let line = format!("verify run -d 1h --rate 100 --topic {topic} {reach}");
+        let line = format!("verify run -d 1h --rate {RATE} --topic {topic} {reach}");
         let report = std::fs::File::create(work.path().join("report")).unwrap();
         let mut command = work.command(&line);
         command.stderr(report.try_clone().unwrap()).stdout(report);
@@ -42,29 +46,28 @@ impl<'a> Checker<'a> {
         std::fs::read_to_string(self.work.path().join("report")).unwrap()
     }
 
-    /// Waits until the stream and both transactional topics have grown.
-    fn await_progress(&mut self) {
-        for (suffix, records) in [("", 200), ("-copy", 100), ("-accounts", 20)] {
-            let topic = format!("{}{suffix}", self.topic);
-            let mut first = None;
-            until(&format!("{topic} grows"), || {
-                let runs = self.child.try_wait().unwrap().is_none();
-                assert!(runs, "{}", self.report());
-                let line = format!("topic offsets {topic} -o json {}", self.reach);
-                let ended = self.work.run(&line, "");
-                if ended.status != 0 {
-                    return false;
-                }
-                let partitions: serde_json::Value = serde_json::from_str(&ended.stdout).unwrap();
-                let ends = items(&partitions).iter();
-                let end: u64 = ends.map(|one| one["end_offset"].as_u64().unwrap()).sum();
-                end >= *first.get_or_insert(end) + records
-            });
+    /// The sum of the end offsets of one of its topics; `None` while they cannot be read.
+    fn end(&mut self, suffix: &str) -> Option<u64> {
+        let runs = self.child.try_wait().unwrap().is_none();
+        assert!(runs, "{}", self.report());
+        let line = format!(
+            "topic offsets {}{suffix} -o json {}",
+            self.topic, self.reach
+        );
+        let ended = self.work.run(&line, "");
+        if ended.status != 0 {
+            return None;
         }
+        let partitions: serde_json::Value = serde_json::from_str(&ended.stdout).unwrap();
+        let ends = items(&partitions).iter();
+        Some(ends.map(|one| one["end_offset"].as_u64().unwrap()).sum())
+    }
+
+    fn end_load(&self) {
+        kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
     }
 
     fn assert_valid(mut self) {
-        kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
         let status = self.child.wait().unwrap();
         println!("{}", self.report());
         let topic = self.topic;
@@ -77,6 +80,31 @@ impl Drop for Checker<'_> {
         // It has usually ended.
         let _ = self.child.kill();
         let _ = self.child.wait();
+    }
+}
+
+/// Waits until the stream and both transactional topics of each checker have grown.
+fn await_growth(checkers: &mut [Checker<'_>]) {
+    let mut goals = Vec::new();
+    for (at, checker) in checkers.iter_mut().enumerate() {
+        for (suffix, records) in [("-accounts", 20), ("-copy", 100), ("", 200)] {
+            until(&format!("{}{suffix} can be read", checker.topic), || {
+                let end = checker.end(suffix);
+                goals.extend(end.map(|end| (at, suffix, end + records)));
+                end.is_some()
+            });
+        }
+    }
+    for (at, suffix, goal) in goals {
+        let checker = &mut checkers[at];
+        until(&format!("{}{suffix} grows", checker.topic), || {
+            // Each look starts a process, which takes CPU time from the brokers.
+            let has_grown = checker.end(suffix) >= Some(goal);
+            if !has_grown {
+                std::thread::sleep(std::time::Duration::from_secs(1));
+            }
+            has_grown
+        });
     }
 }
 
@@ -122,7 +150,7 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
         Checker::start(&old, "old", &reach),
         Checker::start(&new, "new", &reach),
     ];
-    let mut await_progress = || checkers.iter_mut().for_each(Checker::await_progress);
+    let mut await_progress = || await_growth(&mut checkers);
     await_progress();
     // Before `cluster upgrade` a broker can go back.
     for (at, is_new) in [(0, true), (1, true), (0, false), (2, true), (0, true)] {
@@ -136,6 +164,8 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
     let highest = MetadataVersions::KNOWN.highest.get();
     assert_eq!(raised["now"], highest, "{raised}");
     await_progress();
+    // The workers of one checker must not compete with the load of the other while they finish.
+    checkers.iter().for_each(Checker::end_load);
     for checker in checkers {
         checker.assert_valid();
     }
