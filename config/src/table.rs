@@ -263,7 +263,7 @@ pub static SETTINGS: &[Setting] = settings! {
 
     "cluster.heartbeat.interval" => Broker cluster.heartbeat_interval, Harmless, time(20, MINUTE), "500ms",
         aliases ["broker.heartbeat.interval.ms"];
-    "Interval of the heartbeats that a broker sends to the controller. At most a third of `cluster.session.timeout`."
+    "Interval of the heartbeats that a broker sends to the controller. At most a third of `cluster.session.timeout`, and more than a sixth counts as a sixth."
 
     "cluster.session.timeout" => Broker cluster.session_timeout, Median, time(200, HOUR), "6s",
         aliases ["broker.session.timeout.ms"];

@@ -21,6 +21,10 @@ pub const TICKS_PER_SESSION: u32 = 12;
 /// A heartbeat times out after this share of a session. A later answer would renew the lease for hardly any time.
 pub const HEARTBEAT_TIMEOUTS_PER_SESSION: u32 = 3;
 
+/// The pause between two heartbeats is at most this share of a session. `cluster.heartbeat.interval` may be longer, but the
+/// broker would then be overdue before each heartbeat.
+pub const HEARTBEATS_PER_SESSION_MIN: u32 = 6;
+
 /// A shorter patience would take the stalls of an ordinary busy machine for faults.
 const PATIENCE_MIN_MS: u64 = 2000;
 
@@ -214,6 +218,14 @@ mod tests {
                 lease_ms(timers.session_ms),
                 timers.session_ms,
             ]
+        });
+    }
+
+    #[test]
+    fn a_punctual_broker_is_never_overdue() {
+        assert_ascending(|timers| {
+            let pause_ms = timers.session_ms / u64::from(HEARTBEATS_PER_SESSION_MIN);
+            [pause_ms + timers.routine_delay_ms(), timers.overdue_ms()]
         });
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_coordination::lease::{LeaseChange, after_heartbeat};
-use highwater_coordination::timers::HEARTBEAT_TIMEOUTS_PER_SESSION;
+use highwater_coordination::timers::{HEARTBEAT_TIMEOUTS_PER_SESSION, HEARTBEATS_PER_SESSION_MIN};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, StartNumber};
 use highwater_protocol::messages::{
@@ -143,7 +143,8 @@ pub(crate) async fn send_heartbeats(shared: Arc<Shared>) {
         if reported.is_none() {
             request.disk = shared.disk.take_report();
         }
-        let mut pause = interval;
+        let session = shared.agreed().config.cluster.session_timeout;
+        let mut pause = interval.min(session / HEARTBEATS_PER_SESSION_MIN);
         let timeout = shared.config.cluster.session_timeout / HEARTBEAT_TIMEOUTS_PER_SESSION;
         match client.call(request, timeout).await {
             Ok(answer) => {
