@@ -300,7 +300,7 @@ pub static SETTINGS: &[Setting] = settings! {
 
     "kafka.listeners" => Broker kafka.listeners, Harmless, Kind::Listeners { port_zero: true }, "kafka://127.0.0.1:9092",
         none "off", aliases ["listeners"];
-    "Addresses for clients with Kafka's protocol. With several listeners, for example for containers and for the host, each has a name: `inside://0.0.0.0:9092, outside://0.0.0.0:9094`. A client gets the addresses of the brokers that belong to the listener through which it came, so all brokers need the same names. On a closed broker, a listener with SASL_PLAINTEXT in its name also takes logins with SCRAM without TLS. If the default port is in use, the broker starts without this listener. With off there is none."
+    "Addresses for clients with Kafka's protocol. With several listeners, for example for containers and for the host, each has a name: `inside://0.0.0.0:9092, outside://0.0.0.0:9094`. A client gets the addresses of the brokers that belong to the listener through which it came, so all brokers need the same names. On a secured broker, a listener with SASL_PLAINTEXT in its name also takes logins with SCRAM without TLS. If the default port is in use, the broker starts without this listener. With off there is none."
 
     "kafka.advertised.listeners" => Broker kafka.advertised, Harmless, Kind::Listeners { port_zero: false }, "",
         aliases ["advertised.listeners"];
@@ -380,7 +380,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "Whether clients may log in with PLAIN, which sends the password itself. It is only offered over TLS. SCRAM is always offered."
 
     "security.mode" => Broker security.mode, Harmless, Kind::Choice(SECURITY_MODES), "auto", none "auto";
-    "Whether the broker is closed. off: plain text, and everybody who reaches a port may do everything. on: TLS only, and only for those who prove who they are. permissive: both kinds of clients are served on the same ports, for closing a running cluster. With auto it is off on loopback addresses, and a broker with any other address does not start."
+    "Whether the broker is secured. off: plain text, and everybody who reaches a port may do everything. on: TLS only, and only for those who prove who they are. permissive: both kinds of clients are served on the same ports, for securing a running cluster. With auto it is off on loopback addresses, and a broker with any other address does not start."
 
     "broker.listen" => Broker tls.broker_listen, Harmless, Kind::Address { port_zero: true }, "auto", none "auto";
     "Address for other brokers, which need the certificate of a node. With auto it is port 7175 on the host of `listen`. With `security.mode = on`, `cluster.seeds` has to name these addresses. With off there is no such listener."

@@ -36,7 +36,7 @@ impl PartialOrd for PartCondition {
 wire_struct! {
     /// What a broker has measured of its disk, or of its calls to another broker.
     pub struct PartHealth non_exhaustive {
-        /// The broker's verdict.
+        /// How the broker rates the disk or link.
         pub condition: PartCondition;
         /// The longest of the usual time for an answer, the last one, and the present wait, in ms.
         pub latency_ms: u32;

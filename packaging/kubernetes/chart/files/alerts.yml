@@ -645,7 +645,7 @@ groups:
         annotations:
           summary: "The cluster is open{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "`security.mode` is not on, so everybody who reaches a broker can read, write and delete everything."
-          remedy: "Close the cluster, unless its network is trusted: make certificates with `highwater security init --node ID=HOST`, and restart the brokers with them, first with `security.mode = permissive` and then with `on`. A single broker only needs `--secure`."
+          remedy: "Secure the cluster, unless its network is trusted: make certificates with `highwater security init --node ID=HOST`, and restart the brokers with them, first with `security.mode = permissive` and then with `on`. A single broker only needs `--secure`."
           documentation: "docs/operating/SECURITY.md#securing-a-running-cluster"
       - alert: HighwaterCertificateExpiring
         expr: "highwater_tls_certificate_expiry_seconds < 30 * 86400"

@@ -13,7 +13,7 @@ pub(super) const CHECKS: &[Check] = &[
         code: "cluster-open",
         title: "The cluster is open",
         meaning: "`security.mode` is not on, so everybody who reaches a broker can read, write and delete everything.",
-        remedy: "Close the cluster, unless its network is trusted: make certificates with `highwater security init --node ID=HOST`, and restart the brokers with them, first with `security.mode = permissive` and then with `on`. A single broker only needs `--secure`.",
+        remedy: "Secure the cluster, unless its network is trusted: make certificates with `highwater security init --node ID=HOST`, and restart the brokers with them, first with `security.mode = permissive` and then with `on`. A single broker only needs `--secure`.",
         see: Some("operating/SECURITY.md#securing-a-running-cluster"),
         alert: alert(
             "min by (job) (highwater_security_mode{mode=\"on\"}) == 0",
