@@ -647,7 +647,9 @@ pub(crate) fn of_quorum(mutant: QuorumMutant) -> &'static [&'static str] {
             "a_voter_that_lost_a_committed_entry_does_not_help_elect_a_leader_that_lacks_it",
             SIMULATION,
         ],
-        FormerLeaderGoesOn => &[SIMULATION],
+        FormerLeaderGoesOn => {
+            &["a_former_leader_does_not_keep_a_voter_that_has_missed_its_replacement_from_electing"]
+        }
         OldCanvassCounts => &[
             "a_candidate_that_its_disk_has_held_up_does_not_win_by_a_voter_that_has_since_lost_entries",
         ],
@@ -659,6 +661,7 @@ pub(crate) fn of_quorum(mutant: QuorumMutant) -> &'static [&'static str] {
         ],
         FloorIgnored => &[
             "a_node_whose_disk_was_wiped_does_not_vote_for_a_candidate_that_lacks_committed_entries",
+            "a_node_that_rejoins_does_not_elect_a_voter_that_lacks_its_former_entries",
         ],
         UnfitLeaderGoesOn => &[
             "any_two_of_three_voters_that_can_call_each_other_get_a_leader",

@@ -116,6 +116,11 @@ impl<'a> Canvass<'a> {
         mutate!(self.configs.iter().all(is_enough), UnprovenVoterCounts => true)
     }
 
+    /// Whether this voter vouches, and has caught up or finished its wait.
+    pub(super) fn vouches_without_waiting(&self, voter: u64) -> bool {
+        matches!(self.vouching.get(&voter), Some(None | Some(Duration::ZERO)))
+    }
+
     /// The longest rest of a wait among the voters that vouch; `None` if all of them are proven.
     pub(super) fn wait_left(&self) -> Option<Duration> {
         self.vouching.values().copied().max().flatten()

@@ -251,12 +251,11 @@ impl Quorum {
                 followers: Arc::clone(&followers),
                 links: Arc::new(Links::new(options.election_timeout)),
                 silence: Arc::default(),
-                metrics: Arc::default(),
+                vote: log.stored_vote(),
                 stop: CancellationToken::new(),
             };
             let raft = Raft::new(raft_id(me), config, network.clone(), log.clone(), machine);
             let raft = raft.await.map_err(stopped)?;
-            network.metrics.get_or_init(|| raft.metrics());
             let (leadership, leads) = watch::channel(None);
             let (failure, failed) = watch::channel(None);
             let quorum = Arc::new(Self {

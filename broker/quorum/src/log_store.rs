@@ -8,7 +8,7 @@ use std::fmt;
 use std::ops::{Bound, RangeBounds};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use highwater_protocol::codec::DecodeError;
@@ -185,6 +185,17 @@ pub(super) struct State {
     pub(super) committed: Option<LogId>,
 }
 
+/// Reads the vote as soon as it is stored, and does not keep the log open. openraft's metrics show a new vote only after the
+/// truncation and the entries that came with it, for which a slow disk can take any time.
+#[derive(Debug, Clone)]
+pub(super) struct StoredVote(Weak<Inner>);
+
+impl StoredVote {
+    pub(super) fn get(&self) -> Option<Vote> {
+        self.0.upgrade()?.state.lock().vote
+    }
+}
+
 /// Closes a directory of the metadata to the other users of the machine: it has the keys of passwords. Some file systems have
 /// no modes, which is no reason not to start.
 fn keep_private(dir: &Path) {
@@ -267,6 +278,10 @@ impl LogStore {
             floor,
             lacks_committed,
         })
+    }
+
+    pub(super) fn stored_vote(&self) -> StoredVote {
+        StoredVote(Arc::downgrade(&self.inner))
     }
 
     /// The floor that the start found, if this node rejoins.

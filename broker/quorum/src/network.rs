@@ -3,7 +3,7 @@
 //! Every call of openraft is answered by the response to its own message. openraft and `followers` date an
 //! acknowledgement by the start of the call, so the response to an earlier message would prove too much.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join;
@@ -22,15 +22,15 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
-use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::followers::Followers;
 use super::links::{Links, PART_BYTES_MIN};
+use super::log_store::StoredVote;
 use super::recount::Recount;
 use super::silence::Silence;
-use super::types::{LogId, Member, Metrics, TypeConfig, Vote, node_id, raft_id};
+use super::types::{LogId, Member, TypeConfig, Vote, node_id, raft_id};
 use super::{incoming, wire};
 use crate::mutant::{Mutant, mutate};
 use crate::peers::Peers;
@@ -51,8 +51,7 @@ pub(super) struct Network {
     pub(super) links: Arc<Links>,
     pub(super) recount: Arc<Recount>,
     pub(super) silence: Arc<Silence>,
-    /// Set as soon as openraft has started.
-    pub(super) metrics: Arc<OnceLock<watch::Receiver<Metrics>>>,
+    pub(super) vote: StoredVote,
     pub(super) stop: CancellationToken,
 }
 
@@ -89,6 +88,10 @@ impl Connection {
         if self.network.silence.forbids(&vote, self.target) {
             return Err(self.unsent("this leader has fallen silent"));
         }
+        // A chunk of a snapshot has many parts.
+        if self.vote_after(vote).is_some() {
+            return Err(self.unsent("this node no longer leads"));
+        }
         let Network {
             peers, links, stop, ..
         } = &self.network;
@@ -109,7 +112,7 @@ impl Connection {
     /// openraft leaves a former leader's tasks running until a response names a later vote. A voter that has missed the election
     /// names none, and as long as it gets their messages, it supports no candidate.
     fn vote_after(&self, vote: Vote) -> Option<Vote> {
-        let own = self.network.metrics.get()?.borrow().vote;
+        let own = self.network.vote.get()?;
         mutate!(own.leader_id > vote.leader_id, FormerLeaderGoesOn => false).then_some(own)
     }
 

@@ -34,27 +34,21 @@ pub(super) struct Recount {
 
 impl Recount {
     /// Whether the vote of `voter` may count for this node, whose log ends at `last`. This runs beside the request for the
-    /// vote, so it delays only an election with a voter that still waits.
+    /// vote, so it delays only an election with a voter that still waits. All voters are probed at once, because the time
+    /// limit of a vote allows for only one round trip.
     pub(super) async fn admits(&self, voter: u64, last: Option<LogId>) -> bool {
-        let (_, answer) = self.probe(voter).await;
-        if answer
-            .as_ref()
-            .is_some_and(|answer| matches!(answer.unproven_ms, None | Some(0)))
-        {
-            return true;
-        }
         let (me, configs) = (raft_id(self.me), self.configs.lock().clone());
         let mut canvass = Canvass::new(&configs, None, me, last, self.proof.wait_left());
-        canvass.count(voter, answer.as_ref(), u64::MAX);
-        let mut others: BTreeSet<u64> = configs.iter().flatten().copied().collect();
-        others.retain(|id| ![me, voter].contains(id));
+        let mut others: BTreeSet<u64> = configs.iter().flatten().copied().chain([voter]).collect();
+        others.remove(&me);
         let mut answers: FuturesUnordered<_> = others.iter().map(|id| self.probe(*id)).collect();
-        while !canvass.is_complete()
-            && let Some((other, answer)) = answers.next().await
-        {
+        while let Some((other, answer)) = answers.next().await {
             canvass.count(other, answer.as_ref(), u64::MAX);
+            if canvass.is_complete() || canvass.vouches_without_waiting(voter) {
+                return true;
+            }
         }
-        canvass.is_complete()
+        false
     }
 
     /// The answer of a voter, if it gives one in time.

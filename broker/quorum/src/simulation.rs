@@ -24,7 +24,7 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Each of these exposes a mutant. If a change makes one miss, find another with `HIGHWATER_MUTANT` and a range of seeds.
-const SEEDS: &[u64] = &[13, 19, 22, 54, 3317];
+const SEEDS: &[u64] = &[16, 19, 38, 54];
 
 /// Why a run has ended early.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,11 +37,12 @@ enum Stop {
 fn chosen_seeds() -> Option<Range<u64>> {
     let text = std::env::var("ELECTION_SEEDS").ok()?;
     let (first, end) = text.split_once("..").expect("ELECTION_SEEDS is FIRST..END");
-    Some(first.parse().unwrap()..end.parse().unwrap())
+    let seeds = first.parse().unwrap()..end.parse().unwrap();
+    assert!(seeds.start < seeds.end, "ELECTION_SEEDS has no seeds");
+    Some(seeds)
 }
 
 fn check(seeds: &[u64]) {
-    assert!(!seeds.is_empty(), "there are no seeds");
     let (mut failures, mut beyond) = (Vec::new(), 0);
     for seed in seeds {
         let (events, outcome) = plan::run(*seed);

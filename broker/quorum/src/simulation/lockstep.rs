@@ -3,15 +3,12 @@
 //! A thread for blocking tasks waits until the runtime is idle, and the runtime then waits until that thread has ended. So
 //! the order of events does not depend on the scheduler of the operating system.
 
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use parking_lot::{Condvar, Mutex};
 use tokio::runtime::{Builder, Runtime};
 
-use super::checker::Report;
 use super::machine::Machine;
 
 /// Dropping it ends all tasks where they stand, as a kill does.
@@ -99,12 +96,7 @@ impl Lockstep {
     }
 
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let machine = Arc::clone(&self.machine);
-        self.runtime.spawn(async move {
-            if AssertUnwindSafe(task).catch_unwind().await.is_err() {
-                machine.reports.lock().push(Report::Panicked);
-            }
-        });
+        self.runtime.spawn(task);
     }
 }
 

@@ -1,7 +1,7 @@
 //! What the code of a simulated node gets in place of sockets, a disk's delays and randomness.
 
 use std::cell::RefCell;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -36,6 +36,8 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(super) fn new(id: u32, random: Rng) -> Arc<Self> {
+        static HOOK: Once = Once::new();
+        HOOK.call_once(report_panics);
         Arc::new(Self {
             id,
             random: Mutex::new(random),
@@ -114,6 +116,17 @@ impl Machine {
         let body = timeout(after, answer).await.map_err(timed_out)??;
         Ok(decode(api, body))
     }
+}
+
+/// Tokio would hide the panic of a task that nobody awaits, whereas it ends a real broker.
+fn report_panics() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if let Some(machine) = Machine::current() {
+            machine.reports.lock().push(Report::Panicked);
+        }
+        print(panic);
+    }));
 }
 
 pub(super) fn encode(api: ApiKey, message: &impl Wire) -> Bytes {

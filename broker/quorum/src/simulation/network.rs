@@ -55,6 +55,8 @@ pub(super) enum LinkFault {
     Lossy,
     /// Each message takes a random time up to this, so they also overtake each other.
     Slow(Duration),
+    /// Each message takes this time.
+    Long(Duration),
 }
 
 #[derive(Default)]
@@ -78,6 +80,7 @@ impl Network {
             Some(LinkFault::LosesResponses) if !is_request => return,
             Some(LinkFault::Lossy) if random.u8(..3) == 0 => return,
             Some(LinkFault::Slow(most)) => most.mul_f64(random.f64()),
+            Some(LinkFault::Long(time)) => *time,
             _ => Duration::ZERO,
         };
         self.under_way.entry(now + delay).or_default().push(packet);

@@ -68,7 +68,7 @@ impl Node {
         }
     }
 
-    fn raft_dir(&self) -> PathBuf {
+    pub(super) fn raft_dir(&self) -> PathBuf {
         self.dir.path().join("raft")
     }
 
@@ -106,6 +106,11 @@ impl Node {
         let quorum = runtime.run(Quorum::start(options));
         let quorum = quorum
             .map_err(|error| Stop::Violation(format!("node {id} does not start: {error}")))?;
+        let trust = if quorum.log.lacks_committed() {
+            Trust::Cut
+        } else {
+            trust
+        };
         let resigning = Arc::clone(&quorum);
         runtime.spawn(async move { resigning.resign().await });
         self.starts += 1;

@@ -5,6 +5,8 @@
 //! 3. A majority, the *core*, becomes sound, and the faults of the others last. Changes must be committed again.
 //! 4. All faults end. Every node must catch up, and have every acknowledged change.
 
+mod scenarios;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -382,40 +384,4 @@ impl Plan {
         }
         Ok(())
     }
-}
-
-#[test]
-fn a_candidate_that_its_disk_has_held_up_does_not_win_by_a_voter_that_has_since_lost_entries() {
-    let mut plan = (0..)
-        .map(Plan::new)
-        .find(|plan| plan.world.nodes.len() == 3)
-        .unwrap();
-    plan.form().unwrap();
-    plan.world
-        .until("all logs are equal", VACANCY_MAX, |world| {
-            let ends = world.processes().map(|(_, one)| one.quorum.log.last_id());
-            BTreeSet::from_iter(ends).len() == 1
-        })
-        .unwrap();
-    plan.world.node(1).stop();
-    plan.world.pass(TIMEOUT / 10).unwrap();
-    // After the resignation of node 1, node 3 stands first, and cannot store its vote. So node 2 wins.
-    *plan.world.node(3).machine.write_time.lock() = Duration::MAX;
-    plan.mend(1).unwrap();
-    plan.world
-        .until("node 2 commits", VACANCY_MAX, |world| {
-            world.acknowledged.1 == 2
-        })
-        .unwrap();
-
-    plan.world.node(2).crash();
-    plan.world
-        .node(1)
-        .lose_entries(u64::MAX, plan.formed, false);
-    plan.mend(1).unwrap();
-    plan.world.pass(TIMEOUT * 2).unwrap();
-    plan.mend(3).unwrap();
-    plan.world.pass(TIMEOUT * 2).unwrap();
-    assert_eq!(plan.world.leader().map(|(id, _)| id), None);
-    plan.recover().unwrap();
 }

@@ -1,0 +1,138 @@
+//! Sequences of faults that few seeds contain.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_coordination::health::Fitness;
+
+use super::{LinkFault, Plan, TIMEOUT, VACANCY_MAX};
+use crate::Trust;
+
+/// Three voters with equal logs, of which node 1 leads.
+fn three_voters() -> Plan {
+    let mut plan = (0..)
+        .map(Plan::new)
+        .find(|plan| plan.world.nodes.len() == 3)
+        .unwrap();
+    plan.form().unwrap();
+    plan.world
+        .until("all logs are equal", VACANCY_MAX, |world| {
+            let ends = world.processes().map(|(_, one)| one.quorum.log.last_id());
+            BTreeSet::from_iter(ends).len() == 1
+        })
+        .unwrap();
+    plan
+}
+
+#[test]
+fn a_candidate_that_its_disk_has_held_up_does_not_win_by_a_voter_that_has_since_lost_entries() {
+    let mut plan = three_voters();
+    plan.world.node(1).stop();
+    plan.world.pass(TIMEOUT / 10).unwrap();
+    // After the resignation of node 1, node 3 stands first, and cannot store its vote. So node 2 wins.
+    *plan.world.node(3).machine.write_time.lock() = Duration::MAX;
+    plan.mend(1).unwrap();
+    plan.world
+        .until("node 2 commits", VACANCY_MAX, |world| {
+            world.acknowledged.1 == 2
+        })
+        .unwrap();
+
+    plan.world.node(2).crash();
+    plan.world
+        .node(1)
+        .lose_entries(u64::MAX, plan.formed, false);
+    plan.mend(1).unwrap();
+    plan.world.pass(TIMEOUT * 2).unwrap();
+    plan.mend(3).unwrap();
+    plan.world.pass(TIMEOUT * 2).unwrap();
+    assert_eq!(plan.world.leader().map(|(id, _)| id), None);
+    plan.recover().unwrap();
+}
+
+#[test]
+fn a_node_that_rejoins_does_not_elect_a_voter_that_lacks_its_former_entries() {
+    let mut plan = three_voters();
+    *plan.world.node(3).machine.write_time.lock() = Duration::MAX;
+    let committed = plan.world.checker.committed();
+    plan.world
+        .until("nodes 1 and 2 commit", VACANCY_MAX, |world| {
+            world.checker.committed() > committed + 1
+        })
+        .unwrap();
+    let last = plan.world.leader().unwrap().1.quorum.log.last_id().unwrap();
+
+    plan.world.node(1).crash();
+    plan.world
+        .node(2)
+        .lose_everything(&crate::wire::log_id_out(last));
+    plan.world.node(3).crash();
+    plan.world.pass(TIMEOUT).unwrap();
+    plan.mend_all(&[2, 3]).unwrap();
+    plan.world.pass(VACANCY_MAX).unwrap();
+    assert_eq!(plan.world.leader().map(|(id, _)| id), None);
+    plan.recover().unwrap();
+}
+
+#[test]
+fn voters_that_doubt_their_logs_elect_a_leader_at_the_longest_supported_round_trip() {
+    let mut plan = three_voters();
+    for id in 1..=3 {
+        let node = plan.world.node(id);
+        node.crash();
+        Trust::Cut.record(&node.raft_dir());
+        for other in 1..=3 {
+            // With the step that each message takes, a round trip has 480 ms.
+            let long = LinkFault::Long(Duration::from_millis(220));
+            plan.world.network.faults.insert((id, other), long);
+        }
+    }
+    for id in 1..=3 {
+        plan.mend(id).unwrap();
+    }
+    plan.world
+        .until("a leader is elected", VACANCY_MAX, |world| {
+            world.leader().is_some()
+        })
+        .unwrap();
+}
+
+#[test]
+fn a_former_leader_does_not_keep_a_voter_that_has_missed_its_replacement_from_electing() {
+    // The entries must queue up behind a heartbeat, which depends on the moment of the pause.
+    for moment in 0..4 {
+        let mut plan = three_voters();
+        plan.world.pass(TIMEOUT * moment / 4).unwrap();
+        plan.world.node(3).process.as_mut().unwrap().is_paused = true;
+        plan.world.pass(TIMEOUT / 2).unwrap();
+        let former = Arc::clone(&plan.world.leader().unwrap().1.quorum);
+        former.set_fitness(Fitness::Unfit);
+        plan.world
+            .until("node 2 leads", VACANCY_MAX, |world| {
+                world.leader().is_some_and(|(id, _)| id == 2)
+            })
+            .unwrap();
+        // In place of entries that are purged, openraft's task for node 3 sends heartbeats without end.
+        plan.world
+            .node(1)
+            .process
+            .as_ref()
+            .unwrap()
+            .runtime
+            .spawn(async move {
+                former.raft.trigger().snapshot().await.unwrap();
+                tokio::time::sleep(TIMEOUT / 20).await;
+                former.raft.trigger().purge_log(u64::MAX - 1).await.unwrap();
+            });
+        plan.world.pass(TIMEOUT / 10).unwrap();
+
+        plan.world.node(2).crash();
+        plan.mend_all(&[1, 3]).unwrap();
+        plan.world
+            .until("a leader is elected", VACANCY_MAX, |world| {
+                world.leader().is_some()
+            })
+            .unwrap();
+    }
+}
