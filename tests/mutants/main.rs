@@ -73,7 +73,7 @@ fn path_of<'a>(list: &'a str, name: &str) -> &'a str {
 /// Runs a test, which must pass without a mutant and fail with one.
 fn check(executable: &str, test: &str, mutant: Option<&str>) -> Result<(), String> {
     let output = Command::new(executable)
-        .args(["--exact", test])
+        .args(["--include-ignored", "--exact", test])
         .env_remove("HIGHWATER_MUTANT")
         .envs(mutant.map(|mutant| ("HIGHWATER_MUTANT", mutant)))
         .output()

@@ -504,6 +504,7 @@ proptest! {
     })]
 
     #[test]
+    #[ignore = "second tier"]
     fn a_compacted_log_keeps_the_newest_record_of_each_key_under_random_operations(
         ops in prop::collection::vec(op(), 1..80),
     ) {
@@ -533,6 +534,7 @@ fn prepared() -> Keyed {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn the_log_recovers_from_a_crash_at_any_step_of_compaction() {
     let mut keyed = prepared();
     let first = keyed.harness.disk.operations();
@@ -559,6 +561,7 @@ fn the_log_recovers_from_a_crash_at_any_step_of_compaction() {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn the_log_survives_a_second_crash_while_recovering_from_interrupted_compaction() {
     let mut keyed = prepared();
     let first = keyed.harness.disk.operations();

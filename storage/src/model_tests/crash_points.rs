@@ -99,6 +99,7 @@ fn crash_at_every_operation(prepare: fn() -> Harness, seeds: u64) {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn the_log_survives_a_second_crash_at_any_step_of_recovery() {
     let operations = Harness::new().operations_of(&|harness| assert!(scripted(harness)));
     for at in operations.step_by(7) {

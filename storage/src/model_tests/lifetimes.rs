@@ -444,6 +444,7 @@ fn run(seed: u64) {
 
 /// `HIGHWATER_TEST_SEEDS` sets the number of runs.
 #[test]
+#[ignore = "second tier"]
 fn records_stay_readable_as_long_as_retention_and_compaction_settings_require() {
     let seeds = std::env::var("HIGHWATER_TEST_SEEDS");
     (0..seeds.map_or(200, |seeds| seeds.parse().unwrap())).for_each(run);

@@ -19,6 +19,7 @@ fn chain(beside: &str, link: &str, links: usize) -> String {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn a_long_chain_of_references_validates_or_is_refused_without_overflowing_the_stack() {
     for link in ["@", "{'items':@}", "{'oneOf':[@]}"] {
         assert_eq!(

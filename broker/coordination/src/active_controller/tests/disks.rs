@@ -179,6 +179,7 @@ fn fill_unevenly(seed: u32, balance_disk_percent: Option<u32>) -> Option<usize> 
 }
 
 #[test]
+#[ignore = "second tier"]
 fn six_modelled_disks_with_uneven_partitions_fill_to_70_percent_and_none_gets_full() {
     for seed in 0..6 {
         let moves = fill_unevenly(seed, Some(80));

@@ -94,6 +94,7 @@ fn received<M: Wire>(message: &M) -> M {
 /// All groups of a coordinator wait for an assignment. Its cost is compared with that of loading the group, which is linear in
 /// the subscriptions, so that the speed of the machine does not matter.
 #[test]
+#[ignore = "second tier"]
 fn very_different_subscriptions_are_assigned_quickly() {
     let names: Vec<String> = (0..TOPICS).map(name).collect();
     let topics: Vec<(&str, u32)> = names.iter().map(|name| (&**name, PARTITIONS)).collect();

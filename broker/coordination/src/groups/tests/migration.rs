@@ -541,6 +541,7 @@ fn mixed_history(seed: u64) -> usize {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn a_group_mixing_classic_and_consumer_protocols_never_gives_a_partition_two_owners() {
     let downgrades: usize = seeds(50).map(mixed_history).sum();
     assert!(downgrades > 0 || seeds(50).count() < 50);

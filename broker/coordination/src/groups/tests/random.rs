@@ -264,6 +264,7 @@ fn run(seed: u64) {
 
 /// More seeds: `HIGHWATER_SEEDS=1000..2000`.
 #[test]
+#[ignore = "second tier"]
 fn no_partition_has_two_readers_under_random_faults() {
     for seed in seeds(200) {
         let result = std::panic::catch_unwind(|| run(seed));

@@ -212,6 +212,7 @@ async fn a_search_reports_how_many_records_were_deleted_before_it_could_read_the
 }
 
 #[tokio::test]
+#[ignore = "second tier"]
 async fn a_search_reports_an_offline_partition_and_still_reads_the_others() {
     let (mut cluster, client) = crate::tests::three_brokers().await;
     let admin = client.admin();

@@ -142,6 +142,7 @@ fn is_valid(root: &Value, schema: &Value, value: &Value) -> bool {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn random_documents_valid_for_a_writer_schema_are_valid_for_a_compatible_reader_schema() {
     let mut checked = 0;
     for seed in 0..3000 {
