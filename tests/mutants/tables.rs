@@ -650,6 +650,12 @@ pub(crate) fn of_quorum(mutant: QuorumMutant) -> &'static [&'static str] {
         FormerLeaderGoesOn => {
             &["a_former_leader_does_not_keep_a_voter_that_has_missed_its_replacement_from_electing"]
         }
+        OutgoingVoterRefuses => {
+            &["a_leader_that_alone_has_the_entry_of_its_own_removal_helps_to_elect_its_successor"]
+        }
+        JointEntryAssumed => {
+            &["an_outgoing_voter_refuses_a_log_that_may_lack_the_joint_configuration"]
+        }
         OldCanvassCounts => &[
             "a_candidate_that_its_disk_has_held_up_does_not_win_by_a_voter_that_has_since_lost_entries",
         ],

@@ -37,6 +37,7 @@ use super::canvass::Canvass;
 use super::error::QuorumError;
 use super::log_store::LogStore;
 use super::mutant::{Mutant, mutate};
+use super::outgoing::Outgoing;
 use super::proof::Proof;
 use super::recount::Recount;
 use super::reluctance::Reluctance;
@@ -82,6 +83,7 @@ pub(super) struct Elections {
     pub(super) resignation: Arc<Resignation>,
     pub(super) silence: Arc<Silence>,
     pub(super) proof: Arc<Proof>,
+    pub(super) outgoing: Arc<Outgoing>,
     pub(super) applied: watch::Receiver<Arc<Applied>>,
     pub(super) expects_voters: bool,
     pub(super) timeout: Duration,
@@ -144,6 +146,10 @@ impl Elections {
             if metrics.state == ServerState::Leader || !is_voter {
                 if is_voter || self.leader_contact.within(self.timeout).is_some() {
                     rest = self.timeout / 2;
+                } else {
+                    self.outgoing
+                        .review(raft_id(self.me), &self.raft, &self.log)
+                        .await;
                 }
                 stand_at = self.arm();
                 continue;

@@ -14,6 +14,7 @@
 //! - `elections`: when this node stands for election; `absence`: when there can be no leader
 //! - `canvass`: counts the answers to its probes; `proof`: what a node that has just started asks of an election
 //! - `recount`: repeats that count when a voter that has just started grants its vote
+//! - `outgoing`: the vote of a node whose own removal is not committed
 //! - `trust`: whether a start may have lost entries; `floor`: a node that has lost all; `purge_mark`: a file that is rebuilt
 //! - `resignation`: a leader that was started again or stands aside lets the others elect at once
 //! - `silence`, `tenure`: a leader that is unfit or cut off falls silent; `reluctance`: a voter that is not fit stands late
@@ -45,6 +46,7 @@ mod log_writer;
 mod members;
 pub mod mutant;
 mod network;
+mod outgoing;
 mod patience;
 mod peers;
 mod preflight;
@@ -109,6 +111,7 @@ use log_store::LogStore;
 pub use log_store::{LogStoreError, RAFT_TOPIC, is_raft, raft_log_options, raft_partition};
 use mutant::{Mutant, mutate};
 use network::Network;
+use outgoing::Outgoing;
 pub use peers::Connections;
 use peers::Peers;
 pub use preflight::check_files;
@@ -182,6 +185,7 @@ pub struct Quorum {
     resignation: Arc<Resignation>,
     silence: Arc<Silence>,
     proof: Arc<Proof>,
+    outgoing: Arc<Outgoing>,
     divergence: Divergence,
     impostors: Impostors,
     followers: Arc<Followers>,
@@ -270,6 +274,7 @@ impl Quorum {
                 resignation: Arc::new(Resignation::new(options.election_timeout)),
                 silence: Arc::clone(&network.silence),
                 proof,
+                outgoing: Arc::default(),
                 divergence: Divergence::default(),
                 impostors: Impostors::default(),
                 followers,
@@ -323,6 +328,7 @@ impl Quorum {
                 resignation: Arc::clone(&quorum.resignation),
                 silence: Arc::clone(&quorum.silence),
                 proof: Arc::clone(&quorum.proof),
+                outgoing: Arc::clone(&quorum.outgoing),
                 applied: quorum.watch_applied(),
                 expects_voters: options.expects_voters,
                 timeout: options.election_timeout,
@@ -496,10 +502,13 @@ impl Quorum {
                     last: None,
                 });
             }
-            if last >= self.log.last_id() {
+            let (mut candidacy, own) = (wire::vote_in(&request), self.log.last_id());
+            if last >= self.outgoing.demanded(own) {
                 self.resignation.yield_to(request.ballot.term);
+                // openraft compares the whole logs.
+                candidacy.last_log_id = last.max(own);
             }
-            let answer = self.raft.vote(wire::vote_in(&request)).await;
+            let answer = self.raft.vote(candidacy).await;
             Ok(wire::vote_answer_out(&answer.map_err(refusal)?))
         })
     }
@@ -583,10 +592,16 @@ impl Quorum {
     ) -> Result<ExtendedRaftProbeResponse, Refusal> {
         self.check_target(request.target)?;
         let leads = self.leadership.borrow().map(|_| self.me);
+        let leader = leads.or_else(|| self.leader_contact.within(self.election_timeout));
+        // A node that rejoins takes its floor from a leader's answer.
+        let last = match leader {
+            Some(_) => self.log.last_id(),
+            None => self.outgoing.demanded(self.log.last_id()),
+        };
         let mut response = ExtendedRaftProbeResponse::from(RaftProbeResponse {
             term: self.term(),
-            leader: leads.or_else(|| self.leader_contact.within(self.election_timeout)),
-            last: self.log.last_id().map(wire::log_id_out),
+            leader,
+            last: last.map(wire::log_id_out),
         });
         let millis = |left: Duration| u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
         response.unproven_ms = self.proof.wait_left().map(millis);

@@ -26,4 +26,8 @@ highwater_protocol::mutants! {
     CutOffLeaderGoesOn,
     /// A former leader goes on sending to a voter that has missed the election, so that voter supports no candidate.
     FormerLeaderGoesOn,
+    /// A voter that alone has the entry of its own removal neither stands nor votes, so there is no leader.
+    OutgoingVoterRefuses,
+    /// Such a voter elects a log of a later term that lacks the committed joint configuration.
+    JointEntryAssumed,
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_coordination::health::Fitness;
 
-use super::{LinkFault, Plan, TIMEOUT, VACANCY_MAX};
+use super::{LinkFault, Plan, TIMEOUT, VACANCY_MAX, node_ids};
 use crate::Trust;
 
 /// Three voters with equal logs, of which node 1 leads.
@@ -134,5 +134,38 @@ fn a_former_leader_does_not_keep_a_voter_that_has_missed_its_replacement_from_el
                 world.leader().is_some()
             })
             .unwrap();
+    }
+}
+
+#[test]
+fn a_leader_that_alone_has_the_entry_of_its_own_removal_helps_to_elect_its_successor() {
+    for crashes in [true, false] {
+        let mut plan = three_voters();
+        plan.world.node(3).crash();
+        let (_, leader) = plan.world.leader().unwrap();
+        let (quorum, voters) = (Arc::clone(&leader.quorum), node_ids(&[2].into()));
+        leader
+            .runtime
+            .spawn(async move { drop(quorum.set_voters(&voters).await) });
+        plan.world
+            .until("node 2 has the joint configuration", VACANCY_MAX, |world| {
+                let quorum = &world.nodes[&2].process.as_ref().unwrap().quorum;
+                quorum
+                    .metrics(|now| now.membership_config.membership().get_joint_config().len() == 2)
+            })
+            .unwrap();
+        // Its response is already on the way.
+        plan.world.network.faults.insert((1, 2), LinkFault::Cut);
+        plan.world.pass(TIMEOUT / 2).unwrap();
+        if crashes {
+            plan.world.node(1).crash();
+            plan.mend_all(&[1, 2]).unwrap();
+        }
+        plan.world
+            .until("node 2 commits", VACANCY_MAX, |world| {
+                world.acknowledged.1 == 2
+            })
+            .unwrap();
+        plan.recover().unwrap();
     }
 }
