@@ -656,6 +656,9 @@ pub(crate) fn of_quorum(mutant: QuorumMutant) -> &'static [&'static str] {
         JointEntryAssumed => {
             &["an_outgoing_voter_refuses_a_log_that_may_lack_the_joint_configuration"]
         }
+        RejectedTermIgnored => {
+            &["a_voter_stands_in_a_later_term_than_a_candidate_that_it_has_rejected"]
+        }
         OldCanvassCounts => &[
             "a_candidate_that_its_disk_has_held_up_does_not_win_by_a_voter_that_has_since_lost_entries",
         ],

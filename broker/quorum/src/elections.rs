@@ -7,7 +7,9 @@
 //!
 //! The second condition is what lets an election end. openraft's voters do not adopt the term of a
 //! candidate that they reject, so a candidate whose log is too short would stay one term ahead of
-//! the only voter that can win, and defeat it again and again.
+//! the only voter that can win, and defeat it again and again. Such a candidate can still stand,
+//! because a voter with a hung disk answers probes but casts no vote. So a voter also stands in a
+//! later term than the last candidate that it has rejected.
 //!
 //! A voter that has voted gives the candidate time to win before it stands itself, as in Raft.
 //! Otherwise it would depose the new leader before that leader's first message arrives.
@@ -28,6 +30,7 @@ use highwater_coordination::cluster_image::{BrokerImage, ClusterImage};
 use highwater_coordination::health::Fitness;
 use highwater_protocol::ids::{IncarnationId, NodeId};
 use openraft::ServerState;
+use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -45,7 +48,7 @@ use super::resignation::Resignation;
 use super::silence::Silence;
 use super::state_machine::Applied;
 use super::stopped;
-use super::types::{Metrics, Raft, node_id, raft_id};
+use super::types::{Metrics, Raft, Vote, node_id, raft_id};
 
 /// This node's last contact with a leader.
 #[derive(Debug, Default)]
@@ -84,6 +87,7 @@ pub(super) struct Elections {
     pub(super) silence: Arc<Silence>,
     pub(super) proof: Arc<Proof>,
     pub(super) outgoing: Arc<Outgoing>,
+    pub(super) rejected: Arc<Mutex<Option<Vote>>>,
     pub(super) applied: watch::Receiver<Arc<Applied>>,
     pub(super) expects_voters: bool,
     pub(super) timeout: Duration,
@@ -203,16 +207,31 @@ impl Elections {
             if now != vote || is_overtaken {
                 continue;
             }
+            let term = self.adopt_rejected_term(vote).await + 1;
             if fitness == Fitness::Unfit {
-                self.silence.note_last_resort(vote.leader_id.term + 1);
+                self.silence.note_last_resort(term);
             }
             self.recount.configs.lock().clone_from(configs);
-            tracing::info!(term = metrics.current_term + 1, "standing for election");
+            tracing::info!(term, "standing for election");
             if self.raft.trigger().elect().await.is_err() {
                 return;
             }
             stand_at = self.arm();
         }
+    }
+
+    /// Returns this node's term. openraft adopts a term only with a vote, of which the rejected candidate never learns.
+    async fn adopt_rejected_term(&self, own: Vote) -> u64 {
+        let term = own.leader_id.term;
+        let rejected = mutate!(self.rejected.lock().take(), RejectedTermIgnored => None);
+        let Some(later) = rejected.filter(|vote| vote.leader_id.term > term) else {
+            return term;
+        };
+        let answer = self
+            .raft
+            .vote(VoteRequest::new(later, self.log.last_id()))
+            .await;
+        answer.map_or(term, |answer| answer.vote.leader_id.term)
     }
 
     /// The time of the next election, randomized so that nodes do not stand at the same time.

@@ -186,6 +186,8 @@ pub struct Quorum {
     silence: Arc<Silence>,
     proof: Arc<Proof>,
     outgoing: Arc<Outgoing>,
+    /// The last candidate whose log was too short while there was no leader.
+    rejected: Arc<parking_lot::Mutex<Option<types::Vote>>>,
     divergence: Divergence,
     impostors: Impostors,
     followers: Arc<Followers>,
@@ -275,6 +277,7 @@ impl Quorum {
                 silence: Arc::clone(&network.silence),
                 proof,
                 outgoing: Arc::default(),
+                rejected: Arc::default(),
                 divergence: Divergence::default(),
                 impostors: Impostors::default(),
                 followers,
@@ -329,6 +332,7 @@ impl Quorum {
                 silence: Arc::clone(&quorum.silence),
                 proof: Arc::clone(&quorum.proof),
                 outgoing: Arc::clone(&quorum.outgoing),
+                rejected: Arc::clone(&quorum.rejected),
                 applied: quorum.watch_applied(),
                 expects_voters: options.expects_voters,
                 timeout: options.election_timeout,
@@ -507,6 +511,8 @@ impl Quorum {
                 self.resignation.yield_to(request.ballot.term);
                 // openraft compares the whole logs.
                 candidacy.last_log_id = last.max(own);
+            } else if self.leader_contact.within(self.election_timeout).is_none() {
+                *self.rejected.lock() = Some(candidacy.vote);
             }
             let answer = self.raft.vote(candidacy).await;
             Ok(wire::vote_answer_out(&answer.map_err(refusal)?))

@@ -30,4 +30,6 @@ highwater_protocol::mutants! {
     OutgoingVoterRefuses,
     /// Such a voter elects a log of a later term that lacks the committed joint configuration.
     JointEntryAssumed,
+    /// The only voter that can win stays a term behind the candidates that it rejects.
+    RejectedTermIgnored,
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_coordination::health::Fitness;
 
-use super::{LinkFault, Plan, TIMEOUT, VACANCY_MAX, node_ids};
+use super::{LinkFault, Plan, TIMEOUT, VACANCY_MAX, World, node_ids};
 use crate::Trust;
 
 /// Three voters with equal logs, of which node 1 leads.
@@ -168,4 +168,48 @@ fn a_leader_that_alone_has_the_entry_of_its_own_removal_helps_to_elect_its_succe
             .unwrap();
         plan.recover().unwrap();
     }
+}
+
+#[test]
+fn a_voter_stands_in_a_later_term_than_a_candidate_that_it_has_rejected() {
+    let mut plan = three_voters();
+    plan.world
+        .network
+        .faults
+        .extend([(1, 2), (1, 3)].map(|link| (link, LinkFault::Cut)));
+    let last = |world: &World, id| {
+        world.nodes[&id]
+            .process
+            .as_ref()
+            .unwrap()
+            .quorum
+            .log
+            .last_id()
+    };
+    plan.world
+        .until("node 1 has the longest log", TIMEOUT, |world| {
+            last(world, 1) > last(world, 2)
+        })
+        .unwrap();
+    plan.world.node(1).crash();
+    plan.mend(1).unwrap();
+    // Node 3 supports node 2, but cannot vote for it.
+    *plan.world.node(3).machine.write_time.lock() = Duration::MAX;
+    let term = |world: &World, id| world.nodes[&id].process.as_ref().unwrap().quorum.term();
+    plan.world
+        .until("node 2 has stood often", VACANCY_MAX, |world| {
+            term(world, 2) == 5
+        })
+        .unwrap();
+
+    plan.mend_links(|_| true);
+    plan.world
+        .until("node 1 stands", VACANCY_MAX, |world| term(world, 1) > 1)
+        .unwrap();
+    assert!(term(&plan.world, 1) > 5);
+    plan.world
+        .until("a leader is elected", VACANCY_MAX, |world| {
+            world.leader().is_some()
+        })
+        .unwrap();
 }
