@@ -1,6 +1,6 @@
 //! The timers of liveness: how long each rule waits for a broker, a link or a disk, and why.
 //!
-//! Every timer derives from one of three times, and these derive from `cluster.session.timeout`:
+//! Nearly every timer derives from one of three times, and these derive from `cluster.session.timeout`:
 //!
 //! | Time | Length | Default | What happens after that much silence |
 //! |---|---|---|---|
@@ -9,7 +9,8 @@
 //! | the failover timeout | a fifth of it, if any | 1.2 s | The witnesses give a broker up ([`crate::witness`]). |
 //!
 //! A rule that waits for exactly a session or a failover timeout has no entry here. The tests state the order that the timers
-//! must keep. The failover timeout is computed by `ClusterConfig::failover`, and the metadata quorum has its own timers.
+//! must keep. The failover timeout is computed by `ClusterConfig::failover`, and the metadata quorum has a table of its own in
+//! `broker/quorum/src/timers.rs`.
 
 /// A lease as a fraction of the time for which others wait it out. The rest allows for clocks that run at different rates, and
 /// for the time between the check of the lease and the answer to the client.
@@ -24,6 +25,10 @@ pub const HEARTBEAT_TIMEOUTS_PER_SESSION: u32 = 3;
 /// The pause between two heartbeats is at most this share of a session. `cluster.heartbeat.interval` may be longer, but the
 /// broker would then be overdue before each heartbeat.
 pub const HEARTBEATS_PER_SESSION_MIN: u32 = 6;
+
+/// A broker gets its leaderships back when it has been active for this long, so that one that keeps restarting gets none. It does not
+/// derive from the session, but a shorter interval of balancing shortens it.
+pub(crate) const LEADERSHIPS_RETURN_MS: u64 = 60_000;
 
 /// A shorter patience would take the stalls of an ordinary busy machine for faults.
 const PATIENCE_MIN_MS: u64 = 2000;

@@ -10,7 +10,7 @@ use highwater_transport::{ConnectError, RequestError};
 
 use super::Quorum;
 use super::elections::is_majority;
-use super::links::round_trip_max;
+use super::timers;
 use super::types::{node_id, raft_id};
 
 impl Quorum {
@@ -18,7 +18,7 @@ impl Quorum {
     pub fn majority_ended(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             while self.may_have_leader().await {
-                tokio::time::sleep(self.election_timeout / 10).await;
+                tokio::time::sleep(timers::absence_pause(self.election_timeout)).await;
             }
         })
     }
@@ -46,7 +46,7 @@ impl Quorum {
             target: node,
             from: self.me,
         };
-        let timeout = round_trip_max(self.election_timeout);
+        let timeout = timers::round_trip_max(self.election_timeout);
         match self.peers.call(node, &request, timeout).await {
             Err(RequestError::Connect(ConnectError::Io { source, .. })) => {
                 source.kind() == ErrorKind::ConnectionRefused

@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::Quorum;
 use super::error::ProposeError;
+use super::timers;
 use super::types::{node_id, raft_id};
 use crate::mutant::{Mutant, mutate};
 
@@ -26,8 +27,7 @@ impl Quorum {
         patience: Duration,
     ) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move {
-            // There are five heartbeats in an election timeout, and their responses take a moment.
-            let next_round = self.election_timeout / 4;
+            let next_round = timers::next_round(self.election_timeout);
             if next_round <= patience
                 && timeout(next_round, self.confirm_by_next_round()).await == Ok(Some(()))
             {
@@ -88,7 +88,7 @@ impl Quorum {
                 Ok(_) => return Ok(()),
                 // One round may fail, for example while a connection is opened again.
                 Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))) => {
-                    tokio::time::sleep(self.election_timeout / 50).await;
+                    tokio::time::sleep(timers::confirmation_pause(self.election_timeout)).await;
                 }
                 Err(_) => return Err(self.not_leader()),
             }

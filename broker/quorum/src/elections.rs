@@ -48,6 +48,7 @@ use super::resignation::Resignation;
 use super::silence::Silence;
 use super::state_machine::Applied;
 use super::stopped;
+use super::timers;
 use super::types::{Metrics, Raft, Vote, node_id, raft_id};
 
 /// This node's last contact with a leader.
@@ -120,7 +121,8 @@ impl Elections {
     }
 
     pub(super) async fn run(self) {
-        let pause = (self.timeout / 20).max(Duration::from_millis(1));
+        let pause = timers::look_pause(self.timeout);
+        let spread = timers::stand_spread(self.timeout);
         // A time in which no election can become due.
         let mut rest = Duration::ZERO;
         let mut stand_at = self.arm();
@@ -149,7 +151,7 @@ impl Elections {
                 .any(|voters| voters.contains(&raft_id(self.me)));
             if metrics.state == ServerState::Leader || !is_voter {
                 if is_voter || self.leader_contact.within(self.timeout).is_some() {
-                    rest = self.timeout / 2;
+                    rest = timers::role_pause(self.timeout);
                 } else {
                     self.outgoing
                         .review(raft_id(self.me), &self.raft, &self.log)
@@ -164,7 +166,7 @@ impl Elections {
             if was_led {
                 rest = self.timeout.saturating_sub(self.leader_contact.age());
                 let turn = self.resignation.turn();
-                stand_at = Instant::now() + rest + turn.unwrap_or_else(|| jitter(self.timeout / 2));
+                stand_at = Instant::now() + rest + turn.unwrap_or_else(|| jitter(spread));
             }
             let is_early = was_led || Instant::now() < stand_at;
             let is_fit = self.silence.fitness() == Fitness::Fit;
@@ -190,8 +192,7 @@ impl Elections {
             let fitness = self.silence.fitness();
             if !may_stand || (!is_alone && reluctance.holds_back(fitness, Instant::now())) {
                 if resigned.is_none() {
-                    // A probe disturbs no one, so the next one may follow soon.
-                    stand_at = Instant::now() + jitter(self.timeout / 2);
+                    stand_at = Instant::now() + jitter(spread);
                 }
                 continue;
             }
@@ -236,7 +237,7 @@ impl Elections {
 
     /// The time of the next election, randomized so that nodes do not stand at the same time.
     fn arm(&self) -> Instant {
-        Instant::now() + self.timeout / 2 + jitter(self.timeout)
+        Instant::now() + timers::outcome_wait(self.timeout) + jitter(self.timeout)
     }
 
     /// Whether a majority would vote for this node: it has no contact with a leader, and no entry

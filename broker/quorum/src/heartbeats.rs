@@ -15,11 +15,9 @@ use openraft::ServerState;
 
 use super::leadership::is_retiring;
 use super::network::Network;
+use super::timers;
 use super::types::{Raft, Vote};
 use super::wire;
-
-/// Heartbeats per election timeout.
-const HEARTBEATS: u32 = 5;
 
 /// The task that sends heartbeats.
 pub(super) async fn run(me: NodeId, raft: Raft, network: Network, election_timeout: Duration) {
@@ -29,7 +27,7 @@ pub(super) async fn run(me: NodeId, raft: Raft, network: Network, election_timeo
         network,
         election_timeout,
     };
-    let interval = election_timeout / HEARTBEATS;
+    let interval = timers::heartbeat_pause(election_timeout);
     let beating = async {
         while heartbeats.beat(interval).await.is_some() {
             tokio::time::sleep(interval).await;

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::incoming::{InvalidMessage, Known};
-use super::links::round_trip_max;
+use super::timers;
 use super::{Quorum, invalid, reject_invalid, wire};
 use crate::mutant::{Mutant, mutate};
 
@@ -109,7 +109,7 @@ impl Quorum {
             target: ballot.node,
             from: self.me,
         };
-        let timeout = round_trip_max(self.election_timeout);
+        let timeout = timers::round_trip_max(self.election_timeout);
         match self.peers.call(ballot.node, &request, timeout).await {
             Ok(answer)
                 if answer.term >= ballot.term

@@ -15,6 +15,7 @@ use tracing::warn;
 
 use super::log_store::LogStore;
 use super::silence::Silence;
+use super::timers;
 use super::types::{Metrics, Raft, raft_id};
 
 /// A snapshot is made when the log has grown by this many bytes since the last one.
@@ -43,7 +44,7 @@ impl Watcher {
         // `heartbeats` makes openraft update its metrics several times in this interval, unless it waits for the disk.
         // Then their information about responses is outdated, and the other nodes elect another
         // leader.
-        let blocked_max = self.election_timeout * 2;
+        let blocked_max = timers::contact_max(self.election_timeout);
         let mut renewed = Instant::now();
         loop {
             let now = metrics.borrow_and_update().clone();
@@ -96,7 +97,7 @@ impl Watcher {
     /// it), and had a recent response from a quorum. A leader that is cut off stops deciding.
     fn term_to_lead(&self, now: &Metrics) -> Option<u64> {
         let applied = now.last_applied?.leader_id;
-        let in_contact = in_contact(now, self.election_timeout * 2);
+        let in_contact = in_contact(now, timers::contact_max(self.election_timeout));
         let leads = now.state == ServerState::Leader
             && applied.term == now.current_term
             && applied.node_id == raft_id(self.me);

@@ -9,6 +9,7 @@
 //! - `peers`: what the quorum needs of the broker's connections
 //! - `network`: messages to other nodes; `incoming`: validation of their messages
 //! - `divergence`: reports a leader whose log contradicts a committed entry; `impostors`: keeps such a leader out
+//! - `timers`: how long each rule waits
 //! - `heartbeats`: when the leader sends them; `links`: time limits and sizes of its messages
 //! - `followers`: the entries that the other nodes have stored, according to their responses
 //! - `elections`: when this node stands for election; `absence`: when there can be no leader
@@ -67,6 +68,7 @@ mod state_machine;
 mod tenure;
 #[cfg(test)]
 mod tests;
+mod timers;
 mod trust;
 mod types;
 mod wire;
@@ -387,7 +389,7 @@ impl Quorum {
     /// The leader, if there was recent contact: of this node with the leader, or, if this node
     /// leads, with a quorum. openraft also reports a leader that is cut off or stands aside.
     pub fn leader(&self) -> Option<NodeId> {
-        let lately = self.election_timeout * 2;
+        let lately = timers::contact_max(self.election_timeout);
         let (leader, in_contact) =
             self.metrics(|metrics| (metrics.current_leader, in_contact(metrics, lately)));
         let leader = leader.map(node_id)?;
@@ -693,15 +695,15 @@ fn open(
 
 fn raft_config(options: &QuorumOptions) -> Result<openraft::Config, QuorumError> {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let timeout = millis(options.election_timeout).max(10);
+    let timeout = options.election_timeout.max(Duration::from_millis(10));
     let config = openraft::Config {
         cluster_name: options.cluster.to_string(),
         // Replaced below.
         heartbeat_interval: 1,
         enable_heartbeat: false,
-        // The time limit for a vote, which must be stored first. `elections` may stand again sooner.
-        election_timeout_min: timeout * 9 / 10,
-        election_timeout_max: timeout,
+        // openraft takes this as the time limit for a vote. `elections` may stand again sooner.
+        election_timeout_min: millis(timers::vote_limit(timeout)),
+        election_timeout_max: millis(timeout),
         install_snapshot_timeout: millis(RAFT_TIME_LIMIT),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_entries),
         // More than the entries between two snapshots, otherwise a follower could receive snapshots

@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
+use super::timers;
+
 /// Size of the first part, and of the part after a failure.
 pub(super) const PART_BYTES_MIN: usize = 8 << 10;
 pub(super) const PART_BYTES_MAX: usize = 1 << 20;
@@ -26,11 +28,6 @@ const SLOW_IN_A_ROW: u32 = 10;
 
 /// Shortest time between two warnings about a node.
 const WARNING_PAUSE: Duration = Duration::from_secs(600);
-
-/// The longest round trip with which elections work: the time limit of a probe.
-pub(super) fn round_trip_max(election_timeout: Duration) -> Duration {
-    election_timeout / 2
-}
 
 /// What the leader knows about its links.
 #[derive(Debug)]
@@ -74,13 +71,12 @@ impl Links {
     /// copy would queue after the original. The transport closes a connection that has fallen silent.
     pub(super) fn time_limit(&self, bytes: usize) -> Duration {
         let transfer = Duration::from_millis(bytes as u64 * 1000 / BYTES_PER_SECOND_MIN);
-        self.election_timeout * 2 + transfer
+        timers::message_limit(self.election_timeout) + transfer
     }
 
-    /// The size of the next part, after one of `bytes` was answered in `took`. A part and its response are to take
-    /// somewhat longer than the longest round trip, and clearly less than an election timeout.
+    /// The size of the next part, after one of `bytes` was answered in `took`.
     pub(super) fn next_part_bytes(&self, bytes: usize, took: Duration) -> usize {
-        let (bytes, wanted) = (bytes as u128, self.election_timeout * 3 / 5);
+        let (bytes, wanted) = (bytes as u128, timers::part_time(self.election_timeout));
         let fitting = bytes * wanted.as_micros() / took.as_micros().max(1);
         let next = fitting.min(bytes * GROWTH_MAX);
         next.clamp(PART_BYTES_MIN as u128, PART_BYTES_MAX as u128) as usize
@@ -107,7 +103,7 @@ impl Links {
 
     /// Records the round trip of a message without payload, and warns if the link is near the limit.
     pub(super) fn note_round_trip(&self, node: NodeId, took: Duration) {
-        let limit = round_trip_max(self.election_timeout);
+        let limit = timers::round_trip_max(self.election_timeout);
         let mut by_node = self.by_node.lock();
         let link = by_node.entry(node).or_default();
         let is_due = link.is_warning_due(took, limit, Instant::now());
@@ -185,7 +181,8 @@ mod tests {
         let (mut link, now) = (Link::default(), Instant::now());
         let mut warnings = |round_trip_ms, count, at| {
             let took = Duration::from_millis(round_trip_ms);
-            let due = (0..count).filter(|_| link.is_warning_due(took, round_trip_max(SECOND), at));
+            let due = (0..count)
+                .filter(|_| link.is_warning_due(took, timers::round_trip_max(SECOND), at));
             due.count()
         };
         assert_eq!(warnings(5_000, SLOW_IN_A_ROW - 1, now), 0);

@@ -12,12 +12,8 @@ use openraft::error::{ClientWriteError, RaftError};
 use tokio_util::sync::CancellationToken;
 
 use super::types::{Member, Membership, node_id, raft_id};
-use super::{ProposeError, Quorum};
+use super::{ProposeError, Quorum, timers};
 use crate::mutant::{Mutant, mutate};
-
-/// The outcome of a membership change is unknown if it is not committed after this many election
-/// timeouts.
-const CHANGE_TIMEOUTS: u32 = 30;
 
 impl Quorum {
     /// Adds a node as a learner: it receives the log, but does not vote. Does not wait until the
@@ -231,7 +227,7 @@ impl Quorum {
             let _turn = self.changing.lock().await;
             self.raft.change_membership(change, true).await
         };
-        let limit = self.election_timeout * CHANGE_TIMEOUTS;
+        let limit = timers::membership_limit(self.election_timeout);
         match tokio::time::timeout(limit, changed).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {

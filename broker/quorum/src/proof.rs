@@ -13,20 +13,12 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::floor::floor_path;
+use super::timers;
 use super::trust::Trust;
 use super::types::LogId;
 
-/// After a proven start the wait lasts for this many election timeouts: even then the log may be an older one.
-const PROVEN_TIMEOUTS: u32 = 2;
-
-/// The same after an unproven start: by default as long as a broker session, for which partitions wait too.
-const UNPROVEN_TIMEOUTS: u32 = 6;
-
 /// The shortest wait after a cut.
 const CUT_WAIT_MIN: Duration = Duration::from_secs(30);
-
-/// The election timeouts that a voter with a longer log gets to win. It may be unable to, so this must end.
-const YIELD_TIMEOUTS: u32 = 4;
 
 /// Pause between two log lines that say what the election waits for.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -72,8 +64,8 @@ impl Proof {
         trust.record(dir);
         let cut_wait = cut_wait.unwrap_or(Duration::MAX).max(CUT_WAIT_MIN);
         let wait = match trust {
-            Trust::Proven => election_timeout * PROVEN_TIMEOUTS,
-            Trust::Unproven => election_timeout * UNPROVEN_TIMEOUTS,
+            Trust::Proven => timers::proven_wait(election_timeout),
+            Trust::Unproven => timers::unproven_wait(election_timeout),
             Trust::Cut => cut_wait,
         };
         Self {
@@ -100,7 +92,7 @@ impl Proof {
     /// The entry that a candidate needs for this node's support, even if this node lacks it.
     pub(super) fn required(&self) -> Option<LogId> {
         let state = self.state.lock();
-        let yields = self.election_timeout * YIELD_TIMEOUTS;
+        let yields = timers::yield_wait(self.election_timeout);
         let longest = state.longest.filter(|(_, at)| at.elapsed() < yields);
         state.floor.max(longest.map(|(last, _)| last))
     }
@@ -194,7 +186,7 @@ impl Proof {
     pub(super) fn awaited(&self) -> Option<String> {
         let awaited = self.state.lock().awaited.clone();
         let (awaited, at) = awaited?;
-        (at.elapsed() < self.election_timeout * 2).then_some(awaited)
+        (at.elapsed() < timers::awaited_lasts(self.election_timeout)).then_some(awaited)
     }
 
     /// Ends the wait if `highwater quorum stop-waiting` has removed its file, and removes the files of a node that has caught up.
@@ -259,7 +251,7 @@ mod tests {
         let proof = Proof::new(dir.path(), Trust::Proven, Some(entry(5)), TIMEOUT, None);
         proof.saw_longer(entry(9));
         assert_eq!(proof.required(), Some(entry(9)));
-        tokio::time::advance(TIMEOUT * YIELD_TIMEOUTS).await;
+        tokio::time::advance(timers::yield_wait(TIMEOUT)).await;
         proof.saw_longer(entry(9));
         proof.caught_up(Some(entry(4)));
         assert_eq!(proof.required(), Some(entry(5)));

@@ -19,15 +19,12 @@ use tokio::sync::{oneshot, watch};
 
 use super::Quorum;
 use super::error::ProposeError;
+use super::timers;
 use super::types::{Member, Outcome, TypeConfig};
 
-/// Maximum size of the records of one entry. A follower must receive an entry within a heartbeat interval (133 ms by
-/// default), otherwise the quorum stands still: this is half of that time at 1 Gbit/s. The largest decisions, about
-/// 20,000 partitions of a broker, have some 2 MiB.
+/// Maximum size of the records of one entry. An entry is never split, and a leader may be replaced if one takes longer than an
+/// election timeout to reach a majority. The largest decisions, about 20,000 partitions of a broker, have some 2 MiB.
 const ENTRY_BYTES_MAX: usize = 8 << 20;
-
-/// The outcome of a change is unknown if it is not committed after this many election timeouts.
-const PROPOSE_TIMEOUTS: u32 = 10;
 
 type Written =
     Result<ClientWriteResponse<TypeConfig>, RaftError<u64, ClientWriteError<u64, Member>>>;
@@ -148,7 +145,7 @@ impl Quorum {
                 doubts.remove(term);
             }
         });
-        let limit = self.election_timeout * PROPOSE_TIMEOUTS;
+        let limit = timers::proposal_limit(self.election_timeout);
         let answered = tokio::select! {
             biased;
             answered = tokio::time::timeout(limit, &mut waiting.answer) => answered

@@ -16,9 +16,9 @@ use highwater_protocol::messages::{
 use parking_lot::Mutex;
 
 use super::canvass::Canvass;
-use super::links::round_trip_max;
 use super::peers::Peers;
 use super::proof::Proof;
+use super::timers;
 use super::types::{LogId, node_id, raft_id};
 
 /// See the module.
@@ -58,7 +58,7 @@ impl Recount {
             target,
             from: self.me,
         });
-        let timeout = round_trip_max(self.election_timeout);
+        let timeout = timers::round_trip_max(self.election_timeout);
         (voter, self.peers.call(target, &request, timeout).await.ok())
     }
 }

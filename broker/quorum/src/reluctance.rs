@@ -12,8 +12,7 @@ use std::time::Duration;
 use highwater_coordination::health::Fitness;
 use tokio::time::Instant;
 
-/// The delay, in election timeouts.
-const DELAY_TIMEOUTS: u32 = 3;
+use super::timers;
 
 /// For how long this voter could have stood.
 #[derive(Debug)]
@@ -26,7 +25,7 @@ pub(super) struct Reluctance {
 impl Reluctance {
     pub(super) fn new(election_timeout: Duration) -> Self {
         Self {
-            delay: election_timeout * DELAY_TIMEOUTS,
+            delay: timers::reluctance(election_timeout),
             vacancy: None,
         }
     }

@@ -29,10 +29,8 @@ use super::leadership::{in_contact, is_retiring};
 use super::peers::Peers;
 use super::resignation;
 use super::tenure::{Conduct, Tenure};
+use super::timers;
 use super::types::{Metrics, Raft, Vote, node_id, raft_id};
-
-/// Reviews, and at most as many rounds of probes, per election timeout.
-const REVIEWS: u32 = 5;
 
 /// The verdict about this node, and whether it is silent.
 #[derive(Debug, Default)]
@@ -125,8 +123,9 @@ impl Silencer {
                 self.accompany(metrics.vote, &mut verdicts).await;
                 publish(&self.silence.kept, None);
             }
+            let pause = timers::role_pause(self.timeout);
             // Either outcome is a reason to look again.
-            let _ = tokio::time::timeout(self.timeout / 2, verdicts.changed()).await;
+            let _ = tokio::time::timeout(pause, verdicts.changed()).await;
         }
     }
 
@@ -164,7 +163,7 @@ impl Silencer {
                 before = conduct;
             }
             if now >= next_round {
-                next_round = now + self.timeout / REVIEWS;
+                next_round = now + timers::review_pause(self.timeout);
                 for voter in others {
                     if conduct != Conduct::Leads && asked.insert(voter) {
                         probes.push(self.probe(voter));
@@ -224,7 +223,8 @@ impl Silencer {
             target,
             from: self.me,
         };
-        let answer = self.peers.call(target, &request, self.timeout * 2).await;
+        let limit = timers::message_limit(self.timeout);
+        let answer = self.peers.call(target, &request, limit).await;
         (voter, answer.ok())
     }
 }

@@ -15,9 +15,7 @@ use tokio::time::Instant;
 
 use super::elections::is_majority;
 use super::mutant::{Mutant, mutate};
-
-/// An unfit leader stands aside for this many election timeouts. That is enough even for a voter that stands late.
-const ASIDE_TIMEOUTS: u32 = 6;
+use super::timers;
 
 /// What a leader does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +55,7 @@ impl Tenure {
             began: now,
             aside_until: None,
             serves_until: match last_resort {
-                true => now + timeout * ASIDE_TIMEOUTS,
+                true => now + timers::aside(timeout),
                 false => now,
             },
             asking_since: None,
@@ -81,7 +79,7 @@ impl Tenure {
         let others = configs.iter().flatten().copied();
         let others: BTreeSet<u64> = others.filter(|id| *id != self.me).collect();
         let is_replaceable = configs.iter().all(|voters| is_majority(&others, voters));
-        let period = self.timeout * ASIDE_TIMEOUTS;
+        let period = timers::aside(self.timeout);
         let has_ended = |until: &mut Instant| now >= *until || !is_replaceable;
         if self.aside_until.take_if(has_ended).is_some() {
             self.serves_until = now + period;
@@ -107,7 +105,7 @@ impl Tenure {
     }
 
     fn is_cut_off(&self, configs: &[BTreeSet<u64>], now: Instant) -> bool {
-        let lately = self.timeout * 2;
+        let lately = timers::contact_max(self.timeout);
         let recent = self.answered.iter().filter(|(_, at)| now - **at < lately);
         let reached: BTreeSet<u64> = recent.map(|(id, _)| *id).chain([self.me]).collect();
         // A leader that stood still itself has not asked yet.

@@ -18,9 +18,7 @@ use crate::healing::{HealingPlan, plan_healing};
 use crate::mutant::{Mutant, mutate};
 use crate::placement::candidates;
 use crate::reassignment::{LeaderTarget, ReplicaTarget, under_way};
-
-/// How long a broker must be active again before it gets its leaderships back, in ms.
-const SETTLED_MS: u64 = 60_000;
+use crate::timers::LEADERSHIPS_RETURN_MS;
 
 /// Pause between two searches for brokers without replicas, in ms.
 const EMPTY_LOOK_MS: u64 = 1000;
@@ -191,14 +189,14 @@ impl ActiveController {
             return Vec::new();
         }
         memory.leaders_balanced_ms = now.now_ms;
-        let settled_ms = SETTLED_MS.min(interval_ms);
+        let wait_ms = LEADERSHIPS_RETURN_MS.min(interval_ms);
         let full = self.too_full_to_lead(now);
-        let is_settled = |node: NodeId| {
+        let may_lead_again = |node: NodeId| {
             let since = self.memory.active_since.get(&node);
-            since.is_some_and(|since| now.now_ms.saturating_sub(*since) >= settled_ms)
+            since.is_some_and(|since| now.now_ms.saturating_sub(*since) >= wait_ms)
                 && !full.contains(&node)
         };
-        let mut leaders = preferred_leaders(now.image, is_settled, LEADERS_MAX);
+        let mut leaders = preferred_leaders(now.image, may_lead_again, LEADERS_MAX);
         self.keep_sound_teams(now.image, &mut leaders);
         hand_leaderships(now.image, &leaders, events).1
     }

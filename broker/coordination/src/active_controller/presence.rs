@@ -9,6 +9,9 @@
 //! | [`Session`] | the registry | May its process still run? |
 //! | [`Contact`] | its heartbeats | Can a decision rely on it? |
 //! | [`Stability`] | the rounds of upkeep | Has it been there, or away, for long? |
+//!
+//! [`Standings`](crate::partition_change::Standings) has the first part for all brokers at once. Changes of partitions use that form,
+//! because they are planned for standings that the metadata does not have yet.
 
 use highwater_protocol::ids::NodeId;
 
@@ -118,7 +121,7 @@ impl ActiveController {
     }
 }
 
-fn standing_of(now: &Situation<'_>, node: NodeId) -> Standing {
+pub(super) fn standing_of(now: &Situation<'_>, node: NodeId) -> Standing {
     let broker = now.image.broker(node);
     match broker.filter(|broker| broker.registration.is_some()) {
         None => Standing::Unregistered,

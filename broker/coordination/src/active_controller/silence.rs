@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_protocol::ids::NodeId;
 
 use super::joint_fencing::loses_candidates;
+use super::presence::{Standing, standing_of};
 use super::{ActiveController, Situation};
-use crate::cluster_image::{BrokerImage, ClusterImage};
 use crate::controller::{ControllerError, Decision, fence_brokers, registered_broker};
 use crate::health::Condition;
 use crate::mutant::{Mutant, mutate};
@@ -112,12 +112,9 @@ impl Departures {
         let noted = self.left_ms.iter().filter(|(_, ms)| is_recent(**ms));
         let nodes = self.active.iter().chain(noted.map(|(node, _)| node));
         let others = nodes.copied().filter(|node| *node != subject);
-        others.filter(|node| !is_active(now.image, *node)).collect()
+        let has_left = |node: &NodeId| standing_of(now, *node) != Standing::Active;
+        others.filter(has_left).collect()
     }
-}
-
-fn is_active(image: &ClusterImage, node: NodeId) -> bool {
-    image.broker(node).is_some_and(BrokerImage::is_active)
 }
 
 impl ActiveController {
