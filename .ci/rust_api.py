@@ -139,7 +139,9 @@ def faults(released: Api, present: Api) -> Iterator[str]:
     known = [(path.rsplit("::")[-1], present.get(path)) for path in released]
     for path in sorted(present.keys() - released.keys()):
         facts = present[path]
-        is_closed = facts & {"struct", "enum"} and any(fact.startswith("exhaustive with") for fact in facts)
+        has_named_fields = any(fact.partition(": ")[0].isidentifier() for fact in facts if ": " in fact)
+        could_grow = facts & {"struct", "enum"} or ("variant" in facts and has_named_fields)
+        is_closed = could_grow and any(fact.startswith("exhaustive with") for fact in facts)
         if is_closed and (path.rsplit("::")[-1], facts) not in known:
             yield f"{path} is new, so it must be non_exhaustive, or not public"
 

@@ -42,12 +42,13 @@ class Comparison(unittest.TestCase):
             ("send();", "send(); fn close();", "Port"),
             ("pub trait", "pub enum New { One } pub trait", "New"),
             ("pub trait", "pub struct New { pub a: u8 } pub trait", "New"),
+            ("First,", "First, Second { a: u8 },", "Open::Second"),
         ]:
             with self.subTest(old=old, new=new):
                 found = faults(released, api_of(RELEASED.replace(old, new)))
                 self.assertEqual([fault.split()[0] for fault in found], [f"x::{path}"])
 
     def test_additions_and_second_paths_are_no_break(self) -> None:
-        grown = RELEASED.replace("First,", "First, Second").replace("mod inner", "pub mod inner")
+        grown = RELEASED.replace("First,", "First, Second, Third(u8), #[non_exhaustive] Fourth { a: u8 }").replace("mod inner", "pub mod inner")
         grown += "#[non_exhaustive] pub struct New { pub a: u8 }"
         self.assertEqual(list(faults(api_of(RELEASED), api_of(grown))), [])

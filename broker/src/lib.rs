@@ -50,6 +50,7 @@ pub use highwater_transport::free_loopback_addresses;
 pub use membership::formation::FormationError;
 pub use membership::recovery::{LostQuorum, QuorumRecoveryError};
 pub use membership::rejoin::{RejoinError, Rejoined, rejoin_quorum};
+#[doc(hidden)]
 pub use membership::voter_wait::{VoterWait, VoterWaitError};
 pub use server::embedded::{EmbeddedBroker, EmbeddedError};
 pub use server::embedded_builder::EmbeddedBuilder;

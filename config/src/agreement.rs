@@ -107,6 +107,7 @@ pub struct Agreement {
 
 impl ExtendedBrokerConfig {
     /// The values that this broker publishes for [`Self::agree_with`], by the names of their settings.
+    #[doc(hidden)]
     #[must_use]
     pub fn compared_values(&self) -> BTreeMap<String, String> {
         let text = |setting: &Setting| setting.render(&self.compared_value(setting));
@@ -127,6 +128,7 @@ impl ExtendedBrokerConfig {
 
     /// Compares this configuration with the [`Self::compared_values`] of the other brokers. Names and values that this build
     /// does not know are ignored.
+    #[doc(hidden)]
     #[must_use]
     pub fn agree_with(&self, others: &[&BTreeMap<String, String>]) -> Agreement {
         let mut agreement = Agreement {

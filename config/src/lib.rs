@@ -54,6 +54,7 @@ mod topic;
 pub use highwater_protocol::units;
 
 pub use address::AddressError;
+#[doc(hidden)]
 pub use agreement::Agreement;
 pub use audit::AuditConfig;
 pub use broker::{

@@ -184,11 +184,12 @@ macro_rules! metadata_records {
 macro_rules! released_and_later {
     (released { $($released:tt)* } later { $($later:tt)* }) => {
         metadata_records! {
-            /// A change of the cluster's metadata, of the kinds up to `metadata.version` 11. [`ExtendedMetadataRecord`] has all.
+            /// A change of the cluster's metadata, of the kinds up to `metadata.version` 11. Later kinds are internal.
             MetadataRecord $($released)*
         }
         metadata_records! {
-            /// A change of the cluster's metadata.
+            /// A change of the cluster's metadata. It is hidden, so that a stored record can get further fields.
+            #[doc(hidden)]
             #[non_exhaustive]
             ExtendedMetadataRecord $($released)* $($later)*
         }
