@@ -458,3 +458,29 @@ fn bench_racks_reports_the_share_of_the_own_rack_and_the_delay_at_a_follower() {
     assert!(number(&report, "/figures/0/ratio") > 0.5, "{report}");
     assert!(number(&report, "/figures/1/ratio") > 0.0, "{report}");
 }
+
+#[test]
+fn bench_beside_measures_a_producer_until_each_kind_of_background_work_is_done() {
+    let kinds = "history catch-up move compaction retention scrubbing uploads backup";
+    for kind in kinds.split(' ') {
+        let options = "--size 24MiB --rate 200 --partitions 3 --duration 200ms";
+        let report = bench(&format!("beside {kind} {options}"));
+        assert_eq!(len(&report["kinds"]), 1);
+        let row = &report["kinds"][0];
+        assert_eq!(row["work"], kind);
+        assert_quotient(
+            row,
+            "/p99_ratio",
+            "/latency_us/p99",
+            "/alone_latency_us/p99",
+        );
+        assert_quotient(
+            &report,
+            "/kinds/0/bytes_per_s",
+            "/bytes",
+            "/kinds/0/seconds",
+        );
+    }
+    let refusal = run("bench beside --size 1MiB").fails(1);
+    assert!(refusal.contains("at least 24MiB"), "{refusal}");
+}

@@ -1,9 +1,10 @@
-//! `highwater bench failover` with the faults of a broker that is half alive, and with a lost zone. The times depend on the
-//! machine, and are not checked.
+//! `highwater bench failover` with the faults of a broker that is half alive, and with a lost zone, and a benchmark on an
+//! imitated cloud. The times depend on the machine, so they have no upper bounds.
 
 use std::time::Duration;
 
-use highwater_tests::command_line::{command, run_command_within};
+use highwater_tests::broker_process::binary;
+use highwater_tests::command_line::{clean, command, run_command_within};
 
 /// Each takes about half a minute, so they take turns.
 const FAULTS: [&str; 3] = ["deaf", "hung-disk", "lost-zone"];
@@ -51,4 +52,36 @@ fn bench_failover_reports_downtime_for_controller_and_non_controller_faults() {
     }
     let left = std::fs::read_dir(dir.path()).unwrap();
     assert_eq!(left.count(), 0, "the brokers' files are removed");
+}
+
+/// A busy machine only adds to a latency, so the lower bounds hold on any machine.
+#[test]
+fn a_benchmark_on_an_imitated_cloud_waits_for_its_volumes_and_its_link() {
+    const LATENCY_US: f64 = 5_000.0;
+    const ROUND_TRIP_US: f64 = 20_000.0;
+    for file_system in ["ext4", "xfs"] {
+        let mut cloud = clean("python3");
+        cloud.arg("-B");
+        cloud.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tools/bench/cloud.py"));
+        cloud.args(["--file-system", file_system]);
+        cloud.args(["--latency-ms", "5", "--round-trip-ms", "20"]);
+        cloud.arg(binary());
+        cloud.args("bench suite lone-r3 --duration 1s --warm=false -o json".split(' '));
+        let report = run_command_within(&mut cloud, b"", PATIENCE).json();
+
+        let row = &report["workloads"][0];
+        let bare_sync = row["limit_latency_us"]["p50"].as_f64();
+        assert!(bare_sync >= Some(LATENCY_US), "{report}");
+        // One round trip is to the leader, and one from there to the followers, which sync.
+        let acknowledged = row["latency_us"]["p50"].as_f64();
+        assert!(
+            acknowledged >= Some(2.0 * ROUND_TRIP_US + LATENCY_US),
+            "{report}"
+        );
+        // Only the brokers' own volumes are counted, and each stores every record.
+        assert!(
+            row["disk_written_per_stored"].as_f64() >= Some(1.0),
+            "{report}"
+        );
+    }
 }

@@ -9,6 +9,7 @@ use highwater_config::units::parse_size;
 use highwater_protocol::compression::Compression;
 use highwater_terminal::options::OutputArgs;
 
+use crate::beside::BesideArgs;
 use crate::catch_up::CatchUpArgs;
 use crate::compaction::CompactionArgs;
 use crate::compare::CompareArgs;
@@ -37,6 +38,7 @@ Examples:
   highwater bench limits
   highwater bench failover --repeat 3
   highwater bench catch-up --size 500MB
+  highwater bench beside history catch-up
   highwater bench partitions --partitions 1000
   highwater bench compaction --size 256MiB
   highwater bench groups --consumers 16
@@ -80,6 +82,9 @@ pub(crate) enum BenchCommand {
     /// Measure how fast a restarted broker catches up; compared with `sink`
     #[command(name = "catch-up")]
     CatchUp(CatchUpArgs),
+    /// Produce at a fixed rate beside a reader of history, catching up, a move, compaction,
+    /// retention, scrubbing, uploads or a backup; compared with the same producer alone
+    Beside(BesideArgs),
     /// Three brokers with very many partitions: the time until all are in sync, the cost of the
     /// idle cluster, and the time until other brokers lead after a kill
     Partitions(PartitionsArgs),

@@ -1,6 +1,7 @@
 //! A cluster of broker processes whose brokers the benchmark kills and stops.
 
-use std::path::PathBuf;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -9,15 +10,17 @@ use highwater_client::{
     Admin, Client, NewTopic, NodeId, Producer, QuorumDescription, TopicDescription,
 };
 use highwater_rig::{BrokerProcess, Cleanup, Observer, node_of, number_of};
+use rustix::fs::{Advice, fadvise};
 use tokio::runtime::Runtime;
 
 use crate::clients::{background_runtime, connect, records_in};
+use crate::counter::read_counter;
 use crate::gates::Gates;
 use crate::own_brokers;
 use crate::scratch::Scratch;
 
 /// Equal to the number of replicas, so that every broker has all partitions.
-const BROKERS: u16 = 3;
+pub(crate) const BROKERS: u16 = 3;
 /// Each zone has one replica of every partition, and two brokers.
 const ZONES: u16 = BROKERS;
 /// Longest wait for any state of the cluster.
@@ -45,6 +48,15 @@ impl ClusterArgs {
         args.settings
             .extend(settings.iter().copied().map(str::to_owned));
         args
+    }
+
+    /// These options with settings that take the place of the user's.
+    pub(crate) fn replacing(&self, settings: &[&str]) -> Self {
+        let mut args = self.clone();
+        let is_same = |one: &str, other: &str| one.split('=').next() == other.split('=').next();
+        args.settings
+            .retain(|own| !settings.iter().any(|other| is_same(own, other)));
+        args.with(settings)
     }
 }
 
@@ -134,6 +146,11 @@ impl Cluster {
         process.map(BrokerProcess::pid)
     }
 
+    /// The data directory of a broker.
+    pub(crate) fn data_dir(&self, node: NodeId) -> &Path {
+        self.brokers.launch(number_of(node)).data_dir()
+    }
+
     /// Addresses for clients.
     pub(crate) fn seeds(&self) -> &[String] {
         self.brokers.seeds()
@@ -163,8 +180,7 @@ impl Cluster {
         self.runtime.block_on(self.admin.delete_topic(topic))?;
         let deleted = began.elapsed().as_secs_f64();
         for node in self.nodes() {
-            let data_dir = self.brokers.launch(number_of(node)).data_dir();
-            while std::fs::read_dir(data_dir)?
+            while fs::read_dir(self.data_dir(node))?
                 .flatten()
                 .any(|entry| entry.file_name().to_string_lossy().starts_with(&id))
             {
@@ -229,6 +245,13 @@ impl Cluster {
         self.runtime.block_on(records_in(&self.admin, topic))
     }
 
+    /// The value of a counter among a broker's metrics.
+    pub(crate) fn counter(&self, node: NodeId, name: &str) -> Result<u64> {
+        let process = self.brokers.process(number_of(node));
+        let admin = process.context("the broker is down")?.admin_address();
+        self.runtime.block_on(read_counter(admin, name))
+    }
+
     /// Kills a broker's process.
     pub(crate) fn kill(&mut self, node: NodeId) -> Result<()> {
         Ok(self.brokers.kill(number_of(node))?)
@@ -257,6 +280,15 @@ impl Cluster {
         Ok(self.brokers.restart(number_of(node))?)
     }
 
+    /// Restarts all brokers, whose next reads then come from their disks. The kernel would keep the pages that a running broker maps.
+    pub(crate) fn restart_without_page_cache(&mut self) -> Result<()> {
+        self.brokers.stop_all()?;
+        for data_dir in self.nodes().map(|node| self.data_dir(node)) {
+            evict(data_dir).with_context(|| format!("evicting {}", data_dir.display()))?;
+        }
+        Ok(self.brokers.restart_all()?)
+    }
+
     /// Stops all brokers.
     pub(crate) fn close(mut self) -> Result<()> {
         drop(self.observer);
@@ -264,4 +296,17 @@ impl Cluster {
         drop(self.client);
         Ok(self.brokers.stop_all()?)
     }
+}
+
+/// Drops the files in a directory from the page cache. They must be synced.
+fn evict(directory: &Path) -> Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            evict(&entry.path())?;
+        } else if entry.file_type()?.is_file() {
+            fadvise(File::open(entry.path())?, 0, None, Advice::DontNeed)?;
+        }
+    }
+    Ok(())
 }

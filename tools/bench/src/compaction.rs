@@ -123,7 +123,7 @@ pub(crate) fn measure_compaction(
 }
 
 fn run(scratch: &Scratch, size: u64, record_bytes: u64) -> Result<Run> {
-    let dir = scratch.new_directory()?;
+    let dir = scratch.new_directory(0)?;
     let options = EngineOptions {
         background: Background::Manual,
         ..EngineOptions::default()

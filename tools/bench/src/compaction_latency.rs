@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use highwater_client::{Client, NewTopic, ProducerRecord};
 use highwater_rig::Cleanup;
-use highwater_terminal::http;
 use highwater_terminal::output::{Table, count};
 use serde::Serialize;
 
 use crate::clients::{connect, local_runtime};
 use crate::compaction::{CompactionArgs, keys};
+use crate::counter::read_counter;
 use crate::latency::{Latencies, Percentiles};
 use crate::median::median_by;
 use crate::own_brokers;
@@ -125,11 +125,7 @@ async fn produce_until(
 }
 
 async fn passes(metrics: SocketAddr) -> Result<u64> {
-    let (_, text) = http::get(&metrics.to_string(), "/metrics", usize::MAX).await?;
-    let mut lines = text.lines();
-    let passes = lines.find_map(|line| line.strip_prefix("highwater_compaction_passes_total "));
-    let passes = passes.context("the broker does not count passes")?;
-    Ok(passes.parse()?)
+    read_counter(metrics, "highwater_compaction_passes_total").await
 }
 
 /// The latencies.

@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod args;
+mod beside;
 mod catch_up;
 mod cleanup;
 mod clients;
@@ -18,6 +19,7 @@ mod compaction;
 mod compaction_latency;
 mod compare;
 mod consume;
+mod counter;
 mod cpu;
 mod disk;
 mod e2e;
@@ -71,6 +73,7 @@ use serde::Serialize;
 
 pub use crate::args::BenchArgs;
 use crate::args::BenchCommand;
+use crate::beside::{beside_text, measure_beside};
 use crate::groups::{groups_text, measure_groups};
 use crate::kafka::http::{http_text, measure_http};
 use crate::queue::{measure_queue, queue_text};
@@ -152,6 +155,7 @@ fn measure(args: BenchArgs, cleanup: &Cleanup, interrupt: &Interrupt) -> Result<
             let measured = compaction::measure_compaction(&args, cleanup)?;
             show(&measured, compaction::compaction_text, json)
         }
+        BenchCommand::Beside(args) => show(&measure_beside(&args, cleanup)?, beside_text, json),
         BenchCommand::Groups(args) => show(&measure_groups(&args, cleanup)?, groups_text, json),
         BenchCommand::Kafka(args) => {
             if let Some(partitions) = args.idle {

@@ -16,7 +16,7 @@ pub(crate) fn process(broker: &Cluster) -> Result<&BrokerProcess> {
 }
 
 /// Starts `count` brokers of this very binary, which form one cluster, and waits until all serve. Their
-/// files lie in a new directory inside the scratch directory.
+/// files lie in new directories of the scratch.
 pub(crate) fn start(
     count: u16,
     settings: &[String],
@@ -72,18 +72,10 @@ pub(crate) fn start_behind_gates(
     let (advertised, listen) = addresses.split_at(count.into());
     let gates = Gates::open(advertised, listen)?;
     let program = std::env::current_exe().context("finding this executable")?;
-    let dir = scratch.new_directory()?;
-    let plan = ClusterPlan {
-        program: &program,
-        dir: &dir,
-        seeds: advertised,
-        settings,
-    };
-    let launches = advertised.iter().zip(listen).zip(1..);
-    let launches = launches.map(|((advertised, listen), id)| {
-        let launch = plan.launch(id, listen);
-        launch.settings([format!("advertised.listen={advertised}")])
-    });
+    let launches = launches_at(&program, listen, advertised, settings, scratch)?;
+    let launches = launches.into_iter().zip(advertised);
+    let launches = launches
+        .map(|(launch, advertised)| launch.settings([format!("advertised.listen={advertised}")]));
     Ok((Cluster::start(launches.collect(), cleanup)?, gates))
 }
 
@@ -103,15 +95,29 @@ fn launches(
         None => std::env::current_exe().context("finding this executable")?,
     };
     let listen = free_addresses(count)?;
-    let dir = scratch.new_directory()?;
-    let plan = ClusterPlan {
-        program: &program,
-        dir: &dir,
-        seeds: &listen,
-        settings,
-    };
+    let launches = launches_at(&program, &listen, &listen, settings, scratch)?;
     Ok(match scratch.tls() {
-        Some(certificates) => crate::tls::close(certificates, plan.launches())?,
-        None => plan.launches(),
+        Some(certificates) => crate::tls::close(certificates, launches)?,
+        None => launches,
     })
+}
+
+/// One broker for each address of `listen`, each on its disk.
+fn launches_at(
+    program: &Path,
+    listen: &[String],
+    seeds: &[String],
+    settings: &[String],
+    scratch: &Scratch,
+) -> Result<Vec<Launch>> {
+    let launch = |(number, listen): (usize, &String)| {
+        let plan = ClusterPlan {
+            program,
+            dir: &scratch.new_directory(number)?,
+            seeds,
+            settings,
+        };
+        Ok(plan.launch(node_of(number).get(), listen))
+    };
+    listen.iter().enumerate().map(launch).collect()
 }

@@ -1,4 +1,4 @@
-//! The benchmark's directory, on the same file system as the brokers' data; removed at the end.
+//! The benchmark's directory, which is removed at the end. It has the brokers' data too, unless they have disks of their own.
 
 use std::fs::{self, File, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -15,21 +15,27 @@ use crate::warm::warm_memory;
 #[derive(Debug)]
 pub(crate) struct Scratch {
     directory: TempDir,
+    /// A directory on each disk for brokers.
+    disks: Vec<TempDir>,
     tls: Option<PathBuf>,
 }
 
 impl Scratch {
-    /// Makes a directory inside `parent`, or inside the current directory.
+    /// Makes a directory inside `parent`, or inside the current directory. If that has the directories `disk-1`, `disk-2` and so
+    /// on, the brokers take these in turn.
     pub(crate) fn create(parent: Option<&Path>, cleanup: &Cleanup) -> Result<Scratch> {
         let parent = parent.unwrap_or(Path::new("."));
         fs::create_dir_all(parent).with_context(|| format!("creating {}", parent.display()))?;
-        let directory = tempfile::Builder::new()
-            .prefix("highwater-bench-")
-            .tempdir_in(parent)
-            .with_context(|| format!("making a directory in {}", parent.display()))?;
-        cleanup.add_directory(directory.path().to_owned());
+        let inside = |parent: &Path| {
+            let directory = directory_in(parent, "highwater-bench-")?;
+            cleanup.add_directory(directory.path().to_owned());
+            Ok(directory)
+        };
+        let disks = (1_u32..).map(|number| parent.join(format!("disk-{number}")));
+        let disks = disks.take_while(|disk| disk.is_dir());
         Ok(Scratch {
-            directory,
+            directory: inside(parent)?,
+            disks: disks.map(|disk| inside(&disk)).collect::<Result<_>>()?,
             tls: None,
         })
     }
@@ -50,20 +56,29 @@ impl Scratch {
         self.tls.as_deref()
     }
 
-    /// The path of a file in the directory.
+    /// The path of a file on the first broker's disk, so that a limit measures the same device as its workload.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.disks()[0].join(name)
+    }
+
+    /// The path for what stands for another machine, such as a store. It is on no disk that is meant for brokers.
+    pub(crate) fn remote_path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    /// A new directory. Each cluster needs one: a run may start several.
-    pub(crate) fn new_directory(&self) -> Result<PathBuf> {
-        let parent = self.directory.path();
-        let made = tempfile::Builder::new()
-            .prefix("brokers-")
-            .tempdir_in(parent)
-            .with_context(|| format!("making a directory in {}", parent.display()))?;
+    /// A directory on each disk that brokers use. There is at least one.
+    pub(crate) fn disks(&self) -> Vec<&Path> {
+        if self.disks.is_empty() {
+            return vec![self.directory.path()];
+        }
+        self.disks.iter().map(TempDir::path).collect()
+    }
+
+    /// A new directory on the disk of the broker with this number, from 0. A run may start several clusters.
+    pub(crate) fn new_directory(&self, broker: usize) -> Result<PathBuf> {
+        let disks = self.disks();
         // Removed with its parent.
-        Ok(made.keep())
+        Ok(directory_in(disks[broker % disks.len()], "broker-")?.keep())
     }
 
     /// A new file with its blocks allocated, as a broker prepares its segments.
@@ -84,5 +99,43 @@ impl Scratch {
     pub(crate) fn remove_file(&self, name: &str) -> Result<()> {
         let path = self.path(name);
         fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))
+    }
+}
+
+fn directory_in(parent: &Path, prefix: &str) -> Result<TempDir> {
+    let made = tempfile::Builder::new().prefix(prefix).tempdir_in(parent);
+    made.with_context(|| format!("making a directory in {}", parent.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn brokers_take_the_numbered_disks_in_turn_and_leave_nothing_on_them() {
+        let parent = tempfile::tempdir().unwrap();
+        let create = || Scratch::create(Some(parent.path()), &Cleanup::default()).unwrap();
+        let shared = create();
+        assert!(
+            shared
+                .new_directory(2)
+                .unwrap()
+                .starts_with(shared.path(""))
+        );
+
+        let disks = ["disk-1", "disk-2"].map(|name| parent.path().join(name));
+        for disk in &disks {
+            fs::create_dir(disk).unwrap();
+        }
+        let scratch = create();
+        for (broker, disk) in [(0, &disks[0]), (1, &disks[1]), (2, &disks[0])] {
+            assert!(scratch.new_directory(broker).unwrap().starts_with(disk));
+        }
+        assert!(scratch.path("limit").starts_with(&disks[0]));
+        assert!(!scratch.remote_path("store").starts_with(&disks[0]));
+        drop(scratch);
+        for disk in &disks {
+            assert_eq!(fs::read_dir(disk).unwrap().count(), 0);
+        }
     }
 }

@@ -34,7 +34,7 @@ use highwater_terminal::output::{count, note};
 
 use self::client::Client;
 use self::crowd::Stage;
-use self::device::Device;
+use self::device::Devices;
 use self::report::{Reference, Row, SuiteReport};
 use self::run::Run;
 use self::workloads::{Kind, WORKLOADS, Workload, choose};
@@ -221,7 +221,7 @@ fn measure(
         processes: processes.chain(args.broker_pid.iter().copied()).collect(),
         topics: (0..topics).map(|at| format!("{prefix}-{at}")).collect(),
         stage,
-        device: Device::of(&scratch.path(".")).filter(|_| is_disk_known),
+        devices: Devices::of(&scratch.disks()).filter(|_| is_disk_known),
     };
     let (client, runtime) = (&run.client, local_runtime()?);
     let row = runtime.block_on(async {
@@ -262,8 +262,9 @@ fn reference(
         }
         Kind::Produce(_) | Kind::Sustained => {
             let synced = disk::sequential_write_synced(scratch, size, duration)?;
-            // On one machine the replicas share the disk.
-            let each = synced / f64::from(workload.replicas);
+            // Replicas share a disk, unless each has one of its own.
+            let sharing = usize::from(workload.replicas).div_ceil(scratch.disks().len());
+            let each = synced / sharing as f64;
             (Limit::SeqWriteSync, (each, None))
         }
     };

@@ -11,7 +11,7 @@ use clap::{Args, ValueEnum};
 use highwater_rig::Cleanup;
 use serde::Serialize;
 
-use self::bare::BareStore;
+pub(crate) use self::bare::BareStore;
 use self::topic::Topic;
 use crate::args::parse_bytes;
 use crate::cluster::{Cluster, ClusterArgs};
@@ -98,12 +98,7 @@ pub(crate) fn measure_tier(args: &TierArgs, cleanup: &Cleanup) -> Result<TierRep
 
 /// Starts brokers whose `settings` replace those of the user.
 fn start(args: &TierArgs, settings: &[&str], cleanup: &Cleanup) -> Result<Cluster> {
-    let mut cluster = args.cluster.clone();
-    let is_same = |one: &str, other: &str| one.split('=').next() == other.split('=').next();
-    cluster
-        .settings
-        .retain(|own| !settings.iter().any(|other| is_same(own, other)));
-    Cluster::start(&cluster.with(settings), cleanup)
+    Cluster::start(&args.cluster.replacing(settings), cleanup)
 }
 
 fn produce(

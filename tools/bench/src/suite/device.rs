@@ -1,5 +1,6 @@
-//! What a block device has done, from `/sys`. The kernel counts the work of all processes together.
+//! What block devices have done, from `/sys`. The kernel counts the work of all processes together.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -9,10 +10,10 @@ use rustix::fs::{major, minor};
 /// The unit of the kernel's counters, whatever the size of the device's sectors.
 const SECTOR_BYTES: u64 = 512;
 
-/// The device that holds a file system.
+/// The devices that hold some directories.
 #[derive(Debug)]
-pub(super) struct Device {
-    counters: PathBuf,
+pub(super) struct Devices {
+    counters: BTreeSet<PathBuf>,
 }
 
 /// The completed work of a device.
@@ -25,18 +26,22 @@ pub(super) struct DeviceWork {
     pub(super) flushes: Option<u64>,
 }
 
-impl Device {
-    pub(super) fn of(directory: &Path) -> Option<Device> {
-        let number = fs::metadata(directory).ok()?.dev();
-        let counters = format!("/sys/dev/block/{}:{}/stat", major(number), minor(number));
-        Some(Device {
-            counters: counters.into(),
-        })
+impl Devices {
+    pub(super) fn of(directories: &[&Path]) -> Option<Devices> {
+        let counters = directories.iter().map(|directory| {
+            let number = fs::metadata(directory).ok()?.dev();
+            let file = format!("/sys/dev/block/{}:{}/stat", major(number), minor(number));
+            Some(PathBuf::from(file))
+        });
+        let counters = counters.collect::<Option<_>>()?;
+        Some(Devices { counters })
     }
 
-    /// Returns `None` if the file system names no block device, as `tmpfs`, btrfs and overlays do not.
+    /// The sum over the devices. Returns `None` if a file system names no block device, as `tmpfs`, btrfs and overlays do not.
     pub(super) fn work(&self) -> Option<DeviceWork> {
-        DeviceWork::parse(&fs::read_to_string(&self.counters).ok()?)
+        let read = |file| DeviceWork::parse(&fs::read_to_string(file).ok()?);
+        let each = self.counters.iter().map(read);
+        each.reduce(|sum, next| Some(sum?.plus(next?)))?
     }
 }
 
@@ -49,6 +54,15 @@ impl DeviceWork {
             written_bytes: written_sectors.checked_mul(SECTOR_BYTES)?,
             flushes: field(15),
         })
+    }
+
+    fn plus(self, other: DeviceWork) -> DeviceWork {
+        let flushes = self.flushes.zip(other.flushes);
+        DeviceWork {
+            operations: self.operations + other.operations,
+            written_bytes: self.written_bytes + other.written_bytes,
+            flushes: flushes.map(|(own, other)| own + other),
+        }
     }
 
     pub(super) fn since(self, before: DeviceWork) -> DeviceWork {
@@ -75,6 +89,7 @@ mod tests {
             flushes: Some(3),
         };
         assert_eq!(after.since(before), expected);
+        assert_eq!(before.plus(expected), after);
     }
 
     #[test]

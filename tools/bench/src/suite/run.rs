@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::client::Client;
 use super::commits::Groups;
 use super::crowd::Stage;
-use super::device::Device;
+use super::device::Devices;
 use super::producer::{Plan, produce};
 use super::reader::{read_behind, read_to_end};
 use super::report::{Measured, Reference, Row, Sustained, Work};
@@ -42,7 +42,7 @@ pub(super) struct Run {
     /// Only a crowd has one.
     pub(super) stage: Option<Stage>,
     /// The brokers' disk, if it is known.
-    pub(super) device: Option<Device>,
+    pub(super) devices: Option<Devices>,
 }
 
 impl Run {
@@ -175,7 +175,7 @@ impl Run {
         working: impl Future<Output = Result<Work>>,
     ) -> Result<Measured> {
         let mut working = pin!(working);
-        let disk_work = || self.device.as_ref().and_then(Device::work);
+        let disk_work = || self.devices.as_ref().and_then(Devices::work);
         let disk_before = disk_work();
         let mut meter = Meter::start(processes)?;
         let (retries, began) = (self.client.retries(), Instant::now());

@@ -26,7 +26,7 @@ const PUT_BYTES: u32 = 64 << 20;
 const GET_BYTES: u64 = 8 << 20;
 
 /// A new prefix in the store.
-pub(super) struct BareStore {
+pub(crate) struct BareStore {
     store: Arc<Store>,
     runtime: Runtime,
     object: Bytes,
@@ -34,7 +34,7 @@ pub(super) struct BareStore {
 
 impl BareStore {
     /// Takes the store from the settings for the brokers. No object is larger than a topic of `bytes`.
-    pub(super) fn open(settings: &[String], bytes: u64, scratch: &Scratch) -> Result<Self> {
+    pub(crate) fn open(settings: &[String], bytes: u64, scratch: &Scratch) -> Result<Self> {
         let mut sets = settings.to_vec();
         sets.retain(|setting| setting.starts_with("tier."));
         let config = highwater_config::load_extended(&LoadOptions {
@@ -47,7 +47,7 @@ impl BareStore {
         .config
         .base
         .tier;
-        let directory = std::path::absolute(scratch.path("store"))?;
+        let directory = std::path::absolute(scratch.remote_path("store"))?;
         let url = config
             .store_location()
             .map(str::to_owned)
@@ -82,7 +82,7 @@ impl BareStore {
     }
 
     /// The setting for brokers.
-    pub(super) fn setting(&self) -> String {
+    pub(crate) fn setting(&self) -> String {
         format!("tier.store={}", self.store)
     }
 
@@ -168,7 +168,7 @@ impl BareStore {
     }
 
     /// Deletes everything below the prefix.
-    pub(super) fn clear(&self) -> Result<()> {
+    pub(crate) fn clear(&self) -> Result<()> {
         for name in self.runtime.block_on(self.store.list(1 << 20))? {
             self.runtime.block_on(self.store.delete(&name))?;
         }
