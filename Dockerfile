@@ -67,7 +67,7 @@ COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 LABEL org.opencontainers.image.title=highwater \
       org.opencontainers.image.description="An append-only distributed log broker" \
       org.opencontainers.image.licenses=Apache-2.0
-# In a container the loopback address reaches nobody, so all listeners are open to the network, and the broker is closed.
+# In a container the loopback address reaches nobody, so all listeners are open to the network, and the broker is secured.
 # Kafka's clients connect again to the address that the broker tells them: the published port of the host.
 ENV XDG_CONFIG_HOME=/etc/xdg \
     HIGHWATER_DATA_DIR=/var/lib/highwater \

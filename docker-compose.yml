@@ -19,7 +19,7 @@
 # host. Another address for the host to publish on: PUBLISH_ON=10.0.0.5; Kafka's clients are then told
 # KAFKA_HOST=10.0.0.5, which must be set from the first start on, because the certificates name it.
 #
-# The cluster is closed (docs/operating/SECURITY.md). Its first start makes the certificates, and the service `client` is the
+# The cluster is secured (docs/operating/SECURITY.md). Its first start makes the certificates, and the service `client` is the
 # administrator. Clients on the host need its files, or a user that it has created:
 #
 #   mkdir -m 700 admin && docker-compose run --rm -T client tar -cC /etc/highwater . | tar -xC admin

@@ -1,4 +1,4 @@
-# A closed cluster of three brokers. docs/start/INSTALL.md has the commands; it needs the Secret `highwater` first.
+# A secured cluster of three brokers. docs/start/INSTALL.md has the commands; it needs the Secret `highwater` first.
 # packaging/kubernetes/render makes this file from the Helm chart.
 #
 # Tested: the schemas of Kubernetes, and that containers with this command, environment, Secret, user and probes form a

@@ -151,11 +151,11 @@ highwater_protocol::mutants! {
     CommitNotAwaited,
     /// The zeros ahead of a new journal's head begin inside the block that was just written.
     ZerosOverBlock,
-    /// A thread that has gathered requests commits them itself, however slow the disk is.
+    /// A thread that has gathered requests commits them itself, however slow the disk is, so a disk that hangs stops a network thread.
     SlowCommitBlocksCaller,
     /// The file of a deleted segment is shortened while it is mapped.
     MappedFileShrunk,
-    /// Deleted segments are freed at a fixed pace, however many of them wait.
+    /// Deleted segments are freed at a fixed pace, however many of them wait, so a fast producer fills the disk with them.
     FreeingFallsBehind,
     /// Logs allocate ahead however little space is free.
     SpaceAheadUnlimited,

@@ -25,7 +25,7 @@ const DEFAULT_ADDRESS: &str = "127.0.0.1:7170";
 Every broker has a console of its own, by default on 127.0.0.1:7170. This command runs one elsewhere.
 
 On a loopback address it acts with your credentials, if you have any; the address that it prints then
-contains a key. On other addresses it never uses them: viewers of a closed cluster log in.
+contains a key. On other addresses it never uses them: viewers of a secured cluster log in.
 
 Examples:
   highwater console -b db1.example:7171

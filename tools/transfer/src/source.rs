@@ -88,7 +88,7 @@ impl Problem {
             Self::Passing(reason) => {
                 let message = format!("cannot read from the Kafka cluster: {reason}");
                 Failure::new(Exit::Timeout, "SourceUnavailable", message).hint(
-                    "--from names a broker of the Kafka cluster, as HOST:PORT; a closed one \
+                    "--from names a broker of the Kafka cluster, as HOST:PORT; a secured one \
                      needs --from-tls or --from-trust, and --from-user or --from-certificate",
                 )
             }

@@ -34,7 +34,7 @@ highwater_protocol::mutants! {
     SilenceIsRecovery,
     /// A slow part is said to work again although it has stalled lately.
     StallingPartRecovers,
-    /// A part that fails again soon is held no longer than the first time.
+    /// A part that fails again soon is held no longer than the first time, so one that flaps keeps interrupting its partitions.
     RelapseIsForgiven,
     /// A log is elected for its better team although it has forgotten a deletion of records.
     TeamOutranksDeletion,

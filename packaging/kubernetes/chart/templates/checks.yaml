@@ -55,7 +55,7 @@
 
 {{- with .Values.serviceMonitor }}
 {{- if and .enabled (ne $source "none") (not .tokenSecret) (ne (get $settings "admin.metrics.open") "on") }}
-{{- fail "serviceMonitor.tokenSecret is missing: a closed cluster needs a token, or the setting admin.metrics.open" }}
+{{- fail "serviceMonitor.tokenSecret is missing: a secured cluster needs a token, or the setting admin.metrics.open" }}
 {{- end }}
 {{- end }}
 

@@ -24,7 +24,7 @@ pub(super) fn choose(file: &ConfigFile, options: &LoadOptions) -> Result<Start, 
     let closed = |reason: &str| {
         let names = KafkaImage::variable_names(&options.environment).join(", ");
         let warning =
-            format!("the broker starts closed and does not use {names}, because {reason}");
+            format!("the broker starts secured and does not use {names}, because {reason}");
         Start::Closed {
             warning: (!names.is_empty()).then_some(warning),
         }
@@ -38,14 +38,14 @@ pub(super) fn choose(file: &ConfigFile, options: &LoadOptions) -> Result<Start, 
     own.sets.push("security.mode=off".to_owned());
     if has_run_closed(&checked(file, &own)?.config) {
         return Ok(closed(
-            "it has run closed before; an open broker needs a new volume",
+            "it has run secured before; an open broker needs a new volume",
         ));
     }
     let extended = file.clone().with_kafka_image(image);
     let config = checked(&extended, options)?.config;
     if has_run_closed(&config) {
         let message = format!(
-            "Kafka's variables would open the closed broker of {}",
+            "Kafka's variables would open the secured broker of {}",
             config.data_dir.display()
         );
         return Err(Failure::usage(message).hint("name another directory in KAFKA_LOG_DIRS"));

@@ -43,7 +43,7 @@ pub(crate) async fn page(visit: Visit) -> Answer {
         let (shown, pager) = listing.page(&wanted);
         html! {
             @if rules.is_empty() {
-                section.empty { h2 { "No rules yet" } p { "In a closed cluster, users other than administrators may do only what a rule allows." } }
+                section.empty { h2 { "No rules yet" } p { "In a secured cluster, users other than administrators may do only what a rule allows." } }
             } @else {
                 (listing.toolbar("Filter by principal or name", html! {}))
                 (table(&visit, shown))

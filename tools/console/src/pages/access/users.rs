@@ -23,7 +23,7 @@ pub(crate) async fn page(visit: Visit) -> Answer {
 
 fn list(visit: &Visit, users: &[UserDescription]) -> Markup {
     if users.is_empty() {
-        return html! { section.empty { h2 { "No users yet" } p { "Applications can get their passwords before the cluster is closed." } } };
+        return html! { section.empty { h2 { "No users yet" } p { "Applications can get their passwords before the cluster is secured." } } };
     }
     let listing = Listing::new(visit);
     let users: Vec<_> = users.iter().filter(|u| listing.matches(&u.name)).collect();
