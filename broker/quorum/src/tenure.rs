@@ -54,9 +54,10 @@ impl Tenure {
             timeout,
             began: now,
             aside_until: None,
-            serves_until: match last_resort {
-                true => now + timers::aside(timeout),
-                false => now,
+            serves_until: if last_resort {
+                now + timers::aside(timeout)
+            } else {
+                now
             },
             asking_since: None,
             answered: BTreeMap::new(),
