@@ -12,6 +12,7 @@
 //!   +- hw-coordinate  one runtime: coordinators of groups; their logs are read by a few more threads
 //!   |                 (coordinators.rs)
 //!   +- hw-replica     one runtime: fetching from the leaders of followed partitions
+//!   +- hw-catch-up    the same for the replicas that are not in sync
 //!   +- hw-compact     compaction of logs, with low priority (compactor.rs)
 //!   +- hw-tier        one runtime, with a store or a tiered topic: rounds, eviction, loads (tasks/tier.rs)
 //!   +- hw-upload      one runtime: large uploads, with low priority (shared/tier/store.rs)

@@ -235,11 +235,14 @@ impl Shared {
     /// that the transfer of records does not delay heartbeats. A fetch returns at least one batch, however large, and
     /// a leader may have larger frames than this broker. If the batch were refused, the follower would ask for it for
     /// ever, and get no records of the leader's other partitions either.
-    pub(crate) fn bulk_peers(&self) -> impl FnOnce(&Handle) -> Arc<Peers> + use<> {
+    pub(crate) fn bulk_peers(&self) -> impl Fn(&Handle) -> Arc<Peers> + use<> {
         let mut dialer = peers::dialer(self.node_id, self.identity.quorum_id());
         dialer.frame_bytes_max = self.config.network.frame_bytes_max + BATCH_BYTES_MAX_LIMIT;
         let (addresses, dialing) = (self.addresses.book(), self.dialing.clone());
-        move |runtime| Peers::with_dialer(dialer, addresses, dialing, runtime.clone())
+        move |runtime| {
+            let (dialer, dialing) = (dialer.clone(), dialing.clone());
+            Peers::with_dialer(dialer, addresses.clone(), dialing, runtime.clone())
+        }
     }
 
     /// The replicas on this broker with their sizes, by topic and partition.

@@ -107,6 +107,10 @@ pub const OPERATIONS: MetadataVersion = MetadataVersion::new(11);
 /// older build could read neither.
 pub const AGREED_SETTINGS: MetadataVersion = MetadataVersion::new(12);
 
+/// The version from which on several commits of a broker's journal may be in flight. An older build refuses a data directory that
+/// has such a journal.
+pub const OVERLAPPING_COMMITS: MetadataVersion = MetadataVersion::new(12);
+
 impl MetadataVersions {
     /// What this build knows.
     pub const KNOWN: Self = Self {

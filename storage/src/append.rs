@@ -1,7 +1,6 @@
 //! Appends: the only code that adds batches to a log.
 
 use std::io::{self, IoSlice};
-use std::sync::Weak;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -276,6 +275,7 @@ impl Log {
         let active = writer.active.as_mut();
         let active = active.expect("make_room leaves an active segment");
         active.tail.note_append(bytes);
+        active.writer.writes_in_pieces = self.is_catching_up();
         let unstamped = if stamped { &writer.places[..] } else { &[] };
         let stored = active.store(batches, unstamped);
         stored.map_err(|error| self.store_failed(error, bytes))
@@ -302,7 +302,7 @@ impl Log {
         writer.unrequested_bytes += bytes;
         if writer.unrequested_bytes >= limits.bytes {
             writer.unrequested_bytes = 0;
-            self.request_flush();
+            self.request_write_back();
         }
         if !self.timer_armed.load(Ordering::Relaxed) {
             self.arm_timer(limits.after_ms);
@@ -311,25 +311,15 @@ impl Log {
     }
 
     pub(crate) fn sync_limits(&self, writer: &Writer) -> SyncLimits {
-        writer.options.sync_limits(self.shared.journal.is_running())
-    }
-
-    pub(crate) fn arm_timer(&self, after_ms: u64) {
-        if self.shared.has_threads() && !self.timer_armed.swap(true, Ordering::AcqRel) {
-            let after = Duration::from_millis(after_ms);
-            self.shared
-                .flush
-                .arm(Weak::clone(&self.me), after, FlushReason::Timer);
-        }
+        writer
+            .options
+            .sync_limits(self.shared.journal.write_back_ms())
     }
 
     /// Requests a sync after a pause, whether the timer is armed or not. It also serves the requests that arrive meanwhile.
     pub(crate) fn request_flush_after(&self, after_ms: u64) {
         if self.shared.has_threads() && !self.flush_queued.swap(true, Ordering::AcqRel) {
-            let after = Duration::from_millis(after_ms);
-            self.shared
-                .flush
-                .arm(Weak::clone(&self.me), after, FlushReason::Requested);
+            self.set_timer(Duration::from_millis(after_ms), FlushReason::Requested);
         }
     }
 
@@ -338,7 +328,8 @@ impl Log {
         if !self.flush_queued.swap(true, Ordering::AcqRel)
             && let Some(me) = self.me.upgrade()
         {
-            self.shared.flush.request(me);
+            let overlaps = self.shared.scheduler.overlaps_syncs();
+            self.shared.flush.request(me, overlaps);
         }
     }
 

@@ -3,9 +3,12 @@
 //! | thread | does | woken by |
 //! |---|---|---|
 //! | `hw-prepare` | disk space, present pages and the next segment ahead of need | an append that got near the end of them |
-//! | `hw-flush-N` | syncs, shared by all who wait for the same log | `request_flush`, or its timer |
-//! | `hw-rush-N` | the same, while many logs or large syncs wait | `request_flush` |
+//! | `hw-flush-N` | syncs, shared by all who wait for the same log | `request_flush` |
+//! | `hw-rush-N` | the same, while many logs wait or the disk is distant | `request_flush` |
+//! | `hw-write-back` | syncs that nobody waits for | a log's timer, its unsynced bytes, or the journal |
 //! | `hw-journal` | commits of the journal, shared by all logs | `request_durable` |
+//! | `hw-overlap` | the same, while another commit is in flight on a distant disk | `request_durable` |
+//! | `hw-read-ahead` | loads what a reader of cold records will want next | `bring_in` |
 //! | `hw-maintain` | seals, repairs, deletions | a roll, a damaged index, a deleted log |
 //! | `hw-shrink` | frees disk space in steps | a large segment that was deleted |
 //!
@@ -21,6 +24,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use parking_lot::{Condvar, Mutex};
 
 use crate::allowance::Allowance;
+use crate::cold_read::ReadAhead;
 use crate::disk::Disk;
 use crate::folios;
 use crate::header_checks::HeaderChecks;
@@ -29,6 +33,7 @@ use crate::log::Log;
 use crate::options::{Background, EngineOptions};
 use crate::parallel;
 use crate::producer_budget::ProducerBudget;
+use crate::scheduler::Scheduler;
 use crate::segment::Segment;
 use crate::session;
 use crate::shrink::Deleted;
@@ -38,15 +43,21 @@ use crate::tail_file::Descriptors;
 
 mod flush_queue;
 mod sharded_queue;
+mod write_back_queue;
 
 pub(crate) use flush_queue::{FlushQueue, FlushReason};
+pub(crate) use write_back_queue::timer_grid;
 
 use flush_queue::FlushTurn;
 use sharded_queue::ShardedQueue;
+use write_back_queue::WriteBackQueue;
 
 /// The number of additional flush threads that work in a rush. A file system commits concurrent syncs together: 16 threads
 /// sync small appends to many files two to four times as fast as 2, on 2 cores.
 const RUSH_THREADS: usize = 14;
+
+/// The scheduler decides how many of these use the disk at a time.
+const WRITE_BACK_THREADS: usize = 8;
 
 /// Called after the durable end of a log has advanced, and after a log has gone offline.
 pub type DurableCallback = Box<dyn Fn(&Log) + Send + Sync>;
@@ -58,7 +69,10 @@ pub(crate) struct Shared {
     pub(crate) prepare: ShardedQueue<Arc<Log>>,
     pub(crate) maintain: ShardedQueue<Maintenance>,
     pub(crate) shrink: Queue<Deleted>,
+    pub(crate) read_ahead: Queue<ReadAhead>,
     pub(crate) flush: FlushQueue,
+    pub(crate) write_back: WriteBackQueue,
+    pub(crate) scheduler: Arc<Scheduler>,
     pub(crate) journal: Journal,
     pub(crate) maps: MapCache,
     pub(crate) header_checks: HeaderChecks,
@@ -104,13 +118,17 @@ impl Shared {
         let journal = Journal::new(&options);
         let descriptors = Descriptors::new(options.descriptors_max);
         let segment_threads = options.segment_threads;
+        let scheduler = Arc::new(Scheduler::new(options.background == Background::Threads));
         Arc::new(Self {
             options,
             counters: Counters::default(),
             prepare: ShardedQueue::new(segment_threads),
             maintain: ShardedQueue::new(segment_threads),
             shrink: Queue::default(),
+            read_ahead: Queue::default(),
             flush: FlushQueue::default(),
+            write_back: WriteBackQueue::new(),
+            scheduler,
             journal,
             maps,
             header_checks: HeaderChecks::default(),
@@ -329,15 +347,34 @@ impl Threads {
                 deleted.free(shared);
             }
         })?;
+        threads.spawn("hw-read-ahead", shared, |shared| {
+            while let Some(ahead) = shared.read_ahead.pop() {
+                ahead.load(shared);
+            }
+        })?;
         threads.spawn("hw-journal", shared, |shared| {
             while shared.journal.requests.wait() {
                 journal::commit(shared);
             }
         })?;
+        for _ in 1..journal::LANES {
+            threads.spawn("hw-overlap", shared, |shared| {
+                while shared.journal.requests.wait_to_overlap() {
+                    journal::commit(shared);
+                }
+            })?;
+        }
+        for _ in 0..WRITE_BACK_THREADS {
+            threads.spawn("hw-write-back", shared, |shared| {
+                while let Some((log, reason)) = shared.write_back.pop() {
+                    log.run_flush(reason);
+                }
+            })?;
+        }
         let mut spawn_flush = |name: String, turn: FlushTurn| {
             threads.spawn(&name, shared, move |shared| {
-                while let Some((log, reason)) = shared.flush.pop(turn) {
-                    log.run_flush(reason);
+                while let Some(log) = shared.flush.pop(turn) {
+                    log.run_flush(FlushReason::Requested);
                 }
             })
         };
@@ -365,7 +402,10 @@ impl Threads {
 
     /// Stops the threads and waits for them. Queued tasks are finished first, or dropped.
     pub(crate) fn stop(&mut self, shared: &Shared, discard: bool) {
+        shared.scheduler.stop();
         shared.journal.requests.stop(discard);
+        shared.write_back.stop();
+        shared.read_ahead.stop(true);
         shared.flush.stop(discard);
         shared.prepare.stop(true);
         shared.shrink.stop(true);

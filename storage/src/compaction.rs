@@ -366,7 +366,7 @@ impl Compaction {
             let start = found.map_or((0, segment.base), |batch| {
                 (batch.position, batch.header.base_offset)
             });
-            Ok(BatchReader::open(self.log.shared.disk(), &source, start)?)
+            Ok(BatchReader::open(&self.log.shared, &source, start)?)
         };
         match open() {
             Ok(reader) => Ok(Some(reader)),
@@ -433,7 +433,7 @@ impl Compaction {
 
     /// Changes the file `cleaned`, unless the log was truncated or restarted since the pass began.
     fn note(&self, change: impl FnOnce(&mut Cleaned)) -> Result<(), Stop> {
-        let _sync = self.log.sync.lock();
+        let _sync = self.log.lock_sync();
         if self.log.history.load(Ordering::Acquire) != self.history {
             return Err(Stop::Gone);
         }

@@ -74,7 +74,7 @@ impl Engine {
         let log = self.logs.lock().remove(&key(meta));
         if let Some(log) = &log {
             // Waits for a sync in progress.
-            let _sync = log.sync.lock();
+            let _sync = log.lock_sync();
             let mut data = log.data.lock();
             data.has_left_dir = true;
             log.go_offline(OfflineReason::Deleted);

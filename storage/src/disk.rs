@@ -24,6 +24,7 @@ use crate::layout::{SegmentFileKind, SegmentName, parse_segment_name};
 use crate::links::explain;
 use crate::map::{Map, MapWriter};
 use crate::mutant::{Mutant, mutate};
+use crate::scheduler::PIECE_BYTES;
 
 /// Appends of at least this size use `write` instead of copying into the map. A write of whole pages needs no zeroed
 /// pages, uses large folios and leaves no dirty mapped pages for a sync to clean, so it needs less CPU than faulting
@@ -222,6 +223,13 @@ pub trait DiskFile: fmt::Debug + Send + Sync {
     fn sync_mapped(&self, map: &Map, range: Range<usize>) -> io::Result<()>;
     /// Makes all bytes and the size of the file durable.
     fn sync_data(&self) -> io::Result<()>;
+    /// Sends the changed bytes of a range to the disk and waits for that, so that a sync has less to write. After an error,
+    /// nothing is known about them, as after a failed sync.
+    fn write_out(&self, _range: Range<u64>) -> io::Result<()> {
+        Ok(())
+    }
+    /// From now on, a read takes from the disk only what it asks for.
+    fn end_read_ahead(&self) {}
     /// Truncates the file, or extends it by a hole of zeros.
     fn set_len(&self, bytes: u64) -> io::Result<()>;
     /// Reads up to the size of the buffer; returns less only at the end of the file.
@@ -424,6 +432,17 @@ impl FsFile {
         Ok(())
     }
 
+    /// See [`MapWriter::writes_in_pieces`].
+    fn write_in_pieces(&self, mut bytes: &[u8], mut position: usize) -> io::Result<()> {
+        while !bytes.is_empty() {
+            let end = (position + 1).next_multiple_of(PIECE_BYTES as usize);
+            let (piece, rest) = bytes.split_at(bytes.len().min(end - position));
+            self.write_tail(&mut [IoSlice::new(piece)], position..position + piece.len())?;
+            (bytes, position) = (rest, end);
+        }
+        Ok(())
+    }
+
     /// Overwrites what a failed append has left. Otherwise its batches could follow a shorter append, and recovery would
     /// take them for part of the log.
     fn clear_leftover(&self, position: u64) -> io::Result<()> {
@@ -538,7 +557,14 @@ impl DiskFile for FsFile {
         let position = writer.position();
         self.clear_leftover(position as u64)?;
         let append = position..position + pieces.iter().map(|piece| piece.len()).sum::<usize>();
-        let padding = folios::padding(&append, writer.writable());
+        if writer.writes_in_pieces
+            && append.len() > PIECE_BYTES as usize
+            && let [bytes] = pieces
+        {
+            return self.write_in_pieces(bytes, position);
+        }
+        let sync_start = self.sync_start.load(Ordering::Relaxed);
+        let padding = folios::padding(&append, sync_start, writer.writable());
         // A file that takes no stores would need new space for the zeros.
         if padding > 0 && *folios::ARE_LARGE && writer.takes_stores() {
             let zeros = [IoSlice::new(&ZEROS[..padding])];
@@ -562,6 +588,15 @@ impl DiskFile for FsFile {
 
     fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data()
+    }
+
+    fn write_out(&self, range: Range<u64>) -> io::Result<()> {
+        crate::map::write_out(&self.file, range)
+    }
+
+    fn end_read_ahead(&self) {
+        // Only a hint.
+        let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::Random);
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {

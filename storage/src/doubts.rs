@@ -101,7 +101,7 @@ impl Log {
     /// # Errors
     /// The log is offline, or the disk fails: the log stays suspect.
     pub fn clear_suspicion(&self) -> Result<(), StorageError> {
-        let _sync = self.sync.lock();
+        let _sync = self.lock_sync();
         self.check_online().map_err(StorageError::Offline)?;
         Ok(self.remove_mark(layout::SUSPECT, &self.doubts.is_suspect)?)
     }

@@ -20,6 +20,7 @@ use crate::options::{Durability, EngineOptions, LogOptions};
 use crate::parallel;
 use crate::partition_meta::{self, PartitionMeta};
 use crate::recovery::{Recovery, RecoveryReport};
+use crate::scheduler::DiskStats;
 use crate::session::LastLife;
 use crate::small_file;
 use crate::stats::EngineStats;
@@ -174,6 +175,18 @@ impl Engine {
         self.shared
             .counters
             .snapshot(self.shared.maps.mapped(), self.shared.journal.is_running())
+    }
+
+    /// How the disk is used, by kind of work.
+    #[must_use]
+    pub fn disk_stats(&self) -> DiskStats {
+        self.shared.scheduler.stats()
+    }
+
+    /// Whether a commit takes about as long as a round trip over a network.
+    #[must_use]
+    pub fn has_distant_disk(&self) -> bool {
+        self.shared.scheduler.is_distant()
     }
 
     /// Sets the end of the producer ids that the cluster has allocated. If there are more producers than can be
@@ -367,7 +380,9 @@ impl Engine {
             if journal::commit(&self.shared) {
                 continue;
             }
-            if let Some((log, reason)) = self.shared.flush.try_pop() {
+            if let Some(log) = self.shared.flush.try_pop() {
+                log.run_flush(FlushReason::Requested);
+            } else if let Some((log, reason)) = self.shared.write_back.try_pop() {
                 log.run_flush(reason);
             } else if let Some(log) = self.shared.prepare.try_pop() {
                 log.prepare();
@@ -393,6 +408,7 @@ impl Engine {
         if self.is_closed.swap(true, Ordering::AcqRel) {
             return Ok(());
         }
+        self.shared.scheduler.stop();
         self.stop_journal();
         self.threads.lock().stop(&self.shared, false);
         let mut closed = ClosedLogs::default();
@@ -430,7 +446,7 @@ fn after_recovery(log: &Arc<Log>, report: &RecoveryReport, synced: bool) -> Resu
     for segment in segments.iter() {
         log.repair_if_needed(segment);
     }
-    let is_dirty = log.sync.lock().checkpoint_dirty;
+    let is_dirty = log.lock_sync().checkpoint_dirty;
     // A clean start is no proof of this: a log that has lost its newest checkpoint is as it was closed, but has records after
     // its recovery point.
     let is_durable = log.end() == log.durable_end();
@@ -477,7 +493,7 @@ impl Log {
         if self.offline.get().is_some() {
             return Ok(None);
         }
-        let mut sync = self.sync.lock();
+        let mut sync = self.lock_sync();
         self.copy_producers_to_close();
         self.seal_locked(&mut sync)?;
         let end = self.sync_locked(&mut sync, FlushReason::Checkpoint)?;

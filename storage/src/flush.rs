@@ -14,8 +14,8 @@
 //! nothing. The log goes offline, and a note tells the next startup not to trust the page cache.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
@@ -32,6 +32,7 @@ use crate::layout::{self, SegmentFileKind};
 use crate::log::{DataState, IndexWritten, Log, SyncState};
 use crate::mutant::{Mutant, mutate};
 use crate::producer_snapshot::ProducerSnapshot;
+use crate::scheduler::Measure;
 use crate::seal::{LogChecksum, Seal};
 use crate::segment::{Segment, SegmentIndex, Walk};
 use crate::small_file;
@@ -91,7 +92,7 @@ impl Log {
     }
 
     fn sync_now(&self, reason: FlushReason) -> Result<Offset, StorageError> {
-        let mut sync = self.sync.lock();
+        let mut sync = self.lock_sync();
         self.sync_locked(&mut sync, reason)
     }
 
@@ -103,7 +104,11 @@ impl Log {
         reason: FlushReason,
     ) -> Result<Offset, StorageError> {
         let began = self.shared.has_threads().then(Instant::now);
-        let dirty = self.sync_bytes(&mut self.data.lock(), Next::Checkpoint(sync))?;
+        // A write-back that began while the lock `sync` was taken may have `data`.
+        let waiter = (!reason.is_paced()).then(|| self.await_syncs());
+        let dirty = self.sync_bytes(&mut self.data.lock(), Next::Checkpoint(sync), reason)?;
+        drop(waiter);
+        let pause = began.zip(sync.synced_at).map(|(now, last)| now - last);
         sync.synced_at = began;
         let point = dirty.point;
         if !dirty.segments.is_empty() || point != sync.checkpoint.recovery_point {
@@ -114,16 +119,18 @@ impl Log {
         if !sync.checkpoint_dirty && !dirty.epochs {
             return Ok(point.offset);
         }
-        let timer_ms = self.sync_limits(&self.writer.lock()).after_ms;
+        let timer_ms = self.sync_limits(&self.writer.lock()).checkpoint_ms;
         let is_wanted = match reason {
             FlushReason::Requested => false,
+            // A slow log would otherwise be synced once more, only for its checkpoint.
+            FlushReason::WriteBack => pause >= Some(Duration::from_millis(CHECKPOINT_INTERVAL_MS)),
             // With a short timer, a checkpoint would double the cost of each sync of a busy log.
             FlushReason::Timer => dirty.segments.is_empty() || timer_ms >= CHECKPOINT_INTERVAL_MS,
             FlushReason::Checkpoint => true,
         };
         if !is_wanted && !self.checkpoint_is_due(sync, &point) {
             sync.deferred_since.get_or_insert_with(Instant::now);
-            self.arm_timer(timer_ms.min(CHECKPOINT_INTERVAL_MS));
+            self.arm_timer(timer_ms);
             return Ok(point.offset);
         }
         if mutate!(dirty.epochs, CheckpointBeforeEpochs => false) {
@@ -142,8 +149,9 @@ impl Log {
         if reason == FlushReason::Timer
             && let Some(rest) = self.rest_of_timer(Instant::now())
         {
-            return self.shared.flush.arm(Weak::clone(&self.me), rest, reason);
+            return self.set_timer(rest, reason);
         }
+        let _waiter = (!reason.is_paced()).then(|| self.await_syncs());
         // The log counts as queued until its sync in progress has ended. Otherwise each further append would queue it again,
         // and one busy log could keep all threads waiting for this lock.
         drop(self.data.lock());
@@ -152,12 +160,13 @@ impl Log {
         match reason {
             FlushReason::Requested => self.flush_queued.swap(false, Ordering::AcqRel),
             FlushReason::Timer => self.timer_armed.swap(false, Ordering::AcqRel),
+            FlushReason::WriteBack => self.write_back_queued.swap(false, Ordering::AcqRel),
             FlushReason::Checkpoint => false,
         };
         let synced = match self.sync.try_lock() {
             Some(mut sync) => self.sync_locked(&mut sync, reason).map(drop),
             None => self
-                .sync_bytes(&mut self.data.lock(), Next::Nothing)
+                .sync_bytes(&mut self.data.lock(), Next::Nothing, reason)
                 .map(|_| self.arm_timer(RETRY_MS)),
         };
         // A failure that takes the log offline is logged where it occurs.
@@ -168,25 +177,21 @@ impl Log {
         }
     }
 
-    /// How much longer the timer can wait: all unsynced bytes are younger than the start of the last sync. So it adds no syncs
-    /// to a log that has them anyway.
-    pub(crate) fn rest_of_timer(&self, now: Instant) -> Option<Duration> {
-        let synced_at = self.sync.try_lock()?.synced_at?;
-        let timer_ms = self.sync_limits(&self.writer.lock()).after_ms;
-        let interval = Duration::from_millis(timer_ms.min(CHECKPOINT_INTERVAL_MS));
-        let from = mutate!(synced_at, TimerPostponedForEver => now);
-        (from + interval).checked_duration_since(now)
-    }
-
     /// Syncs the batches, and keeps the log out of the journal.
     pub(crate) fn sync_before_fence(&self, data: &mut DataState) -> Result<(), StorageError> {
-        self.sync_bytes(data, Next::Fence).map(drop)
+        self.sync_bytes(data, Next::Fence, FlushReason::Requested)
+            .map(drop)
     }
 
     /// Makes names and batches durable. The callbacks run under `data`, so none of them outlasts a truncation.
-    fn sync_bytes(&self, data: &mut DataState, next: Next<'_>) -> Result<Dirty, StorageError> {
+    fn sync_bytes(
+        &self,
+        data: &mut DataState,
+        next: Next<'_>,
+        reason: FlushReason,
+    ) -> Result<Dirty, StorageError> {
         let dirty = self.take_dirty(next)?;
-        let sync = || self.sync_data(dirty.names, &dirty.segments);
+        let sync = || self.sync_data(dirty.names, &dirty.segments, reason);
         let synced = mutate!(sync(), FailedSyncRepeated => sync().or_else(|_| sync()));
         match synced {
             Ok(()) => {}
@@ -240,7 +245,7 @@ impl Log {
         let (number, mut segments) = (writer.syncs_begun, self.unsynced_segments());
         drop(writer);
         segments.retain(|(segment, _)| segment.tail().is_some());
-        match self.sync_data(false, &segments) {
+        match self.sync_data(false, &segments, FlushReason::Requested) {
             Ok(()) => self.syncs_done.store(number, Ordering::Release),
             Err(error) => {
                 // `go_offline` records only the first reason.
@@ -310,7 +315,12 @@ impl Log {
         segments
     }
 
-    fn sync_data(&self, names: bool, segments: &[(Arc<Segment>, u64)]) -> Result<(), IoError> {
+    fn sync_data(
+        &self,
+        names: bool,
+        segments: &[(Arc<Segment>, u64)],
+        reason: FlushReason,
+    ) -> Result<(), IoError> {
         let disk = self.shared.disk();
         if mutate!(names, DirectoryNotSynced => false) {
             disk.sync_names(&self.dir)?;
@@ -318,13 +328,23 @@ impl Log {
         for (segment, to) in segments {
             let from = segment.synced_bytes.load(Ordering::Acquire);
             let path = segment.path(SegmentFileKind::Log);
+            let tail = segment.tail();
+            let left = match &tail {
+                Some(tail) => mutate!(
+                    self.write_out(tail, from..*to, reason),
+                    FailedWriteOutIgnored => self.write_out(tail, from..*to, reason).or(Ok(0))
+                ),
+                None => Ok(*to - from),
+            };
+            let left = left.map_err(IoError::on("sync", &path))?;
+            let turn = self.turn(reason, Measure::Sync, left);
             let began = Instant::now();
-            let range = to_usize(from)..to_usize(*to);
-            let synced = match segment.tail() {
-                Some(tail) => tail.sync(range),
+            let synced = match tail {
+                Some(tail) => tail.sync(to_usize(from)..to_usize(*to)),
                 // Recovered, and not written since.
                 None => disk.open_to_write(&path)?.sync_data(),
             };
+            drop(turn);
             synced.map_err(IoError::on("sync", &path))?;
             self.shared.counters.on_sync(*to - from, began.elapsed());
         }
@@ -468,7 +488,11 @@ impl Log {
     /// Background task: seals the finished segments, oldest first. Stops when the disk is full; the next roll retries.
     pub(crate) fn seal_finished(&self) {
         self.seal_queued.store(false, Ordering::Release);
-        let mut sync = self.sync.lock();
+        // The sync of the seal would write all that is left at once.
+        if self.shared.has_threads() {
+            self.write_back_now();
+        }
+        let mut sync = self.lock_sync();
         if let Err(error) = self.seal_locked(&mut sync) {
             tracing::warn!(log = %self.dir.display(), %error, "cannot seal; the next roll tries again");
         }

@@ -15,6 +15,10 @@ pub(crate) const FOLIO_BYTES: usize = 128 << 10;
 /// as large as the read-ahead of the device.
 const MAPPED_FOLIO_BYTES: usize = 64 << 10;
 
+/// A sync writes the last folio with its zeros, and the next sync writes it again. So a folio is at most this part of the bytes
+/// between syncs.
+const FOLIOS_PER_SYNC: usize = 16;
+
 /// A segment with fewer bytes may belong to one of many idle logs, which should take little memory.
 const BUSY_BYTES_MIN: usize = 4 * FOLIO_BYTES;
 
@@ -37,13 +41,15 @@ pub(crate) fn around(range: &Range<usize>) -> Range<usize> {
     range.start / unit * unit..range.end.next_multiple_of(unit)
 }
 
-/// The number of zeros to write after an append. They never pass the `allocated` space.
-pub(crate) fn padding(append: &Range<usize>, allocated: usize) -> usize {
-    let end = append.end.next_multiple_of(FOLIO_BYTES);
-    let is_first = append.start.next_multiple_of(FOLIO_BYTES) < end;
+/// The number of zeros to write after an append, if the range of the last sync began at `sync_start`. They never pass the
+/// `allocated` space.
+pub(crate) fn padding(append: &Range<usize>, sync_start: usize, allocated: usize) -> usize {
+    let folio = folio_for_pace(append.start, sync_start);
+    let end = append.end.next_multiple_of(folio);
+    let is_first = append.start.next_multiple_of(folio) < end;
     let has_room = mutate!(end <= allocated, PaddingBeyondAllocation => true);
     // Larger appends create large folios anyway, and the sync of each would write its zeros to the disk.
-    let is_small = append.len() <= FOLIO_BYTES / 2;
+    let is_small = append.len() <= folio / 2;
     if is_first && is_small && has_room && append.start >= BUSY_BYTES_MIN {
         end - append.end
     } else {
@@ -51,16 +57,23 @@ pub(crate) fn padding(append: &Range<usize>, allocated: usize) -> usize {
     }
 }
 
+/// The largest folio for an append at a position. A log that grows little between its syncs gets small ones.
+fn folio_for_pace(position: usize, sync_start: usize) -> usize {
+    let recent_bytes = position.saturating_sub(sync_start);
+    1 << (recent_bytes / FOLIOS_PER_SYNC)
+        .clamp(4096, FOLIO_BYTES)
+        .ilog2()
+}
+
 /// The size of a folio that is small beside this many bytes of batches.
 fn mapped_folio_bytes(batch_bytes: usize) -> usize {
     1 << (batch_bytes / 4).clamp(4096, MAPPED_FOLIO_BYTES).ilog2()
 }
 
-/// The furthest end of the folio for a store, if the range of the last sync began at `sync_start`. A sync writes whole folios,
-/// so a log that grows little between its syncs gets small ones.
+/// The furthest end of the folio for a store, if the range of the last sync began at `sync_start`.
 pub(crate) fn end_for_pace(store: &Range<usize>, sync_start: usize) -> usize {
-    let recent_bytes = store.start.saturating_sub(sync_start);
-    store.end.next_multiple_of(mapped_folio_bytes(recent_bytes))
+    let folio = folio_for_pace(store.start, sync_start).min(MAPPED_FOLIO_BYTES);
+    store.end.next_multiple_of(folio)
 }
 
 /// The zeros to write before a store into the map, if those before `zeroed` are written. Folios grow with the segment.
@@ -93,20 +106,26 @@ mod tests {
     #[test]
     fn a_log_that_grows_little_between_syncs_gets_small_folios() {
         let at = 8 << 20;
-        for (recent_bytes, folio_bytes) in
-            [(300, 4096), (100_000, 16 << 10), (at, MAPPED_FOLIO_BYTES)]
-        {
+        for (recent_bytes, folio_bytes) in [
+            (100_000, 4096),
+            (400_000, 16 << 10),
+            (at, MAPPED_FOLIO_BYTES),
+        ] {
             assert_eq!(
                 end_for_pace(&(at..at + 9), at - recent_bytes),
                 at + folio_bytes
             );
         }
+        let padded = |recent| padding(&(at..at + 5000), at - recent, 2 * at);
+        let expected = [0, (16 << 10) - 5000, FOLIO_BYTES - 5000];
+        assert_eq!([100_000, 400_000, at].map(padded), expected);
     }
 
     #[test]
     fn only_the_first_append_to_a_page_cache_folio_is_padded_with_zeros() {
-        let at = BUSY_BYTES_MIN + FOLIO_BYTES;
+        let at = 2 * FOLIOS_PER_SYNC * FOLIO_BYTES;
         let end = at + FOLIO_BYTES;
+        let padding = |append: &Range<usize>, allocated| padding(append, 0, allocated);
         assert_eq!(padding(&(at - 9..at + 1), end), FOLIO_BYTES - 1);
         assert_eq!(padding(&(at..at + 9), end), FOLIO_BYTES - 9);
         assert_eq!(padding(&(at..at + 9), end - 1), 0);

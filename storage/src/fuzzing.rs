@@ -193,7 +193,8 @@ pub fn storage_index(data: &[u8]) {
 
 /// The input encodes blocks of a journal of eight pages, one after the other: a byte with its position in pages, one with the
 /// number of pages back to its tail, one with flags, the length of its entries as two big-endian bytes, and the entries. The
-/// checksums are added. With the lowest flag the block is torn; with the next one, the log has a fence at its position.
+/// checksums are added. With the lowest flag the block is torn; with the next one, the log has a fence at its position. The
+/// other bits are the number of pages that were in flight before it.
 ///
 /// Replay succeeds, creates no file, changes only the segment, and writes no more than the journal has.
 ///
@@ -212,6 +213,7 @@ pub fn storage_journal(data: &[u8]) {
             id,
             position,
             tail: position.wrapping_sub(u64::from(*back) * PAGE_BYTES),
+            synced_to: position.saturating_sub(u64::from(*flags >> 2) * PAGE_BYTES),
             ring_bytes: RING_BYTES_MIN,
             entries_bytes: length as u32,
             entries_crc: crc32fast::hash(&content[..length]) ^ u32::from(flags & 1),
@@ -228,7 +230,11 @@ pub fn storage_journal(data: &[u8]) {
     let logs = BTreeSet::new();
     let stored = Stored {
         identity: identity(),
-        journal: Some(NamedJournal { id, logs }),
+        journal: Some(NamedJournal {
+            id,
+            logs,
+            may_overlap: true,
+        }),
     };
     disk.plant(&data_dir.join(layout::IDENTITY), &stored.encode());
     disk.plant(&data_dir.join(layout::JOURNAL), &ring);

@@ -35,6 +35,8 @@ const FIRST_FORMAT: u16 = 1;
 pub(crate) const COMPACTION_FORMAT: u16 = 2;
 /// The version of `data-dir` while it names a journal. The other files are those of [`COMPACTION_FORMAT`].
 const JOURNAL_FORMAT: u16 = 3;
+/// The same for a journal whose commits may overlap. An older build would not find the blocks of such commits.
+const OVERLAP_FORMAT: u16 = 4;
 
 /// Length of the payload of `data-dir` in release 07874dc, which did not count starts.
 const WITHOUT_START_BYTES: usize = 32;
@@ -111,6 +113,8 @@ pub(crate) struct NamedJournal {
     pub(crate) id: JournalId,
     /// The logs for which they count; empty for all.
     pub(crate) logs: BTreeSet<LogKey>,
+    /// Whether it may have blocks that were written while others were in flight.
+    pub(crate) may_overlap: bool,
 }
 
 /// Content of `data-dir`.
@@ -134,12 +138,17 @@ impl Stored {
             payload.extend_from_slice(&topic.into_bytes());
             payload.extend_from_slice(&partition.get().to_le_bytes());
         }
-        small_file::wrap(IDENTITY_KIND, JOURNAL_FORMAT, &payload)
+        let version = if journal.may_overlap {
+            OVERLAP_FORMAT
+        } else {
+            JOURNAL_FORMAT
+        };
+        small_file::wrap(IDENTITY_KIND, version, &payload)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, SmallFileError> {
         let (version, payload) =
-            small_file::unwrap_versioned(IDENTITY_KIND, JOURNAL_FORMAT, bytes)?;
+            small_file::unwrap_versioned(IDENTITY_KIND, OVERLAP_FORMAT, bytes)?;
         if version < JOURNAL_FORMAT {
             let (identity, journal) = (Identity::decode(bytes)?, None);
             return Ok(Self { identity, journal });
@@ -157,7 +166,11 @@ impl Stored {
             logs.insert((topic, PartitionId::new(fields.u32()?)));
         }
         fields.finish()?;
-        let journal = Some(NamedJournal { id, logs });
+        let journal = Some(NamedJournal {
+            id,
+            logs,
+            may_overlap: version == OVERLAP_FORMAT,
+        });
         Ok(Self { identity, journal })
     }
 
@@ -343,9 +356,9 @@ pub(crate) fn begin_session(
 /// Why `data-dir` with these bytes cannot be used, and the remedy.
 fn refusal(bytes: &[u8], error: &SmallFileError) -> String {
     let reason = match small_file::unwrap_versioned(IDENTITY_KIND, u16::MAX, bytes) {
-        Ok((version, _)) if version > JOURNAL_FORMAT => format!(
+        Ok((version, _)) if version > OVERLAP_FORMAT => format!(
             "the directory has version {version} of the formats, and this build reads {FIRST_FORMAT} to \
-             {JOURNAL_FORMAT}; start it with the build that used it last, or a later one"
+             {OVERLAP_FORMAT}; start it with the build that used it last, or a later one"
         ),
         Ok((version, payload)) => format!(
             "no release writes version {version} of this file with a payload of {} bytes; start the directory with \
@@ -473,7 +486,11 @@ mod tests {
         payload.extend([&[4u8; 16][..], &[1, 0, 0, 0], &[5; 16], &[6, 0, 0, 0]].concat());
         let with = small_file::wrap(*b"HWid", 3, &payload);
         let logs = BTreeSet::from([(TopicId::from_bytes([5; 16]), PartitionId::new(6))]);
-        let named = NamedJournal { id: [4; 16], logs };
+        let named = NamedJournal {
+            id: [4; 16],
+            logs,
+            may_overlap: false,
+        };
         for (journal, bytes) in [(None, without), (Some(named), with)] {
             let stored = Stored { identity, journal };
             assert_eq!(stored.encode(), bytes);

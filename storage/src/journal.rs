@@ -9,16 +9,17 @@
 //! - Before the name of a segment can stand for other bytes, a *fence* voids the older entries of its log.
 //! - `data-dir` says whether a journal counts, and which. Every start and every orderly close ends it.
 //!
-//! `block` has the format, `ring` the commits and pins, `fence` the fences, `keep` the begin and the end, `contents` and
+//! `block` has the format, `ring` the places and pins, `flight` the commits, `fence` the fences, `keep` the begin and the end, `contents` and
 //! `replay` the start. `requests` has the queue, and `linger` decides when a commit waits for more requests.
 //! `followers` decides the same for the responses to followers.
 //!
-//! Lock order: `Log::sync`, `Log::data`, `ring`, whatever the callbacks take, `Log::writer`. `keeping` comes before
-//! `Log::data`, `ring` and `Engine::stored`.
+//! Lock order: `Log::sync`, `Log::data`, `flights`, `ring` or whatever the callbacks take, `Log::writer`. `keeping` comes
+//! before `Log::data`, `flights` and `Engine::stored`.
 
 pub(crate) mod block;
 mod contents;
 pub(crate) mod fence;
+mod flight;
 mod followers;
 mod keep;
 mod linger;
@@ -30,18 +31,20 @@ mod ring;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
-use std::ops::Range;
+use std::ops::{Deref, DerefMut, Range};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 
 use crate::background::Shared;
 use crate::engine::{Engine, LogKey};
+use crate::flush::CHECKPOINT_INTERVAL_MS;
 use crate::log::{Active, Log, Writer};
 use crate::mutant::{Mutant, mutate};
-use crate::options::EngineOptions;
+use crate::options::{Durability, EngineOptions};
 
+pub(crate) use flight::LANES;
 pub use replay::{Replayed, exists, replay};
 
 use followers::Followers;
@@ -82,10 +85,37 @@ pub(crate) struct Journal {
     /// Requests that would have fitted into an entry while no journal ran.
     misses: AtomicU64,
     on_demand: Mutex<Option<Box<dyn Fn() + Send + Sync>>>,
-    /// Held throughout a commit, including its callbacks.
+    /// See [`Journal::write_back_ms`].
+    write_back_ms: AtomicU64,
+    /// See [`Engine::allow_overlapping_commits`].
+    may_overlap: AtomicBool,
+    /// Each commit has a share of this throughout, including its callbacks.
+    flights: RwLock<()>,
     ring: Mutex<Option<Ring>>,
+    /// Notified when a block is no longer in flight.
+    landed: Condvar,
     /// Held while a journal is replayed, begun or ended.
     keeping: Mutex<Keeping>,
+}
+
+/// The ring, while no commit is in flight or in its callbacks.
+struct Quiet<'a> {
+    ring: MutexGuard<'a, Option<Ring>>,
+    _flights: RwLockWriteGuard<'a, ()>,
+}
+
+impl Deref for Quiet<'_> {
+    type Target = Option<Ring>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.ring
+    }
+}
+
+impl DerefMut for Quiet<'_> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.ring
+    }
 }
 
 #[derive(Debug, Default)]
@@ -104,13 +134,32 @@ impl Journal {
             bytes: AtomicU64::new(0),
             misses: AtomicU64::new(0),
             on_demand: Mutex::new(None),
+            write_back_ms: AtomicU64::new(CHECKPOINT_INTERVAL_MS),
+            may_overlap: AtomicBool::new(false),
+            flights: RwLock::new(()),
             ring: Mutex::new(None),
+            landed: Condvar::new(),
             keeping: Mutex::default(),
         }
     }
 
     pub(crate) fn is_running(&self) -> bool {
         self.is_running.load(Ordering::Acquire)
+    }
+
+    /// The time after which a log with entries is synced, so that the journal can forget them; `None` unless the journal runs.
+    pub(crate) fn write_back_ms(&self) -> Option<u64> {
+        let after_ms = self.write_back_ms.load(Ordering::Relaxed);
+        self.is_running().then_some(after_ms)
+    }
+
+    /// Waits for the commits in flight, and keeps others from beginning.
+    fn quiet(&self) -> Quiet<'_> {
+        let flights = self.flights.write();
+        Quiet {
+            ring: self.ring.lock(),
+            _flights: flights,
+        }
     }
 
     /// Why a log must not be opened: its entries could not be replayed.
@@ -122,17 +171,17 @@ impl Journal {
     /// callback could take the successor of such a log for the log itself.
     pub(crate) fn forget(&self, logs: impl IntoIterator<Item = LogKey>) {
         let logs: BTreeSet<_> = logs.into_iter().collect();
-        mutate!(CommitNotAwaited => if self.ring.is_locked() {
+        mutate!(CommitNotAwaited => if self.flights.is_locked() {
             return;
         });
-        if let Some(ring) = self.ring.lock().as_mut() {
+        if let Some(ring) = self.quiet().as_mut() {
             ring.forget(&logs);
         }
     }
 
     /// For an engine that is dropped: the pins hold logs, which hold the journal.
     pub(crate) fn abandon(&self) {
-        if let Some(ring) = self.ring.lock().as_mut() {
+        if let Some(ring) = self.quiet().as_mut() {
             ring.stop(self);
             ring.drop_pins();
         }
@@ -166,16 +215,22 @@ impl Journal {
 
 /// Background task: makes the queued logs durable with one block. Returns whether there were any.
 pub(crate) fn commit(shared: &Shared) -> bool {
-    commit_to(shared.journal.ring.lock().as_mut(), shared)
+    let journal = &shared.journal;
+    let _flight = journal.flights.read();
+    let mut ring = journal.ring.lock();
+    while ring.as_ref().is_some_and(|ring| ring.is_busy(shared)) {
+        journal.landed.wait(&mut ring);
+    }
+    commit_to(ring, shared)
 }
 
-fn commit_to(ring: Option<&mut Ring>, shared: &Shared) -> bool {
+fn commit_to(ring: MutexGuard<'_, Option<Ring>>, shared: &Shared) -> bool {
     let logs = shared.journal.requests.take_all();
     if logs.is_empty() {
         return false;
     }
     IS_COMMITTING.set(true);
-    let is_committed = ring.is_some_and(|ring| ring.commit(shared, &logs));
+    let is_committed = flight::commit(shared, ring, &logs);
     IS_COMMITTING.set(false);
     if !is_committed {
         for log in &logs {
@@ -236,12 +291,16 @@ impl Gathering<'_> {
     /// Commits the gathered requests on this thread, which waits for the disk. While commits are slow or one is in flight, the
     /// journal's thread takes them as usual. The caller holds no lock that the callbacks take.
     pub fn commit(self) {
+        let journal = &self.shared.journal;
+        let is_quick = |ring: &Ring| {
+            !ring.has_flights() && mutate!(!ring.is_slow, SlowCommitBlocksCaller => true)
+        };
         if self.has_requests()
-            && let Some(mut ring) = self.shared.journal.ring.try_lock()
-            && let Some(ring) = ring.as_mut()
-            && mutate!(!ring.is_slow, SlowCommitBlocksCaller => true)
+            && let Some(_flight) = journal.flights.try_read()
+            && let Some(ring) = journal.ring.try_lock()
+            && ring.as_ref().is_some_and(is_quick)
         {
-            commit_to(Some(ring), self.shared);
+            commit_to(ring, self.shared);
         }
     }
 }
@@ -263,7 +322,7 @@ impl Engine {
 }
 
 impl Active {
-    /// The bytes that neither a sync nor the journal has made durable.
+    /// The bytes that no sync has made durable, and that are in no block of the journal.
     fn undurable(&self) -> Range<u64> {
         let journaled = self.tail.journaled.load(Ordering::Acquire);
         journaled.max(self.segment.synced_bytes.load(Ordering::Acquire))..self.position
@@ -298,6 +357,15 @@ impl Log {
             journal.on_miss();
         }
         self.request_flush();
+    }
+
+    /// Whether the journal runs, and is what makes the small appends to this log durable.
+    pub(crate) fn uses_journal(&self) -> bool {
+        let writer = self.writer.lock();
+        let has_entries = writer.pinned_at.is_some();
+        has_entries
+            && writer.options.durability == Durability::Synced
+            && self.shared.journal.is_running()
     }
 
     /// For a callback that would have to wait. In a commit of the journal, this requests a direct sync that calls the callbacks

@@ -31,7 +31,7 @@ impl Log {
         damage: Damage,
     ) -> Option<Arc<OfflineReason>> {
         // Holds the lock of trimming and truncation, so that neither happens between the check and the verdict.
-        let sync = self.sync.lock();
+        let sync = self.lock_sync();
         if !self.has_sealed(segment, seal) || self.check_online().is_err() {
             return None;
         }

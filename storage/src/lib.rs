@@ -10,6 +10,7 @@
 //! - `log`: one partition; `append`, `room`, `read`, `flush`, `trim` and `restart`: its operations; `retention`: what
 //!   to delete, as a pure function
 //! - `allowance`: the limit of the space that is allocated ahead
+//! - `scheduler`: which work may use the disk; `write_back` and `cold_read`: syncs and reads that wait for their turns
 //! - `journal`: one sync for small appends to many logs
 //! - `compaction`: key compaction: its passes, and the files that they leave
 //! - `segment`: a file of batches; `tail`: its growth; `map`: its memory, with all `unsafe` code; `pages`: its arithmetic
@@ -38,6 +39,7 @@ mod append;
 mod background;
 pub mod ballast;
 pub mod checkpoint;
+mod cold_read;
 mod compaction;
 mod creation;
 mod deletion;
@@ -84,6 +86,7 @@ mod restart;
 pub mod retention;
 mod room;
 mod scan;
+mod scheduler;
 mod scrub;
 mod seal;
 mod segment;
@@ -101,6 +104,7 @@ mod time_index;
 mod transactions;
 mod trim;
 mod verify;
+mod write_back;
 
 pub use append::Appended;
 pub use background::DurableCallback;
@@ -121,6 +125,7 @@ pub use producer_state::{MarkerError, OpenTransaction, SequenceError};
 pub use producer_tracking::{IdempotentAppend, Permission, ProducersAt};
 pub use read::{LOOKUP_BYTES_MAX, ReadSlice, newest_time_from, record_at_time};
 pub use recovery::RecoveryReport;
+pub use scheduler::{DiskStats, Work, WorkStats};
 pub use scrub::{ScrubNext, ScrubRound, ScrubStep, SealedSegment, SegmentKey, SegmentScrub};
 pub use seal::{LogChecksum, RunningChecksum, Seal};
 pub use segment::is_untimed;

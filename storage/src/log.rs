@@ -2,13 +2,13 @@
 //!
 //! Three locks, taken in this order: `sync` (checkpoints, seals, trimming: may be held for long), `data` (one sync of the
 //! batches at a time) and `writer` (appends: never waits for the disk as long as the background threads keep ahead).
-//! Readers take none of them. The journal's `ring` comes between `data` and `writer`.
+//! Readers take none of them. The journal's `flights` and `ring` come between `data` and `writer`.
 //!
 //! Invariants (`check` asserts them in debug builds): `start <= end`, `synced <= durable <= end`, segments are
 //! contiguous, and the last one ends at `end`.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, OnceLock, Weak};
 
 use highwater_protocol::control_batch::{Control, ControlError, Marker};
@@ -200,6 +200,11 @@ pub struct Log {
     pub(crate) offline: OnceLock<Arc<OfflineReason>>,
     pub(crate) disk_full: AtomicBool,
     pub(crate) flush_queued: AtomicBool,
+    pub(crate) write_back_queued: AtomicBool,
+    /// See [`Log::await_syncs`].
+    pub(crate) waiters: AtomicUsize,
+    /// See [`Log::set_catching_up`].
+    pub(crate) is_catching_up: AtomicBool,
     pub(crate) journal_queued: AtomicBool,
     /// See [`Log::postpone_callbacks`].
     pub(crate) owes_callbacks: AtomicBool,
@@ -298,6 +303,9 @@ impl Log {
             offline: OnceLock::new(),
             disk_full: AtomicBool::new(false),
             flush_queued: AtomicBool::new(false),
+            write_back_queued: AtomicBool::new(false),
+            waiters: AtomicUsize::new(0),
+            is_catching_up: AtomicBool::new(false),
             journal_queued: AtomicBool::new(false),
             owes_callbacks: AtomicBool::new(false),
             timer_armed: AtomicBool::new(false),
@@ -597,7 +605,7 @@ impl Log {
     /// # Errors
     /// The epoch is older than the latest; the log is offline; the disk is full or failing.
     pub fn assign_epoch(&self, epoch: LeaderEpoch) -> Result<(), StorageError> {
-        let _sync = self.sync.lock();
+        let _sync = self.lock_sync();
         self.check_online().map_err(StorageError::Offline)?;
         {
             let mut writer = self.writer.lock();

@@ -43,6 +43,9 @@ use crate::{pages, shrink};
 /// space, which blocks appends meanwhile.
 const SYNC_BYTES_MAX: usize = 8 << 20;
 
+/// The kernel's default for its read-ahead, and the size of a request that nearly all devices take.
+const REQUEST_BYTES_MIN: usize = 128 << 10;
+
 /// A mapped file: see the module documentation.
 pub struct Map {
     raw: MmapRaw,
@@ -206,10 +209,24 @@ impl Map {
         self.advise(Advice::PopulateWrite, range)
     }
 
-    /// Requests read-ahead of a range without waiting.
+    /// Like [`Map::populate_read`], but the disk reads only this range.
+    ///
+    /// # Errors
+    /// The error of the disk.
+    pub(crate) fn load(&self, range: Range<usize>) -> io::Result<()> {
+        if self.needs_disk(range.clone()) {
+            self.will_need(range.clone());
+        }
+        self.populate_read(range)
+    }
+
+    /// Requests the pages of a range without waiting. An access to them then starts no read-ahead of the kernel.
     pub fn will_need(&self, range: Range<usize>) {
-        // Only a hint: without it the range is read on first access.
-        let _ = self.advise(Advice::WillNeed, range);
+        // Each call reads as much as the device takes in one request, at least, and ignores the rest of its range.
+        for start in range.clone().step_by(REQUEST_BYTES_MIN) {
+            // Only a hint: without it the range is read on first access.
+            let _ = self.advise(Advice::WillNeed, start..range.end);
+        }
     }
 
     fn advise(&self, advice: Advice, range: Range<usize>) -> io::Result<()> {
@@ -296,6 +313,27 @@ pub fn page_bytes() -> usize {
     bytes.unsigned_abs() as usize
 }
 
+/// Writes the dirty pages of a range of a file, and waits until the disk has taken them. They are not durable before a sync.
+///
+/// # Errors
+/// The error of the disk, which a later sync through this descriptor does not report again.
+pub(crate) fn write_out(file: &File, range: Range<u64>) -> io::Result<()> {
+    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE
+        | libc::SYNC_FILE_RANGE_WRITE
+        | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+    let (start, length) = (range.start as i64, (range.end - range.start) as i64);
+    // SAFETY: the call touches no memory of this process.
+    if unsafe { libc::sync_file_range(file.as_raw_fd(), start, length, flags) } == 0 {
+        return Ok(());
+    }
+    let error = io::Error::last_os_error();
+    match error.raw_os_error() {
+        // A sandbox without the call has written nothing, and leaves it all to the sync.
+        Some(libc::ENOSYS | libc::EPERM) => Ok(()),
+        _ => Err(error),
+    }
+}
+
 /// Asks for time slices of this length for the calling thread and those that it starts. Since Linux 6.12, a thread with
 /// shorter slices runs sooner after it wakes up, but gets no more time. Policy, priority and other settings stay.
 ///
@@ -376,6 +414,8 @@ impl AsRef<[u8]> for MapSlice {
 /// The exclusive right to write to a map.
 pub struct MapWriter {
     map: Arc<Map>,
+    /// No write may be larger than a piece of the scheduler. The disk gets whole folios, which are as large as the writes.
+    pub(crate) writes_in_pieces: bool,
 }
 
 impl MapWriter {
@@ -384,6 +424,7 @@ impl MapWriter {
     pub fn claim(map: &Arc<Map>) -> Option<Self> {
         (!map.has_writer.swap(true, Ordering::AcqRel)).then(|| Self {
             map: Arc::clone(map),
+            writes_in_pieces: false,
         })
     }
 

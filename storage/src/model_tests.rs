@@ -9,7 +9,7 @@
 //! - S8 the log start never moves back
 //! - S9 the producer state matches the log
 //! - X4, X9 so do the last stable offset and the aborted transactions
-//! - J1 to J4 the same with a journal, which never delays a request
+//! - J1 to J5 the same with a journal, which never delays a request
 
 mod any_run;
 mod compacted;
@@ -24,9 +24,11 @@ mod expiry;
 mod failures;
 mod journal_crashes;
 mod journal_failures;
+mod journal_overlap;
 mod journal_races;
 mod lifetimes;
 mod machine;
+mod paced_work;
 mod passes;
 mod producers;
 mod resumes;

@@ -149,8 +149,16 @@ highwater_protocol::mutants! {
     FenceBeforeSync,
     /// A truncation, restart or deletion does not wait for a commit in flight, which then reports an end that the log has lost.
     CommitNotAwaited,
-    /// The zeros ahead of a new journal's head begin inside the block that was just written.
-    ZerosOverBlock,
+    /// A commit of the journal counts while an earlier one is in flight: a loss of power tears that one, and replay ends there.
+    CommitOvertakes,
+    /// A block says that all earlier ones were synced while some are in flight: a loss of power passes for damage.
+    FlightsNotNamed,
+    /// Replay takes the blocks after a torn one, whose entries follow a hole: a whole log is marked as incomplete.
+    BlockAfterTornCounts,
+    /// Replay takes a block for torn although a later one says that it was synced: records are lost in silence.
+    AnyBlockMayBeTorn,
+    /// A write-back goes on after the disk has refused one of its pieces. The kernel reports that only once, so the sync succeeds.
+    FailedWriteOutIgnored,
     /// A thread that has gathered requests commits them itself, however slow the disk is, so a disk that hangs stops a network thread.
     SlowCommitBlocksCaller,
     /// The file of a deleted segment is shortened while it is mapped.

@@ -6,13 +6,15 @@ use std::time::Duration;
 use crate::disk::{Disk, FsDisk};
 use crate::flush::CHECKPOINT_INTERVAL_MS;
 
-/// The most unsynced bytes of a log that uses the journal. A commit may have to wait while the disk writes them.
+/// The most unsynced bytes of a log that uses the journal. An append that is too large for the journal waits for them too.
 const WRITE_BACK_BYTES: u64 = 4 << 20;
 
 /// See [`LogOptions::sync_limits`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SyncLimits {
     pub(crate) after_ms: u64,
+    /// How long the checkpoint may stay behind a sync.
+    pub(crate) checkpoint_ms: u64,
     pub(crate) bytes: u64,
 }
 
@@ -85,19 +87,20 @@ impl LogOptions {
         }
     }
 
-    /// When appended bytes are synced without a request. With a journal, the records of a `synced` log are durable long
-    /// before that, and a short timer would bring back a sync for each log.
-    pub(crate) fn sync_limits(&self, has_journal: bool) -> SyncLimits {
-        if has_journal && self.durability == Durability::Synced {
-            SyncLimits {
-                after_ms: CHECKPOINT_INTERVAL_MS,
+    /// When appended bytes are synced without a request. `journal_ms` is the delay of the write-back, if a journal runs. The
+    /// records of a `synced` log are durable long before that, and a short timer would bring back a sync for each log.
+    pub(crate) fn sync_limits(&self, journal_ms: Option<u64>) -> SyncLimits {
+        match journal_ms.filter(|_| self.durability == Durability::Synced) {
+            Some(after_ms) => SyncLimits {
+                after_ms,
+                checkpoint_ms: after_ms,
                 bytes: self.flush_bytes.min(WRITE_BACK_BYTES),
-            }
-        } else {
-            SyncLimits {
+            },
+            None => SyncLimits {
                 after_ms: self.timer_ms(),
+                checkpoint_ms: self.timer_ms().min(CHECKPOINT_INTERVAL_MS),
                 bytes: self.flush_bytes,
-            }
+            },
         }
     }
 

@@ -6,14 +6,13 @@
 
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::record::{BatchRecords, RecordLimits};
 use highwater_protocol::record_batch::BatchHeader;
 
-use crate::error::{DamageKind, IoError, ReadError};
+use crate::error::{DamageKind, ReadError};
 use crate::file_range::FileRange;
 use crate::log::Log;
 use crate::map::Map;
@@ -22,9 +21,6 @@ use crate::segment::{BatchPlace, Segment, Walk};
 use crate::tail::to_usize;
 use crate::time_index;
 use crate::transactions::AbortedTransaction;
-
-/// Read-ahead for readers of cold data.
-const READ_AHEAD_BYTES: usize = 4 << 20;
 
 /// A read of recent data up to this size walks over all of its headers, which costs no more than the walk from an entry of
 /// the index.
@@ -244,50 +240,6 @@ impl Log {
         })
     }
 
-    /// Loads the bytes of a slice into memory, and verifies those that come from the disk or are older than this process. Blocks
-    /// while the disk works, so do not call this on a thread that must not block. Cheap if the slice is resident.
-    ///
-    /// # Errors
-    /// The disk fails or bytes are damaged; they must not be used then.
-    pub fn bring_in(&self, slice: &ReadSlice) -> Result<(), ReadError> {
-        let Some(source) = slice.source.as_ref().filter(|_| !slice.resident) else {
-            return Ok(());
-        };
-        let (map, range) = (&source.map, &source.range);
-        let ahead = range.end.saturating_add(READ_AHEAD_BYTES);
-        let ahead = ahead.min(map.published());
-        if let Some(segment) = source.segment.upgrade() {
-            segment.note_load(map, &(range.start as u64..ahead as u64));
-        }
-        map.will_need(range.end..ahead);
-        let loaded = map.populate_read(range.clone());
-        let Some(segment) = source.segment.upgrade() else {
-            loaded.map_err(IoError::on("read", self.dir()))?;
-            return Ok(self.verify_removed(map, &source.positions())?);
-        };
-        let verified = match loaded {
-            Ok(()) => self.verify_once(&segment, map, &source.positions()),
-            Err(error) => Err(segment.read_failed(error).into()),
-        };
-        match verified {
-            Err(error) if !segment.is_gone() => Err(self.on_failed_read(error)),
-            verified => verified,
-        }
-    }
-
-    /// Waits while the disk is briefly behind with its syncs. Called before [`Log::bring_in`], it keeps a reader of old records
-    /// from delaying producers. The reads of one request share `waited`, which is limited.
-    pub fn let_syncs_pass(&self, waited: &mut Duration) {
-        while self.shared.has_threads() {
-            let now = Instant::now();
-            if !self.shared.flush.delays_read(*waited, now) {
-                break;
-            }
-            std::thread::sleep(Duration::from_millis(1));
-            *waited += now.elapsed();
-        }
-    }
-
     /// Whether all bytes of a slice are in memory right now, and known to be intact.
     #[must_use]
     pub fn is_resident(&self, slice: &ReadSlice) -> bool {
@@ -410,7 +362,7 @@ impl Log {
                 newest = newest.max(place.header.newest_timestamp());
             } else if place.header.next_offset() > offsets.start {
                 let range = to_usize(place.position)..to_usize(place.end_position());
-                map.populate_read(range.clone())
+                map.load(range.clone())
                     .map_err(|source| segment.read_failed(source))?;
                 newest = newest_time_from(&place.header, map.slice(range), offsets.start);
             }
@@ -531,7 +483,7 @@ impl Log {
                 self.verify_once(segment, &map, &place.range())?;
             }
             let range = to_usize(place.position)..to_usize(place.end_position());
-            map.populate_read(range.clone())
+            map.load(range.clone())
                 .map_err(|source| segment.read_failed(source))?;
             let batch = map.slice(range);
             if let Some(found) = record_at_time(&place.header, batch, timestamp, start, bytes_left)

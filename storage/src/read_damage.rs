@@ -95,7 +95,7 @@ impl Log {
             return Ok(());
         }
         segment.note_load(map, range);
-        map.populate_read(to_usize(range.start)..to_usize(range.end))
+        map.load(to_usize(range.start)..to_usize(range.end))
             .map_err(|source| segment.read_failed(source))?;
         let check = |header: &BatchHeader, end: u64| self.check_epoch(segment, header, end);
         verify_batches(map, range, check).map_err(|fault| {

@@ -72,7 +72,7 @@ impl Log {
         // The batches are read without the lock, for which checkpoints and new leaders wait.
         let index = (!has_index).then(|| self.index_of_batches(segment, seal));
         let aborted = (!has_aborted).then(|| self.aborted_of(segment));
-        let _sync = self.sync.lock();
+        let _sync = self.lock_sync();
         if !self.has_sealed(segment, seal) || self.check_online().is_err() {
             return Ok(());
         }

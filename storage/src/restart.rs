@@ -129,7 +129,7 @@ impl Log {
             let (start, end) = (self.log_start(), self.end());
             return Err(StorageError::out_of_range(offset, start, end));
         }
-        let mut sync = self.sync.lock();
+        let mut sync = self.lock_sync();
         self.check_online().map_err(StorageError::Offline)?;
         let data = mutate!(
             self.leave_journal(&mut sync)?,

@@ -273,8 +273,13 @@ impl Log {
                 let _ = self.shared.disk().remove_file(&prepared.path);
             }
         }
+        let allocated = tail.allocated();
         if let Err(error) = tail.prepare(&path, next_at) {
             self.go_offline(OfflineReason::Io(error));
+        }
+        // The journal takes nothing for the new space before a sync, which a commit would otherwise have to wait for.
+        if tail.allocated() > allocated && self.uses_journal() {
+            self.request_write_back();
         }
     }
 

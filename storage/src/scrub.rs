@@ -16,6 +16,7 @@ use crate::error::{DamageKind, IoError, OfflineReason, StorageError};
 use crate::layout::{self, SegmentFileKind};
 use crate::log::Log;
 use crate::scan::{ScanStart, scan};
+use crate::scheduler::Work;
 use crate::seal::{RunningChecksum, Seal};
 use crate::segment::Segment;
 use crate::small_file::{Fields, SmallFileError};
@@ -175,7 +176,7 @@ pub struct SegmentScrub {
 }
 
 impl SegmentScrub {
-    /// Reads the next bytes, at most about `bytes_max`. Blocks while the disk works. The caller limits the rate.
+    /// Reads the next bytes, at most about `bytes_max`. Blocks until they have had their turns at the disk.
     ///
     /// # Errors
     /// The machine lacks some resource; there is no result for the segment.
@@ -266,7 +267,7 @@ impl Log {
         let file = match self.shared.disk().open_read_only(&path) {
             Ok(file) => file,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                let sync = self.sync.lock();
+                let sync = self.lock_sync();
                 let is_there = self.has_segment(segment);
                 drop(sync);
                 if is_there && self.check_online().is_ok() {
@@ -282,6 +283,7 @@ impl Log {
         self.queue_repair(segment);
         // Otherwise the scrub would read the page cache, not the disk.
         let _ = file.drop_cache();
+        let file = self.shared.scheduler.paced(file, Work::Scrub);
         Ok(Some(SegmentScrub {
             log,
             segment: Arc::clone(segment),

@@ -17,6 +17,7 @@ use crate::layout::{SegmentFileKind, SegmentName, segment_path};
 use crate::map::Map;
 use crate::offset_index::{self, IndexEntry};
 use crate::pages::BLOCK_BYTES;
+use crate::scheduler::PIECE_BYTES;
 use crate::seal::Seal;
 use crate::tail::{Tail, to_usize};
 use crate::time_index::{self, IndexBuilder};
@@ -592,6 +593,8 @@ pub(crate) struct Walk<'a> {
     end: u64,
     /// Everything before this position is presumably in memory.
     present_to: u64,
+    /// What the last load from the disk has requested.
+    requested: std::ops::Range<u64>,
     /// The offset of the next batch, if it is known.
     expected: Option<Offset>,
 }
@@ -605,6 +608,7 @@ impl<'a> Walk<'a> {
             position,
             end,
             present_to: position,
+            requested: 0..0,
             expected: if position == 0 {
                 Some(segment.base)
             } else {
@@ -638,6 +642,19 @@ impl<'a> Walk<'a> {
         }
     }
 
+    /// Requests the next step from the disk, without the kernel's read-ahead. Among small batches the requests grow to a piece.
+    fn request_pages(&mut self) {
+        let last = &self.requested;
+        let bytes = if self.position <= last.end + WALK_STEP {
+            (2 * (last.end - last.start)).clamp(WALK_STEP, PIECE_BYTES)
+        } else {
+            WALK_STEP
+        };
+        self.requested = self.position..self.end.min(self.position + bytes);
+        let range = to_usize(self.requested.start)..to_usize(self.requested.end);
+        self.map.will_need(range);
+    }
+
     /// Returns the current batch and advances to the next.
     pub(crate) fn next(&mut self) -> Result<Option<BatchPlace>, ReadError> {
         if self.position >= self.end {
@@ -648,7 +665,11 @@ impl<'a> Walk<'a> {
         if header_end > self.present_to {
             let to = (self.position + WALK_STEP).min(self.end);
             let step = self.position..to;
-            if self.segment.note_load(self.map, &step) || !self.segment.is_hot(step) {
+            let needs_disk = self.segment.note_load(self.map, &step);
+            if needs_disk {
+                self.request_pages();
+            }
+            if needs_disk || !self.segment.is_hot(step) {
                 let loaded = self.map.populate_read(from..to_usize(to));
                 loaded.map_err(|source| self.segment.read_failed(source))?;
             }

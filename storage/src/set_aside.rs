@@ -29,7 +29,7 @@ impl Engine {
         let name = meta.dir_name();
         let log = self.logs.lock().remove(&key(meta));
         if let Some(log) = &log {
-            let _sync = log.sync.lock();
+            let _sync = log.lock_sync();
             let mut data = log.data.lock();
             log.go_offline(OfflineReason::SetAside);
             // No replay reaches the directory under its new name.

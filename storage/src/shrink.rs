@@ -15,6 +15,7 @@ use crate::disk::is_local;
 use crate::layout::SegmentFileKind;
 use crate::map::page_bytes;
 use crate::mutant::{Mutant, mutate};
+use crate::scheduler::Work;
 use crate::segment::Segment;
 
 /// A socket may still refer to pages of the file, and a cut inside a folio would zero its rest. This is a multiple of the
@@ -22,8 +23,6 @@ use crate::segment::Segment;
 const STEP_BYTES: u64 = 4 << 20;
 /// The longest pause after a step, as a multiple of its duration.
 const PAUSE: u32 = 3;
-/// The pause while logs wait for their turn to be synced.
-const SYNCS_PASS: Duration = Duration::from_millis(2);
 /// A stop of the engine waits for a pause.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// The longest time for which a deleted segment keeps its space.
@@ -66,11 +65,6 @@ impl Slack {
         Self(100 - used.min(100) as u32)
     }
 
-    /// Whether the next step can wait until the disk has caught up with the syncs.
-    fn lets_syncs_pass(self) -> bool {
-        self.0 > 25
-    }
-
     fn pause_after(self, step: Duration) -> Duration {
         (step * PAUSE).min(PAUSE_MAX) * self.0 / 100
     }
@@ -104,13 +98,17 @@ impl Deleted {
     pub(crate) fn free(self, shared: &Shared) {
         let has_room = || self.has_room() && shared.allowance.limit() >= STEP_BYTES;
         while self.since.elapsed() < KEPT_MAX && has_room() && !shared.shrink.is_stopped() {
+            let turn = shared.scheduler.sync(Work::Deletion, 0);
             let began = Instant::now();
-            let slack = Slack::of(self.since.elapsed(), shared.shrink.len());
-            if slack.lets_syncs_pass() && shared.flush.has_requests() {
-                std::thread::sleep(SYNCS_PASS);
-            } else if self.step() {
+            if self.step() {
+                drop(turn);
+                // The file system discards the blocks later, outside of any turn.
+                let slack = Slack::of(self.since.elapsed(), shared.shrink.len());
                 std::thread::sleep(slack.pause_after(began.elapsed()));
-            } else if self.since.elapsed() < GRACE || self.segment.strong_count() > 0 {
+                continue;
+            }
+            turn.give_back();
+            if self.since.elapsed() < GRACE || self.segment.strong_count() > 0 {
                 std::thread::sleep(PAUSE_MAX);
             } else {
                 return;
@@ -200,14 +198,13 @@ mod tests {
     #[test]
     fn disk_space_of_deleted_segments_is_freed_faster_as_they_age_or_accumulate() {
         let pace = |age, files| {
-            let slack = Slack::of(age, files);
-            let pause = slack.pause_after(Duration::from_millis(4));
-            (slack.lets_syncs_pass(), pause.as_millis())
+            let pause = Slack::of(age, files).pause_after(Duration::from_millis(4));
+            pause.as_millis()
         };
-        assert_eq!(pace(Duration::ZERO, 0), (true, 12));
-        assert_eq!(pace(KEPT_MAX / 2, 1), (true, 6));
-        assert_eq!(pace(GRACE, FILES_MAX * 3 / 4), (false, 3));
-        assert_eq!(pace(KEPT_MAX * 2, 0), (false, 0));
+        assert_eq!(pace(Duration::ZERO, 0), 12);
+        assert_eq!(pace(KEPT_MAX / 2, 1), 6);
+        assert_eq!(pace(GRACE, FILES_MAX * 3 / 4), 3);
+        assert_eq!(pace(KEPT_MAX * 2, 0), 0);
     }
 
     #[test]

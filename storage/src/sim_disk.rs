@@ -628,6 +628,15 @@ impl DiskFile for SimFile {
         })
     }
 
+    /// Makes nothing durable, but takes the failure of the next sync.
+    fn write_out(&self, range: Range<u64>) -> io::Result<()> {
+        let mut sim = self.disk.0.lock();
+        if sim.failing_syncs == Some(0) {
+            return sim.sync(self.inode, range.start as usize..range.end as usize);
+        }
+        Ok(())
+    }
+
     fn set_len(&self, bytes: u64) -> io::Result<()> {
         self.with(|sim| {
             sim.grow(self.inode, bytes as usize)?;

@@ -80,7 +80,7 @@ pub(crate) struct Tail {
     pub(crate) synced_room: AtomicU64,
     /// What `synced_room` becomes after the sync in progress. Held while a sync or a cut changes that.
     syncing_room: Mutex<u64>,
-    /// End of the bytes that the journal has made durable.
+    /// End of the bytes that the journal has, in blocks that are synced or in flight.
     pub(crate) journaled: AtomicU64,
     /// End of the bytes for which a commit of the journal was requested. It serves only to estimate the size of the next block.
     pub(crate) requested: AtomicU64,
@@ -360,10 +360,22 @@ impl Tail {
 
     /// Makes a published range durable.
     pub(crate) fn sync(&self, range: Range<usize>) -> io::Result<()> {
-        if self.uses_map() && range.len() >= UNMAPPED_BYTES_MIN {
-            self.map.unmap_pages(folios::around(&range));
-        }
+        self.unmap_for_write(&range);
         self.file.sync(&self.map, range)
+    }
+
+    /// See [`DiskFile::write_out`]. Does nothing without a descriptor that is kept.
+    pub(crate) fn write_out(&self, range: Range<usize>) -> io::Result<()> {
+        self.unmap_for_write(&range);
+        let range = range.start as u64..range.end as u64;
+        let file = self.file.kept();
+        file.map_or(Ok(()), |file| file.write_out(range))
+    }
+
+    fn unmap_for_write(&self, range: &Range<usize>) {
+        if self.uses_map() && range.len() >= UNMAPPED_BYTES_MIN {
+            self.map.unmap_pages(folios::around(range));
+        }
     }
 
     /// A sync of the file begins. The caller holds the log's writer lock.

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
@@ -14,6 +15,19 @@ use crate::sim_disk::SimDisk;
 use crate::{Background, Engine, EngineOptions, Log, LogOptions, OpenResult, PartitionMeta};
 
 pub(crate) const TOPIC: TopicId = TopicId::from_bytes([1; 16]);
+
+/// The longest time for which a test waits for another thread.
+pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
+
+/// Waits for a condition, and fails after the deadline.
+#[track_caller]
+pub(crate) fn until(what: &str, is_so: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !is_so() {
+        assert!(began.elapsed() < DEADLINE, "{what}");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
 
 /// Gives a property test the same cases in every run. `PROPTEST_RNG_SEED` chooses others.
 pub(crate) fn seeded() -> Config {

@@ -55,7 +55,7 @@ impl Log {
     /// `to` is past the log end; the log is offline; the disk is full or failing.
     pub fn trim_prefix(&self, to: Offset) -> Result<Offset, StorageError> {
         let producers = self.producers_for_start(to)?;
-        let mut sync = self.sync.lock();
+        let mut sync = self.lock_sync();
         self.check_online().map_err(StorageError::Offline)?;
         let (start, end) = (self.log_start(), self.end());
         if to > end {
@@ -225,7 +225,7 @@ impl Log {
     /// because of newer ones that would be truncated: nothing was changed, and only [`Log::restart_at`] helps. The disk has no space for the files that a truncation writes: nothing was changed.
     /// The log is offline, or goes offline because the operation failed half-way.
     pub fn truncate_suffix(&self, to: Offset) -> Result<Offset, StorageError> {
-        let mut sync = self.sync.lock();
+        let mut sync = self.lock_sync();
         self.check_online().map_err(StorageError::Offline)?;
         let (start, end) = (self.log_start(), self.end());
         let out_of_range = StorageError::out_of_range(to, start, end);
@@ -553,7 +553,7 @@ impl Log {
             first.is_some_and(|first| first.end() <= self.log_start())
         };
         if mutate!(is_left(), TrimmedSegmentStays => false) {
-            let mut sync = self.sync.lock();
+            let mut sync = self.lock_sync();
             self.check_online().map_err(StorageError::Offline)?;
             self.trim_locked(&mut sync, self.log_start(), None)?;
         }

@@ -7,6 +7,7 @@
 use crate::layout::SegmentFileKind;
 use crate::log::Log;
 use crate::scan::{ScanStart, scan};
+use crate::scheduler::Work;
 
 impl Log {
     /// Verifies the last segment from its start to its present end.
@@ -20,6 +21,7 @@ impl Log {
         let Ok(file) = self.shared.disk().open_read_only(&path) else {
             return;
         };
+        let file = self.shared.scheduler.paced(file, Work::Scrub);
         let start = ScanStart::of_segment(segment.base, end_position);
         let end = scan(&*file, start, |_, _| {});
         // The segment was truncated or removed in the meantime: missing data is not damage.

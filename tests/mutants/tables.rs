@@ -170,8 +170,17 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         }
         JournalEndedBeforeSync => &["logs_recover_from_a_crash_at_any_step_of_journal_replay"],
         JournalIdIgnored => &["replay_ignores_a_forged_journal_block_header_inside_a_record_value"],
-        ZerosOverBlock => {
-            &["records_survive_a_crash_while_the_journal_file_is_being_preallocated_with_zeros"]
+        CommitOvertakes => {
+            &["a_journal_commit_makes_nothing_durable_before_the_earlier_ones_have_landed"]
+        }
+        FlightsNotNamed | BlockAfterTornCounts => {
+            &["a_power_loss_may_leave_any_pages_of_the_journal_blocks_in_flight"]
+        }
+        AnyBlockMayBeTorn => {
+            &["damage_to_a_journal_block_is_reported_if_a_later_header_proves_that_it_was_synced"]
+        }
+        FailedWriteOutIgnored => {
+            &["a_write_back_takes_the_log_offline_if_the_disk_refuses_one_of_its_pieces"]
         }
         TimerPostponedForEver => {
             &["the_flush_interval_is_measured_from_the_start_of_the_last_sync"]

@@ -4,7 +4,7 @@
 //! up with producers that write faster than the rate. The advance of the leader's high watermark between two answers is a
 //! *credit*, in offsets, because a follower does not know the size of records that it has not fetched.
 //!
-//! A leader stops its high watermark for a follower that is only some seconds behind. Producers then wait for that follower, so
+//! A leader stops its high watermark for a follower that is only some seconds behind, and comes no closer. Producers then wait for that follower, so
 //! the rest of its backlog is free too.
 
 use std::collections::VecDeque;
@@ -17,7 +17,7 @@ use crate::moment::Moment;
 /// Growth that is older than this is backlog, so no credit is saved up for a burst.
 const CREDIT_LAPSE_MS: u64 = 5000;
 
-/// A leader waits for a follower that is at most this far behind. It is the default of `replica.lag.time.max`.
+/// A leader never waits for a follower that is further behind. It is the default of `replica.lag.time.max`.
 const AWAITED_MS: u64 = 10_000;
 
 /// A high watermark that has not moved for this long has stopped.
@@ -115,8 +115,15 @@ impl Backlog {
 
     /// Whether the gap to the leader's high watermark has grown over the last 15 seconds or so.
     #[must_use]
-    pub const fn is_growing(&self) -> bool {
-        self.trend.is_growing
+    pub fn is_growing(&self) -> bool {
+        let has_gap = |(last, _): (Answered, Moment)| last.to < last.high_watermark;
+        self.trend.is_growing && self.last.is_some_and(has_gap)
+    }
+
+    /// Whether the replica must not give way to other work any more: producers wait for it, or it would never catch up.
+    #[must_use]
+    pub fn is_urgent(&self) -> bool {
+        self.is_awaited || self.is_growing()
     }
 }
 

@@ -513,6 +513,27 @@ impl PartitionLeader {
         }
     }
 
+    /// Whether the high watermark waits for a follower.
+    #[must_use]
+    pub fn awaits(&self, node: NodeId) -> bool {
+        let follower = self.followers.get(&node);
+        follower.is_some_and(|follower| self.awaits_follower(node, follower))
+    }
+
+    fn awaits_follower(&self, node: NodeId, follower: &Follower) -> bool {
+        let may_be_in_sync = mutate!(
+            self.is_in_maximal(node),
+            CommittedIsrOnly => self.isr.contains(&node)
+        );
+        let is_about_to_join = || {
+            let lag_ms_max = follower.patience_ms(self.now).min(self.lag_ms_max);
+            follower.is_eligible()
+                && self.is_welcome(node)
+                && follower.is_caught_up(self.written_means, self.log_end, self.now, lag_ms_max)
+        };
+        may_be_in_sync || is_about_to_join()
+    }
+
     /// Advances the high watermark. It never moves back, and never moves while fewer replicas are in sync
     /// than `min.insync.replicas`, whatever the `acks` of the producer (KIP-966, strict min ISR).
     ///
@@ -529,20 +550,7 @@ impl PartitionLeader {
             WrittenMeans::Appended => self.log_end,
         };
         for (node, follower) in &self.followers {
-            let counts = mutate!(
-                self.is_in_maximal(*node),
-                CommittedIsrOnly => self.isr.contains(node)
-            );
-            let counts = counts
-                || (follower.is_eligible()
-                    && self.is_welcome(*node)
-                    && follower.is_caught_up(
-                        self.written_means,
-                        self.log_end,
-                        self.now,
-                        self.lag_ms_max,
-                    ));
-            if !counts {
+            if !self.awaits_follower(*node, follower) {
                 continue;
             }
             let Some(written) = follower.end(self.written_means) else {

@@ -245,18 +245,9 @@ impl Fetch {
     }
 
     /// Brings the records into memory, and verifies them. So damage or a disk error becomes an error of its partition. Blocks
-    /// while the disk works.
+    /// until the reader has had its turns at the disk.
     pub fn bring_in(&mut self) {
-        self.load(false);
-    }
-
-    /// Like [`Self::bring_in`], but a consumer first lets waiting syncs pass. A follower does not: producers wait for it too.
-    pub fn bring_in_after_syncs(&mut self) {
-        self.load(self.request.replica.is_none());
-    }
-
-    fn load(&mut self, lets_syncs_pass: bool) {
-        self.found.bring_in(lets_syncs_pass);
+        self.found.bring_in();
         self.found.make_offers(self.request.bytes_max as usize);
     }
 

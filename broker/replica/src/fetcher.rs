@@ -7,7 +7,7 @@
 //!      └───── Fetcher::on_failure ◀─────┘                                                  │
 //!      └───────────────────────────────────────────────────────────────────────────────────┘
 //! ```
-//! The caller sends the requests and waits.
+//! The caller sends the requests and waits. It has one fetcher for each [`Lane`].
 //!
 //! - `request` one fetch for many partitions; `session` while all partitions are in sync, a fetch only has
 //!   those that changed
@@ -15,7 +15,7 @@
 //! - `spread` how many threads append an answer
 //! - `report` tells the leader at once how far logs are durable, beside the fetch that waits for records
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_coordination::backlog::Answered;
@@ -25,7 +25,7 @@ use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, Partitio
 use highwater_protocol::messages::{ExtendedFetchRequest, FetchPartitionResult, FetchResponse};
 use tracing::{debug, error, warn};
 
-use crate::following::{Source, Standing};
+use crate::following::{self, Lane, Source, Standing};
 use crate::key::Key;
 use crate::mutant::{Mutant, mutate};
 use crate::partition::{Followed, Partition};
@@ -46,16 +46,18 @@ use session::Session;
 const BACKOFF_MIN_MS: u64 = 20;
 const BACKOFF_MAX_MS: u64 = 1000;
 
-/// Plans the fetches from one leader.
+/// The pause of a lane without partitions. The first one ends it.
+const EMPTY_LANE_MS: u64 = 60_000;
+
+/// Plans the fetches of one lane from one leader.
 #[derive(Debug)]
 pub struct Fetcher {
     source: Arc<Source>,
+    lane: Lane,
     /// First partition of the next request, so that all partitions get their turn.
     first: Option<Key>,
     /// Partitions with errors, and when to request them again.
     pauses: BTreeMap<Key, Pause>,
-    /// Partitions that are not in sync, and reached the high watermark of their last answer.
-    caught_up: BTreeSet<Key>,
     /// The fetch session, while all partitions are in order.
     session: Option<Session>,
     /// Number of consecutive failed requests.
@@ -132,7 +134,7 @@ pub struct Applied {
     standing: Standing,
     answer: Answered,
     /// The replica is not in sync, and has reached the high watermark of the answer.
-    is_caught_up: bool,
+    pub is_caught_up: bool,
     /// The answer has moved the high watermark of the replica.
     pub has_committed: bool,
     /// The outcome.
@@ -140,13 +142,13 @@ pub struct Applied {
 }
 
 impl Fetcher {
-    /// Fetches from this leader.
-    pub fn new(source: Arc<Source>) -> Self {
+    /// Fetches the partitions of one lane from this leader.
+    pub fn new(source: Arc<Source>, lane: Lane) -> Self {
         Self {
             source,
+            lane,
             first: None,
             pauses: BTreeMap::new(),
-            caught_up: BTreeSet::new(),
             session: None,
             failures: 0,
             lacks_catchup: false,
@@ -183,12 +185,20 @@ impl Fetcher {
         }
         let mut draft = Draft::new(now);
         let mut throttled = Vec::new();
-        let later = self.fill(&mut draft, &mut throttled, now);
+        let followed = self.source.partitions_in(self.lane);
+        let later = self.fill(&followed, &mut draft, &mut throttled, now);
+        if followed.is_empty() {
+            return Next::Pause(EMPTY_LANE_MS);
+        }
         if let Some(look) = self.pacing.look(throttled, now) {
             return Self::send(look, None);
         }
         if draft.is_empty() {
             return Next::Pause(later.unwrap_or(BACKOFF_MAX_MS));
+        }
+        if self.lane == Lane::CatchUp {
+            // A replica that lacks nothing must leave this lane before the next record comes.
+            draft.wait_at_most(0);
         }
         let has_nothing_else = later.is_none() && self.pauses.is_empty();
         let is_in_order = has_nothing_else && now.bytes_max.is_some() && draft.is_all_in_sync();
@@ -221,18 +231,15 @@ impl Fetcher {
     /// ends. Returns when to request the others, in ms, if some have to wait.
     fn fill(
         &mut self,
+        followed: &[(Key, following::Followed)],
         draft: &mut Draft,
         throttled: &mut Vec<(Asked, Offset)>,
         now: &Situation,
     ) -> Option<u64> {
-        let followed = self.source.partitions();
         let is_followed = |key: &Key| followed.binary_search_by_key(key, |(key, _)| *key).is_ok();
         self.pauses.retain(|key, _| is_followed(key));
-        self.caught_up.retain(is_followed);
-        self.pacing.retain(|key| {
-            let found = followed.binary_search_by_key(key, |(key, _)| *key);
-            found.is_ok_and(|at| followed[at].1.standing != Standing::InSync)
-        });
+        // A replica that has caught up may fall back, and keeps its backlog's history until it is in sync.
+        self.pacing.retain(|key| self.source.is_out_of_sync(*key));
         let start = self
             .first
             .map_or(0, |first| followed.partition_point(|(key, _)| *key < first));
@@ -241,20 +248,14 @@ impl Fetcher {
         let mut wait_for = |wait: u64| {
             later = Some(later.map_or(wait, |other| other.min(wait)));
         };
-        let standings = followed.iter().map(|(_, one)| one.standing);
-        let behind_count = standings.filter(|one| *one != Standing::InSync).count() as u64;
+        let behind_count = followed.len() as u64;
         for (key, followed) in ahead.iter().chain(behind) {
             let partition = &followed.partition;
             if draft.len() >= PARTITIONS_MAX {
                 wait_for(0);
                 break;
             }
-            let standing = match followed.standing {
-                Standing::Behind | Standing::Added if self.caught_up.contains(key) => {
-                    Standing::CaughtUp
-                }
-                standing => standing,
-            };
+            let standing = followed.standing();
             let Some((ask, durable_end)) = partition.ask() else {
                 continue;
             };
@@ -333,10 +334,11 @@ impl Fetcher {
         if self.pacing.is_looking() && matches!(outcome, Followed::Refused(_)) {
             return;
         }
-        if mutate!(applied.is_caught_up, CaughtUpReplicaThrottled => false) {
-            self.caught_up.insert(key);
-        } else {
-            self.caught_up.remove(&key);
+        if applied.standing != Standing::InSync {
+            let is_caught_up = mutate!(applied.is_caught_up, CaughtUpReplicaThrottled => false);
+            let is_urgent = self.pacing.is_urgent(key);
+            self.source
+                .on_progress(key, self.lane, is_caught_up, is_urgent);
         }
         let leader = self.source.leader();
         let before = self.pauses.get(&key).filter(|pause| pause.epoch == epoch);
@@ -384,7 +386,7 @@ impl Fetcher {
     /// A request had no usable answer. Returns how long to wait before the next, in ms.
     pub fn on_failure(&mut self, random: u64) -> u64 {
         if self.failures == 0 {
-            for (_, followed) in self.source.partitions() {
+            for (_, followed) in self.source.partitions_in(self.lane) {
                 followed.partition.on_unanswered(self.source.leader());
             }
         }
@@ -408,6 +410,14 @@ impl Received {
     /// Whether applying the answer may wait for the disk.
     pub fn waits_for_disk(&self) -> bool {
         self.asked.partition.waits_for_disk(&self.result)
+    }
+
+    /// The replica, if the answer has records that nothing would sync soon. The caller [writes them
+    /// back](highwater_storage::Log::write_back_now) after [`Self::apply`]. It waits for that before it applies the next answer,
+    /// and before [`Fetcher::on_applied`] if a replica has caught up.
+    pub fn to_write_back(&self) -> Option<Arc<Partition>> {
+        let is_behind = matches!(self.standing(), Standing::Behind | Standing::Added);
+        (is_behind && !self.result.records.is_empty()).then(|| Arc::clone(self.partition()))
     }
 
     /// Applies the answer to the replica.

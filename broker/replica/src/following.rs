@@ -39,14 +39,36 @@ struct Inner {
 pub struct Source {
     leader: NodeId,
     partitions: Mutex<BTreeMap<Key, Followed>>,
-    changed: Notify,
-    changes: AtomicUsize,
-    /// Number of changes of standing among the followed partitions.
+    /// By [`Lane`].
+    lanes: [Changes; 2],
+    /// Number of times that a followed partition has joined or left the ISR.
     joins: AtomicUsize,
     /// Followed partitions whose durable end has moved.
     reports: Arc<DirtyKeys>,
     /// Followed partitions with a report that the leader has not accepted, or that can wait for the next fetch.
     unreported: Arc<DirtyKeys>,
+}
+
+/// A follower fetches from each leader twice, each time with a task and a connection of its own. So a backlog is never in the same
+/// answer as a record that an acknowledgement waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lane {
+    /// The replicas that are in sync, or have caught up.
+    InSync,
+    /// All others.
+    CatchUp,
+}
+
+impl Lane {
+    /// Both lanes.
+    pub const ALL: [Self; 2] = [Self::InSync, Self::CatchUp];
+}
+
+/// Counts the changes of the set of partitions in a lane.
+#[derive(Debug, Default)]
+struct Changes {
+    count: AtomicUsize,
+    changed: Notify,
 }
 
 /// Version of the set of partitions that are followed at a leader.
@@ -64,7 +86,28 @@ pub struct Followed {
     /// The leader epoch in which this replica began to follow.
     epoch: LeaderEpoch,
     /// The standing of this replica, according to the metadata.
-    pub standing: Standing,
+    standing: Standing,
+    /// The replica is not in sync, and reached the high watermark of its last answer.
+    is_caught_up: bool,
+}
+
+impl Followed {
+    /// The standing of this replica.
+    pub const fn standing(&self) -> Standing {
+        if self.is_caught_up {
+            Standing::CaughtUp
+        } else {
+            self.standing
+        }
+    }
+
+    /// The lane in which it is fetched.
+    pub const fn lane(&self) -> Lane {
+        match self.standing() {
+            Standing::InSync | Standing::CaughtUp => Lane::InSync,
+            Standing::Behind | Standing::Added => Lane::CatchUp,
+        }
+    }
 }
 
 /// The standing of a follower, which decides the limits of its fetches.
@@ -75,7 +118,7 @@ pub enum Standing {
     /// Not in the ISR according to the metadata, but at the leader's high watermark. It is never throttled either: the leader
     /// waits for it from the moment at which it proposes it for the ISR.
     CaughtUp,
-    /// Its backlog shrinks at `replication.catchup.rate`.
+    /// Its backlog shrinks as fast as the disks allow, and at most at `replication.catchup.rate`.
     Behind,
     /// Behind, and added by a move: also held to the throttles of moves.
     Added,
@@ -128,6 +171,7 @@ impl Following {
                 partition,
                 epoch,
                 standing,
+                is_caught_up: false,
             },
         );
         if is_new {
@@ -181,8 +225,7 @@ impl Source {
         Self {
             leader,
             partitions: Mutex::new(BTreeMap::new()),
-            changed: Notify::new(),
-            changes: AtomicUsize::new(0),
+            lanes: Default::default(),
             joins: AtomicUsize::new(0),
             reports: Arc::new(DirtyKeys::default()),
             unreported: Arc::default(),
@@ -213,6 +256,20 @@ impl Source {
             .collect()
     }
 
+    /// The partitions of one lane, sorted.
+    pub fn partitions_in(&self, lane: Lane) -> Vec<(Key, Followed)> {
+        let partitions = self.partitions.lock();
+        let in_lane = partitions.iter().filter(|(_, one)| one.lane() == lane);
+        in_lane.map(|(key, one)| (*key, one.clone())).collect()
+    }
+
+    /// Whether a partition is followed here, and is not in the ISR.
+    pub(crate) fn is_out_of_sync(&self, key: Key) -> bool {
+        let partitions = self.partitions.lock();
+        let followed = partitions.get(&key);
+        followed.is_some_and(|one| one.standing != Standing::InSync)
+    }
+
     /// The number of partitions that are followed at this leader.
     pub fn partition_count(&self) -> usize {
         self.partitions.lock().len()
@@ -226,55 +283,84 @@ impl Source {
             .map(|followed| Arc::clone(&followed.partition))
     }
 
-    /// Number of changes of the set of followed partitions.
-    pub fn changes(&self) -> usize {
-        self.changes.load(Ordering::Acquire)
+    /// Number of changes of the set of partitions in a lane.
+    pub fn changes(&self, lane: Lane) -> usize {
+        self.lanes[lane as usize].count.load(Ordering::Acquire)
     }
 
-    /// Version of the set of followed partitions, including their standing.
+    /// Version of the set of partitions in the lane [`Lane::InSync`], including their standing.
     pub fn revision(&self) -> Revision {
         Revision {
-            changes: self.changes(),
+            changes: self.changes(Lane::InSync),
             joins: self.joins.load(Ordering::Acquire),
         }
     }
 
-    /// Waits until the number of changes differs from `seen`.
+    /// Waits until the number of changes in a lane differs from `seen`.
     ///
     /// Cancel safety: a change is not missed.
-    pub async fn changed(&self, seen: usize) {
-        while self.changes() == seen {
-            self.changed.notified().await;
+    pub async fn changed(&self, lane: Lane, seen: usize) {
+        while self.changes(lane) == seen {
+            self.lanes[lane as usize].changed.notified().await;
+        }
+    }
+
+    /// Notes whether a replica that is not in sync has reached the high watermark of an answer in this lane. If that moves it to
+    /// the other lane, only that one is woken: the caller is about to plan its next request. The writes of a replica that is still behind
+    /// give way to commits, unless it `is_urgent`.
+    pub(crate) fn on_progress(&self, key: Key, lane: Lane, is_caught_up: bool, is_urgent: bool) {
+        let mut partitions = self.partitions.lock();
+        let is_here = |one: &&mut Followed| one.lane() == lane && one.standing != Standing::InSync;
+        if let Some(followed) = partitions.get_mut(&key).filter(is_here) {
+            followed.is_caught_up = is_caught_up;
+            if followed.lane() != lane {
+                self.enter_lane(followed);
+            } else if lane == Lane::CatchUp {
+                followed.partition.set_catching_up(!is_urgent);
+            }
         }
     }
 
     /// Wakes the fetcher if the request for this partition has changed: the leader may take long to answer
     /// the pending one.
-    fn put(&self, key: Key, followed: Followed) {
-        let (ptr, epoch) = (Arc::as_ptr(&followed.partition), followed.epoch);
-        let standing = followed.standing;
-        let before = self.partitions.lock().insert(key, followed);
-        if before
-            .as_ref()
-            .is_some_and(|before| before.standing != standing)
-        {
+    fn put(&self, key: Key, mut followed: Followed) {
+        let mut partitions = self.partitions.lock();
+        let before = partitions.remove(&key);
+        let same = before.as_ref().filter(|before| {
+            Arc::ptr_eq(&before.partition, &followed.partition) && before.epoch == followed.epoch
+        });
+        followed.is_caught_up =
+            followed.standing != Standing::InSync && same.is_some_and(|same| same.is_caught_up);
+        if same.is_none_or(|same| same.lane() != followed.lane()) {
+            if let Some(before) = before.as_ref().filter(|one| one.lane() != followed.lane()) {
+                self.note_change(before.lane());
+            }
+            self.enter_lane(&followed);
+        }
+        let is_in_sync = |one: &Followed| one.standing == Standing::InSync;
+        if before.is_some_and(|before| is_in_sync(&before) != is_in_sync(&followed)) {
             self.joins.fetch_add(1, Ordering::AcqRel);
         }
-        let is_same = before
-            .is_some_and(|before| Arc::as_ptr(&before.partition) == ptr && before.epoch == epoch);
-        if !is_same {
-            self.note_change();
-        }
+        partitions.insert(key, followed);
     }
 
     fn remove(&self, key: Key) {
-        if self.partitions.lock().remove(&key).is_some() {
-            self.note_change();
+        if let Some(before) = self.partitions.lock().remove(&key) {
+            before.partition.set_catching_up(false);
+            self.note_change(before.lane());
         }
     }
 
-    fn note_change(&self) {
-        self.changes.fetch_add(1, Ordering::AcqRel);
-        self.changed.notify_one();
+    /// The caller holds `partitions`.
+    fn enter_lane(&self, followed: &Followed) {
+        let lane = followed.lane();
+        followed.partition.set_catching_up(lane == Lane::CatchUp);
+        self.note_change(lane);
+    }
+
+    fn note_change(&self, lane: Lane) {
+        let changes = &self.lanes[lane as usize];
+        changes.count.fetch_add(1, Ordering::AcqRel);
+        changes.changed.notify_one();
     }
 }

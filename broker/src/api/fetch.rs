@@ -22,12 +22,13 @@ use highwater_replica::fetch::{Fetch, Fetches};
 use highwater_replica::partition::Partition;
 use highwater_replica::progress::Watch;
 use smallvec::SmallVec;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use super::{Answer, Call, Handle, Peer, Reply, Response};
 use crate::cluster::lease;
 use crate::mutant::{Mutant, internal, mutate};
+use crate::resources::spawn::NETWORK_BLOCKING_THREADS;
 use crate::shared::Shared;
 use crate::telemetry::metrics::Delivery;
 
@@ -59,6 +60,12 @@ const PARTITION_BYTES: usize = 512;
 
 /// The first version whose responses list aborted transactions.
 const ABORTED_FROM: ApiVersion = ApiVersion(2);
+
+thread_local! {
+    /// Consumers wait for the disk on the blocking threads of their network thread. Some of those must stay free for followers and
+    /// producers.
+    static COLD_READS: Arc<Semaphore> = Arc::new(Semaphore::new(NETWORK_BLOCKING_THREADS * 3 / 4));
+}
 
 impl Handle for ExtendedFetchRequest {
     fn handle(mut self, mut call: Call<'_, Self>) -> Answer {
@@ -358,8 +365,14 @@ async fn bring_in(
     // An identical fetch that came later must wait on if this one gives up, and must not get what was read before it came.
     let is_personal = !fetch.is_enough() || !fetch.is_resident();
     if !fetch.is_resident() {
+        let permit = if is_for_follower {
+            None
+        } else {
+            COLD_READS.with(Arc::clone).acquire_owned().await.ok()
+        };
         let work = tokio::task::spawn_blocking(move || {
-            fetch.bring_in_after_syncs();
+            let _permit = permit;
+            fetch.bring_in();
             fetch
         });
         fetch = match work.await {

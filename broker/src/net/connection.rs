@@ -258,7 +258,7 @@ struct Connection<'a> {
     /// Whether a further produce request of a Kafka client may begin: all requests in flight are such requests, and none
     /// can leave a gap.
     all_overlap: bool,
-    /// The bytes that had been sent when a large produce request began to wait, until [`Self::send_quick_ack`].
+    /// The bytes that had been sent when a produce request began to wait, until [`Self::send_quick_ack`].
     quick_ack_at: Option<u64>,
     lockstep: Lockstep<'a>,
     /// Of this connection's thread.
@@ -510,7 +510,10 @@ impl Connection<'_> {
                     self.in_flight.push(future, bytes);
                     self.in_flight_bytes += bytes;
                     self.adjust_reservation();
-                    if self.all_overlap && frame_bytes >= PIPELINED_BYTES_MIN {
+                    // Beside a quick commit, the ACK of a small request would cost more time than it saves.
+                    let may_have_more = frame_bytes >= PIPELINED_BYTES_MIN
+                        || (!self.is_paced && shared.engine.has_distant_disk());
+                    if self.all_overlap && may_have_more {
                         self.quick_ack_at = Some(self.outbox.taken);
                     }
                 }

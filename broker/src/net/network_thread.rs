@@ -31,9 +31,6 @@ use crate::shared::Shared;
 /// Maximum number of connections that wait for their thread.
 const HANDOVERS_MAX: usize = 1024;
 
-/// Threads per runtime for blocking work: reads of cold data and topic changes.
-const BLOCKING_THREADS_MAX: usize = 16;
-
 /// Time limit for blocking work when the thread stops.
 const BLOCKING_WORK_MAX: Duration = Duration::from_secs(5);
 
@@ -70,7 +67,7 @@ impl NetworkThread {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         builder
             .enable_all()
-            .max_blocking_threads(BLOCKING_THREADS_MAX)
+            .max_blocking_threads(crate::resources::spawn::NETWORK_BLOCKING_THREADS)
             .thread_name(format!("hw-net-{index}-block"));
         let runtime = build_runtime(&mut builder, 0)?;
         shared.witness.add_network_thread(runtime.handle().clone());

@@ -1,4 +1,5 @@
-//! Replica fetchers: one task per broker that leads partitions which this broker follows.
+//! Replica fetchers: two tasks per broker that leads partitions which this broker follows. One fetches for the replicas that
+//! are in sync, and one for those that are catching up.
 //!
 //! ```text
 //! Following   the followed partitions, by leader: written by reconcile, read by the tasks
@@ -9,8 +10,8 @@
 //! throttle    limits the bytes per second for partitions that are not in sync, and for moves
 //! ```
 //!
-//! The tasks run on their own threads, where they verify and append the records of other brokers. So neither
-//! clients nor heartbeats wait for that. A task appends an answer before it asks for the next one, because a fetch tells
+//! Each lane has its own threads and connections, where its tasks verify and append the records of other brokers. So neither
+//! clients nor heartbeats wait for that, and no acknowledgement waits for a backlog. A task appends an answer before it asks for the next one, because a fetch tells
 //! the leader where the logs end. Several threads append a large answer together, so one fetch session and one connection for
 //! each leader can keep many cores busy.
 
@@ -23,7 +24,7 @@ use highwater_config::ReplicationConfig;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::{ExtendedFetchRequest, ExtendedFetchResponse};
-use highwater_replica::following::Following;
+use highwater_replica::following::{Following, Lane};
 use highwater_storage::Engine;
 use highwater_transport::RequestError;
 use tokio::runtime::Handle;
@@ -75,7 +76,8 @@ pub(crate) struct FetcherDeps {
 /// State that the tasks share.
 struct Shared {
     deps: FetcherDeps,
-    call: FetchCall,
+    /// By [`Lane`].
+    calls: [FetchCall; 2],
     /// See [`ThreadCounts::appenders`].
     appenders: usize,
     /// For the backlog of all replicas that are behind.
@@ -90,30 +92,33 @@ struct Shared {
 pub(crate) struct ReplicaFetchers {
     /// Before the threads, so that a drop cancels the tasks first.
     stop: DropGuard,
-    threads: Threads,
+    /// By [`Lane`].
+    threads: [Threads; 2],
 }
 
 impl ReplicaFetchers {
-    /// Starts the threads. `transport` creates the connection to other brokers, on the fetchers' own runtime.
+    /// Starts the threads. `transport` creates the connections of one lane to other brokers, on its runtime.
     ///
     /// # Errors
     /// No thread could be started.
     pub(crate) fn start(
         deps: FetcherDeps,
-        transport: impl FnOnce(&Handle) -> FetchCall,
+        transport: impl Fn(&Handle) -> FetchCall,
     ) -> io::Result<Self> {
         let counts = ThreadCounts::for_cores(deps.cores);
-        let threads = Threads::start("hw-replica", counts.workers, counts.blocking_max)?;
+        let start = |name| Threads::start(name, counts.workers, counts.blocking_max);
+        let threads = [start("hw-replica")?, start("hw-catch-up")?];
+        let handles = threads.each_ref().map(|one| one.handle().clone());
         let stop = CancellationToken::new();
         let shared = Arc::new(Shared {
-            call: transport(threads.handle()),
+            calls: handles.each_ref().map(transport),
             appenders: counts.appenders,
             throttle: Throttle::new(deps.replication.catchup_rate),
             moves: Throttle::new(None),
             stop: stop.clone(),
             deps,
         });
-        threads.handle().spawn(run(shared));
+        threads[0].handle().spawn(run(shared, handles));
         let stop = stop.drop_guard();
         Ok(Self { stop, threads })
     }
@@ -122,17 +127,21 @@ impl ReplicaFetchers {
     /// called on a thread that others wait for.
     pub(crate) fn shutdown(self) {
         drop(self.stop);
-        self.threads.stop_blocking(STOP_MAX);
+        for threads in self.threads {
+            threads.stop_blocking(STOP_MAX);
+        }
     }
 }
 
-/// Starts a task for every new leader. The tasks stay: there are at most as many as brokers.
-async fn run(shared: Arc<Shared>) {
+/// Starts the tasks for every new leader. They stay: their number follows that of the brokers.
+async fn run(shared: Arc<Shared>, lanes: [Handle; 2]) {
     let mut known = std::collections::BTreeSet::new();
     loop {
         for source in shared.deps.following.sources() {
             if known.insert(source.leader()) {
-                tokio::spawn(source::run(Arc::clone(&shared), Arc::clone(&source)));
+                for (lane, threads) in Lane::ALL.into_iter().zip(&lanes) {
+                    threads.spawn(source::run(Arc::clone(&shared), Arc::clone(&source), lane));
+                }
                 tokio::spawn(source::report(Arc::clone(&shared), source));
             }
         }

@@ -13,6 +13,9 @@ use highwater_transport::build_runtime;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::{JoinError, JoinHandle};
 
+/// The threads of each network thread for blocking work: reads of cold data and topic changes.
+pub(crate) const NETWORK_BLOCKING_THREADS: usize = 16;
+
 /// A result that passes through code which is not generic.
 pub(crate) type Erased = Box<dyn Any + Send>;
 

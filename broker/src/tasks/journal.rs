@@ -30,6 +30,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     loop {
         let is_paused = failed_at.is_some_and(|at| at.elapsed() < PAUSE_AFTER_FAILURE);
         let version = shared.metadata.image().metadata_version();
+        if version >= metadata_version::OVERLAPPING_COMMITS {
+            shared.engine.allow_overlapping_commits();
+        }
         let limit = shared.config.storage.min_free_bytes;
         let bytes_max = bytes_max(version, shared.disk.free_bytes(), limit, is_paused);
         let engine = Arc::clone(&shared.engine);

@@ -1,8 +1,7 @@
-//! The logs that wait for a sync, and which of them a flush thread takes.
+//! The logs for whose sync somebody waits, and which of them a flush thread takes.
 
-use std::collections::{BinaryHeap, VecDeque};
-use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::collections::VecDeque;
+use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex};
 
@@ -12,14 +11,6 @@ use crate::log::Log;
 /// the markers of a large transaction.
 const RUSH: usize = 16;
 
-/// Requests go before timers. A timer that is this late takes turns with them, so that no load delays a checkpoint for ever.
-const TIMER_DELAY_MAX: Duration = Duration::from_secs(1);
-
-/// A disk that has not caught up with its syncs in this time is overloaded, and readers must get their share of it.
-const BACKLOG_BRIEF: Duration = Duration::from_millis(500);
-/// The longest time for which a request for cold data waits for syncs.
-const READ_DELAY_MAX: Duration = Duration::from_millis(100);
-
 /// Why a log must be synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FlushReason {
@@ -27,38 +18,16 @@ pub(crate) enum FlushReason {
     Requested,
     /// The log has been dirty for long enough.
     Timer,
+    /// The log has many unsynced bytes, or the journal needs it synced.
+    WriteBack,
     /// The caller needs the checkpoint as well. Never queued.
     Checkpoint,
 }
 
-#[derive(Debug)]
-struct Timer {
-    at: Instant,
-    log: Weak<Log>,
-    reason: FlushReason,
-}
-
-impl Timer {
-    fn fire(self) -> Option<(Arc<Log>, FlushReason)> {
-        Some((self.log.upgrade()?, self.reason))
-    }
-}
-
-impl PartialEq for Timer {
-    fn eq(&self, other: &Self) -> bool {
-        self.at == other.at
-    }
-}
-impl Eq for Timer {}
-impl PartialOrd for Timer {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-impl Ord for Timer {
-    /// Reversed, because the heap returns the greatest entry and the earliest is needed.
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        other.at.cmp(&self.at)
+impl FlushReason {
+    /// Whether nobody waits for such a sync, so that it takes turns at the disk.
+    pub(crate) const fn is_paced(self) -> bool {
+        matches!(self, Self::Timer | Self::WriteBack)
     }
 }
 
@@ -70,18 +39,15 @@ pub(super) enum FlushTurn {
     /// The same, but in a rush the one that has waited shortest. So a single record does not wait for the thousands of logs
     /// of another request. Other threads take the oldest, so each log gets its turn.
     Newest,
-    /// The oldest one, only in a rush.
+    /// The oldest one, only in a rush or while syncs overlap.
     Rush,
 }
 
 #[derive(Debug, Default)]
 struct FlushState {
     requests: VecDeque<Arc<Log>>,
-    /// When `requests` was last empty.
-    backlog_since: Option<Instant>,
-    timers: BinaryHeap<Timer>,
-    /// The last log that a thread took had a late timer.
-    took_late: bool,
+    /// A sync mostly waits for the disk's answers, so no log should wait for another one's.
+    overlaps: bool,
     stopped: bool,
 }
 
@@ -90,25 +56,16 @@ impl FlushState {
         self.requests.len() > RUSH
     }
 
-    /// The log of a late timer, at every second call.
-    fn take_late(&mut self, now: Instant) -> Option<(Arc<Log>, FlushReason)> {
-        let earliest = self.timers.peek();
-        let is_late = earliest.is_some_and(|timer| timer.at + TIMER_DELAY_MAX <= now);
-        self.took_late = is_late && !self.took_late;
-        let timer = self.took_late.then(|| self.timers.pop())??;
-        timer.fire()
-    }
-
     fn take(&mut self, turn: FlushTurn) -> Option<Arc<Log>> {
         match turn {
-            FlushTurn::Rush if !self.is_rush() => None,
+            FlushTurn::Rush if !self.is_rush() && !self.overlaps => None,
             FlushTurn::Newest if self.is_rush() => self.requests.pop_back(),
             _ => self.requests.pop_front(),
         }
     }
 }
 
-/// Logs that must be synced now or later.
+/// Logs that must be synced now.
 #[derive(Debug, Default)]
 pub(crate) struct FlushQueue {
     state: Mutex<FlushState>,
@@ -117,91 +74,40 @@ pub(crate) struct FlushQueue {
 }
 
 impl FlushQueue {
-    /// Whether a log waits for a flush thread.
-    pub(crate) fn has_requests(&self) -> bool {
-        !self.state.lock().requests.is_empty()
-    }
-
-    /// See [`Log::let_syncs_pass`].
-    pub(crate) fn delays_read(&self, waited: Duration, now: Instant) -> bool {
-        let state = self.state.lock();
-        let is_brief = |since| now - since < BACKLOG_BRIEF;
-        !state.requests.is_empty()
-            && state.backlog_since.is_some_and(is_brief)
-            && waited < READ_DELAY_MAX
-    }
-
-    pub(crate) fn request(&self, log: Arc<Log>) {
+    /// `overlaps` is the verdict of the scheduler.
+    pub(crate) fn request(&self, log: Arc<Log>, overlaps: bool) {
         let mut state = self.state.lock();
         if !state.stopped {
-            if state.requests.is_empty() {
-                state.backlog_since = Some(Instant::now());
-            }
             state.requests.push_back(log);
+            state.overlaps = overlaps;
             let is_rush = state.is_rush();
             drop(state);
-            self.ready.notify_one();
-            if is_rush {
+            let has_woken = self.ready.notify_one();
+            if is_rush || (overlaps && !has_woken) {
                 self.rush.notify_one();
             }
         }
     }
 
-    pub(crate) fn arm(&self, log: Weak<Log>, after: Duration, reason: FlushReason) {
-        let at = Instant::now() + after;
-        let mut state = self.state.lock();
-        let earliest = state.timers.peek().is_none_or(|timer| at < timer.at);
-        state.timers.push(Timer { at, log, reason });
-        drop(state);
-        if earliest {
-            self.ready.notify_one();
-        }
-    }
-
-    /// Takes all logs that are due or scheduled, without waiting.
-    pub(crate) fn try_pop(&self) -> Option<(Arc<Log>, FlushReason)> {
-        let mut state = self.state.lock();
-        if let Some(log) = state.requests.pop_front() {
-            return Some((log, FlushReason::Requested));
-        }
-        while let Some(timer) = state.timers.pop() {
-            if let Some(due) = timer.fire() {
-                return Some(due);
-            }
-        }
-        None
+    /// Takes a log without waiting.
+    pub(crate) fn try_pop(&self) -> Option<Arc<Log>> {
+        self.state.lock().requests.pop_front()
     }
 
     /// Waits for the next log; `None` when the queue is stopped and empty.
-    pub(super) fn pop(&self, turn: FlushTurn) -> Option<(Arc<Log>, FlushReason)> {
+    pub(super) fn pop(&self, turn: FlushTurn) -> Option<Arc<Log>> {
         let mut state = self.state.lock();
         loop {
-            if turn != FlushTurn::Rush
-                && !state.stopped
-                && let Some(due) = state.take_late(Instant::now())
-            {
-                return Some(due);
-            }
             if let Some(log) = state.take(turn) {
-                return Some((log, FlushReason::Requested));
+                return Some(log);
             }
             if state.stopped {
                 return None;
             }
             if turn == FlushTurn::Rush {
                 self.rush.wait(&mut state);
-                continue;
-            }
-            match state.timers.peek().map(|timer| timer.at) {
-                None => self.ready.wait(&mut state),
-                Some(at) if at > Instant::now() => {
-                    self.ready.wait_until(&mut state, at);
-                }
-                Some(_) => {
-                    if let Some(due) = state.timers.pop().and_then(Timer::fire) {
-                        return Some(due);
-                    }
-                }
+            } else {
+                self.ready.wait(&mut state);
             }
         }
     }
@@ -212,7 +118,6 @@ impl FlushQueue {
         if discard {
             state.requests.clear();
         }
-        state.timers.clear();
         self.ready.notify_all();
         self.rush.notify_all();
     }
@@ -223,20 +128,6 @@ mod tests {
     use super::*;
     use crate::sim_disk::SimDisk;
     use crate::testing::{self, create, partition};
-
-    #[test]
-    fn queued_flushes_delay_a_disk_read_only_for_a_bounded_time() {
-        let engine = testing::start(&SimDisk::new());
-        let queue = FlushQueue::default();
-        queue.request(create(&engine, partition(0)));
-        let since = queue.state.lock().backlog_since.unwrap();
-        queue.request(create(&engine, partition(1)));
-        assert!(queue.delays_read(Duration::ZERO, since));
-        assert!(!queue.delays_read(READ_DELAY_MAX, since));
-        assert!(!queue.delays_read(Duration::ZERO, since + BACKLOG_BRIEF));
-        while queue.try_pop().is_some() {}
-        assert!(!queue.delays_read(Duration::ZERO, since));
-    }
 
     /// A request over very many partitions must not hold up the sync of a single record.
     #[test]
@@ -258,17 +149,8 @@ mod tests {
         takes(FlushTurn::Rush, None);
         takes(FlushTurn::Newest, Some(2));
         takes(FlushTurn::Oldest, Some(3));
-
-        // Late timers take turns with the requests that still wait.
-        let at = Instant::now();
-        let timer = |log| Timer {
-            at,
-            log: Arc::downgrade(log),
-            reason: FlushReason::Timer,
-        };
-        state.timers.extend(logs[..2].iter().map(timer));
-        assert!(state.take_late(at).is_none());
-        let turns = [(); 4].map(|()| state.take_late(at + TIMER_DELAY_MAX).is_some());
-        assert_eq!(turns, [true, false, true, false]);
+        assert!(state.take(FlushTurn::Rush).is_none());
+        state.overlaps = true;
+        assert!(state.take(FlushTurn::Rush).is_some());
     }
 }

@@ -139,7 +139,7 @@ mod tests {
         };
 
         let blocked = &logs[0];
-        let sync = blocked.sync.lock();
+        let sync = blocked.lock_sync();
         blocked
             .shared
             .maintain

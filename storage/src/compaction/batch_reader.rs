@@ -5,9 +5,11 @@ use std::sync::Arc;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, BatchHeader, verify_batch};
 
-use crate::disk::{Disk, DiskFile};
+use crate::background::Shared;
+use crate::disk::DiskFile;
 use crate::error::{Damage, DamageKind, IoError};
 use crate::layout::SegmentFileKind;
+use crate::scheduler::Work;
 use crate::seal::RunningChecksum;
 use crate::tail::to_usize;
 
@@ -54,13 +56,14 @@ pub(super) struct BatchReader {
 impl BatchReader {
     /// Begins at a position at which the batch of an offset starts.
     pub(super) fn open(
-        disk: &dyn Disk,
+        shared: &Shared,
         source: &Source,
         (position, offset): (u64, Offset),
     ) -> Result<Self, IoError> {
         let path = source.segment.path(SegmentFileKind::Log);
+        let file = shared.disk().open_to_read(&path)?;
         Ok(Self {
-            file: disk.open_to_read(&path)?,
+            file: shared.scheduler.paced(file, Work::Compaction),
             source: source.clone(),
             buffer: Vec::new(),
             buffer_at: position,

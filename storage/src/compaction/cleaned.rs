@@ -209,7 +209,7 @@ impl Log {
     /// # Errors
     /// The log is offline; the disk is full or failing.
     pub fn settle_at(&self, to: Offset) -> Result<(), StorageError> {
-        let _sync = self.sync.lock();
+        let _sync = self.lock_sync();
         self.check_online().map_err(StorageError::Offline)?;
         self.write_settled(to)
     }

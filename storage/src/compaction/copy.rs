@@ -100,7 +100,7 @@ impl Compaction {
                 none => {
                     self.begin_segment(segment)?;
                     let start = (0, segment.base);
-                    match BatchReader::open(self.log.shared.disk(), &source, start) {
+                    match BatchReader::open(&self.log.shared, &source, start) {
                         Ok(reader) => none.insert(reader),
                         // Trimmed: `put_in_place` finds out.
                         Err(_) if segment.is_gone() => return Ok(true),
@@ -214,7 +214,7 @@ impl Copying {
             generation: generations.max().unwrap_or(0) + 1,
         };
         let interval = log.options().index_interval_bytes;
-        let target = NewSegment::create(log.shared.disk(), &log.dir, name, interval)?;
+        let target = NewSegment::create(&log.shared, &log.dir, name, interval)?;
         self.target = Some(target);
         Ok(())
     }

@@ -10,12 +10,14 @@ use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::record_batch::{BatchHeader, append_batch_crc};
 
 use crate::aborted_index::write_aborted;
+use crate::background::Shared;
 use crate::disk::{Disk, DiskFile};
 use crate::error::IoError;
 use crate::layout::SegmentFileKind::{Index, TimeIndex};
 use crate::layout::{SegmentFileKind, SegmentName, segment_path};
 use crate::mutant::{Mutant, mutate};
 use crate::offset_index::IndexEntry;
+use crate::scheduler::Work;
 use crate::seal::{LogChecksum, Seal};
 use crate::segment::{SavedTime, is_untimed, newest_ms};
 use crate::small_file;
@@ -25,7 +27,7 @@ use crate::trim::remove_if_there;
 
 /// Bytes per write. Tests have small segments, of which a kill must leave a part as well.
 const STEP_BYTES: usize = if cfg!(test) { 1 << 10 } else { 1 << 20 };
-/// Bytes between two syncs. If all of a segment were written to the disk at its end, appends would wait meanwhile.
+/// Bytes between two syncs. After each, the page cache is rid of them.
 const SYNC_BYTES: u64 = if cfg!(test) { 2 << 10 } else { 8 << 20 };
 /// Most offsets of a filler.
 const FILLER_OFFSETS_MAX: u64 = 1 << 31;
@@ -63,16 +65,17 @@ pub(super) struct NewSegment {
 
 impl NewSegment {
     pub(super) fn create(
-        disk: &dyn Disk,
+        shared: &Shared,
         dir: &Arc<Path>,
         name: SegmentName,
         interval: u32,
     ) -> Result<Self, IoError> {
         let path = segment_path(dir, name, SegmentFileKind::Log);
+        let file = shared.disk().create_file(&path)?;
         Ok(Self {
             name,
             dir: Arc::clone(dir),
-            file: disk.create_file(&path)?,
+            file: shared.scheduler.paced(file, Work::Compaction),
             buffer: Vec::with_capacity(STEP_BYTES),
             written: 0,
             synced: 0,
@@ -239,13 +242,14 @@ impl NewSegment {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::FsDisk;
+    use crate::options::EngineOptions;
 
     /// The seal of a larger segment could not be read, and the segment would have replaced its sources.
     #[test]
     fn a_compacted_segment_cannot_grow_beyond_4_gib() {
         let dir = tempfile::tempdir().unwrap();
-        let created = NewSegment::create(&FsDisk, &dir.path().into(), Offset::ZERO.into(), 4096);
+        let shared = Shared::new(EngineOptions::default());
+        let created = NewSegment::create(&shared, &dir.path().into(), Offset::ZERO.into(), 4096);
         let mut copy = created.unwrap();
         copy.written = u64::from(u32::MAX) - 100;
         let batch = |at| filler(Offset::new(at), Offset::new(at + 1), LeaderEpoch::ZERO);

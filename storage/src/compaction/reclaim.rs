@@ -71,7 +71,7 @@ impl Log {
     /// The log is offline; the disk is full or failing.
     pub fn begin_reclaim(&self, now: Timestamp) -> Result<Option<Compaction>, StorageError> {
         // Under this lock the log start is not one that a failing trim takes back.
-        let mut sync = self.sync.lock();
+        let mut sync = self.lock_sync();
         let (Some(log), Some((segment, kept))) = (self.me.upgrade(), self.first_kept_batch())
         else {
             return Ok(None);

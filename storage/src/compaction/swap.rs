@@ -42,7 +42,7 @@ impl Log {
         seal: &Seal,
         time: Option<SavedTime>,
     ) -> Result<bool, StorageError> {
-        let _sync = self.sync.lock();
+        let _sync = self.lock_sync();
         self.check_online().map_err(StorageError::Offline)?;
         let is_listed = |source: &Source| self.has_sealed(&source.segment, &source.seal);
         if mutate!(!sources.iter().all(is_listed), SourcesNotCompared => false) {

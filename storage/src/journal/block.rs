@@ -14,7 +14,9 @@
 //! 56  n  entries
 //! ```
 //!
-//! Blocks share no page, and only one is in flight. So a valid header proves that all earlier blocks were synced.
+//! Blocks share no page. Such a header proves that all earlier blocks were synced. A block that is written while others are in
+//! flight begins with `HWjo` instead. In place of the size of the ring it has two numbers of 4 bytes: the pages of the ring, and the
+//! pages before this block that were in flight. It proves only that the blocks before those were synced.
 
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 
@@ -30,6 +32,7 @@ pub(crate) type JournalId = [u8; 16];
 pub(crate) type Lsn = u64;
 
 const KIND: Kind = *b"HWjb";
+const OVERLAP_KIND: Kind = *b"HWjo";
 /// The unit of blocks, and their alignment in memory.
 pub(crate) const PAGE_BYTES: u64 = 4096;
 pub(crate) const HEADER_BYTES: usize = 56;
@@ -56,6 +59,8 @@ pub(crate) struct Header {
     pub(crate) id: JournalId,
     pub(crate) position: Lsn,
     pub(crate) tail: Lsn,
+    /// All blocks before this position were synced before this one was written.
+    pub(crate) synced_to: Lsn,
     pub(crate) ring_bytes: u64,
     pub(crate) entries_bytes: u32,
     pub(crate) entries_crc: u32,
@@ -64,12 +69,16 @@ pub(crate) struct Header {
 impl Header {
     pub(crate) fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
-        bytes[..4].copy_from_slice(&KIND);
+        let (kind, sizes) = match (self.position - self.synced_to) / PAGE_BYTES {
+            0 => (KIND, self.ring_bytes),
+            pages => (OVERLAP_KIND, (pages << 32) | (self.ring_bytes / PAGE_BYTES)),
+        };
+        bytes[..4].copy_from_slice(&kind);
         bytes[4..8].copy_from_slice(&self.entries_bytes.to_le_bytes());
         bytes[8..24].copy_from_slice(&self.id);
         bytes[24..32].copy_from_slice(&self.position.to_le_bytes());
         bytes[32..40].copy_from_slice(&self.tail.to_le_bytes());
-        bytes[40..48].copy_from_slice(&self.ring_bytes.to_le_bytes());
+        bytes[40..48].copy_from_slice(&sizes.to_le_bytes());
         bytes[48..52].copy_from_slice(&self.entries_crc.to_le_bytes());
         let crc = crc32fast::hash(&bytes[..52]);
         bytes[52..].copy_from_slice(&crc.to_le_bytes());
@@ -79,19 +88,33 @@ impl Header {
     /// Reads the header at the start of `bytes`.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, SmallFileError> {
         let bytes = bytes.get(..HEADER_BYTES).ok_or(SmallFileError::TooShort)?;
-        let mut fields = Fields::new(bytes.strip_prefix(&KIND).ok_or(SmallFileError::Kind)?);
-        let header = Self {
-            entries_bytes: fields.u32()?,
-            id: fields.bytes16()?,
-            position: fields.u64()?,
-            tail: fields.u64()?,
-            ring_bytes: fields.u64()?,
-            entries_crc: fields.u32()?,
+        let (kind, rest) = bytes.split_at(KIND.len());
+        if kind != KIND && kind != OVERLAP_KIND {
+            return Err(SmallFileError::Kind);
+        }
+        let mut fields = Fields::new(rest);
+        let (entries_bytes, id) = (fields.u32()?, fields.bytes16()?);
+        let (position, tail) = (fields.u64()?, fields.u64()?);
+        let (ring_bytes, in_flight_bytes) = if kind == KIND {
+            (fields.u64()?, 0)
+        } else {
+            let mut pages = || fields.u32().map(|pages| u64::from(pages) * PAGE_BYTES);
+            (pages()?, pages()?)
         };
+        let entries_crc = fields.u32()?;
         if fields.u32()? != crc32fast::hash(&bytes[..52]) {
             return Err(SmallFileError::Checksum);
         }
-        Ok(header)
+        require(in_flight_bytes <= position && (in_flight_bytes == 0) == (kind == KIND))?;
+        Ok(Self {
+            id,
+            position,
+            tail,
+            synced_to: position - in_flight_bytes,
+            ring_bytes,
+            entries_bytes,
+            entries_crc,
+        })
     }
 
     /// Whether the journal `id` can have written this header at `offset` of a file of `file_bytes`.
@@ -198,21 +221,38 @@ impl Block {
         buffer.extend_from_slice(entry.bytes);
     }
 
+    /// The size that the block has when it is finished.
+    pub(crate) fn padded_bytes(&self) -> u64 {
+        padded((self.buffer.len() - self.start) as u64)
+    }
+
     /// So many zeros, but at most as many as the largest block has. Call [`Block::clear`] before the next use.
-    pub(crate) fn zeros(&mut self, bytes: u64) -> &[u8] {
+    pub(crate) fn zeros(&mut self, bytes: u64) -> &mut [u8] {
         self.buffer.truncate(self.start);
         let end = self.start + to_usize(block_bytes_max(self.ring_bytes).min(bytes));
         self.buffer.resize(end, 0);
-        &self.buffer[self.start..]
+        &mut self.buffer[self.start..]
     }
 
     /// Adds header and padding, and returns the whole block. Call [`Block::clear`] before the next use.
     pub(crate) fn finish(&mut self, id: JournalId, position: Lsn, tail: Lsn) -> &[u8] {
+        self.finish_beside(position, id, position, tail)
+    }
+
+    /// Like [`Block::finish`], while the blocks from `synced_to` on are in flight.
+    pub(crate) fn finish_beside(
+        &mut self,
+        synced_to: Lsn,
+        id: JournalId,
+        position: Lsn,
+        tail: Lsn,
+    ) -> &[u8] {
         let entries = &self.buffer[self.start + HEADER_BYTES..];
         let header = Header {
             id,
             position,
             tail,
+            synced_to,
             ring_bytes: self.ring_bytes,
             entries_bytes: entries.len() as u32,
             entries_crc: crc32fast::hash(entries),
@@ -272,6 +312,17 @@ mod tests {
         expected.extend_from_slice(&entries);
         expected.resize(4096, 0);
         assert_eq!(block_of(&[entry(b"ab")]), expected);
+    }
+
+    #[test]
+    fn a_block_that_overlaps_others_names_the_pages_in_flight() {
+        let mut block = Block::new(RING);
+        let bytes = block.finish_beside(RING - 8192, ID, RING + 4096, RING);
+        assert_eq!(&bytes[..4], b"HWjo");
+        assert_eq!(bytes[40..48], [8, 0, 0, 0, 3, 0, 0, 0]);
+        let header = Header::decode(bytes).unwrap();
+        assert_eq!((header.synced_to, header.ring_bytes), (RING - 8192, RING));
+        assert!(header.counts(&ID, RING, 4096));
     }
 
     #[test]

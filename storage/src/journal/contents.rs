@@ -1,7 +1,8 @@
 //! Reads the journal of an earlier session: which entries count, and whether some are lost.
 //!
-//! The valid header with the highest position is the *newest*. If its entries are bad, the block was torn, and none of its
-//! records was acknowledged. Every earlier block from its tail on was synced, so a bad or missing one is damage.
+//! The valid header with the highest position is the *newest*. It says up to where the blocks were synced, so a bad or missing
+//! one from its tail up to there is damage. The blocks after that were in flight. The first of them that is bad or missing was torn.
+//! Commits are acknowledged in order, so neither its records nor those of later blocks count.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,6 +15,7 @@ use super::block::{self, ENTRY_HEADER_BYTES, HEADER_BYTES, Header, JournalId, Ls
 use crate::disk::{Disk, DiskFile};
 use crate::engine::LogKey;
 use crate::error::IoError;
+use crate::mutant::{Mutant, mutate};
 use crate::tail::to_usize;
 
 /// Bytes per read in the search for headers.
@@ -141,42 +143,48 @@ impl Source {
         }
         let mut expected = newest.tail;
         for (_, header) in scanned.headers.range(newest.tail..) {
-            if header.position != expected {
+            let may_be_torn = |at: Lsn| mutate!(at >= newest.synced_to, AnyBlockMayBeTorn => true);
+            if header.position > expected && may_be_torn(expected) {
+                mutate!(break, BlockAfterTornCounts => ());
+            } else if header.position != expected {
                 contents.note(format!(
                     "the block at byte {} is missing",
                     expected % self.bytes
                 ));
             }
             if header.position >= expected {
-                self.take_block(header, header == newest, &mut contents)?;
+                if self.take_block(header, may_be_torn(header.position), &mut contents)? {
+                    mutate!(break, BlockAfterTornCounts => ());
+                }
                 expected = header.end();
             }
         }
         Ok(contents)
     }
 
+    /// Adds the entries of a block, or notes its damage. Returns whether it was torn instead.
     fn take_block(
         &self,
         header: &Header,
-        is_newest: bool,
+        may_be_torn: bool,
         contents: &mut Contents,
-    ) -> Result<(), IoError> {
+    ) -> Result<bool, IoError> {
         let damage =
             |what: &str| format!("the block at byte {} {what}", header.position % self.bytes);
         let mut at = header.position + HEADER_BYTES as u64;
         let Some(bytes) = self.try_read(at, header.entries_bytes.into())? else {
             contents.note(damage("cannot be read"));
-            return Ok(());
+            return Ok(false);
         };
         if crc32fast::hash(&bytes) != header.entries_crc {
-            if !is_newest {
+            if !may_be_torn {
                 contents.note(damage("does not match its checksum"));
             }
-            return Ok(());
+            return Ok(may_be_torn);
         }
         let Ok(entries) = block::entries(&bytes) else {
             contents.note(damage("has an invalid entry"));
-            return Ok(());
+            return Ok(false);
         };
         for entry in entries {
             at += ENTRY_HEADER_BYTES as u64;
@@ -188,7 +196,7 @@ impl Source {
             });
             at += entry.bytes.len() as u64;
         }
-        Ok(())
+        Ok(false)
     }
 }
 

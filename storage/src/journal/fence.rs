@@ -52,15 +52,15 @@ impl Fence {
 }
 
 impl Journal {
-    /// The fences of those logs that have entries, after the commit in flight.
+    /// The fences of those logs that have entries, after the commits in flight.
     pub(crate) fn fences_for(
         &self,
         logs: impl IntoIterator<Item = LogKey>,
     ) -> BTreeMap<LogKey, Fence> {
-        mutate!(CommitNotAwaited => if self.ring.is_locked() {
+        mutate!(CommitNotAwaited => if self.flights.is_locked() {
             return BTreeMap::new();
         });
-        let locked = self.ring.lock();
+        let locked = self.quiet();
         let Some(ring) = locked.as_ref() else {
             return BTreeMap::new();
         };
@@ -76,6 +76,7 @@ impl Log {
         &self,
         _sync: &mut SyncState,
     ) -> Result<MutexGuard<'_, DataState>, StorageError> {
+        let _waiter = self.await_syncs();
         let mut data = self.data.lock();
         // The sync that held the lock may have failed.
         self.check_online().map_err(StorageError::Offline)?;

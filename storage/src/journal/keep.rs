@@ -5,15 +5,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::Keeping;
 use super::block::{Block, JournalId, PAGE_BYTES, RING_BYTES_MIN};
 use super::ring::Ring;
-use crate::disk::DiskFile;
+use super::{Keeping, LANES};
+use crate::disk::{Disk, DiskFile};
 use crate::engine::Engine;
 use crate::error::{IoError, StorageError};
 use crate::identity::{COMPACTION_FORMAT, DirId, NamedJournal};
 use crate::layout;
 use crate::parallel;
+use crate::scheduler::Work;
+use crate::tail::to_usize;
 use crate::trim::remove_if_there;
 
 /// With less space to spare, no journal begins.
@@ -28,6 +30,16 @@ pub(super) fn bytes_to_begin(configured: u64, bytes_max: u64, misses: u64) -> Op
     let bytes = configured.min(bytes_max) / PAGE_BYTES * PAGE_BYTES;
     let is_large_enough = bytes >= RING_BYTES_MIN && bytes_max >= SPARE_BYTES_MIN;
     (is_large_enough && misses >= MISSES_MAX.min(bytes / BYTES_PER_MISS)).then_some(bytes)
+}
+
+/// Opens the journal's file for commits, past the page cache if the device takes single pages.
+fn open_lane(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn DiskFile>, IoError> {
+    let file = disk.open_direct(path).map_err(IoError::on("open", path))?;
+    match file.read_at(Block::new(RING_BYTES_MIN).zeros(PAGE_BYTES), 0) {
+        // The device needs a larger alignment.
+        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => disk.open_to_write(path),
+        read => read.map(|_| file).map_err(IoError::on("read", path)),
+    }
 }
 
 impl Engine {
@@ -50,16 +62,18 @@ impl Engine {
         if !keeping.is_replayed || self.is_closed() {
             return Ok(());
         }
-        let mut locked = journal.ring.lock();
+        let mut locked = journal.quiet();
         if let Some(ring) = locked.as_mut() {
             if bytes_max.is_none() {
                 ring.stop(journal);
             }
             ring.tidy(&self.shared);
-            let may_end = ring.may_end();
+            let (may_end, lanes) = (ring.may_end(), ring.lanes());
             drop(locked);
             if may_end {
                 self.end_journal()?;
+            } else if (1..LANES).contains(&lanes) {
+                self.add_lanes(lanes)?;
             }
             return Ok(());
         }
@@ -74,6 +88,40 @@ impl Engine {
         Ok(())
     }
 
+    /// Allows several commits of the journal to be in flight, from the next [`Engine::keep_journal`] on. Builds that do not know
+    /// their blocks refuse the directory while it has such a journal, so the cluster must have decided that it needs none of them.
+    pub fn allow_overlapping_commits(&self) {
+        let journal = &self.shared.journal;
+        journal.may_overlap.store(true, Ordering::Relaxed);
+    }
+
+    /// Gives a running journal with so many lanes all the others, if that is allowed. The caller holds `keeping`.
+    fn add_lanes(&self, lanes: usize) -> Result<(), IoError> {
+        let journal = &self.shared.journal;
+        if !journal.may_overlap.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        if self
+            .stored
+            .lock()
+            .journal
+            .iter()
+            .any(|one| !one.may_overlap)
+        {
+            self.update_identity(|stored| {
+                let named = stored.journal.iter_mut();
+                named.for_each(|named| named.may_overlap = true);
+            })?;
+        }
+        for _ in lanes..LANES {
+            let file = open_lane(self.disk(), &self.journal_path())?;
+            if let Some(ring) = journal.quiet().as_mut().filter(|ring| ring.is_running()) {
+                ring.add_lane(file);
+            }
+        }
+        Ok(())
+    }
+
     /// Ends a journal that runs and is larger than this. Returns whether there was one.
     pub(crate) fn end_journal_above(&self, bytes_max: u64) -> bool {
         let journal = &self.shared.journal;
@@ -81,7 +129,7 @@ impl Engine {
             return false;
         }
         self.stop_journal();
-        let pinned = journal.ring.lock().as_ref().map(Ring::pinned);
+        let pinned = journal.quiet().as_ref().map(Ring::pinned);
         // A log whose sync fails keeps its pin, and so the journal.
         parallel::for_each(
             self.shared.log_threads(),
@@ -116,48 +164,62 @@ impl Engine {
     fn begin_journal(&self, bytes: u64) -> Result<(), IoError> {
         let (path, id) = (self.journal_path(), DirId::random().into_bytes());
         let created = self.create_journal_file(&path, id, bytes);
-        let file = created.inspect_err(|_| self.remove_journal_file())?;
+        let Some(file) = created.inspect_err(|_| self.remove_journal_file())? else {
+            self.remove_journal_file();
+            return Ok(());
+        };
         let journal = &self.shared.journal;
         // If the write fails, `data-dir` may name this journal all the same. It is ended then, before another one begins.
-        *journal.ring.lock() = Some(Ring::new(path, id, bytes));
-        let logs = BTreeSet::new();
-        self.update_identity(|stored| stored.journal = Some(NamedJournal { id, logs }))?;
-        if let Some(ring) = journal.ring.lock().as_mut() {
+        *journal.quiet() = Some(Ring::new(path, id, bytes));
+        let named = NamedJournal {
+            id,
+            logs: BTreeSet::new(),
+            may_overlap: journal.may_overlap.load(Ordering::Relaxed),
+        };
+        self.update_identity(|stored| stored.journal = Some(named))?;
+        if let Some(ring) = journal.quiet().as_mut() {
             ring.run(journal, file);
         }
         tracing::info!(bytes, "journal begun");
-        Ok(())
+        self.add_lanes(1)
     }
 
+    /// `None`: the engine was closed meanwhile.
     fn create_journal_file(
         &self,
         path: &Path,
         id: JournalId,
         bytes: u64,
-    ) -> Result<Arc<dyn DiskFile>, IoError> {
+    ) -> Result<Option<Arc<dyn DiskFile>>, IoError> {
         let disk = self.disk();
-        let buffered = disk.create_file(path)?;
-        buffered
-            .allocate(0..bytes)
-            .map_err(IoError::on("allocate", path))?;
-        let mut block = Block::new(bytes);
-        let first = block.finish(id, 0, 0);
-        let write = |file: Arc<dyn DiskFile>| file.write_all_at(first, 0).map(|()| file);
-        let written = match disk.open_direct(path).and_then(write) {
-            // The device needs a larger alignment.
-            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => write(buffered),
-            written => written,
-        };
-        let file = written.map_err(IoError::on("write", path))?;
+        let allocated = disk.create_file(path)?.allocate(0..bytes);
+        allocated.map_err(IoError::on("allocate", path))?;
+        let (file, mut block) = (open_lane(disk, path)?, Block::new(bytes));
+        // The first write of a page changes the metadata of the file, which would make each commit three writes in a row.
+        let paced = self
+            .shared
+            .scheduler
+            .paced(Arc::clone(&file), Work::WriteBack);
+        let zeros = block.zeros(bytes);
+        for at in (0..bytes).step_by(zeros.len()) {
+            if self.is_closed() {
+                return Ok(None);
+            }
+            let written = paced.write_all_at(&zeros[..zeros.len().min(to_usize(bytes - at))], at);
+            written.map_err(IoError::on("write", path))?;
+        }
+        block.clear();
+        let written = file.write_all_at(block.finish(id, 0, 0), 0);
+        written.map_err(IoError::on("write", path))?;
         file.sync_data().map_err(IoError::on("sync", path))?;
         disk.sync_names(self.dir())?;
-        Ok(file)
+        Ok(Some(file))
     }
 
     /// Removes a journal whose entries no log needs. The caller holds `keeping`.
     pub(super) fn end_journal(&self) -> Result<(), IoError> {
         self.update_identity(|stored| stored.journal = None)?;
-        *self.shared.journal.ring.lock() = None;
+        *self.shared.journal.quiet() = None;
         self.remove_journal_file();
         Ok(())
     }
@@ -176,7 +238,7 @@ impl Engine {
     pub(crate) fn stop_journal(&self) {
         let journal = &self.shared.journal;
         let _keeping = journal.keeping.lock();
-        if let Some(ring) = journal.ring.lock().as_mut() {
+        if let Some(ring) = journal.quiet().as_mut() {
             ring.stop(journal);
         }
     }
@@ -185,11 +247,11 @@ impl Engine {
     pub(crate) fn close_journal(&self) {
         let journal = &self.shared.journal;
         let _keeping = journal.keeping.lock();
-        let pinned = journal.ring.lock().as_ref().map(Ring::pinned);
+        let pinned = journal.quiet().as_ref().map(Ring::pinned);
         for log in pinned.unwrap_or_default() {
             log.write_back(&mut log.data.lock());
         }
-        let may_end = journal.ring.lock().as_mut().is_some_and(Ring::may_end);
+        let may_end = journal.quiet().as_mut().is_some_and(Ring::may_end);
         if may_end && let Err(error) = self.end_journal() {
             tracing::warn!(%error, "cannot end the journal; the next start replays it");
         }

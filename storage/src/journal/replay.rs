@@ -269,7 +269,7 @@ impl Engine {
             counters.journal_was_damaged.store(true, Ordering::Relaxed);
             tracing::error!(
                 path = %self.journal_path().display(), %damage,
-                "the journal is damaged, so logs may lack their last second; the replicas of this broker catch up before they \
+                "the journal is damaged, so logs may lack their last records; the replicas of this broker catch up before they \
                  count as complete"
             );
         }
@@ -285,7 +285,7 @@ impl Engine {
         if outcome.refused.is_empty() {
             self.end_journal()?;
         } else {
-            self.keep_for(journal.id, outcome.refused)?;
+            self.keep_for(journal, outcome.refused)?;
         }
         let restored_bytes = replayed.restored_bytes;
         counters
@@ -301,13 +301,18 @@ impl Engine {
     }
 
     /// Ends the journal for all logs but these, which the next start tries again.
-    fn keep_for(&self, id: JournalId, refused: BTreeMap<LogKey, String>) -> Result<(), IoError> {
+    fn keep_for(
+        &self,
+        journal: &NamedJournal,
+        refused: BTreeMap<LogKey, String>,
+    ) -> Result<(), IoError> {
         let logs = mutate!(
             refused.keys().copied().collect(),
             KeptJournalCountsForAll => Default::default()
         );
-        self.update_identity(|stored| stored.journal = Some(NamedJournal { id, logs }))?;
-        *self.shared.journal.ring.lock() = Some(Ring::kept(self.journal_path(), id, refused));
+        let kept = NamedJournal { logs, ..*journal };
+        self.update_identity(|stored| stored.journal = Some(kept))?;
+        *self.shared.journal.quiet() = Some(Ring::kept(self.journal_path(), journal.id, refused));
         Ok(())
     }
 }

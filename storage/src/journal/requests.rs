@@ -1,13 +1,13 @@
 //! The logs that wait for the next commit, and the wake-ups of the journal's thread.
 //!
 //! A request has two steps: its log is queued, and then it is *announced* as urgent or as patient. Only the second step wakes
-//! the thread. Every request is announced, also if its log was queued already, because it may have to end a linger.
+//! the thread, or another one that commits beside it. Every request is announced, also if its log was queued already, because it may have to end a linger.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::linger::Linger;
 use crate::log::Log;
@@ -16,6 +16,8 @@ use crate::log::Log;
 pub(crate) struct Requests {
     state: Mutex<State>,
     ready: Condvar,
+    /// For the threads that begin a commit while the journal's own thread is busy with one.
+    overlap: Condvar,
 }
 
 struct State {
@@ -23,7 +25,24 @@ struct State {
     linger: Linger,
     /// Set while the thread sleeps with a timer, so that it finds patient requests without a wake-up.
     lingers_since: Option<Instant>,
+    /// Whether the journal's own thread waits for requests.
+    is_waiting: bool,
+    /// From then on another thread may begin a commit.
+    overlap_from: Option<Instant>,
     is_stopped: bool,
+}
+
+impl State {
+    /// When another thread begins the next commit, if it is theirs. A crowd waits for the journal's own thread, and lingers.
+    fn overlap_due(&self, now: Instant) -> Option<Instant> {
+        let is_theirs = !self.is_waiting && !self.logs.is_empty();
+        self.overlap_from
+            .filter(|_| is_theirs && self.linger.until(now, now).is_none())
+    }
+
+    fn may_overlap(&self) -> bool {
+        self.overlap_from.is_some() && self.overlap_due(Instant::now()).is_some()
+    }
 }
 
 impl Requests {
@@ -33,9 +52,12 @@ impl Requests {
                 logs: Vec::new(),
                 linger: Linger::new(linger_max),
                 lingers_since: None,
+                is_waiting: false,
+                overlap_from: None,
                 is_stopped: false,
             }),
             ready: Condvar::new(),
+            overlap: Condvar::new(),
         }
     }
 
@@ -59,8 +81,7 @@ impl Requests {
         let mut state = self.state.lock();
         if !state.logs.is_empty() {
             state.linger.on_urgent();
-            drop(state);
-            self.ready.notify_one();
+            self.wake(state);
         }
     }
 
@@ -76,9 +97,27 @@ impl Requests {
         let until = state
             .lingers_since
             .and_then(|since| state.linger.until(since, now));
-        drop(state);
         if until.is_none() {
+            self.wake(state);
+        }
+    }
+
+    fn wake(&self, state: MutexGuard<'_, State>) {
+        let may_overlap = state.may_overlap();
+        drop(state);
+        if may_overlap {
+            self.overlap.notify_one();
+        } else {
             self.ready.notify_one();
+        }
+    }
+
+    /// A commit has begun. The next one may begin after `spacing`, or else when this one has ended.
+    pub(super) fn on_begun(&self, spacing: Option<Duration>) {
+        let mut state = self.state.lock();
+        state.overlap_from = spacing.map(|spacing| Instant::now() + spacing);
+        if state.may_overlap() {
+            self.wake(state);
         }
     }
 
@@ -101,6 +140,7 @@ impl Requests {
     pub(crate) fn wait(&self) -> bool {
         let idle_since = Instant::now();
         let mut state = self.state.lock();
+        state.is_waiting = true;
         while !state.is_stopped {
             // The timer is set even while the queue is empty, which saves the wake-up by the first request of a crowd.
             if let Some(end) = state.linger.until(idle_since, Instant::now()) {
@@ -113,7 +153,26 @@ impl Requests {
                 break;
             }
         }
+        // Until this thread has begun its commit, no other may take the same requests.
+        (state.is_waiting, state.overlap_from) = (false, None);
         !state.logs.is_empty()
+    }
+
+    /// Waits until a commit is due while the journal's own thread is busy. Returns `false` when the queue is stopped.
+    pub(crate) fn wait_to_overlap(&self) -> bool {
+        let mut state = self.state.lock();
+        while !state.is_stopped {
+            let now = Instant::now();
+            match state.overlap_due(now) {
+                None => self.overlap.wait(&mut state),
+                Some(at) if at > now => drop(self.overlap.wait_until(&mut state, at)),
+                Some(_) => {
+                    state.overlap_from = None;
+                    return true;
+                }
+            }
+        }
+        false
     }
 
     /// Lets the thread end. It commits the queued logs first, unless they are discarded.
@@ -124,6 +183,7 @@ impl Requests {
             state.logs.clear();
         }
         self.ready.notify_all();
+        self.overlap.notify_all();
     }
 
     #[cfg(test)]

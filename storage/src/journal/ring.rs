@@ -1,29 +1,28 @@
-//! The journal's file while the engine runs: commits, and the pins that decide which space may be reused.
+//! The journal's file while the engine runs: the places of its blocks, and the pins that decide which space may be reused.
 //!
 //! Invariant: a block never reaches the tail of the newest *synced* block, because that block is the newest one if this one is
 //! torn. Blocks with entries leave one more page free, so that an empty block can always move the tail.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
-
-use highwater_protocol::ids::Offset;
+use std::time::Duration;
 
 use super::Journal;
 use super::block::{self, Block, Entry, JournalId, Lsn, PAGE_BYTES};
 use super::fence::Fence;
+use super::flight::{Flight, Lane, Taken};
 use crate::background::Shared;
 use crate::disk::DiskFile;
 use crate::engine::{LogKey, key};
 use crate::error::IoError;
+use crate::flush::CHECKPOINT_INTERVAL_MS;
 use crate::log::Log;
 use crate::mutant::{Mutant, mutate};
 use crate::small_file;
 use crate::stats::count;
-use crate::tail::{Tail, to_usize};
+use crate::tail::to_usize;
 
 /// The most old pins whose logs are asked to sync at once. More would delay the commits.
 const PINS_ASKED: usize = 8;
@@ -34,11 +33,18 @@ const WRITER_WAIT: Duration = Duration::from_millis(1);
 /// Beside a longer commit, the wake-ups that [`super::Gathering::commit`] saves do not matter.
 const QUICK_COMMIT: Duration = Duration::from_millis(1);
 
-/// The space that is zeroed at once. One commit waits for that, so it is no more than the default ring's largest block.
-/// Smaller steps would delay so many commits that a lone writer's rate and p99 latency suffer.
-const ZEROED_BYTES: u64 = 1 << 20;
-/// For larger blocks, the zeros would take longer than the changes of metadata that they save.
-const SMALL_BLOCK_BYTES: u64 = 8 << 10;
+/// The write-back of a log costs about four operations of the disk, however little it has to write. With this much time for each
+/// log, as a multiple of one operation, all of them together take an eighth of what a single writer could get.
+const WRITE_BACK_OPERATIONS: u32 = 32;
+/// The longest time for which only the journal has a record, and so what damage to the journal can cost.
+const WRITE_BACK_MS_MAX: u64 = 10_000;
+
+/// The time after which a log is written back, if so many are waiting for that on a disk with this latency.
+pub(super) fn write_back_ms(logs: usize, latency: Duration) -> u64 {
+    let each = (latency * WRITE_BACK_OPERATIONS).as_micros();
+    let millis = u64::try_from(each * logs as u128 / 1000).unwrap_or(u64::MAX);
+    millis.clamp(CHECKPOINT_INTERVAL_MS, WRITE_BACK_MS_MAX)
+}
 
 /// Keeps the blocks from `at` on, until a later sync of the log has succeeded.
 struct Pin {
@@ -53,47 +59,29 @@ impl Pin {
         if !std::mem::replace(&mut self.is_asked, true)
             && !self.log.has_synced_since(self.syncs_begun)
         {
-            self.log.request_flush();
+            self.log.request_write_back();
         }
-    }
-}
-
-/// A log that has an entry in the block in flight.
-struct Taken<'a> {
-    log: &'a Log,
-    /// Of the segment with the entry, which need not be the active one when the block is synced.
-    tail: Arc<Tail>,
-    to: u64,
-    end: Offset,
-}
-
-impl Taken<'_> {
-    /// Records that the block is synced. Returns whether the durable end of the log has moved.
-    fn advance_durable_end(&self) -> bool {
-        if self.log.offline.get().is_some() {
-            return false;
-        }
-        self.tail.journaled.store(self.to, Ordering::Release);
-        self.log.durable.fetch_max(self.end.get(), Ordering::AcqRel) < self.end.get()
     }
 }
 
 /// A journal that is running or stopped.
 pub(super) struct Ring {
-    path: PathBuf,
+    path: Arc<Path>,
     id: JournalId,
     bytes: u64,
-    /// `None`: stopped.
-    file: Option<Arc<dyn DiskFile>>,
-    block: Block,
+    /// The number of commits that may be in flight; 0 once the journal is stopped.
+    lanes: usize,
+    idle_lanes: Vec<Lane>,
     /// The position of the next block.
     head: Lsn,
+    /// The blocks from here to the head are in flight.
+    synced_to: Lsn,
     /// The tail in the newest synced block.
     tail: Lsn,
     /// The end of the newest block with entries.
     data_end: Lsn,
-    /// The end of the zeros that were written ahead of the head.
-    zeroed_to: u64,
+    /// The head at the last [`Ring::tidy`].
+    tidied_at: Lsn,
     /// Oldest first.
     pins: VecDeque<Pin>,
     /// The position from which the next step of the write-back counts.
@@ -114,15 +102,16 @@ impl Ring {
     /// A stopped journal whose file has one empty block.
     pub(super) fn new(path: PathBuf, id: JournalId, bytes: u64) -> Self {
         Self {
-            path,
+            path: path.into(),
             id,
             bytes,
-            file: None,
-            block: Block::new(bytes),
+            lanes: 0,
+            idle_lanes: Vec::new(),
             head: PAGE_BYTES,
+            synced_to: PAGE_BYTES,
             tail: 0,
             data_end: 0,
-            zeroed_to: PAGE_BYTES,
+            tidied_at: 0,
             pins: VecDeque::new(),
             paced_to: 0,
             peak: (0, 0),
@@ -144,7 +133,7 @@ impl Ring {
     }
 
     pub(super) fn run(&mut self, journal: &Journal, file: Arc<dyn DiskFile>) {
-        self.file = Some(file);
+        self.add_lane(file);
         journal.bytes.store(self.bytes, Ordering::Relaxed);
         let entry_bytes_max = block::entry_bytes_max(self.bytes);
         journal
@@ -153,15 +142,50 @@ impl Ring {
         journal.is_running.store(true, Ordering::Release);
     }
 
+    /// Lets one more commit be in flight. A second lane needs a `data-dir` that says so.
+    pub(super) fn add_lane(&mut self, file: Arc<dyn DiskFile>) {
+        let block = Block::new(self.bytes);
+        self.idle_lanes.push(Lane { file, block });
+        self.lanes += 1;
+    }
+
+    pub(super) const fn lanes(&self) -> usize {
+        self.lanes
+    }
+
+    pub(super) const fn is_running(&self) -> bool {
+        self.lanes > 0
+    }
+
+    /// The number of commits that may be in flight at the disk's present latency.
+    pub(super) fn lanes_in_use(&self, shared: &Shared) -> usize {
+        // A run that can be replayed has no clock, and overlaps its commits only where a test does so on purpose.
+        if shared.scheduler.overlaps_commits() || !shared.has_threads() {
+            self.lanes
+        } else {
+            self.lanes.min(1)
+        }
+    }
+
+    /// Whether the next commit must wait for one that is in flight.
+    pub(super) fn is_busy(&self, shared: &Shared) -> bool {
+        self.is_running() && self.lanes - self.idle_lanes.len() >= self.lanes_in_use(shared)
+    }
+
+    pub(super) const fn has_flights(&self) -> bool {
+        self.synced_to < self.head
+    }
+
     pub(super) fn stop(&mut self, journal: &Journal) {
-        self.file = None;
+        self.lanes = 0;
+        self.idle_lanes.clear();
         journal.is_running.store(false, Ordering::Release);
     }
 
     /// Whether the journal is stopped, and no log needs its entries.
     pub(super) fn may_end(&mut self) -> bool {
         self.drop_released_pins();
-        self.file.is_none() && self.pins.is_empty() && self.refused.is_empty()
+        !self.is_running() && self.pins.is_empty() && self.refused.is_empty()
     }
 
     /// The fence that voids all entries of a log; `None` if it has none.
@@ -202,71 +226,60 @@ impl Ring {
 
     /// Periodic work: leaves an idle journal with nothing to replay, and hurries the end of a stopped one.
     pub(super) fn tidy(&mut self, shared: &Shared) {
-        let Some(file) = self.file.clone() else {
+        if !self.is_running() {
             self.drop_released_pins();
             self.pins.iter_mut().for_each(Pin::ask);
             return;
-        };
-        self.review_pins();
+        }
+        self.review_pins(shared);
         // Only here: while the journal runs, every block before the head was written.
         let overwritten_to = self.head.saturating_sub(self.bytes);
         self.last_entry.retain(|_, at| *at >= overwritten_to);
-        if self.tail < self.data_end
-            && let Err(error) = self.move_tail(shared, &*file)
-        {
-            self.fail(shared, &error);
+        // An empty block that moves the tail frees at least the page that it takes.
+        let moves_tail = self.tail < self.data_end && self.next_tail() > self.tail;
+        // Damage to the last blocks looks like a torn write until another block follows them.
+        let is_idle = std::mem::replace(&mut self.tidied_at, self.head) == self.head;
+        let confirms = is_idle && self.data_end == self.head && self.room() >= PAGE_BYTES;
+        if moves_tail || confirms {
+            self.write_empty_block(shared);
         }
     }
 
-    /// Makes the logs durable, or passes them on. Returns `false` if the journal does not run, or has just failed: then all of
-    /// them need a direct sync.
-    pub(super) fn commit(&mut self, shared: &Shared, logs: &[Arc<Log>]) -> bool {
-        let Some(file) = self.file.clone() else {
-            return false;
-        };
-        let committed = self.try_commit(shared, &*file, logs);
-        committed
-            .inspect_err(|error| self.fail(shared, error))
-            .is_ok()
-    }
-
-    fn try_commit(
+    /// Puts the new bytes of the logs into a block, or passes them on. `None` if there is nothing to write, or the journal does not
+    /// run.
+    pub(super) fn fill_block<'a>(
         &mut self,
         shared: &Shared,
-        file: &dyn DiskFile,
-        logs: &[Arc<Log>],
-    ) -> Result<(), IoError> {
-        self.review_pins();
-        // An empty block takes a page itself.
-        let gains_room = self.next_tail() > self.tail + PAGE_BYTES;
+        logs: &'a [Arc<Log>],
+    ) -> Option<(Flight, Vec<Taken<'a>>)> {
+        if !self.is_running() {
+            return None;
+        }
+        self.review_pins(shared);
+        // An empty block takes a page itself. Blocks in flight move the tail anyway.
+        let gains_room = self.next_tail() > self.tail + PAGE_BYTES && !self.has_flights();
         if mutate!(gains_room, RoomFromUnsyncedTail => false)
             && self.room() < block::block_bytes_max(self.bytes)
         {
-            self.move_tail(shared, file)?;
+            self.write_empty_block(shared);
         }
+        let mut lane = self.idle_lanes.pop()?;
         let mut taken: Vec<Taken<'_>> = Vec::with_capacity(logs.len());
-        taken.extend(logs.iter().filter_map(|log| self.take(log)));
+        taken.extend(
+            logs.iter()
+                .filter_map(|log| self.take(log, &mut lane.block)),
+        );
         if taken.is_empty() {
-            return Ok(());
+            self.idle_lanes.push(lane);
+            return None;
         }
-        let (position, began) = (self.head, Instant::now());
-        self.write(shared, file)?;
-        self.data_end = self.head;
-        let took = began.elapsed();
-        // A run that can be replayed has no clock.
-        self.is_slow = took > QUICK_COMMIT && shared.has_threads();
-        shared.counters.on_sync(self.head - position, took);
-        count(&shared.counters.journal_commits);
-        taken.retain(Taken::advance_durable_end);
-        // After all ends have moved, so that a request over many logs wakes up once.
-        for moved in taken {
-            moved.log.notify_durable();
-        }
-        Ok(())
+        let flight = self.place(lane);
+        self.data_end = flight.place.end;
+        Some((flight, taken))
     }
 
     /// Adds the new bytes of a log to the block, or passes the log on.
-    fn take<'a>(&mut self, log: &'a Arc<Log>) -> Option<Taken<'a>> {
+    fn take<'a>(&mut self, log: &'a Arc<Log>, block: &mut Block) -> Option<Taken<'a>> {
         let writer = log.writer.try_lock_for(WRITER_WAIT);
         let ranged =
             writer.and_then(|writer| log.journal_range(&writer).map(|range| (range, writer)));
@@ -277,7 +290,7 @@ impl Ring {
         if range.is_empty() {
             return None;
         }
-        let block_bytes = self.block.bytes_with(range.end - range.start);
+        let block_bytes = block.bytes_with(range.end - range.start);
         if block_bytes > block::block_bytes_max(self.bytes) {
             log.queue_commit(range.end - range.start);
             return None;
@@ -302,18 +315,15 @@ impl Ring {
         }
         drop(writer);
         self.last_entry.insert(key(log.meta()), self.head);
-        self.block.push(&Entry {
+        block.push(&Entry {
             log: key(log.meta()),
             segment,
             position: u32::try_from(range.start).expect("positions in a segment have 32 bits"),
             bytes: tail.map.bytes(to_usize(range.start)..to_usize(range.end)),
         });
-        Some(Taken {
-            log,
-            tail,
-            to: range.end,
-            end,
-        })
+        // If this block fails, the journal takes nothing more before the log is synced.
+        tail.journaled.store(range.end, Ordering::Release);
+        Some(Taken { log, end })
     }
 
     /// The direct sync of a log that finds no room also frees room.
@@ -346,8 +356,11 @@ impl Ring {
 
     /// Drops released pins, and requests syncs of the oldest: one for each step of the head, so that all have their turn before
     /// the ring is full. Logs that were pinned together would otherwise be synced together, and commits would wait for the disk.
-    fn review_pins(&mut self) {
+    fn review_pins(&mut self, shared: &Shared) {
         self.drop_released_pins();
+        let after_ms = write_back_ms(self.pins.len(), shared.scheduler.least_latency());
+        let journal = &shared.journal;
+        journal.write_back_ms.store(after_ms, Ordering::Relaxed);
         let Some(oldest) = self.pins.front().map(|pin| pin.at) else {
             return;
         };
@@ -386,52 +399,71 @@ impl Ring {
         self.limit().saturating_sub(self.head + PAGE_BYTES)
     }
 
-    /// Writes an empty block, but only if that frees space: then it frees at least the page that it takes.
-    fn move_tail(&mut self, shared: &Shared, file: &dyn DiskFile) -> Result<(), IoError> {
-        if self.next_tail() > self.tail {
-            self.write(shared, file)?;
+    /// Writes and syncs a block without entries. No other is in flight.
+    fn write_empty_block(&mut self, shared: &Shared) {
+        if let Some(lane) = self.idle_lanes.pop() {
+            let mut flight = self.place(lane);
+            let written = flight.write(shared);
+            self.land(shared, flight, written);
         }
-        Ok(())
     }
 
-    /// Writes and syncs the block.
-    fn write(&mut self, shared: &Shared, file: &dyn DiskFile) -> Result<(), IoError> {
-        let (position, tail, limit) = (self.head, self.next_tail(), self.limit());
-        let block = self.block.finish(self.id, position, tail);
-        let end = position + block.len() as u64;
-        assert!(end <= limit, "a block must not overwrite the tail");
-        // A block whose write has failed may be on the disk, so later fences must cover it.
-        mutate!(self.head = end, HeadAfterWrite => ());
-        let written = write_wrapping(file, block, position % self.bytes, self.bytes);
-        let written = written.and_then(|()| self.write_zeros_ahead(file, position, end));
-        self.block.clear();
-        written.map_err(IoError::on("write", &self.path))?;
-        let synced = mutate!(
-            file.sync_data(),
-            JournalNotSynced => Ok(()),
-            FailedCommitRepeated => wrong::sync_with_retry(file)
+    /// Gives the block of a lane its place at the head.
+    fn place(&mut self, lane: Lane) -> Flight {
+        let (place, tail) = (
+            self.head..self.head + lane.block.padded_bytes(),
+            self.next_tail(),
         );
-        synced.map_err(IoError::on("sync", &self.path))?;
-        (self.head, self.tail) = (end, tail);
-        let written_bytes = &shared.counters.journal_bytes;
-        written_bytes.fetch_add(end - position, Ordering::Relaxed);
-        Ok(())
+        assert!(
+            place.end <= self.limit(),
+            "a block must not overwrite the tail"
+        );
+        // A block whose write has failed may be on the disk, so later fences must cover it.
+        mutate!(self.head = place.end, HeadAfterWrite => ());
+        Flight {
+            lane,
+            path: Arc::clone(&self.path),
+            id: self.id,
+            ring_bytes: self.bytes,
+            place,
+            tail,
+            synced_to: self.synced_to,
+        }
     }
 
-    /// The first write of a page changes the metadata of the file, which makes its sync slower. So a small block that ends in
-    /// unwritten space is followed by zeros. That happens only in the first lap, where nothing else follows it.
-    fn write_zeros_ahead(&mut self, file: &dyn DiskFile, start: Lsn, end: Lsn) -> io::Result<()> {
-        if end <= self.zeroed_to || end >= self.bytes || end - start > SMALL_BLOCK_BYTES {
-            return Ok(());
+    /// Whether a block must wait for an earlier one that is still in flight.
+    pub(super) const fn is_ahead(&self, flight: &Flight) -> bool {
+        self.is_running() && self.synced_to < flight.place.start
+    }
+
+    /// Ends a flight that has failed, or that [is not ahead](Self::is_ahead). Returns whether its block counts.
+    pub(super) fn land(
+        &mut self,
+        shared: &Shared,
+        flight: Flight,
+        written: Result<Duration, IoError>,
+    ) -> bool {
+        let took = match written {
+            Ok(took) if self.is_running() => took,
+            Ok(_) => return false,
+            Err(error) => {
+                self.fail(shared, &error);
+                return false;
+            }
+        };
+        let Flight { place, tail, .. } = flight;
+        mutate!(HeadAfterWrite => self.head = place.end);
+        (self.synced_to, self.tail) = (place.end, tail);
+        self.idle_lanes.push(flight.lane);
+        let (bytes, counters) = (place.end - place.start, &shared.counters);
+        counters.journal_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if place.end <= self.data_end {
+            // A run that can be replayed has no clock.
+            self.is_slow = took > QUICK_COMMIT && shared.has_threads();
+            counters.on_sync(bytes, took);
+            count(&counters.journal_commits);
         }
-        let from = mutate!(end, ZerosOverBlock => start);
-        let zeros = self.block.zeros(ZEROED_BYTES);
-        let to = self.bytes.min(end + ZEROED_BYTES);
-        for offset in (from..to).step_by(zeros.len()) {
-            file.write_all_at(&zeros[..zeros.len().min(to_usize(to - offset))], offset)?;
-        }
-        self.zeroed_to = to;
-        Ok(())
+        true
     }
 
     /// Stops the journal for good. No log goes offline: the segments have the bytes, and report their own errors.
@@ -442,29 +474,5 @@ impl Ring {
             count(&shared.counters.sync_failures);
             shared.note_failure(small_file::parent(&self.path), error);
         }
-    }
-}
-
-/// Writes a block at an offset, and what does not fit there at the start of the file.
-fn write_wrapping(
-    file: &dyn DiskFile,
-    block: &[u8],
-    offset: u64,
-    file_bytes: u64,
-) -> io::Result<()> {
-    let (first, rest) = block.split_at(block.len().min(to_usize(file_bytes - offset)));
-    file.write_all_at(first, offset)?;
-    if rest.is_empty() {
-        return Ok(());
-    }
-    file.write_all_at(rest, 0)
-}
-
-/// What mutants do in place of the code above.
-mod wrong {
-    use super::{DiskFile, io};
-
-    pub(super) fn sync_with_retry(file: &dyn DiskFile) -> io::Result<()> {
-        file.sync_data().or_else(|_| file.sync_data())
     }
 }

@@ -12,7 +12,7 @@ use super::*;
 use crate::disk::{Disk, FsDisk};
 use crate::sim_disk::{Dice, SimDisk};
 use crate::testing::{self, create, first_segment, meta, ms, one_record, open_only_log, partition};
-use crate::{layout, small_file};
+use crate::{Work, layout, small_file};
 
 const RING_BYTES: u64 = 64 << 10;
 
@@ -215,7 +215,7 @@ fn the_appending_thread_fsyncs_the_journal_itself_unless_the_journal_is_slow_or_
     };
     assert!(commits());
     let mut ring = engine.shared.journal.ring.lock();
-    assert!(!commits(), "another commit is in flight");
+    assert!(!commits(), "another commit fills its block");
     ring.as_mut().unwrap().is_slow = true;
     drop(ring);
     assert!(commit(&engine.shared) && commits(), "a quick commit counts");
@@ -238,31 +238,112 @@ fn the_storage_engine_asks_once_for_a_write_ahead_journal_after_many_fsyncs() {
 }
 
 #[test]
-fn records_survive_a_crash_while_the_journal_file_is_being_preallocated_with_zeros() {
+fn the_file_of_a_new_journal_is_written_whole_before_its_first_commit() {
+    // The last write of zeros is shorter than the others.
+    const BYTES: u64 = (2 << 20) + 3 * block::PAGE_BYTES;
     let disk = SimDisk::new();
     let engine = testing::start(&disk);
     engine.allow_compaction().unwrap();
     engine.replay_journal().unwrap();
     let log = create(&engine, meta());
     (0..keep::MISSES_MAX).for_each(|_| commit_one(&engine, &log, 10));
-    engine.keep_journal(Some(10 << 20)).unwrap();
-    // Large blocks pass the end of the first zeros, so the next small block is followed by more.
-    commit_one(&engine, &log, 10);
-    while engine.stats().journal_bytes < 9 << 20 {
-        commit_one(&engine, &log, 120_000);
-    }
-    log.flush().unwrap();
-    for value_bytes in [120_000, 10, 10] {
-        commit_one(&engine, &log, value_bytes);
-    }
-    assert_eq!(log.end().records_since(log.synced_end()), 3);
+    engine.keep_journal(Some(BYTES)).unwrap();
+    assert_eq!(engine.disk_stats().of(Work::WriteBack).bytes, BYTES);
+    append(&log, 10);
+    log.request_durable();
+    let before = disk.operations();
+    assert!(commit(&engine.shared));
+    assert_eq!(disk.operations() - before, 2, "one write and one sync");
+    assert_eq!(log.end().records_since(log.synced_end()), 1);
     let copy = disk.copy();
     copy.crash(&mut Dice::new(1));
     let journal = copy.content(&engine.dir().join(layout::JOURNAL));
-    assert_eq!(journal.unwrap().len(), 10 << 20);
+    assert_eq!(journal.unwrap().len() as u64, BYTES);
     let engine = testing::start(&copy);
     assert_eq!(open_only_log(&engine).unwrap().0.end(), log.end());
     assert!(!engine.stats().journal_was_damaged);
+}
+
+/// Space that is allocated and has never been written counts as a hole.
+#[test]
+fn a_new_journal_has_no_unwritten_space_on_a_supported_real_file_system() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = testing::start_in(dir.path());
+    begin(&engine);
+    if FsDisk.suits_journal(dir.path()) {
+        let file = std::fs::File::open(dir.path().join(layout::JOURNAL)).unwrap();
+        let first_hole = rustix::fs::seek(&file, rustix::fs::SeekFrom::Hole(0));
+        assert_eq!(first_hole.unwrap(), RING_BYTES);
+    }
+}
+
+#[test]
+fn the_write_back_waits_longer_for_more_logs_and_a_slower_disk_but_within_bounds() {
+    let after_ms =
+        |logs: usize, micros: u64| ring::write_back_ms(logs, Duration::from_micros(micros));
+    for (logs, micros) in [(0, 1000), (1, 4000), (100_000, 0)] {
+        assert_eq!(after_ms(logs, micros), CHECKPOINT_INTERVAL_MS);
+    }
+    let usual = after_ms(100, 1000);
+    assert!(usual > CHECKPOINT_INTERVAL_MS, "{usual}");
+    assert_eq!([after_ms(200, 1000), after_ms(100, 2000)], [2 * usual; 2]);
+    let longest = after_ms(10_000, 1000);
+    assert!(longest <= 10_000, "{longest}");
+    assert_eq!(after_ms(usize::MAX, 3_600_000_000), longest);
+}
+
+/// `data-dir` of version 4, which names the journal below.
+const STORED_IDENTITY: &str = "
+    48576964 0400 0000 3c000000 02020202020202020202020202020202 03030303030303030303030303030303
+    0100000000000000 07070707070707070707070707070707 00000000 6b3747c2";
+
+/// The first pages of a journal of eight, without their padding. The last block was written while the one before was in flight.
+const STORED_BLOCKS: [&str; 4] = [
+    "48576a62 00000000 07070707070707070707070707070707 0000000000000000 0000000000000000
+     0080000000000000 00000000 02d563bf",
+    "48576a62 28000000 07070707070707070707070707070707 0010000000000000 0010000000000000
+     0080000000000000 07fb9046 4f6dead5
+     01010101010101010101010101010101 00000000 0000000000000000 00000000 04000000 6f6e6520",
+    "48576a62 28000000 07070707070707070707070707070707 0020000000000000 0010000000000000
+     0080000000000000 9360962b 310b4a91
+     01010101010101010101010101010101 00000000 0000000000000000 04000000 04000000 74776f20",
+    "48576a6f 29000000 07070707070707070707070707070707 0030000000000000 0010000000000000
+     08000000 01000000 d64fbc9a 251d527d
+     01010101010101010101010101010101 00000000 0000000000000000 08000000 05000000 7468726565",
+];
+
+fn from_hex(text: &str) -> Vec<u8> {
+    let digits: String = text.split_whitespace().collect();
+    let byte = |at: usize| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
+    (0..digits.len()).step_by(2).map(byte).collect()
+}
+
+/// Never change these bytes: data directories have such files.
+#[test]
+fn a_stored_journal_with_an_overlapping_block_is_replayed() {
+    let dir = Path::new("/data");
+    let segment = first_segment(&dir.join(meta().dir_name()));
+    for (lost_page, expected, is_damage) in [
+        (None, "one two three", false),
+        (Some(3), "one two .....", false),
+        (Some(2), "one .........", false),
+        (Some(1), "....two three", true),
+    ] {
+        let mut file = vec![0u8; 8 * 4096];
+        for (page, bytes) in STORED_BLOCKS.map(from_hex).iter().enumerate() {
+            if lost_page != Some(page) {
+                file[page * 4096..][..bytes.len()].copy_from_slice(bytes);
+            }
+        }
+        let disk = SimDisk::new();
+        disk.plant(&dir.join(layout::IDENTITY), &from_hex(STORED_IDENTITY));
+        disk.plant(&dir.join(layout::JOURNAL), &file);
+        disk.plant(&segment, b".............");
+        let replayed = replay(&disk, dir).unwrap().unwrap();
+        assert!(replayed.failures.is_empty(), "{replayed:?}");
+        assert_eq!(replayed.damage.is_some(), is_damage, "{expected}");
+        assert_eq!(disk.content(&segment).unwrap(), expected.as_bytes());
+    }
 }
 
 /// Direct I/O refuses buffers that are not aligned, which no simulated disk does.

@@ -108,9 +108,8 @@ fn a_crash_while_the_journal_wraps_around_loses_no_durable_records() {
     let prepare = || {
         let mut machine = Machine::new(1);
         for _ in 2..8 {
-            machine.request(&[0], 200).unwrap();
             // Without the sync that the old pin asks for.
-            journal::commit(&machine.engine().shared);
+            machine.commit_only(&[0], 200).unwrap();
         }
         machine.logs[0].flush().unwrap();
         machine
@@ -126,8 +125,8 @@ fn records_synced_through_the_journal_survive_a_crash_at_any_step_of_a_mixed_wor
     interrupt_everywhere(prepare, 4, |machine| {
         // Nobody waits for this one.
         machine.logs[0].append(1, 1, 5000)?;
-        machine.write(&[0], 200)?;
-        machine.write(&[0, 1], 200)?;
+        machine.commit_only(&[0], 200)?;
+        machine.commit_only(&[0, 1], 200)?;
         // Beyond the allocation.
         machine.write(&[0], 3000)?;
         machine.write(&[1], 200)?;
@@ -270,6 +269,7 @@ fn replay_ignores_a_forged_journal_block_header_inside_a_record_value() {
         id: [0; 16],
         position,
         tail: position,
+        synced_to: position,
         ring_bytes: RING_BYTES,
         entries_bytes: 0,
         entries_crc: crc32fast::hash(&[]),
@@ -283,7 +283,10 @@ fn replay_ignores_a_forged_journal_block_header_inside_a_record_value() {
     let harness = &mut machine.logs[0];
     let written = harness.written(batch.clone(), 2);
     harness.append_written(&batch, vec![written]).unwrap();
-    harness.commit().unwrap();
+    // Without the write-back that follows an allocation.
+    harness.log().request_durable();
+    journal::commit(&harness.engine().shared);
+    harness.on_committed().unwrap();
     let ring = machine.disk.content(&journal_path()).unwrap();
     assert_eq!(Header::decode(&ring[3 * PAGE..]), Ok(imitation));
     assert!(machine.survives(16, "an imitated header") > 0);

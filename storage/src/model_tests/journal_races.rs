@@ -2,26 +2,18 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use super::machine::Machine;
 use super::*;
 use crate::background::FlushReason;
+use crate::testing::{DEADLINE, until};
 use crate::{Background, journal};
 
-const DEADLINE: Duration = Duration::from_secs(60);
 /// For how long a commit lets another thread try to overtake it.
-const PAUSE: Duration = Duration::from_millis(150);
-
-pub(super) fn until(what: &str, is_so: impl Fn() -> bool) {
-    let began = Instant::now();
-    while !is_so() {
-        assert!(began.elapsed() < DEADLINE, "{what}");
-        std::thread::sleep(Duration::from_millis(1));
-    }
-}
+pub(super) const PAUSE: Duration = Duration::from_millis(150);
 
 /// Whether `change` completes on another thread while a commit pauses: before its sync, or in its callback.
 fn overtakes_commit(in_callback: bool, change: fn(&mut Harness)) -> bool {

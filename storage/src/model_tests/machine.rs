@@ -93,6 +93,13 @@ impl Machine {
         Ok(())
     }
 
+    /// Like [`Self::request`], followed by one commit of the journal. No space is allocated ahead, and no log is written back.
+    pub(super) fn commit_only(&mut self, logs: &[usize], bytes: usize) -> Outcome {
+        self.request(logs, bytes)?;
+        journal::commit(&self.engine().shared);
+        Ok(())
+    }
+
     /// Gives a log a new segment: a batch that is synced directly, and one that the journal takes. The first is so large that
     /// an entry of an earlier segment with that name would overwrite it.
     pub(super) fn refill(&mut self, n: usize) -> Outcome {

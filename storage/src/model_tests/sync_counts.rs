@@ -1,9 +1,9 @@
 //! The number of syncs of each step that thousands of logs take at the same moment.
 
 use super::deferred::{create, numbered, start, write_one};
-use super::journal_races::until;
 use super::*;
 use crate::background::FlushReason;
+use crate::testing::until;
 
 fn syncs_of<T>(disk: &SimDisk, step: impl FnOnce() -> T) -> u64 {
     let before = disk.syncs();
@@ -81,8 +81,9 @@ fn the_flush_interval_is_measured_from_the_start_of_the_last_sync() {
     // In the future, so that no pause of this test makes the timer due.
     let began = Instant::now() + Duration::from_hours(1);
     log.sync.lock().synced_at = Some(began);
-    let rest = [30, 101].map(|ms| log.rest_of_timer(began + Duration::from_millis(ms)));
-    assert_eq!(rest, [Some(Duration::from_millis(70)), None]);
+    // A timer that fires early on its grid is not set again for the rest.
+    let rest = [30, 60, 101].map(|ms| log.rest_of_timer(began + Duration::from_millis(ms)));
+    assert_eq!(rest, [Some(Duration::from_millis(70)), None, None]);
     assert_eq!(syncs_of(&disk, || log.run_flush(FlushReason::Timer)), 0);
     log.run_flush(FlushReason::Requested);
     assert_eq!(log.durable_end(), log.end());

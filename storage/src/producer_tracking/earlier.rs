@@ -123,7 +123,7 @@ impl Log {
             history,
         } = derived;
         if scanned_bytes > self.shared.options.producer_snapshot_bytes / WORTH_SAVING_DIVISOR {
-            let _sync = self.sync.lock();
+            let _sync = self.lock_sync();
             self.check_online()?;
             if history == self.history.load(Ordering::Acquire)
                 && (self.log_start()..=self.synced_end()).contains(&snapshot.offset)

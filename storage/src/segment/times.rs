@@ -297,7 +297,7 @@ impl Log {
         for segment in self.segment_list().iter() {
             let is_due = segment.unsaved_time(self.durable_end(), true).is_some();
             if mutate!(is_due, FloorNotUpdated => false) {
-                self.save_time(&mut self.sync.lock(), segment, true)?;
+                self.save_time(&mut self.lock_sync(), segment, true)?;
             }
         }
         Ok(())

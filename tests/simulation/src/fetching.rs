@@ -9,10 +9,10 @@ use highwater_coordination::locality::Locality;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{ExtendedFetchRequest, FetchRequest, FetchResponse};
 use highwater_replica::fetch::Fetch;
-use highwater_replica::fetcher::{Fetcher, Next, Received, Sent, Situation};
-use highwater_replica::following::Source;
+use highwater_replica::fetcher::{Applied, Fetcher, Next, Received, Sent, Situation};
+use highwater_replica::following::{Lane, Source};
 use highwater_replica::key::Key;
-use highwater_replica::partition::Followed;
+use highwater_replica::partition::{Followed, Partition};
 
 use crate::cluster::Cluster;
 use crate::message::{Message, Name, Sender};
@@ -23,15 +23,35 @@ use crate::schedule::Timer;
 #[derive(Debug)]
 pub(crate) struct Link {
     source: Arc<Source>,
+    /// By [`Lane`].
+    tasks: [Task; 2],
+    /// The report in flight.
+    reporting: Option<Reporting>,
+}
+
+/// The fetches of one lane.
+#[derive(Debug)]
+struct Task {
     fetcher: Fetcher,
     /// The fetch in flight.
     fetching: Option<(u64, Sent)>,
-    /// The report in flight.
-    reporting: Option<Reporting>,
+    /// The replicas whose records of the last answer are on their way to the disk.
+    writing_back: Vec<Arc<Partition>>,
+    /// The step that waits for them.
+    waiting: Option<Waiting>,
     /// Time of the next fetch.
     due: Option<u64>,
-    /// Change counter of the followed partitions at the last check.
+    /// Change counter of the lane's partitions at the last check.
     changes: Option<usize>,
+}
+
+/// A step that waits for a write-back.
+#[derive(Debug)]
+enum Waiting {
+    /// The next answer has arrived.
+    ToApply(Vec<Received>),
+    /// A replica has caught up.
+    ToFinish(Vec<Applied>),
 }
 
 /// A report in flight.
@@ -53,25 +73,43 @@ pub(crate) struct Poll {
 
 impl Link {
     pub(crate) fn new(source: Arc<Source>) -> Self {
-        Self {
-            fetcher: Fetcher::new(Arc::clone(&source)),
-            source,
+        let tasks = Lane::ALL.map(|lane| Task {
+            fetcher: Fetcher::new(Arc::clone(&source), lane),
             fetching: None,
-            reporting: None,
+            writing_back: Vec::new(),
+            waiting: None,
             due: None,
             changes: None,
+        });
+        Self {
+            source,
+            tasks,
+            reporting: None,
         }
     }
 
-    /// Whether the set of followed partitions has changed since the last check. If so, gives up the fetch in flight.
-    pub(crate) fn has_changed(&mut self) -> bool {
-        let changes = Some(self.source.changes());
-        let has_changed = self.changes != changes;
-        self.changes = changes;
+    /// Whether the set of partitions in a lane has changed since the last check. If so, gives up the lane's fetch, unless its
+    /// answer has been applied.
+    pub(crate) fn has_changed(&mut self, lane: Lane) -> bool {
+        let changes = Some(self.source.changes(lane));
+        let task = &mut self.tasks[lane as usize];
+        let has_changed = task.changes != changes;
+        task.changes = changes;
         if has_changed {
-            self.fetching = None;
+            task.fetching = None;
+            task.waiting
+                .take_if(|step| matches!(step, Waiting::ToApply(_)));
         }
         has_changed
+    }
+
+    /// Takes the fetch in flight that has this number.
+    fn take_fetch(&mut self, call: u64) -> Option<(Lane, Sent)> {
+        Lane::ALL.into_iter().find_map(|lane| {
+            let fetching = &mut self.tasks[lane as usize].fetching;
+            let (_, sent) = fetching.take_if(|(one, _)| *one == call)?;
+            Some((lane, sent))
+        })
     }
 
     /// Whether the leader has received all pending reports.
@@ -89,10 +127,14 @@ impl Cluster {
         links.get_mut(&leader).expect("the leader was followed")
     }
 
-    /// Schedules the next fetch from a leader, instead of one that was scheduled before.
-    pub(crate) fn plan_fetch(&mut self, node: usize, leader: usize, after: u64) {
-        self.link(node, leader).due = Some(self.now + after);
-        self.plan_timer(node, after, Timer::Fetch(leader));
+    fn task(&mut self, node: usize, leader: usize, lane: Lane) -> &mut Task {
+        &mut self.link(node, leader).tasks[lane as usize]
+    }
+
+    /// Schedules the next fetch of a lane, instead of one that was scheduled before.
+    pub(crate) fn plan_fetch(&mut self, node: usize, leader: usize, lane: Lane, after: u64) {
+        self.task(node, leader, lane).due = Some(self.now + after);
+        self.plan_timer(node, after, Timer::Fetch(leader, lane));
     }
 
     fn situation(&mut self, node: usize) -> Option<Situation> {
@@ -113,34 +155,41 @@ impl Cluster {
         })
     }
 
-    /// Sends the next fetch to a leader, if it is due.
-    pub(crate) fn fetch(&mut self, node: usize, leader: usize) {
+    /// Sends the next fetch of a lane, if it is due.
+    pub(crate) fn fetch(&mut self, node: usize, leader: usize, lane: Lane) {
         let Some(situation) = self.situation(node) else {
             return;
         };
         let now = self.now;
-        let link = self.link(node, leader);
-        if link.fetching.is_some() || link.due.is_none_or(|due| due > now) {
+        let task = self.task(node, leader, lane);
+        let is_busy = task.fetching.is_some() || task.waiting.is_some();
+        if is_busy || task.due.is_none_or(|due| due > now) {
             return;
         }
-        link.due = None;
-        let (request, sent) = match link.fetcher.next(&situation) {
+        task.due = None;
+        let (request, sent) = match task.fetcher.next(&situation) {
             Next::Fetch(request, sent) => (*request, sent),
-            Next::Pause(millis) => return self.plan_fetch(node, leader, millis.max(1)),
+            Next::Pause(millis) => return self.plan_fetch(node, leader, lane, millis.max(1)),
         };
-        let followed = link.source.partitions().into_iter();
-        let followed = followed.filter_map(|(key, one)| {
-            let (ask, durable_end) = one.partition.ask()?;
-            Some((key, ask, durable_end))
-        });
-        let followed: Vec<_> = followed.collect();
-        let has_reported = link.has_reported();
         self.oracle.on_progress(node, &request);
-        self.oracle
-            .on_fetch(node, leader, &request, &followed, has_reported);
+        match lane {
+            Lane::InSync => {
+                let link = self.link(node, leader);
+                let followed = link.source.partitions_in(lane).into_iter();
+                let followed = followed.filter_map(|(key, one)| {
+                    let (ask, durable_end) = one.partition.ask()?;
+                    Some((key, ask, durable_end))
+                });
+                let followed: Vec<_> = followed.collect();
+                let has_reported = link.has_reported();
+                self.oracle
+                    .on_fetch(node, leader, &request, &followed, has_reported);
+            }
+            Lane::CatchUp => self.oracle.on_catch_up_fetch(node, leader, &request),
+        }
         let within = self.plan.pace().fetch_ms;
         let call = self.ask(node, leader, Message::Fetch(request), within);
-        self.link(node, leader).fetching = Some((call, sent));
+        self.task(node, leader, lane).fetching = Some((call, sent));
     }
 
     /// Reports durable ends to a leader, in parallel to the fetch that waits for records.
@@ -176,10 +225,11 @@ impl Cluster {
         let link = self.link(node, leader);
         if link.reporting.as_ref().is_some_and(|one| one.call == call) {
             self.on_reported(node, leader, answer.as_ref());
-        } else if let Some((_, sent)) = link.fetching.take_if(|(waits_for, _)| *waits_for == call) {
-            match answer.and_then(|answer| link.fetcher.on_answer(sent, answer)) {
-                Some(received) => self.take_in(node, leader, received),
-                None => self.on_fetch_failure(node, leader),
+        } else if let Some((lane, sent)) = link.take_fetch(call) {
+            let fetcher = &mut link.tasks[lane as usize].fetcher;
+            match answer.and_then(|answer| fetcher.on_answer(sent, answer)) {
+                Some(received) => self.take_in(node, leader, lane, received),
+                None => self.on_fetch_failure(node, leader, lane),
             }
         }
     }
@@ -198,10 +248,10 @@ impl Cluster {
         self.report(node, leader);
     }
 
-    fn on_fetch_failure(&mut self, node: usize, leader: usize) {
+    fn on_fetch_failure(&mut self, node: usize, leader: usize, lane: Lane) {
         let random = self.dice.below(u64::MAX);
-        let wait = self.link(node, leader).fetcher.on_failure(random);
-        self.plan_fetch(node, leader, wait);
+        let wait = self.task(node, leader, lane).fetcher.on_failure(random);
+        self.plan_fetch(node, leader, lane, wait);
     }
 
     /// The response to a fetch has timed out.
@@ -212,15 +262,77 @@ impl Cluster {
             if link.reporting.as_ref().is_some_and(|one| one.call == call) {
                 return self.on_reported(node, leader, None);
             }
-            if link.fetching.take_if(|(one, _)| *one == call).is_some() {
-                return self.on_fetch_failure(node, leader);
+            if let Some((lane, _)) = link.take_fetch(call) {
+                return self.on_fetch_failure(node, leader, lane);
             }
         }
     }
 
-    fn take_in(&mut self, node: usize, leader: usize, received: Vec<Received>) {
-        let (wall, now) = (self.wall(node), self.moment(node));
-        let random = self.dice.below(u64::MAX);
+    fn take_in(&mut self, node: usize, leader: usize, lane: Lane, received: Vec<Received>) {
+        let task = self.task(node, leader, lane);
+        if !task.writing_back.is_empty() {
+            task.waiting = Some(Waiting::ToApply(received));
+            return;
+        }
+        task.writing_back = received
+            .iter()
+            .filter_map(Received::to_write_back)
+            .collect();
+        let is_disk_quick = self.dice.one_in(2) && self.ailments.sync_ms(node) == 0;
+        let applied = self.apply_answers(node, received, is_disk_quick);
+        if is_disk_quick {
+            self.write_back(node, leader, lane);
+        }
+        self.use_disk(node);
+        self.finish_round(node, leader, lane, applied);
+    }
+
+    /// Completes the write-back of a lane. What has waited for it goes on in a step of its own, after the oracle has seen the
+    /// durable ends.
+    pub(crate) fn write_back(&mut self, node: usize, leader: usize, lane: Lane) {
+        let task = self.task(node, leader, lane);
+        for replica in std::mem::take(&mut task.writing_back) {
+            replica.log().write_back_now();
+        }
+        if task.waiting.is_some() {
+            self.plan_timer(node, 0, Timer::WrittenBack(leader, lane));
+        }
+    }
+
+    pub(crate) fn on_written_back(&mut self, node: usize, leader: usize, lane: Lane) {
+        let waiting = self.task(node, leader, lane).waiting.take();
+        match waiting {
+            Some(Waiting::ToApply(received)) => self.take_in(node, leader, lane, received),
+            Some(Waiting::ToFinish(applied)) => self.finish_round(node, leader, lane, applied),
+            None => {}
+        }
+    }
+
+    fn finish_round(&mut self, node: usize, leader: usize, lane: Lane, applied: Vec<Applied>) {
+        let (now, random) = (self.moment(node), self.dice.below(u64::MAX));
+        let task = self.task(node, leader, lane);
+        if !task.writing_back.is_empty() && applied.iter().any(|one| one.is_caught_up) {
+            task.waiting = Some(Waiting::ToFinish(applied));
+            return;
+        }
+        let has_changed = task.fetcher.on_applied(&applied, now, random);
+        let again = if has_changed {
+            1
+        } else {
+            3 + self.dice.below(10)
+        };
+        self.plan_fetch(node, leader, lane, again);
+        // A replica may have moved to the other lane.
+        self.note_sources(node);
+    }
+
+    fn apply_answers(
+        &mut self,
+        node: usize,
+        received: Vec<Received>,
+        is_disk_quick: bool,
+    ) -> Vec<Applied> {
+        let wall = self.wall(node);
         let process = self.nodes[node].running_mut();
         let engine = Arc::clone(&process.engine);
         let gathering = engine.gather();
@@ -271,19 +383,11 @@ impl Cluster {
             all_applied.push(applied);
         }
         // A broker does this only while its disk is quick.
-        if random.is_multiple_of(2) && self.ailments.sync_ms(node) == 0 {
+        if is_disk_quick {
             gathering.commit();
             self.touch_all(node);
         }
-        let fetcher = &mut self.link(node, leader).fetcher;
-        let has_changed = fetcher.on_applied(&all_applied, now, random);
-        self.use_disk(node);
-        let again = if has_changed {
-            1
-        } else {
-            3 + self.dice.below(10)
-        };
-        self.plan_fetch(node, leader, again);
+        all_applied
     }
 
     // ---- leaders ----

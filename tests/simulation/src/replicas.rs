@@ -10,7 +10,7 @@ use highwater_config::ExtendedBrokerConfig;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_replica::agreed_settings::AgreedSettings;
 use highwater_replica::fetch::{FetchSessions, Fetches, TierReads};
-use highwater_replica::following::Following;
+use highwater_replica::following::{Following, Lane};
 use highwater_replica::key::Key;
 use highwater_replica::leaders::Leaders;
 use highwater_replica::partition::Partition;
@@ -237,19 +237,22 @@ impl Cluster {
         }
     }
 
-    /// Fetches from a leader at once if the partitions that are followed there have changed.
-    fn note_sources(&mut self, node: usize) {
+    /// Fetches from a leader at once in each lane whose partitions have changed.
+    pub(crate) fn note_sources(&mut self, node: usize) {
         let process = self.nodes[node].running_mut();
         let mut changed = Vec::new();
         for source in process.replicas.following.sources() {
             let leader = number_of(source.leader());
             let link = process.links.entry(leader);
-            if link.or_insert_with(|| Link::new(source)).has_changed() {
-                changed.push(leader);
+            let link = link.or_insert_with(|| Link::new(source));
+            for lane in Lane::ALL {
+                if link.has_changed(lane) {
+                    changed.push((leader, lane));
+                }
             }
         }
-        for leader in changed {
-            self.plan_fetch(node, leader, 1);
+        for (leader, lane) in changed {
+            self.plan_fetch(node, leader, lane, 1);
         }
     }
 

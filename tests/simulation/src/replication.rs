@@ -4,6 +4,7 @@
 use highwater_coordination::partition_leader::AlterOutcome;
 use highwater_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 use highwater_replica::by_topic;
+use highwater_replica::following::Lane;
 
 use crate::cluster::Cluster;
 use crate::message::{Message, Name};
@@ -157,6 +158,9 @@ impl Cluster {
         let leaders: Vec<usize> = process.links.keys().copied().collect();
         self.touch_all(node);
         for leader in leaders {
+            for lane in Lane::ALL {
+                self.write_back(node, leader, lane);
+            }
             self.report(node, leader);
         }
     }

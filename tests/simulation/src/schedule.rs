@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use highwater_protocol::ids::PartitionId;
 use highwater_protocol::messages::CoordinatorKind;
+use highwater_replica::following::Lane;
 
 use crate::message::Envelope;
 
@@ -67,8 +68,10 @@ pub(crate) enum Timer {
     Metadata,
     /// The broker takes its roles in the newest metadata.
     Roles,
-    /// Time to fetch from this leader.
-    Fetch(usize),
+    /// Time for this lane to fetch from this leader.
+    Fetch(usize, Lane),
+    /// The disk has the backlog that this lane has fetched from this leader.
+    WrittenBack(usize, Lane),
     /// A waiting fetch checks again for records.
     Poll(u64),
     /// The response to a call has timed out.

@@ -6,6 +6,15 @@ use super::{ReplicaView, WrittenMeans};
 use crate::moment::Moment;
 use crate::mutant::{Mutant, mutate};
 
+/// The high watermark always waits for a follower outside the ISR that lags by at most this.
+const PATIENCE_MS_MIN: u64 = 20;
+/// It waits for one that lags by more, once that one has not come closer for this many times as long.
+const PATIENCE_PART: u64 = 4;
+/// A follower has come closer if its lag has fallen by this part.
+const CLOSER_PART: u64 = 8;
+/// A follower whose lag has doubled, and grown by this, begins its approach anew.
+const SETBACK_MS: u64 = 1000;
+
 /// A follower as its leader sees it.
 #[derive(Debug, Clone)]
 pub(super) struct Follower {
@@ -21,6 +30,8 @@ pub(super) struct Follower {
     /// moment. The mark stays until the follower reaches it: otherwise a follower whose disk takes longer to
     /// sync than a fetch takes would look as if it lagged.
     mark: Option<(Offset, Moment)>,
+    /// The least lag with which it has reached a mark in its present approach, in ms, and when it did so.
+    closest: Option<(u64, Moment)>,
     /// The start of the follower's log, as it reported in this leader epoch.
     pub(super) log_start: Offset,
     /// The highest start that it has reported for its log. A fetch session repeats an old start after a report has named a
@@ -52,6 +63,7 @@ impl Follower {
             progress: None,
             last_caught_up,
             mark: None,
+            closest: None,
             log_start: Offset::ZERO,
             readable_start: Offset::ZERO,
             readers_until: Moment::default(),
@@ -101,6 +113,27 @@ impl Follower {
                 .is_some_and(|at| now.millis_since(at) <= lag_ms_max)
     }
 
+    /// The lag up to which the high watermark waits for this follower while it is not in the ISR, in ms.
+    ///
+    /// Under steady writes a follower reaches the high watermark only if that waits for it, and producers then wait for as long as
+    /// it lags. So the leader lets it come as close as it can by itself. The patience grows while it comes no closer, up to
+    /// `replica.lag.time.max`. So a follower that keeps pace at less than half of that joins in the end.
+    pub(super) fn patience_ms(&self, now: Moment) -> u64 {
+        let stuck_ms = self.closest.map_or(0, |(_, at)| now.millis_since(at));
+        PATIENCE_MS_MIN + stuck_ms / PATIENCE_PART
+    }
+
+    fn on_caught_up(&mut self, as_of: Moment, now: Moment) {
+        self.last_caught_up = self.last_caught_up.max(Some(as_of));
+        self.mark = None;
+        let lag_ms = now.millis_since(as_of);
+        let is_closer = |(least_ms, _): (u64, Moment)| lag_ms + least_ms / CLOSER_PART < least_ms;
+        let is_set_back = |(least_ms, _): (u64, Moment)| lag_ms > 2 * least_ms + SETBACK_MS;
+        if self.closest.is_none_or(is_closer) || self.closest.is_some_and(is_set_back) {
+            self.closest = Some((lag_ms, now));
+        }
+    }
+
     /// Time since the follower was last known to be caught up, in ms.
     pub(super) fn behind_ms(&self, now: Moment) -> Option<u64> {
         self.last_caught_up.map(|at| now.millis_since(at))
@@ -133,6 +166,7 @@ impl Follower {
             self.announced = None;
             self.last_caught_up = None;
             self.mark = None;
+            self.closest = None;
         } else if let Some(before) = self.progress {
             // A report may have overtaken this fetch, or its session repeats what an earlier one said. What was
             // durable stays durable, and what was compacted compacted, as long as the log does not become shorter.
@@ -145,15 +179,12 @@ impl Follower {
             WrittenMeans::Appended => progress.log_end,
         };
         if end >= leader_end {
-            self.last_caught_up = Some(now);
-            self.mark = None;
-            return;
+            return self.on_caught_up(now, now);
         }
         if let Some((offset, at)) = self.mark
             && end >= offset
         {
-            self.last_caught_up = self.last_caught_up.max(Some(at));
-            self.mark = None;
+            self.on_caught_up(at, now);
         }
         self.mark.get_or_insert((leader_end, now));
     }
@@ -164,6 +195,13 @@ impl Follower {
             self.last_caught_up = Some(now);
         }
         self.mark = None;
+    }
+
+    /// The follower was removed from the in-sync replicas. It has to prove its progress by another fetch: its earlier progress
+    /// says nothing about a replica that has stopped, and proposing it at once would undo the controller's decision.
+    pub(super) fn on_left(&mut self) {
+        self.progress = None;
+        self.closest = None;
     }
 
     /// The follower has joined the in-sync replicas: from now on it has the full lag time to prove that it

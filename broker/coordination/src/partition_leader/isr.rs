@@ -275,11 +275,9 @@ impl PartitionLeader {
                 follower.on_joined(self.now);
             }
         }
-        // A removed follower has to prove its progress by another fetch. Its earlier progress says nothing
-        // about a replica that has stopped, and proposing it at once would undo the controller's decision.
         for left in self.isr.difference(&isr) {
             if let Some(follower) = self.followers.get_mut(left) {
-                follower.progress = None;
+                follower.on_left();
             }
         }
         self.partition_epoch = partition_epoch;

@@ -4,6 +4,7 @@
 mod divergence;
 mod handover;
 mod in_sync;
+mod joining;
 mod leader;
 mod model_log;
 mod team;

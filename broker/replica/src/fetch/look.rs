@@ -16,7 +16,7 @@ use highwater_protocol::messages::{
     FetchRequest, FetchTopicResult, Isolation,
 };
 use highwater_protocol::record_batch::BatchError;
-use highwater_storage::{DamageKind, FileRange, ReadError, ReadSlice};
+use highwater_storage::{DamageKind, FileRange, ReadError, ReadSlice, Work};
 use smallvec::SmallVec;
 
 use super::Fetches;
@@ -59,6 +59,8 @@ pub(super) struct Found {
     /// The answer must not wait: it has an error, a redirect, an announcement, a diverging log or a slice that cannot grow, or no
     /// partition will bring more.
     pub(super) is_final: bool,
+    /// A high watermark waits for this answer, and so for all of its records. Older brokers fetch backlogs in the same request.
+    is_awaited: bool,
 }
 
 /// Records that may not be in memory, or are not verified yet.
@@ -71,6 +73,7 @@ pub(super) struct Cold {
     /// See [`Bounds::checks_batches`].
     checks_batches: bool,
     is_at_follower: bool,
+    work: Work,
 }
 
 /// The limits of a read.
@@ -85,6 +88,8 @@ pub(super) struct Bounds {
     checks_batches: bool,
     /// The reader is a consumer, and this broker is a follower.
     is_at_follower: bool,
+    /// What a read from the disk is, unless the answer [is awaited](Found::is_awaited).
+    work: Work,
     /// How often the read may begin again behind batches without records.
     skips: u32,
     /// How many more bytes fit into the answer.
@@ -218,6 +223,7 @@ impl Found {
             is_committed,
             checks_batches: fetches.is_for_own_consumer() && !is_at_follower,
             is_at_follower,
+            work: Work::History,
             skips: if fetches.skips_empty_batches {
                 SKIPS_MAX
             } else {
@@ -309,6 +315,7 @@ impl Found {
                 place,
                 checks_batches: bounds.checks_batches,
                 is_at_follower: bounds.is_at_follower,
+                work: bounds.work,
             });
         }
         Ok(None)
@@ -320,15 +327,16 @@ impl Found {
     }
 
     /// See [`super::Fetch::bring_in`].
-    pub(super) fn bring_in(&mut self, lets_syncs_pass: bool) {
-        let mut waited = std::time::Duration::ZERO;
+    pub(super) fn bring_in(&mut self) {
         for cold in std::mem::take(&mut self.cold) {
             let (topic, index) = cold.place;
             let result = &mut self.topics[topic].partitions[index];
-            if lets_syncs_pass {
-                cold.partition.log().let_syncs_pass(&mut waited);
-            }
-            match cold.partition.log().bring_in(&cold.slice) {
+            let work = if self.is_awaited {
+                Work::UrgentRead
+            } else {
+                cold.work
+            };
+            match cold.partition.log().bring_in_for(work, &cold.slice) {
                 Ok(()) => result.records = cold.slice.records,
                 // With another copy, the log would be offline.
                 Err(ReadError::Damaged(damage))
@@ -456,6 +464,7 @@ impl Found {
             Err(FollowerRefusal::NotLeader) => return Err(not_leader(&partition)),
             Err(FollowerRefusal::Fetch(refused)) => return Err(refusal(refused)),
         };
+        self.is_awaited |= found.is_awaited && found.log_end > asked.offset;
         let log_start = partition.log_start();
         let mut result = FetchPartitionResult {
             settled_end: found.settled_end,
@@ -487,6 +496,7 @@ impl Found {
                         is_committed: false,
                         checks_batches: false,
                         is_at_follower: false,
+                        work: Work::CatchUp,
                         skips: 0,
                         left,
                         bytes_max: asked.bytes_max,

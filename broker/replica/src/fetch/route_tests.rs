@@ -22,7 +22,7 @@ use highwater_storage::Durability;
 use super::{Answer, Fetch};
 use crate::dirty_keys::DirtyKeys;
 use crate::fetcher::{Fetcher, Next, Sent, Situation};
-use crate::following::{Following, Standing};
+use crate::following::{Following, Lane, Standing};
 use crate::test_replica::{
     LAG_MS, Replica, broker_epoch, end_transaction, key, new_topic, registration, transactional,
 };
@@ -53,7 +53,7 @@ impl Scene {
         let mut scene = Self {
             leader,
             follower,
-            fetcher: Fetcher::new(following.sources().remove(0)),
+            fetcher: Fetcher::new(following.sources().remove(0), Lane::InSync),
             image: ArcSwap::default(),
             isolation: Isolation::ReadUncommitted,
             rounds: 0,

@@ -14,8 +14,10 @@ use highwater_protocol::transaction_record::TransactionResult;
 use highwater_storage::Durability;
 
 use crate::fetcher::{Fetcher, Next, Sent, Situation};
-use crate::following::{Following, Source, Standing};
+use crate::following::{Following, Lane, Source, Standing};
 use crate::test_replica::{Replica, batch, broker_epoch, end_transaction, key, transactional};
+
+mod lanes;
 
 const NOW: Moment = Moment::from_millis(1);
 
@@ -23,8 +25,10 @@ const NOW: Moment = Moment::from_millis(1);
 struct Pair {
     leader: Replica,
     follower: Replica,
+    following: Following,
     source: Arc<Source>,
-    fetcher: Fetcher,
+    /// By [`Lane`].
+    fetchers: [Fetcher; 2],
     rounds: u64,
 }
 
@@ -42,10 +46,26 @@ impl Pair {
         Self {
             leader,
             follower,
-            fetcher: Fetcher::new(Arc::clone(&source)),
+            following,
+            fetchers: Lane::ALL.map(|lane| Fetcher::new(Arc::clone(&source), lane)),
             source,
             rounds: 0,
         }
+    }
+
+    /// The lane in which the follower's replica is now.
+    fn lane(&self) -> Lane {
+        let mut followed = self.source.partitions().into_iter();
+        followed.find(|(one, _)| *one == key()).unwrap().1.lane()
+    }
+
+    /// The fetcher of that lane.
+    fn fetcher(&mut self) -> &mut Fetcher {
+        self.fetcher_of(self.lane())
+    }
+
+    fn fetcher_of(&mut self, lane: Lane) -> &mut Fetcher {
+        &mut self.fetchers[lane as usize]
     }
 
     fn situation(&self) -> Situation {
@@ -77,8 +97,13 @@ impl Pair {
     }
 
     fn plan(&mut self) -> (FetchRequest, Sent) {
+        self.plan_in(self.lane())
+    }
+
+    fn plan_in(&mut self, lane: Lane) -> (FetchRequest, Sent) {
         self.rounds += 1;
-        match self.fetcher.next(&self.situation()) {
+        let situation = self.situation();
+        match self.fetcher_of(lane).next(&situation) {
             Next::Fetch(request, sent) => (request.base, sent),
             Next::Pause(millis) => panic!("nothing to fetch for {millis} ms"),
         }
@@ -107,12 +132,16 @@ impl Pair {
     }
 
     fn exchange(&mut self, request: FetchRequest, sent: Sent) -> (usize, usize) {
+        self.exchange_in(self.lane(), request, sent)
+    }
+
+    fn exchange_in(&mut self, lane: Lane, request: FetchRequest, sent: Sent) -> (usize, usize) {
         let requested = request.topics.len();
         let received = self.answer(request).unwrap();
-        let received = self.fetcher.on_answer(sent, received).unwrap();
+        let received = self.fetcher_of(lane).on_answer(sent, received).unwrap();
         let now = Timestamp::from_millis(2);
         let applied: Vec<_> = received.iter().map(|one| one.apply(now)).collect();
-        self.fetcher.on_applied(&applied, NOW, 0);
+        self.fetcher_of(lane).on_applied(&applied, NOW, 0);
         (requested, applied.len())
     }
 
@@ -123,7 +152,7 @@ impl Pair {
             move_wait_ms: 70,
             ..self.situation()
         };
-        matches!(self.fetcher.next(&used_up), Next::Pause(70))
+        matches!(self.fetcher().next(&used_up), Next::Pause(70))
     }
 }
 
@@ -186,16 +215,18 @@ fn time_to_catch_up(growth: usize) -> (u64, u64) {
                 catchup_wait_ms: 100,
                 ..pair.situation()
             };
-            let Next::Fetch(request, sent) = pair.fetcher.next(&situation) else {
+            let Next::Fetch(request, sent) = pair.fetcher().next(&situation) else {
                 break;
             };
             let response = pair.answer(request.base).unwrap();
-            let received = pair.fetcher.on_answer(sent, response).unwrap();
+            let received = pair.fetcher().on_answer(sent, response).unwrap();
             let stamp = Timestamp::from_millis(2);
             let applied: Vec<_> = received.iter().map(|one| one.apply(stamp)).collect();
-            pair.fetcher.on_applied(&applied, now, 0);
-            bucket -= pair.fetcher.take_backlog_bytes() as i64;
-            assert_eq!(pair.fetcher.falling_behind(), 0);
+            pair.fetcher().on_applied(&applied, now, 0);
+            for fetcher in &mut pair.fetchers {
+                bucket -= fetcher.take_backlog_bytes() as i64;
+                assert_eq!(fetcher.falling_behind(), 0);
+            }
             if pair.follower.log().end() == pair.leader.log().end() {
                 let (at, left) = stopped.unwrap_or((now, 0));
                 return (at.millis() + 100 * left, now.millis_since(at));
@@ -235,17 +266,17 @@ fn a_new_replica_still_detects_its_growing_lag_while_the_reassignment_throttle_b
             move_wait_ms: 70,
             ..pair.situation()
         };
-        let Next::Fetch(look, sent) = pair.fetcher.next(&used_up) else {
+        let Next::Fetch(look, sent) = pair.fetcher().next(&used_up) else {
             panic!("the replica does not ask for the high watermark");
         };
         let response = pair.answer(look.base).unwrap();
-        let received = pair.fetcher.on_answer(sent, response).unwrap();
+        let received = pair.fetcher().on_answer(sent, response).unwrap();
         let applied = [received[0].apply(Timestamp::from_millis(2))];
-        pair.fetcher.on_applied(&applied, used_up.now, 0);
-        assert!(matches!(pair.fetcher.next(&used_up), Next::Pause(70)));
+        pair.fetcher().on_applied(&applied, used_up.now, 0);
+        assert!(matches!(pair.fetcher().next(&used_up), Next::Pause(70)));
     }
     assert_eq!(pair.follower.log().end(), Offset::new(1));
-    assert_eq!(pair.fetcher.falling_behind(), 1);
+    assert_eq!(pair.fetcher().falling_behind(), 1);
 }
 
 #[test]
@@ -278,7 +309,7 @@ fn a_follower_stays_in_the_isr_while_its_fetches_find_no_new_records() {
             throttle_ms: 0,
             topics: fetch.finish(fetches.sessions).topics,
         };
-        pair.fetcher.on_answer(sent, response).unwrap();
+        pair.fetcher().on_answer(sent, response).unwrap();
         pair.leader.partition.on_isr_tick(now);
     }
     // The last examination was at 6001, and the follower has the lag time from then on.
@@ -413,7 +444,7 @@ fn replica_fetch_sessions_cope_with_a_duplicated_request_and_a_lost_response() {
     let refused = Err(ErrorCode::PreconditionFailed);
     let copy = pair.answer(request).map(|_| ());
     assert_eq!(copy, refused, "a copy of the first request");
-    pair.fetcher.on_answer(sent, first).unwrap();
+    pair.fetcher().on_answer(sent, first).unwrap();
     let (request, lost) = pair.plan();
     assert!(request.topics.is_empty());
     pair.answer(request).unwrap();
@@ -442,7 +473,7 @@ fn an_incremental_fetch_is_refused_if_the_follower_has_no_fetch_session() {
         let (mut request, sent) = pair.plan();
         request.replica.as_mut().unwrap().broker_epoch = BrokerEpoch::new(999);
         let answer = pair.answer(request)?;
-        pair.fetcher.on_answer(sent, answer).unwrap();
+        pair.fetcher().on_answer(sent, answer).unwrap();
         Ok(())
     };
     assert_eq!(answer_to_stranger(), Ok(()), "it names all partitions");
@@ -468,7 +499,7 @@ fn a_recreated_empty_replica_on_a_full_disk_stays_out_of_the_isr() {
         bytes_max: None,
         ..pair.situation()
     };
-    let Next::Fetch(report, _) = pair.fetcher.next(&full_disk) else {
+    let Next::Fetch(report, _) = pair.fetcher().next(&full_disk) else {
         panic!("a follower reports while its disk is full");
     };
     pair.answer(report.base).unwrap();

@@ -126,7 +126,7 @@ impl Pacing {
     }
 
     pub(super) fn on_applied(&mut self, applied: &Applied, now: Moment) {
-        if applied.standing == Standing::InSync {
+        if matches!(applied.standing, Standing::InSync | Standing::CaughtUp) {
             return;
         }
         let counted = match applied.outcome {
@@ -141,9 +141,12 @@ impl Pacing {
             }
             Followed::Dropped | Followed::Refused(_) | Followed::Failed(_) => applied.answer.bytes,
         };
-        if applied.standing != Standing::CaughtUp {
-            self.counted = self.counted.saturating_add(counted);
-        }
+        self.counted = self.counted.saturating_add(counted);
+    }
+
+    /// See [`Backlog::is_urgent`].
+    pub(super) fn is_urgent(&self, key: Key) -> bool {
+        self.backlogs.get(&key).is_some_and(Backlog::is_urgent)
     }
 
     pub(super) fn take_counted(&mut self) -> u64 {

@@ -1,8 +1,8 @@
 //! The follower's side of a fetch session: the leader remembers the requested partitions, so each fetch only
 //! has those that changed.
 //!
-//! A session begins when all partitions that are followed at a leader are in sync and without errors. It ends
-//! as soon as that is no longer true, or the set of followed partitions changes. Then each fetch has all
+//! A session begins when all partitions of its lane are in sync and without errors. It ends
+//! as soon as that is no longer true, or the set of those partitions changes. Then each fetch has all
 //! partitions again until another session can begin.
 
 use std::collections::{BTreeMap, BTreeSet};

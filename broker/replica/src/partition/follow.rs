@@ -73,6 +73,22 @@ impl Partition {
         }
     }
 
+    /// Says whether this replica is so far behind that no acknowledgement waits for it.
+    pub(crate) fn set_catching_up(&self, is_catching_up: bool) {
+        let was_catching_up = self.log.is_catching_up();
+        self.log.set_catching_up(is_catching_up);
+        // After the flag: either this call or `take_in` sees the records of an answer that is being applied.
+        if was_catching_up && !is_catching_up && self.log.durable_end() < self.log.end() {
+            self.request_durable();
+        }
+    }
+
+    fn request_durable(&self) {
+        if self.log.options().durability == Durability::Synced {
+            self.log.request_durable();
+        }
+    }
+
     pub(super) fn position(&self) -> LogPosition {
         let now = self.log.position();
         LogPosition {
@@ -293,8 +309,9 @@ impl Partition {
             state.volume.on_appended(bytes, end);
         }
         self.on_follower(|follower| follower.on_appended(end));
-        if !result.records.is_empty() && self.log.options().durability == Durability::Synced {
-            self.log.request_durable();
+        // The fetcher of a replica that is catching up writes its records back.
+        if !result.records.is_empty() && !self.log.is_catching_up() {
+            self.request_durable();
         }
         let start = result.log_start.min(self.high_watermark());
         if start > self.log.log_start() {

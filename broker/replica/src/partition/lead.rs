@@ -98,6 +98,8 @@ pub struct ForFollower {
     pub settled_end: Option<Offset>,
     /// Consumers read from the follower.
     pub has_readers: bool,
+    /// The high watermark waits for the follower.
+    pub is_awaited: bool,
 }
 
 /// Why a follower's fetch is refused.
@@ -491,6 +493,7 @@ impl Partition {
             log_end: self.log.end(),
             settled_end,
             has_readers: leader.has_readers_at(fetch.follower),
+            is_awaited: leader.awaits(fetch.follower),
         };
         if is_new && self.after_leader_event(state) {
             self.grown();

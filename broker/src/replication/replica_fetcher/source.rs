@@ -8,9 +8,11 @@ use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::throttles::MoveRates;
 use highwater_protocol::ids::{BrokerEpoch, Timestamp};
 use highwater_replica::fetcher::{Applied, Fetcher, Next, Received, Situation, Spread};
-use highwater_replica::following::{Source, Standing};
+use highwater_replica::following::{Lane, Source, Standing};
+use highwater_replica::partition::Partition;
 use highwater_storage::parallel;
 use parking_lot::Mutex;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::{debug, error};
 
@@ -40,30 +42,32 @@ const SLOW_THREADS: usize = 16;
 /// Pause while this broker is not registered.
 const UNREGISTERED: Duration = Duration::from_millis(50);
 
-/// Fetches until the broker stops.
-pub(super) async fn run(shared: Arc<Shared>, source: Arc<Source>) {
+/// Fetches the partitions of one lane until the broker stops.
+pub(super) async fn run(shared: Arc<Shared>, source: Arc<Source>, lane: Lane) {
     let mut task = Task {
-        fetcher: Fetcher::new(Arc::clone(&source)).with_appenders(shared.appenders),
+        fetcher: Fetcher::new(Arc::clone(&source), lane).with_appenders(shared.appenders),
         shared: &shared,
         source: &source,
+        lane,
+        writing_back: None,
         image: Arc::default(),
         rates: MoveRates::default(),
         moves: Throttle::new(None),
         falling_behind: 0,
     };
     loop {
-        let mut seen = source.changes();
+        let mut seen = source.changes(lane);
         let wait = tokio::select! {
             () = shared.stop.cancelled() => return,
             wait = task.round(seen) => wait,
         };
         if let Some(wait) = wait {
             if wait == GATHER {
-                seen = source.changes();
+                seen = source.changes(lane);
             }
             tokio::select! {
                 () = shared.stop.cancelled() => return,
-                () = source.changed(seen) => {}
+                () = source.changed(lane, seen) => {}
                 () = tokio::time::sleep(wait) => {}
             }
         }
@@ -74,6 +78,9 @@ struct Task<'a> {
     fetcher: Fetcher,
     shared: &'a Arc<Shared>,
     source: &'a Arc<Source>,
+    lane: Lane,
+    /// Writes the records of the last answer to the disk, while the next one is fetched.
+    writing_back: Option<JoinHandle<()>>,
     /// The metadata from which `rates` was computed.
     image: Arc<ClusterImage>,
     rates: MoveRates,
@@ -112,9 +119,9 @@ impl Task<'_> {
         };
         let began = Instant::now();
         let within = deps.replication.fetch_wait_max + ANSWER_GRACE;
-        let call = (self.shared.call)(self.source.leader(), request, within);
+        let call = (self.shared.calls[self.lane as usize])(self.source.leader(), request, within);
         let outdated = async {
-            self.source.changed(seen).await;
+            self.source.changed(self.lane, seen).await;
             let followed = u32::try_from(self.source.partition_count()).unwrap_or(u32::MAX);
             let kept = (KEPT_PER_PARTITION * followed).min(KEPT_MAX);
             tokio::time::sleep(kept.saturating_sub(began.elapsed())).await;
@@ -134,7 +141,19 @@ impl Task<'_> {
         let Some(received) = received else {
             return Some(Duration::from_millis(self.fetcher.on_failure(random())));
         };
+        let backlog: Vec<_> = received
+            .iter()
+            .filter_map(Received::to_write_back)
+            .collect();
+        self.finish_write_back().await;
         let applied = self.take_in(received).await;
+        if !backlog.is_empty() {
+            self.writing_back = Some(tokio::task::spawn_blocking(move || write_back(&backlog)));
+        }
+        // In the other lane, the first commit of a replica would write all that is left at once.
+        if applied.iter().any(|one| one.is_caught_up) {
+            self.finish_write_back().await;
+        }
         let is_due = self.fetcher.on_applied(&applied, lease::now(), random());
         let backlog_bytes = self.fetcher.take_backlog_bytes();
         if backlog_bytes > 0 {
@@ -146,6 +165,15 @@ impl Task<'_> {
         let rest = EMPTY_ROUND_MIN.checked_sub(began.elapsed());
         // A follower with consumers gets an answer for each commit, and the next records must not wait because of it.
         rest.filter(|_| !is_due && !applied.iter().any(|one| one.has_committed))
+    }
+
+    /// So a backlog comes in no faster than the disk has time for it.
+    async fn finish_write_back(&mut self) {
+        if let Some(writing) = self.writing_back.take()
+            && let Err(error) = writing.await
+        {
+            error!(%error, "writing the backlog of a replica failed");
+        }
     }
 
     /// The bytes that the throttles of moves allow now, and the time until they allow more, in ms.
@@ -242,6 +270,11 @@ impl Task<'_> {
     }
 }
 
+/// Blocks until the disk has the records of these replicas.
+fn write_back(replicas: &[Arc<Partition>]) {
+    parallel::for_each(SLOW_THREADS, replicas, |one| one.log().write_back_now());
+}
+
 impl Shared {
     fn situation(&self, broker_epoch: BrokerEpoch) -> Situation {
         let replication = &self.deps.replication;
@@ -277,7 +310,7 @@ pub(super) async fn report(shared: Arc<Shared>, source: Arc<Source>) {
         let Some(request) = source.report(&keys, &shared.situation(broker_epoch)) else {
             continue;
         };
-        let call = (shared.call)(source.leader(), request, ANSWER_GRACE);
+        let call = (shared.calls[Lane::InSync as usize])(source.leader(), request, ANSWER_GRACE);
         tokio::select! {
             () = shared.stop.cancelled() => return,
             answer = call => {

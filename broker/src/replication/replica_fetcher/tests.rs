@@ -36,7 +36,9 @@ struct Network {
     fetches: AtomicUsize,
     /// New long polls get no answer.
     holds_polls: AtomicBool,
-    /// Each of them owns a clone until the follower cancels it.
+    /// Requests that name the partition [`key`] get no answer.
+    holds_first_partition: AtomicBool,
+    /// Each request without an answer owns a clone until the follower cancels it.
     held_polls: Arc<()>,
 }
 
@@ -69,7 +71,10 @@ impl Network {
             });
         };
         let long_poll = Duration::from_millis(request.wait_ms_max.into());
-        if !long_poll.is_zero() && self.holds_polls.load(Ordering::Acquire) {
+        let has_first_partition = names_first_partition(&request);
+        if (!long_poll.is_zero() && self.holds_polls.load(Ordering::Acquire))
+            || (has_first_partition && self.holds_first_partition.load(Ordering::Acquire))
+        {
             let _held = Arc::clone(&self.held_polls);
             return std::future::pending().await;
         }
@@ -91,6 +96,11 @@ impl Network {
             topics,
         })
     }
+}
+
+fn names_first_partition(request: &FetchRequest) -> bool {
+    let mut asked = request.topics.iter().flat_map(|topic| &topic.partitions);
+    asked.any(|one| one.partition == key().1)
 }
 
 struct Follower {
@@ -133,10 +143,13 @@ impl Follower {
     }
 
     fn follow(&self, leader: &Replica, epoch: u32) {
+        self.follow_as(Standing::InSync, leader, epoch);
+    }
+
+    fn follow_as(&self, standing: Standing, leader: &Replica, epoch: u32) {
         self.replica.follow(leader, epoch, false);
         let partition = Arc::clone(&self.replica.partition);
-        self.following
-            .follow(leader.node, partition, Standing::InSync);
+        self.following.follow(leader.node, partition, standing);
     }
 }
 
@@ -168,6 +181,61 @@ fn an_fsynced_acks_all_write_does_not_wait_for_the_followers_long_poll_to_expire
         assert_eq!(a.partition.high_watermark(), at(n));
     }
     assert_eq!(a.bytes(), b.bytes());
+    follower.fetchers.shutdown();
+}
+
+#[test]
+fn an_acknowledgement_does_not_wait_for_the_backlog_of_another_partition() {
+    let (network, [a, b, _c]) = replicas(Durability::Synced);
+    a.lead(1, &[1], 1);
+    a.append(3, "backlog", Acks::All).unwrap();
+    network.holds_first_partition.store(true, Ordering::Release);
+    let follower = Follower::start(&b, &network);
+    follower.follow_as(Standing::Behind, &a, 1);
+    let is_held = || Arc::strong_count(&network.held_polls) > 1;
+    wait_for("the backlog is requested", is_held);
+
+    let [led, followed] = a.lead_another(1, &b);
+    follower
+        .following
+        .follow(a.node, followed, Standing::InSync);
+    for _ in 0..20 {
+        let appended = led
+            .append_as_leader(&batch(1, "x"), Acks::All, Timestamp::from_millis(5))
+            .unwrap();
+        wait_for("the acknowledgement", || {
+            led.acknowledgement(appended.epoch, appended.ack) == Acknowledgement::Done
+        });
+    }
+    assert_eq!(led.high_watermark(), at(20));
+    wait_for("the backlog is still requested", is_held);
+    assert_eq!(b.log().end(), at(0));
+    follower.fetchers.shutdown();
+}
+
+#[test]
+fn a_replica_that_has_caught_up_takes_part_in_commits_before_the_metadata_has_it_in_the_isr() {
+    let (network, [a, b, _c]) = replicas(Durability::Synced);
+    a.lead(1, &[1], 1);
+    // An answer has room for only one of these.
+    let value = "x".repeat(600_000);
+    for _ in 0..3 {
+        a.append(1, &value, Acks::All).unwrap();
+    }
+    wait_for("it is committed", || a.partition.high_watermark() == at(3));
+    let follower = Follower::start(&b, &network);
+    follower.follow_as(Standing::Behind, &a, 1);
+    wait_for("the proposal", || a.partition.take_proposal().is_some());
+    assert_eq!(b.log().durable_end(), at(3));
+
+    for n in 4..=20 {
+        let appended = a.append(1, "x", Acks::All).unwrap();
+        wait_for("the acknowledgement", || {
+            a.partition.acknowledgement(appended.epoch, appended.ack) == Acknowledgement::Done
+        });
+        assert_eq!(b.log().durable_end(), at(n));
+    }
+    assert!(!b.log().is_catching_up());
     follower.fetchers.shutdown();
 }
 

@@ -9,7 +9,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{TierChange, TierObject};
 use highwater_protocol::record_batch::BatchHeader;
-use highwater_storage::ReadError;
+use highwater_storage::{ReadError, Work};
 
 use super::{Keeper, Term, View, millis};
 use crate::envelope::FOOTER_BYTES;
@@ -216,7 +216,7 @@ impl Keeper {
         }
         let last = host.blocking(move || {
             let slice = log.read(Offset::new(end.get() - 1), end, 1)?;
-            log.bring_in(&slice)?;
+            log.bring_in_for(Work::Upload, &slice)?;
             Ok::<_, ReadError>(BatchHeader::parse(&slice.records).ok())
         });
         let last = last

@@ -8,7 +8,7 @@ use highwater_protocol::compacted_batch::filler;
 use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::record_batch::{append_batch_crc, verify_batch};
 use highwater_storage::retention::SegmentInfo;
-use highwater_storage::{Log, ReadSlice, is_untimed};
+use highwater_storage::{Log, ReadSlice, Work, is_untimed};
 
 use crate::error::TierError;
 use crate::index::{AbortedRange, Block};
@@ -128,7 +128,7 @@ impl Slices {
     ) -> Result<Indexed, TierError> {
         let mut indexed = Indexed::default();
         for slice in &self.slices {
-            log.bring_in(slice)?;
+            log.bring_in_for(Work::Upload, slice)?;
             let mut records = slice.records.clone();
             // Compaction may have merged fillers across the place where the last read or round ended.
             let next = indexed.blocks.last().map_or(self.first, |last| last.end);

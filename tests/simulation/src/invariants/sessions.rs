@@ -2,7 +2,7 @@
 //!
 //! - R25: a fetch session omits nothing that a full fetch would contain. A request has every partition whose log end or
 //!   durable end has changed since the follower last reported it. A response has every partition with records that the
-//!   follower lacks, unless it is full.
+//!   follower lacks, unless it is full. Only the in-sync lane has a session, because a leader keeps one for each follower.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,15 @@ pub(super) struct Session {
 }
 
 impl Oracle {
-    /// A follower sends a fetch. `followed`: the state of all partitions that it follows at this leader.
+    /// A follower sends a fetch in its catch-up lane.
+    pub(crate) fn on_catch_up_fetch(&mut self, node: usize, leader: usize, request: &FetchRequest) {
+        if session_of(request).is_some() {
+            let what = format!("broker {node} has a session with {leader} in its catch-up lane");
+            self.broken("R25", what);
+        }
+    }
+
+    /// A follower sends a fetch in its in-sync lane. `followed`: the state of all partitions in that lane.
     /// `has_reported`: no report about durable ends is pending.
     pub(crate) fn on_fetch(
         &mut self,

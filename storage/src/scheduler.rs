@@ -1,0 +1,289 @@
+//! Orders the work of the disk, so that a commit does not wait behind anything else.
+//!
+//! A network volume serves its requests in the order of their arrival, and priorities of the kernel do not reach into it. So the
+//! only way to put a commit first is to keep the queue short. *Urgent* work goes to the disk at once. All other work waits for a
+//! [`Turn`], and the turns in flight together have at most a *window* of bytes.
+//!
+//! - `pace`: how large the window is, and whether commits overlap, from the latencies of the disk
+//! - `shares`: whose turn is next
+//! - `paced_file`: a file whose reads and writes take turns
+//!
+//! The first two are pure. The holder of a turn must not wait for anything but the disk, because a thread may wait for its turn
+//! while it holds the locks of a log.
+
+mod pace;
+mod paced_file;
+mod shares;
+#[cfg(test)]
+mod tests;
+mod work;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+
+pub(crate) use pace::PIECE_BYTES;
+pub use work::{DiskStats, Work, WorkStats};
+
+use pace::Pace;
+use shares::Shares;
+
+/// What a sync counts against the window. It is several small operations in a row, which a volume limits by their number.
+const SYNC_BYTES: u64 = PIECE_BYTES / 2;
+
+/// Commits with so many bytes in flight wait for the rate of the disk, and not for its latency.
+const LARGE_BYTES: u64 = 2 * PIECE_BYTES;
+
+/// If no turn ends for this long, the next one begins all the same. So one file that hangs does not stop all others.
+const STALL: Duration = Duration::from_secs(1);
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Scheduler {
+    state: Mutex<State>,
+    /// Copies of the pace's verdicts, which the journal reads for each request.
+    least_latency_us: AtomicU64,
+    overlaps_commits: AtomicBool,
+}
+
+#[derive(Debug)]
+struct State {
+    /// `false`: nothing waits, and nothing is measured.
+    is_pacing: bool,
+    pace: Pace,
+    shares: Shares<Arc<Condvar>>,
+    urgent_bytes: u64,
+    paced_bytes: u64,
+    last_turn_at: Instant,
+    stats: DiskStats,
+}
+
+impl State {
+    fn free_bytes(&mut self, now: Instant) -> u64 {
+        let window = self.pace.window(self.urgent_bytes, now);
+        window.saturating_sub(self.paced_bytes)
+    }
+
+    fn wake_next(&self) {
+        if let Some(next) = self.shares.next() {
+            next.notify_one();
+        }
+    }
+}
+
+/// What the duration of a turn says about the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Measure {
+    /// It is one write, for which an acknowledgement waits.
+    JournalCommit,
+    /// It is one read or write, or several at once.
+    Transfer,
+    /// It is several operations in a row.
+    Sync,
+    /// The disk was not needed after all.
+    Nothing,
+}
+
+/// The right to use the disk, until it is dropped.
+#[derive(Debug)]
+#[must_use = "the turn ends when this is dropped"]
+pub(crate) struct Turn<'a> {
+    scheduler: &'a Scheduler,
+    work: Work,
+    measure: Measure,
+    /// The bytes to read or write.
+    pub(crate) bytes: u64,
+    /// What it counts against the window.
+    charged_bytes: u64,
+    began: Instant,
+}
+
+impl Scheduler {
+    /// A run that can be replayed has no clock, so its scheduler does not pace.
+    pub(crate) fn new(is_pacing: bool) -> Self {
+        let now = Instant::now();
+        Self {
+            state: Mutex::new(State {
+                is_pacing,
+                pace: Pace::new(now),
+                shares: Shares::default(),
+                urgent_bytes: 0,
+                paced_bytes: 0,
+                last_turn_at: now,
+                stats: DiskStats::default(),
+            }),
+            least_latency_us: AtomicU64::new(0),
+            overlaps_commits: AtomicBool::new(false),
+        }
+    }
+
+    /// A turn for one block of the journal. It does not wait.
+    pub(crate) fn commit(&self, bytes: u64) -> Turn<'_> {
+        self.begin(Work::Commit, Measure::JournalCommit, bytes, &|| false)
+    }
+
+    /// Waits for a turn to read or write the first of these bytes. [`Turn::bytes`] is all of them, or a multiple of
+    /// [`PIECE_BYTES`].
+    pub(crate) fn transfer(&self, work: Work, bytes: u64) -> Turn<'_> {
+        self.begin(work, Measure::Transfer, bytes, &|| false)
+    }
+
+    /// Waits for a turn to sync a file that has so many bytes left to write, or to change its metadata.
+    pub(crate) fn sync(&self, work: Work, bytes: u64) -> Turn<'_> {
+        self.begin(work, Measure::Sync, bytes, &|| false)
+    }
+
+    /// Makes the writers of logs check whether somebody has begun to wait for them.
+    pub(crate) fn hurry(&self) {
+        let state = self.state.lock();
+        for work in [Work::WriteBack, Work::CatchUp] {
+            for waiter in state.shares.of(work) {
+                waiter.notify_one();
+            }
+        }
+    }
+
+    /// Waits for a turn. Once `is_awaited` holds, that is the turn of a commit, for all bytes. See [`Self::hurry`].
+    pub(crate) fn begin(
+        &self,
+        work: Work,
+        measure: Measure,
+        wanted: u64,
+        is_awaited: &dyn Fn() -> bool,
+    ) -> Turn<'_> {
+        let asked_at = Instant::now();
+        let mut state = self.state.lock();
+        let mut turn = Turn {
+            scheduler: self,
+            work,
+            measure,
+            bytes: wanted,
+            charged_bytes: wanted,
+            began: asked_at,
+        };
+        if work.is_urgent() {
+            state.urgent_bytes += wanted;
+            return turn;
+        }
+        let me = Arc::new(Condvar::new());
+        state.shares.join(work, Arc::clone(&me));
+        let is_me = |one: &Arc<Condvar>| Arc::ptr_eq(one, &me);
+        while state.is_pacing {
+            if is_awaited() {
+                state.shares.leave(work, is_me, 0);
+                state.wake_next();
+                state.urgent_bytes += wanted;
+                turn.work = Work::Commit;
+                return turn;
+            }
+            let is_next = state.shares.next().is_some_and(is_me);
+            let stalled_at = state.last_turn_at.max(asked_at) + STALL;
+            if !is_next {
+                me.wait(&mut state);
+            } else if state.free_bytes(turn.began) == 0 && turn.began < stalled_at {
+                me.wait_until(&mut state, stalled_at);
+            } else {
+                break;
+            }
+            turn.began = Instant::now();
+        }
+        if measure == Measure::Sync {
+            turn.charged_bytes = SYNC_BYTES;
+        } else if state.is_pacing {
+            let share = state.free_bytes(turn.began) / state.shares.len() as u64;
+            turn.bytes = wanted.min(pace::whole_pieces(share));
+            turn.charged_bytes = turn.bytes.max(SYNC_BYTES);
+        }
+        state.shares.leave(work, is_me, turn.charged_bytes);
+        state.paced_bytes += turn.charged_bytes;
+        state.last_turn_at = turn.began;
+        state.stats.of_mut(work).turn_wait += turn.began - asked_at;
+        state.wake_next();
+        turn
+    }
+
+    /// The time of the quickest recent commit; zero before the first.
+    pub(crate) fn least_latency(&self) -> Duration {
+        Duration::from_micros(self.least_latency_us.load(Ordering::Relaxed))
+    }
+
+    /// Whether commits take so long that it pays to have several in flight.
+    pub(crate) fn is_distant(&self) -> bool {
+        self.least_latency() >= pace::DISTANT
+    }
+
+    /// Whether the disk [is distant](Self::is_distant), and further syncs would not only queue behind large ones.
+    pub(crate) fn overlaps_syncs(&self) -> bool {
+        self.is_distant() && self.state.lock().urgent_bytes < LARGE_BYTES
+    }
+
+    /// Whether the disk [is distant](Self::is_distant), and has the capacity for another commit of the journal.
+    pub(crate) fn overlaps_commits(&self) -> bool {
+        self.overlaps_commits.load(Ordering::Relaxed)
+    }
+
+    /// Ends all waits, for good.
+    pub(crate) fn stop(&self) {
+        let mut state = self.state.lock();
+        state.is_pacing = false;
+        state.wake_next();
+    }
+
+    pub(crate) fn stats(&self) -> DiskStats {
+        let mut state = self.state.lock();
+        let urgent_bytes = state.urgent_bytes;
+        state.stats.window_bytes = state.pace.window(urgent_bytes, Instant::now());
+        state.stats.least_latency = state.pace.least_latency();
+        state.stats.clone()
+    }
+}
+
+impl Turn<'_> {
+    /// Ends a turn that did not need the disk after all.
+    pub(crate) fn give_back(mut self) {
+        self.measure = Measure::Nothing;
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        let now = Instant::now();
+        let took = now - self.began;
+        let scheduler = self.scheduler;
+        let mut state = scheduler.state.lock();
+        if self.measure != Measure::Nothing {
+            let stats = state.stats.of_mut(self.work);
+            stats.bytes += self.bytes;
+            stats.turns += 1;
+            stats.disk_time += took;
+        }
+        if !self.work.is_urgent() {
+            state.paced_bytes -= self.charged_bytes;
+            state.last_turn_at = now;
+            if self.measure != Measure::Nothing {
+                let is_transfer = self.measure == Measure::Transfer;
+                let pace = &mut state.pace;
+                pace.on_turn(self.charged_bytes, took, is_transfer, now);
+            }
+            state.wake_next();
+            return;
+        }
+        state.urgent_bytes -= self.charged_bytes;
+        // A transfer alone is no commit.
+        if self.work == Work::Commit && self.measure != Measure::Transfer && state.is_pacing {
+            let is_one_write = self.measure == Measure::JournalCommit;
+            state.pace.on_commit(took, is_one_write, now);
+            let least = state.pace.least_latency().unwrap_or_default();
+            let least_us = u64::try_from(least.as_micros()).unwrap_or(u64::MAX);
+            let overlaps = state.pace.overlaps_commits(now);
+            scheduler
+                .least_latency_us
+                .store(least_us, Ordering::Relaxed);
+            scheduler
+                .overlaps_commits
+                .store(overlaps, Ordering::Relaxed);
+        }
+    }
+}
