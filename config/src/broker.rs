@@ -213,7 +213,7 @@ pub struct StorageConfig {
     pub checkpoint_interval: Duration,
     /// `storage.scrub.interval`; `None`: never.
     pub scrub_interval: Option<Duration>,
-    /// `storage.scrub.rate`, in bytes a second.
+    /// `storage.scrub.rate`, in bytes a second. `auto` is the largest value, which no disk reaches.
     pub scrub_rate: u64,
     /// `storage.retention.check.interval`
     pub retention_check_interval: Duration,
@@ -224,7 +224,7 @@ pub struct StorageConfig {
 pub struct CompactionConfig {
     /// `compaction.memory`
     pub memory_bytes: u64,
-    /// `compaction.rate`, in bytes a second.
+    /// `compaction.rate`, in bytes a second. `auto` is the largest value, which no disk reaches.
     pub rate: u64,
 }
 
@@ -265,7 +265,7 @@ pub struct ReplicationConfig {
     pub fetch_wait_max: Duration,
     /// `replica.fetch.bytes.max`
     pub fetch_bytes_max: u32,
-    /// `replication.catchup.rate`, in bytes a second.
+    /// `replication.catchup.rate`, in bytes a second; `None`: no limit.
     pub catchup_rate: Option<u64>,
 }
 

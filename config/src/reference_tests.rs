@@ -12,7 +12,7 @@ const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/C
 
 /// The default as a configuration shows it on this machine.
 fn default_in_force(setting: &Setting) -> String {
-    match setting.scaled_default(crate::machine_scale()) {
+    match setting.auto_value(crate::machine_scale()) {
         Some(value) => setting.render(&value),
         None => setting.default.to_owned(),
     }

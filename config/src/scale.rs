@@ -6,7 +6,7 @@
 use std::num::NonZero;
 use std::sync::LazyLock;
 
-/// The word for a default that follows the cores.
+/// The word for a default that follows the cores, or leaves a rate to the disk.
 pub(crate) const AUTO: &str = "auto";
 
 /// Background work gets one more share for so many cores. The other cores are for clients.
@@ -15,7 +15,7 @@ const CORES_PER_SHARE: usize = 4;
 /// Beyond this, disks and networks do not grow with the cores.
 const SCALE_MAX: usize = 16;
 
-/// The factor for the threads and rates of background work, from 1 to 16: one for every four cores that this process may use,
+/// The factor for the threads of background work, from 1 to 16: one for every four cores that this process may use,
 /// rounded up. It is read once, so the defaults of a process never change.
 #[must_use]
 pub fn machine_scale() -> usize {
@@ -36,10 +36,10 @@ mod tests {
     /// Each setting with its default on two cores and on 32.
     const DEFAULTS: [(&str, &str, &str); 5] = [
         ("storage.flush.threads", "2", "16"),
-        ("storage.scrub.rate", "32MiB", "256MiB"),
-        ("compaction.rate", "64MiB", "512MiB"),
-        ("tier.upload.rate", "128MiB", "1GiB"),
-        ("replication.catchup.rate", "128MiB", "1GiB"),
+        ("storage.scrub.rate", "1TiB", "1TiB"),
+        ("compaction.rate", "1TiB", "1TiB"),
+        ("tier.upload.rate", "unlimited", "unlimited"),
+        ("replication.catchup.rate", "unlimited", "unlimited"),
     ];
 
     #[test]
@@ -49,13 +49,14 @@ mod tests {
     }
 
     #[test]
-    fn defaults_follow_the_cores_and_stay_within_their_ranges() {
-        let scaled = SETTINGS.iter().filter(|setting| setting.follows_cores());
-        assert_eq!(scaled.count(), DEFAULTS.len());
+    fn threads_follow_the_cores_and_rates_have_no_fixed_limit() {
+        let automatic = SETTINGS.iter().filter_map(|setting| setting.auto_value(1));
+        assert_eq!(automatic.count(), DEFAULTS.len());
         for (key, small, large) in DEFAULTS {
             let setting = find(key).unwrap();
-            let with_cores = |cores| setting.scaled_default(scale_of(cores)).unwrap();
+            let with_cores = |cores| setting.auto_value(scale_of(cores)).unwrap();
             assert_eq!(setting.default, AUTO);
+            assert_eq!(setting.follows_cores(), small != large);
             assert_eq!(setting.render(&with_cores(2)), small);
             assert_eq!(setting.render(&with_cores(32)), large);
             setting.check_range(&with_cores(usize::MAX)).unwrap();
@@ -65,6 +66,7 @@ mod tests {
     #[test]
     fn an_explicit_value_is_kept_and_auto_restores_the_default() {
         for (key, small, large) in DEFAULTS {
+            let explicit = if small == large { "64MiB" } else { large };
             let value_after = |values: &[&str]| {
                 let options = LoadOptions {
                     sets: values
@@ -76,10 +78,10 @@ mod tests {
                 load_extended(&options).unwrap().config.value(key).unwrap()
             };
             assert_eq!(value_after(&[small]), small);
-            assert_eq!(value_after(&[large]), large);
+            assert_eq!(value_after(&[explicit]), explicit);
             let default = BrokerConfig::default().value(key).unwrap();
             assert_ne!(default, AUTO, "the value in force is shown");
-            assert_eq!(value_after(&[large, "Auto"]), default);
+            assert_eq!(value_after(&[explicit, "Auto"]), default);
         }
     }
 }

@@ -225,9 +225,17 @@ impl Setting {
         self.scaled.is_some()
     }
 
-    /// Its default on a machine with this scale, if it follows the cores.
-    pub(crate) fn scaled_default(&self, scale: usize) -> Option<Value> {
-        self.scaled.map(|share| Value::Number(share * scale as u64))
+    /// What its default `auto` becomes on a machine with this scale. `None` if it has another default, or if `auto` is its word
+    /// for "no value". A size that does not follow the cores is a rate without a fixed limit, because the disk paces its work.
+    pub(crate) fn auto_value(&self, scale: usize) -> Option<Value> {
+        if let Some(share) = self.scaled {
+            return Some(Value::Number(share * scale as u64));
+        }
+        match (self.kind, self.default, self.none) {
+            (Kind::Size { max, .. }, AUTO, None) => Some(Value::Number(max)),
+            (Kind::Size { .. }, AUTO, Some("unlimited")) => Some(Value::None),
+            _ => None,
+        }
     }
 
     /// Whether a broker has no default for it.
@@ -273,7 +281,7 @@ impl Setting {
                 "off, error, warn, info, debug, trace, or a list of target=level".to_owned()
             }
         };
-        match (self.none, self.follows_cores()) {
+        match (self.none, self.auto_value(1).is_some()) {
             (Some(none), true) => format!("{values}; or {AUTO} or {none}"),
             (Some(none), false) => format!("{values}; or {none}"),
             (None, true) => format!("{values}; or {AUTO}"),
@@ -299,7 +307,7 @@ impl Setting {
             return Err(ValueError::ControlCharacter);
         }
         if text.eq_ignore_ascii_case(AUTO)
-            && let Some(value) = self.scaled_default(machine_scale())
+            && let Some(value) = self.auto_value(machine_scale())
         {
             return Ok(value);
         }

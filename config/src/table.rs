@@ -509,14 +509,14 @@ pub static SETTINGS: &[Setting] = settings! {
     "storage.scrub.interval" => Broker storage.scrub_interval, Harmless, time(SECOND, 10 * YEAR), "7d", none "off";
     "Interval at which every complete segment is read in the background and compared with its checksum. If a segment is damaged, its replica goes offline and is rebuilt from the others."
 
-    "storage.scrub.rate" => Broker storage.scrub_rate, Harmless, size(64 * KIB, TIB), "auto", scaled(32 * MIB);
-    "Maximum read rate of scrubbing, in bytes per second. With auto it is 32MiB for every four cores, at least 32MiB and at most 512MiB."
+    "storage.scrub.rate" => Broker storage.scrub_rate, Harmless, size(64 * KIB, TIB), "auto";
+    "Maximum read rate of scrubbing, in bytes per second. With auto the pace follows the disk's latency, and the limit is the largest value."
 
     "compaction.memory" => Broker compaction.memory_bytes, Harmless, size(MIB, 64 * GIB), "64MiB";
     "Maximum memory for the keys of all partitions that are being compacted: 16 bytes for each, so 64MiB are enough for 3.3 million. A partition with more new keys is compacted in several passes, and each reads the whole partition. Several partitions are compacted at once only if all their new records fit."
 
-    "compaction.rate" => Broker compaction.rate, Harmless, size(64 * KIB, TIB), "auto", scaled(64 * MIB);
-    "Maximum rate of compaction, in bytes per second that all its threads together read and write. With auto it is 64MiB for every four cores, at least 64MiB and at most 1GiB."
+    "compaction.rate" => Broker compaction.rate, Harmless, size(64 * KIB, TIB), "auto";
+    "Maximum rate of compaction, in bytes per second that all its threads together read and write. With auto the pace follows the disk's latency, and the limit is the largest value."
 
     "tier.store" => Broker tier.store, Store, Kind::Text, "auto", none "auto";
     "Where topics with `tiered = on` keep their records: s3://BUCKET/PREFIX, the same with gs or az, or file:///DIRECTORY. All brokers of a cluster need the same store, and no other cluster may use it. With auto, a broker without `cluster.seeds` uses the folder `tier` of its data directory, for tests and trials; a broker with seeds has no store. A bucket takes parameters, as in s3://BUCKET/PREFIX?addressing=virtual&kms-key=alias/NAME&proxy=http://HOST:PORT; proxy=environment uses HTTPS_PROXY."
@@ -536,8 +536,8 @@ pub static SETTINGS: &[Setting] = settings! {
     "tier.allow.http" => Broker tier.allow_http, Harmless, Kind::Choice(SWITCH), "off";
     "Whether `tier.endpoint` may use http:// beyond loopback. Records then cross the network unencrypted."
 
-    "tier.upload.rate" => Broker tier.upload_rate, Harmless, size(64 * KIB, TIB), "auto", scaled(128 * MIB), none "unlimited";
-    "Maximum rate of this broker's uploads, in bytes per second. Each object is also read back once. With auto it is 128MiB for every four cores, at least 128MiB and at most 2GiB."
+    "tier.upload.rate" => Broker tier.upload_rate, Harmless, size(64 * KIB, TIB), "auto", none "unlimited";
+    "Maximum rate of this broker's uploads, in bytes per second. Each object is also read back once. With auto it is unlimited, and the pace follows the disk's latency. Set a rate if the network is slower than the disk."
 
     "tier.cache.bytes" => Broker tier.cache_bytes, Harmless, size(MIB, TIB), "auto", none "auto";
     "Memory for records that are read from the store. With auto it is a sixteenth of the machine's or container's memory."
@@ -563,9 +563,9 @@ pub static SETTINGS: &[Setting] = settings! {
         aliases ["replica.fetch.response.max.bytes"];
     "Maximum size of a follower's fetch."
 
-    "replication.catchup.rate" => Broker replication.catchup_rate, Harmless, size(64 * KIB, TIB), "auto", scaled(128 * MIB), none "unlimited",
+    "replication.catchup.rate" => Broker replication.catchup_rate, Harmless, size(64 * KIB, TIB), "auto", none "unlimited",
         aliases ["follower.replication.throttled.rate"];
-    "Maximum rate, in bytes per second, at which a broker works off the backlog of its replicas that are not in sync, so that a broker that comes back does not starve producers. What producers write meanwhile is fetched on top of it, so catching up takes about the backlog divided by this rate. In-sync replicas are never throttled. With auto it is 128MiB for every four cores, at least 128MiB and at most 2GiB."
+    "Maximum rate, in bytes per second, at which a broker works off the backlog of its replicas that are not in sync. What producers write meanwhile is fetched on top of it, so catching up takes at least the backlog divided by this rate. In-sync replicas are never throttled. With auto it is unlimited, and the pace follows the disk's latency. Set a rate if the network is slower than the disk."
 
     "heal.after" => Broker healing.after, Median, time(100, YEAR), "10m", none "never";
     "Time after which the replicas of an unavailable broker are rebuilt on other brokers. A broker that comes back earlier continues with its data."

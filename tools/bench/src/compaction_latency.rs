@@ -1,4 +1,4 @@
-//! `bench compaction --latency`: how much a pass at `compaction.rate` delays the producer of another topic.
+//! `bench compaction --latency`: how much a pass of a broker delays the producer of another topic.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
