@@ -43,6 +43,9 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
         BusyBrokerIsAccused => {
             &["a_rise_in_link_latency_is_reported_but_a_distant_or_busy_broker_is_not"]
         }
+        BusyDiskIsAccused => {
+            &["a_disk_that_is_saturated_by_its_own_broker_is_not_reported_as_faulty"]
+        }
         SlowDiskHidesCut => {
             &["a_broker_with_a_slow_disk_detects_two_simultaneous_link_failures_together"]
         }

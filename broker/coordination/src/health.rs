@@ -17,6 +17,7 @@ pub mod mutant;
 mod presence;
 #[cfg(test)]
 mod tests;
+mod throughput;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,7 @@ use highwater_protocol::metadata_version::UNPROVEN_REPLICAS;
 
 pub use self::monitor::{Monitor, PADDING_BYTES_MAX, Round};
 pub use self::presence::{Facts, Presence, Stance};
+pub use self::throughput::Completed;
 pub use self::view::HealthView;
 pub(crate) use self::view::worst_of_best;
 use crate::cluster_image::BrokerImage;

@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::health::{Condition, HealthView, Outlook, ROUNDS_PER_PATIENCE};
+use highwater_coordination::health::{
+    Completed, Condition, HealthView, Outlook, ROUNDS_PER_PATIENCE,
+};
 use highwater_coordination::moment::Moment;
 use highwater_coordination::timers::STUCK_PATIENCES;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{Probe, ProbeLinkRequest};
+use highwater_storage::{DiskStats, Work};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -46,8 +49,10 @@ pub(crate) async fn run(
     let (mut due, mut logged) = (now(), HealthView::default());
     loop {
         let image = Arc::clone(&shared.quorum.applied().image);
+        let work = completed(&shared.engine.disk_stats());
         let (round, view) = {
             let mut monitor = shared.health.monitor();
+            monitor.on_disk_work(work, now());
             (monitor.on_round(&image, due, now()), monitor.view())
         };
         if round.syncs {
@@ -67,6 +72,15 @@ pub(crate) async fn run(
         // No interval, which would catch up: a stall of this broker must count as one round.
         due = now().plus_millis(pause_ms);
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+    }
+}
+
+/// The work that shows that the disk is alive. The reads of the other kinds may come from the page cache.
+fn completed(stats: &DiskStats) -> Completed {
+    let works = [Work::Commit, Work::WriteBack, Work::CatchUp].map(|work| stats.of(work));
+    Completed {
+        bytes: works.iter().map(|work| work.bytes).sum(),
+        turns: works.iter().map(|work| work.turns).sum(),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::{Child, Command};
+use std::time::Duration;
 
 use highwater_client::{NewTopic, Producer, ProducerRecord};
 use highwater_diagnosis::State;
@@ -82,6 +83,40 @@ async fn doctor_reports_slow_syncs_until_the_disk_is_repaired() {
         () = operator.sees_cured("slow-sync") => {}
         () = write_one_by_one(&producer, u64::MAX) => unreachable!(),
     }
+}
+
+/// Writes 35 MB a second. It takes several producers, because each has only five batches in flight.
+async fn write_much(patient: &Patient) {
+    let producers = [(); 3].map(|()| patient.client.producer().build());
+    let mut ticks = tokio::time::interval(Duration::from_millis(45));
+    for producer in producers.iter().cycle() {
+        ticks.tick().await;
+        let record = ProducerRecord::new("orders", vec![7; 1_600_000]);
+        drop(producer.enqueue(record).await.unwrap());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_reports_a_disk_at_its_limit_until_less_is_written() {
+    let dir = tempfile::tempdir().unwrap();
+    let (broker, patient) = start(&launch(dir.path())).await;
+    let operator = &patient.operator;
+    let orders = NewTopic::new("orders").partitions(1);
+    patient.create(orders.config("durability", "synced")).await;
+
+    // The delay stands for the queue of a volume.
+    let mut strace = delay_syncs(&broker, "150ms");
+    let finding = tokio::select! {
+        found = operator.finds("disk-at-limit", "uses most") => found,
+        () = write_much(&patient) => unreachable!(),
+    };
+
+    finding.advises("The disk is not failing");
+    finding.advises("write less");
+    // The finding ends early, when the disk has been busy for less than half of the broker's life.
+    operator.sees_cured("disk-at-limit").await;
+    repair_disk(&broker);
+    strace.wait().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,6 +10,7 @@ use highwater_protocol::ids::{IncarnationId, NodeId};
 use highwater_protocol::messages::{LinkHealth, PartHealth, Probe};
 
 use super::gauge::Gauge;
+use super::throughput::{Completed, Throughput};
 use super::{Condition, HealthView, measures_health};
 use crate::cluster_image::ClusterImage;
 use crate::health::mutant::Mutant as HealthMutant;
@@ -48,6 +49,7 @@ pub struct Monitor {
     pause_ms: u64,
     round: u64,
     disk: Gauge,
+    throughput: Throughput,
     is_syncing: bool,
     peers: BTreeMap<NodeId, Peer>,
     /// Another broker has a build that answers no probes.
@@ -90,6 +92,7 @@ impl Monitor {
             pause_ms: Timers::of(session_ms).round_ms(),
             round: 0,
             disk: Gauge::of_disk(),
+            throughput: Throughput::default(),
             is_syncing: false,
             peers: BTreeMap::new(),
             has_older_peer: false,
@@ -100,6 +103,18 @@ impl Monitor {
     #[must_use]
     pub const fn pause_ms(&self) -> u64 {
         self.pause_ms
+    }
+
+    /// Takes the work that the disk has completed so far. The caller gives it before each round, or never: the disk then never
+    /// counts as busy.
+    pub fn on_disk_work(&mut self, total: Completed, now: Moment) {
+        self.throughput.on_round(total, now);
+    }
+
+    /// For how long the disk has been busy since the start, in ms.
+    #[must_use]
+    pub const fn disk_busy_ms(&self) -> u64 {
+        self.throughput.busy_ms()
     }
 
     /// Begins a round, and renews the verdicts. `due` is when it should have begun: its calls count from then, so that a
@@ -281,6 +296,11 @@ impl Monitor {
     }
 
     fn judge_disk(&mut self) {
+        // The probe waits behind this broker's own work, which would only fill the disk of a successor instead.
+        if mutate!(self.throughput.is_busy(), HealthMutant::BusyDiskIsAccused => false) {
+            self.disk.judge(false, None);
+            return;
+        }
         let others = self.other_disks_ms();
         let median_ms = others.get(others.len() / 2).copied().map(compared);
         // The disks of builds without probes may be just as slow.

@@ -28,6 +28,8 @@ highwater_protocol::mutants! {
     ProbesAreSmall,
     /// A link counts as slow although the calls in its other direction are quick.
     BusyBrokerIsAccused,
+    /// A disk counts as slow although it is only full of its broker's own work.
+    BusyDiskIsAccused,
     /// A broker with a slow disk excuses the silence of one broker although another one cannot call it.
     SlowDiskHidesCut,
     /// A part that is down recovers without an answer when the other parts fall silent too.

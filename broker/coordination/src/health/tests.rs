@@ -11,6 +11,7 @@ use crate::moment::Moment;
 
 const SESSION: u64 = 6000;
 const NEVER: u64 = 1_000_000_000;
+const MIB: u64 = 1 << 20;
 
 enum Arrival {
     Call { from: u32, probe: Probe, due: u64 },
@@ -28,6 +29,9 @@ struct World {
     /// The round trip of a call from one broker to another with this many bytes.
     link_ms: fn(u32, u32, usize) -> u64,
     disk_ms: fn(u32) -> u64,
+    /// The bytes and the turns that the disk of broker 1 completes in the millisecond with this number.
+    work: fn(u64) -> (u64, u64),
+    completed: Completed,
     paused: BTreeSet<u32>,
     /// The worst verdict that any broker has had.
     worst: Condition,
@@ -44,6 +48,8 @@ impl World {
             arrivals: Vec::new(),
             link_ms,
             disk_ms: |_| 2,
+            work: |_| (0, 0),
+            completed: Completed::default(),
             paused: BTreeSet::new(),
             worst: Sound,
         };
@@ -59,6 +65,9 @@ impl World {
     fn pass(&mut self, ms: u64) {
         for _ in 0..ms {
             self.now += 1;
+            let (bytes, turns) = (self.work)(self.now);
+            self.completed.bytes += bytes;
+            self.completed.turns += turns;
             let is_due =
                 |(at, to, _): &(u64, u32, Arrival)| *at <= self.now && !self.paused.contains(to);
             let (arrived, later): (Vec<_>, Vec<_>) = std::mem::take(&mut self.arrivals)
@@ -79,6 +88,9 @@ impl World {
     fn round(&mut self, id: u32) {
         let (now, due) = (self.now, self.due[&id]);
         let monitor = self.monitors.get_mut(&id).unwrap();
+        if id == 1 {
+            monitor.on_disk_work(self.completed, at(now));
+        }
         let round = monitor.on_round(&self.image, at(due), at(now));
         self.due.insert(id, now + monitor.pause_ms());
         self.worst = self.worst.max(monitor.view().worst_among(|_| true));
@@ -323,6 +335,69 @@ fn a_hung_or_slow_disk_is_detected() {
         world.disk_ms = |id| if id == 1 { NEVER } else { 2 };
         world.pass(3100);
         assert_eq!(world.view(brokers).disk(node(1)), Down);
+    }
+}
+
+/// A sync of so many MiB that ends once in each period.
+fn sync_every(period_ms: u64, mib: u64, now: u64) -> (u64, u64) {
+    let syncs = u64::from(now.is_multiple_of(period_ms));
+    (syncs * mib * MIB, syncs)
+}
+
+#[test]
+fn a_disk_that_is_saturated_by_its_own_broker_is_not_reported_as_faulty() {
+    let works: [fn(u64) -> (u64, u64); 3] = [
+        |now| sync_every(16, 1, now),
+        |now| sync_every(1800, 100, now),
+        |now| sync_every(3, 0, now),
+    ];
+    let disks: [fn(u32) -> u64; 2] = [
+        |id| if id == 1 { 400 } else { 2 },
+        |id| if id == 1 { 3000 } else { 2 },
+    ];
+    for work in works {
+        for disk_ms in disks {
+            let mut world = World::of(3);
+            (world.work, world.disk_ms) = (work, disk_ms);
+            world.pass(20_000);
+            let mut monitor = world.monitors[&1].clone();
+            assert!((17_000..=20_000).contains(&monitor.disk_busy_ms()));
+            let told = monitor.on_round(&world.image, at(world.now), at(world.now));
+            let latency_ms = told.probes[0].1.disk.latency_ms;
+            assert!(u64::from(latency_ms) >= disk_ms(1), "{latency_ms}");
+
+            // The last slow probe ends with the work before it.
+            world.disk_ms = |_| 2;
+            world.pass(disk_ms(1));
+            world.work = |_| (0, 0);
+            world.pass(10_000);
+            assert_eq!(world.worst, Sound);
+        }
+    }
+}
+
+#[test]
+fn a_busy_disk_that_hangs_or_becomes_slow_is_detected_as_soon_as_an_idle_one() {
+    let detected_at = |mut world: World, has_hung: bool| {
+        world.pass(5000);
+        if has_hung {
+            world.disk_ms = |id| if id == 1 { NEVER } else { 2 };
+            world.work = |_| (0, 0);
+        } else {
+            world.disk_ms = |id| if id == 1 { 300 } else { 2 };
+            world.work = |now| sync_every(150, 1, now);
+        }
+        while world.worst == Sound && world.now < 30_000 {
+            world.pass(10);
+        }
+        assert_eq!(world.worst, if has_hung { Down } else { Slow });
+        world.now
+    };
+    for has_hung in [true, false] {
+        let mut busy = World::of(3);
+        busy.work = |now| sync_every(1, 2, now);
+        let idle_at = detected_at(World::of(3), has_hung);
+        assert_eq!(detected_at(busy, has_hung), idle_at);
     }
 }
 

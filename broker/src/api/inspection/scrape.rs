@@ -11,7 +11,7 @@ use highwater_coordination::shard::Machine;
 use highwater_coordination::transactions::Transactions;
 use highwater_replica::partition::Partition;
 use highwater_replica::shards::Shards;
-use highwater_storage::{EngineStats, SYNC_LATENCY_BOUNDS_US};
+use highwater_storage::SYNC_LATENCY_BOUNDS_US;
 
 use crate::shared::Shared;
 use crate::telemetry::metrics::{
@@ -23,7 +23,7 @@ use crate::telemetry::metrics::{
 /// Only the part of the state that has counters.
 pub(crate) fn counters(shared: &Shared) -> Scrape {
     Scrape {
-        storage: Some(storage(&shared.engine.stats())),
+        storage: Some(storage(shared)),
         tier: TierScrape {
             counts: shared.tier.any_host.store.counts(),
             ..TierScrape::default()
@@ -72,7 +72,7 @@ pub(crate) fn scrape(shared: &Shared) -> Scrape {
         log_level_is_temporary: crate::telemetry::log_level::temporary().is_some(),
         clock_seconds: shared.clock.of_machine().millis() as f64 / 1000.0,
         expiry_is_suspended: shared.clock.expiry().is_suspended(),
-        storage: Some(storage(&shared.engine.stats())),
+        storage: Some(storage(shared)),
         cluster: Some(cluster(shared, &online)),
         coordinators: vec![
             coordinators("group", shared.coordinators.groups()),
@@ -229,7 +229,9 @@ fn health(shared: &Shared) -> HealthScrape {
     HealthScrape::new(shared.node_id, &view, peers)
 }
 
-fn storage(stats: &EngineStats) -> StorageScrape {
+fn storage(shared: &Shared) -> StorageScrape {
+    let stats = shared.engine.stats();
+    let busy_ms = shared.health.monitor().disk_busy_ms();
     let bounds = SYNC_LATENCY_BOUNDS_US
         .iter()
         .map(|us| *us as f64 / 1e6)
@@ -247,5 +249,7 @@ fn storage(stats: &EngineStats) -> StorageScrape {
         journal_bytes: stats.journal_bytes,
         journal_overflows: stats.journal_overflows,
         journal_is_running: stats.journal_is_running,
+        disk: shared.engine.disk_stats(),
+        disk_busy_seconds: busy_ms as f64 / 1000.0,
     }
 }

@@ -3,6 +3,7 @@
 mod cluster;
 mod compaction;
 mod coordinators;
+mod disk_work;
 mod groups;
 mod health;
 mod queues;
@@ -12,6 +13,7 @@ mod transactions;
 use std::fmt;
 
 use highwater_protocol::ids::TopicName;
+use highwater_storage::DiskStats;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeLabelSet, EncodeMetric, LabelSetEncoder, NoLabelSet,
@@ -135,6 +137,10 @@ pub(crate) struct StorageScrape {
     pub(crate) journal_overflows: u64,
     /// Whether the journal takes records.
     pub(crate) journal_is_running: bool,
+    /// The use of the disk, by kind of work.
+    pub(crate) disk: DiskStats,
+    /// For how long the disk has been busy.
+    pub(crate) disk_busy_seconds: f64,
 }
 
 /// A histogram that another component maintains.
@@ -279,6 +285,10 @@ impl StorageScrape {
         counter("journal_overflows", help, self.journal_overflows)?;
         let help = "Whether the journal takes records";
         encoder.gauge("journal_running", help, u64::from(self.journal_is_running))?;
+        disk_work::encode(&self.disk, encoder)?;
+        let help = "Time in which the disk has completed so much that it could not count as slow";
+        let busy = ConstCounter::new(self.disk_busy_seconds);
+        busy.encode(encoder.counters("disk_busy_seconds", help)?)?;
         let help = "Duration of syncs of segment files and of the journal";
         let mut metric = encoder.histograms("sync_duration_seconds", help)?;
         let mut buckets = self.sync_durations.buckets.clone();

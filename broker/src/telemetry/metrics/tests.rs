@@ -5,7 +5,7 @@ use highwater_coordination::partition_health::{LeaderEvents, PartitionHealth};
 use highwater_protocol::ids::{NodeId, PartitionId, TopicName};
 use highwater_protocol::messages::{GroupEngine, GroupState};
 use highwater_protocol::transaction_record::TransactionState;
-use highwater_storage::CompactionReport;
+use highwater_storage::{CompactionReport, DiskStats, Work};
 
 use crate::telemetry::lag::{GroupLag, GroupLags, Lag};
 
@@ -164,6 +164,8 @@ fn the_metrics_output_includes_partition_storage_and_cluster_state() {
             journal_bytes: 45_056,
             journal_overflows: 3,
             journal_is_running: true,
+            disk: disk_with_a_reader_of_history(),
+            disk_busy_seconds: 7.5,
         }),
         cluster: Some(ClusterScrape {
             controller: Some(ControllerScrape {
@@ -310,6 +312,14 @@ fn the_metrics_output_includes_partition_storage_and_cluster_state() {
         ("journal_written_bytes_total", "45056"),
         ("journal_overflows_total", "3"),
         ("journal_running", "1"),
+        ("disk_work_bytes_total{work=\"history\"}", "4096"),
+        ("disk_work_bytes_total{work=\"commit\"}", "0"),
+        ("disk_work_turns_total{work=\"history\"}", "2"),
+        ("disk_work_wait_seconds_total{work=\"history\"}", "1.5"),
+        ("disk_work_seconds_total{work=\"history\"}", "0.25"),
+        ("disk_window_bytes", "262144"),
+        ("disk_least_latency_seconds", "0.125"),
+        ("disk_busy_seconds_total", "7.5"),
         ("sync_duration_seconds_bucket{le=\"0.01\"}", "6"),
         ("sync_duration_seconds_bucket{le=\"+Inf\"}", "6"),
         ("sync_duration_seconds_count", "6"),
@@ -330,6 +340,17 @@ fn two_metrics_instances_do_not_share_counters() {
     one.bytes_in(1);
     let text = two.render(Scrape::default());
     assert_eq!(line(&text, "highwater_received_bytes_total"), Some("0"));
+}
+
+fn disk_with_a_reader_of_history() -> DiskStats {
+    let mut stats = DiskStats::default();
+    let history = stats.of_mut(Work::History);
+    (history.bytes, history.turns) = (4096, 2);
+    history.turn_wait = Duration::from_millis(1500);
+    history.disk_time = Duration::from_millis(250);
+    stats.window_bytes = 262_144;
+    stats.least_latency = Some(Duration::from_millis(125));
+    stats
 }
 
 /// What broker 1 reports about broker 2, whose disk hangs too.

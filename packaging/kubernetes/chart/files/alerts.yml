@@ -21,7 +21,7 @@ groups:
           code: disk-down
         annotations:
           summary: "A disk hangs or is slow{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
-          description: "The disk of a broker does not complete a sync, or takes far longer than those of the others. Other replicas take over its partitions. Writes to partitions without such a replica may wait."
+          description: "The disk of a broker does not complete a sync, or takes far longer than those of the others. It also completes little work, unlike a disk that is merely busy (`disk-at-limit`). Other replicas take over its partitions. Writes to partitions without such a replica may wait."
           remedy: "Check the disk, its connection, and the other programs that use it; the kernel's log may name the cause. The broker is used again by itself when the disk works."
           command: "highwater node list"
           documentation: "docs/operating/FAILURES.md#a-link-or-a-disk-fails"
@@ -350,15 +350,26 @@ groups:
           description: "The scrubber has found a damaged segment, or a sync has failed."
           remedy: "The replica is rebuilt from the others. If this happens again on the same broker, replace the disk."
           documentation: "docs/operating/CHANGING.md#replace-a-node-or-its-disk"
+      - alert: HighwaterDiskAtLimit
+        expr: "rate(highwater_disk_busy_seconds_total[5m]) >= 0.5 and ignoring (work) rate(highwater_disk_work_seconds_total{work=\"commit\"}[5m]) / rate(highwater_disk_work_turns_total{work=\"commit\"}[5m]) >= ignoring (work) clamp_min(clamp_max(5 * highwater_disk_least_latency_seconds, 0.1), 0.02)"
+        for: 10m
+        labels:
+          severity: warning
+          code: disk-at-limit
+        annotations:
+          summary: "A disk is at its limit{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          description: "The broker keeps its disk busy for at least half of the time, and commits wait in the disk's queue. On average they take 20 ms and five times as long as the quickest, or 100 ms. Producers wait longer, but no leader is moved for it."
+          remedy: "The disk is not failing: it has more work than it can do. Compare the rates with the limits of the volume and of the machine. Raise those limits, add brokers, or write less. If the rates are far below the limits, look for other programs that use the disk."
+          documentation: "docs/operating/SIZING.md"
       - alert: HighwaterSlowSync
-        expr: "histogram_quantile(0.99, rate(highwater_sync_duration_seconds_bucket[5m])) > 1"
+        expr: "histogram_quantile(0.99, rate(highwater_sync_duration_seconds_bucket[5m])) > 1 unless (rate(highwater_disk_busy_seconds_total[5m]) >= 0.5 and ignoring (work) rate(highwater_disk_work_seconds_total{work=\"commit\"}[5m]) / rate(highwater_disk_work_turns_total{work=\"commit\"}[5m]) >= ignoring (work) clamp_min(clamp_max(5 * highwater_disk_least_latency_seconds, 0.1), 0.02))"
         for: 10m
         labels:
           severity: warning
           code: slow-sync
         annotations:
           summary: "A disk syncs slowly{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
-          description: "One sync in a hundred takes more than a second, and every `synced` record waits for a sync."
+          description: "One sync in a hundred takes more than a second, and every `synced` record waits for a sync. The broker's own load does not explain it, which would be `disk-at-limit`."
           remedy: "Check the disk and the other programs that use it. Drain the broker if the disk is failing."
           documentation: "docs/operating/CHANGING.md#take-a-node-away"
       - alert: HighwaterCompactionFailing

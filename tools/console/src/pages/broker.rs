@@ -1,6 +1,7 @@
 //! One broker: its load, its requests and its partitions.
 
 pub(super) mod actions;
+mod disk;
 pub(super) mod log_level;
 mod racks;
 
@@ -59,6 +60,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
             section { h2 { "About" } (about(broker, &cluster, known.map(|known| &known.load))) }
             @if let Some(known) = known { section { h2 { "Requests of the last 10 minutes" } (requests(&known.load)) } }
         }
+        div { @if let Some(known) = known { (disk::work(&known.load)) } }
         div { @if let Some(known) = known { (racks::readers(&known.load)) } }
         (partitions(&visit, &survey, node))
     };

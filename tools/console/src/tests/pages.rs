@@ -259,6 +259,19 @@ async fn cluster_pages_and_admin_actions_work_while_a_broker_is_down() {
 }
 
 #[tokio::test]
+async fn the_broker_page_shows_the_work_of_its_disk_by_kind() {
+    let (broker, client) = one_broker().await;
+    let orders = NewTopic::new("orders").config("durability", "synced");
+    create(&client, orders).await;
+    write(&client, "orders", 7).await;
+    let console = console_of([broker.address()]);
+    let browser = Browser::new(&console);
+    let address = format!("/brokers/{}", broker.running().node_id());
+    let page = browser.sees(&address, "Waited for turns").await.text();
+    assert!(page.contains("<td>commit</td>"), "{page}");
+}
+
+#[tokio::test]
 async fn the_partitions_page_shows_the_upload_progress_of_a_tiered_topic() {
     let (broker, client) = one_broker().await;
     let tiered = NewTopic::new("orders").config("tiered", "on");

@@ -33,7 +33,7 @@ pub(super) const CHECKS: &[Check] = &[
         code: "disk-down",
         effect: State::Degraded,
         title: "A disk hangs or is slow",
-        meaning: "The disk of a broker does not complete a sync, or takes far longer than those of the others. Other replicas take over its partitions. Writes to partitions without such a replica may wait.",
+        meaning: "The disk of a broker does not complete a sync, or takes far longer than those of the others. It also completes little work, unlike a disk that is merely busy (`disk-at-limit`). Other replicas take over its partitions. Writes to partitions without such a replica may wait.",
         remedy: "Check the disk, its connection, and the other programs that use it; the kernel's log may name the cause. The broker is used again by itself when the disk works.",
         command: Some("highwater node list"),
         see: SEE,

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
+use highwater_protocol::messages::PartCondition;
+
 use crate::check::{CRITICAL, Check, Judge, NOTE, Seen, WARNING, alert, despite, grown};
+use crate::disk_work::DiskWork;
+use crate::reading::Reading;
 use crate::report::State;
 use crate::text::{bytes, count, short_duration};
 use crate::usage::only_label;
@@ -15,6 +19,23 @@ const SYNC_MAX: Duration = Duration::from_secs(1);
 
 /// With fewer syncs, a single slow one would be the 99th percentile.
 const SYNCS_MIN: u64 = 100;
+
+/// A disk at its limit has been busy for half of the recent period, and at least this long. Only a young broker has so short a period.
+const BUSY_SECONDS_MIN: u64 = 10;
+
+/// Its commits take this many times the least latency on average.
+const QUEUED_FACTOR: f64 = 5.0;
+
+/// The bounds of that product, in seconds. A queue that never empties raises the least latency too, so the upper bound is the
+/// latency from which a disk that is not busy would count as slow.
+const QUEUED_SECONDS: (f64, f64) = (0.02, 0.1);
+
+/// The same rule in PromQL.
+macro_rules! at_limit {
+    () => {
+        r#"rate(highwater_disk_busy_seconds_total[5m]) >= 0.5 and ignoring (work) rate(highwater_disk_work_seconds_total{work="commit"}[5m]) / rate(highwater_disk_work_turns_total{work="commit"}[5m]) >= ignoring (work) clamp_min(clamp_max(5 * highwater_disk_least_latency_seconds, 0.1), 0.02)"#
+    };
+}
 
 pub(super) const CHECKS: &[Check] = &[
     Check {
@@ -108,13 +129,27 @@ pub(super) const CHECKS: &[Check] = &[
         ..WARNING
     },
     Check {
+        code: "disk-at-limit",
+        title: "A disk is at its limit",
+        meaning: "The broker keeps its disk busy for at least half of the time, and commits wait in the disk's queue. On average they take 20 ms and five times as long as the quickest, or 100 ms. Producers wait longer, but no leader is moved for it.",
+        remedy: "The disk is not failing: it has more work than it can do. Compare the rates with the limits of the volume and of the machine. Raise those limits, add brokers, or write less. If the rates are far below the limits, look for other programs that use the disk.",
+        see: Some("operating/SIZING.md"),
+        alert: alert(at_limit!(), 10),
+        judge: Judge::Recent(disk_at_limit),
+        ..WARNING
+    },
+    Check {
         code: "slow-sync",
         title: "A disk syncs slowly",
-        meaning: "One sync in a hundred takes more than a second, and every `synced` record waits for a sync.",
+        meaning: "One sync in a hundred takes more than a second, and every `synced` record waits for a sync. The broker's own load does not explain it, which would be `disk-at-limit`.",
         remedy: "Check the disk and the other programs that use it. Drain the broker if the disk is failing.",
         see: Some("operating/CHANGING.md#take-a-node-away"),
         alert: alert(
-            "histogram_quantile(0.99, rate(highwater_sync_duration_seconds_bucket[5m])) > 1",
+            concat!(
+                "histogram_quantile(0.99, rate(highwater_sync_duration_seconds_bucket[5m])) > 1 unless (",
+                at_limit!(),
+                ")"
+            ),
             10,
         ),
         judge: Judge::Recent(|reading| {
@@ -124,7 +159,7 @@ pub(super) const CHECKS: &[Check] = &[
             let is_slow =
                 p99 > SYNC_MAX && sync.count >= SYNCS_MIN || p50 > SYNC_MAX && sync.count >= 5;
             let (syncs, p50, p99) = (sync.count, short_duration(p50), short_duration(p99));
-            is_slow.then(|| format!("needs {p99} for a sync at the 99th percentile, and {p50} at the median of {syncs}"))
+            (is_slow && disk_at_limit(reading).is_none()).then(|| format!("needs {p99} for a sync at the 99th percentile, and {p50} at the median of {syncs}"))
         }),
         ..WARNING
     },
@@ -179,3 +214,33 @@ pub(super) const CHECKS: &[Check] = &[
         ..NOTE
     },
 ];
+
+fn disk_at_limit(reading: &Reading) -> Option<String> {
+    let (load, recent) = (&reading.load, &reading.load.recent);
+    let busy_seconds = reading.growth("disk_busy_seconds");
+    let was_busy = busy_seconds >= BUSY_SECONDS_MIN && recent.per_second(busy_seconds) >= 0.5;
+    // A disk that was busy may have failed since.
+    let condition = reading.gauge(&format!("disk_condition{{broker=\"{}\"}}", load.node_id));
+    let is_failing = condition.is_some_and(|value| value >= f64::from(PartCondition::Slow as u8));
+
+    let works = DiskWork::all(load);
+    let commits = works.iter().find(|one| one.work == "commit")?;
+    let mean = commits.disk_seconds as f64 / commits.turns as f64;
+    let least = reading.gauge("disk_least_latency_seconds")?;
+    let is_queued = mean >= (QUEUED_FACTOR * least).clamp(QUEUED_SECONDS.0, QUEUED_SECONDS.1);
+
+    let most = works.first()?;
+    let sum = |read: fn(&DiskWork<'_>) -> u64| works.iter().map(read).fold(0, u64::saturating_add);
+    let rate = |total: u64| bytes(recent.per_second(total) as u64);
+    (was_busy && is_queued && !is_failing).then(|| {
+        format!(
+            "has a disk that does {}/s in {:.0} turns per second, and {} uses most with {}/s; a commit takes {:.0} ms on average, and the quickest {:.1} ms",
+            rate(sum(|one| one.bytes)),
+            recent.per_second(sum(|one| one.turns)),
+            most.work,
+            rate(most.bytes),
+            mean * 1000.0,
+            least * 1000.0,
+        )
+    })
+}

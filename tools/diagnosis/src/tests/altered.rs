@@ -105,6 +105,67 @@ async fn slow_syncs_and_a_filling_disk_are_reported_only_if_sustained() {
     assert_eq!(forecast(360, sudden), "", "one large file");
 }
 
+/// Sets the value and the growth of the series that have this text in their labels.
+fn set(load: &mut BrokerLoad, name: &str, label: &str, value: f64) {
+    let metrics = load.metrics.iter_mut();
+    for metric in metrics.filter(|one| one.name == name && one.labels.contains(label)) {
+        metric.value = value.to_string();
+        metric.growth = metric.growth.map(|_| value as u64);
+    }
+}
+
+/// Ten minutes with slow syncs, in which the disk has done 60,000 commits and twice their bytes of write-back.
+fn loaded(healthy: &Survey, busy_seconds: f64, mean_ms: f64, least_ms: f64) -> Survey {
+    let mut survey = healthy.clone();
+    let load = load(&mut survey);
+    load.recent.duration_ms = 600_000;
+    (load.recent.sync.count, load.recent.sync.p99_us) = (60_000, 2_000_000);
+    for (name, label, value) in [
+        ("disk_busy_seconds", "", busy_seconds),
+        ("disk_least_latency_seconds", "", least_ms / 1000.0),
+        ("disk_work_turns", "", 0.0),
+        ("disk_work_turns", "commit", 60_000.0),
+        ("disk_work_bytes", "commit", (24_000_u64 << 20) as f64),
+        ("disk_work_seconds", "commit", 60.0 * mean_ms),
+        ("disk_work_turns", "write_back", 120_000.0),
+        ("disk_work_bytes", "write_back", (48_000_u64 << 20) as f64),
+    ] {
+        set(load, name, label, value);
+    }
+    survey
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_tells_a_disk_at_its_limit_from_a_slow_one() {
+    let healthy = healthy().await;
+    for (busy_seconds, mean_ms, least_ms, is_at_limit) in [
+        (301.0, 21.0, 1.0, true),
+        (299.0, 21.0, 1.0, false),
+        (600.0, 19.0, 1.0, false),
+        (600.0, 49.0, 10.0, false),
+        (600.0, 51.0, 10.0, true),
+        (600.0, 101.0, 90.0, true),
+        (0.0, 500.0, 1.0, false),
+    ] {
+        let survey = loaded(&healthy, busy_seconds, mean_ms, least_ms);
+        let found = ["disk-at-limit", "slow-sync"].map(|code| find(&survey, code).is_some());
+        let case = (busy_seconds, mean_ms, least_ms);
+        assert_eq!(found, [is_at_limit, !is_at_limit], "{case:?}");
+    }
+
+    let mut survey = loaded(&healthy, 600.0, 40.0, 1.0);
+    let evidence = find(&survey, "disk-at-limit").unwrap().evidence;
+    for words in [
+        "120.0 MiB/s in 300 turns per second",
+        "write_back uses most with 80.0 MiB/s",
+        "40 ms on average, and the quickest 1.0 ms",
+    ] {
+        assert!(evidence.contains(words), "{evidence}");
+    }
+    set(load(&mut survey), "disk_condition", "", 3.0);
+    assert!(find(&survey, "disk-at-limit").is_none(), "it hangs now");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_reports_mixed_broker_versions_and_paused_reassignments_but_no_false_clock_skew() {
     let healthy = healthy().await;

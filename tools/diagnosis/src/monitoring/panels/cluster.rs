@@ -89,6 +89,13 @@ pub(in crate::monitoring) fn cluster() -> Vec<Row> {
             .per_broker("histogram_quantile(0.99, sum by (instance, le) (rate(highwater_sync_duration_seconds_bucket{@}[])))"),
         graph("The ten largest topics, with all replicas", "bytes")
             .series("{{topic}}", "topk(10, sum by (topic) (highwater_partition_size_bytes{@}))"),
+        graph("Disk traffic, by kind of work", "binBps")
+            .series("{{work}}", "sum by (work) (rate(highwater_disk_work_bytes_total{@}[]))"),
+        graph("Mean wait for a turn at the disk", "s")
+            .series("{{work}}", "sum by (work) (rate(highwater_disk_work_wait_seconds_total{@}[])) / sum by (work) (rate(highwater_disk_work_turns_total{@}[]))"),
+        graph("Time of a commit in the disk", "s")
+            .series("{{instance}}, mean", r#"rate(highwater_disk_work_seconds_total{@,work="commit"}[]) / rate(highwater_disk_work_turns_total{@,work="commit"}[])"#)
+            .series("{{instance}}, least", "highwater_disk_least_latency_seconds{@}"),
     ];
     let machines = vec![
         graph("Processor cores used", "short").per_broker("rate(process_cpu_seconds_total{@}[])"),
