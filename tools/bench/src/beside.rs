@@ -3,7 +3,6 @@
 mod bystander;
 mod work;
 
-use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -13,7 +12,7 @@ use highwater_terminal::output::{Table, count, note};
 use serde::Serialize;
 
 use self::bystander::Bystander;
-use self::work::{History, Work};
+use self::work::{History, Work, idle};
 use crate::args::parse_bytes;
 use crate::cluster::Cluster;
 use crate::latency::Percentiles;
@@ -134,12 +133,13 @@ fn run_in(mut cluster: Cluster, args: &BesideArgs, work: Work) -> Result<Run> {
         warm_up: duration,
     };
     // First, because scrubbing begins with the first complete segment, and never ends.
-    let (alone, _) = bystander.measure(|| {
-        thread::sleep(duration);
+    let (alone, _) = bystander.measure(|has_failed| {
+        idle(duration, has_failed);
         Ok(())
     })?;
     let history = History::prepare(work, &mut cluster, args.size)?;
-    let (beside, took) = bystander.measure(|| history.work_on(&mut cluster))?;
+    let (beside, took) =
+        bystander.measure(|has_failed| history.work_on(&mut cluster, has_failed))?;
     cluster.close()?;
     Ok(Run {
         took,

@@ -20,6 +20,9 @@ const RECORD_BYTES: usize = 1024;
 /// The default of Java's producer and of librdkafka.
 const LINGER: Duration = Duration::from_millis(5);
 
+/// Tells whether the producer has failed, after which the work is not worth waiting for.
+pub(super) type HasFailed<'a> = &'a dyn Fn() -> bool;
+
 /// An idempotent producer with `acks=all`.
 #[derive(Debug)]
 pub(super) struct Bystander {
@@ -33,7 +36,7 @@ impl Bystander {
     /// Produces while `work` runs. Returns the latencies of the records that were due meanwhile, and the time of the work.
     pub(super) fn measure(
         &self,
-        work: impl FnOnce() -> Result<()>,
+        work: impl FnOnce(HasFailed<'_>) -> Result<()>,
     ) -> Result<(Percentiles, Duration)> {
         let (is_warm, warmed) = mpsc::channel();
         let end = OnceLock::new();
@@ -42,7 +45,8 @@ impl Bystander {
             // A producer that has failed sends nothing, and its error is returned first.
             let worked = warmed.recv().map_err(anyhow::Error::from).and_then(|()| {
                 let began = Instant::now();
-                work().map(|()| began.elapsed())
+                // Only a failure ends the producer before `end` is set.
+                work(&|| producer.is_finished()).map(|()| began.elapsed())
             });
             end.get_or_init(Instant::now);
             let latencies = producer.join();

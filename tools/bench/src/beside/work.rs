@@ -1,7 +1,8 @@
 //! The kinds of background work: what each needs, how it is started, and how its end shows.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::PathBuf;
+use std::pin::pin;
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -14,7 +15,7 @@ use highwater_client::{
 use highwater_rig::{node_of, number_of};
 use tokio::time::timeout;
 
-use super::bystander;
+use super::bystander::{self, HasFailed};
 use crate::clients::connect;
 use crate::cluster::{BROKERS, Cluster};
 use crate::compaction::keys;
@@ -31,6 +32,8 @@ const SEGMENT_BYTES_MAX: u64 = 256 << 20;
 /// The time limit of the work. It allows for the slowest volumes.
 const PATIENCE: Duration = Duration::from_secs(1800);
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// For the waits of the preparation, during which no producer runs.
+const NO_PRODUCER: HasFailed<'static> = &|| false;
 const PASSES: &str = "highwater_compaction_passes_total";
 const SCRUBBED: &str = "highwater_scrubbed_bytes_total";
 
@@ -110,7 +113,7 @@ impl History {
             .replicas(if work == Work::Move { 1 } else { BROKERS })
             .config("segment.bytes", segment_bytes.to_string());
         cluster.runtime.block_on(cluster.admin.create_topic(new))?;
-        until_in_sync(cluster, TOPIC)?;
+        until_in_sync(cluster, NO_PRODUCER, TOPIC)?;
         let topic = cluster.admin.describe_topic(TOPIC);
         let topic = cluster.runtime.block_on(topic)?;
         let away = (work == Work::CatchUp).then(|| cluster.node(false));
@@ -121,8 +124,8 @@ impl History {
         write(cluster, bytes)?;
         if away.is_none() {
             cluster.restart_without_page_cache()?;
-            until_in_sync(cluster, TOPIC)?;
-            until_in_sync(cluster, bystander::TOPIC)?;
+            until_in_sync(cluster, NO_PRODUCER, TOPIC)?;
+            until_in_sync(cluster, NO_PRODUCER, bystander::TOPIC)?;
             let elected = cluster.admin.elect_leaders(Election::Preferred, None);
             cluster.runtime.block_on(elected)?;
         }
@@ -135,27 +138,29 @@ impl History {
     }
 
     /// Starts the work, and returns when it is done.
-    pub(super) fn work_on(&self, cluster: &mut Cluster) -> Result<()> {
+    pub(super) fn work_on(&self, cluster: &mut Cluster, has_failed: HasFailed<'_>) -> Result<()> {
         match self.work {
-            Work::History => read(cluster),
+            Work::History => read(cluster, has_failed),
             Work::CatchUp => {
                 cluster.restart(self.away.context("no broker is away")?)?;
-                until_in_sync(cluster, TOPIC)?;
-                until_in_sync(cluster, bystander::TOPIC)
+                until_in_sync(cluster, has_failed, TOPIC)?;
+                until_in_sync(cluster, has_failed, bystander::TOPIC)
             }
-            Work::Move => self.move_partitions(cluster),
+            Work::Move => self.move_partitions(cluster, has_failed),
             Work::Compaction => {
                 set(cluster, &[("cleanup.policy", "compact")])?;
-                until_counted(cluster, PASSES, |_| PARTITIONS.into())
+                until_counted(cluster, has_failed, PASSES, |_| PARTITIONS.into())
             }
-            Work::Retention => self.expire(cluster),
-            Work::Scrubbing => until_counted(cluster, SCRUBBED, |first| first + self.bytes),
-            Work::Uploads => self.upload(cluster),
-            Work::Backup => back_up(cluster),
+            Work::Retention => self.expire(cluster, has_failed),
+            Work::Scrubbing => {
+                until_counted(cluster, has_failed, SCRUBBED, |first| first + self.bytes)
+            }
+            Work::Uploads => self.upload(cluster, has_failed),
+            Work::Backup => back_up(cluster, has_failed),
         }
     }
 
-    fn move_partitions(&self, cluster: &Cluster) -> Result<()> {
+    fn move_partitions(&self, cluster: &Cluster, has_failed: HasFailed<'_>) -> Result<()> {
         let next = |node: &NodeId| node_of((number_of(*node) + 1) % usize::from(BROKERS));
         let moves = self.topic.partitions.iter().map(|one| ReplicaMove {
             topic: TOPIC.to_owned(),
@@ -169,28 +174,39 @@ impl History {
             let is_begun = outcome.error == ErrorCode::None;
             ensure!(is_begun, "{} does not move: {reason}", outcome.name);
         }
-        until_topic(cluster, TOPIC, "the moves have ended", |topic| {
-            let mut pairs = topic.partitions.iter().zip(&moves);
-            pairs.all(|(now, wanted)| wanted.replicas.as_ref() == Some(&now.replicas))
-        })
+        until_topic(
+            cluster,
+            has_failed,
+            TOPIC,
+            "the moves have ended",
+            |topic| {
+                let mut pairs = topic.partitions.iter().zip(&moves);
+                pairs.all(|(now, wanted)| wanted.replicas.as_ref() == Some(&now.replicas))
+            },
+        )
     }
 
-    fn expire(&self, cluster: &Cluster) -> Result<()> {
+    fn expire(&self, cluster: &Cluster, has_failed: HasFailed<'_>) -> Result<()> {
         let id = self.topic.topic_id.to_string();
         let segments = segments_of(cluster, &id)?;
         ensure!(!segments.is_empty(), "no broker has a segment of the topic");
         set(cluster, &[("retention.ms", "1")])?;
-        until(cluster, "the space of all records is free", || {
-            let mut brokers = cluster.nodes().filter_map(|node| cluster.process(node));
-            Ok(!segments.iter().any(|segment| segment.exists())
-                && !brokers.any(|process| holds_deleted_file(process, &id)))
-        })
+        until(
+            cluster,
+            has_failed,
+            "the space of all records is free",
+            || {
+                let mut brokers = cluster.nodes().filter_map(|node| cluster.process(node));
+                Ok(!segments.iter().any(|segment| segment.exists())
+                    && !brokers.any(|process| holds_deleted_file(process, &id)))
+            },
+        )
     }
 
-    fn upload(&self, cluster: &Cluster) -> Result<()> {
+    fn upload(&self, cluster: &Cluster, has_failed: HasFailed<'_>) -> Result<()> {
         let tiered = [("tiered", "on"), ("tier.upload.interval", "100ms")];
         set(cluster, &tiered)?;
-        until(cluster, "all records are uploaded", || {
+        until(cluster, has_failed, "all records are uploaded", || {
             let mut uploaded = 0;
             for node in cluster.nodes() {
                 let described = cluster.admin.describe_tier(node, Some(self.topic.topic_id));
@@ -224,37 +240,57 @@ fn write(cluster: &Cluster, bytes: u64) -> Result<()> {
     Ok(())
 }
 
-fn read(cluster: &Cluster) -> Result<()> {
+fn read(cluster: &Cluster, has_failed: HasFailed<'_>) -> Result<()> {
     let mut unread = cluster.records(TOPIC)?;
-    cluster.runtime.block_on(async {
+    let mut reading = pin!(async move {
         let client = connect(cluster.seeds()).await?;
         let mut reader = client.reader(TOPIC).start(Start::Beginning).build().await?;
         while unread > 0 {
-            let batch = timeout(PATIENCE, reader.next_batch()).await??;
+            let batch = reader.next_batch().await?;
             let batch = batch.context("the reader has ended early")?;
             unread = unread.saturating_sub(batch.header().record_count.into());
         }
-        Ok(())
+        anyhow::Ok(())
+    });
+    let began = Instant::now();
+    cluster.runtime.block_on(async {
+        loop {
+            if let Ok(ended) = timeout(LOOK_INTERVAL, reading.as_mut()).await {
+                return ended;
+            }
+            ensure_worth_waiting(cluster, has_failed, "all records are read", began)?;
+        }
     })
 }
 
 /// If the benchmark is interrupted, the backup ends by itself without its brokers.
-fn back_up(cluster: &Cluster) -> Result<()> {
+fn back_up(cluster: &Cluster, has_failed: HasFailed<'_>) -> Result<()> {
     let program = std::env::current_exe().context("finding this executable")?;
-    let ended = Command::new(program)
+    // Nobody would read a pipe during the wait.
+    let log = cluster.scratch.remote_path("backup.log");
+    let mut backup = Command::new(program)
         .args(["backup", "create", "--topic", TOPIC])
         .args(["-b", &cluster.seeds().join(",")])
         .arg(cluster.scratch.remote_path("backup"))
         // The user's variables and credentials are meant for another cluster.
         .env_clear()
         .stdin(Stdio::null())
-        .output()
+        .stdout(Stdio::null())
+        .stderr(File::create(&log).context("creating the log of the backup")?)
+        .spawn()
         .context("starting the backup")?;
+    let waited = until(cluster, has_failed, "the backup is complete", || {
+        Ok(backup.try_wait()?.is_some())
+    });
+    if waited.is_err() {
+        backup.kill().context("ending the backup")?;
+    }
+    let status = backup.wait().context("waiting for the backup")?;
+    waited?;
     ensure!(
-        ended.status.success(),
-        "the backup failed with {}: {}",
-        ended.status,
-        String::from_utf8_lossy(&ended.stderr).trim()
+        status.success(),
+        "the backup failed with {status}: {}",
+        fs::read_to_string(&log).unwrap_or_default().trim()
     );
     Ok(())
 }
@@ -296,52 +332,98 @@ fn holds_deleted_file(process: u32, topic_id: &str) -> bool {
     })
 }
 
-fn until_in_sync(cluster: &Cluster, topic: &str) -> Result<()> {
-    until_topic(cluster, topic, "all replicas are in sync", |topic| {
-        let mut partitions = topic.partitions.iter();
-        partitions.all(|one| one.leader.is_some() && one.isr.len() == one.replicas.len())
-    })
+fn until_in_sync(cluster: &Cluster, has_failed: HasFailed<'_>, topic: &str) -> Result<()> {
+    until_topic(
+        cluster,
+        has_failed,
+        topic,
+        "all replicas are in sync",
+        |topic| {
+            let mut partitions = topic.partitions.iter();
+            partitions.all(|one| one.leader.is_some() && one.isr.len() == one.replicas.len())
+        },
+    )
 }
 
-/// A request may fail while brokers restart.
+/// A request may fail while brokers restart, so its error is reported only if the wait ends with it.
 fn until_topic(
     cluster: &Cluster,
+    has_failed: HasFailed<'_>,
     topic: &str,
     what: &str,
     is_so: impl Fn(&TopicDescription) -> bool,
 ) -> Result<()> {
-    until(cluster, what, || {
+    let mut last_error = None;
+    let waited = until(cluster, has_failed, what, || {
         let described = cluster
             .runtime
             .block_on(cluster.admin.describe_topic(topic));
-        Ok(described.is_ok_and(|topic| is_so(&topic)))
+        let is_reached = described.as_ref().is_ok_and(&is_so);
+        last_error = described.err();
+        Ok(is_reached)
+    });
+    waited.map_err(|why| match last_error {
+        Some(error) => {
+            anyhow::Error::from(error).context(format!("{why}, and the last request failed"))
+        }
+        None => why,
     })
 }
 
 /// Waits until a counter has reached its goal on every broker. `goal` gets the broker's first value.
-fn until_counted(cluster: &Cluster, counter: &str, goal: impl Fn(u64) -> u64) -> Result<()> {
+fn until_counted(
+    cluster: &Cluster,
+    has_failed: HasFailed<'_>,
+    counter: &str,
+    goal: impl Fn(u64) -> u64,
+) -> Result<()> {
     let read = || -> Result<Vec<u64>> {
         let values = cluster.nodes().map(|node| cluster.counter(node, counter));
         values.collect()
     };
     let goals: Vec<u64> = read()?.into_iter().map(goal).collect();
-    until(cluster, &format!("{counter} has reached {goals:?}"), || {
+    let what = format!("{counter} has reached {goals:?}");
+    until(cluster, has_failed, &what, || {
         Ok(read()?.iter().zip(&goals).all(|(now, goal)| now >= goal))
     })
 }
 
-fn until(cluster: &Cluster, what: &str, is_so: impl Fn() -> Result<bool>) -> Result<()> {
+fn until(
+    cluster: &Cluster,
+    has_failed: HasFailed<'_>,
+    what: &str,
+    mut is_so: impl FnMut() -> Result<bool>,
+) -> Result<()> {
     let began = Instant::now();
     while !is_so()? {
-        for node in cluster.nodes() {
-            let memory = cluster.process(node).and_then(resident_anonymous);
-            ensure!(memory.is_some(), "broker {node} has ended before {what}");
-        }
-        ensure!(
-            began.elapsed() < PATIENCE,
-            "not within {PATIENCE:?}: {what}"
-        );
+        ensure_worth_waiting(cluster, has_failed, what, began)?;
         thread::sleep(LOOK_INTERVAL);
     }
     Ok(())
+}
+
+fn ensure_worth_waiting(
+    cluster: &Cluster,
+    has_failed: HasFailed<'_>,
+    what: &str,
+    began: Instant,
+) -> Result<()> {
+    ensure!(!has_failed(), "the producer has failed before {what}");
+    for node in cluster.nodes() {
+        let memory = cluster.process(node).and_then(resident_anonymous);
+        ensure!(memory.is_some(), "broker {node} has ended before {what}");
+    }
+    ensure!(
+        began.elapsed() < PATIENCE,
+        "not within {PATIENCE:?}: {what}"
+    );
+    Ok(())
+}
+
+/// Does no work for some time, or until the producer has failed.
+pub(super) fn idle(time: Duration, has_failed: HasFailed<'_>) {
+    let began = Instant::now();
+    while began.elapsed() < time && !has_failed() {
+        thread::sleep(time.saturating_sub(began.elapsed()).min(LOOK_INTERVAL));
+    }
 }
