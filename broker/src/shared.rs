@@ -241,7 +241,7 @@ impl Shared {
         let (addresses, dialing) = (self.addresses.book(), self.dialing.clone());
         move |runtime| {
             let (dialer, dialing) = (dialer.clone(), dialing.clone());
-            Peers::with_dialer(dialer, addresses.clone(), dialing, runtime.clone())
+            Peers::with_dialer(dialer, Arc::clone(&addresses), dialing, runtime.clone())
         }
     }
 

@@ -160,7 +160,7 @@ groups:
         annotations:
           summary: "Replicas are missing or out of sync{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "These partitions work, but survive fewer failures than they should."
-          remedy: "Bring back the missing broker. If it is running, its replicas are catching up, and gain at most `replication.catchup.rate` on their leaders. A link or a disk that fails, or has just recovered, keeps them out too; `highwater doctor` names it. If the broker was removed, add another one, or lower the number with `highwater topic set-replicas TOPIC --to N`."
+          remedy: "Bring back the missing broker. If it is running, its replicas are catching up as fast as the disks and the network allow, and gain at most `replication.catchup.rate` on their leaders if you have set it. A link or a disk that fails, or has just recovered, keeps them out too; `highwater doctor` names it. If the broker was removed, add another one, or lower the number with `highwater topic set-replicas TOPIC --to N`."
           command: "highwater partition list --only under-replicated"
           documentation: "docs/operating/FAILURES.md#what-repairs-itself"
       - alert: HighwaterIsrUnstable
@@ -288,7 +288,7 @@ groups:
         annotations:
           summary: "Uploads are behind{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "Records should have been in the store 10 minutes ago. They cannot be evicted, and would be lost with the cluster."
-          remedy: "If an open transaction holds them back, end it with `highwater txn abort ID`; `highwater txn hanging` finds those without an id. Otherwise cure the other findings about the store, or raise `tier.upload.rate`."
+          remedy: "If an open transaction holds them back, end it with `highwater txn abort ID`; `highwater txn hanging` finds those without an id. Otherwise cure the other findings about the store, or raise `tier.upload.rate` if you have set it. Without that limit, the store, the network or the disk is too slow."
           command: "highwater tier status"
           documentation: "docs/operating/TIERED-STORAGE.md#failures"
       - alert: HighwaterDiskLow
@@ -403,7 +403,7 @@ groups:
         annotations:
           summary: "Compaction is slower than the producers{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
           description: "The bytes that wait for compaction have grown for hours, and are most of the topic."
-          remedy: "If the broker's log says `compaction waits for disk space`, free some. Otherwise raise `compaction.rate`."
+          remedy: "If the broker's log says `compaction waits for disk space`, free some. Otherwise raise `compaction.rate` if you have set it. Without that limit, the broker's disk or processor cannot keep up: relieve it, or slow the producers down."
           documentation: "docs/operating/TOPICS.md#compacted-topics"
       - alert: HighwaterTombstonesKept
         expr: "highwater_compaction_unsettled_records > 0 and delta(highwater_compaction_unsettled_records[3h]) > 0"

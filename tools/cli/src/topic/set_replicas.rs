@@ -22,9 +22,9 @@ const OUTDATED_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-New replicas are placed and throttled as in healing: over racks, heal.moves.max partitions at a time, at
-replication.catchup.rate. With a lower number, replicas that are not in sync go first. Clients can read
-and write all the time.
+New replicas are placed and throttled as in healing: over racks, heal.moves.max partitions at a time, as
+fast as the disks allow, up to replication.catchup.rate if it is set. With a lower number, replicas that are
+not in sync go first. Clients can read and write all the time.
 
 The command waits until every partition has the number, and exits with status 3 if nothing moves for
 --timeout. That and Ctrl-C end the waiting, not the change: the same command waits again, and the previous

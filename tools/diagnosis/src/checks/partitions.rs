@@ -67,7 +67,7 @@ pub(super) const CHECKS: &[Check] = &[
         effect: State::Degraded,
         title: "Replicas are missing or out of sync",
         meaning: "These partitions work, but survive fewer failures than they should.",
-        remedy: "Bring back the missing broker. If it is running, its replicas are catching up, and gain at most `replication.catchup.rate` on their leaders. A link or a disk that fails, or has just recovered, keeps them out too; `highwater doctor` names it. If the broker was removed, add another one, or lower the number with `highwater topic set-replicas TOPIC --to N`.",
+        remedy: "Bring back the missing broker. If it is running, its replicas are catching up as fast as the disks and the network allow, and gain at most `replication.catchup.rate` on their leaders if you have set it. A link or a disk that fails, or has just recovered, keeps them out too; `highwater doctor` names it. If the broker was removed, add another one, or lower the number with `highwater topic set-replicas TOPIC --to N`.",
         command: Some("highwater partition list --only under-replicated"),
         see: Some("operating/FAILURES.md#what-repairs-itself"),
         alert: alert("highwater_partitions_under_replicated > 0", 10),

@@ -192,7 +192,7 @@ pub(super) const CHECKS: &[Check] = &[
         code: "compaction-behind",
         title: "Compaction is slower than the producers",
         meaning: "The bytes that wait for compaction have grown for hours, and are most of the topic.",
-        remedy: "If the broker's log says `compaction waits for disk space`, free some. Otherwise raise `compaction.rate`.",
+        remedy: "If the broker's log says `compaction waits for disk space`, free some. Otherwise raise `compaction.rate` if you have set it. Without that limit, the broker's disk or processor cannot keep up: relieve it, or slow the producers down.",
         see: Some("operating/TOPICS.md#compacted-topics"),
         alert: alert(
             "delta(highwater_compaction_dirty_bytes[1h]) > 0 and highwater_compaction_dirty_bytes > 0.75 * sum without (partition) (highwater_partition_size_bytes)",

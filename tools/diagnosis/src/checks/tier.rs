@@ -98,7 +98,7 @@ pub(super) const CHECKS: &[Check] = &[
         code: "tier-behind",
         title: "Uploads are behind",
         meaning: "Records should have been in the store 10 minutes ago. They cannot be evicted, and would be lost with the cluster.",
-        remedy: "If an open transaction holds them back, end it with `highwater txn abort ID`; `highwater txn hanging` finds those without an id. Otherwise cure the other findings about the store, or raise `tier.upload.rate`.",
+        remedy: "If an open transaction holds them back, end it with `highwater txn abort ID`; `highwater txn hanging` finds those without an id. Otherwise cure the other findings about the store, or raise `tier.upload.rate` if you have set it. Without that limit, the store, the network or the disk is too slow.",
         alert: alert("highwater_tier_upload_overdue_seconds > 600", 5),
         judge: Judge::Survey(|survey| despite(of_brokers(survey, behind)?, survey.loads_gap())),
         ..TIER
