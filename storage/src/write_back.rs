@@ -94,7 +94,7 @@ impl Log {
 
     /// Waits for a turn of a sync for this reason.
     pub(crate) fn turn(&self, reason: FlushReason, measure: Measure, bytes: u64) -> Turn<'_> {
-        let work = if !reason.is_paced() {
+        let work = if !reason.is_paced() || self.is_awaited() {
             Work::Commit
         } else if self.is_catching_up() {
             Work::CatchUp
