@@ -4,9 +4,14 @@ use std::path::Path;
 
 use highwater_tests::{PROCEDURE_PAGES, read, workspace_root};
 
+const METRICS: &str = "docs/reference/METRICS.md";
+const LOG_LINES: &str = "docs/reference/LOG-LINES.md";
+
 fn document() -> String {
     let reference = [
         "docs/reference/ALARMS.md",
+        METRICS,
+        LOG_LINES,
         "docs/reference/GUARANTEES.md",
         "docs/reference/LIMITS.md",
     ];
@@ -80,19 +85,19 @@ fn every_setting_in_the_operations_guide_exists() {
 
 #[test]
 fn every_metric_in_the_operations_guide_appears_in_the_source() {
-    let (text, sources) = (document(), sources());
+    let (text, sources) = (read(METRICS), sources());
     // Prometheus checks those of the alarms: `tests/external/monitoring/live.rs`.
-    for name in first_column(&text, "## Metrics") {
+    for name in first_column(&text, "# Metrics") {
         assert!(sources.contains(&format!("{name:?}")), "no metric {name}");
     }
 }
 
 #[test]
 fn every_log_message_in_the_operations_guide_appears_in_the_source() {
-    let (text, sources) = (document(), sources());
+    let (text, sources) = (read(LOG_LINES), sources());
     for heading in [
-        "### A broker does not come up",
-        "### Lines that need attention",
+        "## A broker does not come up",
+        "## Lines that need attention",
     ] {
         for line in first_column(&text, heading) {
             // Capital letters stand for variable parts, and the ellipsis for omitted ones.
