@@ -3,6 +3,7 @@
 //! The expected results are what the build returns before its data is packed. Nothing in a fixture may expire.
 
 mod agreement;
+mod overlap;
 mod protection;
 
 use std::io::Write as _;
@@ -737,7 +738,8 @@ fn record_history(release: &Path) {
 type Recorder = fn(&Path);
 
 /// Each fixture with what records it. That of `clean` also records `backup`.
-const RECORDERS: [(&str, Recorder); 14] = [
+const RECORDERS: [(&str, Recorder); 15] = [
+    ("overlap", overlap::record),
     ("agreement", agreement::record),
     ("protection", protection::record),
     ("validation", record_validation),
@@ -754,7 +756,7 @@ const RECORDERS: [(&str, Recorder); 14] = [
     ("history", record_history),
 ];
 
-/// With `RECORD_ONLY` it records the fixture of that name, and no surface.
+/// With `RECORD_ONLY` it records the fixture of that name, and no surface. It may add one to a `metadata.version`.
 #[test]
 #[ignore = "writes the directory that RECORD_AS names in tests/releases; see docs/internals/RELEASING.md"]
 fn record_this_build() {
@@ -763,8 +765,12 @@ fn record_this_build() {
     let mut recorders = RECORDERS.to_vec();
     recorders.retain(|(name, _)| single.as_deref().is_none_or(|single| single == *name));
     assert!(!recorders.is_empty(), "RECORD_ONLY names no fixture");
-    let created = std::fs::create_dir(&release);
-    created.unwrap_or_else(|error| panic!("{}: {error}", release.display()));
+    let is_new = |name: &String| release.is_dir() && !names(&release).contains(name);
+    let is_addition = single.as_ref().is_some_and(is_new) && !release.join("surface.json").exists();
+    if !is_addition {
+        let created = std::fs::create_dir(&release);
+        created.unwrap_or_else(|error| panic!("{}: {error}", release.display()));
+    }
     for (_, record) in recorders {
         record(&release);
     }
