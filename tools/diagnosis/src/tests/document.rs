@@ -45,7 +45,8 @@ fn the_alarms_reference_page_matches_the_checks_of_the_doctor_command() {
     let path = document("reference/ALARMS.md");
     let text = std::fs::read_to_string(&path).unwrap();
     let start = text.find(HEAD).unwrap();
-    let end = start + text[start..].find("\n\n").unwrap() + 1;
+    let blank = text[start..].find("\n\n");
+    let end = blank.map_or(text.len(), |at| start + at + 1);
     if std::env::var_os("HIGHWATER_TEST_BLESS").is_some() {
         std::fs::write(path, [&text[..start], &table(), &text[end..]].concat()).unwrap();
     } else {
