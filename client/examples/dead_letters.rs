@@ -7,20 +7,23 @@
 use std::error::Error;
 use std::time::Duration;
 
-use highwater_client::{Client, Commit, NewTopic, ProducerRecord, Start};
+use highwater_client::{
+    Client, NewTopic, OrderBy, Producer, ProducerRecord, ReadRecord, SendError, Start,
+};
 
 const ATTEMPTS: u32 = 3;
-/// Doubles with every attempt. Heartbeats go on meanwhile; only the rebalance timeout limits the time for a batch.
+/// Doubles with every attempt. Records with other keys are handled meanwhile. All attempts for a record must fit into the
+/// rebalance timeout, by default 5 minutes, or its handler counts as hung and stops the consumer.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
 /// The work of the application. It may fail for a moment, or for ever.
-async fn charge(payment: &[u8]) -> Result<(), Box<dyn Error>> {
+async fn charge(payment: &[u8]) -> Result<(), Box<dyn Error + Send + Sync>> {
     let amount: u32 = std::str::from_utf8(payment)?.trim().parse()?;
     println!("charged {amount}");
     Ok(())
 }
 
-async fn charge_with_retries(payment: &[u8]) -> Result<(), Box<dyn Error>> {
+async fn charge_with_retries(payment: &[u8]) -> Result<(), Box<dyn Error + Send + Sync>> {
     let mut pause = FIRST_PAUSE;
     for _ in 1..ATTEMPTS {
         if charge(payment).await.is_ok() {
@@ -32,6 +35,24 @@ async fn charge_with_retries(payment: &[u8]) -> Result<(), Box<dyn Error>> {
     charge(payment).await
 }
 
+/// Charges a payment, or sets it aside.
+async fn handle(dead_letters: Producer, payment: ReadRecord) -> Result<(), SendError> {
+    let value = payment.value.clone().unwrap_or_default();
+    let Err(error) = charge_with_retries(&value).await else {
+        return Ok(());
+    };
+    let origin = format!("{}/{}@{}", payment.topic, payment.partition, payment.offset);
+    let mut letter = ProducerRecord::new("payments.dead", value)
+        .header("error", error.to_string())
+        .header("origin", origin);
+    if let Some(key) = payment.key.clone() {
+        letter = letter.key(key);
+    }
+    // The payment counts as handled only when its letter is written, so a crash cannot lose it.
+    dead_letters.send(letter).await?;
+    Ok(())
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let ctrl_c = async { tokio::signal::ctrl_c().await.unwrap_or_default() };
@@ -41,42 +62,22 @@ async fn main() -> Result<(), Box<dyn Error>> {
 /// Handles payments until `stop` is over.
 pub(crate) async fn run(
     broker: &str,
-    stop: impl Future<Output = ()>,
+    stop: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), Box<dyn Error>> {
     let client = Client::connect(broker).await?;
     for name in ["payments", "payments.dead"] {
         let topic = NewTopic::new(name).partitions(2).if_not_exists();
         client.admin().create_topic(topic).await?;
     }
-    let dead_letters = client.producer().build();
-    let payments = client.consumer("charging").topics(["payments"]);
-    let payments = payments.start(Start::Beginning).commit(Commit::Handled);
-    let mut payments = payments.build().await?;
-
-    let mut stop = std::pin::pin!(stop);
-    loop {
-        let batch = tokio::select! {
-            batch = payments.next_batch() => batch?,
-            () = &mut stop => break,
-        };
-        let Some(batch) = batch else { break };
-        for payment in &batch {
-            let payment = payment?;
-            let value = payment.value.unwrap_or_default();
-            if let Err(error) = charge_with_retries(value).await {
-                let origin = format!("{}/{}@{}", batch.topic(), batch.partition(), payment.offset);
-                let mut letter = ProducerRecord::new("payments.dead", value.to_vec())
-                    .header("error", error.to_string())
-                    .header("origin", origin);
-                if let Some(key) = payment.key {
-                    letter = letter.key(key.to_vec());
-                }
-                // Written before the payment counts as handled, so that it is in one of the two topics at any time.
-                dead_letters.send(letter).await?;
-            }
-        }
-        payments.mark(&batch);
-    }
-    payments.close(Duration::from_secs(5)).await?;
+    // A letter waits for the end of an outage, as the consumer does.
+    let dead_letters = client.producer().delivery_timeout(Duration::MAX).build();
+    client
+        .consumer("charging")
+        .topics(["payments"])
+        .start(Start::Beginning)
+        .concurrently(16, OrderBy::Key)
+        .stop_on(stop)
+        .run(|payment| handle(dead_letters.clone(), payment))
+        .await?;
     Ok(())
 }

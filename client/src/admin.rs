@@ -88,14 +88,26 @@ pub use types::{
 /// timeout. Changes are only retried if they were certainly not made, or if repeating them has no
 /// further effect. A creation or deletion whose answer was lost is finished if the client has seen
 /// what existed before. Otherwise the error's [`AdminError::may_have_committed`] is true.
+///
+/// Each call sees a topic as it is at the time of the call, however long the client has existed. An `Admin` may be kept, and
+/// used on any runtime.
 #[derive(Debug, Clone)]
 pub struct Admin {
-    core: Arc<ClientCore>,
+    home: Arc<ClientCore>,
 }
 
 impl Admin {
     pub(crate) fn new(core: Arc<ClientCore>) -> Self {
-        Self { core }
+        Self { home: core }
+    }
+
+    /// The core on which the present caller can rely.
+    fn core(&self) -> &Arc<ClientCore> {
+        if Arc::ptr_eq(&self.home.for_caller(), &self.home) {
+            return &self.home;
+        }
+        let twin = self.home.twin.get().and_then(Option::as_ref);
+        twin.unwrap_or(&self.home)
     }
 
     /// Sends a request to any broker, which forwards it to the controller. Retries for at most the
@@ -110,7 +122,7 @@ impl Admin {
             let code = code(answer);
             matches!(code, Some(ErrorCode::NotController | ErrorCode::Busy))
         };
-        let (_, answer) = self.core.ask_until(request, passing, Vec::new()).await?;
+        let (_, answer) = self.core().ask_until(request, passing, Vec::new()).await?;
         Ok(answer)
     }
 }

@@ -3,19 +3,25 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::future::poll_fn;
+use std::io;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use highwater_protocol::ids::{ClusterId, NodeId};
-use highwater_transport::{Connection, Dialer, Holds, names};
+use highwater_transport::{Connection, Dialer, Holds, OnSilence, names};
 use parking_lot::{Mutex, RwLock};
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::debug;
 
+use crate::counters::Tally;
 use crate::error::ConnectError;
+use crate::outages::Outages;
 use crate::retry::Backoff;
+use crate::runtimes::has_ended;
 
 /// The next address is tried in parallel if the first one has not responded within this time.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -30,7 +36,7 @@ pub(crate) struct Brokers {
     pub(crate) dialer: Dialer,
     backoff: Backoff,
     /// The cluster id of the first broker that responded. All others must have the same.
-    cluster: RwLock<Option<ClusterId>>,
+    cluster: Arc<RwLock<Option<ClusterId>>>,
     slots: Mutex<HashMap<NodeId, Arc<Slot>>>,
     /// The broker that responded last to a request that any broker can answer. By staying with one
     /// broker, a client sees its own changes.
@@ -41,6 +47,10 @@ pub(crate) struct Brokers {
     pub(crate) waits_for_quotas: bool,
     /// Time for the first look-up of a name, besides that of the attempt. One silent name server costs 5 s.
     pub(crate) look_up_timeout: Option<Duration>,
+    pub(crate) outages: Arc<Outages>,
+    pub(crate) tally: Arc<Tally>,
+    /// The runtime of all connections while it lasts, if that runs by itself. Otherwise each runs where it was opened.
+    pub(crate) runtime: Option<Handle>,
 }
 
 /// Brokers that had no newer leader when the metadata was requested again. Perhaps there is none
@@ -90,7 +100,7 @@ impl Brokers {
     pub(crate) fn new(seeds: Vec<Arc<str>>, dialer: Dialer, backoff: Backoff) -> Self {
         Self {
             seeds,
-            cluster: RwLock::new(dialer.cluster_id),
+            cluster: Arc::new(RwLock::new(dialer.cluster_id)),
             dialer,
             backoff,
             slots: Mutex::default(),
@@ -99,6 +109,42 @@ impl Brokers {
             holds: Arc::default(),
             waits_for_quotas: false,
             look_up_timeout: None,
+            outages: Arc::default(),
+            tally: Arc::default(),
+            runtime: None,
+        }
+    }
+
+    /// Further connections to the same cluster, on another runtime.
+    pub(crate) fn twin(&self, runtime: Handle, on_silence: OnSilence) -> Self {
+        let mut dialer = self.dialer.clone();
+        dialer.on_silence = Some(on_silence);
+        dialer.spins = false;
+        Self {
+            cluster: Arc::clone(&self.cluster),
+            holds: Arc::clone(&self.holds),
+            waits_for_quotas: self.waits_for_quotas,
+            look_up_timeout: self.look_up_timeout,
+            outages: Arc::clone(&self.outages),
+            tally: Arc::clone(&self.tally),
+            runtime: Some(runtime),
+            ..Self::new(self.seeds.clone(), dialer, self.backoff)
+        }
+    }
+
+    /// Stores the address of a broker, unless it has one.
+    pub(crate) fn adopt_address(&self, node: NodeId, address: Arc<str>) {
+        self.slot(node).address.lock().get_or_insert(address);
+    }
+
+    /// Takes over the addresses of brokers for which there is none yet.
+    pub(crate) fn adopt_addresses(&self, other: &Self) {
+        let slots = other.slots.lock().clone();
+        for (node, slot) in slots {
+            let address = slot.address.lock().clone();
+            if let Some(address) = address {
+                self.adopt_address(node, address);
+            }
         }
     }
 
@@ -144,7 +190,7 @@ impl Brokers {
     }
 
     /// An open connection, to none of `avoid`.
-    fn live_besides(&self, avoid: &[NodeId]) -> Option<Arc<Connection>> {
+    pub(crate) fn live_besides(&self, avoid: &[NodeId]) -> Option<Arc<Connection>> {
         let favourite = *self.favourite.lock();
         let slots = self.slots.lock();
         let first = favourite.and_then(|node| slots.get_key_value(&node));
@@ -355,6 +401,25 @@ impl Brokers {
         address: &Arc<str>,
         node: Option<NodeId>,
     ) -> Result<Connection, ConnectError> {
+        let result = self.dial(address, node).await;
+        match &result {
+            Ok(_) => {
+                self.tally.connections_opened.add(1);
+                self.outages.on_connected(address);
+            }
+            Err(error) => {
+                self.tally.connections_failed.add(1);
+                self.outages.on_failure(address, error);
+            }
+        }
+        result
+    }
+
+    async fn dial(
+        &self,
+        address: &Arc<str>,
+        node: Option<NodeId>,
+    ) -> Result<Connection, ConnectError> {
         if let Some(limit) = self.look_up_timeout
             && let Err(error) = names::resolve(address, limit).await
         {
@@ -364,7 +429,24 @@ impl Brokers {
         let mut dialer = self.dialer.clone();
         dialer.cluster_id = self.cluster();
         let holds = self.waits_for_quotas.then(|| Arc::clone(&self.holds));
-        let connection = dialer.open_to(address, node, holds).await?;
+        let is_elsewhere =
+            |runtime: &&Handle| Handle::current().id() != runtime.id() && !has_ended(runtime);
+        let connection = match self.runtime.as_ref().filter(is_elsewhere) {
+            None => dialer.open_to(address, node, holds).await?,
+            Some(runtime) => {
+                // The set aborts the attempt when it is dropped.
+                let (mut attempt, to) = (JoinSet::new(), Arc::clone(address));
+                attempt.spawn_on(
+                    async move { dialer.open_to(&to, node, holds).await },
+                    runtime,
+                );
+                let opened = attempt.join_next().await.and_then(Result::ok);
+                opened.ok_or_else(|| ConnectError::Io {
+                    address: Arc::clone(address),
+                    source: Arc::new(io::Error::other("its runtime was shut down")),
+                })??
+            }
+        };
         let mut cluster = self.cluster.write();
         let expected = *cluster.get_or_insert(connection.cluster_id());
         if expected != connection.cluster_id() {

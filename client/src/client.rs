@@ -1,7 +1,7 @@
 //! The client, which creates producers, readers and the administration interface.
 
 use std::fmt;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -12,7 +12,8 @@ use highwater_protocol::limits::{FRAME_BYTES_MAX_LIMIT, PORT_DEFAULT};
 use highwater_protocol::messages::{BrokerEndpoint, MetadataRequest, MetadataResponse};
 use highwater_security::tls::ClientTls;
 use highwater_transport::{Connection, Credentials, Dialer, Holds, Stretch};
-use tokio::time::Instant;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::time::{Instant, timeout};
 
 use crate::address::{explain, parse_list};
 use crate::admin::{Admin, leaves_doubt};
@@ -20,12 +21,14 @@ use crate::brokers::Brokers;
 use crate::config::ClientConfig;
 use crate::consumer::ConsumerBuilder;
 use crate::coordinators::Coordinators;
-use crate::error::{ConnectError, RequestError};
+use crate::counters::{Counters, Tally};
+use crate::error::{CallFault, ConnectError, RequestError};
 use crate::metadata::{LookupError, Metadata, Topic};
 use crate::producer::{ProducerBuilder, TransactionalProducerBuilder};
 use crate::queue::JobsBuilder;
 use crate::reader::ReaderBuilder;
-use crate::retry::Backoff;
+use crate::retry::{Backoff, bounded};
+use crate::runtimes::OwnThread;
 use crate::successor;
 
 /// The default of [`ClientBuilder::request_timeout`].
@@ -52,8 +55,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(6);
 /// # Ok(()) }
 /// ```
 ///
-/// A client has no thread of its own: its tasks run on the runtime on which it was connected. The
-/// connections are closed when the last clone, producer and reader is dropped.
+/// Records are sent and fetched on the runtime on which the client was connected. Heartbeats run on
+/// [a thread of its own](ClientBuilder::own_thread), which also stands in for that runtime when it has ended. The connections
+/// are closed when the last clone, producer and reader is dropped.
 #[derive(Clone)]
 pub struct Client {
     core: Arc<ClientCore>,
@@ -77,6 +81,7 @@ pub struct ClientBuilder {
     request_timeout: Duration,
     backoff: Backoff,
     spins: bool,
+    has_own_thread: bool,
     holds: Option<Arc<Holds>>,
     cluster: Option<ClusterId>,
     config: ClientConfig,
@@ -91,6 +96,7 @@ impl Default for ClientBuilder {
             request_timeout: REQUEST_TIMEOUT,
             backoff: Backoff::default(),
             spins: true,
+            has_own_thread: true,
             holds: None,
             cluster: None,
             config: ClientConfig::installed(),
@@ -131,13 +137,13 @@ impl ClientBuilder {
     /// [`Self::request_timeout`] if that is more. Unless this is set, the first look-up of a host name may take a request
     /// timeout in addition.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
-        self.connect_timeout = Some(timeout);
+        self.connect_timeout = Some(bounded(timeout));
         self
     }
 
     /// Time limit for the response to a request. Default: 30 s.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
-        self.request_timeout = timeout;
+        self.request_timeout = bounded(timeout);
         self
     }
 
@@ -163,6 +169,15 @@ impl ClientBuilder {
     /// that thread's time slice, and the client stops spinning for up to 1,024 responses. Default: yes.
     pub fn spin(mut self, spins: bool) -> Self {
         self.spins = spins;
+        self
+    }
+
+    /// Whether the client may start one thread, with connections of its own. It does so for its first consumer or worker of a
+    /// queue, whose heartbeats then go on while a handler blocks. It also does so when the runtime on which it was connected
+    /// has ended, or is single-threaded and not the caller's. Without the thread, everything depends on that runtime.
+    /// Default: yes.
+    pub fn own_thread(mut self, has_own_thread: bool) -> Self {
+        self.has_own_thread = has_own_thread;
         self
     }
 
@@ -196,51 +211,70 @@ impl ClientBuilder {
         self.connecting().await
     }
 
-    fn connecting(mut self) -> BoxFuture<'static, Result<Client, ConnectError>> {
+    fn connecting(self) -> BoxFuture<'static, Result<Client, ConnectError>> {
         Box::pin(async move {
-            if self.seeds.is_empty() {
-                self.seeds = self.config.bootstrap;
-            }
-            if self.seeds.is_empty() {
-                return Err(ConnectError::NoSeeds);
-            }
-            let mut seeds = Vec::new();
-            for list in &self.seeds {
-                let addresses = parse_list(list, PORT_DEFAULT, self.config.tls.is_some())?;
-                seeds.extend(addresses.into_iter().map(Arc::<str>::from));
-            }
-            let core = Arc::new_cyclic(|core| {
-                let tls = self.config.tls;
-                let stretch = Stretch::new(self.request_timeout, REQUEST_TIMEOUT);
-                let dialer = Dialer {
-                    name: self.client_name.into(),
-                    node_id: None,
-                    credentials: self.config.credentials,
-                    cluster_id: self.cluster,
-                    connect_timeout: self.connect_timeout.unwrap_or(stretch.of(CONNECT_TIMEOUT)),
-                    frame_bytes_max: FRAME_BYTES_MAX_LIMIT,
-                    silence_max: stretch.of(SILENCE_MAX).min(self.request_timeout),
-                    on_silence: Some(successor::search(Weak::clone(core))),
-                    spins: self.spins,
-                    tls: tls.map(|tls| Arc::new(move || tls.config()) as _),
-                };
-                let mut brokers = Brokers::new(seeds, dialer, self.backoff).with_holds(self.holds);
-                if self.connect_timeout.is_none() {
-                    brokers.look_up_timeout = Some(self.request_timeout);
-                }
-                ClientCore {
-                    brokers,
-                    metadata: Metadata::default(),
-                    coordinators: Coordinators::default(),
-                    request_timeout: self.request_timeout,
-                    backoff: self.backoff,
-                    runtime: tokio::runtime::Handle::current(),
-                }
-            });
-            let cluster_id = core.brokers.any(&[]).await.map_err(explain)?.cluster_id();
-            debug_assert_eq!(core.brokers.cluster(), Some(cluster_id));
-            Ok(Client { core })
+            let client = self.connect_lazily()?;
+            client.core.brokers.any(&[]).await.map_err(explain)?;
+            Ok(client)
         })
+    }
+
+    /// Creates the client without waiting for a broker, so that a service can start before its cluster. The client connects
+    /// when it is first used, as it does after an outage. A wrong address or password is only noticed then.
+    ///
+    /// # Errors
+    /// [`ConnectError`] if there is no seed, a seed is not an address, or the caller is outside of a tokio runtime.
+    pub fn connect_lazily(mut self) -> Result<Client, ConnectError> {
+        if self.seeds.is_empty() {
+            self.seeds = self.config.bootstrap;
+        }
+        if self.seeds.is_empty() {
+            return Err(ConnectError::NoSeeds);
+        }
+        let mut seeds = Vec::new();
+        for list in &self.seeds {
+            let addresses = parse_list(list, PORT_DEFAULT, self.config.tls.is_some())?;
+            seeds.extend(addresses.into_iter().map(Arc::<str>::from));
+        }
+        let runtime = Handle::try_current().map_err(|_| ConnectError::NoRuntime)?;
+        let core = Arc::new_cyclic(|core| {
+            let tls = self.config.tls;
+            let stretch = Stretch::new(self.request_timeout, REQUEST_TIMEOUT);
+            let dialer = Dialer {
+                name: self.client_name.into(),
+                node_id: None,
+                credentials: self.config.credentials,
+                cluster_id: self.cluster,
+                connect_timeout: self.connect_timeout.unwrap_or(stretch.of(CONNECT_TIMEOUT)),
+                frame_bytes_max: FRAME_BYTES_MAX_LIMIT,
+                silence_max: stretch.of(SILENCE_MAX).min(self.request_timeout),
+                on_silence: Some(successor::search(Weak::clone(core))),
+                spins: self.spins,
+                tls: tls.map(|tls| Arc::new(move || tls.config()) as _),
+            };
+            let mut brokers = Brokers::new(seeds, dialer, self.backoff).with_holds(self.holds);
+            if runtime.runtime_flavor() != RuntimeFlavor::CurrentThread {
+                brokers.runtime = Some(runtime.clone());
+            }
+            if self.connect_timeout.is_none() {
+                brokers.look_up_timeout = Some(self.request_timeout);
+            }
+            ClientCore {
+                brokers,
+                metadata: Metadata::default(),
+                coordinators: Arc::default(),
+                request_timeout: self.request_timeout,
+                backoff: self.backoff,
+                runtime,
+                twin: if self.has_own_thread {
+                    OnceLock::new()
+                } else {
+                    OnceLock::from(None)
+                },
+                thread: None,
+            }
+        });
+        Ok(Client { core })
     }
 }
 
@@ -261,10 +295,18 @@ impl Client {
         Self::builder().seed(seed).connect().await
     }
 
-    /// The id of the cluster.
+    /// The id of the cluster. It is all zeros until a client that [connects lazily](ClientBuilder::connect_lazily) has
+    /// reached a broker.
     #[must_use]
     pub fn cluster_id(&self) -> ClusterId {
-        self.core.brokers.cluster().expect("connect() learned it")
+        let unknown = ClusterId::from_bytes([0; 16]);
+        self.core.brokers.cluster().unwrap_or(unknown)
+    }
+
+    /// What the client, its clones and all their handles have done so far.
+    #[must_use]
+    pub fn counters(&self) -> Counters {
+        self.core.tally().read()
     }
 
     /// Succeeds if a connection to some broker is open or can be opened. Sends no request on an open one.
@@ -275,12 +317,12 @@ impl Client {
     /// # Cancel safety
     /// Dropping the future aborts the attempt without side effects.
     pub async fn check_connection(&self) -> Result<(), ConnectError> {
-        self.core.brokers.any(&[]).await.map(drop)
+        self.core.for_caller().brokers.any(&[]).await.map(drop)
     }
 
     /// Creates a builder for a producer.
     pub fn producer(&self) -> ProducerBuilder {
-        ProducerBuilder::new(Arc::clone(&self.core))
+        ProducerBuilder::new(self.core.for_caller())
     }
 
     /// Creates a builder for a transactional producer. Its transactional id names the part of the application's work that
@@ -295,12 +337,12 @@ impl Client {
 
     /// Creates a builder for a reader of a topic.
     pub fn reader(&self, topic: impl Into<String>) -> ReaderBuilder {
-        ReaderBuilder::new(Arc::clone(&self.core), topic.into())
+        ReaderBuilder::new(self.core.for_caller(), topic.into())
     }
 
     /// Creates a builder for a member of a consumer group.
     pub fn consumer(&self, group: impl Into<String>) -> ConsumerBuilder {
-        ConsumerBuilder::new(Arc::clone(&self.core), group.into())
+        ConsumerBuilder::new(self.core.for_caller(), group.into())
     }
 
     /// Creates a builder for a worker of a queue.
@@ -311,7 +353,7 @@ impl Client {
     /// The administration interface.
     #[must_use]
     pub fn admin(&self) -> Admin {
-        Admin::new(Arc::clone(&self.core))
+        Admin::new(self.core.for_caller())
     }
 }
 
@@ -320,14 +362,40 @@ impl Client {
 pub(crate) struct ClientCore {
     pub(crate) brokers: Brokers,
     pub(crate) metadata: Metadata,
-    pub(crate) coordinators: Coordinators,
+    /// Shared with the twin, so that neither returns to a coordinator whose successor the other has found.
+    pub(crate) coordinators: Arc<Coordinators>,
     pub(crate) request_timeout: Duration,
     pub(crate) backoff: Backoff,
     /// Runs tasks that are started by calls from any thread.
-    pub(crate) runtime: tokio::runtime::Handle,
+    pub(crate) runtime: Handle,
+    /// The core on the client's own thread. It is `None` in that core itself, and in a client without the thread.
+    pub(crate) twin: OnceLock<Option<Arc<Self>>>,
+    /// The thread of `runtime`, if that is the client's own.
+    pub(crate) thread: Option<OwnThread>,
 }
 
 impl ClientCore {
+    /// A core for the same cluster, with connections that run on this thread.
+    pub(crate) fn twin(&self, thread: OwnThread) -> Arc<Self> {
+        let runtime = thread.runtime.clone();
+        Arc::new_cyclic(|core| Self {
+            brokers: self
+                .brokers
+                .twin(runtime.clone(), successor::search(Weak::clone(core))),
+            metadata: Metadata::default(),
+            coordinators: Arc::clone(&self.coordinators),
+            request_timeout: self.request_timeout,
+            backoff: self.backoff,
+            runtime,
+            twin: OnceLock::from(None),
+            thread: Some(thread),
+        })
+    }
+
+    pub(crate) fn tally(&self) -> &Tally {
+        &self.brokers.tally
+    }
+
     /// Sends one request to a broker.
     pub(crate) async fn ask<R: Request>(
         &self,
@@ -424,6 +492,14 @@ impl ClientCore {
         }
     }
 
+    /// The topic as it is now. Unlike a refresh, this never takes the response to a request that was sent before the call.
+    pub(crate) async fn present_topic(&self, name: &TopicName) -> Result<Arc<Topic>, LookupError> {
+        self.look_up(name.as_str()).await?;
+        self.metadata
+            .topic(name.as_str())
+            .ok_or(LookupError::Unknown)
+    }
+
     /// Metadata of a topic that is newer than what the cache has now.
     pub(crate) fn refresh_cached<'a>(
         &'a self,
@@ -441,7 +517,9 @@ impl ClientCore {
         seen: Option<u64>,
     ) -> BoxFuture<'a, Result<Arc<Topic>, LookupError>> {
         Box::pin(async move {
-            let asking = self.metadata.asking.lock().await;
+            // During an outage each look-up takes a request timeout, which must not add up for those that wait in line.
+            let asking = timeout(self.request_timeout, self.metadata.asking.lock()).await;
+            let asking = asking.map_err(|_| self.no_answer(Api::Metadata))?;
             if let Some(topic) = self.metadata.topic(name.as_str())
                 && seen.is_none_or(|seen| topic.generation > seen)
             {
@@ -457,6 +535,16 @@ impl ClientCore {
             drop(asking);
             after.ok_or(LookupError::Unknown)
         })
+    }
+
+    /// The error of a request that has waited in vain for its turn.
+    fn no_answer(&self, api: Api) -> RequestError {
+        let fault = CallFault::TimedOut(self.request_timeout);
+        let timed_out = || RequestError::of_call(Arc::from("the cluster"), api, fault);
+        let unreachable = self.brokers.outages.last_failure();
+        let unreachable =
+            unreachable.filter(|error| error.is_retriable() && !self.brokers.has_live());
+        unreachable.map_or_else(timed_out, Into::into)
     }
 
     /// Requests the topic's metadata and stores it. If a broker does not know the topic, the

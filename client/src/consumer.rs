@@ -1,58 +1,76 @@
 //! Reading as a member of a consumer group.
 //!
 //! ```text
-//! Consumer      the application's calls; tells it of changes, between two batches
-//!   +- group        state that is shared with the tasks
-//!   +- member       what the member owns, and until when: a state machine
-//!   +- heartbeats   the task that keeps the member in the group
-//!   +- commits      what was handled, and the commits of it
-//!   +- tails        commits past markers and aborted records
-//!   +- start        where to begin in new partitions
-//!   +- returns      partitions that were given up and came back
+//! Consumer            the application's calls
+//!   +- changes            tells it of changes, between two calls
+//!   +- group              state that is shared with the tasks
+//!   +- member             what the member owns, and until when: a state machine
+//!   +- heartbeats         the task that keeps the member in the group
+//!   +- attendance         stops that task when the application is gone
+//!   +- commits            what was handled, and the commits of it
+//!   +- tails              commits past markers and aborted records
+//!   +- delivery, ledger   single records, which are finished in any order
+//!   +- hand_over          the last marks and the commit before a partition is given up
+//!   +- start              where to begin in new partitions
+//!   +- first_positions    keeps a start at the end from skipping records
+//!   +- returns            partitions that were given up and came back
+//! ConcurrentConsumer  a consumer with handlers
+//!   +- workers            runs them
+//!   +- schedule           their order and memory
 //! ```
 //!
 //! Records are fetched as for a [`Reader`](crate::Reader), with the same state.
 
+mod attendance;
 mod builder;
+mod changes;
 mod commits;
+mod concurrent;
+mod delivery;
+mod first_positions;
 mod group;
+mod hand_over;
 mod heartbeats;
+mod ledger;
 mod member;
 #[cfg(test)]
 mod member_tests;
 mod position;
 mod rebalance;
 mod returns;
+mod schedule;
 mod start;
 mod tails;
+mod workers;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::future::poll_fn;
+use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_core::Stream;
-use highwater_protocol::ids::TopicName;
 use highwater_protocol::messages::{CommitInTransaction, TopicPartition};
 use parking_lot::Mutex;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
+use tracing::warn;
 
 use self::commits::{Committing, Mark};
 use self::group::{Group, Progress};
-use self::member::Change;
+use self::hand_over::{COMMIT_WITHIN, last_wait};
 use self::rebalance::{OnRebalance, Told};
 use self::returns::Returns;
 use crate::error::{ConsumeError, ReadError};
-use crate::reader::{Intake, Key, ReadBatch, Step};
-
-/// Time for the last commit of a consumer that was dropped.
-const COMMIT_WITHIN: Duration = Duration::from_secs(5);
+use crate::reader::{Cursor, Hold, Intake, Key, ReadBatch, Step};
+use crate::retry::bounded;
 
 pub use builder::{Commit, ConsumerBuilder};
+pub use concurrent::{ConcurrentConsumer, OrderBy};
+pub use delivery::{Delivery, Marker};
 pub use position::PartitionLag;
 pub use rebalance::{AssignedPartitions, Rebalance, RevokedPartitions};
 pub(crate) use start::Unstable;
@@ -88,6 +106,9 @@ pub(crate) use start::Unstable;
 ///
 /// If handling fails, [`Consumer::rewind`] goes back to the committed offsets.
 ///
+/// A commit of a batch includes all earlier ones of its partition. So to handle records concurrently, use
+/// [`ConsumerBuilder::concurrently`], or [`Consumer::next_records`], whose records can be marked in any order.
+///
 /// # Rebalances
 ///
 /// When members come and go, the coordinator moves partitions between them. The set of partitions of a consumer changes
@@ -95,8 +116,8 @@ pub(crate) use start::Unstable;
 /// [`ConsumerBuilder::on_rebalance`] runs, and what was handled is committed, before another member gets a partition. So
 /// nothing changes while the application handles a batch.
 ///
-/// Heartbeats are sent by a task of their own and never wait for the application. But they need the runtime: an
-/// application that blocks its threads for longer than the session timeout loses its partitions.
+/// Heartbeats and commits in the background run on [the client's own thread](crate::ClientBuilder::own_thread), so a handler may
+/// block. [`ConsumerBuilder::rebalance_timeout`] says what happens when it hangs.
 ///
 /// A consumer that is cut off from the coordinator stops handing out records before other members can get its partitions.
 /// It cannot stop the application in the middle of a batch. The commit of such a batch fails with
@@ -104,9 +125,18 @@ pub(crate) use start::Unstable;
 pub struct Consumer {
     group: Arc<Group>,
     intake: Intake,
-    commit: Commit,
     /// The last batch, with [`Commit::Handled`].
-    handed_out: Option<(Key, Mark)>,
+    handed_out: Option<HandedOut>,
+    /// Whether the application was told that such a batch was committed while it still held it.
+    has_warned: bool,
+    /// Whether the last batch was taken from the `Stream`.
+    is_stream: bool,
+    /// The batches whose records [`Consumer::next_records`] is returning, at most one of each partition.
+    cursors: Vec<Cursor>,
+    /// An error that came after the first records of a call.
+    deferred: Option<ConsumeError>,
+    /// The tasks that give up partitions when the application has finished their records.
+    draining: Arc<Mutex<Vec<JoinHandle<()>>>>,
     /// A batch that is handed out when its commit is acknowledged, with [`Commit::BeforeHandling`]. `None` instead of the
     /// commit: it has to be sent again.
     committing: Option<(ReadBatch, Option<Committing>)>,
@@ -119,6 +149,13 @@ pub struct Consumer {
     is_closing: bool,
     /// Whether the consumer has left the group.
     is_closed: bool,
+}
+
+/// A batch that counts as handled at the next call.
+struct HandedOut {
+    key: Key,
+    end: Mark,
+    hold: Weak<Hold>,
 }
 
 impl fmt::Debug for Consumer {
@@ -136,7 +173,7 @@ impl Drop for Consumer {
             return;
         }
         let group = Arc::clone(&self.group);
-        self.group.client.runtime.spawn(async move {
+        self.group.keeper.runtime.spawn(async move {
             // Whatever cannot be committed is handled again.
             let _ = timeout(COMMIT_WITHIN, group.commit()).await;
             group.leave();
@@ -145,12 +182,16 @@ impl Drop for Consumer {
 }
 
 impl Consumer {
-    fn new(group: Arc<Group>, commit: Commit, on_rebalance: Option<Mutex<OnRebalance>>) -> Self {
+    fn new(group: Arc<Group>, on_rebalance: Option<Mutex<OnRebalance>>) -> Self {
         Self {
             intake: Intake::new(Arc::clone(&group.reader)),
             group,
-            commit,
             handed_out: None,
+            has_warned: false,
+            is_stream: false,
+            cursors: Vec::new(),
+            deferred: None,
+            draining: Arc::default(),
             committing: None,
             returns: Returns::default(),
             changing: Mutex::new(None),
@@ -165,7 +206,7 @@ impl Consumer {
         let mut progress = self.group.progress.subscribe();
         loop {
             let joined = progress.wait_for(|progress| *progress != Progress::Joining);
-            match timeout(self.group.client.request_timeout, joined).await {
+            match timeout(self.group.patience(), joined).await {
                 Ok(_) => return self.group.failure().map_or(Ok(()), Err),
                 // After a crash, the session of the earlier process has to end first. The heartbeats give up in time.
                 Err(_) if self.group.is_kept_out() => {}
@@ -186,7 +227,8 @@ impl Consumer {
         self.group.member.lock().profile().member_id.clone()
     }
 
-    /// The next available batch of any partition; `None` after [`Consumer::close`].
+    /// The next available batch of any partition; `None` after [`Consumer::close`]. A batch has as many records as its producer
+    /// put into it. [`Consumer::next_records`] lets you choose the number.
     ///
     /// # Errors
     /// [`ConsumeError`]. Temporary failures are retried with backoff, and are only reported when they last longer than the
@@ -195,96 +237,155 @@ impl Consumer {
     /// # Cancel safety
     /// Dropping the future loses nothing: the next call returns the same batch, and goes on with a rebalance where it was.
     pub async fn next_batch(&mut self) -> Result<Option<ReadBatch>, ConsumeError> {
-        poll_fn(|cx| self.poll_batch(cx)).await
+        poll_fn(|cx| self.poll_batch(cx, false)).await
     }
 
     /// Everything that this waits for is kept in `self` or has a task of its own, so that the next call goes on with it.
     fn poll_batch(
         &mut self,
         cx: &mut Context<'_>,
+        is_stream: bool,
     ) -> Poll<Result<Option<ReadBatch>, ConsumeError>> {
-        if let Some((key, mark)) = self.handed_out.take() {
-            self.group.mark(key, mark);
+        if !ready!(self.poll_call(cx))? {
+            return Poll::Ready(Ok(None));
         }
+        self.is_stream = is_stream;
         loop {
-            if self.is_closing {
-                return Poll::Ready(Ok(None));
-            }
-            ready!(self.poll_changes(cx));
-            let group = &self.group;
-            if let Some(error) = group.failure().or_else(|| group.commit_failure()) {
-                return Poll::Ready(Err(error));
-            }
-            if self.committing.is_some() {
-                match ready!(self.poll_committed(cx))? {
-                    Some(batch) => return Poll::Ready(Ok(Some(batch))),
-                    None => continue,
-                }
-            }
-            let until = match ready!(self.intake.poll_step(cx)) {
-                Ok(Step::Batch(batch)) => match self.hand_out(batch) {
-                    Some(batch) => return Poll::Ready(Ok(Some(batch))),
-                    None => continue,
-                },
-                Ok(Step::Hidden {
-                    key,
-                    tenure,
-                    next,
-                    leader_epoch,
-                }) => {
-                    if self.commits_in_background() {
-                        let mark = Mark {
-                            tenure,
-                            offset: next,
-                            leader_epoch,
-                        };
-                        self.group.mark_hidden(key, mark);
-                    }
-                    continue;
-                }
-                // A consumer without partitions has read all of them.
-                Ok(Step::Done) => None,
-                Ok(Step::Wait(until)) => until,
-                Err(ReadError::UnknownTopic { topic, .. }) => {
-                    self.wait_for_topic(&topic);
-                    continue;
-                }
-                Err(error) => return Poll::Ready(Err(error.into())),
+            let batch = if self.committing.is_some() {
+                ready!(self.poll_committed(cx))?
+            } else if let Some(place) = self.usable_cursor() {
+                self.cursors
+                    .remove(place)
+                    .into_rest()
+                    .and_then(|rest| self.hand_out(rest))
+            } else {
+                ready!(self.poll_intake(cx))?.and_then(|batch| self.hand_out(batch))
             };
-            let until = self.group.check_problems(until)?;
-            ready!(self.intake.poll_news(cx, Some(until)));
+            if batch.is_some() {
+                return Poll::Ready(Ok(batch));
+            }
+            ready!(self.poll_group(cx))?;
         }
     }
 
-    /// A batch that the application may use now. `None` if the partition was lost, or if the batch is committed first.
+    /// What every call for records begins with. `false` after [`Consumer::close`].
+    fn poll_call(&mut self, cx: &mut Context<'_>) -> Poll<Result<bool, ConsumeError>> {
+        if self.is_closing {
+            return Poll::Ready(Ok(false));
+        }
+        let now = Instant::now();
+        self.group.on_call(now);
+        if let Some(last) = self.handed_out.take() {
+            self.group.mark(last.key, last.end);
+            if last.hold.strong_count() > 0 && !std::mem::replace(&mut self.has_warned, true) {
+                warn!(
+                    group = self.group(),
+                    "`Commit::Handled` commits a batch that the application still holds; if it is not handled yet, use `next_records` or `concurrently`"
+                );
+            }
+        }
+        self.settle_dropped()?;
+        if let Some(error) = self.deferred.take() {
+            return Poll::Ready(Err(error));
+        }
+        ready!(self.intake.poll_yield(cx, now));
+        self.poll_group(cx).map_ok(|()| true)
+    }
+
+    /// Tells the application of changes, and reports the failures of the tasks.
+    fn poll_group(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ConsumeError>> {
+        // A batch that is dropped while the application waits counts at once.
+        self.settle_dropped()?;
+        ready!(self.poll_changes(cx));
+        let failure = self.group.failure().or_else(|| self.group.commit_failure());
+        Poll::Ready(failure.map_or(Ok(()), Err))
+    }
+
+    /// Takes part in rebalances without taking records, until something fails.
+    fn poll_standby(&mut self, cx: &mut Context<'_>) -> Poll<ConsumeError> {
+        self.group.on_call(Instant::now());
+        loop {
+            ready!(self.poll_changes(cx));
+            if let Some(error) = self.group.failure().or_else(|| self.group.commit_failure()) {
+                return Poll::Ready(error);
+            }
+            ready!(self.intake.poll_news(cx, None));
+        }
+    }
+
+    /// The next batch of a partition that is owned; `None` if something else has happened.
+    fn poll_intake(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Option<ReadBatch>, ConsumeError>> {
+        let until = match ready!(self.intake.poll_step(cx)) {
+            Ok(Step::Batch(batch)) => {
+                if self.commits_in_background() {
+                    let mut tails = self.group.commits.tails.lock();
+                    tails.on_handed_out(batch.key(), Mark::behind(&batch));
+                }
+                return Poll::Ready(Ok(Some(batch).filter(|batch| self.may_use(batch))));
+            }
+            Ok(Step::Hidden {
+                key,
+                tenure,
+                era,
+                next: offset,
+                leader_epoch,
+            }) => {
+                if self.commits_in_background() {
+                    let mark = Mark {
+                        tenure,
+                        era,
+                        offset,
+                        leader_epoch,
+                    };
+                    self.group.mark_hidden(key, mark);
+                }
+                return Poll::Ready(Ok(None));
+            }
+            // A consumer without partitions has read all of them.
+            Ok(Step::Done) => None,
+            Ok(Step::Wait(until)) => until,
+            Err(ReadError::UnknownTopic { topic, .. }) => {
+                self.wait_for_topic(&topic);
+                return Poll::Ready(Ok(None));
+            }
+            Err(error) => return Poll::Ready(Err(error.into())),
+        };
+        let until = self.group.check_problems(until)?;
+        self.intake.poll_news(cx, Some(until)).map(|()| Ok(None))
+    }
+
+    /// A batch that the application may use now. `None` if it is committed first.
     fn hand_out(&mut self, batch: ReadBatch) -> Option<ReadBatch> {
-        if self.commits_in_background() {
-            let mut tails = self.group.commits.tails.lock();
-            tails.on_handed_out(batch.key(), Mark::behind(&batch));
-        }
-        if !self.may_use(&batch) {
-            return None;
-        }
-        match self.commit {
+        let (key, end) = (batch.key(), Mark::behind(&batch));
+        match self.group.commit_mode {
             Commit::BeforeHandling => {
                 self.committing = Some((batch, None));
                 None
             }
+            Commit::Handled if self.is_stream => {
+                let marker = Marker::open(&self.group, key, end.at(batch.from()), end);
+                Some(batch.holding(Arc::new(AssertUnwindSafe(marker))))
+            }
             Commit::Handled => {
-                self.handed_out = Some((batch.key(), Mark::behind(&batch)));
-                Some(batch)
+                let held: Arc<Hold> = Arc::new(());
+                let hold = Arc::downgrade(&held);
+                self.handed_out = Some(HandedOut { key, end, hold });
+                Some(batch.holding(held))
             }
             Commit::Manual | Commit::Every(_) => Some(batch),
         }
     }
 
-    const fn commits_in_background(&self) -> bool {
-        matches!(self.commit, Commit::Every(_) | Commit::Handled)
+    fn commits_in_background(&self) -> bool {
+        matches!(self.group.commit_mode, Commit::Every(_) | Commit::Handled)
     }
 
     fn may_use(&self, batch: &ReadBatch) -> bool {
-        let member = self.group.member.lock();
-        member.may_use(batch.key(), batch.tenure(), Instant::now())
+        let mut member = self.group.member.lock();
+        member.decide_use(batch.key(), batch.tenure(), Instant::now())
     }
 
     /// The batch that is committed before it is handed out. `None` if its partition was lost meanwhile.
@@ -309,97 +410,6 @@ impl Consumer {
         Poll::Ready(Ok(batch))
     }
 
-    /// Tells the application of all changes, one after the other.
-    fn poll_changes(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        loop {
-            if let Some(told) = self.changing.get_mut() {
-                ready!(told.as_mut().poll(cx));
-                *self.changing.get_mut() = None;
-            }
-            let Some((change, names)) = self.group.next_change() else {
-                return Poll::Ready(());
-            };
-            let told = self.begin(change, names);
-            *self.changing.get_mut() = Some(told);
-        }
-    }
-
-    fn begin(&mut self, change: Change, partitions: Vec<TopicPartition>) -> Told {
-        let group = Arc::clone(&self.group);
-        match change {
-            Change::Lost(keys) => {
-                self.forget(&keys);
-                self.returns.on_given_up(&keys, Instant::now());
-                self.tell(|| Rebalance::Lost(partitions))
-            }
-            Change::Revoked(keys, until) => {
-                self.forget(&keys);
-                self.returns.on_given_up(&keys, Instant::now());
-                let told = self.tell(|| {
-                    Rebalance::Revoking(RevokedPartitions {
-                        partitions,
-                        until,
-                        group: Arc::clone(&group),
-                    })
-                });
-                Box::pin(async move {
-                    told.await;
-                    if !matches!(timeout_at(until, group.commit()).await, Ok(Ok(()))) {
-                        // The next owner handles those records again.
-                        let given_up = &group.given_up_uncommitted;
-                        given_up.fetch_add(group.uncommitted(), Ordering::Relaxed);
-                    }
-                    group.release(&keys);
-                })
-            }
-            Change::Assigned(keys) => {
-                self.returns.on_assigned(&keys);
-                let starts = Arc::new(Mutex::new(BTreeMap::new()));
-                let told = self.tell(|| {
-                    Rebalance::Assigned(AssignedPartitions {
-                        partitions,
-                        keys: keys.clone(),
-                        starts: Arc::clone(&starts),
-                    })
-                });
-                Box::pin(async move {
-                    told.await;
-                    let starts = std::mem::take(&mut *starts.lock());
-                    group.start(&keys, starts);
-                })
-            }
-        }
-    }
-
-    fn tell(&mut self, change: impl FnOnce() -> Rebalance) -> Told {
-        match &mut self.on_rebalance {
-            Some(function) => function.get_mut()(change()),
-            None => Box::pin(std::future::ready(())),
-        }
-    }
-
-    /// Hands out nothing more of these partitions.
-    fn forget(&mut self, partitions: &[Key]) {
-        self.intake.remove(partitions);
-        self.committing
-            .take_if(|(batch, _)| partitions.contains(&batch.key()));
-    }
-
-    /// A broker does not know the topic. If it was deleted, the coordinator takes its partitions away. Until then they are
-    /// looked for in the background.
-    fn wait_for_topic(&mut self, topic: &TopicName) {
-        let mut positions = self.group.reader.positions();
-        let of_topic = self.group.in_use().into_iter();
-        let of_topic = of_topic.filter(|(name, _)| name.topic == topic.as_str());
-        let keys: Vec<Key> = of_topic.map(|(_, (key, _))| key).collect();
-        positions.retain(|key, _| keys.contains(key));
-        self.forget(&keys);
-        let mut member = self.group.member.lock();
-        keys.iter().for_each(|key| member.stop_reading(*key));
-        drop(member);
-        self.group.start(&keys, positions);
-    }
-
     /// Says that a batch was handled. It is committed with [`Commit::Every`] at the next interval, and otherwise with the
     /// next commit. Returns whether the partition is still owned.
     pub fn mark(&self, batch: &ReadBatch) -> bool {
@@ -407,7 +417,7 @@ impl Consumer {
     }
 
     /// Commits the position after a batch, and everything that was marked before. To commit a part of a batch, use
-    /// [`ReadBatch::up_to`].
+    /// [`ReadBatch::up_to`]. The position never goes back, except after a [`seek`](Consumer::seek).
     ///
     /// # Errors
     /// [`ConsumeError::Lost`] if the partition belongs to another member by now, and other reasons why the coordinator did
@@ -426,6 +436,17 @@ impl Consumer {
         Ok(())
     }
 
+    /// Commits everything that was marked. The marks of partitions that belong to other members by now are left out.
+    ///
+    /// # Errors
+    /// [`ConsumeError`] if the coordinator did not commit.
+    ///
+    /// # Cancel safety
+    /// After the future was dropped, the offsets may be committed or not. A later commit includes them.
+    pub async fn commit_marks(&self) -> Result<(), ConsumeError> {
+        self.group.commit().await
+    }
+
     /// Commits the position after a batch as a part of a transaction.
     pub(crate) async fn commit_in(
         &self,
@@ -433,7 +454,7 @@ impl Consumer {
         begun: Instant,
         batch: &ReadBatch,
     ) -> Result<(), ConsumeError> {
-        if self.commit != Commit::Manual {
+        if self.group.commit_mode != Commit::Manual {
             let group = self.group.id();
             return Err(ConsumeError::CommitsByItself { group });
         }
@@ -444,6 +465,18 @@ impl Consumer {
             return Ok(());
         }
         Err(self.lost(batch))
+    }
+
+    /// Waits until all partitions are given up.
+    fn poll_given_up(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        ready!(self.poll_changes(cx));
+        let mut draining = self.draining.lock();
+        draining.retain_mut(|task| Pin::new(task).poll(cx).is_pending());
+        if draining.is_empty() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
     }
 
     fn lost(&self, batch: &ReadBatch) -> ConsumeError {
@@ -463,7 +496,7 @@ impl Consumer {
     /// After the future was dropped, calling again goes on with it. If the consumer is dropped instead, it leaves the group
     /// in the background.
     pub async fn close(&mut self, within: Duration) -> Result<(), ConsumeError> {
-        let deadline = Instant::now() + within;
+        let deadline = Instant::now() + bounded(within);
         if self.is_closed {
             return Ok(());
         }
@@ -474,9 +507,10 @@ impl Consumer {
             given_up.store(0, Ordering::Relaxed);
             self.group.member.lock().close();
         }
+        *self.group.drain_until.lock() = Some(last_wait(deadline));
         let holds = Arc::clone(&self.group.client.brokers.holds);
         let mark = holds.mark();
-        let changes = poll_fn(|cx| self.poll_changes(cx));
+        let changes = poll_fn(|cx| self.poll_given_up(cx));
         let _ = holds.timeout_at(deadline, mark, pin!(changes)).await;
         let uncommitted = self.group.uncommitted();
         let uncommitted = uncommitted + self.group.given_up_uncommitted.load(Ordering::Relaxed);
@@ -497,10 +531,14 @@ impl Consumer {
 }
 
 /// The batches of [`Consumer::next_batch`]. The stream ends when the consumer is closed, and not after an error.
+///
+/// With [`Commit::Handled`], a batch counts as handled when the application has dropped it and asks for another one. So
+/// `try_for_each_concurrent` skips nothing, if each handler keeps its batch to its end. Combinators such as `buffered` may ask
+/// for a batch before they report that a handler has failed, which commits its batch. Prefer [`ConsumerBuilder::concurrently`].
 impl Stream for Consumer {
     type Item = Result<ReadBatch, ConsumeError>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.get_mut().poll_batch(cx).map(Result::transpose)
+        self.get_mut().poll_batch(cx, true).map(Result::transpose)
     }
 }

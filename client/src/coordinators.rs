@@ -87,6 +87,8 @@ struct Known {
 #[derive(Debug, Default)]
 pub(crate) struct Coordinators {
     known: Mutex<HashMap<Coordinated, Known>>,
+    /// Their addresses, for the core that has not found them itself.
+    addresses: Mutex<HashMap<NodeId, Arc<str>>>,
     /// For each broker, when this client last noticed that another one has taken over from it.
     succeeded: Mutex<HashMap<NodeId, Instant>>,
 }
@@ -192,7 +194,12 @@ impl ClientCore {
         }
         let broker = found.broker.ok_or_else(unavailable)?;
         let node = broker.node_id;
-        self.brokers.set_address(node, address_of(&broker));
+        let address = address_of(&broker);
+        self.coordinators
+            .addresses
+            .lock()
+            .insert(node, Arc::clone(&address));
+        self.brokers.set_address(node, address);
         Ok((node, found.epoch))
     }
 
@@ -204,6 +211,13 @@ impl ClientCore {
         Box::pin(async move {
             'moved: loop {
                 let node = self.coordinator(subject).await?;
+                if let Some(connection) = self.brokers.live(node) {
+                    return Ok(connection);
+                }
+                let address = self.coordinators.addresses.lock().get(&node).cloned();
+                if let Some(address) = address {
+                    self.brokers.adopt_address(node, address);
+                }
                 let mut connecting = self.brokers.connection(node);
                 loop {
                     let connected = match timeout(CONNECT_DELAY_MAX, &mut connecting).await {

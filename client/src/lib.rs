@@ -66,6 +66,8 @@
 //! - [`Consumer`] reads as a member of a consumer group: each partition belongs to one member, and
 //!   offsets are committed. [`Commit`] decides whether records can be repeated or skipped after a
 //!   failure.
+//! - [`ConcurrentConsumer`] runs a handler for many records at a time, in the order of their keys or partitions, and commits
+//!   what is finished.
 //! - [`Jobs`] is a worker of a queue: any number of workers share its records one by one, and accept,
 //!   retry or reject each.
 //! - [`Admin`] creates, describes, configures and deletes topics, lists offsets, deletes records,
@@ -91,9 +93,11 @@
 //! **Cancel safety** is stated on every async function. Unless it says otherwise, dropping a future
 //! loses neither records nor buffer space nor order.
 //!
-//! **Runtime.** Any tokio runtime, current-thread or multi-thread, with I/O and time enabled. The
-//! library starts tasks but no threads, and no `Drop` blocks. Large compressed batches are unpacked
-//! on the runtime's blocking pool.
+//! **Runtime.** Any tokio runtime, current-thread or multi-thread, with I/O and time enabled. Heartbeats
+//! run on [one thread of the client's own](ClientBuilder::own_thread), so a handler may block. No `Drop`
+//! blocks. Large compressed batches are unpacked on the runtime's blocking pool.
+//!
+//! **Troubles are told**, also where nobody awaits a result: through `tracing`, and in [`Client::counters`].
 #![forbid(unsafe_code)]
 
 // The body of an `async fn` is compiled again in every crate that awaits it. So the large futures off the path of a record
@@ -107,12 +111,14 @@ mod compat;
 mod config;
 mod consumer;
 mod coordinators;
+mod counters;
 mod detour;
 mod error;
 #[cfg(feature = "serde")]
 mod json;
 mod metadata;
 pub mod moment;
+mod outages;
 mod platform;
 mod producer;
 mod queue;
@@ -121,6 +127,7 @@ mod reader;
 #[cfg(feature = "serde")]
 mod record_view;
 mod retry;
+mod runtimes;
 mod signal;
 mod successor;
 
@@ -152,9 +159,10 @@ pub use admin::{FlushedPartition, TierFlush};
 pub use client::{Client, ClientBuilder};
 pub use config::{ClientConfig, ClientConfigError, ClientSettings, Profiles};
 pub use consumer::{
-    AssignedPartitions, Commit, Consumer, ConsumerBuilder, PartitionLag, Rebalance,
-    RevokedPartitions,
+    AssignedPartitions, Commit, ConcurrentConsumer, Consumer, ConsumerBuilder, Delivery, Marker,
+    OrderBy, PartitionLag, Rebalance, RevokedPartitions,
 };
+pub use counters::Counters;
 pub use error::{
     AdminError, CallFault, CloseError, ConnectError, ConsumeError, PartlyEnqueued, QueueError,
     ReadError, Rejected, RequestError, SendError, TransactionError, Undelivered,
@@ -167,7 +175,7 @@ pub use producer::{
     ProducerBuilder, ProducerRecord, RecordSlices, Settled, Transaction, TransactionalProducer,
     TransactionalProducerBuilder,
 };
-pub use queue::{Job, Jobs, JobsBuilder, Settling};
+pub use queue::{Job, JobVerdict, Jobs, JobsBuilder, Settling, VerdictProbe};
 pub use reader::{
     OutOfRange, PartitionSelector, ReadBatch, ReadRecord, Reader, ReaderBuilder, Records, Start,
     Until,

@@ -74,9 +74,14 @@ impl Metadata {
         self.topics.read().get(name).cloned()
     }
 
+    /// Increases with every response that is stored.
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
     /// Whether any response was stored, and with it the addresses of the brokers.
     pub(crate) fn has_response(&self) -> bool {
-        self.generation.load(Ordering::Acquire) > 0
+        self.generation() > 0
     }
 
     pub(crate) fn request(name: &str) -> MetadataRequest {
@@ -162,5 +167,9 @@ fn leaders(topic: &TopicMetadata, known: Option<&Topic>) -> Vec<Leader> {
         let newer = known.filter(|known| known.epoch > told.epoch || p.is_leader_unknown());
         newer.unwrap_or(told)
     };
-    topic.partitions.iter().map(newest).collect()
+    // A topic never loses partitions, so a response without some is from before they were added.
+    let added = known.and_then(|known| known.partitions.get(topic.partitions.len()..));
+    let told = topic.partitions.iter().map(newest);
+    told.chain(added.unwrap_or_default().iter().copied())
+        .collect()
 }

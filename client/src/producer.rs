@@ -6,6 +6,8 @@ mod builder;
 mod core;
 mod dispatch;
 mod identity;
+mod look_ups;
+mod losses;
 mod many;
 mod partitioner;
 mod queue;
@@ -15,26 +17,26 @@ mod topic;
 mod transactional;
 mod upkeep;
 
+use std::collections::HashMap;
 use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use highwater_protocol::ids::TopicName;
 use tokio::time::Instant;
 
 use self::core::{Hurry, ProducerCore};
 use crate::client::ClientCore;
-use crate::error::{CloseError, Rejected, SendError, Undelivered};
+use crate::error::{CloseError, Rejected, SendError};
+use crate::retry::bounded;
 
 pub use ack::{Ack, AckRange, BatchAck, PendingAck, PendingBatch, Settled};
 pub use builder::ProducerBuilder;
 pub use partitioner::{KeyHashPartitioner, Partitioner};
 pub use record::{ProducerRecord, RecordSlices};
 pub use transactional::{Transaction, TransactionalProducer, TransactionalProducerBuilder};
-
-/// As good as no time limit. `Duration::MAX` cannot be added to a moment.
-const CLOSE_MAX: Duration = Duration::from_hours(10 * 365 * 24);
 
 /// Sends records. Clones share the buffer and the order.
 ///
@@ -78,9 +80,14 @@ const CLOSE_MAX: Duration = Duration::from_hours(10 * 365 * 24);
 /// Then the acknowledgements resolve with an error, which says whether the records may be in the
 /// log.
 ///
+/// **Losses.** Records that are given up are logged through `tracing` and
+/// [counted](crate::Client::counters). If nobody awaits their acknowledgements, [`Producer::close`]
+/// reports them.
+///
 /// **End.** Dropping the last clone does not drop records: a task of the producer delivers the
 /// enqueued records as long as the runtime exists, and then ends. [`Producer::close`] waits for
-/// that.
+/// that. A producer that outlives its runtime, for example in a static, goes on working on
+/// [the client's own thread](crate::ClientBuilder::own_thread).
 pub struct Producer {
     core: Arc<ProducerCore>,
 }
@@ -104,6 +111,8 @@ impl Clone for Producer {
 impl Drop for Producer {
     fn drop(&mut self) {
         if self.core.handles.fetch_sub(1, Ordering::AcqRel) == 1 {
+            // No further records will come to share a batch.
+            self.core.hurry.fetch_add(1, Ordering::AcqRel);
             self.core.upkeep.wake();
         }
     }
@@ -112,7 +121,7 @@ impl Drop for Producer {
 impl Producer {
     fn start(builder: ProducerBuilder) -> Self {
         let core = Arc::new(ProducerCore::new(builder));
-        core.client.runtime.spawn(upkeep::run(Arc::clone(&core)));
+        upkeep::start(&core);
         Self { core }
     }
 
@@ -144,8 +153,20 @@ impl Producer {
         records: impl IntoIterator<Item = ProducerRecord>,
     ) -> Vec<Result<Ack, SendError>> {
         let mut pending = Vec::new();
+        // During an outage, each record of a new topic would wait for another delivery timeout.
+        let mut not_found: HashMap<TopicName, SendError> = HashMap::new();
         for record in records {
-            pending.push(self.enqueue(record).await);
+            if let Some(error) = not_found.get(record.topic()) {
+                pending.push(Err(error.clone()));
+                continue;
+            }
+            let enqueued = self.enqueue(record).await;
+            if let Err(error) = &enqueued
+                && let SendError::Metadata { topic, .. } | SendError::UnknownTopic { topic } = error
+            {
+                not_found.insert(topic.clone(), error.clone());
+            }
+            pending.push(enqueued);
         }
         let mut results = Vec::with_capacity(pending.len());
         for ack in pending {
@@ -158,7 +179,8 @@ impl Producer {
     }
 
     /// Enqueues a record, and waits for buffer space if necessary. The acknowledgement is a
-    /// separate future.
+    /// separate future. The first record of a topic also waits for the topic's metadata, for at most
+    /// the delivery timeout.
     ///
     /// # Errors
     /// [`SendError`] if the record cannot be enqueued; it is not sent then.
@@ -172,9 +194,9 @@ impl Producer {
         let key = record.key.as_deref();
         let partition = match topic.choose(record.partition, key, &*core.partitioner) {
             Ok(partition) => partition,
-            Err(SendError::UnknownPartition { .. }) => {
+            Err(SendError::UnknownPartition { partition, .. }) => {
                 // The partition may have been added since the last metadata.
-                core.look_again(&topic).await?;
+                core.look_up(&record.topic, Some(partition)).await?;
                 topic.choose(record.partition, key, &*core.partitioner)?
             }
             Err(error) => return Err(error),
@@ -186,7 +208,7 @@ impl Producer {
         if !core.try_reserve(&partition, charge, core.share_bytes()) {
             core.reserve(&partition, charge, core.share_bytes()).await?;
         }
-        Ok(core.push(&partition, &topic, &slices, charge))
+        core.push(&partition, &topic, &slices, charge)
     }
 
     /// Like [`Self::enqueue`], but without waiting.
@@ -194,7 +216,8 @@ impl Producer {
     /// # Errors
     /// [`Rejected`] returns the record, with one of these errors: `BufferFull`; `MetadataPending`,
     /// while the metadata of a new topic is being requested; or the reason why the record cannot be
-    /// sent.
+    /// sent. `UnknownTopic` and `UnknownPartition` are the last answer of the cluster. The call has
+    /// it asked again, so a later call finds what was created meanwhile.
     pub fn try_enqueue(&self, record: ProducerRecord) -> Result<PendingAck, Rejected> {
         self.try_enqueue_ref(&record).map_err(|error| Rejected {
             record: Box::new(record),
@@ -206,17 +229,16 @@ impl Producer {
         let core = &self.core;
         core.check_open()?;
         let Some(topic) = core.known_topic(&record.topic) else {
-            let name = highwater_protocol::ids::TopicName::new(&record.topic)?;
-            let asking = Arc::clone(core);
-            let asked = name.clone();
-            core.client.runtime.spawn(async move {
-                // A later attempt finds the topic, or waits and gets the error.
-                let _ = asking.topic(asked.as_str()).await;
-            });
-            return Err(SendError::MetadataPending { topic: name });
+            let topic = TopicName::new(&record.topic)?;
+            let refusal = core.look_up_meanwhile(&topic);
+            return Err(refusal.unwrap_or(SendError::MetadataPending { topic }));
         };
         let key = record.key.as_deref();
-        let partition = topic.choose(record.partition, key, &*core.partitioner)?;
+        let partition = match topic.choose(record.partition, key, &*core.partitioner) {
+            Ok(partition) => partition,
+            // The partition may have been added since the last metadata.
+            Err(error) => return Err(core.look_up_meanwhile(&topic.name).unwrap_or(error)),
+        };
         let headers = record.header_pairs();
         let slices = record.slices(&headers);
         let charge = slices.charge();
@@ -225,7 +247,7 @@ impl Producer {
             let buffer_bytes = core.buffer_bytes;
             return Err(SendError::BufferFull { buffer_bytes });
         }
-        Ok(core.push(&partition, &topic, &slices, charge))
+        core.push(&partition, &topic, &slices, charge)
     }
 
     /// Bytes of enqueued records that are not acknowledged yet.
@@ -235,7 +257,8 @@ impl Producer {
     }
 
     /// Waits until the outcome of every enqueued record is known. The acknowledgements have the
-    /// outcomes. Batches are sent at once, without the linger time.
+    /// outcomes, and [`Self::close`] reports the failures that nobody has awaited. Batches are sent
+    /// at once, without the linger time.
     ///
     /// # Cancel safety
     /// Dropping the future only stops the waiting.
@@ -259,34 +282,29 @@ impl Producer {
     /// acknowledged in time. This applies to all clones.
     ///
     /// # Errors
-    /// [`CloseError`] contains the records that were not delivered.
+    /// [`CloseError`] contains the records that were not delivered: those for which it waited, and
+    /// those that failed earlier without an acknowledgement having returned their error. So a
+    /// program need not await acknowledgements to learn of a loss. After one call has returned,
+    /// later ones succeed.
     ///
     /// # Cancel safety
     /// After the future was dropped, the producer stays closed, and enqueued records are still
     /// delivered.
     pub async fn close(&self, within: Duration) -> Result<(), CloseError> {
-        self.core.closed.store(true, Ordering::Release);
-        self.core.close_buffer();
-        let holds = &self.core.options.holds;
-        let (deadline, mark) = (Instant::now() + within.min(CLOSE_MAX), holds.mark());
-        let flushed = holds.timeout_at(deadline, mark, pin!(self.flush())).await;
-        if flushed.is_ok() {
-            let read = pin!(self.core.until_read());
-            let _ = holds.timeout_at(deadline, mark, read).await;
+        let core = &self.core;
+        core.stop_accepting();
+        if !core.losses.begin_closing() {
             return Ok(());
         }
-        let mut undelivered = Vec::new();
-        for partition in self.core.all_partitions() {
-            let finished = partition.queue.lock().abandon();
-            undelivered.extend(finished.iter().map(|(batch, _)| Undelivered {
-                topic: batch.ticket.state.topic().clone(),
-                partition: batch.ticket.state.partition(),
-                records: batch.records,
-                may_have_committed: batch.may_be_appended,
-                batch: batch.bytes.clone(),
-            }));
-            self.core.finish(&partition, finished);
+        let holds = &core.options.holds;
+        let (deadline, mark) = (Instant::now() + bounded(within), holds.mark());
+        let flushed = holds.timeout_at(deadline, mark, pin!(self.flush())).await;
+        if flushed.is_ok() {
+            let read = pin!(core.until_read());
+            let _ = holds.timeout_at(deadline, mark, read).await;
         }
+        core.abandon_all();
+        let undelivered = core.losses.report();
         if undelivered.is_empty() {
             return Ok(());
         }

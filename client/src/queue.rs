@@ -4,10 +4,15 @@
 //! - `state` the leases and verdicts that they share with the worker's task
 //! - `driver` that task, which leases, renews and settles; `membership` its heartbeats and metadata
 //! - `unpack` finds the leased records in their batches
+//! - `troubles` logs what goes wrong; `presence` notices that the application's runtimes have ended
+//! - `detached` jobs for unit tests
 
+mod detached;
 mod driver;
 mod membership;
+mod presence;
 mod state;
+mod troubles;
 mod unpack;
 
 use std::fmt;
@@ -24,7 +29,14 @@ use tokio::time::{Instant, timeout_at};
 use crate::client::ClientCore;
 use crate::error::QueueError;
 use crate::moment::millis;
+use crate::retry::bounded;
+pub use detached::{JobVerdict, VerdictProbe};
+use driver::RENEWED_MAX;
 use state::{Decision, Item, Outcome, Worker};
+use troubles::Trouble;
+
+/// Most jobs that are handed out before other tasks get their turn.
+const IN_A_ROW_MAX: usize = 128;
 
 /// Configures [`Jobs`]: see [`Client::queue`](crate::Client::queue).
 #[derive(Debug, Clone)]
@@ -33,11 +45,13 @@ pub struct JobsBuilder {
     core: Arc<ClientCore>,
     queue: String,
     prefetch: usize,
+    retry_timeout: Duration,
 }
 
 impl JobsBuilder {
     pub(crate) fn new(core: Arc<ClientCore>, queue: String) -> Self {
         Self {
+            retry_timeout: core.request_timeout,
             core,
             queue,
             prefetch: 16,
@@ -51,17 +65,28 @@ impl JobsBuilder {
         self
     }
 
+    /// Time for which temporary failures are retried before [`Self::build`] or [`Jobs::next`] reports them. With
+    /// `Duration::MAX`, the worker waits for its cluster, and outlasts any outage. A shorter time still leaves `build` a second,
+    /// and a verdict the request timeout. Default: the client's request timeout.
+    pub fn retry_timeout(mut self, timeout: Duration) -> Self {
+        self.retry_timeout = bounded(timeout);
+        self
+    }
+
     /// Joins the queue, and begins to lease.
     ///
     /// # Errors
-    /// [`QueueError`] if there is no such queue, a right is missing, or the coordinator does not respond.
+    /// [`QueueError`] if there is no such queue, a right is missing, or the coordinator does not respond within
+    /// [`Self::retry_timeout`].
     ///
     /// # Cancel safety
     /// Dropping the future leases nothing. The queue may list the worker until its session is over.
     pub async fn build(self) -> Result<Jobs, QueueError> {
-        let worker = Arc::new(Worker::new(self.core, &self.queue, self.prefetch));
-        membership::start(Arc::clone(&worker)).await?;
-        Ok(Jobs { worker })
+        let worker = membership::start(self).await?;
+        Ok(Jobs {
+            worker,
+            in_a_row: 0,
+        })
     }
 }
 
@@ -79,9 +104,18 @@ impl JobsBuilder {
 /// # Ok(()) }
 /// ```
 ///
+/// The worker leases, renews and settles on [the client's own thread](crate::ClientBuilder::own_thread), so a handler may
+/// block. When both the client's runtime and that of the last call of [`Self::next`] have ended, the worker gives back its
+/// prefetched jobs and renews no lease, until `next` is called again.
+///
+/// Failed verdicts, lost leases, dropped jobs and outages are logged as warnings through `tracing`. The first three are also
+/// [counted](crate::Client::counters).
+///
 /// Dropping it closes it in the background.
 pub struct Jobs {
     worker: Arc<Worker>,
+    /// Jobs since a call last gave way. Another thread refills the buffer, so a slow caller would never have to wait.
+    in_a_row: usize,
 }
 
 impl Jobs {
@@ -96,7 +130,7 @@ impl Jobs {
     ///
     /// # Errors
     /// [`QueueError`], for example if the queue was deleted. Temporary failures are only reported when they last longer than
-    /// the request timeout. The worker keeps trying after any error.
+    /// [`JobsBuilder::retry_timeout`]. The worker keeps trying after any error but [`QueueError::RuntimeEnded`].
     ///
     /// # Cancel safety
     /// Dropping the future loses nothing.
@@ -112,11 +146,17 @@ impl Jobs {
     /// # Cancel safety
     /// Dropping the future loses nothing.
     pub async fn next_many(&mut self, max: usize) -> Result<Vec<Job>, QueueError> {
+        if self.in_a_row >= self.worker.prefetch.min(IN_A_ROW_MAX) {
+            self.in_a_row = 0;
+            tokio::task::yield_now().await;
+        }
         loop {
             let arrived = self.worker.arrived.notified();
-            if let Some(jobs) = self.worker.take(max.max(1))? {
-                return Ok(jobs);
+            if let Some(taken) = self.worker.take(max.max(1)).transpose() {
+                self.in_a_row += taken.as_ref().map_or(0, Vec::len).max(1);
+                return taken;
             }
+            self.in_a_row = 0;
             arrived.await;
         }
     }
@@ -128,7 +168,7 @@ impl Jobs {
 
     /// Gives back the jobs that were not handed out, without using up an attempt, and waits for the verdicts so far. Jobs that
     /// the application still holds stay valid, and the worker leaves the queue after the last of them. A later call waits
-    /// for that.
+    /// for that. From now on, a verdict is given up when it is older than the request timeout, which is logged and counted.
     ///
     /// # Cancel safety
     /// If the future is dropped, closing goes on in the background.
@@ -156,9 +196,21 @@ impl fmt::Debug for Jobs {
 /// A leased record. Its lease is renewed while the job lives, for up to 12 hours, unless the queue has `renew=off`. A job that
 /// is dropped without a verdict is retried.
 pub struct Job {
-    worker: Arc<Worker>,
+    owner: Owner,
     item: Item,
     is_settled: bool,
+}
+
+/// Who gets the verdict on a job.
+enum Owner {
+    Worker(Arc<Worker>),
+    Probe(VerdictProbe),
+}
+
+impl Owner {
+    fn is_same_worker(&self, other: &Self) -> bool {
+        matches!((self, other), (Self::Worker(a), Self::Worker(b)) if Arc::ptr_eq(a, b))
+    }
 }
 
 impl Job {
@@ -241,7 +293,10 @@ impl Job {
     /// ended. Give it as a deadline to work that would go on while this process is suspended.
     #[must_use]
     pub fn held_until(&self) -> Option<std::time::Instant> {
-        let until = self.worker.state.lock().held_until(&self.item);
+        let until = match &self.owner {
+            Owner::Worker(worker) => worker.state.lock().held_until(&self.item),
+            Owner::Probe(_) => Some(Instant::now() + RENEWED_MAX),
+        };
         until.map(Instant::into_std)
     }
 
@@ -251,9 +306,12 @@ impl Job {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn lost(&self) {
+        let Owner::Worker(worker) = &self.owner else {
+            return std::future::pending().await;
+        };
         loop {
-            let changed = self.worker.lost.notified();
-            let until = self.worker.state.lock().held_until(&self.item);
+            let changed = worker.lost.notified();
+            let until = worker.state.lock().held_until(&self.item);
             match until.filter(|until| *until > Instant::now()) {
                 Some(until) => _ = timeout_at(until, changed).await,
                 None => return,
@@ -265,6 +323,14 @@ impl Job {
 impl Drop for Job {
     fn drop(&mut self) {
         if !self.is_settled {
+            match &self.owner {
+                Owner::Worker(worker) => {
+                    worker.core.tally().jobs_dropped.add(1);
+                    let job = format!("{self:?}");
+                    worker.troubles.note(Trouble::Dropped, 1, &job);
+                }
+                Owner::Probe(probe) => probe.set(JobVerdict::Dropped),
+            }
             // Brokers know a dropped job by this text, so it must not change.
             let decision = Decision::because(
                 Verdict::Retry,
@@ -284,22 +350,23 @@ impl fmt::Debug for Job {
 
 fn settle(jobs: &mut [Job], decision: Decision) -> Settling {
     let outcome = Outcome::new(decision, jobs.len());
-    for jobs in jobs.chunk_by_mut(|a, b| Arc::ptr_eq(&a.worker, &b.worker)) {
-        let worker = Arc::clone(&jobs[0].worker);
-        let mut state = worker.state.lock();
-        state.handed_out -= jobs.len();
-        for job in jobs {
+    for jobs in jobs.chunk_by_mut(|a, b| a.owner.is_same_worker(&b.owner)) {
+        for job in &mut *jobs {
             job.is_settled = true;
-            state.settle(&job.item, &outcome);
         }
-        drop(state);
-        worker.wake.notify_one();
+        match &jobs[0].owner {
+            Owner::Worker(worker) => worker.settle(jobs, &outcome),
+            Owner::Probe(probe) => {
+                probe.set(JobVerdict::of(&outcome.decision));
+                outcome.complete(1, Ok(()));
+            }
+        }
     }
     Settling(outcome)
 }
 
 /// The result of a verdict, once it is committed. The verdict is sent whether or not this is awaited, and is repeated across
-/// changes of leaders for up to the client's request timeout.
+/// changes of leaders and outages for up to the client's request timeout, or [`JobsBuilder::retry_timeout`] if that is longer.
 #[derive(Debug)]
 #[must_use = "only the result tells whether the verdict counts"]
 pub struct Settling(Arc<Outcome>);

@@ -1,8 +1,13 @@
 //! Reading records of chosen partitions.
 
+mod added;
 mod batch;
 mod builder;
+mod by_hand;
+mod continuity;
+mod cursor;
 mod fetch;
+mod gather;
 mod intake;
 mod leaders;
 mod options;
@@ -25,13 +30,16 @@ use std::task::{Context, Poll, ready};
 use futures_core::Stream;
 use highwater_protocol::ids::{Offset, TopicId, TopicName};
 use highwater_protocol::messages::TopicPartition;
-use highwater_protocol::record::{Record, RecordIter};
+use tokio::time::Instant;
 
 use crate::error::ReadError;
 
+pub(crate) use batch::Hold;
 pub use batch::{ReadBatch, ReadRecord, Records};
 pub use builder::ReaderBuilder;
+pub(crate) use cursor::Cursor;
 pub(crate) use fetch::ReaderCore;
+pub(crate) use gather::poll_gather;
 pub(crate) use intake::{Intake, Step};
 pub use options::OutOfRange;
 pub(crate) use options::{ReaderOptions, reading_options};
@@ -86,19 +94,9 @@ pub struct Reader {
     topics: BTreeMap<TopicId, TopicName>,
     intake: Intake,
     /// The batch whose records `next` is returning.
-    current: Option<Current>,
-}
-
-struct Current {
-    topic: TopicName,
-    key: Key,
-    base_offset: Offset,
-    from: Offset,
-    until: Option<Offset>,
-    records: RecordIter,
-    /// The offset at which `next` continues.
-    position: Offset,
-    end: Offset,
+    current: Option<Cursor>,
+    /// An error that came after the first records of a call.
+    deferred: Option<ReadError>,
 }
 
 impl fmt::Debug for Reader {
@@ -116,6 +114,7 @@ impl Reader {
             topics,
             intake: Intake::new(core),
             current: None,
+            deferred: None,
         }
     }
 
@@ -128,8 +127,7 @@ impl Reader {
     /// The next available batch of any partition; `None` when every partition has reached the end
     /// that [`ReaderBuilder::until`] set.
     ///
-    /// Do not mix this with [`Reader::next`]: the rest of the batch whose records `next` is
-    /// returning would be skipped.
+    /// A batch has as many records as its producer put into it. After [`Reader::next`], it may be the rest of one.
     ///
     /// # Errors
     /// [`ReadError`]. Temporary failures are retried with backoff, and are only reported, as
@@ -138,7 +136,12 @@ impl Reader {
     /// # Cancel safety
     /// Dropping the future loses nothing: the next call returns the same batch.
     pub async fn next_batch(&mut self) -> Result<Option<ReadBatch>, ReadError> {
-        self.current = None;
+        if let Some(error) = self.deferred.take() {
+            return Err(error);
+        }
+        if let Some(rest) = self.current.take().and_then(Cursor::into_rest) {
+            return Ok(Some(rest));
+        }
         poll_fn(|cx| self.intake.poll_batch(cx)).await
     }
 
@@ -154,62 +157,46 @@ impl Reader {
         poll_fn(|cx| self.poll_record(cx)).await
     }
 
+    /// Waits for one record, and adds those that are there, up to `max` in all. Returns none when every partition has
+    /// reached the end that [`ReaderBuilder::until`] set.
+    ///
+    /// # Errors
+    /// Like [`Reader::next_batch`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future loses nothing: the next call returns the same records.
+    pub async fn next_records(&mut self, max: usize) -> Result<Vec<ReadRecord>, ReadError> {
+        poll_fn(|cx| {
+            ready!(self.intake.poll_yield(cx, Instant::now()));
+            let mut deferred = None;
+            let records = poll_gather(max, &mut deferred, || self.poll_record(cx));
+            self.deferred = deferred;
+            records
+        })
+        .await
+    }
+
     fn poll_record(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<ReadRecord>, ReadError>> {
         loop {
-            if let Some(record) = self.next_of_current()? {
-                return Poll::Ready(Ok(Some(record)));
+            if let Some(current) = &mut self.current {
+                match current.next() {
+                    Ok(None) => self.current = None,
+                    Ok(record) => return Poll::Ready(Ok(record)),
+                    Err(error) => {
+                        self.intake.core.rewind(current.key(), current.position());
+                        self.current = None;
+                        return Poll::Ready(Err(error));
+                    }
+                }
+            }
+            if let Some(error) = self.deferred.take() {
+                return Poll::Ready(Err(error));
             }
             let Some(batch) = ready!(self.intake.poll_batch(cx))? else {
                 return Poll::Ready(Ok(None));
             };
-            self.current = Some(Current {
-                topic: batch.topic().clone(),
-                key: batch.key(),
-                base_offset: batch.base_offset(),
-                from: batch.from(),
-                until: batch.until(),
-                position: batch.from(),
-                end: batch.next_offset(),
-                records: batch.into_records(),
-            });
+            self.current = Some(Cursor::new(batch));
         }
-    }
-
-    fn next_of_current(&mut self) -> Result<Option<ReadRecord>, ReadError> {
-        let Some(current) = &mut self.current else {
-            return Ok(None);
-        };
-        for record in current.records.by_ref() {
-            let record: Record = match record {
-                Ok(record) => record,
-                Err(source) => {
-                    let error = ReadError::UnreadableBatch {
-                        topic: current.topic.clone(),
-                        partition: current.key.1,
-                        offset: current.base_offset,
-                        source: Arc::new(source),
-                    };
-                    // The position stays before the damaged batch.
-                    self.intake.core.rewind(current.key, current.position);
-                    self.current = None;
-                    return Err(error);
-                }
-            };
-            if record.offset < current.from {
-                continue;
-            }
-            if current.until.is_some_and(|until| record.offset >= until) {
-                break;
-            }
-            current.position = record.offset.next();
-            return Ok(Some(ReadRecord {
-                topic: current.topic.clone(),
-                partition: current.key.1,
-                record,
-            }));
-        }
-        self.current = None;
-        Ok(None)
     }
 
     /// The next offset of each partition.
@@ -223,10 +210,8 @@ impl Reader {
         if let Some((key, from)) = self.intake.unpacking() {
             positions.insert(key, from);
         }
-        if let Some(current) = &self.current
-            && current.position < current.end
-        {
-            positions.insert(current.key, current.position);
+        if let Some(current) = self.current.as_ref().filter(|current| current.has_more()) {
+            positions.insert(current.key(), current.position());
         }
         positions
     }
@@ -276,7 +261,7 @@ impl Reader {
         offset: Offset,
     ) -> Result<(), ReadError> {
         let key = self.key(&partition);
-        self.current.take_if(|current| Some(current.key) == key);
+        self.current.take_if(|current| Some(current.key()) == key);
         if key.is_some_and(|key| self.intake.seek(key, offset)) {
             return Ok(());
         }
@@ -296,8 +281,8 @@ impl Reader {
         })
     }
 
-    /// Pauses partitions until they are resumed. Their prefetched batches are dropped, so that they
-    /// do not use the space of the others, and are fetched again later.
+    /// Pauses partitions until they are resumed. They keep their prefetched batches, up to 32 MiB in all,
+    /// which do not use the space of the others.
     ///
     /// A batch that is being decompressed, or whose records [`Reader::next`] is returning, is still
     /// returned.

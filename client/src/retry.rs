@@ -1,4 +1,4 @@
-//! Pauses between retries.
+//! Pauses between retries, and time limits.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
@@ -6,8 +6,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use highwater_protocol::error_code::{ErrorCode, Remedy};
+use tokio::time::{Instant, sleep};
 
+use crate::client::ClientCore;
 use crate::error::RequestError;
+
+/// As good as no time limit.
+pub(crate) const FOR_EVER: Duration = Duration::from_hours(10 * 365 * 24);
+
+/// A time that the application has given. It may be `Duration::MAX`, which cannot be added to a moment.
+pub(crate) fn bounded(time: Duration) -> Duration {
+    time.min(FOR_EVER)
+}
 
 /// Whether another broker may be the one to ask after this refusal of a whole request. A broker that was started again
 /// is `Busy` until it has recovered its partitions, while others lead them already.
@@ -40,15 +50,36 @@ impl Backoff {
     #[must_use]
     pub fn wait(&self, attempt: u32) -> Duration {
         let doublings = attempt.saturating_sub(1).min(20);
-        let whole = self.first.saturating_mul(1 << doublings).min(self.max);
+        let whole = bounded(self.first.saturating_mul(1 << doublings).min(self.max));
         let half = whole / 2;
         half + half.mul_f64(random_fraction())
     }
 }
 
-/// Uniformly distributed in 0..1. It only spreads retries over time, so the random keys of the
+impl ClientCore {
+    /// Repeats an attempt that takes up to a request timeout, if `limit` leaves room for more.
+    pub(crate) async fn persist<T, E, F: Future<Output = Result<T, E>>>(
+        &self,
+        limit: Duration,
+        is_retriable: fn(&E) -> bool,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, E> {
+        let last_start = Instant::now() + limit.saturating_sub(self.request_timeout);
+        let mut failures = 0_u32;
+        loop {
+            match attempt().await {
+                Err(error) if is_retriable(&error) && Instant::now() < last_start => {}
+                result => return result,
+            }
+            failures = failures.saturating_add(1);
+            sleep(self.backoff.wait(failures)).await;
+        }
+    }
+}
+
+/// Uniformly distributed in 0..1. It only spreads load, so the random keys of the
 /// hasher are good enough.
-fn random_fraction() -> f64 {
+pub(crate) fn random_fraction() -> f64 {
     static CALLS: AtomicU64 = AtomicU64::new(0);
     let call = CALLS.fetch_add(1, Ordering::Relaxed);
     let random = RandomState::new().hash_one(call) >> 11;

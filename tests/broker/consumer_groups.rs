@@ -11,7 +11,7 @@ use highwater_client::{
     PartitionName, ReadBatch, Rebalance, Start,
 };
 use highwater_tests::embedded::{
-    client, client_at, client_of, create_replicated, start_broker, start_quick_cluster,
+    client, client_of, create_replicated, start_broker, start_quick_cluster,
 };
 use highwater_tests::waiting::{DEADLINE, eventually};
 use tokio::runtime::{Builder, Runtime};
@@ -79,6 +79,12 @@ fn runtime() -> Runtime {
     builder.worker_threads(1).enable_all().build().unwrap()
 }
 
+/// A client without a thread of its own. When its runtime ends or is blocked, it is like a process that is killed or suspended.
+async fn client_on_this_runtime(seeds: &[String]) -> Client {
+    let builder = Client::builder().seeds(seeds.to_vec()).own_thread(false);
+    builder.connect().await.expect("a broker answers")
+}
+
 /// A member with a runtime of its own, so that it can vanish like a killed process.
 struct Member {
     runtime: Runtime,
@@ -121,7 +127,7 @@ async fn handle(
     handled: &Handled,
     mut leaving: oneshot::Receiver<()>,
 ) -> Result<(), ConsumeError> {
-    let client = client_at(seeds).await;
+    let client = client_on_this_runtime(seeds).await;
     let mut consumer = consumer(&client).build().await?;
     loop {
         let batch = tokio::select! {
@@ -307,7 +313,7 @@ async fn a_pattern_subscription_picks_up_topics_created_later() {
     broker.shutdown().await.unwrap();
 }
 
-/// An application that blocks its runtime sends no heartbeats either.
+/// A process that is suspended sends no heartbeats.
 #[tokio::test]
 async fn a_consumer_cannot_commit_after_its_partition_was_reassigned() {
     let (broker, client) = broker(1, 3).await;
@@ -317,7 +323,7 @@ async fn a_consumer_cannot_commit_after_its_partition_was_reassigned() {
     let blocked = std::thread::spawn(move || {
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let client = Client::connect(address).await.unwrap();
+            let client = client_on_this_runtime(&[address]).await;
             let mut consumer = consumer(&client).build().await.unwrap();
             let batch = next(&mut consumer).await;
             blocks.send(()).unwrap();
@@ -345,7 +351,7 @@ async fn killed_in_second_batch(broker: &EmbeddedBroker, commit: Commit) {
     let runtime = runtime();
     let address = broker.address().to_string();
     let handling = runtime.spawn(async move {
-        let client = Client::connect(address).await.unwrap();
+        let client = client_on_this_runtime(&[address]).await;
         let mut consumer = consumer(&client).commit(commit).build().await.unwrap();
         // On a busy machine, it may lose its session and begin again.
         while next(&mut consumer).await.base_offset() < Offset::new(10) {}

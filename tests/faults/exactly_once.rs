@@ -9,9 +9,7 @@ use highwater_broker::EmbeddedCluster;
 use highwater_client::{
     Client, Consumer, ProducerRecord, ReadBatch, Start, TransactionError, TransactionalProducer,
 };
-use highwater_tests::embedded::{
-    client, client_at, create_replicated, quick, read_texts, start_cluster,
-};
+use highwater_tests::embedded::{client, create_replicated, quick, read_texts, start_cluster};
 use highwater_tests::waiting::eventually;
 use tokio::sync::oneshot;
 
@@ -37,7 +35,9 @@ async fn copy(
 }
 
 async fn work(seeds: &[String], instance: usize, copied: &AtomicU32) {
-    let client = client_at(seeds).await;
+    // Without a thread of its own, the client ends with its runtime, as if its process were killed.
+    let client = Client::builder().seeds(seeds.to_vec()).own_thread(false);
+    let client = client.connect().await.unwrap();
     let copier = client.transactional(format!("copier-{instance}"));
     let mut copier = copier.build().await.unwrap();
     let input = client.consumer("copiers").topics(["in"]);

@@ -109,6 +109,11 @@ pub enum ConnectError {
         /// The broker.
         node_id: NodeId,
     },
+    /// The caller does not run on a tokio runtime, or the client's runtime has ended and it has no thread of its own.
+    #[error(
+        "the client has no tokio runtime: it is used outside of one, or its runtime was shut down"
+    )]
+    NoRuntime,
 }
 
 impl ConnectError {
@@ -122,6 +127,7 @@ impl ConnectError {
             | Self::WrongNode { .. } => true,
             Self::Refused { code, .. } => code.is_retriable(),
             Self::NoSeeds
+            | Self::NoRuntime
             | Self::InvalidAddress { .. }
             | Self::NotHighwater { .. }
             | Self::Tls { .. }
@@ -142,6 +148,7 @@ impl ConnectError {
     pub fn code(&self) -> &'static str {
         match self {
             Self::NoSeeds => "NoSeeds",
+            Self::NoRuntime => "NoRuntime",
             Self::InvalidAddress { .. } => "InvalidAddress",
             Self::Io { .. } => "ConnectFailed",
             Self::TimedOut { .. } => "ConnectTimedOut",

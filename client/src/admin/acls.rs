@@ -32,7 +32,7 @@ impl Admin {
         let acls = acls.into_iter().collect();
         let request = m::CreateAclsRequest { acls };
         let before = self.glance_at_principal(&request.acls).await;
-        let created = self.core.ask_any(&request).await?.created;
+        let created = self.core().ask_any(&request).await?.created;
         // A request that was repeated for a new controller finds its own rules, and counts none.
         Ok(match before {
             Some(before) if created == 0 => count_new(&request.acls, &before),
@@ -73,7 +73,7 @@ impl Admin {
         };
         let before = before.as_deref().unwrap_or_default();
         let attempt = move |is_repeated: bool| async move {
-            let filters = self.core.ask_any(request).await?.filters;
+            let filters = self.core().ask_any(request).await?.filters;
             let deleted: Vec<Acl> = filters.into_iter().flat_map(|filter| filter.acls).collect();
             if is_repeated && deleted.is_empty() {
                 return Ok::<_, AdminError>(before.to_vec());
@@ -104,7 +104,7 @@ impl Admin {
     /// Dropping the future only discards the response.
     pub async fn describe_acls(&self, filter: AclFilter) -> Result<Vec<Acl>, AdminError> {
         let request = m::DescribeAclsRequest { filter };
-        Ok(self.core.ask_any(&request).await?.acls)
+        Ok(self.core().ask_any(&request).await?.acls)
     }
 }
 

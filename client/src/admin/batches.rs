@@ -45,7 +45,7 @@ impl Admin {
         }];
         let request = m::FetchRequest {
             replica: None,
-            wait_ms_max: millis(READ_WAIT.min(self.core.request_timeout / 4)),
+            wait_ms_max: millis(READ_WAIT.min(self.core().request_timeout / 4)),
             bytes_min: 1,
             bytes_max: READ_BYTES,
             isolation: m::Isolation::ReadCommitted,
@@ -69,9 +69,8 @@ impl Admin {
             }
             Ok(result)
         };
-        let (name, request) = (topic_name(&topic.name)?, |_| request.clone());
-        let read = self.core.ask_leader(&name, partition, request, result);
-        read.await
+        let (name, at) = (topic_name(&topic.name)?, (topic.topic_id, partition));
+        self.core().ask_leader(&name, at, &request, result).await
     }
 
     /// Appends batches to a topic that was created with the setting `restore.id` or `mirror.id`, if they begin at the log end.
@@ -94,11 +93,11 @@ impl Admin {
             topic_id: topic.topic_id,
             partition,
             restore_id,
-            timeout_ms: millis(self.core.request_timeout / 2),
+            timeout_ms: millis(self.core().request_timeout / 2),
             records,
             read_back,
         };
-        let (name, request) = (topic_name(&topic.name)?, |_| request.clone());
-        self.core.ask_leader(&name, partition, request, Ok).await
+        let (name, at) = (topic_name(&topic.name)?, (topic.topic_id, partition));
+        self.core().ask_leader(&name, at, &request, Ok).await
     }
 }

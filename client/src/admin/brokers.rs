@@ -84,11 +84,11 @@ impl Admin {
         node: NodeId,
         request: &R,
     ) -> Result<R::Response, AdminError> {
-        if self.core.brokers.live(node).is_none() {
+        if self.core().brokers.live(node).is_none() {
             // For its address.
-            self.core.look_up_topics(Some(Vec::new())).await?;
+            self.core().look_up_topics(Some(Vec::new())).await?;
         }
-        Ok(self.core.ask(node, request).await?)
+        Ok(self.core().ask(node, request).await?)
     }
 
     pub(super) async fn ask_each<R: Request>(
@@ -101,8 +101,8 @@ impl Admin {
         let asked = cluster.brokers.iter().map(|broker| async move {
             let (node, address) = (broker.node_id, address(&broker.host, broker.port));
             // The metadata for clients leaves out fenced brokers, which are the interesting ones here.
-            self.core.brokers.set_address(node, Arc::clone(&address));
-            let asked = tokio::time::timeout(timeout, self.core.ask(node, request)).await;
+            self.core().brokers.set_address(node, Arc::clone(&address));
+            let asked = tokio::time::timeout(timeout, self.core().ask(node, request)).await;
             let timed_out = RequestError::of_call(address, R::API, CallFault::TimedOut(timeout));
             (node, asked.unwrap_or(Err(timed_out)).map_err(Into::into))
         });

@@ -36,7 +36,7 @@ impl Admin {
         let request = m::DescribeClusterRequest {
             include_fenced: true,
         };
-        Ok(self.core.ask_any(&request).await?.into())
+        Ok(self.core().ask_any(&request).await?.into())
     }
 
     /// The metadata quorum: who leads, who votes, how far each is.
@@ -48,7 +48,7 @@ impl Admin {
     /// Dropping the future only discards the response.
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, AdminError> {
         let request = m::DescribeQuorumRequest { reserved: false };
-        Ok(self.core.ask_any(&request).await?.into())
+        Ok(self.core().ask_any(&request).await?.into())
     }
 
     /// Changes who votes in the metadata quorum; returns who does then.
@@ -67,7 +67,7 @@ impl Admin {
             add: add.to_vec(),
             remove: remove.to_vec(),
         };
-        Ok(self.core.ask_any(&request).await?.voters)
+        Ok(self.core().ask_any(&request).await?.voters)
     }
 
     /// Raises the version of the metadata, so that the cluster may use newer formats; `None`: to the highest
@@ -84,7 +84,7 @@ impl Admin {
         version: Option<MetadataVersion>,
     ) -> Result<RaiseMetadataVersionResponse, AdminError> {
         let request = m::RaiseMetadataVersionRequest { version };
-        Ok(self.core.ask_any(&request).await?)
+        Ok(self.core().ask_any(&request).await?)
     }
 
     /// Makes one broker read its certificate files now.
@@ -112,7 +112,7 @@ impl Admin {
     /// Dropping the future discards the response; the change may be made nevertheless.
     pub async fn drain_node(&self, node_id: NodeId, drain: bool) -> Result<u32, AdminError> {
         let request = m::DrainNodeRequest { node_id, drain };
-        Ok(self.core.ask_any(&request).await?.replicas_left)
+        Ok(self.core().ask_any(&request).await?.replicas_left)
     }
 
     /// Takes a node that is stopped out of the cluster for ever; with `force` also one that holds
@@ -125,7 +125,7 @@ impl Admin {
     /// Dropping the future discards the response; the node may be removed nevertheless.
     pub async fn remove_node(&self, node_id: NodeId, force: bool) -> Result<u32, AdminError> {
         let request = m::RemoveNodeRequest { node_id, force };
-        Ok(self.core.ask_any(&request).await?.replicas_lost)
+        Ok(self.core().ask_any(&request).await?.replicas_lost)
     }
 
     /// Begins or gives up moves of replicas. They go on by themselves: the `adding` and `removing` of
@@ -313,6 +313,6 @@ impl Admin {
 
     async fn balance(&self, action: BalanceAction) -> Result<BalanceStatus, AdminError> {
         let request = m::BalanceRequest { action };
-        Ok(self.core.ask_any(&request).await?.into())
+        Ok(self.core().ask_any(&request).await?.into())
     }
 }

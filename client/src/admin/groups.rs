@@ -43,7 +43,7 @@ impl Admin {
         states: &'a [GroupState],
     ) -> BoxFuture<'a, Result<GroupList, AdminError>> {
         Box::pin(async move {
-            let cluster = self.core.look_up_topics(Some(Vec::new())).await?;
+            let cluster = self.core().look_up_topics(Some(Vec::new())).await?;
             let request = m::ListGroupsRequest {
                 states: states.to_vec(),
             };
@@ -53,7 +53,7 @@ impl Admin {
             let kind = m::CoordinatorKind::Group;
             for m::BrokerEndpoint { node_id, .. } in cluster.brokers {
                 self.note_leaders(kind, node_id, &mut leaders).await?;
-                let answer = self.core.ask(node_id, &request).await?;
+                let answer = self.core().ask(node_id, &request).await?;
                 self.note_leaders(kind, node_id, &mut leaders).await?;
                 loading += answer.loading;
                 let of_broker = answer.groups.into_iter();
@@ -88,7 +88,7 @@ impl Admin {
             };
             let refused =
                 |answer: &m::DescribeGroupsResponse| error_of(answer.groups.first()?.error);
-            let answer = self.core.ask_coordinator(&subject, request, refused);
+            let answer = self.core().ask_coordinator(&subject, request, refused);
             let group = only(answer.await?.groups, name)?;
             check(name, group.error, group.message.clone())?;
 
@@ -96,7 +96,7 @@ impl Admin {
             let owned = owned.flat_map(|member| member.assigned.iter().chain(&member.target));
             let ids = owned.map(|topic| topic.topic_id).collect();
             let names = self.names(ids).await?;
-            let coordinator = self.core.coordinators.node(&subject);
+            let coordinator = self.core().coordinators.node(&subject);
             let name_of = |id| names.get(&id).cloned();
             Ok(GroupDescription::new(group, coordinator, &name_of))
         })
@@ -107,10 +107,23 @@ impl Admin {
         &self,
         ids: BTreeSet<TopicId>,
     ) -> Result<BTreeMap<TopicId, TopicName>, AdminError> {
-        let mut names: BTreeMap<_, _> = self.core.metadata.names(&ids).into_iter().collect();
+        let core = self.core();
+        // The cache keeps a deleted topic until somebody asks for its name.
+        let cached = core.metadata.names(&ids).into_iter();
+        let cached: Vec<String> = cached.map(|(_, name)| name.to_string()).collect();
+        if !cached.is_empty() {
+            core.look_up_topics(Some(cached.clone())).await?;
+        }
+        for name in &cached {
+            // The controller has the last word, because that broker may not know a new topic yet.
+            if core.metadata.topic(name).is_none() {
+                core.look_up(name).await?;
+            }
+        }
+        let mut names: BTreeMap<_, _> = core.metadata.names(&ids).into_iter().collect();
         if names.len() < ids.len() {
-            self.core.look_up_topics(None).await?;
-            names = self.core.metadata.names(&ids).into_iter().collect();
+            core.look_up_topics(None).await?;
+            names = core.metadata.names(&ids).into_iter().collect();
         }
         Ok(names)
     }
@@ -143,9 +156,11 @@ impl Admin {
             sizes.insert(position.partition.topic.clone(), 0);
         }
         for (topic, size) in &mut sizes {
-            // The topic may have been deleted meanwhile.
-            let found = self.describe_topic(topic).await;
-            *size = found.map_or(0, |found| found.partitions.len());
+            *size = match self.describe_topic(topic).await {
+                // The topic may have been deleted meanwhile.
+                Err(AdminError::Refused { .. }) => 0,
+                found => found?.partitions.len(),
+            };
         }
         GroupPosition::add_uncommitted(&mut positions, |topic| sizes[topic]);
         Ok(self.measure(positions).await)
@@ -251,14 +266,18 @@ impl Admin {
         unstable: Unstable,
     ) -> Result<m::OffsetFetchGroupResult, AdminError> {
         let group = Coordinated::group(name);
-        let found = self.core.committed_offsets(&group, partitions, unstable);
+        let found = self.core().committed_offsets(&group, partitions, unstable);
         Ok(found.await?)
     }
 
     /// Asks the leaders for the ends of partitions of one topic, and for the age of the first records that wait.
     fn find_ends<'a>(&'a self, positions: &'a mut [GroupPosition]) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let Some(topic) = positions.first().map(|p| p.partition.topic.clone()) else {
+            let core = self.core();
+            let Some(Ok(name)) = positions
+                .first()
+                .map(|p| TopicName::new(&p.partition.topic))
+            else {
                 return;
             };
             let times = positions.iter().filter_map(|position| {
@@ -266,7 +285,7 @@ impl Admin {
                 Some((position.partition.partition, time))
             });
             let times: Vec<(PartitionId, OffsetSpec)> = times.collect();
-            let Ok(found) = self.list_partition_offsets(&topic, &times).await else {
+            let Ok(found) = core.list_offsets(&name, &times).await else {
                 return;
             };
             let uncommitted = positions.iter_mut().filter(|p| p.counted_since.is_some());
@@ -278,7 +297,7 @@ impl Admin {
                 position.look_ups().map(move |spec| (partition, spec))
             });
             let wanted: Vec<(PartitionId, OffsetSpec)> = wanted.collect();
-            let Ok(found) = self.list_partition_offsets(&topic, &wanted).await else {
+            let Ok(found) = core.list_offsets(&name, &wanted).await else {
                 return;
             };
             for (position, found) in positions.iter_mut().zip(found.chunks(3)) {
@@ -393,7 +412,7 @@ impl Admin {
             let subject = Coordinated::group(name);
             let refused =
                 |answer: &m::OffsetCommitResponse| first_error(&answer.topics).map(|e| e.1);
-            let answer = self.core.ask_coordinator(&subject, request, refused);
+            let answer = self.core().ask_coordinator(&subject, request, refused);
             self.check_partitions(answer.await?.topics).await
         })
     }
@@ -412,7 +431,7 @@ impl Admin {
             groups: vec![name.to_owned()],
         };
         let refused = |answer: &m::DeleteGroupsResponse| error_of(answer.groups.first()?.error);
-        let answer = self.core.ask_coordinator(&subject, request, refused);
+        let answer = self.core().ask_coordinator(&subject, request, refused);
         let result = only(answer.await?.groups, name)?;
         if existed && result.error == ErrorCode::GroupNotFound {
             return Ok(());
@@ -458,7 +477,11 @@ impl Admin {
         };
         let subject = Coordinated::group(name);
         let refused = |answer: &m::OffsetDeleteResponse| first_error(&answer.topics).map(|e| e.1);
-        match self.core.ask_coordinator(&subject, request, refused).await {
+        match self
+            .core()
+            .ask_coordinator(&subject, request, refused)
+            .await
+        {
             // A group may end with its last offset.
             Err(error) if existed && error.broker_code() == Some(ErrorCode::GroupNotFound) => {
                 Ok(())

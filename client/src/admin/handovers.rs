@@ -33,7 +33,7 @@ impl Admin {
         &self,
         collect: impl Fn() -> BoxFuture<'a, Result<T, AdminError>>,
     ) -> Result<T, AdminError> {
-        let deadline = Instant::now() + self.core.request_timeout;
+        let deadline = Instant::now() + self.core().request_timeout;
         let mut failures = 0;
         loop {
             let error = match collect().await {
@@ -41,7 +41,7 @@ impl Admin {
                 result => return result,
             };
             failures += 1;
-            let pause = self.core.backoff.wait(failures);
+            let pause = self.core().backoff.wait(failures);
             if Instant::now() + pause >= deadline {
                 return Err(error.into());
             }
@@ -57,7 +57,7 @@ impl Admin {
         leaders: &mut Leaders,
     ) -> Result<(), AdminError> {
         let request = Metadata::request(kind.topic());
-        let topics = self.core.ask(broker, &request).await?.topics;
+        let topics = self.core().ask(broker, &request).await?.topics;
         let partitions = topics.iter().flat_map(|topic| &topic.partitions);
         let said = partitions.map(|one| (one.partition, one.leader_epoch, one.leader));
         leaders.0.extend(said);

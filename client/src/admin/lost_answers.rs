@@ -57,8 +57,8 @@ impl Admin {
     /// Reads once and briefly. A change does not depend on it, because it needs neither the right to read nor a broker
     /// that has recovered.
     pub(super) async fn glance<R: Request>(&self, request: &R) -> Option<R::Response> {
-        let limit = GLANCE_MAX.min(self.core.request_timeout / 2);
-        let connecting = timeout(limit, self.core.brokers.any(&[]));
+        let limit = GLANCE_MAX.min(self.core().request_timeout / 2);
+        let connecting = timeout(limit, self.core().brokers.any(&[]));
         let connection = connecting.await.ok()?.ok()?;
         connection.call(request, limit).await.ok()
     }
@@ -79,7 +79,7 @@ impl Admin {
     where
         F: Future<Output = Result<T, AdminError>>,
     {
-        let deadline = Instant::now() + self.core.request_timeout;
+        let deadline = Instant::now() + self.core().request_timeout;
         let is_lost = |error: &AdminError| error.may_have_committed() && error.is_retriable();
         let doubt = match attempt(false).await {
             Err(error) if repetition != Repetition::Forbidden && is_lost(&error) => error,
@@ -88,7 +88,7 @@ impl Admin {
         let mut failures = 0;
         loop {
             failures += 1;
-            let pause = self.core.backoff.wait(failures);
+            let pause = self.core().backoff.wait(failures);
             if Instant::now() + pause >= deadline {
                 return Err(doubt);
             }

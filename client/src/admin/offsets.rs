@@ -1,4 +1,7 @@
 //! Offsets and the deletion of records: requests to partition leaders.
+//!
+//! The metadata cache may be of any age, so it only says whom to ask first. Each request names the topic by its id, which the
+//! leader checks. A request that changes something has an id that the caller has given, or that the same call has looked up.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +19,7 @@ use super::{Admin, PartitionOffset, TrimmedPartition};
 use crate::client::ClientCore;
 use crate::error::{AdminError, RequestError};
 use crate::metadata::{LookupError, Topic};
+use crate::reader::Key;
 
 /// Partitions that are trimmed at the same time.
 const TRIMS_AT_ONCE: usize = 64;
@@ -51,7 +55,11 @@ impl Admin {
         wanted: &[(PartitionId, OffsetSpec)],
     ) -> Result<Vec<PartitionOffset>, AdminError> {
         let name = topic_name(topic)?;
-        self.core.list_offsets(&name, wanted).await
+        if wanted.is_empty() {
+            // No leader will say whether the topic still exists.
+            return self.present_id(&name).await.map(|_| Vec::new());
+        }
+        self.core().list_offsets(&name, wanted).await
     }
 
     /// Deletes the records at the start of partitions: all records before the offset, or with
@@ -68,15 +76,22 @@ impl Admin {
         before: &[(PartitionId, Option<Offset>)],
     ) -> Result<Vec<TrimmedPartition>, AdminError> {
         let name = topic_name(topic)?;
+        let topic_id = self.present_id(&name).await?;
         let mut trimmed = Vec::with_capacity(before.len());
         for some in before.chunks(TRIMS_AT_ONCE) {
             let mut trims = Vec::with_capacity(some.len());
-            for (partition, before) in some {
-                trims.push(self.core.trim(&name, *partition, *before));
+            for &(partition, before) in some {
+                trims.push(self.core().trim(&name, (topic_id, partition), before));
             }
             trimmed.extend(join_all(trims).await);
         }
         trimmed.into_iter().collect()
+    }
+
+    /// The id that a topic has now, whatever the cache says.
+    pub(super) async fn present_id(&self, name: &TopicName) -> Result<TopicId, AdminError> {
+        let topic = self.core().present_topic(name).await;
+        Ok(topic.map_err(|error| lookup_failed(name, error))?.id)
     }
 }
 
@@ -94,6 +109,11 @@ fn lookup_failed(name: &TopicName, error: LookupError) -> AdminError {
         }
         LookupError::Request(error) => error.into(),
     }
+}
+
+fn replaced(name: &TopicName) -> AdminError {
+    let message = format!("topic {name} was deleted and created again");
+    AdminError::refused(name.as_str(), ErrorCode::UnknownTopicId, Some(message))
 }
 
 fn no_partition(topic: &Topic, partition: PartitionId) -> AdminError {
@@ -136,7 +156,11 @@ impl ClientCore {
             let mut found = BTreeMap::new();
             let mut attempts = self.attempts(name).await?;
             while let Err(error) = self.list_missing(&attempts.topic, wanted, &mut found).await {
+                let before = attempts.topic.id;
                 self.prepare_next(name, &mut attempts, error).await?;
+                if attempts.topic.id != before {
+                    found.clear();
+                }
             }
             let in_order = wanted.iter().enumerate().map(|(place, (partition, _))| {
                 let incomplete = || AdminError::incomplete(format!("{name}/{partition}"));
@@ -205,11 +229,11 @@ impl ClientCore {
     fn trim<'a>(
         &'a self,
         name: &'a TopicName,
-        partition: PartitionId,
+        (topic_id, partition): Key,
         before: Option<Offset>,
     ) -> BoxFuture<'a, Result<TrimmedPartition, AdminError>> {
         Box::pin(async move {
-            let request = |topic_id| m::DeleteRecordsRequest {
+            let request = m::DeleteRecordsRequest {
                 topics: vec![m::DeleteRecordsTopic {
                     topic_id,
                     partitions: vec![m::DeleteRecordsPartition { partition, before }],
@@ -223,7 +247,8 @@ impl ClientCore {
                 result.log_start.ok_or(AdminError::Incomplete { subject })
             };
             // Repeating a deletion with the same offset is harmless.
-            let log_start = self.ask_leader(name, partition, request, log_start).await?;
+            let asking = self.ask_leader(name, (topic_id, partition), &request, log_start);
+            let log_start = asking.await?;
             Ok(TrimmedPartition {
                 partition,
                 log_start,
@@ -231,44 +256,31 @@ impl ClientCore {
         })
     }
 
-    /// Writes the abort marker of a transaction that no coordinator knows.
-    pub(super) fn abort_hanging_transaction<'a>(
-        &'a self,
-        topic: &'a str,
-        partition: PartitionId,
-        identity: m::ProducerIdentity,
-    ) -> BoxFuture<'a, Result<(), AdminError>> {
-        Box::pin(async move {
-            let name = topic_name(topic)?;
-            let request = |topic_id| m::AbortHangingTransactionRequest {
-                topic_id,
-                partition,
-                identity: identity.clone(),
-            };
-            self.ask_leader(&name, partition, request, |_| Ok(())).await
-        })
-    }
-
-    /// Repeats a request at the current leader until `result` accepts the response, for at most the request timeout.
-    /// `request` gets the current id of the topic.
+    /// Repeats a request at the current leader until `result` accepts the response, for at most the request timeout. The
+    /// request is about the topic with this id, and fails soon if another topic has taken the name.
     pub(super) async fn ask_leader<R: Request, T>(
         &self,
         name: &TopicName,
-        partition: PartitionId,
-        request: impl Fn(TopicId) -> R,
+        (topic_id, partition): Key,
+        request: &R,
         result: impl Fn(R::Response) -> Result<T, AdminError>,
     ) -> Result<T, AdminError> {
         let mut attempts = self.attempts(name).await?;
         loop {
-            let request = request(attempts.topic.id);
             let response = match leader(&attempts.topic, partition) {
-                Ok(node) => self.ask(node, &request).await.map_err(AdminError::from),
+                Ok(node) => self.ask(node, request).await.map_err(AdminError::from),
                 Err(error) => Err(error),
             };
-            match response.and_then(&result) {
+            let error = match response.and_then(&result) {
                 Ok(result) => return Ok(result),
-                Err(error) => self.prepare_next(name, &mut attempts, error).await?,
+                Err(error) => error,
+            };
+            // Until the first failure, the other id may be that of an old cache.
+            let has_other_id = attempts.failures > 0 && attempts.topic.id != topic_id;
+            if has_other_id && error.broker_code() == Some(ErrorCode::UnknownTopicId) {
+                return Err(replaced(name));
             }
+            self.prepare_next(name, &mut attempts, error).await?;
         }
     }
 
@@ -298,7 +310,11 @@ impl ClientCore {
         let fresh_helps = wants_metadata(&error);
         attempts.failures += 1;
         let failures = attempts.failures;
-        let pause = self.backoff.wait(failures);
+        let pause = if failures == 1 && fresh_helps {
+            Duration::ZERO
+        } else {
+            self.backoff.wait(failures)
+        };
         if !error.is_retriable() || Instant::now() + pause >= attempts.deadline {
             return Err(error);
         }
@@ -307,7 +323,7 @@ impl ClientCore {
         if unknown && failures > 1 {
             return Err(error);
         }
-        if failures > 1 || !fresh_helps {
+        if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
         if fresh_helps {

@@ -230,9 +230,9 @@ impl Admin {
         asked: m::QueuePeek,
     ) -> Result<m::PeekedPartition, AdminError> {
         let request = m::PeekQueueRequest::new(queue.to_owned(), asked);
-        let (topic, request) = (topic_name(&partition.topic)?, |_| request.clone());
-        let number = partition.at.partition;
-        match self.core.ask_leader(&topic, number, request, Ok).await {
+        let topic = topic_name(&partition.topic)?;
+        let at = (partition.at.topic_id, partition.at.partition);
+        match self.core().ask_leader(&topic, at, &request, Ok).await {
             Ok(answer) => Ok(answer.peeked),
             Err(error) if error.has_no_common_version() => {
                 let message = format!(

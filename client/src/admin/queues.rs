@@ -23,6 +23,7 @@ use crate::coordinators::Coordinated;
 use crate::error::{AdminError, RequestError};
 use crate::moment::now;
 use crate::range::{Bounds, Place, Reset};
+use crate::retry::bounded;
 
 const SIZE_KEY: &str = "max.message.bytes";
 
@@ -203,7 +204,7 @@ impl Admin {
             topics: topics.iter().map(TopicName::to_string).collect(),
             keys: Some(vec![SIZE_KEY.to_owned()]),
         };
-        let described = self.core.ask_any(&request).await?;
+        let described = self.core().ask_any(&request).await?;
         let settings = described.topics.iter().flat_map(|topic| &topic.configs);
         Ok(settings.filter_map(|one| parse_size(&one.value).ok()).max())
     }
@@ -219,7 +220,7 @@ impl Admin {
             for name in &request.add_topics {
                 self.describe_topic(name.as_str()).await?;
             }
-            let (core, subject) = (&self.core, Coordinated::group(&request.queue));
+            let (core, subject) = (self.core(), Coordinated::group(&request.queue));
             let is_repeatable = request.validate_only
                 || request.positions.is_empty()
                     && !matches!(request.action, QueueAction::Create | QueueAction::Delete);
@@ -257,7 +258,7 @@ impl Admin {
                     Ok(answer) => return Ok(answer.definition),
                     Err(error) => error,
                 };
-                let goes_on = Instant::now() + core.backoff.max < deadline
+                let goes_on = Instant::now() + bounded(core.backoff.max) < deadline
                     && error.is_retriable()
                     && (doubt.is_some() || !error.may_have_committed());
                 if !goes_on {
@@ -300,7 +301,7 @@ impl Admin {
 
     fn listing_queues(&self, with_reserved: bool) -> Call<'_, QueueList> {
         Box::pin(async move {
-            let cluster = self.core.look_up_topics(Some(Vec::new())).await?;
+            let cluster = self.core().look_up_topics(Some(Vec::new())).await?;
             let (request, kind) = (
                 m::ListQueuesRequest { with_reserved },
                 m::CoordinatorKind::Group,
@@ -308,7 +309,7 @@ impl Admin {
             let (mut queues, mut loading, mut leaders) = (BTreeMap::new(), 0, Leaders::default());
             for m::BrokerEndpoint { node_id, .. } in cluster.brokers {
                 self.note_leaders(kind, node_id, &mut leaders).await?;
-                let answer = match self.core.ask(node_id, &request).await {
+                let answer = match self.core().ask(node_id, &request).await {
                     Err(RequestError::NoCommonVersion { .. }) => continue,
                     answer => answer?,
                 };
@@ -336,7 +337,7 @@ impl Admin {
         Box::pin(async move {
             let subject = Coordinated::group(&request.queue);
             let answer = self
-                .core
+                .core()
                 .ask_coordinator(&subject, || request.clone(), |_| None);
             answer.await.map_err(|error| about(&request.queue, error))
         })
@@ -386,7 +387,7 @@ impl Admin {
                     one.measure(&own, now());
                 }
             }
-            let coordinator = self.core.coordinators.node(&Coordinated::group(name));
+            let coordinator = self.core().coordinators.node(&Coordinated::group(name));
             Ok(QueueView::new(name, coordinator, &queue, partitions))
         })
     }

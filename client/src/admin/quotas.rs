@@ -23,7 +23,7 @@ impl Admin {
         };
         let describe = m::DescribeQuotasRequest { reserved: false };
         let before = self.glance(&describe).await;
-        let changed = self.core.ask_any(&request).await?.changed;
+        let changed = self.core().ask_any(&request).await?.changed;
         // A request that was repeated for a new controller finds its own changes, and counts none.
         let Some(before) = before.filter(|_| changed == 0) else {
             return Ok(changed);
@@ -47,6 +47,6 @@ impl Admin {
     /// Dropping the future only discards the response.
     pub async fn describe_quotas(&self) -> Result<QuotaList, AdminError> {
         let request = m::DescribeQuotasRequest { reserved: false };
-        Ok(self.core.ask_any(&request).await?)
+        Ok(self.core().ask_any(&request).await?)
     }
 }

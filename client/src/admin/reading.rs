@@ -25,7 +25,7 @@ impl Admin {
         partition: PartitionId,
         offsets: Range<Offset>,
     ) -> ReaderBuilder {
-        ReaderBuilder::new(Arc::clone(&self.core), topic.to_owned())
+        ReaderBuilder::new(Arc::clone(self.core()), topic.to_owned())
             .partitions([partition])
             .start(Start::Offset(offsets.start))
             .until(Until::Offset(offsets.end))

@@ -18,8 +18,8 @@ impl Admin {
     #[doc(hidden)]
     #[must_use]
     pub fn dialer(&self) -> highwater_transport::Dialer {
-        let mut dialer = self.core.brokers.dialer.clone();
-        dialer.cluster_id = self.core.brokers.cluster();
+        let mut dialer = self.core().brokers.dialer.clone();
+        dialer.cluster_id = self.core().brokers.cluster();
         dialer
     }
 
@@ -35,8 +35,8 @@ impl Admin {
         let request = MetadataRequest {
             topics: Some(Vec::new()),
         };
-        let ask = |last| self.core.ask_until(&request, |_| false, last);
-        let connection = self.core.brokers.any(&[]).await;
+        let ask = |last| self.core().ask_until(&request, |_| false, last);
+        let connection = self.core().brokers.any(&[]).await;
         let usual = connection.map_err(crate::RequestError::from)?.node_id();
         let another = async {
             tokio::time::sleep(HEAD_START).await;
@@ -46,7 +46,7 @@ impl Admin {
             answer = ask(Vec::new()) => answer?,
             Ok(answer) = another => answer,
         };
-        self.core.take_over(&answer);
+        self.core().take_over(&answer);
         Ok(answer.brokers)
     }
 
@@ -58,7 +58,7 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future discards the response; the request may be carried out nevertheless.
     pub async fn ask_any_broker<R: Request>(&self, request: &R) -> Result<R::Response, AdminError> {
-        Ok(self.core.ask_any(request).await?)
+        Ok(self.core().ask_any(request).await?)
     }
 
     /// Sends a request of the schema registry's HTTP API, such as `GET /subjects`, and returns the status and the body.
@@ -83,7 +83,7 @@ impl Admin {
         };
         let may_repeat = |body: &[u8]| method != "DELETE" || body.starts_with(NOTHING_DONE);
         let is_away = |it: &m::CallRegistryResponse| it.status == 503 && may_repeat(&it.body);
-        let ask = || self.core.ask_until(&request, is_away, Vec::new());
+        let ask = || self.core().ask_until(&request, is_away, Vec::new());
         let (_, answer) = match ask().await {
             Err(RequestError::NoCommonVersion { .. }) => {
                 let why = Some("its release has no schema registry; upgrade it".to_owned());

@@ -22,7 +22,7 @@ impl Admin {
             throttles: throttles.into_iter().collect(),
             validate_only: false,
         };
-        Ok(self.core.ask_any(&request).await?.changed)
+        Ok(self.core().ask_any(&request).await?.changed)
     }
 
     /// All throttles of moves: those for every broker first, then by node.
@@ -34,7 +34,7 @@ impl Admin {
     /// Dropping the future only discards the response.
     pub async fn describe_throttles(&self) -> Result<Vec<MoveThrottle>, AdminError> {
         let request = m::DescribeThrottlesRequest { reserved: false };
-        match self.core.ask_any(&request).await {
+        match self.core().ask_any(&request).await {
             Ok(response) => Ok(response.throttles),
             // A cluster with such a build has no throttles.
             Err(RequestError::NoCommonVersion { .. }) => Ok(Vec::new()),

@@ -42,19 +42,19 @@ impl Admin {
         action: TierAction,
     ) -> Result<TierCheck, AdminError> {
         let name = topic_name(topic)?;
-        let step = |from| {
-            let request = move |topic_id| m::CheckTierRequest {
-                topic_id,
-                partition,
-                from,
-                deep,
-                action,
-            };
-            self.core.ask_leader(&name, partition, request, Ok)
+        let topic_id = self.present_id(&name).await?;
+        let (core, at) = (self.core(), (topic_id, partition));
+        let mut request = m::CheckTierRequest {
+            topic_id,
+            partition,
+            from: Offset::ZERO,
+            deep,
+            action,
         };
-        let mut all: TierCheck = step(Offset::ZERO).await?;
+        let mut all: TierCheck = core.ask_leader(&name, at, &request, Ok).await?;
         while let Some(from) = all.next {
-            let more = step(from).await?;
+            request.from = from;
+            let more = core.ask_leader(&name, at, &request, Ok).await?;
             if more.next.is_some_and(|next| next <= from) {
                 return Err(AdminError::incomplete(format!(
                     "{name}/{partition} from offset {from}"
@@ -87,7 +87,7 @@ impl Admin {
             topic_id,
             partitions,
         };
-        self.core.ask_any(&request).await?;
+        self.core().ask_any(&request).await?;
         Ok(())
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{Offset, PartitionId, Timestamp, TopicId};
+use highwater_protocol::ids::{Offset, PartitionId, Timestamp};
 use highwater_protocol::messages as m;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -157,7 +157,7 @@ impl Admin {
                 topics: some.iter().map(|topic| topic.name.clone()).collect(),
                 keys: Some(vec![TIERED.to_owned()]),
             };
-            for topic in self.core.ask_any(&request).await?.topics {
+            for topic in self.core().ask_any(&request).await?.topics {
                 // A topic may have been deleted since the listing.
                 if !names.is_empty() || topic.error != ErrorCode::UnknownTopicOrPartition {
                     check(&topic.name, topic.error, topic.message)?;
@@ -247,12 +247,10 @@ impl Admin {
     }
 
     async fn ask_to_flush(&self, upload: &Upload<'_>) -> Result<m::FlushProgress, AdminError> {
-        let request = m::FlushTierRequest::new(upload.topic.topic_id, upload.partition, upload.end);
-        let (name, request) = (topic_name(&upload.topic.name)?, |_: TopicId| {
-            request.clone()
-        });
-        let answer = self.core.ask_leader(&name, upload.partition, request, Ok);
-        match answer.await {
+        let at = (upload.topic.topic_id, upload.partition);
+        let request = m::FlushTierRequest::new(at.0, at.1, upload.end);
+        let name = topic_name(&upload.topic.name)?;
+        match self.core().ask_leader(&name, at, &request, Ok).await {
             Err(error) if error.has_no_common_version() => Err(too_old(&upload.subject())),
             answer => Ok(answer?.progress),
         }
@@ -277,7 +275,7 @@ impl Admin {
             let message = "the cluster has no controller";
             return Err(refused(CATALOG, ErrorCode::NotController, message));
         };
-        let request = m::SaveCatalogRequest::new(millis(self.core.request_timeout / 2));
+        let request = m::SaveCatalogRequest::new(millis(self.core().request_timeout / 2));
         match self.ask_broker(controller, &request).await {
             Err(error) if error.has_no_common_version() => Err(too_old(CATALOG)),
             answer => Ok(answer?.catalog_time),

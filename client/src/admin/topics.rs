@@ -236,7 +236,7 @@ impl Admin {
             replicas,
             validate_only,
         };
-        let set = self.core.ask_any(&request).await?;
+        let set = self.core().ask_any(&request).await?;
         check(name, set.error, set.message.clone())?;
         Ok(set)
     }
@@ -249,7 +249,7 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future only discards the response.
     pub async fn list_topics(&self) -> Result<Vec<TopicDescription>, AdminError> {
-        let answer = self.core.look_up_topics(None).await?;
+        let answer = self.core().look_up_topics(None).await?;
         let topics = answer.topics.into_iter();
         Ok(topics.filter_map(TopicDescription::new).collect())
     }
@@ -264,7 +264,7 @@ impl Admin {
     /// Dropping the future only discards the response.
     pub async fn list_all_topics(&self) -> Result<Vec<TopicDescription>, AdminError> {
         let internal = InternalTopic::ALL.iter().map(|one| one.name().to_owned());
-        let answer = self.core.look_up_topics(Some(internal.collect())).await?;
+        let answer = self.core().look_up_topics(Some(internal.collect())).await?;
         let mut topics = self.list_topics().await?;
         // Those that no client has needed yet do not exist.
         topics.extend(answer.topics.into_iter().filter_map(TopicDescription::new));
@@ -280,7 +280,7 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future only discards the response.
     pub async fn describe_topic(&self, name: &str) -> Result<TopicDescription, AdminError> {
-        let answer = self.core.look_up(name).await?;
+        let answer = self.core().look_up(name).await?;
         let topic = only(answer.topics, name)?;
         let message = (topic.error == ErrorCode::UnknownTopicOrPartition)
             .then(|| format!("topic {name} does not exist"));
@@ -304,7 +304,7 @@ impl Admin {
             topics: vec![name.to_owned()],
             keys: keys.map(|keys| keys.iter().map(|key| (*key).to_owned()).collect()),
         };
-        let topic = only(self.core.ask_any(&request).await?.topics, name)?;
+        let topic = only(self.core().ask_any(&request).await?.topics, name)?;
         check(name, topic.error, topic.message)?;
         Ok(topic.configs)
     }

@@ -12,6 +12,7 @@ use highwater_protocol::views::{OpenInPartitions, TransactionDescription, Transa
 
 use super::groups::error_of;
 use super::handovers::Leaders;
+use super::offsets::topic_name;
 use super::{Admin, PartitionName, check, only};
 use crate::coordinators::Coordinated;
 use crate::error::AdminError;
@@ -113,7 +114,7 @@ impl Admin {
         open_for: Option<Duration>,
     ) -> BoxFuture<'_, Result<TransactionList, AdminError>> {
         Box::pin(async move {
-            let cluster = self.core.look_up_topics(Some(Vec::new())).await?;
+            let cluster = self.core().look_up_topics(Some(Vec::new())).await?;
             let (mut pages, mut leaders) = (TransactionPages::default(), Leaders::default());
             let kind = m::CoordinatorKind::Transaction;
             for m::BrokerEndpoint { node_id, .. } in cluster.brokers {
@@ -125,7 +126,7 @@ impl Admin {
                     after: None,
                 };
                 loop {
-                    let page = self.core.ask(node_id, &request).await?;
+                    let page = self.core().ask(node_id, &request).await?;
                     if !pages.add(&mut request, page) {
                         break;
                     }
@@ -157,10 +158,10 @@ impl Admin {
         if names.len() < ids.len() {
             // Brokers name internal topics only if they are asked for them. Without the right, that is audited as a denial.
             let offsets = CoordinatorKind::Group.topic().to_owned();
-            self.core.look_up_topics(Some(vec![offsets])).await?;
-            names.extend(self.core.metadata.names(&ids));
+            self.core().look_up_topics(Some(vec![offsets])).await?;
+            names.extend(self.core().metadata.names(&ids));
         }
-        let coordinator = self.core.coordinators.node(&subject);
+        let coordinator = self.core().coordinators.node(&subject);
         let name_of = |id| names.get(&id).cloned();
         Ok(TransactionDescription::new(found, coordinator, &name_of))
     }
@@ -176,7 +177,10 @@ impl Admin {
             let refused = |answer: &m::DescribeTransactionsResponse| {
                 error_of(answer.transactions.first()?.error)
             };
-            let answer = self.core.ask_coordinator(subject, request, refused).await?;
+            let answer = self
+                .core()
+                .ask_coordinator(subject, request, refused)
+                .await?;
             let found = only(answer.transactions, subject.id())?;
             check(subject.id(), found.error, found.message.clone())?;
             Ok(found)
@@ -207,7 +211,7 @@ impl Admin {
                 transactional_id: subject.id().to_string(),
                 identity: identity.clone(),
             };
-            let answer = self.core.ask_coordinator(subject, request, |_| None);
+            let answer = self.core().ask_coordinator(subject, request, |_| None);
             Ok(answer.await.map(drop)?)
         })
     }
@@ -270,7 +274,7 @@ impl Admin {
     ) -> Result<(OpenInPartitions, BTreeMap<TopicId, String>), AdminError> {
         let asked = topic.map(|topic| vec![topic.to_owned()]);
         let (mut names, mut partitions) = (BTreeMap::new(), Vec::new());
-        for topic in self.core.look_up_topics(asked).await?.topics {
+        for topic in self.core().look_up_topics(asked).await?.topics {
             check(&topic.name, topic.error, None)?;
             if let Some(id) = topic.topic_id {
                 names.insert(id, topic.name);
@@ -280,7 +284,7 @@ impl Admin {
         }
         let mut open = OpenInPartitions::default();
         for (leader, request) in open.requests(partitions.into_iter()) {
-            let response = self.core.ask(leader, &request).await;
+            let response = self.core().ask(leader, &request).await;
             open.add(request, response.ok());
         }
         Ok((open, names))
@@ -304,8 +308,28 @@ impl Admin {
             return self.abort_by_coordinator(&subject, identity).await;
         }
         let PartitionName { topic, partition } = &transaction.partition;
-        self.core
-            .abort_hanging_transaction(topic, *partition, identity)
-            .await
+        self.abort_by_leader(topic, *partition, identity).await
+    }
+
+    /// Writes the abort marker of a transaction that no coordinator knows.
+    fn abort_by_leader<'a>(
+        &'a self,
+        topic: &'a str,
+        partition: PartitionId,
+        identity: ProducerIdentity,
+    ) -> BoxFuture<'a, Result<(), AdminError>> {
+        Box::pin(async move {
+            let name = topic_name(topic)?;
+            let topic_id = self.present_id(&name).await?;
+            let request = m::AbortHangingTransactionRequest {
+                topic_id,
+                partition,
+                identity,
+            };
+            let at = (topic_id, partition);
+            self.core()
+                .ask_leader(&name, at, &request, |_| Ok(()))
+                .await
+        })
     }
 }

@@ -8,14 +8,19 @@ use futures_util::future::BoxFuture;
 use highwater_protocol::ids::{IncarnationId, TopicName};
 use parking_lot::Mutex;
 
+use super::first_positions::Census;
 use super::group::Group;
 use super::member::Profile;
 use super::rebalance::{OnRebalance, Rebalance};
 use super::start::StartPolicy;
 use super::{Consumer, heartbeats};
 use crate::client::ClientCore;
-use crate::error::ConsumeError;
+use crate::error::{ConsumeError, RequestError};
 use crate::reader::{OutOfRange, ReaderCore, ReaderOptions, Start, reading_options};
+use crate::retry::{FOR_EVER, bounded};
+
+/// How often a concurrent consumer commits, unless it is told otherwise.
+const HANDLERS_COMMIT_EVERY: Duration = Duration::from_secs(1);
 
 /// When a consumer commits. The choice decides what happens to records that were being handled when a consumer stopped.
 ///
@@ -25,10 +30,13 @@ use crate::reader::{OutOfRange, ReaderCore, ReaderOptions, Start, reading_option
 pub enum Commit {
     /// [`Consumer::commit`] commits. Records are handled at least once.
     Manual,
-    /// What [`Consumer::mark`] has marked is committed in the background, at this interval. Records are handled at least
-    /// once.
+    /// What [`Consumer::mark`] or a [`Marker`](crate::Marker) has marked is committed in the background, at most once in this
+    /// interval. Records are handled at least once.
     Every(Duration),
     /// A batch is committed in the background as soon as the next one is requested. Records are handled at least once.
+    ///
+    /// [`Consumer::next_batch`] takes the request as proof that the previous batch is handled. The consumer's `Stream` and
+    /// [`Consumer::next_records`] also wait until the application has dropped it, and all earlier ones of its partition.
     Handled,
     /// A batch is handed out when its commit is acknowledged. Records are handled at most once.
     BeforeHandling,
@@ -94,6 +102,10 @@ impl ConsumerBuilder {
 
     /// The first position in partitions for which the group has no committed offset. There is no default: without it,
     /// such a partition is a [`ConsumeError::NoCommittedOffset`], because both ends of a topic are wrong for somebody.
+    ///
+    /// The end moves, so a first position that depends on it is committed, and a restart skips nothing. With
+    /// [`Commit::Manual`] that happens together with the application's first commit. Partitions and topics that are created
+    /// while the consumer runs have only later records, so [`Start::End`] reads them from their beginning.
     pub fn start(mut self, start: Start) -> Self {
         self.start = Some(start);
         self
@@ -129,14 +141,19 @@ impl ConsumerBuilder {
     /// Other members get the partitions of a consumer that was not heard for this time, for example because its process
     /// was killed. Default: 45 s.
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
-        self.profile.session_timeout = timeout;
+        self.profile.session_timeout = bounded(timeout);
         self
     }
 
     /// Maximum time for which the application may handle a batch while the group needs some of its partitions for other
     /// members. After that it loses all of them. Default: 5 min.
+    ///
+    /// If you set it, it also limits a handler that hangs while no rebalance is under way. When the application has neither
+    /// asked for records nor marked any for this time, and the group has other members, the heartbeats stop. The others then get
+    /// the partitions after the session timeout. If you do not set it, such a handler is only logged, unless it blocks the runtime.
     pub fn rebalance_timeout(mut self, timeout: Duration) -> Self {
-        self.profile.rebalance_timeout = timeout;
+        self.profile.rebalance_timeout = bounded(timeout);
+        self.profile.has_rebalance_timeout = true;
         self
     }
 
@@ -156,7 +173,8 @@ impl ConsumerBuilder {
     /// Joins the group.
     ///
     /// # Errors
-    /// [`ConsumeError`] if the coordinator refuses the member, or does not respond within the client's request timeout. If a
+    /// [`ConsumeError`] if the coordinator refuses the member, or does not respond within the client's request timeout or
+    /// a longer [`retry_timeout`](Self::retry_timeout). If a
     /// consumer with the same [`instance`](Self::instance) was killed, its session has to end first; after two session timeouts
     /// the name counts as used by another consumer.
     ///
@@ -164,6 +182,24 @@ impl ConsumerBuilder {
     /// Dropping the future leaves the group again.
     pub async fn build(self) -> Result<Consumer, ConsumeError> {
         self.joining().await
+    }
+
+    /// The settings of a concurrent consumer: it marks records itself, commits in the background, and outlasts outages.
+    pub(super) fn for_handlers(mut self) -> Self {
+        self.commit = match self.commit {
+            Commit::Manual => Commit::Every(HANDLERS_COMMIT_EVERY),
+            Commit::Handled => Commit::Every(Duration::ZERO),
+            commit @ (Commit::Every(_) | Commit::BeforeHandling) => commit,
+        };
+        if !self.options.has_retry_timeout {
+            self.options.retry_timeout = FOR_EVER;
+        }
+        self
+    }
+
+    pub(super) fn cannot_join(&self, source: RequestError) -> ConsumeError {
+        let group = Arc::from(self.profile.group_id.as_str());
+        ConsumeError::Coordinator { group, source }
     }
 
     fn joining(self) -> BoxFuture<'static, Result<Consumer, ConsumeError>> {
@@ -176,20 +212,33 @@ impl ConsumerBuilder {
                 return Err(ConsumeError::NothingToRead { group });
             }
             profile.member_id = IncarnationId::random().to_string();
-            let rack = profile.rack.clone();
-            let reader = ReaderCore::new(Arc::clone(&self.client), self.options, rack);
-            let group = Group::new(self.client, reader, profile, self.start);
-            let runtime = &group.client.runtime;
-            runtime.spawn(heartbeats::run(Arc::clone(&group)));
-            let every = match self.commit {
-                Commit::Every(interval) => Some(Some(interval)),
-                Commit::Handled => Some(None),
+            let (client, start) = (self.client, self.start);
+            let take_census = || Census::take(&client, &profile, start);
+            let census = client.persist(
+                self.options.retry_timeout,
+                RequestError::is_retriable,
+                take_census,
+            );
+            let census = census.await.map_err(|source| ConsumeError::Coordinator {
+                group: Arc::from(profile.group_id.as_str()),
+                source,
+            })?;
+            let keeper = client.for_heartbeats().await;
+            let reader = ReaderCore::new(client, self.options, profile.rack.clone());
+            let group = Group::new(keeper, reader, profile, (start, census), self.commit);
+            heartbeats::start(&group);
+            let interval = match self.commit {
+                Commit::Every(interval) => Some(bounded(interval)),
+                Commit::Handled => Some(Duration::ZERO),
                 Commit::Manual | Commit::BeforeHandling => None,
             };
-            if let Some(every) = every {
-                runtime.spawn(Arc::clone(&group).commit_in_background(every));
+            if let Some(interval) = interval {
+                group
+                    .keeper
+                    .runtime
+                    .spawn(Arc::clone(&group).commit_in_background(interval));
             }
-            let mut consumer = Consumer::new(group, self.commit, self.on_rebalance.map(Mutex::new));
+            let mut consumer = Consumer::new(group, self.on_rebalance.map(Mutex::new));
             consumer.joined().await?;
             Ok(consumer)
         })

@@ -18,11 +18,13 @@ use highwater_protocol::messages::{
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
+use tracing::warn;
 
 use super::group::{Group, Progress};
 use super::tails::Tails;
 use crate::error::{ConsumeError, RequestError};
+use crate::outages::Reminder;
 use crate::reader::{Key, ReadBatch};
 
 /// Maximum number of partitions in a request.
@@ -36,6 +38,8 @@ const UNKNOWN_TOPIC_MAX: u32 = 5;
 pub(super) struct Mark {
     /// The ownership of the partition in which the records were handed out.
     pub(super) tenure: u64,
+    /// The [era](ReadBatch::era) of those records; 0 for a first position.
+    pub(super) era: u64,
     pub(super) offset: Offset,
     pub(super) leader_epoch: Option<LeaderEpoch>,
 }
@@ -45,9 +49,29 @@ impl Mark {
     pub(super) fn behind(batch: &ReadBatch) -> Self {
         Self {
             tenure: batch.tenure(),
+            era: batch.era(),
             offset: batch.next_offset(),
             leader_epoch: batch.header().leader_epoch,
         }
+    }
+
+    /// The position at which an ownership began to read.
+    pub(super) const fn first(tenure: u64, offset: Offset) -> Self {
+        Self {
+            tenure,
+            era: 0,
+            offset,
+            leader_epoch: None,
+        }
+    }
+
+    /// Another position in the same batch.
+    pub(super) const fn at(self, offset: Offset) -> Self {
+        Self { offset, ..self }
+    }
+
+    fn is_before(&self, other: &Self) -> bool {
+        (self.tenure, self.era, self.offset) < (other.tenure, other.era, other.offset)
     }
 }
 
@@ -81,6 +105,8 @@ type Marks = BTreeMap<Key, Mark>;
 pub(super) struct Commits {
     /// What is not committed yet.
     marks: Mutex<Marks>,
+    /// The furthest mark of each partition since its position was set. An earlier one comes from a task that was overtaken.
+    furthest: Mutex<Marks>,
     /// How far a mark reaches beyond its batch.
     pub(super) tails: Mutex<Tails>,
     /// Notified when there is a new mark.
@@ -92,11 +118,13 @@ pub(super) struct Commits {
     lost: Mutex<BTreeMap<Key, u64>>,
     /// Why a commit in the background failed permanently.
     failure: Mutex<Option<ConsumeError>>,
+    failures: Mutex<Reminder>,
 }
 
 impl Group {
     /// Marks a position as handled. Returns whether the partition is still owned as it was then.
     pub(super) fn mark(&self, key: Key, mark: Mark) -> bool {
+        self.mark_first_positions();
         let mark = self.commits.tails.lock().on_marked(key, mark);
         self.set_mark(key, mark)
     }
@@ -108,21 +136,39 @@ impl Group {
         }
     }
 
-    fn set_mark(&self, key: Key, mark: Mark) -> bool {
-        let member = self.member.lock();
-        let is_owned = member.may_commit(key, mark.tenure, Instant::now());
-        drop(member);
-        if is_owned {
+    pub(super) fn set_mark(&self, key: Key, mark: Mark) -> bool {
+        let now = Instant::now();
+        self.on_sign_of_life(now);
+        if !self.member.lock().may_commit(key, mark.tenure, now) {
+            return false;
+        }
+        let mut furthest = self.commits.furthest.lock();
+        if furthest
+            .get(&key)
+            .is_none_or(|furthest| !mark.is_before(furthest))
+        {
+            furthest.insert(key, mark);
             self.commits.marks.lock().insert(key, mark);
             self.commits.marked.notify_one();
         }
-        is_owned
+        true
     }
 
     /// Drops the marks of a partition, whose position was set anew.
     pub(super) fn unmark(&self, key: Key) {
+        self.forget_progress(&[key]);
         self.commits.tails.lock().on_seek(key);
         self.commits.marks.lock().remove(&key);
+    }
+
+    /// Forgets which records of these partitions were handed out, and how far they were marked.
+    pub(super) fn forget_progress(&self, partitions: &[Key]) {
+        let mut ledger = self.ledger.lock();
+        let mut furthest = self.commits.furthest.lock();
+        for key in partitions {
+            ledger.forget(*key);
+            furthest.remove(key);
+        }
     }
 
     /// Number of marks that can still be committed.
@@ -168,21 +214,28 @@ impl Group {
         let commit = async move { group.commit_marks().await };
         Committing {
             group: self.id(),
-            task: self.client.runtime.spawn(commit),
+            task: self.client.callers_runtime().spawn(commit),
         }
     }
 
     async fn commit_marks(&self) -> Result<(), ConsumeError> {
         let _turn = self.commits.turn.lock().await;
+        // Each partition is committed once. A busy application would otherwise keep one commit going for ever.
+        let mut last = None;
         loop {
             let (epoch, marks) = self.take_stock();
-            let marks: Marks = marks.into_iter().take(PARTITIONS_MAX).collect();
+            let marks = marks.into_iter().filter(|(key, _)| Some(*key) > last);
+            let marks: Marks = marks.take(PARTITIONS_MAX).collect();
             if marks.is_empty() {
                 return Ok(());
             }
             let refused = self.send(epoch, &marks, None).await?;
             if refused.is_empty() {
                 self.forget(&marks);
+                if marks.len() < PARTITIONS_MAX {
+                    return Ok(());
+                }
+                last = marks.keys().next_back().copied();
                 continue;
             }
             // Nothing was stored. Try again without the partitions that are lost.
@@ -199,11 +252,16 @@ impl Group {
 
     /// Commits one mark as a part of a transaction. Returns `false` if the partition belongs to another member by now.
     pub(super) async fn commit_in(
-        &self,
+        self: &Arc<Self>,
         transaction: &CommitInTransaction,
         key: Key,
         mark: Mark,
     ) -> Result<bool, ConsumeError> {
+        // A first position that was committed later would undo the transaction's offset.
+        self.mark_first_positions();
+        if self.commits.marks.lock().values().any(|mark| mark.era == 0) {
+            self.commit().await?;
+        }
         let _turn = self.commits.turn.lock().await;
         let epoch = {
             let member = self.member.lock();
@@ -237,8 +295,19 @@ impl Group {
             unknown += u32::from(is_unknown_partition(code));
             (unknown < UNKNOWN_TOPIC_MAX).then_some(code)
         };
-        let answer = self.client.ask_coordinator(&self.subject, request, refusal);
-        match answer.await {
+        let client = self.nearest();
+        let answer = client
+            .ask_coordinator(&self.subject, request, refusal)
+            .await;
+        if answer
+            .as_ref()
+            .is_ok_and(|answer| first_refusal(answer).is_none())
+        {
+            client.tally().commits.add(1);
+        } else {
+            client.tally().commits_failed.add(1);
+        }
+        match answer {
             Ok(answer) => Ok(refusals(answer)),
             Err(error) if has_lost_membership(&error) => {
                 // The next heartbeat finds out, too.
@@ -296,25 +365,34 @@ impl Group {
         self.commits.failure.lock().take()
     }
 
-    /// Commits in the background until the membership is over: every mark at once, or all of them at an interval.
-    pub(super) async fn commit_in_background(self: Arc<Self>, every: Option<Duration>) {
+    /// Commits in the background until the membership is over: as soon as something is marked, but at most once in an interval.
+    pub(super) async fn commit_in_background(self: Arc<Self>, interval: Duration) {
         let mut progress = self.progress.subscribe();
         let mut failures = 0;
+        let mut last = Instant::now();
         loop {
             let due = async {
-                match every {
-                    _ if failures > 0 => sleep(self.client.backoff.wait(failures)).await,
-                    Some(interval) => sleep(interval).await,
-                    None => self.commits.marked.notified().await,
+                if failures > 0 {
+                    return sleep(self.client.backoff.wait(failures)).await;
+                }
+                self.commits.marked.notified().await;
+                if !interval.is_zero() {
+                    sleep_until(last + interval).await;
                 }
             };
             tokio::select! {
                 () = due => {}
                 _ = progress.wait_for(|progress| *progress == Progress::Over) => return,
             }
-            match self.commit().await {
+            last = Instant::now();
+            match self.commit_marks().await {
                 Ok(()) => failures = 0,
-                Err(error) if error.is_retriable() => failures += 1,
+                Err(error) if error.is_retriable() => {
+                    failures += 1;
+                    if self.commits.failures.lock().is_due(Instant::now()) {
+                        warn!(%error, "a commit in the background has failed, and is tried again");
+                    }
+                }
                 Err(error) => {
                     // The marks stay, and are tried again with the next one.
                     failures = 0;

@@ -9,15 +9,22 @@ use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::TopicPartition;
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
+use tracing::warn;
 
+use super::Commit;
+use super::attendance::Attendance;
 use super::commits::Commits;
+use super::first_positions::{Census, Unstored};
+use super::ledger::Ledger;
 use super::member::{Change, Member, Profile};
 use super::start::StartPolicy;
 use crate::client::ClientCore;
 use crate::coordinators::Coordinated;
 use crate::error::{ConsumeError, RequestError};
+use crate::outages::{LOG_AFTER, Reminder};
 use crate::reader::{Key, ReaderCore};
 
 /// An application that waits for records looks at the state of the group at this interval, although it is told of
@@ -27,9 +34,19 @@ const LOOK_EVERY: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct Group {
     pub(super) client: Arc<ClientCore>,
+    /// The client's own thread, for what must go on while the application blocks its runtime.
+    pub(super) keeper: Arc<ClientCore>,
     pub(super) subject: Coordinated,
     pub(super) reader: Arc<ReaderCore>,
     pub(super) start: StartPolicy,
+    pub(super) commit_mode: Commit,
+    pub(super) census: Census,
+    pub(super) unstored: Mutex<Unstored>,
+    // Locked before `member`, never after it.
+    pub(super) ledger: Mutex<Ledger>,
+    pub(super) attendance: Mutex<Attendance>,
+    /// Until when a consumer that is closing waits for the records that the application holds.
+    pub(super) drain_until: Mutex<Option<Instant>>,
     // Locked before the state of the reader, never after it.
     pub(super) member: Mutex<Member>,
     pub(super) commits: Commits,
@@ -39,6 +56,7 @@ pub(super) struct Group {
     failure: Mutex<Option<ConsumeError>>,
     /// Why the consumer is not in the group yet, or again, and since when. That may pass.
     trouble: Mutex<Option<(RequestError, Instant)>>,
+    troubles: Mutex<Reminder>,
     /// Number of partitions that were given up although their marks were not committed.
     pub(super) given_up_uncommitted: AtomicUsize,
     /// Notified when the coordinator has to hear something at once.
@@ -58,13 +76,22 @@ pub(super) enum Progress {
 
 impl Group {
     pub(super) fn new(
-        client: Arc<ClientCore>,
+        keeper: Arc<ClientCore>,
         reader: Arc<ReaderCore>,
         profile: Profile,
-        start: StartPolicy,
+        (start, census): (StartPolicy, Census),
+        commit_mode: Commit,
     ) -> Arc<Self> {
         Arc::new(Self {
-            client,
+            client: Arc::clone(&reader.client),
+            keeper,
+            census,
+            unstored: Mutex::new((commit_mode == Commit::Manual).then(BTreeMap::new)),
+            commit_mode,
+            ledger: Mutex::default(),
+            attendance: Mutex::new(Attendance::new(reader.client.callers_runtime())),
+            drain_until: Mutex::default(),
+            troubles: Mutex::default(),
             subject: Coordinated::group(&profile.group_id),
             reader,
             start,
@@ -82,6 +109,24 @@ impl Group {
 
     pub(super) fn id(&self) -> Arc<str> {
         Arc::clone(self.subject.id())
+    }
+
+    /// The core whose connections do not depend on another runtime than the caller's.
+    pub(super) fn nearest(&self) -> &ClientCore {
+        let is_own_thread =
+            Handle::try_current().is_ok_and(|caller| caller.id() == self.keeper.runtime.id());
+        if is_own_thread {
+            &self.keeper
+        } else {
+            &self.client
+        }
+    }
+
+    /// For how long the first attempts to join and to find a position are repeated.
+    pub(super) fn patience(&self) -> Duration {
+        self.client
+            .request_timeout
+            .max(self.reader.options.retry_timeout)
     }
 
     /// Wakes the application if it waits for a batch.
@@ -118,13 +163,6 @@ impl Group {
         })
     }
 
-    /// The application has given up these partitions.
-    pub(super) fn release(&self, partitions: &[Key]) {
-        if self.member.lock().release(partitions) {
-            self.hurry.notify_one();
-        }
-    }
-
     pub(super) fn coordinator_failed(&self, source: RequestError) -> ConsumeError {
         let group = self.id();
         ConsumeError::Coordinator { group, source }
@@ -152,6 +190,12 @@ impl Group {
     pub(super) fn set_trouble(&self, error: Option<RequestError>) {
         let mut trouble = self.trouble.lock();
         let since = trouble.take().map_or_else(Instant::now, |(_, since)| since);
+        if let Some(error) = &error
+            && since.elapsed() >= LOG_AFTER
+            && self.troubles.lock().is_due(Instant::now())
+        {
+            warn!(group = %self.id(), %error, "the consumer's heartbeats fail");
+        }
         *trouble = error.map(|error| (error, since));
     }
 
@@ -164,7 +208,7 @@ impl Group {
 
     /// Why the consumer could not join within the time limit.
     pub(super) fn cannot_join(&self) -> ConsumeError {
-        let (trouble, after) = (self.trouble.lock().take(), self.client.request_timeout);
+        let (trouble, after) = (self.trouble.lock().take(), self.patience());
         let timed_out = || self.subject.timed_out(Api::GroupHeartbeat, after);
         let error = trouble.map_or_else(timed_out, |(error, _)| error);
         self.coordinator_failed(error)
@@ -177,8 +221,14 @@ impl Group {
             return Err(problem);
         }
         let now = Instant::now();
-        let until = until.unwrap_or(now + LOOK_EVERY);
-        if self.member.lock().is_joined() {
+        let (is_joined, limit) = {
+            let member = self.member.lock();
+            (member.is_joined(), member.profile().rebalance_timeout)
+        };
+        // Each look also shows that the application is still waiting.
+        let look = now + (limit / 2).clamp(Duration::from_millis(1), LOOK_EVERY);
+        let until = until.map_or(look, |until| until.min(look));
+        if is_joined {
             return Ok(until);
         }
         let retry_timeout = self.reader.options.retry_timeout;
@@ -218,11 +268,14 @@ impl Group {
             return;
         }
         let group = Arc::clone(self);
-        self.client.runtime.spawn(async move {
-            group.learn_names().await;
-            group.is_naming.store(false, Ordering::Release);
-            // Another assignment may have arrived just before.
-            group.find_names();
+        self.client.spawn(move || {
+            let group = Arc::clone(&group);
+            async move {
+                group.learn_names().await;
+                group.is_naming.store(false, Ordering::Release);
+                // Another assignment may have arrived just before.
+                group.find_names();
+            }
         });
     }
 

@@ -1,4 +1,4 @@
-//! Keeps a consumer in its group. The heartbeats never wait for the application.
+//! Keeps a consumer in its group. The heartbeats run on the client's own thread, and do not wait for a handler.
 
 use std::mem::replace;
 use std::sync::Arc;
@@ -7,11 +7,41 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::group::{Group, Progress};
 use super::member::Next;
+use crate::error::ConnectError;
+
+/// Tells the application when the heartbeats end, also if their runtime drops them.
+struct Ending {
+    group: Arc<Group>,
+    is_orderly: bool,
+}
+
+impl Drop for Ending {
+    fn drop(&mut self) {
+        if !self.is_orderly {
+            self.group.fail(ConnectError::NoRuntime.into());
+        }
+        self.group.progress.send_replace(Progress::Over);
+        self.group.tell_application();
+    }
+}
+
+pub(super) fn start(group: &Arc<Group>) {
+    let ending = Ending {
+        group: Arc::clone(group),
+        is_orderly: false,
+    };
+    group.keeper.runtime.spawn(async move {
+        let mut ending = ending;
+        run(&ending.group).await;
+        ending.is_orderly = true;
+    });
+}
 
 /// Sends heartbeats until the member has left the group, or cannot be in it.
-pub(super) async fn run(group: Arc<Group>) {
+async fn run(group: &Arc<Group>) {
     let mut failures = 0;
     loop {
+        group.wait_for_application().await;
         let (request, patience, expires_at) = {
             let mut member = group.member.lock();
             let Some(request) = member.heartbeat(Instant::now()) else {
@@ -19,7 +49,7 @@ pub(super) async fn run(group: Arc<Group>) {
             };
             (request, member.patience(), member.expires_at())
         };
-        let client = &group.client;
+        let client = &group.keeper;
         let asking = client.ask_coordinator_once(&group.subject, &request, patience);
         let answer = tokio::select! {
             answer = asking => answer,
@@ -70,8 +100,6 @@ pub(super) async fn run(group: Arc<Group>) {
             }
         }
     }
-    group.progress.send_replace(Progress::Over);
-    group.tell_application();
 }
 
 async fn until(moment: Option<Instant>) {

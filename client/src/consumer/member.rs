@@ -35,6 +35,8 @@ pub(super) struct Profile {
     pub(super) rack: Option<String>,
     pub(super) session_timeout: Duration,
     pub(super) rebalance_timeout: Duration,
+    /// Whether the application has chosen `rebalance_timeout`.
+    pub(super) has_rebalance_timeout: bool,
     pub(super) topics: Vec<TopicName>,
     pub(super) pattern: Option<String>,
     pub(super) assignor: Option<String>,
@@ -408,6 +410,20 @@ impl Member {
         self.phase == Phase::Joined
     }
 
+    /// Whether the member is in the group, and its last heartbeat has not failed.
+    pub(super) fn is_in_touch(&self) -> bool {
+        self.is_joined() && !self.has_failed
+    }
+
+    pub(super) fn is_leaving(&self) -> bool {
+        matches!(self.phase, Phase::Leaving | Phase::Over)
+    }
+
+    /// Whether it has lost partitions of which the application has not heard.
+    pub(super) fn has_untold_loss(&self) -> bool {
+        !self.lost.is_empty()
+    }
+
     /// Topics whose names are not known yet.
     pub(super) fn unnamed(&self) -> BTreeSet<TopicId> {
         let topics = self.owned.keys().map(|key| key.0);
@@ -439,10 +455,26 @@ impl Member {
             })
     }
 
+    /// Like [`Self::may_use`], but a refusal is final. If a late response could revive the ownership, the refused records would
+    /// be skipped.
+    pub(super) fn decide_use(&mut self, key: Key, tenure: u64, now: Instant) -> bool {
+        self.expire(now);
+        self.may_use(key, tenure, now)
+    }
+
     /// Whether offsets of a partition may be committed. A process that was suspended may ask before anybody has found that
     /// its session is over.
     pub(super) fn may_commit(&self, key: Key, tenure: u64, now: Instant) -> bool {
         self.expires_at().is_none_or(|at| now < at) && self.owns(key, tenure)
+    }
+
+    /// The present ownership of a partition.
+    pub(super) fn tenure(&self, key: Key) -> Option<u64> {
+        self.owned.get(&key).map(|owned| owned.tenure)
+    }
+
+    pub(super) fn is_paused(&self, key: Key) -> bool {
+        self.owned.get(&key).is_some_and(|owned| owned.is_paused)
     }
 
     /// Whether a partition is still owned as it was.

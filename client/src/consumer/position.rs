@@ -15,13 +15,24 @@ impl Consumer {
     /// The next offset of each partition that the consumer owns and reads.
     #[must_use]
     pub fn positions(&self) -> BTreeMap<TopicPartition, Offset> {
-        let mut positions = self.group.reader.positions();
-        if let Some((key, from)) = self.intake.unpacking() {
-            positions.insert(key, from);
-        }
+        let positions = self.offsets();
         let in_use = self.group.in_use().into_iter();
         let named = in_use.filter_map(|(name, (key, _))| Some((name, *positions.get(&key)?)));
         named.collect()
+    }
+
+    /// The next offset of each partition that is read. The reader is ahead of that by what it has opened.
+    pub(super) fn offsets(&self) -> BTreeMap<Key, Offset> {
+        let mut positions = self.group.reader.positions();
+        positions.extend(self.intake.unpacking());
+        let cursors = self.cursors.iter().filter(|cursor| cursor.has_more());
+        positions.extend(cursors.map(|cursor| (cursor.key(), cursor.position())));
+        positions.extend(
+            self.committing
+                .iter()
+                .map(|(batch, _)| (batch.key(), batch.from())),
+        );
+        positions
     }
 
     /// The partitions that the consumer owns.
@@ -41,7 +52,8 @@ impl Consumer {
     }
 
     fn restart(&mut self, key: Key, tenure: u64, partition: &TopicPartition, offset: Offset) {
-        self.handed_out.take_if(|(of, _)| *of == key);
+        self.handed_out.take_if(|last| last.key == key);
+        self.cursors.retain(|cursor| cursor.key() != key);
         self.committing.take_if(|(batch, _)| batch.key() == key);
         self.group.unmark(key);
         if !self.intake.seek(key, offset) {
@@ -50,7 +62,7 @@ impl Consumer {
     }
 
     /// Goes back to the committed offsets, in all partitions: after records could not be handled. What was marked is
-    /// committed before. With [`Commit::Handled`], the last batch does not count as handled.
+    /// committed before. With [`Commit::Handled`](super::Commit::Handled), the last batch does not count as handled.
     ///
     /// # Errors
     /// [`ConsumeError`] if the coordinator does not respond. No position has changed then.
@@ -66,7 +78,7 @@ impl Consumer {
         let chosen = BTreeMap::new();
         let found = self.group.find_starts(&keys, &chosen, Unstable::Await);
         for (key, start) in found.await? {
-            starts.insert(key, start?.start);
+            starts.insert(key, start?.assigned.start);
         }
         for (name, (key, tenure)) in owned {
             if let Some(offset) = starts.get(&key) {
@@ -76,7 +88,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Pauses partitions until they are resumed or lost. Their prefetched batches are dropped and fetched again later.
+    /// Pauses partitions until they are resumed or lost. They keep their prefetched batches, up to 32 MiB in all.
     /// Partitions that the consumer does not own are ignored.
     pub fn pause<'a>(&mut self, partitions: impl IntoIterator<Item = &'a TopicPartition>) {
         self.set_paused(partitions, true);
@@ -100,6 +112,14 @@ impl Consumer {
             member.set_paused(*key, is_paused);
         }
         self.group.reader.set_paused(keys, is_paused);
+    }
+
+    pub(super) fn set_paused_while_owned(&self, key: Key, tenure: u64, is_paused: bool) {
+        let mut member = self.group.member.lock();
+        if member.owns(key, tenure) {
+            member.set_paused(key, is_paused);
+            self.group.reader.set_paused([key], is_paused);
+        }
     }
 
     /// Asks the leaders how far behind the consumer is in each of its partitions.

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{Offset, TopicId, TopicName};
+use highwater_protocol::ids::{Offset, PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::{
     OffsetFetchGroup, OffsetFetchGroupResult, OffsetFetchRequest, OffsetFetchResponse,
 };
 
 use tokio::time::Instant;
 
+use super::first_positions::moves;
 use super::group::Group;
 use super::member::by_topic;
 use crate::client::ClientCore;
@@ -32,6 +33,14 @@ pub(crate) enum Unstable {
     Await,
     /// Answer for the other partitions.
     LeaveOut,
+}
+
+/// The first position in a partition.
+#[derive(Debug)]
+pub(super) struct Found {
+    pub(super) assigned: Assigned,
+    /// Whether a later look-up might find a later position.
+    is_moving: bool,
 }
 
 impl ClientCore {
@@ -94,13 +103,17 @@ impl Group {
         let with_tenure = |key: &Key| Some((*key, *tenures.get(key)?));
         let partitions: Vec<_> = partitions.iter().filter_map(with_tenure).collect();
         let group = Arc::clone(self);
-        let start = async move { group.start_all(partitions, &chosen).await };
-        self.client.runtime.spawn(start);
+        self.client
+            .spawn(move || Arc::clone(&group).start_all(partitions.clone(), chosen.clone()));
     }
 
-    async fn start_all(&self, mut waiting: Vec<(Key, u64)>, chosen: &BTreeMap<Key, Offset>) {
+    async fn start_all(
+        self: Arc<Self>,
+        mut waiting: Vec<(Key, u64)>,
+        chosen: BTreeMap<Key, Offset>,
+    ) {
         let mut failures = 0;
-        let patience = self.client.request_timeout;
+        let patience = self.patience();
         let mut patient_until = Instant::now() + patience;
         loop {
             waiting.retain(|(key, tenure)| self.member.lock().owns(*key, *tenure));
@@ -109,20 +122,34 @@ impl Group {
             }
             let keys: Vec<Key> = waiting.iter().map(|(key, _)| *key).collect();
             let mut problems = BTreeMap::new();
-            let found = self.find_starts(&keys, chosen, Unstable::LeaveOut).await;
+            let found = self.find_starts(&keys, &chosen, Unstable::LeaveOut).await;
             let fail_all =
                 |error: ConsumeError| keys.iter().map(|key| (*key, Err(error.clone()))).collect();
+            let tenures: BTreeMap<Key, u64> = waiting.iter().copied().collect();
+            let (mut starts, mut must_commit) = (Vec::new(), false);
             for (key, start) in found.unwrap_or_else(fail_all) {
-                match start {
-                    Ok(assigned) => {
-                        if let Some((_, tenure)) = waiting.iter().find(|(of, _)| *of == key) {
-                            self.read(assigned, *tenure);
-                        }
+                match (start, tenures.get(&key)) {
+                    (
+                        Ok(Found {
+                            assigned,
+                            is_moving,
+                        }),
+                        Some(&tenure),
+                    ) => {
+                        must_commit |=
+                            is_moving && self.on_first_position(key, tenure, assigned.start);
+                        starts.push((assigned, tenure));
                     }
-                    Err(error) => {
-                        problems.insert(key, error);
-                    }
+                    (Ok(_), None) => {}
+                    (Err(error), _) => drop(problems.insert(key, error)),
                 }
+            }
+            if must_commit {
+                // After a failure the marks stay, for the next commit.
+                let _ = self.commit().await;
+            }
+            for (assigned, tenure) in starts {
+                self.read(assigned, tenure);
             }
             let is_retried = |error: &ConsumeError| error.is_retriable() || is_deleted(error);
             waiting.retain(|(key, _)| problems.get(key).is_some_and(is_retried));
@@ -131,7 +158,10 @@ impl Group {
                 patient_until = Instant::now() + patience;
             }
             for (key, problem) in problems {
-                let may_pass = is_deleted(&problem) || is_patient && is_unstable(&problem);
+                // Other failures have taken a request timeout already.
+                let is_repeated = is_unstable(&problem)
+                    || problem.is_retriable() && patience > self.client.request_timeout;
+                let may_pass = is_deleted(&problem) || is_patient && is_repeated;
                 if !may_pass {
                     self.set_problem(key, Some(problem));
                 }
@@ -179,7 +209,7 @@ impl Group {
         partitions: &[Key],
         chosen: &BTreeMap<Key, Offset>,
         unstable: Unstable,
-    ) -> Result<Vec<(Key, Result<Assigned, ConsumeError>)>, ConsumeError> {
+    ) -> Result<Vec<(Key, Result<Found, ConsumeError>)>, ConsumeError> {
         let mut found = Vec::with_capacity(partitions.len());
         let mut positions = chosen.clone();
         let open = partitions.iter().filter(|key| !chosen.contains_key(key));
@@ -227,7 +257,17 @@ impl Group {
                 }
             }
             match self.starts_in_topic(&known, &positions).await {
-                Ok(starts) => found.extend(starts.into_iter().map(|s| (s.key, Ok(s)))),
+                Ok(starts) => found.extend(starts.into_iter().map(|assigned| {
+                    let is_moving =
+                        !positions.contains_key(&assigned.key) && self.start.is_some_and(moves);
+                    (
+                        assigned.key,
+                        Ok(Found {
+                            assigned,
+                            is_moving,
+                        }),
+                    )
+                })),
                 Err(error) => {
                     let error = ConsumeError::Read(error);
                     found.extend(known.iter().map(|key| (*key, Err(error.clone()))));
@@ -251,8 +291,9 @@ impl Group {
             return Ok(Vec::new());
         };
         let starts = partitions.iter().filter_map(|key| {
-            let offset = positions.get(key)?;
-            Some((key.1, Start::Offset(*offset)))
+            let start = positions.get(key).copied().map(Start::Offset);
+            let start = start.or_else(|| self.census.is_new(*key).then_some(Start::Beginning));
+            Some((key.1, start?))
         });
         let bounds = Bounds {
             start: self.start.unwrap_or(Start::Beginning),
@@ -260,16 +301,21 @@ impl Group {
             until: Until::Never,
         };
         let numbers: Vec<_> = partitions.iter().map(|key| key.1).collect();
-        let topic = self.topic(*id, &name).await?;
+        let topic = self.topic(*id, &name, &numbers).await?;
         let end = self.reader.options.end();
         bounds.find(&self.client, end, &topic, &numbers).await
     }
 
-    /// The topic with this id, which may have been created again since.
-    async fn topic(&self, id: TopicId, name: &TopicName) -> Result<Arc<Topic>, ReadError> {
+    /// The topic with this id. It may have been created again, or have got these partitions, since it was cached.
+    async fn topic(
+        &self,
+        id: TopicId,
+        name: &TopicName,
+        partitions: &[PartitionId],
+    ) -> Result<Arc<Topic>, ReadError> {
         let failed = |error| lookup_failed(name, error, true);
         let topic = self.client.topic(name).await.map_err(failed)?;
-        if topic.id == id {
+        if topic.id == id && partitions.iter().all(|one| topic.leader(*one).is_some()) {
             return Ok(topic);
         }
         let seen = Some(topic.generation);

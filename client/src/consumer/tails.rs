@@ -76,6 +76,7 @@ mod tests {
     fn at(offset: u64) -> Mark {
         Mark {
             tenure: 1,
+            era: 1,
             offset: Offset::new(offset),
             leader_epoch: None,
         }

@@ -1,9 +1,10 @@
 //! Why a consumer cannot go on, or could not commit.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::TopicNameError;
+use highwater_protocol::ids::{Offset, TopicNameError};
 use highwater_protocol::messages::TopicPartition;
 use thiserror::Error;
 
@@ -78,6 +79,62 @@ pub enum ConsumeError {
         /// The number of partitions.
         partitions: usize,
     },
+    /// A record was dropped without a mark. The group's offset stays before it until
+    /// [`rewind`](crate::Consumer::rewind) or [`seek`](crate::Consumer::seek) sets a new position.
+    #[error(
+        "group {group}: the record of {partition} at {offset} was dropped without a mark, so nothing after it is committed: mark each record, or rewind"
+    )]
+    #[non_exhaustive]
+    Unmarked {
+        /// The group.
+        group: Arc<str>,
+        /// The partition.
+        partition: TopicPartition,
+        /// The first such record.
+        offset: Offset,
+    },
+    /// The consumer commits whole batches before it hands them out, so it cannot hand out single records.
+    #[error(
+        "the consumer of group {group} has `Commit::BeforeHandling`, which works only with `next_batch`"
+    )]
+    #[non_exhaustive]
+    CommitsBatches {
+        /// The group.
+        group: Arc<str>,
+    },
+    /// The handler of a concurrent consumer has returned an error, or has panicked.
+    #[error("{partition}: the handler of the record at {offset} has failed: {source}")]
+    #[non_exhaustive]
+    HandlerFailed {
+        /// The partition.
+        partition: TopicPartition,
+        /// The record, which the group handles again.
+        offset: Offset,
+        /// The handler's error, or tokio's `JoinError` after a panic.
+        source: Arc<dyn std::error::Error + Send + Sync>,
+    },
+    /// The handler of a concurrent consumer was cancelled, because it took longer than the rebalance timeout.
+    #[error("{partition}: the handler of the record at {offset} has not ended within the rebalance timeout of {} ms", after.as_millis())]
+    #[non_exhaustive]
+    HandlerTimedOut {
+        /// The partition.
+        partition: TopicPartition,
+        /// The record, which the group handles again.
+        offset: Offset,
+        /// The rebalance timeout.
+        after: Duration,
+    },
+    /// A concurrent consumer has cancelled handlers at the end of its drain timeout. Their records are handled again.
+    #[error(
+        "group {group}: {records} handlers had not ended within the drain timeout, and were cancelled"
+    )]
+    #[non_exhaustive]
+    ClosedUnfinished {
+        /// The group.
+        group: Arc<str>,
+        /// The number of handlers.
+        records: usize,
+    },
 }
 
 impl ConsumeError {
@@ -93,7 +150,12 @@ impl ConsumeError {
             | Self::Lost { .. }
             | Self::NotAssigned { .. }
             | Self::CommitsByItself { .. }
-            | Self::ClosedUncommitted { .. } => false,
+            | Self::ClosedUncommitted { .. }
+            | Self::Unmarked { .. }
+            | Self::CommitsBatches { .. }
+            | Self::HandlerFailed { .. }
+            | Self::HandlerTimedOut { .. }
+            | Self::ClosedUnfinished { .. } => false,
         }
     }
 
@@ -120,6 +182,11 @@ impl ConsumeError {
             Self::NotAssigned { .. } => "NotAssigned",
             Self::CommitsByItself { .. } => "CommitsByItself",
             Self::ClosedUncommitted { .. } => "ClosedUncommitted",
+            Self::Unmarked { .. } => "Unmarked",
+            Self::CommitsBatches { .. } => "CommitsBatches",
+            Self::HandlerFailed { .. } => "HandlerFailed",
+            Self::HandlerTimedOut { .. } => "HandlerTimedOut",
+            Self::ClosedUnfinished { .. } => "ClosedUnfinished",
         }
     }
 

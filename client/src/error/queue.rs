@@ -39,6 +39,14 @@ pub enum QueueError {
         /// The last failure.
         source: RequestError,
     },
+    /// The worker has ended with the client's runtime, because the client has no
+    /// [thread of its own](crate::ClientBuilder::own_thread). A verdict that was under way may count.
+    #[error("queue {queue}: the runtime on which the client was connected has ended")]
+    #[non_exhaustive]
+    RuntimeEnded {
+        /// The queue.
+        queue: Arc<str>,
+    },
 }
 
 impl QueueError {
@@ -51,7 +59,10 @@ impl QueueError {
     /// Whether the verdict may count nevertheless.
     #[must_use]
     pub const fn may_have_committed(&self) -> bool {
-        matches!(self, Self::OutcomeUnknown { .. })
+        matches!(
+            self,
+            Self::OutcomeUnknown { .. } | Self::RuntimeEnded { .. }
+        )
     }
 
     /// A stable error name for scripts and metrics; the broker's error code if the broker refused.
@@ -61,6 +72,7 @@ impl QueueError {
             Self::Request { source, .. } => source.code(),
             Self::LeaseLost { .. } => "LeaseLost",
             Self::OutcomeUnknown { .. } => "OutcomeUnknown",
+            Self::RuntimeEnded { .. } => "RuntimeEnded",
         }
     }
 
@@ -72,6 +84,7 @@ impl QueueError {
                 source.broker_code()
             }
             Self::LeaseLost { .. } => Some(ErrorCode::LeaseLost),
+            Self::RuntimeEnded { .. } => None,
         }
     }
 }

@@ -60,6 +60,26 @@ pub enum ReadError {
         /// First offset that is not there yet.
         end: Offset,
     },
+    /// The log has lost records that were read, and has others at their offsets. So the position would skip records.
+    #[error(
+        "{topic}/{partition}: the log has lost records before offset {position} that were read, and has other records there"
+    )]
+    #[non_exhaustive]
+    LogRewritten {
+        /// The topic.
+        topic: TopicName,
+        /// The partition.
+        partition: PartitionId,
+        /// The position; `seek` to an earlier one to go on.
+        position: Offset,
+    },
+    /// The records that were given to [`ReadBatch::of`](crate::ReadBatch::of) make no batch.
+    #[error("cannot build the batch: {reason}")]
+    #[non_exhaustive]
+    InvalidBatch {
+        /// The reason.
+        reason: String,
+    },
     /// A batch does not have the checksum that it was stored with, or contradicts itself.
     #[error("{topic}/{partition}: the batch at offset {offset} is damaged: {source}")]
     CorruptBatch {
@@ -134,6 +154,8 @@ impl ReadError {
             | Self::UnknownPartition { .. }
             | Self::NotRead { .. }
             | Self::OffsetOutOfRange { .. }
+            | Self::LogRewritten { .. }
+            | Self::InvalidBatch { .. }
             | Self::CorruptBatch { .. }
             | Self::UnreadableBatch { .. } => false,
         }
@@ -154,6 +176,8 @@ impl ReadError {
             Self::UnknownPartition { .. } => "UnknownPartition",
             Self::NotRead { .. } => "NotRead",
             Self::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange.name(),
+            Self::LogRewritten { .. } => "LogRewritten",
+            Self::InvalidBatch { .. } => "InvalidBatch",
             Self::CorruptBatch { .. } => ErrorCode::CorruptBatch.name(),
             Self::UnreadableBatch { .. } => "UnreadableBatch",
             Self::Refused { code, .. } => code.name(),

@@ -57,7 +57,9 @@ pub enum SendError {
     #[error("the producer is closed")]
     Closed,
     /// The producer was closed, or its runtime shut down, before the record was delivered.
-    #[error("{topic}/{partition}: the producer was closed before the record was delivered")]
+    #[error(
+        "{topic}/{partition}: the producer was closed, or its runtime ended, before the record was delivered"
+    )]
     Abandoned {
         /// The topic.
         topic: TopicName,
@@ -151,6 +153,10 @@ pub enum SendError {
         /// The error of the last attempt.
         error: Box<SendError>,
     },
+    /// The runtime of the producer has ended, and the client has no
+    /// [thread of its own](crate::ClientBuilder::own_thread) to go on with.
+    #[error("the runtime of the producer has ended, and its client has no thread of its own")]
+    RuntimeEnded,
 }
 
 impl SendError {
@@ -176,7 +182,8 @@ impl SendError {
             | Self::UnknownTopic { .. }
             | Self::UnknownPartition { .. }
             | Self::RecordTooLarge { .. }
-            | Self::Closed => false,
+            | Self::Closed
+            | Self::RuntimeEnded => false,
         }
     }
 
@@ -204,6 +211,7 @@ impl SendError {
             | Self::BufferFull { .. }
             | Self::MetadataPending { .. }
             | Self::Closed
+            | Self::RuntimeEnded
             | Self::TransactionOver { .. }
             | Self::NoProducerId { .. }
             | Self::Metadata { .. } => false,
@@ -221,6 +229,7 @@ impl SendError {
             Self::BufferFull { .. } => "BufferFull",
             Self::MetadataPending { .. } => "MetadataPending",
             Self::Closed => "ProducerClosed",
+            Self::RuntimeEnded => "RuntimeEnded",
             Self::Abandoned { .. } => "Abandoned",
             Self::Refused { code, .. } => code.name(),
             Self::Request { source, .. }
@@ -270,7 +279,7 @@ pub struct PartlyEnqueued {
     pub error: SendError,
 }
 
-/// What a producer could not deliver before it was closed.
+/// What a producer could not deliver before it was closed: see [`Producer::close`](crate::Producer::close).
 #[derive(Debug, Clone, Error)]
 #[error("{} records were not delivered before the producer was closed",
     undelivered.iter().map(|u| u64::from(u.records)).sum::<u64>())]
@@ -286,7 +295,8 @@ impl CloseError {
         self.undelivered.iter().map(|u| u64::from(u.records)).sum()
     }
 
-    /// Whether sending the records again can succeed.
+    /// Whether sending the records again can succeed. It is always true, although a broker that has refused
+    /// a batch may do so again. The log has the causes.
     #[must_use]
     pub const fn is_retriable(&self) -> bool {
         true
@@ -317,5 +327,8 @@ pub struct Undelivered {
     /// Whether it was sent, so that it may be in the log all the same.
     pub may_have_committed: bool,
     /// The records, as an encoded record batch: `highwater_protocol::record::RecordIter` reads it.
+    ///
+    /// Of the batches that failed before `close`, a producer keeps about as much as its buffer holds.
+    /// For the others this is empty, and one entry may stand for several of a partition.
     pub batch: Bytes,
 }

@@ -79,7 +79,8 @@ pub enum TransactionError {
         /// The reason.
         source: RequestError,
     },
-    /// The client's runtime was shut down before the result of the transaction was known.
+    /// The client's runtime was shut down before the result of the transaction was known, and the client has no
+    /// [thread of its own](crate::ClientBuilder::own_thread) to go on with.
     #[error("transactional id {transactional_id}: the client's runtime was shut down")]
     Abandoned {
         /// The transactional id.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker, ready};
@@ -37,28 +38,66 @@ impl fmt::Display for Ack {
 /// The outcome of a batch: the offset of its first record, if it is known.
 pub(super) type Outcome = Result<Option<Offset>, SendError>;
 
+/// The outcome of the records from `first` up to the next part. A batch has several parts if it was too large.
+#[derive(Debug)]
+struct Part {
+    first: u32,
+    outcome: Outcome,
+    /// The index of the record for which the broker has refused the part.
+    culprit: Option<u32>,
+}
+
+impl Part {
+    /// The offset of one of its records.
+    fn offset_of(&self, index: u32) -> Option<Offset> {
+        let base = (*self.outcome.as_ref().ok()?)?;
+        base.checked_add((index - self.first).into())
+    }
+}
+
+/// For each record of a batch, whether the application has got an error for it.
+#[derive(Debug, Default)]
+pub(super) struct Told(Mutex<Vec<bool>>);
+
+impl Told {
+    #[cold]
+    fn add(&self, records: Range<u32>) {
+        let (start, end) = (records.start as usize, records.end as usize);
+        let mut told = self.0.lock();
+        if told.len() < end {
+            told.resize(end, false);
+        }
+        told[start..end].fill(true);
+    }
+
+    pub(super) fn covers(&self, records: Range<u32>) -> bool {
+        let told = self.0.lock();
+        let of_records = told.get(records.start as usize..records.end as usize);
+        of_records.is_some_and(|told| !told.contains(&false))
+    }
+}
+
 /// State that all acknowledgements of a batch share.
 #[derive(Debug)]
 pub(super) struct BatchState {
     topic: TopicName,
     partition: PartitionId,
-    outcome: OnceLock<Outcome>,
-    /// The index of the record for which the broker refuses the batch. It is set before the outcome.
-    culprit: OnceLock<u32>,
-    waiters: Mutex<Vec<Option<Waker>>>,
+    /// All parts in order, once each has its outcome.
+    parts: OnceLock<Vec<Part>>,
+    unresolved: Mutex<Unresolved>,
+    /// Created at the first error.
+    told: OnceLock<Arc<Told>>,
+}
+
+#[derive(Debug, Default)]
+struct Unresolved {
+    waiters: Vec<Option<Waker>>,
+    /// The parts that have their outcome. In the end there is one more than there were halvings.
+    parts: Vec<Part>,
+    halvings: usize,
 }
 
 impl BatchState {
-    pub(super) fn new(topic: TopicName, partition: PartitionId) -> Arc<Self> {
-        Arc::new(Self {
-            topic,
-            partition,
-            outcome: OnceLock::new(),
-            culprit: OnceLock::new(),
-            waiters: Mutex::default(),
-        })
-    }
-
     pub(super) fn topic(&self) -> &TopicName {
         &self.topic
     }
@@ -67,33 +106,53 @@ impl BatchState {
         self.partition
     }
 
-    /// Sets the outcome of the batch. Only the first call counts.
-    pub(super) fn resolve(&self, outcome: Outcome) {
-        if self.outcome.set(outcome).is_err() {
+    pub(super) fn told(&self) -> &Arc<Told> {
+        self.told.get_or_init(Arc::default)
+    }
+
+    fn resolve(&self, part: Part) {
+        let mut unresolved = self.unresolved.lock();
+        unresolved.parts.push(part);
+        if unresolved.parts.len() <= unresolved.halvings {
             return;
         }
-        // Tasks that register from now on see the outcome, because they check it again under the
-        // lock.
-        let waiters = std::mem::take(&mut *self.waiters.lock());
-        waiters.into_iter().flatten().for_each(Waker::wake);
+        let mut all = std::mem::take(&mut *unresolved);
+        all.parts.sort_unstable_by_key(|part| part.first);
+        // Set under the lock, under which tasks check it again before they register.
+        let _ = self.parts.set(all.parts);
+        drop(unresolved);
+        all.waiters.into_iter().flatten().for_each(Waker::wake);
     }
 
-    pub(super) fn blame(&self, index: u32) {
-        self.culprit.get_or_init(|| index);
+    /// The parts from that of this record on. There are none before the batch is resolved.
+    #[inline]
+    fn parts_from(&self, index: u32) -> &[Part] {
+        let parts: &[Part] = self.parts.get().map(Vec::as_slice).unwrap_or_default();
+        let after = parts.partition_point(|part| part.first <= index);
+        &parts[after.saturating_sub(1)..]
     }
 
-    pub(super) fn is_resolved(&self) -> bool {
-        self.outcome.get().is_some()
+    /// Divides records by the parts that they are in.
+    fn runs(&self, records: Range<u32>) -> impl Iterator<Item = (Range<u32>, &Part)> {
+        let parts = self.parts_from(records.start);
+        let ends = parts.iter().skip(1).map(|next| next.first);
+        let bounded = parts.iter().zip(ends.chain([u32::MAX]));
+        let runs = bounded.map(move |(part, end)| {
+            let run = part.first.max(records.start)..end.min(records.end);
+            (run, part)
+        });
+        runs.take_while(|(run, _)| run.start < run.end)
     }
 
-    fn poll(&self, slot: &mut Option<usize>, cx: &Context<'_>) -> Poll<&Outcome> {
-        if let Some(outcome) = self.outcome.get() {
-            return Poll::Ready(outcome);
+    fn poll(&self, slot: &mut Option<usize>, cx: &Context<'_>) -> Poll<()> {
+        if self.parts.get().is_some() {
+            return Poll::Ready(());
         }
-        let mut waiters = self.waiters.lock();
-        if let Some(outcome) = self.outcome.get() {
-            return Poll::Ready(outcome);
+        let mut unresolved = self.unresolved.lock();
+        if self.parts.get().is_some() {
+            return Poll::Ready(());
         }
+        let waiters = &mut unresolved.waiters;
         match *slot {
             Some(index) => match &mut waiters[index] {
                 Some(waker) => waker.clone_from(cx.waker()),
@@ -109,29 +168,82 @@ impl BatchState {
 
     fn forget(&self, slot: Option<usize>) {
         if let Some(index) = slot
-            && let Some(waker) = self.waiters.lock().get_mut(index)
+            && let Some(waker) = self.unresolved.lock().waiters.get_mut(index)
         {
             *waker = None;
         }
     }
 }
 
-/// Sets the outcome of its batch when it is dropped, so that no acknowledgement waits forever.
+/// Sets the outcome of a batch or of a part of it, at the latest when it is dropped, so that no acknowledgement waits forever.
 #[derive(Debug)]
 pub(super) struct Ticket {
     pub(super) state: Arc<BatchState>,
+    /// The index of its first record in the whole batch.
+    pub(super) first: u32,
     /// Whether the batch was ever passed to the network.
     pub(super) sent: bool,
+    culprit: Option<u32>,
+    is_resolved: bool,
+}
+
+impl Ticket {
+    pub(super) fn new(topic: TopicName, partition: PartitionId) -> Self {
+        let state = BatchState {
+            topic,
+            partition,
+            parts: OnceLock::new(),
+            unresolved: Mutex::default(),
+            told: OnceLock::new(),
+        };
+        Self {
+            state: Arc::new(state),
+            first: 0,
+            sent: false,
+            culprit: None,
+            is_resolved: false,
+        }
+    }
+
+    /// Keeps so many records, and returns a ticket for the rest.
+    pub(super) fn split_off(&mut self, records: u32) -> Self {
+        self.state.unresolved.lock().halvings += 1;
+        self.culprit = None;
+        Self {
+            state: Arc::clone(&self.state),
+            first: self.first + records,
+            sent: self.sent,
+            culprit: None,
+            is_resolved: false,
+        }
+    }
+
+    /// Notes the record for which the broker refuses what was sent.
+    pub(super) fn blame(&mut self, index: u32) {
+        self.culprit.get_or_insert(self.first.saturating_add(index));
+    }
+
+    /// Sets the outcome. Only the first call counts.
+    pub(super) fn resolve(&mut self, outcome: Outcome) {
+        if !std::mem::replace(&mut self.is_resolved, true) {
+            self.state.resolve(Part {
+                first: self.first,
+                outcome,
+                culprit: self.culprit,
+            });
+        }
+    }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        if !self.state.is_resolved() {
-            self.state.resolve(Err(SendError::Abandoned {
+        if !self.is_resolved {
+            let error = SendError::Abandoned {
                 topic: self.state.topic.clone(),
                 partition: self.state.partition,
                 may_have_committed: self.sent,
-            }));
+            };
+            self.resolve(Err(error));
         }
     }
 }
@@ -148,12 +260,10 @@ impl Wait {
         Self { state, slot: None }
     }
 
-    fn poll(&mut self, cx: &Context<'_>) -> Poll<&Outcome> {
-        let polled = self.state.poll(&mut self.slot, cx);
-        if polled.is_ready() {
-            self.slot = None;
-        }
-        polled
+    fn poll(&mut self, cx: &Context<'_>) -> Poll<()> {
+        ready!(self.state.poll(&mut self.slot, cx));
+        self.slot = None;
+        Poll::Ready(())
     }
 }
 
@@ -166,14 +276,14 @@ impl Drop for Wait {
 /// Waits until the outcome of a batch is known.
 pub(super) async fn resolved(state: Arc<BatchState>) {
     let mut wait = Wait::new(state);
-    std::future::poll_fn(|cx| wait.poll(cx).map(|_| ())).await;
+    std::future::poll_fn(|cx| wait.poll(cx)).await;
 }
 
 /// The pending acknowledgement of one record.
 ///
 /// # Cancel safety
-/// Dropping it does not affect the delivery of the record. It may be polled again after it was
-/// ready.
+/// Dropping it does not affect the delivery of the record. If that fails,
+/// [`Producer::close`](crate::Producer::close) reports it. It may be polled again after it was ready.
 #[derive(Debug)]
 #[must_use = "await it to learn whether the record was delivered"]
 pub struct PendingAck {
@@ -198,11 +308,17 @@ impl Future for PendingAck {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
         let (index, timestamp) = (this.index, this.timestamp);
-        let base = ready!(this.wait.poll(cx)).clone()?;
+        ready!(this.wait.poll(cx));
+        let state = &this.wait.state;
+        let part = &state.parts_from(index)[0];
+        if let Err(error) = &part.outcome {
+            state.told().add(index..index + 1);
+            return Poll::Ready(Err(error.clone()));
+        }
         Poll::Ready(Ok(Ack {
-            topic: this.wait.state.topic.clone(),
-            partition: this.wait.state.partition,
-            offset: base.and_then(|base| base.checked_add(index.into())),
+            topic: state.topic.clone(),
+            partition: state.partition,
+            offset: part.offset_of(index),
             timestamp,
         }))
     }
@@ -259,8 +375,15 @@ pub(super) struct Segment {
     pub(super) records: u32,
 }
 
+impl Segment {
+    fn indexes(&self) -> Range<u32> {
+        self.first_index..self.first_index + self.records
+    }
+}
+
 /// The pending acknowledgement of many records. Resolves when all are acknowledged, or with the
-/// first error.
+/// first error. That error stands for all of the records, so [`Producer::close`](crate::Producer::close)
+/// does not report their earlier failures again.
 ///
 /// # Cancel safety
 /// Dropping it does not affect the delivery of the records. It must not be polled again after it
@@ -271,7 +394,8 @@ pub struct PendingBatch {
     topic: TopicName,
     segments: std::vec::IntoIter<Segment>,
     records: u64,
-    waiting: Option<(Wait, u32, u32)>,
+    /// Waits for the first of the segments.
+    waiting: Option<Wait>,
     ranges: Vec<AckRange>,
 }
 
@@ -301,12 +425,13 @@ impl PendingBatch {
         let mut position = 0;
         for segment in self.segments.as_slice() {
             resolved(Arc::clone(&segment.state)).await;
-            if let Some(Err(error)) = segment.state.outcome.get()
-                && let Some(culprit) = segment.state.culprit.get()
-                && let Some(index) = culprit.checked_sub(segment.first_index)
-                && index < segment.records
-            {
-                return Some((position + u64::from(index), error.clone()));
+            for (run, part) in segment.state.runs(segment.indexes()) {
+                if let Err(error) = &part.outcome
+                    && let Some(culprit) = part.culprit.filter(|culprit| run.contains(culprit))
+                {
+                    let index = culprit - segment.first_index;
+                    return Some((position + u64::from(index), error.clone()));
+                }
             }
             position += u64::from(segment.records);
         }
@@ -322,21 +447,29 @@ impl PendingBatch {
             acknowledged: records_in(&self.ranges),
             ..Settled::default()
         };
-        let begun = self.waiting.map(|(wait, _, records)| (wait, records));
-        let rest = self.segments.map(|s| (Wait::new(s.state), s.records));
-        for (mut wait, records) in begun.into_iter().chain(rest) {
-            let error = std::future::poll_fn(|cx| {
-                wait.poll(cx).map(|outcome| outcome.as_ref().err().cloned())
-            });
-            match error.await {
-                None => settled.acknowledged += u64::from(records),
-                Some(error) => {
-                    settled.failed += u64::from(records);
-                    settled.first_error.get_or_insert(error);
+        for segment in self.segments.as_slice() {
+            resolved(Arc::clone(&segment.state)).await;
+            for (run, part) in segment.state.runs(segment.indexes()) {
+                let records = u64::from(run.end - run.start);
+                if let Err(error) = &part.outcome {
+                    settled.failed += records;
+                    settled.first_error.get_or_insert_with(|| error.clone());
+                } else {
+                    settled.acknowledged += records;
                 }
             }
         }
+        if settled.failed > 0 {
+            self.note_as_told();
+        }
         settled
+    }
+
+    /// The application gets an error for the records that are not known to be acknowledged.
+    fn note_as_told(&self) {
+        for segment in self.segments.as_slice() {
+            segment.state.told().add(segment.indexes());
+        }
     }
 }
 
@@ -345,25 +478,26 @@ impl Future for PendingBatch {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
-        loop {
-            if this.waiting.is_none()
-                && let Some(segment) = this.segments.next()
-            {
-                let wait = Wait::new(segment.state);
-                this.waiting = Some((wait, segment.first_index, segment.records));
-            }
-            let Some((wait, first_index, records)) = &mut this.waiting else {
-                break;
-            };
-            let partition = wait.state.partition;
-            let base = ready!(wait.poll(cx)).clone()?;
-            let first_offset = base.and_then(|base| base.checked_add((*first_index).into()));
-            this.ranges.push(AckRange {
-                partition,
-                first_offset,
-                records: *records,
-            });
+        while let Some(segment) = this.segments.as_slice().first() {
+            let state = &segment.state;
+            let begin = || Wait::new(Arc::clone(state));
+            ready!(this.waiting.get_or_insert_with(begin).poll(cx));
             this.waiting = None;
+            let before = this.ranges.len();
+            for (run, part) in state.runs(segment.indexes()) {
+                if let Err(error) = &part.outcome {
+                    // `settle` counts the whole segment.
+                    this.ranges.truncate(before);
+                    this.note_as_told();
+                    return Poll::Ready(Err(error.clone()));
+                }
+                this.ranges.push(AckRange {
+                    partition: state.partition,
+                    first_offset: part.offset_of(run.start),
+                    records: run.end - run.start,
+                });
+            }
+            this.segments.next();
         }
         let (topic, ranges) = (this.topic.clone(), std::mem::take(&mut this.ranges));
         Poll::Ready(Ok(BatchAck { topic, ranges }))

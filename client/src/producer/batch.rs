@@ -4,13 +4,16 @@ use bytes::Bytes;
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::{PartitionId, Timestamp, TopicName};
+use highwater_protocol::limits::FRAME_BYTES_MAX_LIMIT;
+use highwater_protocol::record::{BatchRecords, RecordLimits};
 use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, ProducerStamp};
 use highwater_transport::HoldMark;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::ack::{BatchState, Ticket};
+use super::ack::Ticket;
 use super::record::RecordSlices;
+use super::sequences::stamp_after;
 use crate::error::SendError;
 
 /// A batch that accepts further records.
@@ -32,13 +35,9 @@ impl OpenBatch {
         partition: PartitionId,
         mark: HoldMark,
     ) -> Self {
-        let ticket = Ticket {
-            state: BatchState::new(topic, partition),
-            sent: false,
-        };
         Self {
             builder,
-            ticket,
+            ticket: Ticket::new(topic, partition),
             charged: 0,
             opened_at: Instant::now(),
             mark,
@@ -74,7 +73,7 @@ impl OpenBatch {
         stamp: Option<ProducerStamp>,
         is_transactional: bool,
     ) -> Batch {
-        let records = self.builder.count();
+        let (records, plain_bytes) = (self.builder.count(), self.builder.len_bytes());
         self.builder.set_producer(stamp);
         self.builder.set_transactional(is_transactional);
         let bytes = self.builder.build();
@@ -85,6 +84,9 @@ impl OpenBatch {
             numbered: false,
             first: false,
             bytes,
+            plain_bytes,
+            is_too_large: false,
+            is_part: false,
             builder: self.builder,
             ticket: self.ticket,
             charged: self.charged,
@@ -101,7 +103,7 @@ impl OpenBatch {
 /// A completed batch.
 #[derive(Debug)]
 pub(super) struct Batch {
-    /// Its number among the batches of its partition.
+    /// Its number among the batches of its partition. The parts of a batch have the same.
     pub(super) number: u64,
     pub(super) records: u32,
     /// The producer id, epoch and sequence in its bytes.
@@ -111,6 +113,12 @@ pub(super) struct Batch {
     /// Whether all earlier batches were resolved when it was last sent.
     pub(super) first: bool,
     pub(super) bytes: Bytes,
+    /// Its size before compression.
+    pub(super) plain_bytes: usize,
+    /// Whether it has several records and was refused for its size.
+    pub(super) is_too_large: bool,
+    /// Whether it is a part of a batch that was halved.
+    pub(super) is_part: bool,
     /// The builder of the bytes, which reuses their memory.
     pub(super) builder: BatchBuilder,
     pub(super) ticket: Ticket,
@@ -124,6 +132,53 @@ pub(super) struct Batch {
     /// Whether the last attempt may have been appended.
     pub(super) in_doubt: bool,
     pub(super) last_error: Option<SendError>,
+}
+
+impl Batch {
+    /// Encodes its records again, in two batches with the same sequence numbers. It must have at least two records.
+    #[cold]
+    pub(super) fn halve(self, builders: &Builders) -> [Self; 2] {
+        const OWN: &str = "a batch that this producer has encoded can be decoded";
+        let limits = RecordLimits {
+            decompressed_bytes_max: FRAME_BYTES_MAX_LIMIT as usize,
+        };
+        let whole = BatchRecords::open(self.bytes, limits).expect(OWN);
+        let mut records = whole.iter();
+        builders.give_back(self.builder, self.charged);
+        let mut part =
+            |ticket: Ticket, count: u32, charged: usize, stamp: Option<ProducerStamp>| {
+                let mut builder = builders.take(charged > SMALL_BATCH_BYTES);
+                for record in records.by_ref().take(count as usize) {
+                    let record = record.expect(OWN);
+                    let headers: Vec<_> = record.headers.iter().collect();
+                    builder.push(record.timestamp, record.key, record.value, &headers);
+                }
+                let open = OpenBatch {
+                    builder,
+                    ticket,
+                    charged,
+                    opened_at: self.opened_at,
+                    mark: self.mark,
+                };
+                Self {
+                    numbered: self.numbered,
+                    is_part: true,
+                    // Refusals of the size must not lengthen later pauses.
+                    attempts: self.attempts.min(1),
+                    may_be_appended: self.may_be_appended,
+                    in_doubt: self.in_doubt,
+                    last_error: self.last_error.clone(),
+                    ..open.close(self.number, stamp, whole.header().is_transactional)
+                }
+            };
+        let (count, charged) = (self.records / 2, self.charged / 2);
+        let mut ticket = self.ticket;
+        let rest = ticket.split_off(count);
+        let first = part(ticket, count, charged, self.stamp);
+        let stamp = self.stamp.map(|stamp| stamp_after(stamp, count));
+        let second = part(rest, self.records - count, self.charged - charged, stamp);
+        [first, second]
+    }
 }
 
 /// The limits of a batch.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::limits::{BATCH_BYTES_MAX_LIMIT, PRODUCER_BATCH_BYTES_DEFAULT};
 use highwater_protocol::messages::Acks;
+use tokio::sync::Semaphore;
 
 use super::Producer;
 use super::partitioner::{KeyHashPartitioner, Partitioner};
@@ -62,15 +63,16 @@ impl ProducerBuilder {
     }
 
     /// The time for which a record waits for others to share a batch. The first record of an idle
-    /// partition is sent at once. Default: zero; records are then only collected while an earlier
-    /// request of their partition is unanswered.
+    /// partition is sent at once, and none waits for more than half of the delivery timeout. Default:
+    /// zero; records are then only collected while an earlier request of their partition is unanswered.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.linger = linger;
         self
     }
 
-    /// Maximum size of a batch before compression, in bytes. If it exceeds the topic's
-    /// `max.message.bytes`, the broker rejects full batches. Default: 1 MiB.
+    /// Maximum size of a batch before compression, in bytes. If the broker refuses a batch as
+    /// larger than the topic's `max.message.bytes`, the producer divides it and makes the next ones
+    /// smaller. With [`Acks::None`] it learns of no refusal, and such a batch is lost. Default: 1 MiB.
     pub fn batch_bytes(mut self, bytes: usize) -> Self {
         self.batch_bytes = bytes.clamp(1, BATCH_BYTES_MAX_LIMIT as usize);
         self
@@ -89,7 +91,8 @@ impl ProducerBuilder {
         self
     }
 
-    /// Compression level of gzip (0 to 9) and zstd (-7 to 22). Default: that of the codec.
+    /// Compression level of gzip (0 to 9) and zstd (-7 to 22). Other values count as the nearest of
+    /// these. Default: that of the codec.
     pub fn compression_level(mut self, level: i32) -> Self {
         self.compression_level = Some(level);
         self
@@ -99,12 +102,14 @@ impl ProducerBuilder {
     /// uses at most half of it, so that a partition without a leader does not block all others.
     /// Default: 32 MiB.
     pub fn buffer_bytes(mut self, bytes: usize) -> Self {
-        self.buffer_bytes = bytes.clamp(1 << 10, u32::MAX as usize);
+        let bytes_max = Semaphore::MAX_PERMITS.min(u32::MAX as usize);
+        self.buffer_bytes = bytes.clamp(1 << 10, bytes_max);
         self
     }
 
-    /// Maximum time from batching a record to its acknowledgement, including all retries. Default:
-    /// 2 minutes.
+    /// Maximum time from batching a record to its acknowledgement, including all retries. Before
+    /// that, the first record of a topic waits at most as long for the topic's metadata. With
+    /// `Duration::MAX` the producer outlasts any outage. Default: 2 minutes.
     pub fn delivery_timeout(mut self, timeout: Duration) -> Self {
         self.delivery_timeout = timeout;
         self

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use highwater_protocol::ids::{NodeId, TopicName};
+use highwater_protocol::limits::FRAME_BYTES_MAX_LIMIT;
 use highwater_protocol::messages::Acks;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -14,7 +15,9 @@ use super::ack::PendingAck;
 use super::batch::Builders;
 use super::builder::ProducerBuilder;
 use super::dispatch::Lane;
-use super::identity::{self, IdentityCell};
+use super::identity::IdentityCell;
+use super::look_ups::LookUps;
+use super::losses::{LossLog, Losses};
 use super::partitioner::Partitioner;
 use super::queue::{Finished, PartitionQueue, QueueOptions, Readiness};
 use super::record::RecordSlices;
@@ -23,8 +26,9 @@ use super::topic::{Partition, ProducerTopic};
 use super::upkeep::Upkeep;
 use crate::client::ClientCore;
 use crate::error::SendError;
-use crate::metadata::LookupError;
+use crate::metadata::{LookupError, Topic};
 use crate::moment::now;
+use crate::retry::bounded;
 
 /// While it exists, open batches are sent without the linger time.
 #[derive(Debug)]
@@ -47,6 +51,9 @@ impl Drop for Hurry<'_> {
 /// Number of batches by which a bulk caller may be ahead of those in flight.
 const BULK_BATCHES_AHEAD: usize = 2;
 
+/// Maximum size of a record, whatever the buffer. No topic accepts that much, and a batch of twice as much cannot be encoded.
+const RECORD_BYTES_MAX: usize = FRAME_BYTES_MAX_LIMIT as usize / 2;
+
 #[derive(Debug)]
 pub(super) struct ProducerCore {
     pub(super) client: Arc<ClientCore>,
@@ -58,12 +65,17 @@ pub(super) struct ProducerCore {
     pub(super) partitioner: Arc<dyn Partitioner>,
     pub(super) builders: Builders,
     pub(super) topics: RwLock<HashMap<TopicName, Arc<ProducerTopic>>>,
+    pub(super) look_ups: LookUps,
+    pub(super) losses: Arc<Losses>,
+    pub(super) loss_log: LossLog,
     pub(super) lanes: Mutex<HashMap<NodeId, Arc<Lane>>>,
     pub(super) upkeep: Upkeep,
     pub(super) identity: IdentityCell,
     /// Number of flushes in progress. While there are any, the linger time is ignored.
     pub(super) hurry: AtomicUsize,
-    pub(super) closed: AtomicBool,
+    closed: AtomicBool,
+    /// Whether it is closed because its task has no runtime any more.
+    is_stranded: AtomicBool,
     /// Free bytes of the buffer.
     buffer: Semaphore,
     pub(super) buffer_bytes: usize,
@@ -81,13 +93,16 @@ impl ProducerCore {
             None if builder.idempotent && builder.acks != Acks::None => Numbering::Idempotent,
             None => Numbering::None,
         };
+        let delivery_timeout = bounded(builder.delivery_timeout);
+        let losses_bytes = (numbering != Numbering::Transactional).then_some(builder.buffer_bytes);
         let options = QueueOptions {
             limits: super::batch::BatchLimits {
                 bytes: batch_bytes,
                 records: builder.batch_records,
             },
-            linger: builder.linger,
-            delivery_timeout: builder.delivery_timeout,
+            // A record must not spend all its time waiting for others.
+            linger: builder.linger.min(delivery_timeout / 2),
+            delivery_timeout,
             holds: Arc::clone(&builder.client.brokers.holds),
             numbering,
             acks_all: builder.acks == Acks::All,
@@ -106,11 +121,15 @@ impl ProducerCore {
             partitioner: builder.partitioner,
             builders: Builders::new(builder.compression, level, batch_bytes, kept.min(64)),
             topics: RwLock::default(),
+            look_ups: LookUps::default(),
+            losses: Arc::new(Losses::new(losses_bytes)),
+            loss_log: LossLog::default(),
             lanes: Mutex::default(),
             upkeep: Upkeep::default(),
             identity: IdentityCell::default(),
             hurry: AtomicUsize::new(0),
             closed: AtomicBool::new(false),
+            is_stranded: AtomicBool::new(false),
             buffer: Semaphore::new(builder.buffer_bytes),
             buffer_bytes: builder.buffer_bytes,
             handles: AtomicUsize::new(1),
@@ -119,9 +138,18 @@ impl ProducerCore {
 
     pub(super) fn check_open(&self) -> Result<(), SendError> {
         if self.closed.load(Ordering::Acquire) {
-            return Err(SendError::Closed);
+            return Err(self.why_closed());
         }
         Ok(())
+    }
+
+    #[cold]
+    fn why_closed(&self) -> SendError {
+        if self.is_stranded.load(Ordering::Acquire) {
+            SendError::RuntimeEnded
+        } else {
+            SendError::Closed
+        }
     }
 
     pub(super) fn hurries(&self) -> bool {
@@ -134,41 +162,34 @@ impl ProducerCore {
     }
 
     pub(super) fn known_topic(&self, name: &str) -> Option<Arc<ProducerTopic>> {
-        self.topics.read().get(name).cloned()
+        let topic = self.topics.read().get(name).cloned()?;
+        topic.keep_up_with(&self.client.metadata);
+        Some(topic)
     }
 
-    /// The topic, from the metadata if it is new to this producer.
+    /// The topic, from a broker if it is new to this producer.
     pub(super) async fn topic(
         self: &Arc<Self>,
         name: &str,
     ) -> Result<Arc<ProducerTopic>, SendError> {
-        if let Some(topic) = self.known_topic(name) {
-            return Ok(topic);
+        match self.known_topic(name) {
+            Some(topic) => Ok(topic),
+            None => self.look_up(name, None).await,
         }
-        let name = TopicName::new(name)?;
-        if self.options.numbering != Numbering::None {
-            // In parallel to the look-up of the topic, because the first batch needs the id.
-            identity::ask(self);
-        }
-        let found = self.client.topic(&name).await;
-        let found = found.map_err(|error| lookup_failed(&name, error))?;
-        Ok(self.adopt(&name, found.partition_count()))
     }
 
-    pub(super) fn adopt(&self, name: &TopicName, partitions: u32) -> Arc<ProducerTopic> {
+    /// Makes a topic known to the producer.
+    pub(super) fn adopt(&self, found: &Topic) -> Arc<ProducerTopic> {
+        let new = || {
+            let (name, count) = (found.name.clone(), found.partition_count());
+            let (numbering, losses) = (self.options.numbering, Arc::clone(&self.losses));
+            Arc::new(ProducerTopic::new(name, count, numbering, losses))
+        };
         let mut topics = self.topics.write();
-        let new = || Arc::new(ProducerTopic::new(name.clone(), self.options.numbering));
-        let topic = topics.entry(name.clone()).or_insert_with(new);
-        topic.set_count(partitions);
-        Arc::clone(topic)
-    }
-
-    /// The topic, if the partition has been added to it in the meantime.
-    pub(super) async fn look_again(&self, topic: &ProducerTopic) -> Result<(), SendError> {
-        let found = self.client.refresh_cached(&topic.name).await;
-        let found = found.map_err(|error| lookup_failed(&topic.name, error))?;
-        topic.set_count(found.partition_count());
-        Ok(())
+        let topic = Arc::clone(topics.entry(found.name.clone()).or_insert_with(new));
+        drop(topics);
+        topic.keep_up_with(&self.client.metadata);
+        topic
     }
 
     /// Maximum part of the buffer that one partition may use.
@@ -186,7 +207,7 @@ impl ProducerCore {
 
     /// Rejects a record that would never fit, instead of waiting forever.
     pub(super) fn check_size(&self, bytes: usize) -> Result<(), SendError> {
-        let bytes_max = self.share_bytes();
+        let bytes_max = self.share_bytes().min(RECORD_BYTES_MAX);
         if bytes > bytes_max {
             return Err(SendError::RecordTooLarge { bytes, bytes_max });
         }
@@ -219,18 +240,18 @@ impl ProducerCore {
         loop {
             let mut given_back = std::pin::pin!(partition.room.notified());
             given_back.as_mut().enable();
+            self.check_open()?;
             if partition.queue.lock().charged() < share {
                 break;
             }
             given_back.await;
-            self.check_open()?;
         }
         if self.try_take_buffer(bytes) {
             return Ok(());
         }
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
         let room = self.buffer.acquire_many(permits).await;
-        let room = room.map_err(|_| SendError::Closed)?;
+        let room = room.map_err(|_| self.why_closed())?;
         self.check_open()?;
         room.forget();
         Ok(())
@@ -243,26 +264,54 @@ impl ProducerCore {
         }
     }
 
-    /// Wakes all callers that wait for space, with an error.
-    pub(super) fn close_buffer(&self) {
+    /// Rejects new records, also those whose callers wait for space or for a topic.
+    pub(super) fn stop_accepting(&self) {
+        self.closed.store(true, Ordering::Release);
         self.buffer.close();
+        self.look_ups.end_all(&self.why_closed());
         for partition in self.all_partitions() {
             partition.room.notify_waiters();
         }
     }
 
+    /// Gives up all records, also those in flight.
+    pub(super) fn abandon_all(&self) {
+        // One line of the log is enough for all partitions.
+        for partition in self.all_partitions() {
+            let finished = partition.queue.lock().abandon();
+            self.note_losses(&finished);
+            self.finish_quietly(&partition, finished);
+        }
+        self.loss_log.write();
+    }
+
+    /// Ends a producer that has no task any more.
+    pub(super) fn end(&self) {
+        if !self.closed.load(Ordering::Acquire) {
+            self.is_stranded.store(true, Ordering::Release);
+        }
+        self.stop_accepting();
+        self.abandon_all();
+    }
+
     /// Appends a record to the partition's batch, and sends what is due. The space must be
-    /// reserved.
+    /// reserved, and is returned if the producer was closed meanwhile.
     pub(super) fn push(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
         topic: &ProducerTopic,
         record: &RecordSlices<'_>,
         charge: usize,
-    ) -> PendingAck {
+    ) -> Result<PendingAck, SendError> {
         let timestamp = record.timestamp.unwrap_or_else(now);
         let (ack, closed_one, readiness) = {
             let mut queue = partition.queue.lock();
+            // Under the lock, so that `close` finds every record that was accepted.
+            if let Err(error) = self.check_open() {
+                drop(queue);
+                self.give_back(charge);
+                return Err(error);
+            }
             let placed = queue.push(record, timestamp, charge, &self.options, &self.builders);
             let state = queue.open_state().expect("a push leaves a batch open");
             let ack = PendingAck::new(Arc::clone(state), placed.index, timestamp);
@@ -272,7 +321,7 @@ impl ProducerCore {
             topic.move_on(partition.id);
         }
         self.act_on(partition, readiness);
-        ack
+        Ok(ack)
     }
 
     /// A batch of this partition is complete: records without a key continue with the next
@@ -296,14 +345,41 @@ impl ProducerCore {
     /// Reports the outcomes of batches, and returns their buffer space. Must not be called under a
     /// partition's lock.
     pub(super) fn finish(&self, partition: &Partition, finished: Vec<Finished>) {
+        if self.note_losses(&finished) && self.loss_log.write_if_due().is_some() {
+            // The task logs them later.
+            self.upkeep.wake();
+        }
+        self.finish_quietly(partition, finished);
+    }
+
+    /// Notes the failed batches for the log. Returns whether there are any.
+    fn note_losses(&self, finished: &[Finished]) -> bool {
+        let mut has_any = false;
+        for (batch, outcome) in finished {
+            if let Err(error) = outcome {
+                self.loss_log.note(batch.records.into(), error);
+                has_any = true;
+            }
+        }
+        has_any
+    }
+
+    /// Like [`Self::finish`], but logs nothing.
+    pub(super) fn finish_quietly(&self, partition: &Partition, finished: Vec<Finished>) {
         if finished.is_empty() {
             return;
         }
         // Return the space first, so that it is available to a caller that sees the
         // acknowledgement.
         self.give_back(finished.iter().map(|(batch, _)| batch.charged).sum());
-        for (batch, outcome) in finished {
-            batch.ticket.state.resolve(outcome);
+        let tally = self.client.tally();
+        for (mut batch, outcome) in finished {
+            if outcome.is_ok() {
+                tally.records_delivered.add(batch.records.into());
+            } else {
+                tally.records_undelivered.add(batch.records.into());
+            }
+            batch.ticket.resolve(outcome);
             drop(batch.bytes);
             self.builders.give_back(batch.builder, batch.charged);
         }

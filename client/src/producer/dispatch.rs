@@ -7,6 +7,7 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use highwater_protocol::error_code::{ErrorCode, Remedy};
@@ -36,11 +37,15 @@ const ANSWER_MARGIN: Duration = Duration::from_millis(500);
 
 /// Metadata is refreshed after this time if the producer is active, to find new partitions.
 const METADATA_AGE_MAX: Duration = Duration::from_secs(60);
+/// The same without acknowledgements, where no refusal tells that a leader has moved or a topic was replaced.
+const METADATA_AGE_MAX_UNANSWERED: Duration = Duration::from_secs(1);
 
 /// Requests to one broker.
 #[derive(Debug)]
 pub(super) struct Lane {
     node: NodeId,
+    /// Maximum size of the batches that share a request. It is lowered when a request is too large for the broker.
+    shared_bytes_max: AtomicUsize,
     state: Mutex<LaneState>,
 }
 
@@ -84,8 +89,13 @@ struct Load {
 impl ProducerCore {
     fn lane(&self, node: NodeId) -> Arc<Lane> {
         let mut lanes = self.lanes.lock();
-        let state = Mutex::default();
-        let new = || Arc::new(Lane { node, state });
+        let new = || {
+            Arc::new(Lane {
+                node,
+                shared_bytes_max: AtomicUsize::new(usize::MAX),
+                state: Mutex::default(),
+            })
+        };
         Arc::clone(lanes.entry(node).or_insert_with(new))
     }
 
@@ -171,6 +181,12 @@ impl ProducerCore {
         let mut load = Load::default();
         let mut again = Vec::new();
         let mut aboard = HashSet::new();
+        let shared_bytes_max = lane.shared_bytes_max.load(Ordering::Relaxed);
+        let age_max = if self.acks == Acks::None {
+            METADATA_AGE_MAX_UNANSWERED
+        } else {
+            METADATA_AGE_MAX
+        };
         while load.bytes < REQUEST_BYTES_TARGET {
             let Some(partition) = lane.state.lock().waiting.pop_front() else {
                 break;
@@ -184,7 +200,7 @@ impl ProducerCore {
             }
             let topic = self.client.metadata.topic(partition.topic.as_str());
             let age = topic.as_ref().map(|topic| topic.known_since.elapsed());
-            if age > Some(METADATA_AGE_MAX) {
+            if age > Some(age_max) {
                 // Runs in the background, because this request does not depend on it.
                 upkeep::ask(self, &partition);
             }
@@ -196,6 +212,11 @@ impl ProducerCore {
             };
             let (given_up, sent, readiness, nameless) = {
                 let mut queue = partition.queue.lock();
+                if load.bytes > 0 && load.bytes + queue.next_bytes() > shared_bytes_max {
+                    drop(queue);
+                    lane.state.lock().waiting.push_front(partition);
+                    break;
+                }
                 queue.scheduled = false;
                 if queue.lacks_identity() && !self.identify(&mut queue) {
                     drop(queue);
@@ -204,6 +225,7 @@ impl ProducerCore {
                 }
                 let mut given_up = queue.expire(Instant::now(), &self.options);
                 given_up.extend(queue.follow(topic_id));
+                queue.fit_next(&self.builders);
                 let sent = queue.take(connection.id(), topic_id, &self.options, self.hurries());
                 let readiness = self.readiness(&queue);
                 // Only further batches follow this one. If the next batch could not be taken, it
@@ -225,6 +247,9 @@ impl ProducerCore {
                 Readiness::Now | Readiness::Later => {}
             }
             let Some(sent) = sent else { continue };
+            if sent.is_retry {
+                self.client.tally().batches_retried.add(1);
+            }
             self.move_on(&partition);
             load.bytes += sent.bytes.len();
             let earliest = load.deadline.unwrap_or(sent.deadline);
@@ -299,7 +324,7 @@ impl ProducerCore {
             let written = move |written: Result<(), RequestError>| {
                 core.settle_all(&lane, &carried, |item| match &written {
                     Ok(()) => Attempt::Appended(None),
-                    Err(error) => core.attempt_of_error(item, error.clone()),
+                    Err(error) => attempt_of_error(&lane, &carried, item, error.clone()),
                 });
             };
             connection.submit_unanswered(&request, Box::new(written));
@@ -327,7 +352,7 @@ impl ProducerCore {
                     Attempt::Failed(item.refused(ErrorCode::Internal, Some(message)))
                 }
             },
-            Err(error) => self.attempt_of_error(item, error.clone()),
+            Err(error) => attempt_of_error(lane, carried, item, error.clone()),
         });
     }
 
@@ -341,6 +366,7 @@ impl ProducerCore {
         let code = result.error;
         let error = item.refused(code, result.message.as_deref());
         match code {
+            ErrorCode::BatchTooLarge => return Attempt::TooLarge(error),
             ErrorCode::OutOfOrderSequence if self.options.numbering != Numbering::None => {
                 return Attempt::OutOfOrder(error);
             }
@@ -360,22 +386,6 @@ impl ProducerCore {
             Remedy::None | Remedy::Fail => return Attempt::Failed(error),
         };
         Attempt::Returned { error, needs_newer }
-    }
-
-    fn attempt_of_error(&self, item: &Carried, source: RequestError) -> Attempt {
-        let retriable = source.is_retriable();
-        // A lost connection does not mean that the leader has changed, so reconnect first.
-        let needs_newer = may_have_moved(&source).then_some(item.generation);
-        let error = SendError::Request {
-            topic: item.partition.topic.clone(),
-            partition: item.partition.id,
-            source,
-        };
-        if retriable {
-            Attempt::Returned { error, needs_newer }
-        } else {
-            Attempt::Failed(error)
-        }
     }
 
     /// Passes the result of an attempt to its partition, and carries out the consequences. Returns
@@ -412,6 +422,37 @@ impl ProducerCore {
         for other in others.iter().filter(|other| !Arc::ptr_eq(other, lane)) {
             self.pump(other);
         }
+    }
+}
+
+/// What the failure of a whole request with the batches `carried` means for one of them.
+fn attempt_of_error(
+    lane: &Lane,
+    carried: &[Carried],
+    item: &Carried,
+    source: RequestError,
+) -> Attempt {
+    let is_retriable = source.is_retriable();
+    let frame_bytes_max = match &source {
+        RequestError::TooLarge { bytes_max, .. } => Some(*bytes_max),
+        _ => None,
+    };
+    // A lost connection does not mean that the leader has changed, so reconnect first.
+    let needs_newer = may_have_moved(&source).then_some(item.generation);
+    let error = SendError::Request {
+        topic: item.partition.topic.clone(),
+        partition: item.partition.id,
+        source,
+    };
+    match frame_bytes_max {
+        Some(_) if carried.len() == 1 => Attempt::TooLarge(error),
+        Some(bytes) => {
+            // Each batch may fit by itself. The other half is enough for the fields around the smallest batches.
+            lane.shared_bytes_max.store(bytes / 2, Ordering::Relaxed);
+            Attempt::Returned { error, needs_newer }
+        }
+        None if is_retriable => Attempt::Returned { error, needs_newer },
+        None => Attempt::Failed(error),
     }
 }
 

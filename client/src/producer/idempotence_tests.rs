@@ -18,11 +18,19 @@ use super::*;
 struct Log {
     producers: Producers,
     values: Vec<u64>,
+    /// Batches of more records are too large.
+    records_max: Option<u32>,
 }
 
 impl Log {
     fn append(&mut self, bytes: &Bytes) -> Result<Offset, ErrorCode> {
         let mut header = verify_batch(bytes).unwrap();
+        if self
+            .records_max
+            .is_some_and(|max| header.record_count > max)
+        {
+            return Err(ErrorCode::BatchTooLarge);
+        }
         match self.producers.check(&header) {
             Verdict::Append => {
                 header.base_offset = Offset::new(self.values.len() as u64);
@@ -68,7 +76,12 @@ impl Bench {
     fn new() -> Self {
         let topic = TopicName::new("t").unwrap();
         Self {
-            queue: PartitionQueue::new(topic, PartitionId::new(0), Numbering::Idempotent),
+            queue: PartitionQueue::new(
+                topic,
+                PartitionId::new(0),
+                Numbering::Idempotent,
+                Arc::default(),
+            ),
             options: QueueOptions {
                 numbering: Numbering::Idempotent,
                 ..tests::options()
@@ -114,6 +127,7 @@ impl Bench {
         }
         let given_up = self.queue.follow(self.topic_id);
         self.finish(given_up);
+        self.queue.fit_next(&self.builders);
         let (connection, topic_id) = (self.connection, self.topic_id);
         let sent = self.queue.take(connection, topic_id, &self.options, false);
         self.sent.extend(sent);
@@ -184,7 +198,10 @@ impl Bench {
 
     fn finish(&mut self, finished: Vec<Finished>) {
         for (batch, outcome) in finished {
-            self.outcomes.push((values(&batch.bytes)[0], outcome));
+            for (index, value) in (0_u64..).zip(values(&batch.bytes)) {
+                let offset = |base: Option<Offset>| base?.checked_add(index);
+                self.outcomes.push((value, outcome.clone().map(offset)));
+            }
         }
     }
 
@@ -269,7 +286,8 @@ fn refused(code: ErrorCode) -> Attempt {
     let error = tests::refusal(code);
     match code {
         ErrorCode::OutOfOrderSequence => Attempt::OutOfOrder(error),
-        ErrorCode::InvalidProducerEpoch => Attempt::Fenced(error),
+        ErrorCode::InvalidProducerEpoch | ErrorCode::DuplicateSequence => Attempt::Fenced(error),
+        ErrorCode::BatchTooLarge => Attempt::TooLarge(error),
         code if code.is_retriable() => Attempt::Returned {
             error,
             needs_newer: None,
@@ -497,6 +515,62 @@ fn a_possibly_written_batch_is_not_duplicated_if_the_leader_forgot_its_sequence(
     assert!(bench.outcome(3).is_ok());
 }
 
+#[test]
+fn the_parts_of_a_halved_batch_keep_its_sequence_numbers_and_go_one_at_a_time() {
+    let mut bench = Bench::proven(0);
+    bench.options.limits.records = 4;
+    bench.log.records_max = Some(2);
+    (0..8).for_each(|_| bench.push());
+    bench.take_all();
+    assert_eq!(sequences(&bench), [(0, 1), (0, 5)]);
+    (0..2).for_each(|_| bench.exchange(None));
+    for next in [1, 3, 5, 7] {
+        bench.take_all();
+        assert_eq!(sequences(&bench), [(0, next)]);
+        bench.exchange(None);
+    }
+    bench.ends_with(&[0, 1, 2, 3, 4, 5, 6, 7, 8]);
+}
+
+#[test]
+fn a_batch_that_was_appended_before_the_limit_was_lowered_is_not_appended_again_in_parts() {
+    let mut bench = Bench::proven(0);
+    bench.options.limits.records = 4;
+    (0..4).for_each(|_| bench.push());
+    bench.take();
+    bench.deliver(None);
+    bench.lose_connection();
+    bench.log.records_max = Some(2);
+    bench.retry();
+    bench.exchange(None);
+    bench.take();
+    let part = bench.sent.pop_front().unwrap();
+    let code = bench.log.append(&part.bytes).unwrap_err();
+    assert_eq!(code, ErrorCode::DuplicateSequence);
+    bench.attempt(part.number, refused(code));
+    bench.push();
+    bench.ends_with(&[0, 1, 2, 3, 4, 5]);
+    assert!(bench.outcome(4).as_ref().unwrap_err().may_have_committed());
+}
+
+#[test]
+fn nothing_of_a_transaction_is_sent_after_one_of_its_batches_has_expired() {
+    let mut bench = Bench::new();
+    bench.queue.begin_transaction(Identity {
+        id: ProducerId::new(1),
+        epoch: ProducerEpoch::new(0),
+    });
+    (0..2).for_each(|_| bench.push());
+    bench.take();
+    bench.exchange(Some(ErrorCode::Busy));
+    bench.give_up_first();
+    assert_eq!(
+        bench.outcome(1).as_ref().unwrap_err().code(),
+        "TransactionOver"
+    );
+    bench.ends_with(&[]);
+}
+
 #[derive(Debug, Clone, Copy)]
 enum Step {
     Push,
@@ -530,39 +604,57 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 0..300)
 }
 
+/// Takes the steps, and checks that the log has every acknowledged record, each once, in order.
+fn endure(mut bench: Bench, steps: Vec<Step>) {
+    for step in steps {
+        match step {
+            Step::Push => bench.push(),
+            Step::Take => {
+                bench.take();
+            }
+            Step::Release => bench.queue.release(),
+            Step::Deliver => bench.deliver(None),
+            Step::Refuse(code) => bench.deliver(Some(code)),
+            Step::Answer => bench.answer(),
+            Step::AnswerLast => {
+                if let Some((number, attempt)) = bench.answers.pop_back() {
+                    bench.attempt(number, attempt);
+                }
+            }
+            Step::LoseConnection => bench.lose_connection(),
+            Step::ArriveLate(which) => bench.arrive_late(which),
+            Step::GiveUpFirst => bench.give_up_first(),
+        }
+        let log = &bench.log.values;
+        assert!(log.is_sorted_by(|a, b| a < b), "{log:?}");
+    }
+    bench.settle();
+    bench.check();
+    for which in 0..1000 {
+        bench.arrive_late(which);
+    }
+    let log = &bench.log.values;
+    assert!(log.is_sorted_by(|a, b| a < b), "{log:?}");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
-    /// Whatever the network does, the log has every acknowledged record, each once, in order.
     #[test]
     fn acknowledged_records_are_written_once_and_in_order_under_random_faults(steps in steps()) {
+        endure(Bench::new(), steps);
+    }
+
+    #[test]
+    fn halved_batches_are_written_once_and_in_order_under_random_faults(
+        steps in steps(),
+        records_max in 1_u32..4,
+    ) {
         let mut bench = Bench::new();
-        for step in steps {
-            match step {
-                Step::Push => bench.push(),
-                Step::Take => { bench.take(); }
-                Step::Release => bench.queue.release(),
-                Step::Deliver => bench.deliver(None),
-                Step::Refuse(code) => bench.deliver(Some(code)),
-                Step::Answer => bench.answer(),
-                Step::AnswerLast => {
-                    if let Some((number, attempt)) = bench.answers.pop_back() {
-                        bench.attempt(number, attempt);
-                    }
-                }
-                Step::LoseConnection => bench.lose_connection(),
-                Step::ArriveLate(which) => bench.arrive_late(which),
-                Step::GiveUpFirst => bench.give_up_first(),
-            }
-            let log = &bench.log.values;
-            prop_assert!(log.is_sorted_by(|a, b| a < b), "{log:?}");
-        }
-        bench.settle();
-        bench.check();
-        for which in 0..1000 {
-            bench.arrive_late(which);
-        }
-        let log = &bench.log.values;
-        prop_assert!(log.is_sorted_by(|a, b| a < b), "{log:?}");
+        bench.options.limits.records = 5;
+        bench.log.records_max = Some(records_max);
+        // Only the limit decides what is too large.
+        let is_kept = |step: &Step| !matches!(step, Step::Refuse(ErrorCode::BatchTooLarge));
+        endure(bench, steps.into_iter().filter(is_kept).collect());
     }
 }

@@ -51,23 +51,24 @@ pub(super) fn ask(core: &Arc<ProducerCore>) {
             return;
         }
     }
-    let runtime = core.client.runtime.clone();
-    let core = Arc::clone(core);
-    runtime.spawn(async move {
-        let request = InitProducerIdRequest { reserved: false };
-        match core.client.ask_any(&request).await {
-            Ok(answer) => {
-                debug!(producer = %answer.producer_id, "got a producer id");
-                core.identity.set(Some(Identity {
-                    id: answer.producer_id,
-                    epoch: answer.producer_epoch,
-                }));
-            }
-            Err(error) => failed(&core, &error).await,
+    let asking = Arc::clone(core);
+    core.client.spawn(move || request_id(Arc::clone(&asking)));
+}
+
+async fn request_id(core: Arc<ProducerCore>) {
+    let request = InitProducerIdRequest { reserved: false };
+    match core.client.ask_any(&request).await {
+        Ok(answer) => {
+            debug!(producer = %answer.producer_id, "got a producer id");
+            core.identity.set(Some(Identity {
+                id: answer.producer_id,
+                epoch: answer.producer_epoch,
+            }));
         }
-        core.identity.state.lock().asking = false;
-        core.upkeep.wake();
-    });
+        Err(error) => failed(&core, &error).await,
+    }
+    core.identity.state.lock().asking = false;
+    core.upkeep.wake();
 }
 
 async fn failed(core: &Arc<ProducerCore>, error: &RequestError) {

@@ -56,7 +56,7 @@ impl Target<'_> {
         room: &mut usize,
         segments: &mut Vec<Segment>,
         time: Timestamp,
-    ) -> bool {
+    ) -> Result<bool, SendError> {
         let core = self.core;
         let (count, partitioner) = (self.topic.count(), &*core.partitioner);
         // If only one partition is possible, there is no need to call the partitioner for every
@@ -68,10 +68,12 @@ impl Target<'_> {
         let with = (&core.options, &core.builders);
         let Source { next, rest } = source;
         let mut queue = partition.queue.lock();
+        // Under the lock, so that `close` finds every record that was accepted.
+        core.check_open()?;
         let run = queue.push_run(next, rest, room, time, with, stays);
         drop(queue);
         segments.extend(run.segment);
-        run.full
+        Ok(run.full)
     }
 }
 
@@ -159,25 +161,27 @@ async fn fill_all<'r, I: Iterator<Item = RecordSlices<'r>>>(
         core.check_size(charge)?;
         let partition = match target.choose(record) {
             Ok(partition) => partition,
-            Err(SendError::UnknownPartition { .. }) if !looked_again => {
+            Err(SendError::UnknownPartition { partition, .. }) if !looked_again => {
                 // The partition may have been added since the last metadata.
                 looked_again = true;
-                core.look_again(target.topic).await?;
+                let name = target.topic.name.as_str();
+                core.look_up(name, Some(partition)).await?;
                 continue;
             }
             Err(error) => return Err(error),
         };
         if room.bytes < charge {
-            let wanted = charge.max(chunk_bytes) - room.bytes;
-            if !core.try_reserve(&partition, wanted, share) {
+            let wanted = charge.max(chunk_bytes);
+            if !core.try_reserve(&partition, wanted - room.bytes, share) {
+                // Callers that kept their rests while they wait could hold the whole buffer between them.
+                core.give_back(std::mem::take(&mut room.bytes));
                 core.reserve(&partition, wanted, share).await?;
             }
-            room.bytes += wanted;
-            core.check_open()?;
+            room.bytes = wanted;
             // Otherwise the task would never yield while the buffer has space.
             tokio::task::consume_budget().await;
         }
-        let closed_one = target.fill(&partition, &mut source, &mut room.bytes, segments, time);
+        let closed_one = target.fill(&partition, &mut source, &mut room.bytes, segments, time)?;
         if closed_one {
             target.topic.move_on(partition.id);
         }

@@ -9,7 +9,11 @@ use highwater_protocol::partitioner::partition_for_key;
 pub trait Partitioner: Debug + Send + Sync + 'static {
     /// The partition of a record with this key, in a topic with `partitions` partitions (at least
     /// one). With `None` the producer chooses: it uses one partition until a batch is complete, and
-    /// then continues with the next available one.
+    /// then continues with the next available one. It begins with a random one.
+    ///
+    /// A record for a partition that does not exist is rejected with
+    /// [`SendError::UnknownPartition`](crate::SendError::UnknownPartition). The method runs in the call that
+    /// enqueues the record, so a panic reaches only that caller.
     fn pick(&self, topic: &TopicName, key: Option<&[u8]>, partitions: u32) -> Option<PartitionId>;
 }
 

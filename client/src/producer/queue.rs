@@ -25,6 +25,7 @@
 //! cannot happen. One case remains: if a rejection is lost together with the connection, it looks
 //! like an append, and the retry may follow a later batch.
 
+mod halving;
 mod outcomes;
 mod transaction;
 
@@ -38,8 +39,10 @@ use highwater_protocol::ids::{Offset, PartitionId, ProducerId, Timestamp, TopicI
 use highwater_transport::{HoldMark, Holds};
 use tokio::time::Instant;
 
+use self::halving::SizeLimit;
 use super::ack::{BatchState, Outcome, Segment};
 use super::batch::{Batch, BatchLimits, Builders, OpenBatch, SMALL_BATCH_BYTES};
+use super::losses::Losses;
 use super::record::RecordSlices;
 use super::sequences::{Identity, Numbering, Sequences};
 use crate::error::SendError;
@@ -97,6 +100,8 @@ pub(super) enum Attempt {
     OutOfOrder(SendError),
     /// The batch was rejected because another producer uses its producer id.
     Fenced(SendError),
+    /// The batch is larger than its topic or a request allows.
+    TooLarge(SendError),
     /// The batch failed permanently.
     Failed(SendError),
 }
@@ -110,6 +115,7 @@ pub(super) struct Sent {
     pub(super) number: u64,
     pub(super) bytes: Bytes,
     pub(super) deadline: Instant,
+    pub(super) is_retry: bool,
 }
 
 /// The position of an appended record.
@@ -151,8 +157,10 @@ pub(super) struct PartitionQueue {
     last_sent: Option<Instant>,
     /// The last batches were large, so the next is given a large buffer.
     large: bool,
+    size_limit: SizeLimit,
     /// Bytes that count towards the buffer limit.
     charged: usize,
+    losses: Arc<Losses>,
     /// Whether the partition is in the list of a lane.
     pub(super) scheduled: bool,
     /// Whether it is in the list of partitions that wait for their linger time.
@@ -162,7 +170,12 @@ pub(super) struct PartitionQueue {
 }
 
 impl PartitionQueue {
-    pub(super) fn new(topic: TopicName, partition: PartitionId, numbering: Numbering) -> Self {
+    pub(super) fn new(
+        topic: TopicName,
+        partition: PartitionId,
+        numbering: Numbering,
+        losses: Arc<Losses>,
+    ) -> Self {
         Self {
             sequences: numbering.sequences(),
             topic,
@@ -179,7 +192,9 @@ impl PartitionQueue {
             needs_newer: None,
             last_sent: None,
             large: false,
+            size_limit: SizeLimit::NONE,
             charged: 0,
+            losses,
             scheduled: false,
             lingering: false,
             troubled: false,
@@ -201,7 +216,8 @@ impl PartitionQueue {
         options: &QueueOptions,
         builders: &Builders,
     ) -> Placed {
-        let is_full = |open: &OpenBatch| !open.has_room(charge, &options.limits);
+        let limits = self.limits(options);
+        let is_full = |open: &OpenBatch| !open.has_room(charge, &limits);
         let closed_one = self.open.as_ref().is_some_and(is_full);
         if closed_one {
             self.close_open();
@@ -230,6 +246,7 @@ impl PartitionQueue {
         (options, builders): (&QueueOptions, &Builders),
         mut stays: impl FnMut(&RecordSlices<'r>) -> bool,
     ) -> Run {
+        let limits = self.limits(options);
         let open = match &mut self.open {
             Some(open) => open,
             None => self.open_batch(options, builders),
@@ -245,7 +262,7 @@ impl PartitionQueue {
             if charge > left || (left < room_before && !stays(record)) {
                 break;
             }
-            if !open.has_room(charge, &options.limits) {
+            if !open.has_room(charge, &limits) {
                 full = true;
                 break;
             }
@@ -285,9 +302,9 @@ impl PartitionQueue {
     }
 
     /// Notes the record for which the broker refuses a batch in flight.
-    pub(super) fn blame(&self, number: u64, index: u32) {
-        if let Some(batch) = self.in_flight.iter().find(|batch| batch.number == number) {
-            batch.ticket.state.blame(index);
+    pub(super) fn blame(&mut self, number: u64, index: u32) {
+        if let Some(batch) = self.in_flight.iter_mut().find(|b| b.number == number) {
+            batch.ticket.blame(index);
         }
     }
 
@@ -314,7 +331,7 @@ impl PartitionQueue {
         if self.hold_until.is_some() {
             return Readiness::Blocked;
         }
-        if !self.in_flight.is_empty() && self.must_wait_for_answers() {
+        if !self.in_flight.is_empty() && (self.next_goes_alone() || self.must_wait_for_answers()) {
             return Readiness::Later;
         }
         if !self.ready.is_empty() {
@@ -337,7 +354,7 @@ impl PartitionQueue {
         let due = match self.last_sent {
             // After a pause there is no reason to wait.
             None => return Readiness::Now,
-            Some(sent) if self.in_flight.is_empty() => sent + linger,
+            Some(sent) if self.in_flight.is_empty() => sent.min(open.opened_at) + linger,
             Some(_) => open.opened_at + linger,
         };
         if due <= Instant::now() {
@@ -395,6 +412,7 @@ impl PartitionQueue {
         if before.is_none_or(|before| before == topic_id) {
             return finished;
         }
+        self.size_limit = SizeLimit::NONE;
         for mut batch in std::mem::take(&mut self.ready) {
             if !batch.may_be_appended {
                 batch.numbered = false;
@@ -476,6 +494,7 @@ impl PartitionQueue {
             number: batch.number,
             bytes: batch.bytes.clone(),
             deadline: options.deadline(batch.opened_at, batch.mark),
+            is_retry: batch.attempts > 1,
         };
         self.in_flight.push_back(batch);
         Some(sent)
@@ -521,6 +540,12 @@ impl PartitionQueue {
             .chain(open);
         let (opened_at, mark) = all.min_by_key(|(opened_at, _)| *opened_at)?;
         Some(options.deadline(opened_at, mark))
+    }
+
+    /// The deadline of the oldest batch in flight.
+    pub(super) fn deadline_in_flight(&self, options: &QueueOptions) -> Option<Instant> {
+        let oldest = self.in_flight.front()?;
+        Some(options.deadline(oldest.opened_at, oldest.mark))
     }
 
     /// All unresolved batches, for callers that wait for them.

@@ -41,7 +41,7 @@ impl Bench {
     fn new(batches: u64, sent: u64) -> Self {
         let topic = TopicName::new("t").unwrap();
         let mut bench = Self {
-            queue: PartitionQueue::new(topic, PartitionId::new(0), Numbering::None),
+            queue: PartitionQueue::new(topic, PartitionId::new(0), Numbering::None, Arc::default()),
             options: options(),
             builders: Builders::new(Compression::None, None, 10_000, 8),
         };

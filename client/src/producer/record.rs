@@ -17,7 +17,11 @@ use crate::moment::{Moment, now};
 ///
 /// let record = ProducerRecord::new("orders", "3 apples").key("customer 7").header("v", "1");
 /// let deletion = ProducerRecord::tombstone("orders", "customer 7");
-/// # let _ = (record, deletion);
+///
+/// assert_eq!((record.topic(), record.text()), ("orders", Some("3 apples")));
+/// assert_eq!(record.headers().collect::<Vec<_>>(), [("v", Some(&b"1"[..]))]);
+/// assert_eq!(deletion.key_bytes(), Some(&b"customer 7"[..]));
+/// assert_eq!((deletion.value_bytes(), deletion.chosen_partition()), (None, None));
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
@@ -92,10 +96,50 @@ impl ProducerRecord {
         self.not_before(Moment::Relative(millis).at(now()))
     }
 
-    pub(crate) fn header_pairs(&self) -> Vec<HeaderPair<'_>> {
+    /// The name of its topic.
+    #[must_use]
+    pub fn topic(&self) -> &str {
+        &self.topic
+    }
+
+    /// Its key.
+    #[must_use]
+    pub fn key_bytes(&self) -> Option<&[u8]> {
+        self.key.as_deref()
+    }
+
+    /// Its value. `None` for a tombstone.
+    #[must_use]
+    pub fn value_bytes(&self) -> Option<&[u8]> {
+        self.value.as_deref()
+    }
+
+    /// The value as text. `None` for a tombstone, and for a value that is not UTF-8.
+    #[must_use]
+    pub fn text(&self) -> Option<&str> {
+        str::from_utf8(self.value.as_deref()?).ok()
+    }
+
+    /// The name and the value of each header, in order.
+    pub fn headers(&self) -> impl ExactSizeIterator<Item = (&str, Option<&[u8]>)> {
         let headers = self.headers.iter();
-        let pairs = headers.map(|(name, value)| (name.as_str(), value.as_deref()));
-        pairs.collect()
+        headers.map(|(name, value)| (name.as_str(), value.as_deref()))
+    }
+
+    /// What was given to [`partition`](Self::partition).
+    #[must_use]
+    pub const fn chosen_partition(&self) -> Option<PartitionId> {
+        self.partition
+    }
+
+    /// What was given to [`timestamp`](Self::timestamp).
+    #[must_use]
+    pub const fn chosen_timestamp(&self) -> Option<Timestamp> {
+        self.timestamp
+    }
+
+    pub(crate) fn header_pairs(&self) -> Vec<HeaderPair<'_>> {
+        self.headers().collect()
     }
 
     pub(crate) fn slices<'a>(&'a self, headers: &'a [HeaderPair<'a>]) -> RecordSlices<'a> {

@@ -2,7 +2,7 @@
 //! recognizes repeated batches, and rejects batches that arrive too early.
 //!
 //! A batch keeps its producer id, epoch and sequence numbers, and has the same bytes in every
-//! attempt. A batch that is given up leaves a gap in the sequence, and the broker rejects all later
+//! attempt, unless it is halved. A batch that is given up leaves a gap in the sequence, and the broker rejects all later
 //! batches. The producer then starts a new sequence from 0 with the next epoch of the same id. The
 //! broker accepts that, and rejects late batches of the older epoch from then on.
 //!
@@ -249,6 +249,15 @@ impl Sequences {
         } else {
             identity.epoch = ProducerEpoch::new(identity.epoch.get() + 1);
         }
+    }
+}
+
+/// The stamp of the batch that follows so many records with this one.
+pub(super) fn stamp_after(stamp: ProducerStamp, records: u32) -> ProducerStamp {
+    let next = |base: Sequence| Sequence::new(after(base.get(), records));
+    ProducerStamp {
+        base_sequence: stamp.base_sequence.map(next),
+        ..stamp
     }
 }
 

@@ -1,16 +1,19 @@
 //! The producer's view of a topic's partitions.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use highwater_protocol::ids::{PartitionId, TopicName};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
+use super::losses::Losses;
 use super::partitioner::Partitioner;
 use super::queue::PartitionQueue;
 use super::sequences::Numbering;
 use crate::error::SendError;
+use crate::metadata::Metadata;
+use crate::retry::random_fraction;
 
 /// One partition.
 #[derive(Debug)]
@@ -29,31 +32,64 @@ pub(super) struct Partition {
 pub(super) struct ProducerTopic {
     pub(super) name: TopicName,
     numbering: Numbering,
+    losses: Arc<Losses>,
     partitions: RwLock<Vec<Arc<Partition>>>,
     /// The current number of partitions, which can be smaller after the topic was created again.
     count: AtomicU32,
-    /// The current partition for records without a key.
+    /// The generation of the client's metadata that `count` was last compared with.
+    generation: AtomicU64,
+    /// The current partition for records without a key, modulo the count.
     sticky: AtomicU32,
 }
 
 impl ProducerTopic {
-    pub(super) fn new(name: TopicName, numbering: Numbering) -> Self {
-        Self {
+    pub(super) fn new(
+        name: TopicName,
+        count: u32,
+        numbering: Numbering,
+        losses: Arc<Losses>,
+    ) -> Self {
+        // Producers that send only a few records must not all begin with the same partition.
+        let sticky = (random_fraction() * f64::from(count)) as u32;
+        let topic = Self {
             name,
             numbering,
+            losses,
             partitions: RwLock::default(),
             count: AtomicU32::new(0),
-            sticky: AtomicU32::new(0),
+            generation: AtomicU64::new(0),
+            sticky: AtomicU32::new(sticky),
+        };
+        topic.set_count(&mut topic.partitions.write(), count);
+        topic
+    }
+
+    /// Takes over the number of partitions from the client's metadata, whichever of its handles has asked for that.
+    #[inline]
+    pub(super) fn keep_up_with(&self, metadata: &Metadata) {
+        if self.generation.load(Ordering::Acquire) != metadata.generation() {
+            self.catch_up_with(metadata);
         }
+    }
+
+    #[cold]
+    fn catch_up_with(&self, metadata: &Metadata) {
+        // Under the lock, an older count cannot replace a newer one.
+        let mut partitions = self.partitions.write();
+        let generation = metadata.generation();
+        if let Some(known) = metadata.topic(self.name.as_str()) {
+            self.set_count(&mut partitions, known.partition_count());
+        }
+        self.generation.store(generation, Ordering::Release);
     }
 
     /// Sets the number of partitions. Removed partitions stay until their records are resolved, but
     /// get no new ones.
-    pub(super) fn set_count(&self, count: u32) {
-        let mut partitions = self.partitions.write();
+    fn set_count(&self, partitions: &mut Vec<Arc<Partition>>, count: u32) {
         for id in partitions.len() as u32..count {
             let id = PartitionId::new(id);
-            let queue = PartitionQueue::new(self.name.clone(), id, self.numbering);
+            let losses = Arc::clone(&self.losses);
+            let queue = PartitionQueue::new(self.name.clone(), id, self.numbering, losses);
             partitions.push(Arc::new(Partition {
                 topic: self.name.clone(),
                 id,

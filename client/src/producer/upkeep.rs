@@ -1,15 +1,18 @@
 //! The producer's background task, for work that neither senders nor responses do.
 //!
-//! It sleeps while there are no failures. It sends batches whose linger time is over. After a
+//! It sleeps most of the time. It sends batches whose linger time is over. After a
 //! failure (no leader, no connection, a temporary refusal) it refreshes the metadata, opens
 //! connections, and lets the partition continue. It also gives up batches whose delivery timeout
 //! has passed.
 
 use std::collections::HashSet;
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use highwater_protocol::ids::{NodeId, TopicName};
+use highwater_protocol::messages::Acks;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
@@ -19,6 +22,10 @@ use super::core::{ProducerCore, lookup_failed};
 use super::identity;
 use super::topic::Partition;
 use crate::error::{RequestError, SendError};
+use crate::retry::bounded;
+
+/// Minimum time between two looks at all partitions.
+const SWEEP_PAUSE: Duration = Duration::from_millis(100);
 
 /// The work of the task.
 #[derive(Debug, Default)]
@@ -74,38 +81,98 @@ enum Verdict {
     Wait(Option<Instant>),
 }
 
-/// Resolves all records when the task ends, even if its runtime is shut down.
+/// Resolves all records when the task has ended for good, also if that is because no runtime is left for it.
 struct Guard(Arc<ProducerCore>);
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        let core = &self.0;
-        core.closed.store(true, Ordering::Release);
-        core.close_buffer();
-        for partition in core.all_partitions() {
-            let finished = partition.queue.lock().abandon();
-            core.finish(&partition, finished);
+        self.0.end();
+    }
+}
+
+/// Starts the task. It outlives its runtime if the producer has a handle then.
+pub(super) fn start(core: &Arc<ProducerCore>) {
+    let guard = Arc::new(Guard(Arc::clone(core)));
+    let has_begun = AtomicBool::new(false);
+    core.client.spawn(move || {
+        if has_begun.swap(true, Ordering::Relaxed) {
+            on_end_of_runtime(&guard.0);
         }
+        run(Arc::clone(&guard))
+    });
+}
+
+/// Runs while the runtime shuts down, so what it logs is written even if the process ends next.
+fn on_end_of_runtime(core: &ProducerCore) {
+    if core.handles.load(Ordering::Acquire) == 0 {
+        core.end();
+        return;
+    }
+    core.loss_log.write();
+    if core.has_unresolved() {
+        let bytes = core.buffered_bytes();
+        warn!(
+            bytes,
+            "the runtime of a producer has ended; its buffered records are lost if the process ends before `close`"
+        );
     }
 }
 
 /// Runs until all handles are dropped and every record is resolved.
-pub(super) async fn run(core: Arc<ProducerCore>) {
-    let guard = Guard(core);
+async fn run(guard: Arc<Guard>) {
     let core = &guard.0;
+    let mut sweep_at = Instant::now();
+    let mut timer = pin!(sleep_until(sweep_at));
     loop {
-        let next = pass(core);
+        if sweep_at <= Instant::now() {
+            sweep_at = sweep(core);
+        }
+        let next = earlier(pass(core), core.loss_log.write_if_due());
         if core.handles.load(Ordering::Acquire) == 0 && !core.has_unresolved() {
             return;
         }
-        match next {
-            Some(due) => tokio::select! {
-                () = core.upkeep.wake.notified() => {}
-                () = sleep_until(due) => {}
-            },
-            None => core.upkeep.wake.notified().await,
+        let next = next.map_or(sweep_at, |next| next.min(sweep_at));
+        if next != timer.deadline() {
+            timer.as_mut().reset(next);
+        }
+        tokio::select! {
+            () = core.upkeep.wake.notified() => {}
+            () = &mut timer => {}
         }
     }
+}
+
+/// Gives up the batches whose time is over, whatever they wait for. Returns the time of the next sweep. A batch that is opened
+/// later is not due before a whole delivery timeout, so senders need not wake the task.
+fn sweep(core: &Arc<ProducerCore>) -> Instant {
+    let (now, options) = (Instant::now(), &core.options);
+    let mut next = now + options.delivery_timeout;
+    for partition in core.all_partitions() {
+        let mut queue = partition.queue.lock();
+        let mut expired = if core.acks == Acks::None {
+            queue.expire_unwritten(now, options)
+        } else {
+            Vec::new()
+        };
+        let is_unread = !expired.is_empty();
+        expired.append(&mut queue.expire(now, options));
+        let deadline = earlier(
+            queue.next_deadline(options),
+            queue.deadline_in_flight(options),
+        );
+        next = deadline.map_or(next, |deadline| deadline.min(next));
+        let readiness = core.readiness(&queue);
+        drop(queue);
+        if is_unread {
+            // Only a request with a response lets the client notice that the broker is silent.
+            ask(core, &partition);
+        }
+        if !expired.is_empty() {
+            core.finish(&partition, expired);
+            core.act_on(&partition, readiness);
+        }
+    }
+    next.max(now + SWEEP_PAUSE)
 }
 
 /// Checks everything once. Returns the time of the next check.
@@ -207,7 +274,7 @@ fn look_at(core: &Arc<ProducerCore>, partition: &Arc<Partition>, now: Instant) -
 
 /// Whether a partition pauses for so long that it is worth looking for another leader meanwhile.
 fn pauses_long(core: &ProducerCore, partition: &Partition) -> bool {
-    let soon = Instant::now() + core.options.backoff.first;
+    let soon = Instant::now() + bounded(core.options.backoff.first);
     partition.queue.lock().waits_for_leader_beyond(soon)
 }
 
@@ -217,11 +284,14 @@ pub(super) fn ask(core: &Arc<ProducerCore>, partition: &Arc<Partition>) {
     if !core.upkeep.lists.lock().asking.insert(name.clone()) {
         return;
     }
-    let (runtime, core) = (core.client.runtime.clone(), Arc::clone(core));
-    runtime.spawn(async move {
-        refresh(&core, &name).await;
-        core.upkeep.lists.lock().asking.remove(&name);
-        core.upkeep.wake();
+    let shared = Arc::clone(core);
+    core.client.spawn(move || {
+        let (core, name) = (Arc::clone(&shared), name.clone());
+        async move {
+            refresh(&core, &name).await;
+            core.upkeep.lists.lock().asking.remove(&name);
+            core.upkeep.wake();
+        }
     });
 }
 
@@ -231,7 +301,7 @@ async fn refresh(core: &Arc<ProducerCore>, name: &TopicName) {
     let seen = before.as_ref().map(|topic| topic.generation);
     match core.client.refresh(name, seen).await {
         Ok(topic) => {
-            core.adopt(name, topic.partition_count());
+            core.adopt(&topic);
             let leaderless =
                 |p: &Arc<Partition>| topic.leader(p.id).is_some_and(|l| l.node.is_none());
             for partition in troubled_of(core, name) {
@@ -299,23 +369,25 @@ fn connect(core: &Arc<ProducerCore>, partition: &Arc<Partition>, node: NodeId) {
     if !core.upkeep.lists.lock().connecting.insert(node) {
         return;
     }
-    let name = partition.topic.clone();
-    let (runtime, core) = (core.client.runtime.clone(), Arc::clone(core));
-    runtime.spawn(async move {
-        let told = || core.upkeep.wake();
-        let topics = std::slice::from_ref(&name);
-        if let Err(error) = core.client.connect_or_learn(node, topics, told).await {
-            if error.is_retriable() {
-                // The leaderships of an unavailable broker may have moved.
-                ask_elsewhere(&core, &name).await;
-            } else {
-                warn!(%node, %error, "the broker cannot be used");
-                fail_all_of(&core, node, &error.into());
-            }
+    let (shared, name) = (Arc::clone(core), partition.topic.clone());
+    let begin = move || try_to_connect(Arc::clone(&shared), name.clone(), node);
+    core.client.spawn(begin);
+}
+
+async fn try_to_connect(core: Arc<ProducerCore>, name: TopicName, node: NodeId) {
+    let told = || core.upkeep.wake();
+    let topics = std::slice::from_ref(&name);
+    if let Err(error) = core.client.connect_or_learn(node, topics, told).await {
+        if error.is_retriable() {
+            // The leaderships of an unavailable broker may have moved.
+            ask_elsewhere(&core, &name).await;
+        } else {
+            warn!(%node, %error, "the broker cannot be used");
+            fail_all_of(&core, node, &error.into());
         }
-        core.upkeep.lists.lock().connecting.remove(&node);
-        core.upkeep.wake();
-    });
+    }
+    core.upkeep.lists.lock().connecting.remove(&node);
+    core.upkeep.wake();
 }
 
 /// Refreshes the topic's metadata if another broker can be asked.

@@ -17,8 +17,10 @@ use highwater_transport::Connection;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::state::{Decision, Grant, Held, Item, Outcome, Pending, State, Term, Worker};
+use super::troubles::Trouble;
 use super::unpack::{Found, Unpacked, unpack};
 use crate::error::{QueueError, RequestError};
+use crate::outages::LOG_AFTER;
 
 /// Longest wait of a poll, in ms. A partition that moves to its broker joins the next one.
 const WAIT_MS: u32 = 500;
@@ -29,7 +31,7 @@ const SETTLES_MAX: usize = 4;
 const RANGES_MAX: usize = 1000;
 
 /// A job that hangs gives up its record after this time.
-const RENEWED_MAX: Duration = Duration::from_secs(12 * 3600);
+pub(super) const RENEWED_MAX: Duration = Duration::from_secs(12 * 3600);
 
 /// Longest time between two looks at the clock.
 const TICK: Duration = Duration::from_millis(100);
@@ -39,6 +41,7 @@ pub(super) struct Driver<'a> {
     nodes: BTreeMap<NodeId, Node>,
     calls: FuturesUnordered<BoxFuture<'a, (NodeId, Event)>>,
     grants: u64,
+    settles: u64,
     /// A suspect was given back in this partition, because another job's crash would have cost it an attempt. Until this
     /// time, the worker finishes its jobs and then asks only there.
     awaited: Option<(NodeId, TopicPartition, Instant)>,
@@ -66,7 +69,8 @@ type Settled = Result<Vec<LostRange>, RequestError>;
 enum Event {
     Connected(Option<RequestError>),
     Leased(Result<(m::LeaseResponse, Vec<Unpacked>, Term), RequestError>),
-    Settled(Vec<Vec<Pending>>, Vec<Settled>),
+    /// With its number in [`State::in_flight`].
+    Settled(u64, Vec<Settled>),
     Renewed(Vec<u64>, Vec<Settled>, Term),
 }
 
@@ -77,6 +81,7 @@ impl<'a> Driver<'a> {
             nodes: BTreeMap::new(),
             calls: FuturesUnordered::new(),
             grants: 0,
+            settles: 0,
             awaited: None,
             tick: TICK,
             leaving: Verdict::Return,
@@ -99,16 +104,19 @@ impl<'a> Driver<'a> {
             }
             if !(now..=now + self.tick).contains(&tick.deadline()) || tick.is_elapsed() {
                 tick.as_mut().reset(now + self.tick);
+                worker.check_desertion(state, now);
                 self.renew(state, now);
+                worker.troubles.log_due();
             }
             self.settle(state, now);
             self.poll(state, now);
-            if state.is_closing
-                && state.outbox.is_empty()
-                && self.nodes.values().all(|node| node.settling == 0)
-            {
+            if state.is_closing && state.outbox.is_empty() && state.in_flight.is_empty() {
                 if state.handed_out == 0 {
                     return;
+                }
+                if worker.has_left.receiver_count() > 0 {
+                    // `close` returns, and the process may end.
+                    worker.troubles.log_all();
                 }
                 worker.has_left.send_replace(false);
             }
@@ -185,21 +193,23 @@ impl<'a> Driver<'a> {
                     }
                 }
             }
-            Event::Settled(parts, results) => {
+            Event::Settled(number, results) => {
                 self.node(node).settling -= 1;
+                let parts = state.in_flight.remove(&number).unwrap_or_default();
                 for (part, result) in parts.into_iter().zip(results) {
                     if result.as_ref().is_err_and(RequestError::is_retriable) {
                         self.node(node).settle_at = Some(now + TICK / 2);
                     }
                     for pending in part {
-                        self.on_settled(state, pending, &result);
+                        self.on_settled(state, pending, &result, now);
                     }
                 }
             }
             Event::Renewed(grants, results, term) => {
                 for (number, result) in grants.into_iter().zip(results) {
-                    on_renewed(state, number, result, term, now);
+                    on_renewed(self.worker, state, number, result, term, now);
                 }
+                self.worker.forget_lost(state, now);
                 state.sweep(now);
                 self.worker.lost.notify_waiters();
             }
@@ -213,9 +223,11 @@ impl<'a> Driver<'a> {
             node.poll_at = node.poll_at.max(Some(now + TICK / 2));
         }
         let since = *node.failing_since.get_or_insert(now);
-        if !error.is_retriable() || now - since >= worker.core.request_timeout {
+        if !error.is_retriable() || now - since >= worker.retry_timeout {
             node.failing_since = None;
             worker.report(state, error);
+        } else if now - since >= LOG_AFTER {
+            worker.troubles.note(Trouble::Outage, 1, &error);
         }
     }
 
@@ -291,7 +303,7 @@ impl<'a> Driver<'a> {
                 } else {
                     self.worker.room(state)
                 };
-                admit(state, Arc::new(grant), found, room, term);
+                admit(self.worker, state, Arc::new(grant), found, room, term);
                 self.worker.arrived.notify_waiters();
             }
         }
@@ -303,10 +315,15 @@ impl<'a> Driver<'a> {
 
     fn settle(&mut self, state: &mut State, now: Instant) {
         let worker = self.worker;
+        let mut patience = worker.core.request_timeout;
+        // An outage must not keep a closing worker for ever.
+        if !state.is_closing {
+            patience = patience.max(worker.retry_timeout);
+        }
         let mut due = BTreeMap::new();
         for mut pending in std::mem::take(&mut state.outbox) {
             let topic_id = pending.grant.at.topic_id;
-            if now - pending.outcome.since >= worker.core.request_timeout {
+            if now - pending.outcome.since >= patience {
                 let unsent = || RequestError::Refused {
                     code: ErrorCode::RequestTimedOut,
                     message: "the partition's leader cannot be reached".to_owned(),
@@ -314,18 +331,19 @@ impl<'a> Driver<'a> {
                 let failure = pending.failure.take().unwrap_or_else(unsent);
                 self.give_up(pending, failure);
             } else if !state.topics.contains_key(&topic_id) {
-                lose(pending.lease.first, pending);
+                lose(worker, pending);
             } else if let Some(connection) = self.leader(&pending.grant) {
                 let node = self.node(connection.node_id());
                 let (_, taken) = due
                     .entry(connection.node_id())
                     .or_insert((connection, Vec::new()));
-                match node.settling < SETTLES_MAX
+                if node.settling < SETTLES_MAX
                     && node.settle_at <= Some(now)
                     && taken.len() < RANGES_MAX
                 {
-                    true => taken.push(pending),
-                    false => state.outbox.push(pending),
+                    taken.push(pending);
+                } else {
+                    state.outbox.push(pending);
                 }
             } else {
                 state.stale.insert(topic_id);
@@ -337,32 +355,47 @@ impl<'a> Driver<'a> {
                 self.node(id).settling += 1;
                 let (partitions, parts) = coalesce(taken);
                 let sending = worker.send(connection, partitions, None);
+                self.settles += 1;
+                let number = self.settles;
+                state.in_flight.insert(number, parts);
                 self.calls.push(Box::pin(async move {
-                    (id, Event::Settled(parts, sending.await.0))
+                    (id, Event::Settled(number, sending.await.0))
                 }));
             }
         }
     }
 
-    fn on_settled(&mut self, state: &mut State, mut pending: Pending, result: &Settled) {
-        let (first, verdict) = (pending.lease.first, pending.outcome.decision.verdict);
+    fn on_settled(
+        &mut self,
+        state: &mut State,
+        mut pending: Pending,
+        result: &Settled,
+        now: Instant,
+    ) {
+        let (worker, verdict) = (self.worker, pending.outcome.decision.verdict);
         match (result, pending.failure.take()) {
             (Ok(lost), earlier) => match (first_lost(lost, &pending.lease), earlier) {
-                (None, _) => pending.finish(Ok(())),
+                (None, _) => pending.succeed(),
                 // A retry that counted has ended the lease itself.
                 (Some(_), Some(failure)) if verdict == Verdict::Retry => {
                     self.give_up(pending, failure);
                 }
-                (Some(offset), _) => lose(offset, pending),
+                (Some(offset), _) => {
+                    let records = count_lost(lost, &pending.lease);
+                    let error = lease_lost(&pending.grant, offset);
+                    pending.fail_in_part(worker, records, error);
+                }
             },
             (Err(error), _) if error.broker_code() == Some(ErrorCode::LeaseLost) => {
                 // The queue was reset, which has also ended the other leases with this token.
                 let ended = (pending.grant.at, pending.grant.token);
-                state
-                    .held
-                    .retain(|_, held| (held.grant.at, held.grant.token) != ended);
-                self.worker.lost.notify_waiters();
-                lose(first, pending);
+                for held in state.held.values_mut() {
+                    if (held.grant.at, held.grant.token) == ended {
+                        held.term.until = now;
+                    }
+                }
+                worker.forget_lost(state, now);
+                lose(worker, pending);
             }
             // A repeated `Return` could hit the next lease of the record, which has the same attempt.
             (Err(error), _) if error.is_retriable() && verdict != Verdict::Return => {
@@ -372,7 +405,7 @@ impl<'a> Driver<'a> {
             }
             (Err(error), None) if !error.is_retriable() && !error.may_have_committed() => {
                 self.leaving = Verdict::Retry;
-                pending.finish(Err(self.worker.error(error.clone())));
+                pending.fail(worker, worker.error(error.clone()));
             }
             (Err(error), _) => self.give_up(pending, error.clone()),
         }
@@ -383,11 +416,12 @@ impl<'a> Driver<'a> {
             self.leaving = Verdict::Retry;
         }
         let (partition, offset) = (name_of(&pending.grant), pending.lease.first);
-        pending.finish(Err(QueueError::OutcomeUnknown {
+        let error = QueueError::OutcomeUnknown {
             partition,
             offset,
             source,
-        }));
+        };
+        pending.fail(self.worker, error);
     }
 
     /// Forgets what is over, and renews the leases that are due or whose connection has closed. Renewals have requests of
@@ -397,12 +431,11 @@ impl<'a> Driver<'a> {
             node.failing_since
                 .take_if(|_| !state.routes.contains_key(id));
         }
-        if state.held.values().any(|held| held.term.until <= now) {
-            state.sweep(now);
+        self.worker.forget_lost(state, now);
+        state.held.retain(|_, held| held.is_open.contains(&true));
+        if state.is_deserted {
+            return;
         }
-        state
-            .held
-            .retain(|_, held| held.term.until > now && held.is_open.contains(&true));
         let mut due = BTreeMap::new();
         for held in state.held.values_mut().filter(|held| !held.is_renewing) {
             let grant = &held.grant;
@@ -438,7 +471,14 @@ impl<'a> Driver<'a> {
 }
 
 /// Buffers as many records of a grant as there is room for, and settles the others.
-fn admit(state: &mut State, grant: Arc<Grant>, found: Vec<Found>, room: usize, term: Term) {
+fn admit(
+    worker: &Worker,
+    state: &mut State,
+    grant: Arc<Grant>,
+    found: Vec<Found>,
+    room: usize,
+    term: Term,
+) {
     let untried = Outcome::new(Decision::new(Verdict::Return), 0);
     let (mut is_open, full) = (vec![false; found.len()], state.buffer.len() + room);
     for (index, found) in found.into_iter().enumerate() {
@@ -454,7 +494,14 @@ fn admit(state: &mut State, grant: Arc<Grant>, found: Vec<Found>, room: usize, t
                 });
             }
             Ok(_) => state.post(&grant, &grant.leases[index], &untried),
-            Err(decision) => state.post(&grant, &grant.leases[index], &Outcome::new(decision, 0)),
+            Err(decision) => {
+                let lease = &grant.leases[index];
+                if let Some(reason) = &decision.reason {
+                    let job = format!("{} at {}: {reason}", name_of(&grant), lease.first);
+                    worker.troubles.note(Trouble::Unreadable, 1, &job);
+                }
+                state.post(&grant, lease, &Outcome::new(decision, 0));
+            }
         }
     }
     let held = Held {
@@ -467,7 +514,14 @@ fn admit(state: &mut State, grant: Arc<Grant>, found: Vec<Found>, room: usize, t
     state.held.insert(held.grant.number, held);
 }
 
-fn on_renewed(state: &mut State, number: u64, result: Settled, term: Term, now: Instant) {
+fn on_renewed(
+    worker: &Worker,
+    state: &mut State,
+    number: u64,
+    result: Settled,
+    term: Term,
+    now: Instant,
+) {
     // A job that was reported as lost stays lost.
     let Some(held) = state
         .held
@@ -480,9 +534,7 @@ fn on_renewed(state: &mut State, number: u64, result: Settled, term: Term, now: 
     match result {
         Ok(lost) if held.may_renew => {
             held.term = term;
-            for (lease, is_open) in held.grant.leases.iter().zip(&mut held.is_open) {
-                *is_open &= first_lost(&lost, lease).is_none();
-            }
+            held.lose(worker, |lease| first_lost(&lost, lease).is_some());
         }
         Ok(_) if term.connection == held.term.connection => held.term.renew_at = term.renew_at,
         Err(error) if error.is_retriable() => _ = state.stale.insert(held.grant.at.topic_id),
@@ -527,9 +579,24 @@ fn first_lost(lost: &[LostRange], lease: &m::LeasedRange) -> Option<Offset> {
     (range.first <= lease.last).then_some(range.first.max(lease.first))
 }
 
-fn lose(offset: Offset, pending: Pending) {
-    let partition = name_of(&pending.grant);
-    pending.finish(Err(QueueError::LeaseLost { partition, offset }));
+fn count_lost(lost: &[LostRange], lease: &m::LeasedRange) -> u64 {
+    let shared = lost
+        .iter()
+        .map(|range| (range.first.max(lease.first), range.last.min(lease.last)));
+    let shared = shared.filter(|(first, last)| first <= last);
+    shared
+        .map(|(first, last)| last.records_since(first) + 1)
+        .sum()
+}
+
+fn lease_lost(grant: &Grant, offset: Offset) -> QueueError {
+    let partition = name_of(grant);
+    QueueError::LeaseLost { partition, offset }
+}
+
+fn lose(worker: &Worker, pending: Pending) {
+    let error = lease_lost(&pending.grant, pending.lease.first);
+    pending.fail(worker, error);
 }
 
 fn check(code: ErrorCode, message: Option<String>) -> Result<(), RequestError> {

@@ -9,10 +9,13 @@ use highwater_protocol::ids::{IncarnationId, NodeId, TopicId, TopicName};
 use highwater_protocol::messages::{LeasedRange, Settlement, Verdict};
 use highwater_protocol::record::Record;
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use super::Job;
+use super::presence::Presence;
+use super::troubles::{Trouble, Troubles};
+use super::{Job, JobsBuilder, Owner};
 use crate::client::ClientCore;
 use crate::coordinators::Coordinated;
 use crate::error::{QueueError, RequestError};
@@ -26,6 +29,10 @@ pub(super) struct Worker {
     pub(super) queue: Coordinated,
     pub(super) member_id: String,
     pub(super) prefetch: usize,
+    pub(super) retry_timeout: Duration,
+    /// The runtime on which the client was connected.
+    home: Presence,
+    pub(super) troubles: Troubles,
     /// Dropping a [`Job`] takes this lock.
     pub(super) state: Mutex<State>,
     /// The driver has something to do.
@@ -52,8 +59,16 @@ pub(super) struct State {
     /// Whether a buffered or living job is suspected of crashing workers. It is the only one then.
     pub(super) has_suspect: bool,
     pub(super) outbox: Vec<Pending>,
+    /// The verdicts of each request in flight, by partition. They are here, so that they outlive the worker's task.
+    pub(super) in_flight: BTreeMap<u64, Vec<Vec<Pending>>>,
     pub(super) error: Option<RequestError>,
     pub(super) is_closing: bool,
+    /// The runtime of the last call for jobs, if it had one.
+    caller: Option<Presence>,
+    /// The application's runtimes have ended, so nobody may be left to do the jobs.
+    pub(super) is_deserted: bool,
+    /// The worker's task is gone.
+    has_ended: bool,
 }
 
 /// The leases of one response in one partition.
@@ -76,6 +91,26 @@ pub(super) struct Held {
     pub(super) term: Term,
     pub(super) is_renewing: bool,
     pub(super) may_renew: bool,
+}
+
+impl Held {
+    /// Ends some of the open leases, and tells of them.
+    pub(super) fn lose(&mut self, worker: &Worker, is_lost: impl Fn(&LeasedRange) -> bool) {
+        let (mut count, mut first) = (0, None);
+        for (lease, is_open) in self.grant.leases.iter().zip(&mut self.is_open) {
+            if *is_open && is_lost(lease) {
+                *is_open = false;
+                count += 1;
+                first = first.or(Some(lease.first));
+            }
+        }
+        if let Some(offset) = first {
+            worker.core.tally().leases_lost.add(count);
+            let (topic, partition) = (&self.grant.topic, self.grant.at.partition);
+            let job = format!("{topic}/{partition} at {offset}");
+            worker.troubles.note(Trouble::Lease, count, &job);
+        }
+    }
 }
 
 /// The time for which leases were granted or renewed.
@@ -116,7 +151,7 @@ impl Item {
 pub(super) struct Decision {
     pub(super) verdict: Verdict,
     pub(super) after_ms: Option<u32>,
-    reason: Option<String>,
+    pub(super) reason: Option<String>,
 }
 
 impl Decision {
@@ -167,6 +202,8 @@ fn extend(range: &mut LeasedRange, next: &LeasedRange) -> bool {
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) decision: Decision,
+    /// Otherwise the worker has decided on jobs that it never handed out.
+    is_by_application: bool,
     pub(super) since: Instant,
     /// The number of records without a result, and the first error.
     pub(super) progress: Mutex<(u64, Result<(), QueueError>)>,
@@ -174,14 +211,24 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    /// The result is complete after so many records; 0 if nobody waits for it.
+    /// The result is complete after so many records; 0 for a decision of the worker itself.
     pub(super) fn new(decision: Decision, records: usize) -> Arc<Self> {
         Arc::new(Self {
             decision,
+            is_by_application: records > 0,
             since: Instant::now(),
             progress: Mutex::new((records as u64, Ok(()))),
             changed: Signal::default(),
         })
+    }
+
+    pub(super) fn complete(&self, records: u64, result: Result<(), QueueError>) {
+        let (open, first) = &mut *self.progress.lock();
+        *open = open.saturating_sub(records);
+        if first.is_ok() {
+            *first = result;
+        }
+        self.changed.give();
     }
 }
 
@@ -195,19 +242,42 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    pub(super) fn finish(self, result: Result<(), QueueError>) {
-        let (open, first) = &mut *self.outcome.progress.lock();
-        *open = open.saturating_sub(self.lease.last.records_since(self.lease.first) + 1);
-        if first.is_ok() {
-            *first = result;
+    fn records(&self) -> u64 {
+        self.lease.last.records_since(self.lease.first) + 1
+    }
+
+    pub(super) fn succeed(self) {
+        self.outcome.complete(self.records(), Ok(()));
+    }
+
+    pub(super) fn fail(self, worker: &Worker, error: QueueError) {
+        let records = self.records();
+        self.fail_in_part(worker, records, error);
+    }
+
+    /// The verdict has failed for so many records, and counts for the others.
+    pub(super) fn fail_in_part(self, worker: &Worker, records: u64, error: QueueError) {
+        if self.outcome.is_by_application {
+            worker.core.tally().verdicts_failed.add(records);
+            worker.troubles.note(Trouble::Verdict, records, &error);
+        } else if !matches!(error, QueueError::LeaseLost { .. }) {
+            worker.troubles.note(Trouble::GivingBack, records, &error);
         }
-        self.outcome.changed.give();
+        self.outcome.complete(self.records(), Err(error));
     }
 }
 
 impl State {
     pub(super) fn jobs(&self) -> usize {
         self.handed_out + self.buffer.len()
+    }
+
+    fn note_caller(&mut self) {
+        let caller = Handle::try_current().ok();
+        if caller.as_ref().map(Handle::id) != self.caller.as_ref().map(|known| known.runtime) {
+            self.caller = caller.as_ref().map(Presence::on);
+        }
+        self.is_deserted = false;
     }
 
     pub(super) fn held_until(&self, item: &Item) -> Option<Instant> {
@@ -244,7 +314,7 @@ impl State {
     pub(super) fn sweep(&mut self, now: Instant) {
         let untried = Outcome::new(Decision::new(Verdict::Return), 0);
         for item in std::mem::take(&mut self.buffer) {
-            if self.is_closing || self.held_until(&item) <= Some(now) {
+            if self.is_closing || self.is_deserted || self.held_until(&item) <= Some(now) {
                 self.settle(&item, &untried);
             } else {
                 self.buffer.push_back(item);
@@ -254,13 +324,19 @@ impl State {
 }
 
 impl Worker {
-    pub(super) fn new(core: Arc<ClientCore>, queue: &str, prefetch: usize) -> Self {
+    /// A worker whose task is to run on the runtime of `core`.
+    pub(super) fn new(core: Arc<ClientCore>, builder: &JobsBuilder) -> Self {
+        let (queue, mut state) = (Coordinated::group(&builder.queue), State::default());
+        state.note_caller();
         Self {
             core,
-            queue: Coordinated::group(queue),
+            troubles: Troubles::new(Arc::clone(queue.id())),
+            queue,
             member_id: IncarnationId::random().to_string(),
-            prefetch,
-            state: Mutex::default(),
+            prefetch: builder.prefetch,
+            retry_timeout: builder.retry_timeout,
+            home: Presence::on(&builder.core.runtime),
+            state: Mutex::new(state),
             wake: Notify::new(),
             arrived: Notify::new(),
             lost: Notify::new(),
@@ -274,6 +350,10 @@ impl Worker {
         if state.is_closing {
             return Ok(Some(Vec::new()));
         }
+        if state.has_ended {
+            return Err(self.runtime_ended());
+        }
+        state.note_caller();
         if let Some(error) = state.error.take() {
             return Err(self.error(error));
         }
@@ -283,12 +363,14 @@ impl Worker {
             .take(max)
             .any(|item| state.held_until(item) <= Some(now))
         {
+            self.forget_lost(&mut state, now);
             state.sweep(now);
         }
         let count = state.buffer.len().min(max);
         state.handed_out += count;
+        self.core.tally().jobs_received.add(count as u64);
         let job = |item| Job {
-            worker: Arc::clone(self),
+            owner: Owner::Worker(Arc::clone(self)),
             item,
             is_settled: false,
         };
@@ -299,10 +381,75 @@ impl Worker {
         Ok((count > 0).then_some(jobs))
     }
 
+    /// Takes the verdict on jobs that were handed out.
+    pub(super) fn settle(&self, jobs: &[Job], outcome: &Arc<Outcome>) {
+        let mut state = self.state.lock();
+        state.handed_out -= jobs.len();
+        for job in jobs {
+            state.settle(&job.item, outcome);
+        }
+        if state.has_ended {
+            self.fail_verdicts(&mut state);
+        }
+        drop(state);
+        self.wake.notify_one();
+    }
+
+    /// Forgets the grants that have run out, or whose topic is gone.
+    pub(super) fn forget_lost(&self, state: &mut State, now: Instant) {
+        let (topics, before) = (&state.topics, state.held.len());
+        state.held.retain(|_, held| {
+            let is_valid = held.term.until > now && topics.contains_key(&held.grant.at.topic_id);
+            if !is_valid {
+                held.lose(self, |_| true);
+            }
+            is_valid
+        });
+        if state.held.len() < before {
+            state.sweep(now);
+            self.lost.notify_waiters();
+        }
+    }
+
+    /// A worker that has outlived its application must not keep jobs from the others.
+    pub(super) fn check_desertion(&self, state: &mut State, now: Instant) {
+        let has_no_caller = state.caller.as_ref().is_some_and(Presence::has_ended);
+        if !state.is_deserted && has_no_caller && self.home.has_ended() {
+            state.is_deserted = true;
+            state.sweep(now);
+            // A call that waits may have moved to another runtime.
+            self.arrived.notify_waiters();
+        }
+    }
+
+    /// The worker's task is gone, in order or with its runtime. Nobody may wait for it from now on.
+    pub(super) fn end(&self) {
+        let mut state = self.state.lock();
+        state.has_ended = true;
+        state.buffer.clear();
+        for mut held in std::mem::take(&mut state.held).into_values() {
+            held.lose(self, |_| true);
+        }
+        self.fail_verdicts(&mut state);
+        drop(state);
+        self.arrived.notify_waiters();
+        self.lost.notify_waiters();
+        self.has_left.send_replace(true);
+    }
+
+    fn fail_verdicts(&self, state: &mut State) {
+        let sent = std::mem::take(&mut state.in_flight).into_values();
+        for pending in sent.flatten().flatten().chain(state.outbox.drain(..)) {
+            pending.fail(self, self.runtime_ended());
+        }
+        self.troubles.log_all();
+    }
+
     pub(super) fn room(&self, state: &State) -> usize {
-        match state.is_closing || state.has_suspect {
-            true => 0,
-            false => self.prefetch - state.jobs(),
+        if state.is_closing || state.is_deserted || state.has_suspect {
+            0
+        } else {
+            self.prefetch - state.jobs()
         }
     }
 
@@ -324,7 +471,13 @@ impl Worker {
         QueueError::Request { queue, source }
     }
 
+    pub(super) fn runtime_ended(&self) -> QueueError {
+        let queue = Arc::clone(self.queue.id());
+        QueueError::RuntimeEnded { queue }
+    }
+
     pub(super) fn report(&self, state: &mut State, error: RequestError) {
+        self.troubles.note(Trouble::Outage, 1, &error);
         state.error = Some(error);
         self.arrived.notify_waiters();
     }

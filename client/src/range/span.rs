@@ -49,7 +49,8 @@ impl Span {
         let gone = until.map_or(bounds.start, |until| until.min(bounds.start));
         Self {
             partition: facts.partition,
-            position: from.clamp(bounds.start, bounds.end),
+            // The bounds come from two look-ups, so retention may have moved the start beyond the end.
+            position: from.min(bounds.end).max(bounds.start),
             from,
             until,
             missing: gone.records_since(from),
@@ -150,6 +151,14 @@ mod tests {
         assert_eq!((gone.position.get(), gone.missing), (10, 5));
         assert_eq!(span("5:7", false).missing, 2);
         assert!(span("5:7", false).is_empty());
+    }
+
+    #[test]
+    fn a_start_that_retention_has_moved_beyond_the_end_is_the_position() {
+        let mut facts = facts();
+        facts.bounds.start = Offset::new(25);
+        let range = OffsetRange::parse("12", NOW).unwrap();
+        assert_eq!(Span::new(&range, false, &facts).position.get(), 25);
     }
 
     #[test]

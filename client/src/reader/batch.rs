@@ -1,6 +1,8 @@
 //! The batches and records that a reader returns.
 
+use std::fmt::Debug;
 use std::ops::Deref;
+use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,12 +14,16 @@ use super::source::Server;
 use super::state::Key;
 use crate::error::ReadError;
 
+/// Lives as long as a batch or one of its clones, so that a consumer knows when the application is done with it.
+pub(crate) type Hold = dyn Debug + Send + Sync + RefUnwindSafe;
+
 /// A batch as received.
 #[derive(Debug)]
 pub(super) struct Frame {
     pub(super) topic: TopicName,
     pub(super) key: Key,
     pub(super) tenure: u64,
+    pub(super) era: u64,
     pub(super) header: BatchHeader,
     pub(super) bytes: Bytes,
     /// Records before this offset were not requested.
@@ -36,12 +42,14 @@ pub struct ReadBatch {
     topic: TopicName,
     key: Key,
     tenure: u64,
+    era: u64,
     records: BatchRecords,
     raw: Bytes,
     from: Offset,
     until: Option<Offset>,
     high_watermark: Offset,
     server: Server,
+    _hold: Option<Arc<Hold>>,
 }
 
 impl ReadBatch {
@@ -50,12 +58,14 @@ impl ReadBatch {
             topic: frame.topic,
             key: frame.key,
             tenure: frame.tenure,
+            era: frame.era,
             records,
             raw: frame.bytes,
             from: frame.from,
             until: frame.until,
             high_watermark: frame.high_watermark,
             server: frame.server,
+            _hold: None,
         }
     }
 
@@ -164,7 +174,21 @@ impl ReadBatch {
         self.tenure
     }
 
-    pub(super) fn from(&self) -> Offset {
+    /// Grows whenever the partition starts over, for example at a seek. Within an era, offsets only grow.
+    pub(crate) const fn era(&self) -> u64 {
+        self.era
+    }
+
+    pub(crate) fn holding(self, hold: Arc<Hold>) -> Self {
+        let _hold = Some(hold);
+        Self { _hold, ..self }
+    }
+
+    pub(super) fn starting_at(self, from: Offset) -> Self {
+        Self { from, ..self }
+    }
+
+    pub(crate) fn from(&self) -> Offset {
         self.from
     }
 
@@ -172,8 +196,9 @@ impl ReadBatch {
         self.until
     }
 
-    pub(super) fn into_records(self) -> RecordIter {
-        self.records.into_iter()
+    /// All records, also those that were not requested.
+    pub(super) fn all_records(&self) -> RecordIter {
+        self.records.clone().into_iter()
     }
 }
 

@@ -9,6 +9,7 @@ use highwater_protocol::ids::{PartitionId, TopicName};
 use highwater_protocol::messages::TopicPartition;
 
 use super::Reader;
+use super::added::Added;
 use super::fetch::ReaderCore;
 use super::options::{OutOfRange, ReaderOptions, reading_options};
 use super::positions::{Bounds, Start, Until, lookup_failed};
@@ -16,7 +17,6 @@ use super::selector::PartitionSelector;
 use super::state::Assigned;
 use crate::client::ClientCore;
 use crate::error::ReadError;
-use crate::metadata::Topic;
 
 /// Configures a [`Reader`]: see [`Client::reader`](crate::Client::reader).
 #[derive(Debug, Clone)]
@@ -30,6 +30,7 @@ pub struct ReaderBuilder {
     /// Partitions with another start.
     starts: BTreeMap<TopicPartition, Start>,
     until: Until,
+    reads_added: bool,
     rack: Option<String>,
     options: ReaderOptions,
 }
@@ -44,6 +45,7 @@ impl ReaderBuilder {
             start: Start::Beginning,
             starts: BTreeMap::new(),
             until: Until::Never,
+            reads_added: false,
             rack: None,
         }
     }
@@ -61,6 +63,14 @@ impl ReaderBuilder {
     /// The partitions to read, of every topic. Default: all partitions that exist when the reader is built.
     pub fn partitions(mut self, partitions: impl IntoIterator<Item = PartitionId>) -> Self {
         self.partitions = Some(partitions.into_iter().collect());
+        self
+    }
+
+    /// Whether to read partitions that are added later, too, from their beginning. The reader finds them within a few seconds.
+    /// This has no effect together with [`Self::partitions`] or [`Self::until`]. Default: no; they are then logged as a
+    /// warning.
+    pub fn added_partitions(mut self, are_read: bool) -> Self {
+        self.reads_added = are_read;
         self
     }
 
@@ -108,11 +118,19 @@ impl ReaderBuilder {
         let first = TopicName::new(&self.topics[0])?;
         let mut assigned = Vec::new();
         for name in &names {
-            assigned.extend(self.find(name).await?);
+            let limit = self.options.retry_timeout;
+            let found = self
+                .client
+                .persist(limit, ReadError::is_retriable, || self.find(name));
+            assigned.extend(found.await?);
         }
         let topics = assigned.iter().map(|at| (at.key.0, at.topic.clone()));
         let topics = topics.collect();
+        let may_grow = self.partitions.is_none() && self.until == Until::Never;
+        let timeout = self.client.request_timeout;
+        let added = may_grow.then(|| Added::new(&assigned, self.reads_added, timeout));
         let core = ReaderCore::new(self.client, self.options, self.rack);
+        core.state.lock().added = added;
         core.add(assigned);
         Ok(Reader::new(core, first, topics))
     }
@@ -120,13 +138,20 @@ impl ReaderBuilder {
     /// The partitions of a topic, with their first and last offsets.
     fn find<'a>(&'a self, name: &'a TopicName) -> BoxFuture<'a, Result<Vec<Assigned>, ReadError>> {
         Box::pin(async move {
-            let topic = self.client.topic(name).await;
+            // The cache may be of any age, and lack partitions or have a deleted topic of this name.
+            let topic = self.client.present_topic(name).await;
             let topic = topic.map_err(|error| lookup_failed(name, error, false))?;
             let all = || (0..topic.partition_count()).map(PartitionId::new).collect();
             let mut partitions = self.partitions.clone().unwrap_or_else(all);
             partitions.sort_unstable();
             partitions.dedup();
-            let topic = self.with_partitions(name, topic, &partitions).await?;
+            if let Some(missing) = partitions.iter().find(|id| topic.leader(**id).is_none()) {
+                return Err(ReadError::UnknownPartition {
+                    topic: name.clone(),
+                    partition: *missing,
+                    partitions: topic.partition_count(),
+                });
+            }
             let starts = self.starts.iter();
             let starts = starts.filter(|(partition, _)| partition.topic == name.as_str());
             let bounds = Bounds {
@@ -137,28 +162,5 @@ impl ReaderBuilder {
             let end = self.options.end();
             bounds.find(&self.client, end, &topic, &partitions).await
         })
-    }
-
-    /// The topic, with new metadata if it lacks one of the partitions.
-    async fn with_partitions(
-        &self,
-        name: &TopicName,
-        mut topic: Arc<Topic>,
-        partitions: &[PartitionId],
-    ) -> Result<Arc<Topic>, ReadError> {
-        let missing = |topic: &Topic| partitions.iter().find(|id| topic.leader(**id).is_none());
-        if missing(&topic).is_some() {
-            let seen = Some(topic.generation);
-            let fresh = self.client.refresh(name, seen).await;
-            topic = fresh.map_err(|error| lookup_failed(name, error, false))?;
-        }
-        match missing(&topic) {
-            Some(partition) => Err(ReadError::UnknownPartition {
-                topic: name.clone(),
-                partition: *partition,
-                partitions: topic.partition_count(),
-            }),
-            None => Ok(topic),
-        }
     }
 }

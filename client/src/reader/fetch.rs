@@ -5,6 +5,7 @@
 //! a task per reader.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use highwater_protocol::messages::{
 use highwater_transport::{Answer, Connection};
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use tracing::warn;
 
 use super::leaders::Leaders;
 use super::options::{OutOfRange, ReaderOptions};
@@ -26,7 +28,7 @@ use super::source::Server;
 use super::state::{Assigned, Key, Next, State};
 use super::turns::{Due, Extent, Lane};
 use crate::client::ClientCore;
-use crate::error::{ReadError, RequestError};
+use crate::error::{ConnectError, ReadError, RequestError};
 use crate::retry::may_have_moved;
 use crate::signal::Signal;
 
@@ -36,7 +38,7 @@ const PUMP_INTERVAL: Duration = Duration::from_millis(10);
 /// State that the reader and its request callbacks share.
 #[derive(Debug)]
 pub(crate) struct ReaderCore {
-    pub(super) client: Arc<ClientCore>,
+    pub(crate) client: Arc<ClientCore>,
     pub(crate) options: ReaderOptions,
     rack: Option<String>,
     pub(super) state: Mutex<State>,
@@ -55,6 +57,10 @@ pub(super) struct Asked {
     /// Generation of the metadata that names the leader.
     pub(super) generation: u64,
     has_backlog: bool,
+    /// The id of the connection.
+    connection: u64,
+    /// Whether the fetch begins one offset early, to [check the log](super::continuity).
+    checks_log: bool,
 }
 
 /// A fetch in flight.
@@ -110,6 +116,11 @@ impl ReaderCore {
     /// The next batch, or the reason to wait.
     pub(super) fn next(self: &Arc<Self>, now: Instant) -> Result<Next, ReadError> {
         let mut state = self.state.lock();
+        if state.added.as_ref().is_some_and(|added| added.due() <= now) {
+            drop(state);
+            self.look_for_partitions(now);
+            state = self.state.lock();
+        }
         let had_room = self.has_room(&state);
         let next = state.next(now, self.options.retry_timeout);
         let made_room = !had_room && self.has_room(&state);
@@ -119,6 +130,12 @@ impl ReaderCore {
         // call must find progress.
         if made_room || is_due || !matches!(next, Ok(Next::Frame(_))) {
             self.pump();
+        }
+        if let Ok(Next::Wait(_)) = next
+            && self.client.is_stranded()
+            && let Some(topic) = self.state.lock().any_topic()
+        {
+            return Err(ReadError::request(topic, ConnectError::NoRuntime.into()));
         }
         next
     }
@@ -187,6 +204,8 @@ impl ReaderCore {
                         server,
                         generation: route.generation,
                         has_backlog: partition.has_backlog,
+                        connection: 0,
+                        checks_log: false,
                     });
                 }
             }
@@ -254,9 +273,12 @@ impl ReaderCore {
             }
             _ => None,
         };
-        for asked in &asked {
+        for asked in &mut asked {
             if let Some(partition) = state.get_mut(asked.key) {
                 partition.fetching = true;
+                asked.connection = connection.id();
+                let last = partition.last_batch;
+                asked.checks_log = last.is_some_and(|last| last.connection != asked.connection);
             }
         }
         Some(Flight {
@@ -419,9 +441,23 @@ impl ReaderCore {
             Isolation::ReadUncommitted => result.high_watermark,
             Isolation::ReadCommitted => result.last_stable,
         };
+        let checked = partition.last_batch.filter(|_| asked.checks_log);
+        let is_rewritten = checked.is_some_and(|last| last.is_replaced_in(&result.records));
         match result.error {
+            ErrorCode::None if is_rewritten && asked.server.is_follower => {
+                partition.source.return_to_leader();
+            }
+            ErrorCode::None if is_rewritten => {
+                let error = ReadError::LogRewritten {
+                    topic,
+                    partition: asked.key.1,
+                    position: asked.from,
+                };
+                self.on_lost_position(state, asked.key, error, result.log_start..readable_end);
+            }
             ErrorCode::None => {
-                let taken = state.on_records(asked.key, result, readable_end, asked.server);
+                let source = (asked.server, asked.connection);
+                let taken = state.on_records(asked.key, result, readable_end, source);
                 if let Err((offset, source)) = taken
                     && let Some(partition) = state.get_mut(asked.key)
                 {
@@ -437,33 +473,20 @@ impl ReaderCore {
                     partition.on_failure(error, None, backoff, now);
                 }
             }
-            ErrorCode::OffsetOutOfRange => {
-                let (start, end) = (result.log_start, result.high_watermark);
-                if asked.from > end
-                    && let Some(behind) = partition.behind_for(asked.from, now)
-                    && behind < self.options.retry_timeout
-                {
-                    let code = ErrorCode::OffsetNotAvailable;
-                    let message = format!("the leader's end {end} is before {}", asked.from);
-                    let error = refused(&topic, asked.key, code, Some(message));
-                    return partition.on_failure(error, None, backoff, now);
-                }
-                partition.forget_end();
-                let go_on = match self.options.out_of_range {
-                    OutOfRange::Beginning => start,
-                    OutOfRange::End => readable_end,
-                    OutOfRange::Fail => {
-                        let error = ReadError::OffsetOutOfRange {
-                            topic,
-                            partition: asked.key.1,
-                            requested: asked.from,
-                            start,
-                            end,
-                        };
-                        return partition.on_failure(error, None, backoff, now);
-                    }
+            // A broker says so only outside of its log, and not merely beyond a high watermark that lags.
+            ErrorCode::OffsetOutOfRange if !asked.checks_log || asked.from > result.log_start => {
+                let error = ReadError::OffsetOutOfRange {
+                    topic,
+                    partition: asked.key.1,
+                    requested: asked.from,
+                    start: result.log_start,
+                    end: result.high_watermark,
                 };
-                state.restart(asked.key, go_on);
+                self.on_lost_position(state, asked.key, error, result.log_start..readable_end);
+            }
+            // The refusal may concern only the batch that was read already.
+            ErrorCode::OffsetOutOfRange | ErrorCode::TierUnavailable if asked.checks_log => {
+                partition.last_batch = None;
             }
             code => {
                 let fresh = code.remedy() == Remedy::RefreshMetadata;
@@ -474,8 +497,26 @@ impl ReaderCore {
         }
     }
 
+    /// The position of a partition is not in its log, which has these offsets.
+    fn on_lost_position(&self, state: &mut State, key: Key, error: ReadError, log: Range<Offset>) {
+        let Some(partition) = state.get_mut(key) else {
+            return;
+        };
+        partition.forget_end();
+        let go_on = match self.options.out_of_range {
+            OutOfRange::Beginning => log.start,
+            OutOfRange::End => log.end,
+            OutOfRange::Fail => {
+                return partition.on_failure(error, None, &self.client.backoff, Instant::now());
+            }
+        };
+        warn!(%error, offset = %go_on, "reading goes on at another offset");
+        self.client.tally().positions_reset.add(1);
+        state.restart(key, go_on);
+    }
+
     /// Starts a partition over, in front of something damaged.
-    pub(super) fn rewind(&self, key: Key, at: Offset) {
+    pub(crate) fn rewind(&self, key: Key, at: Offset) {
         self.state.lock().restart(key, at);
     }
 
@@ -521,7 +562,7 @@ fn by_topic(asked: &[Asked], bytes_max: u32) -> Vec<FetchTopic> {
         let partition = FetchPartition {
             partition: asked.key.1,
             leader_epoch: Some(asked.epoch),
-            offset: asked.from,
+            offset: Offset::new(asked.from.get() - u64::from(asked.checks_log)),
             last_epoch: None,
             durable_end: None,
             log_start: None,

@@ -1,15 +1,17 @@
 //! Verifies and decompresses batches, and hands them out.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::record::{BatchRecords, RecordError, RecordLimits};
 use highwater_protocol::record_batch::verify_batch;
-use tokio::task::JoinHandle;
+use tokio::runtime::{self, Handle};
+use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::batch::{Frame, ReadBatch};
@@ -22,6 +24,9 @@ use crate::error::ReadError;
 const UNPACK_APART_BYTES: usize = 64 << 10;
 /// The same goes for a small batch that turns out to have more than this: 2 kB of zstd can hold 64 MiB.
 const UNPACKED_HERE_BYTES_MAX: usize = 1 << 20;
+
+/// A caller that never has to wait lets the other tasks of its thread run after this time.
+const YIELD_AFTER: Duration = Duration::from_millis(10);
 
 /// What there is to hand out.
 #[derive(Debug)]
@@ -36,6 +41,7 @@ pub(crate) enum Step {
     Hidden {
         key: Key,
         tenure: u64,
+        era: u64,
         next: Offset,
         leader_epoch: Option<LeaderEpoch>,
     },
@@ -53,8 +59,12 @@ pub(crate) struct Intake {
     pub(crate) core: Arc<ReaderCore>,
     /// A batch that is being decompressed on another thread.
     unpacking: Option<Unpacking>,
-    /// Ends the wait for news.
-    alarm: Option<Pin<Box<Sleep>>>,
+    /// Ends the wait for news. It works only on the runtime that it was made on.
+    alarm: Option<(runtime::Id, Pin<Box<Sleep>>)>,
+    /// Since when no call has had to wait.
+    busy_since: Option<Instant>,
+    /// Whether the position has moved past the batch of the last error.
+    has_skipped: bool,
 }
 
 #[derive(Debug)]
@@ -75,6 +85,8 @@ impl Intake {
             core,
             unpacking: None,
             alarm: None,
+            busy_since: None,
+            has_skipped: false,
         }
     }
 
@@ -98,24 +110,40 @@ impl Intake {
         if self.core.arrived.poll_take(cx).is_ready() {
             return Poll::Ready(());
         }
-        let Some(until) = until else {
+        self.busy_since = None;
+        // Outside of a runtime there are no timers. The next news ends the wait.
+        let (Some(until), Ok(runtime)) = (until, Handle::try_current()) else {
             return Poll::Pending;
         };
-        let new_alarm = || Box::pin(sleep_until(until));
-        let alarm = self.alarm.get_or_insert_with(new_alarm);
+        self.alarm.take_if(|(made_on, _)| *made_on != runtime.id());
+        let new_alarm = || (runtime.id(), Box::pin(sleep_until(until)));
+        let (_, alarm) = self.alarm.get_or_insert_with(new_alarm);
         if alarm.deadline() != until {
             alarm.as_mut().reset(until);
         }
         alarm.as_mut().poll(cx)
     }
 
-    /// What there is to hand out now. Waits for nothing but the decompression of a batch.
+    /// Is pending from time to time while records keep coming. A loop whose handler never awaits would otherwise starve the
+    /// producers and connections on its thread.
+    pub(crate) fn poll_yield(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<()> {
+        if now - *self.busy_since.get_or_insert(now) < YIELD_AFTER {
+            return Poll::Ready(());
+        }
+        self.busy_since = None;
+        // Unlike a plain wake-up, this lets the runtime look at its sockets first.
+        pin!(yield_now()).poll(cx)
+    }
+
+    /// What there is to hand out now. Waits for nothing but other tasks and the decompression of a batch.
     pub(crate) fn poll_step(&mut self, cx: &mut Context<'_>) -> Poll<Result<Step, ReadError>> {
         loop {
             let opened = if self.unpacking.is_some() {
                 ready!(self.poll_unpacked(cx))?
             } else {
-                match self.core.next(Instant::now())? {
+                let now = Instant::now();
+                ready!(self.poll_yield(cx, now));
+                match self.core.next(now)? {
                     Next::Frame(frame) if frame.is_hidden => {
                         if !self.verify(&frame)? {
                             continue;
@@ -123,6 +151,7 @@ impl Intake {
                         return Poll::Ready(Ok(Step::Hidden {
                             key: frame.key,
                             tenure: frame.tenure,
+                            era: frame.era,
                             next: frame.header.next_offset(),
                             leader_epoch: frame.header.leader_epoch,
                         }));
@@ -139,7 +168,7 @@ impl Intake {
     }
 
     /// `false` if a follower's copy is damaged: the batch is fetched again from the leader, whose copy may be sound.
-    fn verify(&self, frame: &Frame) -> Result<bool, ReadError> {
+    fn verify(&mut self, frame: &Frame) -> Result<bool, ReadError> {
         if self.core.options.check_crcs
             && let Err(source) = verify_batch(&frame.bytes)
         {
@@ -171,7 +200,8 @@ impl Intake {
             return self.finish(frame, records);
         }
         let bytes = frame.bytes.clone();
-        let task = tokio::task::spawn_blocking(move || BatchRecords::open(bytes, limits));
+        let runtime = self.core.client.callers_runtime();
+        let task = runtime.spawn_blocking(move || BatchRecords::open(bytes, limits));
         self.unpacking = Some(Unpacking { frame, task });
         Ok(None)
     }
@@ -192,7 +222,7 @@ impl Intake {
     }
 
     fn finish(
-        &self,
+        &mut self,
         frame: Frame,
         mut records: Result<BatchRecords, RecordError>,
     ) -> Result<Option<ReadBatch>, ReadError> {
@@ -207,6 +237,8 @@ impl Intake {
             Ok(records) => {
                 // Compaction may have removed exactly the records that were asked for.
                 let may_lack_all = !frame.header.has_every_offset();
+                let read = &self.core.client.tally().records_read;
+                read.add(frame.header.record_count.into());
                 let batch = ReadBatch::new(frame, records);
                 let is_empty = may_lack_all && batch.records().next().is_none();
                 Ok(Some(batch).filter(|_| !is_empty))
@@ -230,10 +262,16 @@ impl Intake {
 
     /// The position stays before a damaged batch, or moves after it if damaged batches are skipped
     /// and its header can be believed.
-    fn pass_or_rewind(&self, frame: &Frame, is_header_sound: bool) {
-        if !(self.core.options.skip_damaged && is_header_sound) {
+    fn pass_or_rewind(&mut self, frame: &Frame, is_header_sound: bool) {
+        self.has_skipped = self.core.options.skip_damaged && is_header_sound;
+        if !self.has_skipped {
             self.core.rewind(frame.key, frame.from);
         }
+    }
+
+    /// Whether a damaged batch was skipped since the last call of this.
+    pub(crate) fn take_skipped(&mut self) -> bool {
+        std::mem::take(&mut self.has_skipped)
     }
 
     /// The partition and the first offset of a batch that is not handed out yet, although the

@@ -87,32 +87,34 @@ impl ReaderCore {
             topics
         };
         let core = Arc::clone(self);
-        self.client.runtime.spawn(async move {
-            let told = || {
-                core.pump();
-                core.arrived.give();
-            };
-            let mut connecting = pin!(core.client.connect_or_learn(node, &topics, told));
-            let result = loop {
-                if let Ok(result) = timeout(FOLLOWER_WAIT_MAX, &mut connecting).await {
-                    break result;
-                }
-                core.leave_follower(node);
-                told();
-            };
-            if result.is_err() {
-                core.leave_follower(node);
+        self.client
+            .spawn(move || Arc::clone(&core).connecting(node, topics.clone()));
+    }
+
+    async fn connecting(self: Arc<Self>, node: NodeId, topics: Vec<TopicName>) {
+        let told = || {
+            self.pump();
+            self.arrived.give();
+        };
+        let mut connecting = pin!(self.client.connect_or_learn(node, &topics, told));
+        let result = loop {
+            if let Ok(result) = timeout(FOLLOWER_WAIT_MAX, &mut connecting).await {
+                break result;
             }
-            {
-                let mut state = core.state.lock();
-                state.connecting.remove(&node);
-                if let Err(error) = result {
-                    core.cannot_connect(&mut state, node, &error.into());
-                }
+            self.leave_follower(node);
+            told();
+        };
+        if result.is_err() {
+            self.leave_follower(node);
+        }
+        {
+            let mut state = self.state.lock();
+            state.connecting.remove(&node);
+            if let Err(error) = result {
+                self.cannot_connect(&mut state, node, &error.into());
             }
-            core.pump();
-            core.arrived.give();
-        });
+        }
+        told();
     }
 
     /// Gives up a follower to which there is no connection. It may be new or have another address, which the metadata tells.
@@ -148,16 +150,22 @@ impl ReaderCore {
             return;
         }
         let core = Arc::clone(self);
-        self.client.runtime.spawn(async move {
-            let result = core.client.refresh_cached(&topic).await;
-            {
-                let mut state = core.state.lock();
-                state.asking.remove(&topic);
-                core.on_metadata(&mut state, &topic, &result);
+        self.client
+            .spawn(move || Arc::clone(&core).asking(topic.clone()));
+    }
+
+    async fn asking(self: Arc<Self>, topic: TopicName) {
+        let result = self.client.refresh_cached(&topic).await;
+        {
+            let mut state = self.state.lock();
+            state.asking.remove(&topic);
+            if let Ok(topic) = &result {
+                state.add_new_partitions(topic);
             }
-            core.pump();
-            core.arrived.give();
-        });
+            self.on_metadata(&mut state, &topic, &result);
+        }
+        self.pump();
+        self.arrived.give();
     }
 
     fn on_metadata(
@@ -184,6 +192,8 @@ impl ReaderCore {
                     let error = lookup_failed(name, LookupError::Unknown, true);
                     partition.on_failure(error, None, backoff, now);
                 }
+                // A partition that is being served does not need the metadata.
+                Err(_) if partition.fetching => {}
                 Err(error) => {
                     let error = lookup_failed(name, error.clone(), true);
                     partition.on_failure(error, None, backoff, now);

@@ -5,8 +5,8 @@ use std::time::Duration;
 use highwater_protocol::messages::{Isolation, OffsetSpec};
 use highwater_protocol::record::RecordLimits;
 
-/// The reaction to a position that is not in the log, because the records were deleted or it is
-/// beyond the end.
+/// The reaction to a position that is not in the log, because the records were deleted, it is
+/// beyond the end, or the log has [lost the records before it](crate::ReadError::LogRewritten).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OutOfRange {
     /// Report [`ReadError::OffsetOutOfRange`](crate::ReadError::OffsetOutOfRange).
@@ -28,6 +28,8 @@ pub(crate) struct ReaderOptions {
     pub(crate) check_crcs: bool,
     pub(crate) skip_damaged: bool,
     pub(crate) retry_timeout: Duration,
+    /// Whether the application has chosen `retry_timeout`.
+    pub(crate) has_retry_timeout: bool,
     pub(crate) limits: RecordLimits,
 }
 
@@ -43,6 +45,7 @@ impl ReaderOptions {
             check_crcs: true,
             skip_damaged: false,
             retry_timeout,
+            has_retry_timeout: false,
             limits: RecordLimits::default(),
         }
     }
@@ -89,7 +92,7 @@ macro_rules! reading_options {
 
         /// Maximum time for which the broker waits for records. Default: 500 ms.
         pub fn fetch_wait(mut self, wait: Duration) -> Self {
-            self.options.fetch_wait = wait;
+            self.options.fetch_wait = crate::retry::bounded(wait);
             self
         }
 
@@ -116,9 +119,11 @@ macro_rules! reading_options {
         }
 
         /// Time for which temporary failures are retried before they are reported. Default: the
-        /// client's request timeout.
+        /// client's request timeout. [`Self::build`] also keeps trying for this time, if it is longer than
+        /// that. `Duration::MAX` outlasts any outage.
         pub fn retry_timeout(mut self, timeout: Duration) -> Self {
-            self.options.retry_timeout = timeout;
+            self.options.retry_timeout = crate::retry::bounded(timeout);
+            self.options.has_retry_timeout = true;
             self
         }
 

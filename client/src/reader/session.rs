@@ -2,7 +2,7 @@
 //!
 //! A partition whose result is empty is *parked* in the session. It counts as being fetched until a response has another
 //! result for it. Every other partition of a response is *released*: the next request either names it again or forgets it. So
-//! the broker's offset of a parked partition is always the reader's. A seek, a pause or a removal changes the partition's era,
+//! the broker's offset of a parked partition is always the reader's. A seek or a removal changes the partition's era,
 //! and what the session still gets for it is dropped, like any late response.
 //!
 //! A request owns its session while it is in flight, and any failure ends the session. So no request of a session is

@@ -10,13 +10,26 @@ use highwater_protocol::ids::{NodeId, Offset, PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::FetchPartitionResult;
 use highwater_protocol::record_batch::{BatchError, BatchHeader, Batches};
 use tokio::time::Instant;
+use tracing::warn;
 
+use super::added::Added;
 use super::batch::Frame;
+use super::continuity::LastBatch;
 use super::session::LaneSessions;
 use super::source::{Server, Source};
 use super::turns::{Lane, Turns};
 use crate::error::ReadError;
+use crate::outages::{LOG_AFTER, Reminder};
 use crate::retry::Backoff;
+
+/// Paused partitions keep their prefetched batches up to this size in all. Beyond it, they fetch them again.
+const PAUSED_BYTES_MAX: usize = 32 << 20;
+
+/// A paused partition copies batches below this size, so that they do not keep a whole receive buffer.
+const COPIED_BYTES_MAX: usize = 64 << 10;
+
+/// While other partitions have batches to hand out, the failures are looked at this often.
+const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A partition of a topic. A topic that is deleted and created again has another id.
 pub(crate) type Key = (TopicId, PartitionId);
@@ -75,8 +88,8 @@ pub(super) struct Partition {
     /// Failed attempts in a row, and since when.
     failures: u32,
     failing_since: Option<Instant>,
-    /// Since when the leader's end lies before what an earlier leader has shown.
-    behind_since: Option<Instant>,
+    /// The batch that ends at `fetch_from`.
+    pub(super) last_batch: Option<LastBatch>,
 }
 
 impl Partition {
@@ -101,17 +114,7 @@ impl Partition {
         self.fetch_from = at;
         self.position = at;
         self.trouble = None;
-        self.behind_since = None;
-    }
-
-    /// For how long leaders have said that there is nothing yet at an offset that was committed
-    /// already; `None` where it never was, as far as known here. A leader that has just been elected
-    /// learns only bit by bit what is committed: that is no truncation.
-    pub(super) fn behind_for(&mut self, offset: Offset, now: Instant) -> Option<Duration> {
-        if self.high_watermark.is_none_or(|seen| offset > seen) {
-            return None;
-        }
-        Some(now - *self.behind_since.get_or_insert(now))
+        self.last_batch = None;
     }
 
     /// What is said of the end from now on counts, also where that goes back.
@@ -125,7 +128,6 @@ impl Partition {
         self.readable_end = self.readable_end.max(Some(readable_end));
         self.failures = 0;
         self.failing_since = None;
-        self.behind_since = None;
     }
 
     /// Notes a failure. One that may pass is followed by the next attempt; another one stays until it is reported.
@@ -173,6 +175,13 @@ pub(super) struct State {
     pub(super) sessions: HashMap<Lane, LaneSessions>,
     chunks: VecDeque<Chunk>,
     pub(super) buffered_bytes: usize,
+    /// The chunks of paused partitions. They do not count as buffered, because they would keep the others from being fetched.
+    aside: BTreeMap<Key, Vec<Chunk>>,
+    aside_bytes: usize,
+    reported_at: Instant,
+    stalls: Reminder,
+    /// `None` if added partitions are none of the reader's business.
+    pub(super) added: Option<Added>,
     pub(super) turns: HashMap<Lane, Turns>,
     pub(super) pumped_at: Instant,
     eras: u64,
@@ -190,6 +199,11 @@ impl State {
             sessions: HashMap::new(),
             chunks: VecDeque::new(),
             buffered_bytes: 0,
+            aside: BTreeMap::new(),
+            aside_bytes: 0,
+            reported_at: Instant::now(),
+            stalls: Reminder::default(),
+            added: None,
             turns: HashMap::new(),
             pumped_at: Instant::now(),
             eras: 0,
@@ -224,7 +238,7 @@ impl State {
             trouble: None,
             failures: 0,
             failing_since: None,
-            behind_since: None,
+            last_batch: None,
         };
         self.partitions.insert(assigned.key, partition);
     }
@@ -276,26 +290,36 @@ impl State {
         key: Key,
         result: FetchPartitionResult,
         readable_end: Offset,
-        server: Server,
+        (server, connection): (Server, u64),
     ) -> Result<(), (Offset, BatchError)> {
         let Some(partition) = self.partitions.get_mut(&key) else {
             return Ok(());
         };
         partition.on_success(result.high_watermark, readable_end);
         let high_watermark = partition.high_watermark.unwrap_or(result.high_watermark);
-        let (sound, next, damage) = sound_prefix(&result.records, partition.fetch_from);
+        let mut last = None;
+        let (sound, next, damage) = sound_prefix(&result.records, partition.fetch_from, &mut last);
+        if let Some(last) = last {
+            let last = Some(last).filter(|last| last.next_offset() == next && damage.is_none());
+            partition.last_batch = last.and_then(|last| LastBatch::new(&last, connection));
+        }
         partition.fetch_from = next;
         partition.has_backlog = partition.fetch_from < readable_end;
         if sound > 0 {
-            self.buffered_bytes += sound;
-            self.chunks.push_back(Chunk {
+            let chunk = Chunk {
                 key,
                 era: partition.era,
                 records: result.records.slice(..sound),
                 aborted: Aborted::new(result.aborted),
                 server,
                 high_watermark,
-            });
+            };
+            if partition.paused {
+                self.set_aside(key, vec![chunk]);
+            } else {
+                self.buffered_bytes += sound;
+                self.chunks.push_back(chunk);
+            }
         }
         damage.map_or(Ok(()), |error| Err((next, error)))
     }
@@ -306,26 +330,53 @@ impl State {
         now: Instant,
         retry_timeout: Duration,
     ) -> Result<Next, ReadError> {
+        if now >= self.reported_at + REPORT_INTERVAL {
+            self.report(now, retry_timeout)?;
+        }
         if let Some(frame) = self.take_frame() {
             return Ok(Next::Frame(frame));
         }
         if self.parked.is_empty() && self.partitions.values().all(Partition::is_done) {
             return Ok(Next::Done);
         }
+        let wake = self.report(now, retry_timeout)?;
+        let look = self.added.as_ref().map(Added::due);
+        Ok(Next::Wait(wake.into_iter().chain(look).min()))
+    }
+
+    /// Fails if a partition that has handed out all its batches cannot go on. Otherwise returns when to look again.
+    fn report(
+        &mut self,
+        now: Instant,
+        retry_timeout: Duration,
+    ) -> Result<Option<Instant>, ReadError> {
+        self.reported_at = now;
         let mut wake: Option<Instant> = None;
-        for partition in self.partitions.values_mut() {
-            let Some(trouble) = &partition.trouble else {
+        for (key, partition) in &mut self.partitions {
+            let Some(trouble) = partition.trouble.as_mut().filter(|_| !partition.paused) else {
                 continue;
             };
+            if self.chunks.iter().any(|chunk| chunk.key == *key) {
+                continue;
+            }
             if !trouble.error.is_retriable() {
                 let error = trouble.error.clone();
                 // Asked again at the next call: it may have been mended meanwhile.
                 partition.trouble = None;
                 return Err(error);
             }
-            let since = *partition.failing_since.get_or_insert(now);
-            if since + retry_timeout <= now {
-                partition.failing_since = Some(now);
+            let since = partition.failing_since.get_or_insert(now);
+            if self.pumped_at < trouble.retry_at && trouble.retry_at < now {
+                // Nothing was retried while the application was busy, so that time does not count.
+                *since = now.min(*since + (now - trouble.retry_at));
+                trouble.retry_at = now;
+            }
+            if now - *since >= LOG_AFTER && self.stalls.is_due(now) {
+                warn!(topic = %partition.topic, partition = %key.1, error = %trouble.error, "a partition cannot be read");
+            }
+            let limit = *since + retry_timeout;
+            if limit <= now {
+                *since = now;
                 return Err(ReadError::Stalled {
                     topic: partition.topic.clone(),
                     after: retry_timeout,
@@ -333,13 +384,14 @@ impl State {
                 });
             }
             // One that is due is being mended, which wakes the reader; the timeout still counts.
-            let due = match trouble.retry_at <= now {
-                true => since + retry_timeout,
-                false => trouble.retry_at.min(since + retry_timeout),
+            let due = if trouble.retry_at <= now {
+                limit
+            } else {
+                trouble.retry_at.min(limit)
             };
             wake = Some(wake.map_or(due, |wake| wake.min(due)));
         }
-        Ok(Next::Wait(wake))
+        Ok(wake)
     }
 
     fn take_frame(&mut self) -> Option<Frame> {
@@ -377,6 +429,7 @@ impl State {
                 topic: partition.topic.clone(),
                 key: chunk.key,
                 tenure: partition.tenure,
+                era: partition.era,
                 header,
                 bytes,
                 from,
@@ -392,6 +445,29 @@ impl State {
         let dropped = self.chunks.iter().filter(|chunk| chunk.key == key);
         self.buffered_bytes -= dropped.map(|chunk| chunk.records.len()).sum::<usize>();
         self.chunks.retain(|chunk| chunk.key != key);
+        self.take_back(key);
+    }
+
+    /// Keeps chunks of a paused partition, or drops all of its chunks if there is no room.
+    fn set_aside(&mut self, key: Key, chunks: Vec<Chunk>) {
+        for mut chunk in chunks {
+            if chunk.records.len() < COPIED_BYTES_MAX {
+                chunk.records = Bytes::copy_from_slice(&chunk.records);
+            }
+            self.aside_bytes += chunk.records.len();
+            self.aside.entry(key).or_default().push(chunk);
+        }
+        if self.aside_bytes > PAUSED_BYTES_MAX
+            && let Some(at) = self.get_mut(key).map(|partition| partition.position)
+        {
+            self.restart(key, at);
+        }
+    }
+
+    fn take_back(&mut self, key: Key) -> Vec<Chunk> {
+        let chunks = self.aside.remove(&key).unwrap_or_default();
+        self.aside_bytes -= bytes_of(&chunks);
+        chunks
     }
 
     /// Forgets what was fetched of a partition and starts over at an offset. `false` if it is not read.
@@ -424,12 +500,27 @@ impl State {
         let Some(partition) = self.get_mut(key) else {
             return;
         };
-        let was_paused = std::mem::replace(&mut partition.paused, paused);
-        if paused && !was_paused {
-            // Its part of the prefetched bytes would keep the others from being fetched.
-            let at = partition.position;
-            self.restart(key, at);
+        if std::mem::replace(&mut partition.paused, paused) == paused {
+            return;
         }
+        partition.trouble = None;
+        partition.failing_since = None;
+        if paused {
+            let all = std::mem::take(&mut self.chunks).into_iter();
+            let (own, others): (Vec<_>, Vec<_>) = all.partition(|chunk| chunk.key == key);
+            self.chunks = others.into();
+            self.buffered_bytes -= bytes_of(&own);
+            self.set_aside(key, own);
+        } else {
+            let own = self.take_back(key);
+            self.buffered_bytes += bytes_of(&own);
+            self.chunks.extend(own);
+        }
+    }
+
+    /// The topic of any partition that is not parked.
+    pub(super) fn any_topic(&self) -> Option<&TopicName> {
+        self.partitions.values().next().map(|one| &one.topic)
     }
 
     pub(super) fn positions(&self) -> BTreeMap<Key, Offset> {
@@ -455,15 +546,25 @@ impl State {
         self.closed = true;
         self.sessions.clear();
         self.chunks.clear();
+        self.aside.clear();
+        self.aside_bytes = 0;
         self.buffered_bytes = 0;
     }
 }
 
+fn bytes_of(chunks: &[Chunk]) -> usize {
+    chunks.iter().map(|chunk| chunk.records.len()).sum()
+}
+
 /// The bytes at the start of an answer to a fetch at `from` that may be handed out, the offset after them, and what is wrong with
-/// the rest.
+/// the rest. `last` gets the header of the last batch that was accepted.
 ///
 /// No checksum covers the offset of a batch. One that is too high looks like a gap, until the next batch goes backwards.
-fn sound_prefix(records: &[u8], from: Offset) -> (usize, Offset, Option<BatchError>) {
+fn sound_prefix(
+    records: &[u8],
+    from: Offset,
+    last: &mut Option<BatchHeader>,
+) -> (usize, Offset, Option<BatchError>) {
     let (mut sound, mut next) = (0, from);
     // The end of the previous batch, and what is sound if the next one contradicts it.
     let mut previous: Option<(Offset, (usize, Offset))> = None;
@@ -483,6 +584,7 @@ fn sound_prefix(records: &[u8], from: Offset) -> (usize, Offset, Option<BatchErr
         sound += bytes.len();
         next = next.max(header.next_offset());
         previous = Some((header.next_offset(), before_gap.unwrap_or((sound, next))));
+        *last = Some(header);
     }
     (sound, next, None)
 }
@@ -505,7 +607,7 @@ mod tests {
         let judge = |bases: &[u64], from| {
             let at = |base: &u64| [&base.to_be_bytes()[..], &batch[8..]].concat();
             let records: Vec<u8> = bases.iter().flat_map(at).collect();
-            let (sound, next, damage) = sound_prefix(&records, Offset::new(from));
+            let (sound, next, damage) = sound_prefix(&records, Offset::new(from), &mut None);
             (sound / batch.len(), next.get(), damage.is_some())
         };
         assert_eq!(judge(&[0, 10, 50, 60], 5), (4, 70, false));

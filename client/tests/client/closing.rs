@@ -6,8 +6,8 @@ use highwater_client::{ProducerRecord, SendError};
 use highwater_protocol::record::BatchRecords;
 
 use crate::support::{
-    Verdict, all_good, assert_matches, enqueue, eventually, fails, record, send, send_error, soon,
-    start, start_producer, start_with, succeeds, text,
+    FakeBroker, Verdict, all_good, assert_matches, enqueue, eventually, fails, quick, record, send,
+    send_error, soon, start, start_producer, start_with, succeeds, text,
 };
 
 #[tokio::test]
@@ -72,10 +72,11 @@ async fn enqueued_records_are_delivered_after_the_producer_and_client_are_droppe
 }
 
 #[test]
-fn pending_sends_fail_instead_of_hanging_when_the_runtime_shuts_down() {
+fn pending_sends_fail_instead_of_hanging_when_the_only_runtime_shuts_down() {
     let first = tokio::runtime::Runtime::new().unwrap();
     let (broker, producer, ack) = first.block_on(async {
-        let (broker, client) = start(1).await;
+        let broker = FakeBroker::with_topic(1).await;
+        let client = succeeds(quick(&broker).own_thread(false).connect()).await;
         broker.on_produce(|_| Verdict::AppendAndForget);
         let producer = client.producer().build();
         let ack = producer.enqueue(record(0)).await.unwrap();

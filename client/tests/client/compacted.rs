@@ -1,7 +1,9 @@
 //! Reading compacted logs: batches without records, or with fewer records than offsets, and control batches.
 
-use highwater_client::{Client, Offset, Reader, Start, Until};
+use highwater_client::{Client, Commit, Offset, Reader, Start, Until};
 
+use crate::consuming::{CLOSE, consumer};
+use crate::consuming_habits::{idle_until_committed, mark_all, offsets, take};
 use crate::support::{FakeBroker, build_reader, name, read_rest, send_many, soon, start};
 
 /// Ten batches of ten records, of which these are left.
@@ -40,6 +42,17 @@ async fn one_by_one(reader: &mut Reader) -> Vec<u64> {
     records.iter().map(|record| record.offset.get()).collect()
 }
 
+async fn in_threes(reader: &mut Reader) -> Vec<u64> {
+    let mut offsets = Vec::new();
+    loop {
+        let records = soon(reader.next_records(3)).await.unwrap();
+        if records.is_empty() {
+            return offsets;
+        }
+        offsets.extend(records.iter().map(|record| record.offset.get()));
+    }
+}
+
 #[tokio::test]
 async fn a_reader_skips_compaction_gaps_from_any_start_offset() {
     let (_broker, client, left) = compacted().await;
@@ -52,7 +65,26 @@ async fn a_reader_skips_compaction_gaps_from_any_start_offset() {
         assert_eq!(in_batches(&mut reader).await, expected, "from {start}");
         assert_eq!(reader.positions()[&name(0)], end);
         assert!(reader.is_at_end());
+        let mut reader = build_reader(builder.clone()).await;
+        assert_eq!(in_threes(&mut reader).await, expected, "from {start}");
         let mut reader = build_reader(builder).await;
         assert_eq!(one_by_one(&mut reader).await, expected, "from {start}");
     }
+}
+
+#[tokio::test]
+async fn marks_of_single_records_commit_past_compaction_gaps() {
+    let (_broker, client, left) = compacted().await;
+    let builder = consumer(&client).commit(Commit::Handled);
+    let mut consumer = soon(builder.build()).await.unwrap();
+    let mut records = take(&mut consumer, left.len()).await;
+    assert_eq!(offsets(&records), left);
+    // It is the only one that is left of its batch, and has gaps on both sides.
+    let lonely = records.remove(14);
+    assert_eq!(lonely.offset.get(), 50);
+    mark_all(records);
+    idle_until_committed(&mut consumer, &client, 50).await;
+    assert!(lonely.mark());
+    idle_until_committed(&mut consumer, &client, 100).await;
+    soon(consumer.close(CLOSE)).await.unwrap();
 }

@@ -2,15 +2,19 @@
 
 use std::time::Duration;
 
-use highwater_client::{Client, ConnectError, ProducerRecord};
+use futures_util::FutureExt;
+use highwater_client::{
+    Backoff, Client, ClientBuilder, ConnectError, ConsumeError, ProducerRecord, Start, Until,
+};
 use highwater_protocol::api_key::ApiKey;
 use highwater_transport::free_loopback_addresses;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
+use crate::consuming::{SESSION, filled};
 use crate::support::{
-    FakeBroker, Verdict, assert_matches, build_reader, connect, eventually, fails, quick, record,
-    send, send_error, soon, start, succeeds,
+    FakeBroker, Verdict, assert_matches, build_reader, connect, eventually, fails, on_thread,
+    quick, record, send, send_error, soon, start, succeeds,
 };
 
 /// Listens on a free port, which no other test takes once it is closed. Also returns the address.
@@ -162,4 +166,75 @@ async fn dropping_the_client_ends_its_connection_tasks() {
     let metrics = tokio::runtime::Handle::current().metrics();
     let have_ended = || metrics.num_alive_tasks() <= 1;
     eventually("only the broker's tasks are left", have_ended).await;
+}
+
+#[tokio::test]
+async fn connecting_outside_of_a_runtime_is_an_error() {
+    let broker = FakeBroker::start().await;
+    let builder = quick(&broker);
+    let errors = on_thread(move || {
+        let lazily = builder.clone().connect_lazily();
+        let at_once = builder.connect().now_or_never().unwrap();
+        [lazily.unwrap_err(), at_once.unwrap_err()]
+    });
+    for error in errors.await {
+        assert_matches!(error, ConnectError::NoRuntime);
+        assert!(!error.is_retriable());
+    }
+}
+
+/// Reads the first batch with a reader, and then as the first member of a group.
+async fn read_and_consume(builder: ClientBuilder, group: &str) -> [Result<(), ConsumeError>; 2] {
+    let client = builder.connect_lazily().unwrap();
+    let reading = async {
+        let mut reader = client.reader("t").until(Until::End).build().await?;
+        assert!(reader.next_batch().await?.is_some());
+        Ok::<(), ConsumeError>(())
+    };
+    let consuming = async {
+        let builder = client.consumer(group).topics(["t"]);
+        let mut consumer = builder.start(Start::Beginning).build().await?;
+        assert!(consumer.next_batch().await?.is_some());
+        consumer.close(SESSION).await
+    };
+    [soon(reading).await, soon(consuming).await]
+}
+
+#[tokio::test]
+async fn a_client_works_with_the_longest_time_limits_and_with_any_backoff() {
+    let (broker, _client) = filled(1, 10).await;
+    let always = |first| Backoff { first, max: first };
+    for (group, builder) in [
+        ("connect", quick(&broker).connect_timeout(Duration::MAX)),
+        ("request", quick(&broker).request_timeout(Duration::MAX)),
+        // Its time to connect follows from the other limit.
+        (
+            "derived",
+            Client::builder()
+                .seed(broker.address())
+                .request_timeout(Duration::MAX),
+        ),
+        ("no-pause", quick(&broker).backoff(always(Duration::ZERO))),
+        ("no-retry", quick(&broker).backoff(always(Duration::MAX))),
+    ] {
+        for result in read_and_consume(builder, group).await {
+            assert!(result.is_ok(), "{group}: {result:?}");
+        }
+    }
+}
+
+/// A response may arrive before the timer's next tick, so the calls can also succeed.
+#[tokio::test]
+async fn time_limits_of_zero_lead_to_retriable_errors_and_not_to_hangs() {
+    let (broker, _client) = filled(1, 10).await;
+    let impatient = || quick(&broker).request_timeout(Duration::from_millis(200));
+    for (group, builder) in [
+        ("connect", impatient().connect_timeout(Duration::ZERO)),
+        ("request", impatient().request_timeout(Duration::ZERO)),
+    ] {
+        let results = read_and_consume(builder, group).await;
+        for error in results.into_iter().filter_map(Result::err) {
+            assert!(error.is_retriable(), "{group}: {error}");
+        }
+    }
 }

@@ -12,6 +12,7 @@ use highwater_client::{
 use highwater_protocol::api_key::ApiKey;
 use parking_lot::Mutex;
 
+use crate::reading::with_extreme_options;
 use crate::support::{
     FakeBroker, GroupVerdict, connect, eventually, fails, name, next, quick, send_many, soon,
     start, succeeds,
@@ -19,7 +20,7 @@ use crate::support::{
 
 /// The shortest session that coordinators accept.
 pub(crate) const SESSION: Duration = Duration::from_secs(1);
-const CLOSE: Duration = Duration::from_secs(10);
+pub(crate) const CLOSE: Duration = Duration::from_secs(10);
 
 /// Fills a partition with batches of ten records.
 pub(crate) async fn fill(client: &Client, partition: u32, records: usize) {
@@ -29,7 +30,7 @@ pub(crate) async fn fill(client: &Client, partition: u32, records: usize) {
 }
 
 /// A broker whose topic has so many records in each partition, and a client of it.
-async fn filled(partitions: u32, records: usize) -> (FakeBroker, Client) {
+pub(crate) async fn filled(partitions: u32, records: usize) -> (FakeBroker, Client) {
     let (broker, client) = start(partitions as usize).await;
     for partition in 0..partitions {
         fill(&client, partition, records).await;
@@ -46,7 +47,7 @@ fn at(offset: u64) -> Offset {
     Offset::new(offset)
 }
 
-fn range(batch: &ReadBatch) -> (u32, std::ops::Range<u64>) {
+pub(crate) fn range(batch: &ReadBatch) -> (u32, std::ops::Range<u64>) {
     let records = batch.base_offset().get()..batch.next_offset().get();
     (batch.partition().get(), records)
 }
@@ -54,6 +55,37 @@ fn range(batch: &ReadBatch) -> (u32, std::ops::Range<u64>) {
 pub(crate) async fn session_ends(consumer: &Consumer) {
     let has_ended = || consumer.partitions().is_empty();
     eventually("the end of the session", has_ended).await;
+}
+
+/// Waits until a consumer has its positions in so many partitions. No record may come meanwhile.
+pub(crate) async fn until_reading(consumer: &mut Consumer, partitions: usize) {
+    let reading = async {
+        while consumer.positions().len() != partitions {
+            idle_for(consumer, 5).await;
+        }
+    };
+    soon(reading).await;
+}
+
+/// The offset of the group `g` in a partition.
+pub(crate) async fn committed(client: &Client, partition: u32) -> Option<u64> {
+    let offsets = succeeds(client.admin().group_offsets("g")).await;
+    offsets.get(&name(partition)).map(|one| one.offset.get())
+}
+
+/// Waits until the group `g` has this offset in a partition. It must not pass it.
+pub(crate) async fn until_committed(client: &Client, partition: u32, offset: u64) {
+    let reaching = async {
+        loop {
+            let now = committed(client, partition).await;
+            assert!(now <= Some(offset), "{now:?} is beyond {offset}");
+            if now == Some(offset) {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    };
+    soon(reaching).await;
 }
 
 /// The changes that a consumer has told.
@@ -120,7 +152,7 @@ async fn without_a_committed_offset_a_consumer_uses_its_start_option_or_fails() 
 
     let end = client.consumer("end").topics(["t"]).start(Start::End);
     let mut end = soon(end.build()).await.unwrap();
-    idle_for(&mut end, 50).await;
+    until_reading(&mut end, 1).await;
     fill(&client, 0, 10).await;
     assert_eq!(range(&next(&mut end).await), (0, 30..40));
 
@@ -428,7 +460,9 @@ async fn pending_commits_fail_if_the_consumer_loses_the_partition() {
 async fn a_static_member_rejoins_after_a_crash_once_its_old_session_expires() {
     let (broker, _) = start(1).await;
     let join = || {
-        let client = quick(&broker).request_timeout(SESSION / 5);
+        // Without a thread of its own, the client ends with its runtime.
+        let client = quick(&broker).own_thread(false);
+        let client = client.request_timeout(SESSION / 5);
         async move {
             let client = client.connect().await.unwrap();
             let builder = consumer(&client).instance("a").session_timeout(SESSION);
@@ -537,9 +571,74 @@ async fn the_consumer_is_sync_and_its_futures_are_send() {
     is_sync(&consumer);
     let batch = soon(is_send(consumer.next_batch())).await.unwrap().unwrap();
     soon(is_send(consumer.commit(&batch))).await.unwrap();
+    consumer.seek(&name(0), at(0)).unwrap();
+    for delivery in soon(is_send(consumer.next_records(1))).await.unwrap() {
+        assert!(is_send(delivery).mark());
+    }
     soon(is_send(consumer.rewind())).await.unwrap();
     soon(is_send(consumer.lag())).await.unwrap();
     soon(is_send(consumer.close(CLOSE))).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_consumer_reads_with_the_smallest_and_largest_value_of_each_option() {
+    let (_broker, client) = filled(1, 10).await;
+    for builder in with_extreme_options!(consumer(&client)) {
+        let mut consumer = succeeds(builder.build()).await;
+        assert_eq!(range(&next(&mut consumer).await), (0, 0..10));
+        succeeds(consumer.close(Duration::MAX)).await;
+    }
+}
+
+#[tokio::test]
+async fn marks_are_committed_with_the_shortest_and_the_longest_interval() {
+    for interval in [Duration::ZERO, Duration::MAX] {
+        let (_broker, client) = filled(1, 10).await;
+        let builder = consumer(&client).commit(Commit::Every(interval));
+        let mut consumer = succeeds(builder.build()).await;
+        let batch = next(&mut consumer).await;
+        assert!(consumer.mark(&batch));
+        if interval.is_zero() {
+            until_committed(&client, 0, 10).await;
+        }
+        succeeds(consumer.close(CLOSE)).await;
+        assert_eq!(committed(&client, 0).await, Some(10));
+    }
+}
+
+#[tokio::test]
+async fn a_consumer_that_has_no_time_to_close_says_what_is_uncommitted() {
+    let (broker, client) = filled(1, 10).await;
+    let mut consumer = succeeds(consumer(&client).build()).await;
+    let batch = next(&mut consumer).await;
+    assert!(consumer.mark(&batch));
+    hold_up_commits(&broker);
+    let error = fails(consumer.close(Duration::ZERO)).await;
+    assert_eq!(error.code(), "ClosedUncommitted", "{error}");
+}
+
+#[tokio::test]
+async fn timeouts_that_no_coordinator_accepts_fail_with_the_cause() {
+    let (broker, client) = start(1).await;
+    let builder = || consumer(&client);
+    for (builder, cause) in [
+        (builder().session_timeout(Duration::MAX), "session timeout"),
+        (
+            builder().rebalance_timeout(Duration::ZERO),
+            "rebalance timeout",
+        ),
+        (
+            builder().rebalance_timeout(Duration::MAX),
+            "rebalance timeout",
+        ),
+    ] {
+        let error = fails(builder.build()).await;
+        assert!(error.to_string().contains(cause), "{error}");
+        assert!(!error.is_retriable(), "{error}");
+    }
+    // Without a session, a heartbeat may have no time for its response either.
+    let impatient = succeeds(quick(&broker).request_timeout(SESSION).connect()).await;
+    fails(consumer(&impatient).session_timeout(Duration::ZERO).build()).await;
 }
 
 /// Lost requests and responses, refusals, closed connections and moved coordinators: every record is handled.

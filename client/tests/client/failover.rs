@@ -11,8 +11,8 @@ use highwater_client::{
 use highwater_protocol::api_key::ApiKey;
 
 use crate::support::{
-    FakeBroker, all_good, build_reader, connect, name, next_offset, next_record, numbers,
-    read_rest, reader_to_end, send, soon, succeeds,
+    FakeBroker, all_good, assert_matches, build_reader, connect, fails, name, next_offset,
+    next_record, numbers, read_rest, reader_to_end, send, soon, succeeds,
 };
 
 fn record(partition: u32, value: u32) -> ProducerRecord {
@@ -173,7 +173,8 @@ async fn a_reader_keeps_its_position_if_a_new_leader_briefly_has_a_lower_end_off
     let (brokers, client) = cluster(2).await;
     let producer = client.producer().batch_records(1).build();
     deliver(&producer, 0, 0..10).await;
-    for code in [ErrorCode::OffsetOutOfRange, ErrorCode::OffsetNotAvailable] {
+    // Beyond a high watermark that lags, a broker returns no records, or a refusal that passes.
+    for code in [ErrorCode::None, ErrorCode::OffsetNotAvailable] {
         let reading = reader_of(&client, 0)
             .on_out_of_range(OutOfRange::Beginning)
             .fetch_wait(Duration::from_millis(5));
@@ -221,35 +222,22 @@ async fn a_reader_retries_at_its_position_while_tiered_storage_is_unavailable() 
 }
 
 #[tokio::test]
-async fn a_reader_gets_offset_out_of_range_if_the_log_end_stays_below_its_position() {
+async fn a_reader_gets_offset_out_of_range_at_once_if_the_log_ends_before_its_position() {
     let (brokers, client) = cluster(1).await;
     let producer = client.producer().batch_records(1).build();
     deliver(&producer, 0, 0..10).await;
     let reading = client
         .reader("t")
         .start(Start::Beginning)
-        .retry_timeout(Duration::from_millis(100))
+        .retry_timeout(Duration::MAX)
         .fetch_wait(Duration::from_millis(5));
     let mut reader = build_reader(reading).await;
     for _ in 0..10 {
         next_record(&mut reader).await;
     }
     brokers[0].limit_visible("t", 0, Some(4));
-    let mut stalls = 0;
-    loop {
-        match soon(reader.next()).await.unwrap_err() {
-            ReadError::Stalled { last, .. } => {
-                assert_eq!(last.broker_code(), Some(ErrorCode::OffsetNotAvailable));
-                stalls += 1;
-                assert!(stalls < 10);
-            }
-            ReadError::OffsetOutOfRange { end, .. } => {
-                assert_eq!(end.get(), 4);
-                break;
-            }
-            other => panic!("{other}"),
-        }
-    }
+    let error = fails(reader.next()).await;
+    assert_matches!(error, ReadError::OffsetOutOfRange { end, .. } if end.get() == 4);
 }
 
 #[tokio::test]

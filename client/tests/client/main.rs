@@ -5,21 +5,28 @@
 #![allow(unreachable_pub, clippy::unwrap_used)]
 
 mod acked_means_written;
+mod administering;
 mod against_a_broker;
 mod back_pressure;
 mod batching;
 mod cancel_safety;
 mod closing;
 mod compacted;
+mod concurrency;
 mod connections;
 mod consuming;
+mod consuming_habits;
 mod examples;
 mod failover;
 mod load;
+mod model;
 mod ordering;
+mod outages;
 mod partitioning;
+mod producing;
 mod racks;
 mod reading;
+mod reading_changes;
 mod reading_in_turns;
 mod refused_vectors;
 mod releases;
@@ -27,3 +34,4 @@ mod retries;
 mod runtimes;
 mod support;
 mod transactions;
+mod working;

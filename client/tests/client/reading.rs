@@ -12,8 +12,31 @@ use highwater_protocol::api_key::ApiKey;
 
 use crate::support::{
     CODECS, FakeBroker, assert_matches, build_reader, fails, name, next_offset, next_record,
-    reader_to_end, send_many, send_many_to, soon, start, text,
+    reader_to_end, send_many, send_many_to, soon, start, succeeds, text,
 };
+
+/// Builders of readers or consumers, each with the smallest or the largest value of an option that both have.
+macro_rules! with_extreme_options {
+    ($builder:expr) => {
+        [
+            $builder.fetch_bytes_max(0),
+            $builder.fetch_bytes_max(u32::MAX),
+            $builder.fetch_bytes_min(0),
+            $builder
+                .fetch_bytes_min(u32::MAX)
+                .fetch_wait(Duration::from_millis(5)),
+            $builder.fetch_wait(Duration::ZERO),
+            $builder.fetch_wait(Duration::MAX),
+            $builder.prefetch_bytes(0),
+            $builder.prefetch_bytes(usize::MAX),
+            $builder.retry_timeout(Duration::ZERO),
+            $builder.retry_timeout(Duration::MAX),
+            $builder.decompressed_bytes_max(0),
+            $builder.decompressed_bytes_max(usize::MAX),
+        ]
+    };
+}
+pub(crate) use with_extreme_options;
 
 async fn filled(records: u32, batch: u32) -> (FakeBroker, Client) {
     let (broker, client) = start(1).await;
@@ -60,7 +83,10 @@ async fn a_reader_returns_exactly_the_records_between_start_and_until() {
         (from(777), Until::End, 777..1000),
         (Start::FromEnd(10), Until::End, 990..1000),
         (Start::FromEnd(5000), Until::End, 0..1000),
+        (Start::FromEnd(u64::MAX), Until::End, 0..1000),
+        (Start::FromEnd(0), Until::End, 0..0),
         (Start::End, Until::End, 0..0),
+        (Start::Beginning, to(0), 0..0),
         (from(100), to(103), 100..103),
         (from(60), to(200), 60..200),
         (from(7), to(7), 0..0),
@@ -408,4 +434,110 @@ async fn building_a_reader_fails_for_unknown_topics_and_partitions() {
     assert_matches!(error, ReadError::UnknownPartition { partitions: 1, .. });
     let error = soon(client.reader("no/good").build()).await.unwrap_err();
     assert_eq!(error.code(), "InvalidTopic");
+}
+
+async fn next_offsets(reader: &mut Reader, max: usize) -> Vec<u64> {
+    let records = succeeds(reader.next_records(max)).await;
+    records.iter().map(|record| record.offset.get()).collect()
+}
+
+#[tokio::test]
+async fn a_reader_returns_as_many_records_as_are_asked_for_whatever_the_batches() {
+    let (_broker, client) = filled(1000, 10).await;
+    for max in [1, 7, 25, usize::MAX] {
+        let mut reader = reader_to_end(&client).await;
+        let (mut all, mut most) = (Vec::<u64>::new(), 0_usize);
+        loop {
+            let offsets = next_offsets(&mut reader, max).await;
+            if offsets.is_empty() {
+                break;
+            }
+            most = most.max(offsets.len());
+            all.extend(offsets);
+        }
+        assert!(all.into_iter().eq(0..1000), "{max}");
+        assert!((max.min(25)..=max).contains(&most), "{most} for {max}");
+    }
+}
+
+#[tokio::test]
+async fn a_reader_can_switch_between_records_and_batches_inside_of_a_batch() {
+    let (_broker, client) = filled(30, 10).await;
+    let mut reader = reader_to_end(&client).await;
+    assert_eq!(next_offsets(&mut reader, 3).await, [0, 1, 2]);
+    // No records would mean the end.
+    assert_eq!(next_offsets(&mut reader, 0).await, [3]);
+    assert_eq!(next_offset(&mut reader).await, 4);
+    assert_eq!(reader.positions()[&name(0)].get(), 5);
+    assert_eq!(rest_in_batches(&mut reader).await, numbers(5..30));
+}
+
+#[tokio::test]
+async fn the_records_before_a_damaged_batch_are_returned_before_its_error() {
+    let (broker, client) = filled(30, 10).await;
+    // That damages the last batch of a response.
+    broker.corrupt_fetches(true);
+    let builder = client.reader("t").until(Until::End).skip_damaged(true);
+    let mut reader = build_reader(builder).await;
+    let mut offsets = Vec::new();
+    while offsets.len() < 20 {
+        offsets.extend(next_offsets(&mut reader, 100).await);
+    }
+    assert!(offsets.into_iter().eq(0..20));
+    let error = fails(reader.next_records(100)).await;
+    assert_matches!(error, ReadError::CorruptBatch { offset, .. } if offset.get() == 20);
+    assert!(next_offsets(&mut reader, 100).await.is_empty());
+}
+
+#[tokio::test]
+async fn the_error_of_one_partition_is_reported_while_another_has_a_backlog() {
+    let (broker, client) = start(2).await;
+    let producer = client.producer().batch_records(1).build();
+    send_many(&producer, Some(PartitionId::new(0)), ["x"; 10]).await;
+    send_many(&producer, Some(PartitionId::new(1)), vec!["x"; 300]).await;
+    broker.trim("t", 0, 5);
+    let mut reader = build_reader(client.reader("t").start(Start::Offset(Offset::ZERO))).await;
+    let mut handled = 0;
+    let error = loop {
+        match soon(reader.next()).await {
+            Ok(_) => handled += 1,
+            Err(error) => break error,
+        }
+        assert!(handled < 300, "the error has waited for the whole backlog");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    };
+    assert_matches!(error, ReadError::OffsetOutOfRange { partition, .. } if partition.get() == 0);
+    reader.pause([name(0)]);
+    assert_eq!(next_offset(&mut reader).await, handled);
+}
+
+#[tokio::test]
+async fn a_paused_partition_of_a_reader_keeps_its_prefetched_batches() {
+    let (broker, client) = filled(300, 10).await;
+    let mut reader = build_reader(client.reader("t").fetch_wait(Duration::MAX)).await;
+    for number in 0..30 {
+        let batch = succeeds(reader.next_batch()).await.unwrap();
+        assert_eq!(batch.base_offset().get(), number * 10);
+        reader.pause([name(0)]);
+        reader.resume([name(0)]);
+    }
+    // One has brought all records, and one waits for more.
+    assert!(broker.requests(ApiKey::Fetch) <= 2);
+}
+
+#[tokio::test]
+async fn a_reader_reads_with_the_smallest_and_largest_value_of_each_option() {
+    let (_broker, client) = filled(30, 10).await;
+    for builder in with_extreme_options!(client.reader("t").until(Until::End)) {
+        let mut reader = build_reader(builder).await;
+        assert_eq!(rest(&mut reader).await, numbers(0..30));
+    }
+
+    let last = Offset::new(i64::MAX.unsigned_abs());
+    let mut reader = build_reader(client.reader("t").until(Until::Offset(last))).await;
+    assert_eq!(next_offset(&mut reader).await, 0);
+    reader.seek(name(0), last).unwrap();
+    assert!(succeeds(reader.next()).await.is_none());
+    let mut reader = build_reader(client.reader("t").start(Start::Offset(last))).await;
+    assert_eq!(fails(reader.next()).await.code(), "OffsetOutOfRange");
 }

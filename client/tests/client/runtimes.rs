@@ -2,9 +2,16 @@
 
 use std::time::Duration;
 
-use highwater_client::{Acks, Client, Producer, ProducerRecord, Reader, Until};
+use futures_util::FutureExt;
+use highwater_client::{
+    Acks, Client, ClientBuilder, Consumer, OrderBy, Producer, ProducerRecord, Reader, Until,
+};
 
-use crate::support::{reader_to_end, send_many, soon, start, text};
+use crate::consuming::{CLOSE, SESSION, committed, consumer, filled, range};
+use crate::support::{
+    build_reader, fails, next, on_thread, quick, read_rest, reader_to_end, send_many,
+    single_threaded, soon, start, succeeds, text, with_one_worker,
+};
 
 fn is_send_and_static<T: Send + 'static>(_: &T) {}
 fn is_sync<T: Sync>() {}
@@ -69,4 +76,118 @@ async fn producer_and_reader_futures_are_send_and_static() {
     };
     is_send_and_static(&reading);
     soon(reading).await;
+}
+
+/// Uses a new reader and a new consumer of a topic with ten records.
+async fn read_and_consume(client: &Client) {
+    assert_eq!(read_rest(&mut reader_to_end(client).await).await.len(), 10);
+    let mut consumer = succeeds(consumer(client).build()).await;
+    let batch = next(&mut consumer).await;
+    succeeds(consumer.commit(&batch)).await;
+    succeeds(consumer.close(CLOSE)).await;
+    assert_eq!(committed(client, 0).await, Some(10));
+}
+
+#[tokio::test]
+async fn a_client_outlives_the_runtime_on_which_it_was_connected() {
+    for runtime in [single_threaded, with_one_worker] {
+        let (broker, _client) = filled(1, 10).await;
+        let builder = quick(&broker);
+        let client = on_thread(move || runtime().block_on(builder.connect()).unwrap()).await;
+        read_and_consume(&client).await;
+    }
+}
+
+#[tokio::test]
+async fn a_client_works_elsewhere_while_nobody_drives_its_first_runtime() {
+    let (broker, _client) = filled(1, 10).await;
+    let builder = quick(&broker);
+    let connecting = on_thread(move || {
+        let runtime = single_threaded();
+        let client = runtime.block_on(builder.connect()).unwrap();
+        (runtime, client)
+    });
+    let (idle, client) = connecting.await;
+    read_and_consume(&client).await;
+    idle.shutdown_background();
+}
+
+/// The connection that the visitor has opened must not depend on the visitor's runtime.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_caller_whose_runtime_is_no_longer_driven_does_not_stall_a_shared_client() {
+    let (broker, _client) = filled(1, 10).await;
+    let client = quick(&broker).connect_lazily().unwrap();
+    let visitor = client.clone();
+    let visiting = on_thread(move || {
+        let runtime = single_threaded();
+        runtime.block_on(visitor.check_connection()).unwrap();
+        runtime
+    });
+    let idle = visiting.await;
+    read_and_consume(&client).await;
+    idle.shutdown_background();
+}
+
+/// A reader and a consumer whose runtime has ended. Both need a further fetch for each batch.
+async fn orphans(builder: ClientBuilder) -> (Reader, Consumer) {
+    let building = async {
+        let client = succeeds(builder.connect()).await;
+        let reader = client.reader("t").fetch_bytes_max(1).prefetch_bytes(1);
+        let consumer = consumer(&client).fetch_bytes_max(1).prefetch_bytes(1);
+        (build_reader(reader).await, succeeds(consumer.build()).await)
+    };
+    on_thread(move || single_threaded().block_on(building)).await
+}
+
+/// A synchronous wrapper may do so.
+#[tokio::test]
+async fn each_call_of_a_reader_and_a_consumer_may_have_a_new_runtime() {
+    let (broker, client) = filled(1, 40).await;
+    let (mut reader, mut consumer) = orphans(quick(&broker)).await;
+    let calling = on_thread(move || {
+        for first in [0, 10, 20, 30] {
+            let read = single_threaded().block_on(succeeds(reader.next_batch()));
+            assert_eq!(range(&read.unwrap()), (0, first..first + 10));
+            let batch = single_threaded().block_on(next(&mut consumer));
+            assert_eq!(range(&batch), (0, first..first + 10));
+            single_threaded().block_on(succeeds(consumer.commit(&batch)));
+        }
+        single_threaded().block_on(succeeds(consumer.close(CLOSE)));
+    });
+    calling.await;
+    assert_eq!(committed(&client, 0).await, Some(40));
+}
+
+#[tokio::test]
+async fn without_its_own_thread_a_client_reports_that_its_runtime_has_ended() {
+    let (broker, _client) = start(1).await;
+    let (mut reader, mut consumer) = orphans(quick(&broker).own_thread(false)).await;
+    assert_eq!(fails(reader.next_batch()).await.code(), "NoRuntime");
+    assert_eq!(fails(consumer.next_batch()).await.code(), "NoRuntime");
+}
+
+/// Its heartbeats have a thread of their own, and could go on for ever.
+#[tokio::test]
+async fn a_consumer_that_is_left_behind_by_its_runtime_loses_its_partitions() {
+    let (broker, client) = filled(1, 10).await;
+    let builder = quick(&broker);
+    let handling = async {
+        let client = succeeds(builder.connect()).await;
+        let mut consumer = succeeds(consumer(&client).session_timeout(SESSION).build()).await;
+        next(&mut consumer).await;
+        consumer
+    };
+    let _left_behind = on_thread(move || single_threaded().block_on(handling)).await;
+    let mut successor = succeeds(consumer(&client).build()).await;
+    assert_eq!(range(&next(&mut successor).await), (0, 0..10));
+    succeeds(successor.close(CLOSE)).await;
+}
+
+#[tokio::test]
+async fn a_concurrent_consumer_that_runs_outside_of_a_runtime_fails() {
+    let (_broker, client) = start(1).await;
+    let consumer = consumer(&client).concurrently(1, OrderBy::Nothing);
+    let running = consumer.run(|_| std::future::ready(Ok::<(), std::io::Error>(())));
+    let result = on_thread(move || running.now_or_never()).await;
+    assert_eq!(result.unwrap().unwrap_err().code(), "NoRuntime");
 }

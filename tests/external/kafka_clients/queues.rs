@@ -154,7 +154,11 @@ impl Drop for Worker {
 }
 
 async fn serve(name: String, seeds: Vec<String>, history: File) {
-    let client = embedded::client_at(&seeds).await;
+    // Without a thread of its own, the worker ends with its runtime, like a process that is killed.
+    let client = highwater_client::Client::builder()
+        .seeds(seeds)
+        .own_thread(false);
+    let client = client.connect().await.unwrap();
     let mut jobs = client.queue(JOBS).prefetch(20).build().await.unwrap();
     while let Some(job) = jobs.next().await.unwrap() {
         let (name, history) = (name.clone(), history.try_clone().unwrap());

@@ -240,7 +240,7 @@ impl Admin {
             topics: Some(Vec::new()),
             rack: None,
         };
-        let (core, subject) = (&self.core, Coordinated::group(queue));
+        let (core, subject) = (self.core(), Coordinated::group(queue));
         let answer = core.ask_coordinator(&subject, request, |_| None).await?;
         Ok(answer.epoch)
     }

@@ -140,7 +140,7 @@ impl Admin {
             pages_of: Vec::new(),
         });
         request.with_handled = true;
-        let (core, subject) = (&self.core, Coordinated::group(name));
+        let (core, subject) = (self.core(), Coordinated::group(name));
         let answer = core.ask_coordinator(&subject, || request.clone(), |_| None);
         answer.await.map_err(|error| about(name, error))
     }
@@ -150,7 +150,7 @@ impl Admin {
         request: m::ExtendedAlterQueueRequest,
     ) -> Result<(), AdminError> {
         let name = request.queue.as_str();
-        let (core, subject) = (&self.core, Coordinated::group(name));
+        let (core, subject) = (self.core(), Coordinated::group(name));
         let answer = core.ask_coordinator(&subject, || request.clone(), |_| None);
         let answer = answer.await.map_err(|error| about(name, error))?;
         if !answer.stores_handled && !request.handled.is_empty() {

@@ -275,11 +275,8 @@ impl Run<'_> {
                 one if one.error == ErrorCode::QueueFull && !waits_for_room => Ok(None),
                 one => check(&subject, one.error, one.message).map(|()| Some(one.lost)),
             };
-            let asking =
-                self.admin
-                    .core
-                    .ask_leader(&name, source.partition, |_| request.clone(), result);
-            let answer = asking.await?;
+            let (core, key) = (self.admin.core(), (source.topic_id, source.partition));
+            let answer = core.ask_leader(&name, key, &request, result).await?;
             match answer {
                 Some(lost) => break lost,
                 None if letters.len() == 1 => return Ok(0),
@@ -357,7 +354,7 @@ impl Run<'_> {
         let admin = self.admin;
         let new = |compression: Compression| {
             // A record may take half of the buffer, which is a limit and not an allocation.
-            ProducerBuilder::new(Arc::clone(&admin.core))
+            ProducerBuilder::new(Arc::clone(admin.core()))
                 .buffer_bytes(2 * BATCH_BYTES_MAX_LIMIT as usize)
                 .compression(compression)
                 .build()

@@ -49,7 +49,7 @@ impl Budget {
 
 /// How long to wait for records, which may be in an object store that is down.
 pub(super) fn patience(admin: &Admin) -> Duration {
-    admin.core.request_timeout / 3
+    admin.core().request_timeout / 3
 }
 
 pub(super) fn small_reader(

@@ -31,7 +31,7 @@ pub(super) async fn add(
     if !may_match {
         return;
     }
-    let budget = Budget::new(admin.core.request_timeout);
+    let budget = Budget::new(admin.core().request_timeout);
     for partition in partitions {
         if found.has_more || partition.unread.is_empty() {
             continue;

@@ -24,16 +24,28 @@ impl PartitionQueue {
         let Some(mut batch) = at.and_then(|at| self.in_flight.remove(at)) else {
             return Vec::new();
         };
+        let attempt = match attempt {
+            Attempt::TooLarge(error) if batch.records > 1 => {
+                self.on_too_large(&mut batch);
+                let needs_newer = None;
+                Attempt::Returned { error, needs_newer }
+            }
+            attempt => attempt,
+        };
         let mut finished = Vec::new();
         match attempt {
             Attempt::Appended(offset) => {
                 if let Some(sequences) = &mut self.sequences {
-                    sequences.appended(number, Instant::now());
+                    let now = Instant::now();
+                    sequences.appended(number, now);
+                    self.size_limit.lift_if_old(now);
                 }
                 self.finish(batch, Ok(offset), &mut finished);
                 self.passed(number, &mut finished);
             }
-            Attempt::Failed(error) => self.finish(batch, Err(error), &mut finished),
+            Attempt::Failed(error) | Attempt::TooLarge(error) => {
+                self.finish(batch, Err(error), &mut finished);
+            }
             Attempt::Returned { error, .. }
                 if error.may_have_committed() && !options.retry_in_doubt =>
             {
@@ -119,11 +131,16 @@ impl PartitionQueue {
         if self.sequences.is_none() {
             self.drop_overtaken(finished);
         }
-        let attempts = self.returned.first().map_or(1, |batch| batch.attempts);
+        let first = self.returned.first();
+        let attempts = first.map_or(1, |batch| batch.attempts);
+        // Waiting does not make a batch smaller.
+        let needs_pause = first.is_none_or(|batch| !batch.is_too_large);
         for batch in self.returned.drain(..).rev() {
             self.ready.push_front(batch);
         }
-        self.hold_until = Some(Instant::now() + options.backoff.wait(attempts));
+        if needs_pause {
+            self.hold_until = Some(Instant::now() + options.backoff.wait(attempts));
+        }
     }
 
     /// The broker lacks what comes before the first batch: what came back gets new numbers.
@@ -206,6 +223,9 @@ impl PartitionQueue {
                 outcome = Err(SendError::Doubtful { error });
             }
         }
+        if let Err(error) = &outcome {
+            self.losses.add(&batch, error);
+        }
         finished.push((batch, outcome));
     }
 
@@ -242,8 +262,31 @@ impl PartitionQueue {
             let error = self.timed_out(&batch, options);
             self.finish(batch, Err(error), &mut finished);
         }
+        if let Some(error) = self.transaction_failure() {
+            // Nothing may follow the gap, because only the coordinator can begin another sequence.
+            finished.append(&mut self.fail_waiting(&error));
+        }
         if !self.has_waiting() {
             self.release();
+        }
+        finished
+    }
+
+    /// Gives up the batches in flight whose time is over. This is for requests without a response, which have no deadlines,
+    /// and stay in flight as long as the broker does not read them.
+    pub(in crate::producer) fn expire_unwritten(
+        &mut self,
+        now: Instant,
+        options: &QueueOptions,
+    ) -> Vec<Finished> {
+        let mut finished = Vec::new();
+        while self.deadline_in_flight(options).is_some_and(|at| at <= now)
+            && let Some(mut batch) = self.in_flight.pop_front()
+        {
+            batch.may_be_appended = true;
+            let error = self.timed_out(&batch, options);
+            self.finish(batch, Err(error), &mut finished);
+            self.line_up_returned(options, &mut finished);
         }
         finished
     }
@@ -280,7 +323,7 @@ impl PartitionQueue {
         }
         batches.append(&mut self.returned);
         batches.extend(self.ready.drain(..));
-        batches.sort_unstable_by_key(|batch| batch.number);
+        batches.sort_by_key(|batch| batch.number);
         let mut finished = Vec::new();
         for batch in batches {
             let error = self.abandoned(&batch);

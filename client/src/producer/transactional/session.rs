@@ -1,7 +1,8 @@
 //! The session of a transactional producer with its coordinator. It ends every transaction in a task of its own, so that the
 //! result is found out even if the application does not wait for it any more.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -88,15 +89,50 @@ pub(super) struct Session {
     stage: watch::Sender<Stage>,
 }
 
-/// Tells those who wait for the end of a transaction if its task is dropped with the runtime.
-struct Guard {
+/// The end of one transaction. It outlives its task, which starts over if its runtime ends.
+struct Ending {
     session: Arc<Session>,
-    is_done: bool,
+    identity: Identity,
+    result: TransactionResult,
+    contents: Contents,
+    /// What has become of the records. The queues tell that only once.
+    part: OnceLock<Part>,
+    is_done: AtomicBool,
 }
 
-impl Drop for Guard {
+impl Ending {
+    async fn run(self: Arc<Self>) {
+        let session = &self.session;
+        let stage = self.carry_out().await;
+        debug!(transactional_id = session.id(), ?stage, "transaction ended");
+        // Set before others can begin the next transaction.
+        self.is_done.store(true, Ordering::Release);
+        session.stage.send_replace(stage);
+    }
+
+    async fn carry_out(&self) -> Stage {
+        let (session, contents) = (&self.session, &self.contents);
+        let is_commit = self.result == TransactionResult::Commit;
+        let is_repeated = self.part.get().is_some();
+        if is_commit && contents.failure.is_none() && !is_repeated {
+            session.producer.flush().await;
+        }
+        let part = self.part.get_or_init(|| session.producer.end_transaction());
+        let failure = is_commit.then(|| session.failure(part, contents)).flatten();
+        if part.was_sent || contents.offsets_begun > 0 {
+            let decided = session.decide(self.identity, self.result, failure, is_repeated);
+            decided.await
+        } else {
+            // The coordinator does not know of this transaction.
+            idle(self.identity, self.result, failure)
+        }
+    }
+}
+
+/// Tells those who wait for the end of the transaction if no runtime is left for its task.
+impl Drop for Ending {
     fn drop(&mut self) {
-        if !self.is_done {
+        if !*self.is_done.get_mut() {
             let transactional_id = self.session.shared_id();
             let error = TransactionError::Abandoned { transactional_id };
             self.session.stage.send_replace(Stage::Over(error));
@@ -221,59 +257,38 @@ impl Session {
         contents: Contents,
     ) {
         self.stage.send_replace(Stage::Ending(None));
-        let mut guard = Guard {
+        let ending = Arc::new(Ending {
             session: Arc::clone(self),
-            is_done: false,
-        };
-        self.producer.core.client.runtime.spawn(async move {
-            let session = &guard.session;
-            let stage = session.carry_out(identity, result, contents).await;
-            debug!(transactional_id = session.id(), ?stage, "transaction ended");
-            // Set before others can begin the next transaction.
-            guard.is_done = true;
-            guard.session.stage.send_replace(stage);
+            identity,
+            result,
+            contents,
+            part: OnceLock::new(),
+            is_done: AtomicBool::new(false),
         });
-    }
-
-    async fn carry_out(
-        self: &Arc<Self>,
-        present: Identity,
-        result: TransactionResult,
-        contents: Contents,
-    ) -> Stage {
-        let is_commit = result == TransactionResult::Commit;
-        if is_commit && contents.failure.is_none() {
-            self.producer.flush().await;
-        }
-        let part = self.producer.end_transaction();
-        let has_contents = part.was_sent || contents.offsets_begun > 0;
-        let failure = is_commit.then(|| self.failure(part, contents)).flatten();
-        if has_contents {
-            self.decide(present, result, failure).await
-        } else {
-            // The coordinator does not know of this transaction.
-            idle(present, result, failure)
-        }
+        let client = &self.producer.core.client;
+        client.spawn(move || Arc::clone(&ending).run());
     }
 
     /// Why a transaction cannot be committed.
-    fn failure(&self, part: Part, contents: Contents) -> Option<TransactionError> {
+    fn failure(&self, part: &Part, contents: &Contents) -> Option<TransactionError> {
         let is_in_doubt = contents.offsets_begun > contents.offsets_done;
-        let undelivered = || part.failure.map(|error| self.undelivered(error));
+        let undelivered = || part.failure.clone().map(|error| self.undelivered(error));
         let in_doubt = || {
             is_in_doubt.then(|| TransactionError::OffsetsInDoubt {
                 transactional_id: self.shared_id(),
             })
         };
-        contents.failure.or_else(undelivered).or_else(in_doubt)
+        let failure = contents.failure.clone();
+        failure.or_else(undelivered).or_else(in_doubt)
     }
 
-    /// Lets the coordinator decide on the result, and finds it out.
+    /// Lets the coordinator decide on the result, and finds it out. `is_repeated`: an earlier task may have asked already.
     async fn decide(
         self: &Arc<Self>,
         present: Identity,
         wanted: TransactionResult,
         mut failure: Option<TransactionError>,
+        is_repeated: bool,
     ) -> Stage {
         let mut result = match failure {
             Some(_) => TransactionResult::Abort,
@@ -294,7 +309,9 @@ impl Session {
             };
             let is_commit = result == TransactionResult::Commit;
             match source.broker_code() {
-                Some(ErrorCode::ProducerFenced) => return self.fenced(is_commit && attempts > 1),
+                Some(ErrorCode::ProducerFenced) => {
+                    return self.fenced(is_commit && (attempts > 1 || is_repeated));
+                }
                 Some(ErrorCode::TransactionAbortable) if is_commit => {
                     result = TransactionResult::Abort;
                     failure = Some(self.expired(source));
@@ -428,7 +445,8 @@ impl Producer {
         let mut whole = Part::default();
         for partition in self.core.all_partitions() {
             let (finished, part) = partition.queue.lock().end_transaction();
-            self.core.finish(&partition, finished);
+            // The application has aborted these records, or its commit fails.
+            self.core.finish_quietly(&partition, finished);
             whole.was_sent |= part.was_sent;
             whole.failure = whole.failure.or(part.failure);
         }

@@ -92,7 +92,8 @@ fn hello(shared: &Shared, request: &m::HelloRequest, reply: &Reply) {
         return reply.refuse(ErrorCode::WrongCluster, &message);
     }
     let node = NodeId::new(shared.node);
-    let mut answer = responses::hello(cluster_id, node, &shared.apis.lock(), 64 << 20);
+    let frame_limit = shared.frame_limit.lock().unwrap_or(64 << 20);
+    let mut answer = responses::hello(cluster_id, node, &shared.apis.lock(), frame_limit);
     if let Some((api, highest)) = *shared.version_limit.lock() {
         let range = answer.apis.iter_mut().find(|range| range.api == api.code());
         range.unwrap().version_max = highest;

@@ -8,6 +8,7 @@ mod groups;
 mod log;
 mod server;
 mod shard;
+mod traces;
 mod transactions;
 mod world;
 
@@ -17,6 +18,7 @@ pub use calls::{
 };
 pub use groups::GroupVerdict;
 pub use server::{FakeBroker, Held, Verdict};
+pub use traces::Traces;
 
 use std::time::Duration;
 
@@ -117,4 +119,25 @@ pub async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     };
     let waited = tokio::time::timeout(DEADLINE, waiting).await;
     assert!(waited.is_ok(), "never came about: {what}");
+}
+
+/// Runs work that blocks on a thread without a runtime, so that the fake broker goes on meanwhile.
+pub async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    let (done, result) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || {
+        let _ = done.send(work());
+    });
+    soon(result).await.expect("the thread does not panic")
+}
+
+/// A runtime that runs only while somebody blocks on it.
+pub fn single_threaded() -> tokio::runtime::Runtime {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_all().build().unwrap()
+}
+
+/// A runtime with one worker, which a task can block.
+pub fn with_one_worker() -> tokio::runtime::Runtime {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.worker_threads(1).enable_all().build().unwrap()
 }

@@ -81,6 +81,8 @@ pub(super) struct Shared {
     pub(super) as_follower: Mutex<Option<ErrorCode>>,
     /// An API of which it lacks the later versions, and its highest one.
     pub(super) version_limit: Mutex<Option<(ApiKey, u16)>>,
+    /// The size of the largest request that it announces, if that is not the default.
+    pub(super) frame_limit: Mutex<Option<u32>>,
     /// Requests are neither read nor answered.
     frozen: Mutex<bool>,
     /// Everything but Hello is refused with `Busy`.
@@ -214,6 +216,11 @@ impl FakeBroker {
         self.partition(name, partition).log.start = Offset::new(start);
     }
 
+    /// Loses all records of a partition, so that its offsets begin at 0 again.
+    pub fn lose_records(&self, name: &str, partition: u32) {
+        self.partition(name, partition).log = Default::default();
+    }
+
     /// Removes the records of a batch, except the first ones, as compaction does.
     pub fn compact(&self, name: &str, partition: u32, batch: usize, keep: usize) {
         let bytes = &mut self.partition(name, partition).log.batches[batch].1;
@@ -322,6 +329,11 @@ impl FakeBroker {
     /// Offers an API only up to this version, like an older broker.
     pub fn limit_version(&self, api: ApiKey, highest: u16) {
         *self.shared.version_limit.lock() = Some((api, highest));
+    }
+
+    /// Tells new connections that requests may have at most this size.
+    pub fn limit_frames(&self, bytes: u32) {
+        *self.shared.frame_limit.lock() = Some(bytes);
     }
 
     /// Sends readers with a rack to this follower.

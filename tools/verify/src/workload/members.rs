@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use super::monitor::MemberState;
 use super::readers::{Place, poll_of};
-use super::{GroupPlan, Plan, Shared, Target, WorkloadError, connect};
+use super::{GroupPlan, Plan, Shared, Target, WorkloadError};
 use crate::event::{Kind, Moment, Op, Ownership, Purpose};
 use crate::recorder::Recorder;
 
@@ -257,7 +257,9 @@ struct Owned {
 
 impl Member {
     async fn live(self: Arc<Self>, seeds: &[String], turn: &mut usize) -> Result<End, MemberError> {
-        let client = connect(seeds, &self.process).await?;
+        // Without a thread of its own, the client stops with this one, as if its process were killed or suspended.
+        let client = Client::builder().seeds(seeds.to_vec()).own_thread(false);
+        let client = client.client_name(&self.process).connect().await?;
         let mut copier = match &self.team.copy {
             Some(topic) => Some(self.copier(&client, topic).await?),
             None => None,

@@ -1,0 +1,173 @@
+//! Stops the heartbeats of a consumer whose application is gone.
+//!
+//! Heartbeats have a thread of their own, so they would keep the partitions of an application that hangs for ever. Without them
+//! the session ends, as after a crash, and other members take over. The consumer joins again at the application's next call.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use highwater_protocol::messages::DescribeGroupsRequest;
+use tokio::runtime::Handle;
+use tokio::task::{JoinHandle, unconstrained};
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::group::Group;
+use crate::outages::Reminder;
+
+/// The state of the runtime on which the application has last called.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Pulse {
+    Runs,
+    Blocked,
+    Ended,
+}
+
+/// The signs of life of an application.
+#[derive(Debug)]
+pub(super) struct Attendance {
+    last_call: Instant,
+    runtime: Handle,
+    /// An empty task on that runtime.
+    probe: Option<JoinHandle<()>>,
+    /// Whether the heartbeats have stopped.
+    is_absent: bool,
+    warnings: Reminder,
+}
+
+impl Attendance {
+    pub(super) fn new(runtime: Handle) -> Self {
+        Self {
+            last_call: Instant::now(),
+            runtime,
+            probe: None,
+            is_absent: false,
+            warnings: Reminder::default(),
+        }
+    }
+
+    fn pulse(&mut self) -> Pulse {
+        if self
+            .probe
+            .as_ref()
+            .is_some_and(|probe| !probe.is_finished())
+        {
+            return Pulse::Blocked;
+        }
+        let mut probe = self.runtime.spawn(async {});
+        match unconstrained(&mut probe).now_or_never() {
+            Some(Err(_)) => return Pulse::Ended,
+            Some(Ok(())) => self.probe = None,
+            None => self.probe = Some(probe),
+        }
+        Pulse::Runs
+    }
+}
+
+impl Group {
+    /// The application has asked for records.
+    pub(super) fn on_call(&self, now: Instant) {
+        if let Ok(runtime) = Handle::try_current() {
+            let mut attendance = self.attendance.lock();
+            if attendance.runtime.id() != runtime.id() {
+                attendance.runtime = runtime;
+                attendance.probe = None;
+            }
+        }
+        self.on_sign_of_life(now);
+    }
+
+    pub(super) fn on_sign_of_life(&self, now: Instant) {
+        let mut attendance = self.attendance.lock();
+        attendance.last_call = now;
+        if std::mem::take(&mut attendance.is_absent) {
+            self.hurry.notify_one();
+        }
+    }
+
+    /// Returns when the next heartbeat may be sent.
+    pub(super) async fn wait_for_application(self: &Arc<Self>) {
+        loop {
+            let last_call = self.attendance.lock().last_call;
+            let Some(reason) = self.absence(last_call).await else {
+                return;
+            };
+            {
+                let mut attendance = self.attendance.lock();
+                if attendance.last_call != last_call {
+                    return;
+                }
+                if !std::mem::replace(&mut attendance.is_absent, true) {
+                    warn!(group = %self.id(), "{reason}, so the consumer lets its session end and other members get its partitions");
+                }
+            }
+            self.hurry.notified().await;
+        }
+    }
+
+    /// Why the consumer should give up its partitions.
+    async fn absence(&self, last_call: Instant) -> Option<&'static str> {
+        let (limit, is_limit_chosen, has_lost) = {
+            let member = self.member.lock();
+            if member.is_leaving() {
+                return None;
+            }
+            let profile = member.profile();
+            (
+                profile.rebalance_timeout,
+                profile.has_rebalance_timeout,
+                member.has_untold_loss(),
+            )
+        };
+        let pulse = self.attendance.lock().pulse();
+        if pulse == Pulse::Ended {
+            return Some("the application's runtime was shut down");
+        }
+        let now = Instant::now();
+        if now - last_call < limit {
+            self.warn_of_old_record(now, limit);
+            return None;
+        }
+        // By default the limit holds only in a rebalance, because a program may be known to take longer for a batch.
+        let is_limited = is_limit_chosen || has_lost || pulse == Pulse::Blocked;
+        let reason = "the application has not asked for records within the rebalance timeout";
+        if is_limited && self.has_other_members().await {
+            return Some(reason);
+        }
+        if self.attendance.lock().warnings.is_due(now) {
+            let seconds = (now - last_call).as_secs();
+            warn!(group = %self.id(), seconds, "{reason}");
+        }
+        None
+    }
+
+    fn warn_of_old_record(&self, now: Instant, limit: Duration) {
+        let oldest = self.ledger.lock().oldest();
+        if let Some((key, offset, since)) = oldest
+            && now - since >= limit
+            && self.attendance.lock().warnings.is_due(now)
+        {
+            let (partition, seconds) = (self.name_of(key), (now - since).as_secs());
+            warn!(group = %self.id(), %partition, %offset, seconds, "a record that is not marked holds back the commits of its partition");
+        }
+    }
+
+    /// A member that is alone keeps its partitions: nobody else would handle them.
+    async fn has_other_members(&self) -> bool {
+        let request = DescribeGroupsRequest {
+            groups: vec![self.subject.id().to_string()],
+        };
+        // This delays a heartbeat.
+        let within = self.member.lock().profile().session_timeout / 6;
+        let asking = self
+            .keeper
+            .ask_coordinator_once(&self.subject, &request, within);
+        let Ok(Ok(answer)) = tokio::time::timeout(within, asking).await else {
+            return false;
+        };
+        let own = self.member.lock().profile().member_id.clone();
+        let mut members = answer.groups.iter().flat_map(|group| &group.members);
+        members.any(|member| member.member_id != own)
+    }
+}

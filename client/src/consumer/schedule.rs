@@ -1,0 +1,240 @@
+//! Decides which record a concurrent consumer starts next, and which partitions it pauses. Without I/O or clock.
+//!
+//! Records that must stay in order share a *lane*, in which one runs at a time. A record keeps the receive buffer that it came
+//! in, and so do its waiting successors. So the memory of a partition is its *span*: the bytes of all its records from the first
+//! unfinished one on. The span is also the most that is handled again after a crash.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+
+use crate::reader::Key;
+
+/// A partition, with the ownership in which its records were fetched.
+pub(super) type Owned = (Key, u64);
+
+/// What may still be started in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Starting {
+    Everything,
+    /// The records before one that was started. Leaving them out would leave a gap, and the next owner would repeat
+    /// everything after it.
+    Gaps,
+    Nothing,
+}
+
+/// Names a record that was added.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Ticket {
+    partition: Owned,
+    lane: Option<u64>,
+    /// The bytes of the partition's records before it.
+    place: u64,
+}
+
+/// The unfinished records of a partition.
+#[derive(Debug, Default)]
+struct Window {
+    /// The place of the next record.
+    end: u64,
+    unfinished: BTreeSet<u64>,
+    /// The number of those that were not started.
+    waiting: usize,
+    last_started: u64,
+    is_paused: bool,
+}
+
+impl Window {
+    fn span(&self) -> u64 {
+        self.unfinished.first().map_or(0, |first| self.end - first)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Schedule<T> {
+    bytes_max: u64,
+    /// A partition is paused when so many of its records wait. They would take long to drain.
+    waiting_max: usize,
+    /// The records that are first in their lanes, and were not started.
+    ready: VecDeque<(Ticket, T)>,
+    /// The later records of each lane that has a first one.
+    lanes: HashMap<u64, VecDeque<(Ticket, T)>>,
+    windows: BTreeMap<Owned, Window>,
+    /// The sum of all spans.
+    bytes: u64,
+    /// The partitions to pause, or with `false` to resume.
+    pauses: Vec<(Owned, bool)>,
+}
+
+impl<T> Schedule<T> {
+    pub(super) fn new(bytes_max: u64, waiting_max: usize) -> Self {
+        Self {
+            bytes_max,
+            waiting_max,
+            ready: VecDeque::new(),
+            lanes: HashMap::new(),
+            windows: BTreeMap::new(),
+            bytes: 0,
+            pauses: Vec::new(),
+        }
+    }
+
+    pub(super) const fn has_room(&self) -> bool {
+        self.bytes < self.bytes_max
+    }
+
+    /// Adds the next record of a partition. It has at least one byte.
+    pub(super) fn add(&mut self, partition: Owned, lane: Option<u64>, bytes: u64, record: T) {
+        let window = self.windows.entry(partition).or_default();
+        let ticket = Ticket {
+            partition,
+            lane,
+            place: window.end,
+        };
+        window.unfinished.insert(window.end);
+        window.end += bytes;
+        window.waiting += 1;
+        self.bytes += bytes;
+        match lane.map(|lane| self.lanes.entry(lane)) {
+            Some(Entry::Occupied(mut lane)) => lane.get_mut().push_back((ticket, record)),
+            Some(Entry::Vacant(lane)) => {
+                lane.insert(VecDeque::new());
+                self.ready.push_back((ticket, record));
+            }
+            None => self.ready.push_back((ticket, record)),
+        }
+        self.review(partition);
+    }
+
+    /// The next record to start. Those that may not be started any more are dropped.
+    pub(super) fn start(&mut self, starting: impl Fn(Owned) -> Starting) -> Option<(Ticket, T)> {
+        while let Some((ticket, record)) = self.ready.pop_front() {
+            let window = self.windows.get_mut(&ticket.partition)?;
+            window.waiting -= 1;
+            let may_start = match starting(ticket.partition) {
+                Starting::Everything => true,
+                Starting::Gaps => ticket.place < window.last_started,
+                Starting::Nothing => false,
+            };
+            if may_start {
+                window.last_started = window.last_started.max(ticket.place);
+                return Some((ticket, record));
+            }
+            self.finish(ticket);
+        }
+        None
+    }
+
+    /// Ends a record that was started, and makes the next one of its lane ready.
+    pub(super) fn finish(&mut self, ticket: Ticket) {
+        if let Some(lane) = ticket.lane {
+            match self.lanes.get_mut(&lane).and_then(VecDeque::pop_front) {
+                Some(next) => self.ready.push_back(next),
+                None => drop(self.lanes.remove(&lane)),
+            }
+        }
+        if let Some(window) = self.windows.get_mut(&ticket.partition) {
+            self.bytes -= window.span();
+            window.unfinished.remove(&ticket.place);
+            self.bytes += window.span();
+        }
+        self.review(ticket.partition);
+    }
+
+    /// Pauses a partition that has more than its share, so that it leaves room for one that has nothing yet.
+    fn review(&mut self, partition: Owned) {
+        let share = self.bytes_max / (self.windows.len() as u64 + 1);
+        let Some(window) = self.windows.get_mut(&partition) else {
+            return;
+        };
+        let waiting_max = if window.is_paused {
+            self.waiting_max / 2
+        } else {
+            self.waiting_max
+        };
+        let is_full = window.span() > share || window.waiting > waiting_max;
+        if std::mem::replace(&mut window.is_paused, is_full) != is_full {
+            self.pauses.push((partition, is_full));
+        }
+        if window.unfinished.is_empty() {
+            self.windows.remove(&partition);
+        }
+    }
+
+    /// The partitions to pause, or with `false` to resume, in this order.
+    pub(super) fn take_pauses(&mut self) -> Vec<(Owned, bool)> {
+        std::mem::take(&mut self.pauses)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::ids::{PartitionId, TopicId};
+
+    use super::*;
+
+    const fn partition(number: u32) -> Owned {
+        ((TopicId::from_bytes([7; 16]), PartitionId::new(number)), 1)
+    }
+
+    /// A schedule whose records are their own numbers, all in one partition.
+    fn with_lanes(lanes: &[u64]) -> Schedule<usize> {
+        let mut schedule = Schedule::new(1000, 100);
+        for (number, lane) in lanes.iter().enumerate() {
+            schedule.add(partition(0), Some(*lane), 10, number);
+        }
+        schedule
+    }
+
+    fn start_all(schedule: &mut Schedule<usize>, starting: Starting) -> (Vec<Ticket>, Vec<usize>) {
+        std::iter::from_fn(|| schedule.start(|_| starting)).unzip()
+    }
+
+    #[test]
+    fn the_records_of_a_lane_run_one_after_the_other() {
+        let mut schedule = with_lanes(&[1, 1, 2, 1]);
+        let (tickets, started) = start_all(&mut schedule, Starting::Everything);
+        assert_eq!(started, [0, 2]);
+        schedule.finish(tickets[1]);
+        assert!(start_all(&mut schedule, Starting::Everything).1.is_empty());
+        schedule.finish(tickets[0]);
+        assert_eq!(start_all(&mut schedule, Starting::Everything).1, [1]);
+    }
+
+    #[test]
+    fn a_partition_that_is_given_up_fills_its_gaps_and_starts_nothing_after_them() {
+        let mut schedule = with_lanes(&[1, 1, 2, 1, 2]);
+        let mut running = start_all(&mut schedule, Starting::Everything).0;
+        let mut later = Vec::new();
+        while let Some(ticket) = running.pop() {
+            schedule.finish(ticket);
+            let (tickets, started) = start_all(&mut schedule, Starting::Gaps);
+            running.extend(tickets);
+            later.extend(started);
+        }
+        assert_eq!(later, [1]);
+        assert!(schedule.windows.is_empty() && schedule.lanes.is_empty());
+        assert_eq!(schedule.bytes, 0);
+    }
+
+    #[test]
+    fn one_slow_record_pauses_its_partition_and_leaves_room_for_the_others() {
+        let mut schedule = with_lanes(&[0]);
+        let slow = start_all(&mut schedule, Starting::Everything).0[0];
+        for number in 1..=50 {
+            assert_eq!(schedule.take_pauses(), []);
+            schedule.add(partition(0), None, 10, number);
+            let ticket = start_all(&mut schedule, Starting::Everything).0[0];
+            schedule.finish(ticket);
+        }
+        assert_eq!(schedule.take_pauses(), [(partition(0), true)]);
+        assert!(schedule.has_room());
+        schedule.add(partition(1), None, 490, 51);
+        assert!(!schedule.has_room());
+        schedule.finish(slow);
+        assert!(schedule.has_room());
+        assert_eq!(
+            schedule.take_pauses(),
+            [(partition(1), true), (partition(0), false)]
+        );
+    }
+}
