@@ -5,3 +5,4 @@ mod buckets;
 mod containers;
 mod kafka_clients;
 mod monitoring;
+mod typed_records;
