@@ -19,7 +19,7 @@ use crate::error::{ConsumeError, RequestError};
 use crate::reader::{OutOfRange, ReaderCore, ReaderOptions, Start, reading_options};
 use crate::retry::{FOR_EVER, bounded};
 
-/// How often a concurrent consumer commits, unless it is told otherwise.
+/// The default commit interval of a concurrent consumer.
 const HANDLERS_COMMIT_EVERY: Duration = Duration::from_secs(1);
 
 /// When a consumer commits. The choice decides what happens to records that were being handled when a consumer stopped.
