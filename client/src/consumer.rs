@@ -322,7 +322,7 @@ impl Consumer {
             Ok(Step::Batch(batch)) => {
                 if self.commits_in_background() {
                     let mut tails = self.group.commits.tails.lock();
-                    tails.on_handed_out(batch.key(), Mark::behind(&batch));
+                    tails.on_handed_out(batch.key(), Mark::after(&batch));
                 }
                 return Poll::Ready(Ok(Some(batch).filter(|batch| self.may_use(batch))));
             }
@@ -359,7 +359,7 @@ impl Consumer {
 
     /// A batch that the application may use now. `None` if it is committed first.
     fn hand_out(&mut self, batch: ReadBatch) -> Option<ReadBatch> {
-        let (key, end) = (batch.key(), Mark::behind(&batch));
+        let (key, end) = (batch.key(), Mark::after(&batch));
         match self.group.commit_mode {
             Commit::BeforeHandling => {
                 self.committing = Some((batch, None));
@@ -398,7 +398,7 @@ impl Consumer {
         };
         let key = batch.key();
         let running = commit.get_or_insert_with(|| {
-            self.group.mark(key, Mark::behind(batch));
+            self.group.mark(key, Mark::after(batch));
             self.group.commit()
         });
         let committed = ready!(Pin::new(running).poll(cx));
@@ -413,7 +413,7 @@ impl Consumer {
     /// Says that a batch was handled. It is committed with [`Commit::Every`] at the next interval, and otherwise with the
     /// next commit. Returns whether the partition is still owned.
     pub fn mark(&self, batch: &ReadBatch) -> bool {
-        self.group.mark(batch.key(), Mark::behind(batch))
+        self.group.mark(batch.key(), Mark::after(batch))
     }
 
     /// Commits the position after a batch, and everything that was marked before. To commit a part of a batch, use
@@ -458,7 +458,7 @@ impl Consumer {
             let group = self.group.id();
             return Err(ConsumeError::CommitsByItself { group });
         }
-        let (key, mark) = (batch.key(), Mark::behind(batch));
+        let (key, mark) = (batch.key(), Mark::after(batch));
         if !self.returns.has_returned_since(key, begun)
             && self.group.commit_in(transaction, key, mark).await?
         {

@@ -46,7 +46,7 @@ pub(super) struct Mark {
 
 impl Mark {
     /// The position after a batch.
-    pub(super) fn behind(batch: &ReadBatch) -> Self {
+    pub(super) fn after(batch: &ReadBatch) -> Self {
         Self {
             tenure: batch.tenure(),
             era: batch.era(),

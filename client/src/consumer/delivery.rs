@@ -198,11 +198,11 @@ impl Consumer {
     fn next_of_cursors(&mut self) -> Result<Option<Delivery>, ConsumeError> {
         while let Some(place) = self.usable_cursor() {
             let cursor = &mut self.cursors[place];
-            let (key, end) = (cursor.key(), Mark::behind(cursor.batch()));
+            let (key, end) = (cursor.key(), Mark::after(cursor.batch()));
             match cursor.next() {
                 Ok(Some(record)) => {
-                    let (before, behind) = (end.at(record.offset), end.at(cursor.position()));
-                    let marker = Marker::open(&self.group, key, before, behind);
+                    let (before, after) = (end.at(record.offset), end.at(cursor.position()));
+                    let marker = Marker::open(&self.group, key, before, after);
                     return Ok(Some(Delivery { record, marker }));
                 }
                 Ok(None) => {

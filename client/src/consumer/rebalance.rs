@@ -88,7 +88,7 @@ impl RevokedPartitions {
     /// Says that a batch was handled, for applications that collect records and write them now. It is committed when the
     /// function has returned. Returns whether the partition is still owned.
     pub fn mark(&self, batch: &ReadBatch) -> bool {
-        self.group.mark(batch.key(), Mark::behind(batch))
+        self.group.mark(batch.key(), Mark::after(batch))
     }
 }
 
