@@ -184,6 +184,12 @@ impl Brokers {
         self.slots.lock().values().any(|slot| slot.live().is_some())
     }
 
+    /// The temporary failure that keeps the client from all brokers, if no connection is open.
+    pub(crate) fn outage(&self) -> Option<ConnectError> {
+        let last = self.outages.last_failure();
+        last.filter(|error| error.is_retriable() && !self.has_live())
+    }
+
     /// Whether more than one broker is known.
     pub(crate) fn has_several(&self) -> bool {
         self.slots.lock().len() > 1

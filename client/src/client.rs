@@ -519,7 +519,7 @@ impl ClientCore {
         Box::pin(async move {
             // During an outage each look-up takes a request timeout, which must not add up for those that wait in line.
             let asking = timeout(self.request_timeout, self.metadata.asking.lock()).await;
-            let asking = asking.map_err(|_| self.no_answer(Api::Metadata))?;
+            let asking = asking.map_err(|_| self.no_answer(Api::Metadata, self.request_timeout))?;
             if let Some(topic) = self.metadata.topic(name.as_str())
                 && seen.is_none_or(|seen| topic.generation > seen)
             {
@@ -537,14 +537,11 @@ impl ClientCore {
         })
     }
 
-    /// The error of a request that has waited in vain for its turn.
-    fn no_answer(&self, api: Api) -> RequestError {
-        let fault = CallFault::TimedOut(self.request_timeout);
-        let timed_out = || RequestError::of_call(Arc::from("the cluster"), api, fault);
-        let unreachable = self.brokers.outages.last_failure();
-        let unreachable =
-            unreachable.filter(|error| error.is_retriable() && !self.brokers.has_live());
-        unreachable.map_or_else(timed_out, Into::into)
+    /// The error of a caller that has waited this long for a request that it shares with others.
+    pub(crate) fn no_answer(&self, api: Api, after: Duration) -> RequestError {
+        let timed_out =
+            || RequestError::of_call(Arc::from("the cluster"), api, CallFault::TimedOut(after));
+        self.brokers.outage().map_or_else(timed_out, Into::into)
     }
 
     /// Requests the topic's metadata and stores it. If a broker does not know the topic, the

@@ -17,7 +17,7 @@ use super::core::{ProducerCore, lookup_failed};
 use super::identity;
 use super::sequences::Numbering;
 use super::topic::ProducerTopic;
-use crate::error::{CallFault, RequestError, SendError};
+use crate::error::SendError;
 
 /// Callers that do not wait start a look-up of a topic at most this often.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
@@ -162,15 +162,9 @@ impl ProducerCore {
 
     /// The error of a caller whose time is over before the first look-up has ended.
     fn no_metadata(&self, name: &TopicName) -> SendError {
-        let brokers = &self.client.brokers;
-        let unreachable = brokers.outages.last_failure();
-        let source = match unreachable.filter(|error| error.is_retriable() && !brokers.has_live()) {
-            Some(error) => RequestError::from(error),
-            None => {
-                let fault = CallFault::TimedOut(self.options.delivery_timeout);
-                RequestError::of_call(Arc::from("the cluster"), Api::Metadata, fault)
-            }
-        };
+        let source = self
+            .client
+            .no_answer(Api::Metadata, self.options.delivery_timeout);
         let topic = name.clone();
         SendError::Metadata { topic, source }
     }

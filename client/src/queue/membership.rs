@@ -89,9 +89,7 @@ impl Worker {
             last_error = Some(error);
             sleep(pause).await;
         }
-        let unreachable = core.brokers.outages.last_failure();
-        let unreachable = unreachable.filter(|_| !core.brokers.has_live());
-        let cause = last_error.or(unreachable.map(RequestError::from));
+        let cause = last_error.or(core.brokers.outage().map(RequestError::from));
         Err(cause.unwrap_or_else(|| self.queue.timed_out(QueueHeartbeatRequest::API, limit)))
     }
 
