@@ -151,6 +151,8 @@ highwater_protocol::mutants! {
     CommitNotAwaited,
     /// A commit of the journal counts while an earlier one is in flight: a loss of power tears that one, and replay ends there.
     CommitOvertakes,
+    /// The zeros of a new journal overwrite the blocks that were committed meanwhile.
+    ZerosOverBlocks,
     /// A block says that all earlier ones were synced while some are in flight: a loss of power passes for damage.
     FlightsNotNamed,
     /// Replay takes the blocks after a torn one, whose entries follow a hole: a whole log is marked as incomplete.

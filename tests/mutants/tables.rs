@@ -170,6 +170,7 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         }
         JournalEndedBeforeSync => &["logs_recover_from_a_crash_at_any_step_of_journal_replay"],
         JournalIdIgnored => &["replay_ignores_a_forged_journal_block_header_inside_a_record_value"],
+        ZerosOverBlocks => &["the_zeros_of_a_new_journal_spare_the_blocks_that_it_has_committed"],
         CommitOvertakes => {
             &["a_journal_commit_makes_nothing_durable_before_the_earlier_ones_have_landed"]
         }

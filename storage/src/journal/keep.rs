@@ -13,6 +13,7 @@ use crate::engine::Engine;
 use crate::error::{IoError, StorageError};
 use crate::identity::{COMPACTION_FORMAT, DirId, NamedJournal};
 use crate::layout;
+use crate::mutant::{Mutant, mutate};
 use crate::parallel;
 use crate::scheduler::Work;
 use crate::tail::to_usize;
@@ -164,10 +165,7 @@ impl Engine {
     fn begin_journal(&self, bytes: u64) -> Result<(), IoError> {
         let (path, id) = (self.journal_path(), DirId::random().into_bytes());
         let created = self.create_journal_file(&path, id, bytes);
-        let Some(file) = created.inspect_err(|_| self.remove_journal_file())? else {
-            self.remove_journal_file();
-            return Ok(());
-        };
+        let file = created.inspect_err(|_| self.remove_journal_file())?;
         let journal = &self.shared.journal;
         // If the write fails, `data-dir` may name this journal all the same. It is ended then, before another one begins.
         *journal.quiet() = Some(Ring::new(path, id, bytes));
@@ -181,39 +179,48 @@ impl Engine {
             ring.run(journal, file);
         }
         tracing::info!(bytes, "journal begun");
-        self.add_lanes(1)
+        self.add_lanes(1)?;
+        self.write_zeros_ahead(bytes)
     }
 
-    /// `None`: the engine was closed meanwhile.
     fn create_journal_file(
         &self,
         path: &Path,
         id: JournalId,
         bytes: u64,
-    ) -> Result<Option<Arc<dyn DiskFile>>, IoError> {
+    ) -> Result<Arc<dyn DiskFile>, IoError> {
         let disk = self.disk();
         let allocated = disk.create_file(path)?.allocate(0..bytes);
         allocated.map_err(IoError::on("allocate", path))?;
         let (file, mut block) = (open_lane(disk, path)?, Block::new(bytes));
-        // The first write of a page changes the metadata of the file, which would make each commit three writes in a row.
-        let paced = self
-            .shared
-            .scheduler
-            .paced(Arc::clone(&file), Work::WriteBack);
-        let zeros = block.zeros(bytes);
-        for at in (0..bytes).step_by(zeros.len()) {
-            if self.is_closed() {
-                return Ok(None);
-            }
-            let written = paced.write_all_at(&zeros[..zeros.len().min(to_usize(bytes - at))], at);
-            written.map_err(IoError::on("write", path))?;
-        }
-        block.clear();
         let written = file.write_all_at(block.finish(id, 0, 0), 0);
         written.map_err(IoError::on("write", path))?;
         file.sync_data().map_err(IoError::on("sync", path))?;
         disk.sync_names(self.dir())?;
-        Ok(Some(file))
+        Ok(file)
+    }
+
+    /// Fills a new journal with zeros from its head on, while it runs. The first write of a page changes the metadata of the file,
+    /// which would make each commit of the first lap three writes in a row. The caller holds `keeping`.
+    pub(super) fn write_zeros_ahead(&self, bytes: u64) -> Result<(), IoError> {
+        let path = self.journal_path();
+        let (file, mut block) = (open_lane(self.disk(), &path)?, Block::new(bytes));
+        let zeros = block.zeros(bytes);
+        let mut at = 0;
+        while at < bytes && !self.is_closed() {
+            let wanted = (bytes - at).min(zeros.len() as u64);
+            let turn = self.shared.scheduler.transfer(Work::WriteBack, wanted);
+            // No block may get its place until the zeros are written, or they could overwrite it.
+            let locked = self.shared.journal.quiet();
+            let Some(head) = locked.as_ref().and_then(Ring::head) else {
+                break;
+            };
+            let from = mutate!(at.max(head), ZerosOverBlocks => at.max(PAGE_BYTES)).min(bytes);
+            at = bytes.min(from + turn.bytes);
+            let written = file.write_all_at(&zeros[..to_usize(at - from)], from);
+            written.map_err(IoError::on("write", &path))?;
+        }
+        Ok(())
     }
 
     /// Removes a journal whose entries no log needs. The caller holds `keeping`.

@@ -149,6 +149,11 @@ impl Ring {
         self.lanes += 1;
     }
 
+    /// The position of the next block; `None` if the journal is stopped.
+    pub(super) fn head(&self) -> Option<Lsn> {
+        self.is_running().then_some(self.head)
+    }
+
     pub(super) const fn lanes(&self) -> usize {
         self.lanes
     }

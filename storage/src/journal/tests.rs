@@ -238,7 +238,7 @@ fn the_storage_engine_asks_once_for_a_write_ahead_journal_after_many_fsyncs() {
 }
 
 #[test]
-fn the_file_of_a_new_journal_is_written_whole_before_its_first_commit() {
+fn the_zeros_of_a_new_journal_spare_the_blocks_that_it_has_committed() {
     // The last write of zeros is shorter than the others.
     const BYTES: u64 = (2 << 20) + 3 * block::PAGE_BYTES;
     let disk = SimDisk::new();
@@ -248,13 +248,15 @@ fn the_file_of_a_new_journal_is_written_whole_before_its_first_commit() {
     let log = create(&engine, meta());
     (0..keep::MISSES_MAX).for_each(|_| commit_one(&engine, &log, 10));
     engine.keep_journal(Some(BYTES)).unwrap();
-    assert_eq!(engine.disk_stats().of(Work::WriteBack).bytes, BYTES);
+    let zeros = engine.disk_stats().of(Work::WriteBack).bytes;
+    assert_eq!(zeros, BYTES - block::PAGE_BYTES);
     append(&log, 10);
     log.request_durable();
     let before = disk.operations();
     assert!(commit(&engine.shared));
     assert_eq!(disk.operations() - before, 2, "one write and one sync");
     assert_eq!(log.end().records_since(log.synced_end()), 1);
+    engine.write_zeros_ahead(BYTES).unwrap();
     let copy = disk.copy();
     copy.crash(&mut Dice::new(1));
     let journal = copy.content(&engine.dir().join(layout::JOURNAL));
