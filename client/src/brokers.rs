@@ -21,7 +21,7 @@ use crate::counters::Tally;
 use crate::error::ConnectError;
 use crate::outages::Outages;
 use crate::retry::Backoff;
-use crate::runtimes::has_ended;
+use crate::runtimes::{has_ended, need_runtime};
 
 /// The next address is tried in parallel if the first one has not responded within this time.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -304,6 +304,7 @@ impl Brokers {
             if let Some(connection) = self.live_besides(avoid) {
                 return Ok(self.prefer(connection));
             }
+            need_runtime()?;
             let mut addresses = self.seeds_besides(None);
             for (node, slot) in &*self.slots.lock() {
                 let address = slot.address.lock().clone();

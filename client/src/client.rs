@@ -28,7 +28,7 @@ use crate::producer::{ProducerBuilder, TransactionalProducerBuilder};
 use crate::queue::JobsBuilder;
 use crate::reader::ReaderBuilder;
 use crate::retry::{Backoff, bounded};
-use crate::runtimes::OwnThread;
+use crate::runtimes::{OwnThread, need_runtime};
 use crate::successor;
 
 /// The default of [`ClientBuilder::request_timeout`].
@@ -174,8 +174,8 @@ impl ClientBuilder {
 
     /// Whether the client may start one thread, with connections of its own. It does so for its first consumer or worker of a
     /// queue, whose heartbeats then go on while a handler blocks. It also does so when the runtime on which it was connected
-    /// has ended, or is single-threaded and not the caller's. Without the thread, everything depends on that runtime.
-    /// Default: yes.
+    /// has ended, or is single-threaded and not the caller's, and for a caller without a runtime. Without the thread, everything
+    /// depends on that runtime. Default: yes.
     pub fn own_thread(mut self, has_own_thread: bool) -> Self {
         self.has_own_thread = has_own_thread;
         self
@@ -236,7 +236,7 @@ impl ClientBuilder {
             let addresses = parse_list(list, PORT_DEFAULT, self.config.tls.is_some())?;
             seeds.extend(addresses.into_iter().map(Arc::<str>::from));
         }
-        let runtime = Handle::try_current().map_err(|_| ConnectError::NoRuntime)?;
+        let runtime = need_runtime()?;
         let core = Arc::new_cyclic(|core| {
             let tls = self.config.tls;
             let stretch = Stretch::new(self.request_timeout, REQUEST_TIMEOUT);
@@ -458,6 +458,7 @@ impl ClientCore {
         refused: impl Fn(&R::Response) -> bool,
         last: Vec<NodeId>,
     ) -> Result<(NodeId, R::Response), RequestError> {
+        need_runtime()?;
         let mut turns = Turns::new(self, R::API, last);
         loop {
             let result = match turns.connection().await {
@@ -517,6 +518,7 @@ impl ClientCore {
         seen: Option<u64>,
     ) -> BoxFuture<'a, Result<Arc<Topic>, LookupError>> {
         Box::pin(async move {
+            need_runtime().map_err(RequestError::from)?;
             // During an outage each look-up takes a request timeout, which must not add up for those that wait in line.
             let asking = timeout(self.request_timeout, self.metadata.asking.lock()).await;
             let asking = asking.map_err(|_| self.no_answer(Api::Metadata, self.request_timeout))?;

@@ -496,6 +496,11 @@ impl Consumer {
     /// After the future was dropped, calling again goes on with it. If the consumer is dropped instead, it leaves the group
     /// in the background.
     pub async fn close(&mut self, within: Duration) -> Result<(), ConsumeError> {
+        let client = Arc::clone(&self.group.client);
+        client.with_timers(self.closing(within)).await
+    }
+
+    async fn closing(&mut self, within: Duration) -> Result<(), ConsumeError> {
         let deadline = Instant::now() + bounded(within);
         if self.is_closed {
             return Ok(());

@@ -23,6 +23,7 @@ use tokio::time::{Instant, timeout};
 use crate::client::{CONNECT_DELAY_MAX, ClientCore, address_of};
 use crate::error::{CallFault, RequestError};
 use crate::retry::may_have_moved;
+use crate::runtimes::need_runtime;
 
 /// Number of attempts without a response that fit into the request timeout.
 const ATTEMPTS_WITHOUT_RESPONSE: u32 = 3;
@@ -266,6 +267,7 @@ impl ClientCore {
         mut request: impl FnMut() -> R,
         mut refused: impl FnMut(&R::Response) -> Option<ErrorCode>,
     ) -> Result<R::Response, RequestError> {
+        need_runtime()?;
         let deadline = Instant::now() + self.request_timeout;
         let holds = &self.brokers.holds;
         let mark = holds.mark();

@@ -291,6 +291,10 @@ impl Producer {
     /// After the future was dropped, the producer stays closed, and enqueued records are still
     /// delivered.
     pub async fn close(&self, within: Duration) -> Result<(), CloseError> {
+        self.core.client.with_timers(self.closing(within)).await
+    }
+
+    async fn closing(&self, within: Duration) -> Result<(), CloseError> {
         let core = &self.core;
         core.stop_accepting();
         if !core.losses.begin_closing() {

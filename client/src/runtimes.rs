@@ -8,7 +8,9 @@
 //! - the handles of callers that cannot rely on the runtime on which the client was connected;
 //! - the tasks that this runtime dropped when it ended.
 
+use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
@@ -19,6 +21,7 @@ use tokio::task::unconstrained;
 use tracing::warn;
 
 use crate::client::ClientCore;
+use crate::error::ConnectError;
 
 /// A thread with a runtime, which ends when this is dropped.
 #[derive(Debug)]
@@ -52,6 +55,11 @@ impl OwnThread {
 pub(crate) fn has_ended(runtime: &Handle) -> bool {
     let probe = unconstrained(runtime.spawn(async {})).now_or_never();
     probe.is_some_and(|ended| ended.is_err())
+}
+
+/// The caller's runtime. A call that sends requests itself needs one, because tokio's timers and sockets panic without it.
+pub(crate) fn need_runtime() -> Result<Handle, ConnectError> {
+    Handle::try_current().map_err(|_| ConnectError::NoRuntime)
 }
 
 impl ClientCore {
@@ -101,6 +109,17 @@ impl ClientCore {
     /// The runtime for a task whose result the caller awaits.
     pub(crate) fn callers_runtime(&self) -> Handle {
         Handle::try_current().unwrap_or_else(|_| self.runtime.clone())
+    }
+
+    /// Runs a call that only waits for the client's tasks. A caller without a runtime gets the timers of the client's own thread.
+    pub(crate) async fn with_timers<F: Future>(self: &Arc<Self>, call: F) -> F::Output {
+        let mut call = pin!(call);
+        poll_fn(|cx| {
+            let lender = need_runtime().is_err().then(|| self.on_own_thread());
+            let _entered = lender.as_ref().map(|core| core.runtime.enter());
+            call.as_mut().poll(cx)
+        })
+        .await
     }
 
     /// Runs a task. If the runtime has ended, or ends before the task, `begin` is called again and the task runs on the client's

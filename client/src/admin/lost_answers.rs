@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::Admin;
 use crate::error::AdminError;
 use crate::metadata::Metadata;
+use crate::runtimes::need_runtime;
 
 /// Time limit for the look before a change.
 const GLANCE_MAX: Duration = Duration::from_secs(2);
@@ -57,6 +58,7 @@ impl Admin {
     /// Reads once and briefly. A change does not depend on it, because it needs neither the right to read nor a broker
     /// that has recovered.
     pub(super) async fn glance<R: Request>(&self, request: &R) -> Option<R::Response> {
+        need_runtime().ok()?;
         let limit = GLANCE_MAX.min(self.core().request_timeout / 2);
         let connecting = timeout(limit, self.core().brokers.any(&[]));
         let connection = connecting.await.ok()?.ok()?;

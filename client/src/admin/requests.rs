@@ -35,6 +35,7 @@ impl Admin {
         let request = MetadataRequest {
             topics: Some(Vec::new()),
         };
+        crate::runtimes::need_runtime().map_err(crate::RequestError::from)?;
         let ask = |last| self.core().ask_until(&request, |_| false, last);
         let connection = self.core().brokers.any(&[]).await;
         let usual = connection.map_err(crate::RequestError::from)?.node_id();

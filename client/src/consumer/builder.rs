@@ -18,6 +18,7 @@ use crate::client::ClientCore;
 use crate::error::{ConsumeError, RequestError};
 use crate::reader::{OutOfRange, ReaderCore, ReaderOptions, Start, reading_options};
 use crate::retry::{FOR_EVER, bounded};
+use crate::runtimes::need_runtime;
 
 /// The default commit interval of a concurrent consumer.
 const HANDLERS_COMMIT_EVERY: Duration = Duration::from_secs(1);
@@ -204,6 +205,7 @@ impl ConsumerBuilder {
 
     fn joining(self) -> BoxFuture<'static, Result<Consumer, ConsumeError>> {
         Box::pin(async move {
+            need_runtime().map_err(|error| self.cannot_join(error.into()))?;
             let topics = self.topics.iter().map(|topic| TopicName::new(topic));
             let mut profile = self.profile;
             profile.topics = topics.collect::<Result<_, _>>()?;

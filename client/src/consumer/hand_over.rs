@@ -48,7 +48,8 @@ impl Group {
 
     /// Commits, and then lets other members have the partitions.
     pub(super) async fn hand_over(self: &Arc<Self>, partitions: &[(Key, u64)], until: Instant) {
-        let is_committed = matches!(timeout_at(until, self.commit()).await, Ok(Ok(())));
+        let committing = async { timeout_at(until, self.commit()).await };
+        let is_committed = matches!(self.client.with_timers(committing).await, Ok(Ok(())));
         // A commit also succeeds by leaving out the partitions that others have got meanwhile.
         let too_late = partitions
             .iter()

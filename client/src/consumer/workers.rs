@@ -14,7 +14,6 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use highwater_protocol::ids::{Offset, PartitionId, TopicName};
 use highwater_protocol::messages::TopicPartition;
-use tokio::runtime::Handle;
 use tokio::task::{self, AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, timeout};
 use tracing::warn;
@@ -22,8 +21,9 @@ use tracing::warn;
 use super::hand_over::COMMIT_WITHIN;
 use super::schedule::{Owned, Schedule, Starting, Ticket};
 use super::{Consumer, ConsumerBuilder, Delivery, Marker, OrderBy};
-use crate::error::{ConnectError, ConsumeError};
+use crate::error::ConsumeError;
 use crate::reader::ReadRecord;
+use crate::runtimes::need_runtime;
 
 /// What a record costs besides its key, value and headers.
 const RECORD_BYTES: usize = 256;
@@ -84,9 +84,8 @@ pub(super) fn run<'a>(
     handler: Handler<'a>,
 ) -> BoxFuture<'a, Result<(), ConsumeError>> {
     Box::pin(async move {
-        if Handle::try_current().is_err() {
-            return Err(builder.cannot_join(ConnectError::NoRuntime.into()));
-        }
+        // Before `stop` is polled, which may need a runtime too.
+        need_runtime().map_err(|error| builder.cannot_join(error.into()))?;
         let consumer = tokio::select! {
             biased;
             () = &mut stop => return Ok(()),

@@ -101,7 +101,8 @@ impl ProducerCore {
                 let (look_up, is_new) = self.join_look_up(&name)?;
                 is_recent |= is_new;
                 let waiting = pin!(look_up.wait());
-                let Ok(answer) = holds.timeout_at(deadline, mark, waiting).await else {
+                let waiting = holds.timeout_at(deadline, mark, waiting);
+                let Ok(answer) = self.client.with_timers(waiting).await else {
                     return Err(last_failure.unwrap_or_else(|| self.no_metadata(&name)));
                 };
                 match answer {

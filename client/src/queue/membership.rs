@@ -19,7 +19,7 @@ use super::state::Worker;
 use super::troubles::Trouble;
 use crate::error::{QueueError, RequestError};
 use crate::outages::LOG_AFTER;
-use crate::runtimes::has_ended;
+use crate::runtimes::{has_ended, need_runtime};
 
 /// Pause between two look-ups of leaders that are in doubt.
 const LOOK_UP_EVERY: Duration = Duration::from_millis(100);
@@ -32,6 +32,10 @@ const JOIN_MIN: Duration = Duration::from_secs(1);
 
 pub(super) fn start(builder: JobsBuilder) -> BoxFuture<'static, Result<Arc<Worker>, QueueError>> {
     Box::pin(async move {
+        need_runtime().map_err(|error| QueueError::Request {
+            queue: Arc::from(builder.queue.as_str()),
+            source: error.into(),
+        })?;
         let core = builder.core.for_caller().for_heartbeats().await;
         let worker = Arc::new(Worker::new(core, &builder));
         if has_ended(&worker.core.runtime) {

@@ -1,10 +1,12 @@
 //! The client works on any tokio runtime and across tasks.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use highwater_client::{
-    Acks, Client, ClientBuilder, Consumer, OrderBy, Producer, ProducerRecord, Reader, Until,
+    Acks, Client, ClientBuilder, Consumer, NewTopic, OrderBy, Producer, ProducerRecord, Reader,
+    Until,
 };
 
 use crate::consuming::{CLOSE, SESSION, committed, consumer, filled, range};
@@ -190,4 +192,53 @@ async fn a_concurrent_consumer_that_runs_outside_of_a_runtime_fails() {
     let running = consumer.run(|_| std::future::ready(Ok::<(), std::io::Error>(())));
     let result = on_thread(move || running.now_or_never()).await;
     assert_eq!(result.unwrap().unwrap_err().code(), "NoRuntime");
+}
+
+/// Runs a call as an executor does that is not tokio's.
+fn without_runtime<T>(call: impl Future<Output = T>) -> T {
+    let mut call = pin!(call);
+    loop {
+        if let Some(output) = call.as_mut().now_or_never() {
+            return output;
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+#[tokio::test]
+async fn building_and_administering_outside_of_a_runtime_fail_with_that_cause() {
+    let (broker, client) = start(1).await;
+    let lazy = quick(&broker).connect_lazily().unwrap();
+    let calls = async move {
+        let (admin, topic) = (client.admin(), NewTopic::new("u"));
+        [
+            client.reader("t").build().await.unwrap_err().code(),
+            consumer(&client).build().await.unwrap_err().code(),
+            client.queue("q").build().await.unwrap_err().code(),
+            client.transactional("x").build().await.unwrap_err().code(),
+            admin.list_topics().await.unwrap_err().code(),
+            admin.active_brokers().await.unwrap_err().code(),
+            admin.create_topic(topic).await.unwrap_err().code(),
+            admin.group_offsets("g").await.unwrap_err().code(),
+            lazy.check_connection().await.unwrap_err().code(),
+        ]
+    };
+    assert_eq!(on_thread(|| without_runtime(calls)).await, ["NoRuntime"; 9]);
+}
+
+#[tokio::test]
+async fn sending_committing_and_closing_work_outside_of_a_runtime() {
+    let (broker, client) = filled(1, 10).await;
+    let producer = client.producer().build();
+    let mut consumer = succeeds(consumer(&client).build()).await;
+    let batch = next(&mut consumer).await;
+    let calls = async move {
+        producer.send(ProducerRecord::new("t", "x")).await.unwrap();
+        producer.close(CLOSE).await.unwrap();
+        consumer.commit(&batch).await.unwrap();
+        consumer.close(CLOSE).await.unwrap();
+    };
+    on_thread(|| without_runtime(calls)).await;
+    assert_eq!(broker.values(0).len(), 11);
+    assert_eq!(committed(&client, 0).await, Some(10));
 }
