@@ -106,7 +106,8 @@ impl ConsumerBuilder {
     ///
     /// The end moves, so a first position that depends on it is committed, and a restart skips nothing. With
     /// [`Commit::Manual`] that happens together with the application's first commit. Partitions and topics that are created
-    /// while the consumer runs have only later records, so [`Start::End`] reads them from their beginning.
+    /// while the consumer runs have only later records, so [`Start::End`] reads them from their beginning. In another
+    /// partition of a topic in which the group has offsets, it begins at the time of the oldest of those commits.
     pub fn start(mut self, start: Start) -> Self {
         self.start = Some(start);
         self
@@ -242,6 +243,7 @@ impl ConsumerBuilder {
             }
             let mut consumer = Consumer::new(group, self.on_rebalance.map(Mutex::new));
             consumer.joined().await?;
+            consumer.group.pin_starts().await;
             Ok(consumer)
         })
     }

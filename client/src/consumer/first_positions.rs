@@ -2,18 +2,23 @@
 //!
 //! The end moves. So the first position in each partition is committed like a mark, or else the next owner would begin at a
 //! later end. And a partition that was added after the consumer began has only later records, so it is read from its beginning.
+//! Of one that was added before, only the timestamps tell which records have come since the group began.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{Offset, TopicId};
+use highwater_protocol::ids::{Offset, Timestamp, TopicId};
 use highwater_protocol::messages::MetadataResponse;
+use tokio::time::timeout;
+use tracing::warn;
 
 use super::commits::Mark;
 use super::group::Group;
 use super::member::Profile;
+use super::start::Unstable;
 use crate::client::ClientCore;
+use crate::coordinators::Coordinated;
 use crate::error::RequestError;
 use crate::reader::{Key, Start};
 
@@ -22,9 +27,14 @@ pub(super) const fn moves(start: Start) -> bool {
     matches!(start, Start::End | Start::FromEnd(_) | Start::Time(_))
 }
 
-/// The numbers of partitions when a consumer began; `None` if they are not known, or do not matter.
+/// What existed when a consumer began, as far as its start depends on that.
 #[derive(Debug, Default)]
-pub(super) struct Census(Option<BTreeMap<TopicId, u32>>);
+pub(super) struct Census {
+    /// The numbers of partitions; `None` if they are not known.
+    counts: Option<BTreeMap<TopicId, u32>>,
+    /// For each topic, the time of the group's oldest committed offset. The group has begun to read the topic by then.
+    oldest_commits: BTreeMap<TopicId, Timestamp>,
+}
 
 impl Census {
     pub(super) async fn take(
@@ -33,7 +43,7 @@ impl Census {
         start: Option<Start>,
     ) -> Result<Self, RequestError> {
         if !matches!(start, Some(Start::End | Start::FromEnd(_))) {
-            return Ok(Self(None));
+            return Ok(Self::default());
         }
         let mut answers = Vec::new();
         if profile.pattern.is_some() {
@@ -42,17 +52,37 @@ impl Census {
         for topic in &profile.topics {
             answers.push(client.look_up(topic.as_str()).await?);
         }
+        let mut oldest_commits = BTreeMap::new();
+        // The other starts ask for earlier records, which that time would leave out.
+        if start == Some(Start::End) {
+            let group = Coordinated::group(&profile.group_id);
+            let offsets = client.committed_offsets(&group, None, Unstable::Ignore);
+            for topic in offsets.await?.topics {
+                let commits = topic.partitions.into_iter().filter_map(|one| one.committed);
+                let oldest = commits.map(|commit| commit.committed_at).min();
+                oldest_commits.extend(oldest.map(|time| (topic.topic_id, time)));
+            }
+        }
         let topics = answers.iter().flat_map(|answer| &answer.topics);
         let counts = topics.filter_map(|topic| {
             Some((topic.topic_id?, u32::try_from(topic.partitions.len()).ok()?))
         });
-        Ok(Self(
-            answers.iter().all(is_complete).then(|| counts.collect()),
-        ))
+        Ok(Self {
+            counts: answers.iter().all(is_complete).then(|| counts.collect()),
+            oldest_commits,
+        })
     }
 
-    pub(super) fn is_new(&self, (topic, partition): Key) -> bool {
-        let counts = self.0.as_ref();
+    /// Where to begin in a partition without a committed offset, if the consumer's own start could skip records of it.
+    pub(super) fn start_of(&self, key: Key) -> Option<Start> {
+        if self.is_new(key) {
+            return Some(Start::Beginning);
+        }
+        self.oldest_commits.get(&key.0).copied().map(Start::Time)
+    }
+
+    fn is_new(&self, (topic, partition): Key) -> bool {
+        let counts = self.counts.as_ref();
         counts.is_some_and(|counts| {
             counts
                 .get(&topic)
@@ -72,6 +102,30 @@ fn is_complete(answer: &MetadataResponse) -> bool {
 pub(super) type Unstored = Option<BTreeMap<Key, Mark>>;
 
 impl Group {
+    /// Fixes the starts in the partitions that the member has got by joining, because its first call may come much later. They
+    /// are committed only then, since the application may still choose others.
+    pub(super) async fn pin_starts(&self) {
+        if !self.start.is_some_and(moves) {
+            return;
+        }
+        let (keys, chosen) = (self.member.lock().partitions(), BTreeMap::new());
+        let finding = async {
+            self.learn_names().await;
+            self.find_starts(&keys, &chosen, Unstable::Ignore).await
+        };
+        let found = timeout(self.client.request_timeout, finding).await;
+        let mut partitions = keys.len();
+        for (key, found) in found.ok().and_then(Result::ok).unwrap_or_default() {
+            if let Ok(found) = found {
+                self.member.lock().pin_start(key, found.assigned.start);
+                partitions -= 1;
+            }
+        }
+        if partitions > 0 {
+            warn!(group = %self.id(), partitions, "the ends of partitions are not known, so the consumer may start at later ones");
+        }
+    }
+
     /// Notes the first position of a partition. Returns whether it has to be committed now.
     pub(super) fn on_first_position(&self, key: Key, tenure: u64, offset: Offset) -> bool {
         if self.member.lock().first_offset(key).is_some() {

@@ -279,7 +279,7 @@ impl Group {
         });
     }
 
-    async fn learn_names(&self) {
+    pub(super) async fn learn_names(&self) {
         let mut failures = 0;
         loop {
             let unnamed = {

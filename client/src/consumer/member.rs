@@ -76,6 +76,8 @@ struct Owned {
     is_read: bool,
     /// The offset at which that began.
     first: Option<Offset>,
+    /// What the consumer's start stood for when it was built.
+    pinned_start: Option<Offset>,
     is_paused: bool,
 }
 
@@ -497,6 +499,21 @@ impl Member {
     /// The offset at which the member began to read a partition.
     pub(super) fn first_offset(&self, key: Key) -> Option<Offset> {
         self.owned.get(&key)?.first
+    }
+
+    /// All partitions that it owns, whether or not the application knows of them.
+    pub(super) fn partitions(&self) -> Vec<Key> {
+        self.owned.keys().copied().collect()
+    }
+
+    pub(super) fn pin_start(&mut self, key: Key, start: Offset) {
+        if let Some(owned) = self.owned.get_mut(&key) {
+            owned.pinned_start = Some(start);
+        }
+    }
+
+    pub(super) fn pinned_start(&self, key: Key) -> Option<Offset> {
+        self.owned.get(&key)?.pinned_start
     }
 
     /// The records of a partition are no longer fetched, although it is owned.

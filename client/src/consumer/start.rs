@@ -291,8 +291,9 @@ impl Group {
             return Ok(Vec::new());
         };
         let starts = partitions.iter().filter_map(|key| {
-            let start = positions.get(key).copied().map(Start::Offset);
-            let start = start.or_else(|| self.census.is_new(*key).then_some(Start::Beginning));
+            let pinned = self.member.lock().pinned_start(*key);
+            let start = positions.get(key).copied().or(pinned).map(Start::Offset);
+            let start = start.or_else(|| self.census.start_of(*key));
             Some((key.1, start?))
         });
         let bounds = Bounds {

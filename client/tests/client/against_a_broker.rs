@@ -8,9 +8,10 @@ use highwater_client::{
     PartitionName, ProducerRecord, RecordSlices, Start, Timestamp, TransactionState, Until,
 };
 
+use crate::consuming::{CLOSE, consumer, range};
 use crate::support::{
-    QUICK_BACKOFF, assert_matches, build_reader, fails, next_offset, next_record, reader_to_end,
-    send, send_error, send_many, soon, succeeds,
+    QUICK_BACKOFF, assert_matches, build_reader, fails, next, next_offset, next_record,
+    reader_to_end, send, send_error, send_many, soon, succeeds,
 };
 
 async fn start() -> (EmbeddedBroker, Client) {
@@ -238,4 +239,32 @@ async fn transactions_are_listed_described_and_aborted() {
     }
     let mut reader = build_reader(client.reader("orders").until(Until::End)).await;
     assert!(soon(reader.next()).await.unwrap().is_none());
+}
+
+#[tokio::test]
+async fn a_group_that_began_at_the_end_reads_a_partition_that_was_added_while_no_member_ran() {
+    let (_broker, client) = with_topic(1).await;
+    let to = |partition| ProducerRecord::new("t", "x").partition(PartitionId::new(partition));
+    let join = || succeeds(consumer(&client).start(Start::End).build());
+    let mut first = join().await;
+    send(&client.producer().build(), to(0)).await;
+    let batch = next(&mut first).await;
+    succeeds(first.commit(&batch)).await;
+    succeeds(first.close(CLOSE)).await;
+
+    succeeds(client.admin().add_partitions("t", 2)).await;
+    let producer = client.producer().build();
+    // This stands for the history of a partition in which the group has never committed, which must not be read.
+    let yesterday =
+        Timestamp::from_millis(send(&producer, to(0)).await.timestamp.millis() - 86_400_000);
+    send(&producer, to(1).timestamp(yesterday)).await;
+    send(&producer, to(1)).await;
+    let mut second = join().await;
+    let mut read = [
+        range(&next(&mut second).await),
+        range(&next(&mut second).await),
+    ];
+    read.sort_by_key(|(partition, _)| *partition);
+    assert_eq!(read, [(0, 1..2), (1, 1..2)]);
+    succeeds(second.close(CLOSE)).await;
 }

@@ -132,6 +132,18 @@ async fn a_group_that_began_at_the_end_gets_its_first_batch_again_if_that_was_no
 }
 
 #[tokio::test]
+async fn a_group_that_begins_at_the_end_gets_what_is_written_before_its_first_call() {
+    let others = [Commit::Manual, Commit::BeforeHandling];
+    for commit in IN_BACKGROUND.into_iter().chain(others) {
+        let (_broker, client) = filled(1, 10).await;
+        let mut consumer = join_at_end(&client, commit).await;
+        fill(&client, 0, 10).await;
+        assert_eq!(range(&next(&mut consumer).await), (0, 10..20), "{commit:?}");
+        succeeds(consumer.close(CLOSE)).await;
+    }
+}
+
+#[tokio::test]
 async fn a_consumer_that_never_commits_stores_nothing_and_begins_at_the_end_every_time() {
     let (broker, client) = filled(1, 10).await;
     for end in [20, 40] {
