@@ -11,7 +11,7 @@ use tracing::{info, warn};
 use crate::error::ConnectError;
 
 /// A trouble that lasts is logged again after this time.
-pub(crate) const REMIND_AFTER: Duration = Duration::from_secs(30);
+const REMIND_AFTER: Duration = Duration::from_secs(30);
 
 /// A failure that is retried is logged when it has lasted this long. A change of leaders takes less.
 pub(crate) const LOG_AFTER: Duration = Duration::from_secs(5);
@@ -19,20 +19,27 @@ pub(crate) const LOG_AFTER: Duration = Duration::from_secs(5);
 /// An address that nobody has tried for this time is forgotten, because its broker may have left the cluster.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 
-/// Limits how often one kind of trouble is logged.
+/// Limits how often one kind of trouble is logged. It has the time at which the next line is due.
 #[derive(Debug, Default)]
 pub(crate) struct Reminder(Option<Instant>);
 
 impl Reminder {
     /// Whether to log now.
     pub(crate) fn is_due(&mut self, now: Instant) -> bool {
-        let is_due = self
-            .0
-            .is_none_or(|logged_at| now - logged_at >= REMIND_AFTER);
+        let is_due = self.quiet_until(now).is_none();
         if is_due {
-            self.0 = Some(now);
+            self.on_logged(now);
         }
         is_due
+    }
+
+    /// When the next line is due, if that is later than now.
+    pub(crate) fn quiet_until(&self, now: Instant) -> Option<Instant> {
+        self.0.filter(|until| *until > now)
+    }
+
+    pub(crate) fn on_logged(&mut self, now: Instant) {
+        self.0 = Some(now + REMIND_AFTER);
     }
 }
 

@@ -6,15 +6,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use highwater_protocol::messages::DescribeGroupsRequest;
 use tokio::runtime::Handle;
-use tokio::task::{JoinHandle, unconstrained};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::warn;
 
 use super::group::Group;
 use crate::outages::Reminder;
+use crate::runtimes::has_ended;
 
 /// The state of the runtime on which the application has last called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,12 +55,10 @@ impl Attendance {
         {
             return Pulse::Blocked;
         }
-        let mut probe = self.runtime.spawn(async {});
-        match unconstrained(&mut probe).now_or_never() {
-            Some(Err(_)) => return Pulse::Ended,
-            Some(Ok(())) => self.probe = None,
-            None => self.probe = Some(probe),
+        if has_ended(&self.runtime) {
+            return Pulse::Ended;
         }
+        self.probe = Some(self.runtime.spawn(async {}));
         Pulse::Runs
     }
 }

@@ -13,7 +13,8 @@ use crate::reader::Key;
 /// The time that is kept for the last commit, unless that is more than half of all.
 pub(super) const COMMIT_WITHIN: Duration = Duration::from_secs(5);
 
-/// Pause between two looks at the records that the application holds.
+/// Pause between two looks at the records that the application holds. A signal would have to come from every mark, seek and
+/// loss of a partition, and would burden each record for the sake of a rare wait.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// Until when to wait for records, so that the commit still ends by `until`.

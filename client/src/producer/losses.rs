@@ -14,7 +14,7 @@ use tracing::warn;
 use super::ack::{BatchState, Told};
 use super::batch::Batch;
 use crate::error::{SendError, Undelivered};
-use crate::outages::REMIND_AFTER;
+use crate::outages::Reminder;
 
 /// The memory of a lost batch besides its records, rounded up.
 const ENTRY_BYTES: usize = 512;
@@ -178,7 +178,7 @@ struct Unlogged {
     records: u64,
     /// The latest error. It is there exactly if there are records.
     cause: Option<SendError>,
-    quiet_until: Option<Instant>,
+    reminder: Reminder,
 }
 
 impl LossLog {
@@ -195,7 +195,7 @@ impl LossLog {
             if unlogged.records == 0 {
                 return None;
             }
-            unlogged.quiet_until.filter(|until| *until > Instant::now())
+            unlogged.reminder.quiet_until(Instant::now())
         };
         if quiet_until.is_none() {
             self.write();
@@ -210,7 +210,7 @@ impl LossLog {
             return;
         };
         let records = std::mem::take(&mut unlogged.records);
-        unlogged.quiet_until = Some(Instant::now() + REMIND_AFTER);
+        unlogged.reminder.on_logged(Instant::now());
         drop(unlogged);
         warn!(records, %error, "records were not delivered");
     }

@@ -4,6 +4,7 @@ use tokio::runtime::{Handle, Id};
 use tokio::task::JoinHandle;
 
 /// A task that only the end of its runtime finishes. Looking at it does not wake that runtime, or need it to run.
+/// A worker looks too often for [`crate::runtimes::has_ended`], which leaves a task on the runtime each time.
 pub(super) struct Presence {
     pub(super) runtime: Id,
     task: JoinHandle<()>,

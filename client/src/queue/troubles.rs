@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::outages::REMIND_AFTER;
+use crate::outages::Reminder;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Trouble {
@@ -41,7 +40,7 @@ impl Trouble {
 struct Unlogged {
     count: u64,
     first: String,
-    logged_at: Option<Instant>,
+    reminder: Reminder,
 }
 
 /// The first case of each trouble is logged at once. Later ones are summed up, so that a flood of jobs is no flood of lines.
@@ -68,17 +67,17 @@ impl Troubles {
     }
 
     pub(super) fn log_due(&self) {
-        self.log(REMIND_AFTER);
+        self.log(|reminder| reminder.quiet_until(Instant::now()).is_none());
     }
 
     pub(super) fn log_all(&self) {
-        self.log(Duration::ZERO);
+        self.log(|_| true);
     }
 
-    fn log(&self, pause: Duration) {
+    fn log(&self, is_due: fn(&Reminder) -> bool) {
         for (trouble, unlogged) in &mut *self.unlogged.lock() {
-            if unlogged.count > 0 && unlogged.logged_at.is_none_or(|at| at.elapsed() >= pause) {
-                unlogged.logged_at = Some(Instant::now());
+            if unlogged.count > 0 && is_due(&unlogged.reminder) {
+                unlogged.reminder.on_logged(Instant::now());
                 let count = std::mem::take(&mut unlogged.count);
                 warn!(queue = %self.queue, count, first = %unlogged.first, "{}", trouble.text());
             }
