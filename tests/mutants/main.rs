@@ -9,6 +9,7 @@
 //! ```
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
+mod client;
 mod health;
 mod protection;
 mod queues;
@@ -21,6 +22,7 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 
 use highwater_broker::mutant::Mutant as BrokerMutant;
 use highwater_broker::mutant::internal::Mutant as InternalMutant;
+use highwater_client::mutant::Mutant as ClientMutant;
 use highwater_config::mutant::Mutant as ConfigMutant;
 use highwater_coordination::controller::protection::mutant::Mutant as ProtectionMutant;
 use highwater_coordination::controller::tier::mutant::Mutant as PointerMutant;
@@ -206,6 +208,11 @@ fn unit_tests_catch_every_broker_health_mutant() {
         &HealthMutant::ALL,
         health::tests_of,
     );
+}
+
+#[test]
+fn unit_tests_catch_every_client_mutant() {
+    hunt("highwater_client", &ClientMutant::ALL, client::tests_of);
 }
 
 #[test]

@@ -20,6 +20,7 @@ use super::start::Unstable;
 use crate::client::ClientCore;
 use crate::coordinators::Coordinated;
 use crate::error::RequestError;
+use crate::mutant::{Mutant, mutate};
 use crate::reader::{Key, Start};
 
 /// Whether the offset that a start stands for changes when records are written.
@@ -75,6 +76,7 @@ impl Census {
 
     /// Where to begin in a partition without a committed offset, if the consumer's own start could skip records of it.
     pub(super) fn start_of(&self, key: Key) -> Option<Start> {
+        mutate!(AddedPartitionSkipped => return None);
         if self.is_new(key) {
             return Some(Start::Beginning);
         }
@@ -145,6 +147,32 @@ impl Group {
         let unstored = self.unstored.lock().take();
         for (key, mark) in unstored.into_iter().flatten() {
             self.set_mark(key, mark);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::ids::PartitionId;
+
+    use super::*;
+
+    #[test]
+    fn a_group_starts_at_the_end_only_where_it_cannot_have_missed_records() {
+        let [unread, read, later] = [1, 2, 3].map(|byte| TopicId::from_bytes([byte; 16]));
+        let time = Timestamp::from_millis(1000);
+        let census = Census {
+            counts: Some(BTreeMap::from([(unread, 2), (read, 2)])),
+            oldest_commits: BTreeMap::from([(read, time)]),
+        };
+        for (topic, partition, start) in [
+            (unread, 1, None),
+            (unread, 2, Some(Start::Beginning)),
+            (read, 1, Some(Start::Time(time))),
+            (read, 2, Some(Start::Beginning)),
+            (later, 0, Some(Start::Beginning)),
+        ] {
+            assert_eq!(census.start_of((topic, PartitionId::new(partition))), start);
         }
     }
 }

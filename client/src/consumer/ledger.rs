@@ -9,6 +9,7 @@ use highwater_protocol::ids::Offset;
 use tokio::time::Instant;
 
 use super::commits::Mark;
+use crate::mutant::{Mutant, mutate};
 use crate::reader::Key;
 
 /// Names an entry. It is never used twice, so a receipt from before a seek or a rebalance finishes nothing.
@@ -45,6 +46,7 @@ impl Account {
             .into_iter()
             .flatten()
             .min_by_key(|(serial, _)| **serial);
+        let first = mutate!(first, CommitPassesGap => None);
         first.map_or(self.end, |(_, entry)| entry.before)
     }
 
@@ -124,7 +126,7 @@ impl Ledger {
         if let Some(account) = self.accounts.get_mut(&receipt.key)
             && let Some(entry) = account.open.remove(&receipt.serial)
         {
-            account.failed.insert(receipt.serial, entry);
+            mutate!(account.failed.insert(receipt.serial, entry), FailedRecordPassed => ());
             if account.failed.len() > 1 {
                 account.failed.pop_last();
             }
@@ -165,7 +167,7 @@ impl Ledger {
 
     /// Forgets a partition, whose position was set anew or which is given up.
     pub(super) fn forget(&mut self, key: Key) {
-        self.accounts.remove(&key);
+        mutate!(self.accounts.remove(&key), SeekKeepsReceipts => ());
         self.with_dropped.remove(&key);
         self.with_failed.remove(&key);
     }

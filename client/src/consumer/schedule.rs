@@ -7,6 +7,7 @@
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
+use crate::mutant::{Mutant, mutate};
 use crate::reader::Key;
 
 /// A partition, with the ownership in which its records were fetched.
@@ -84,6 +85,7 @@ impl<T> Schedule<T> {
 
     /// Adds the next record of a partition. It has at least one byte.
     pub(super) fn add(&mut self, partition: Owned, lane: Option<u64>, bytes: u64, record: T) {
+        let lane = mutate!(lane, OrderIgnored => None);
         let window = self.windows.entry(partition).or_default();
         let ticket = Ticket {
             partition,
@@ -112,7 +114,9 @@ impl<T> Schedule<T> {
             window.waiting -= 1;
             let may_start = match starting(ticket.partition) {
                 Starting::Everything => true,
-                Starting::Gaps => ticket.place < window.last_started,
+                Starting::Gaps => {
+                    mutate!(ticket.place < window.last_started, DrainLeavesGaps => false)
+                }
                 Starting::Nothing => false,
             };
             if may_start {
@@ -151,7 +155,8 @@ impl<T> Schedule<T> {
         } else {
             self.waiting_max
         };
-        let is_full = window.span() > share || window.waiting > waiting_max;
+        let is_over_share = mutate!(window.span() > share, SlowPartitionNotPaused => false);
+        let is_full = is_over_share || window.waiting > waiting_max;
         if std::mem::replace(&mut window.is_paused, is_full) != is_full {
             self.pauses.push((partition, is_full));
         }

@@ -14,6 +14,7 @@ use tracing::warn;
 use super::ack::{BatchState, Told};
 use super::batch::Batch;
 use crate::error::{SendError, Undelivered};
+use crate::mutant::{Mutant, mutate};
 use crate::outages::Reminder;
 
 /// The memory of a lost batch besides its records, rounded up.
@@ -79,7 +80,7 @@ impl Ledger {
             if self.earlier_bytes + lost.bytes() > bytes_max {
                 lost.undelivered.batch = Bytes::new();
                 if !is_held {
-                    self.count(lost);
+                    mutate!(self.count(lost), UnkeptLossNotCounted => ());
                     continue;
                 }
             }
@@ -139,6 +140,7 @@ impl Losses {
         if ledger.is_closing {
             ledger.awaited.push(lost(batch.bytes.clone()));
         } else if let Some(bytes_max) = self.bytes_max {
+            mutate!(EarlierLossForgotten => return);
             // The batch may be a small part of the memory that it keeps alive.
             let lost = lost(Bytes::copy_from_slice(&batch.bytes));
             ledger.earlier_bytes += lost.bytes();
@@ -213,5 +215,39 @@ impl LossLog {
         unlogged.reminder.on_logged(Instant::now());
         drop(unlogged);
         warn!(records, %error, "records were not delivered");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::batch_builder::BatchBuilder;
+    use highwater_protocol::compression::Compression;
+    use highwater_protocol::ids::Timestamp;
+    use highwater_transport::Holds;
+
+    use super::*;
+    use crate::producer::RecordSlices;
+    use crate::producer::batch::OpenBatch;
+
+    fn lose_record(losses: &Losses, number: u64) {
+        let builder = BatchBuilder::with_chunk_bytes(Compression::None, None, 1024);
+        let (topic, mark) = (TopicName::new("t").unwrap(), Holds::default().mark());
+        let mut batch = OpenBatch::new(builder, topic, PartitionId::new(0), mark);
+        batch.push(&RecordSlices::from("x"), Timestamp::from_millis(1), 0);
+        losses.add(&batch.close(number, None, false), &SendError::Closed);
+    }
+
+    #[test]
+    fn close_counts_every_lost_record_however_little_memory_there_is_for_them() {
+        for bytes_max in [0, 10_000, 1 << 20] {
+            let losses = Losses::new(Some(bytes_max));
+            for number in 0..300 {
+                lose_record(&losses, number);
+            }
+            assert!(losses.begin_closing());
+            lose_record(&losses, 300);
+            let records: u32 = losses.report().iter().map(|lost| lost.records).sum();
+            assert_eq!(records, 301, "{bytes_max}");
+        }
     }
 }
