@@ -13,6 +13,9 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
         | DoneBeforeDeadLetter
         | LateVerdictCounts
         | SuspectNotAlone => &["a_queue_matches_its_reference_model_under_random_operations"],
+        LastAttemptsCoincide => {
+            &["a_record_that_crashes_share_consumers_kills_no_record_of_another_broker"]
+        }
         BaseNotChecked => {
             &["a_leaders_queue_state_update_is_fenced_if_the_coordinator_lost_the_previous_update"]
         }

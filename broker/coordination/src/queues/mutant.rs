@@ -21,6 +21,8 @@ highwater_protocol::mutants! {
     LateVerdictCounts,
     /// A record that has crashed workers is delivered with others.
     SuspectNotAlone,
+    /// All brokers give a share consumer the last attempts of their suspects at once.
+    LastAttemptsCoincide,
     /// A partition takes new records beyond the room that the coordinator has granted.
     RoomIgnored,
     /// A record that retention or a trim has deleted is not counted as expired.

@@ -40,6 +40,13 @@ const DIRTY_PAGES_MAX: usize = 10_000;
 /// Least time between two scans for timers, in ms.
 const TIMER_STEP_MS: u64 = 10;
 
+/// The pause before a share consumer gets the last attempt of a suspect, in ms.
+const LAST_PAUSE_MS: u64 = 1000;
+
+/// That pause is longer by so many ms from one broker to the next, and begins anew after so many brokers.
+const STAGGER_MS: u64 = 2000;
+const STAGGER_STEPS: usize = 8;
+
 /// The reason for the dead letter of a record with [`Seen::has_unreadable_time`].
 const UNREADABLE_TIME: &str =
     "the header highwater-not-before is not a number of milliseconds since 1970";
@@ -86,6 +93,8 @@ pub struct Grant {
     pub is_alone: bool,
     /// The worker holds other records, and would not keep a suspect apart from them.
     pub skips_suspects: bool,
+    /// For a share consumer: the position of this broker among those of the cluster.
+    pub broker_rank: Option<usize>,
     /// The leases in the present partition.
     pub leases: Vec<LeasedRange>,
 }
@@ -102,6 +111,8 @@ pub struct QueuePartition {
     /// The records before this offset may have been admitted under another `delay`.
     delay_known_from: Offset,
     entries: Entries,
+    /// The suspects whose pause before the last attempt has begun.
+    paused: BTreeSet<Offset>,
     /// Why the dead records are dead.
     reasons: BTreeMap<Offset, Arc<str>>,
     reason_bytes: usize,
@@ -264,6 +275,30 @@ impl QueuePartition {
             && entry.attempts.saturating_add(2) >= self.settings.attempts
     }
 
+    /// Lets a suspect wait once, from when a share consumer first asks for its last attempt. Returns whether the wait begins now.
+    ///
+    /// Consumers that come and go within the pause cannot use up that attempt. And a worker that has crashed with the records of
+    /// several brokers gets their last attempts at different times, although the brokers know nothing of each other's leases.
+    fn begin_last_pause(&mut self, index: usize, holder: Holder, rank: usize, now: Moment) -> bool {
+        let entry = self.entries[index];
+        let is_last = entry.attempts.saturating_add(1) >= self.settings.attempts;
+        if !mutate!(is_last, LastAttemptsCoincide => false) || !self.paused.insert(entry.offset) {
+            return false;
+        }
+        let has_survived = entry.holder == Some(holder);
+        let steps = if has_survived {
+            0
+        } else {
+            rank % STAGGER_STEPS
+        };
+        let due = now.millis() + LAST_PAUSE_MS + steps as u64 * STAGGER_MS;
+        self.entries.change(index, |entry| {
+            entry.wait_until(due, now.millis());
+            (entry.is_dated, entry.is_backing_off) = (false, true);
+        });
+        true
+    }
+
     /// A record with a key is leased only once it is stored, so that the next leader knows which keys may be in use.
     fn is_known(&self, entry: &Entry) -> bool {
         entry.key.is_none() || entry.offset < self.writes.stored_next
@@ -287,7 +322,12 @@ impl QueuePartition {
             let attempt = entry.attempts.saturating_add(1);
             let is_alone = self.must_run_alone(&entry);
             let has_company = grant.taken > 0 || grant.skips_suspects;
-            if entry.state != State::Ready || !self.is_known(&entry) || is_alone && has_company {
+            if entry.state != State::Ready || !self.is_known(&entry) {
+                continue;
+            }
+            let rank = grant.broker_rank.filter(|_| is_alone);
+            let waits = rank.is_some_and(|rank| self.begin_last_pause(index, holder, rank, now));
+            if waits || is_alone && has_company {
                 continue;
             }
             self.entries.change(index, |entry| {
@@ -357,6 +397,7 @@ impl QueuePartition {
         self.entries
             .change(index, |entry| (entry.state, entry.due) = (state, serial));
         self.failures.remove(self.entries[index].offset);
+        self.paused.remove(&self.entries[index].offset);
         self.touch(self.entries[index].offset);
     }
 

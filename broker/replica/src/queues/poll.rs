@@ -49,6 +49,8 @@ pub struct Poll {
     pending: BTreeSet<Key>,
     /// All partitions of the request, if it is a share consumer's.
     of_share_consumer: Option<BTreeSet<Key>>,
+    /// See [`Grant::broker_rank`].
+    broker_rank: Option<usize>,
     marks: Arc<DirtyKeys>,
     /// The partitions that know of this poll.
     joined: BTreeMap<Key, (Arc<Served>, Known)>,
@@ -72,6 +74,7 @@ impl Poll {
                 .map(|at| (at.topic_id, at.partition))
                 .collect(),
             of_share_consumer: None,
+            broker_rank: None,
             marks: Arc::default(),
             joined: BTreeMap::new(),
             errors: BTreeMap::new(),
@@ -88,7 +91,8 @@ impl Poll {
     }
 
     /// For a worker that does not itself keep a suspect apart from its other records. To be called before the first look.
-    pub fn isolate_suspects(&mut self) {
+    pub fn isolate_suspects(&mut self, broker_rank: usize) {
+        self.broker_rank = Some(broker_rank);
         self.of_share_consumer = Some(self.pending.clone());
     }
 
@@ -118,6 +122,7 @@ impl Poll {
         let grant = Grant {
             wanted: if only_joins { 0 } else { self.records_max },
             skips_suspects: allowance == Allowance::NoSuspect,
+            broker_rank: self.broker_rank,
             ..Grant::default()
         };
         let bytes_left = self

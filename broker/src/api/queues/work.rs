@@ -76,7 +76,9 @@ impl Handle for ExtendedLeaseRequest {
         };
         let mut poll = Poll::new(queue, worker, &self, lease::now());
         if call.peer.kafka_listener.is_some() {
-            poll.isolate_suspects();
+            let image = call.shared.metadata.image();
+            let earlier = image.brokers().filter(|(id, _)| *id < call.shared.node_id);
+            poll.isolate_suspects(earlier.count());
         }
         let (shared, payers) = (Arc::clone(call.shared), call.peer.payers.clone());
         let hurried = Arc::clone(&call.peer.waiting_fetches);

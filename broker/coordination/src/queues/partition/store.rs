@@ -73,6 +73,7 @@ impl QueuePartition {
             next,
             delay_known_from: next,
             entries: Entries::default(),
+            paused: BTreeSet::new(),
             reasons: BTreeMap::new(),
             reason_bytes: 0,
             failures: page::Failures::default(),

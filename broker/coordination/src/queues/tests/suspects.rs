@@ -92,3 +92,79 @@ fn a_late_verdict_on_an_abandoned_attempt_does_not_count() {
         assert_eq!(coordinator.lease(&mut leader, 0, 1), [(0, 2)]);
     }
 }
+
+/// The offsets that a share consumer gets from the broker with this rank.
+fn share_fetch(leader: &mut QueuePartition, worker: u32, rank: usize, now: Moment) -> Vec<u64> {
+    leader.on_tick(Offset::ZERO, now);
+    let mut grant = Grant {
+        wanted: 9,
+        broker_rank: Some(rank),
+        ..Grant::default()
+    };
+    let all = (Offset::ZERO..=Offset::MAX, LeaderEpoch::ZERO);
+    leader.lease(holder(worker), all, &mut grant, now);
+    let runs = grant.leases.iter();
+    Vec::from_iter(runs.flat_map(|run| run.first.get()..=run.last.get()))
+}
+
+/// Each of three brokers has one record. The worker fetches from all, takes a second for what it gets, and then accepts it or
+/// crashes.
+#[test]
+fn a_record_that_crashes_share_consumers_kills_no_record_of_another_broker() {
+    for poisoned in 0..3 {
+        for (verdict, restart_ms) in [(None, 0), (None, 600_000), (Some(Verdict::Retry), 0)] {
+            let mut now = Moment::from_millis(1000);
+            let mut leaders = [0; 3].map(|_| {
+                let mut coordinator = Coordinator::new("attempts=5 backoff=none");
+                let mut leader = coordinator.load();
+                coordinator.admit(&mut leader, 1);
+                leader
+            });
+            let (mut worker, mut accepted) = (0, 0);
+            for _ in 0..30 {
+                let has = [0, 1, 2]
+                    .map(|rank| !share_fetch(&mut leaders[rank], worker, rank, now).is_empty());
+                now = now.plus_millis(1000);
+                for (leader, has_record) in leaders.iter_mut().zip(has) {
+                    if has[poisoned] {
+                        leader.release(holder(worker), verdict, now);
+                    } else if has_record {
+                        let accept = [settlement(Verdict::Accept, (0, 0), 0)];
+                        leader.settle(holder(worker), None, &accept, now).unwrap();
+                        accepted += 1;
+                    }
+                }
+                if has[poisoned] {
+                    (worker, now) = (worker + 1, now.plus_millis(restart_ms));
+                }
+            }
+            assert_eq!((worker, accepted), (5, 2), "{poisoned} {verdict:?}");
+        }
+    }
+}
+
+#[test]
+fn share_consumers_that_come_and_go_leave_a_record_its_last_attempt() {
+    let mut coordinator = Coordinator::new("attempts=5 backoff=none");
+    let (mut leader, now) = (coordinator.load(), coordinator.time.now);
+    coordinator.admit(&mut leader, 1);
+    for worker in 0..10 {
+        let got = share_fetch(&mut leader, worker, 0, now);
+        assert_eq!(got.is_empty(), worker >= 4);
+        leader.release(holder(worker), Some(Verdict::Retry), now);
+    }
+    coordinator.admit(&mut leader, 2);
+    assert_eq!(share_fetch(&mut leader, 10, 0, now), [1]);
+    assert_eq!(share_fetch(&mut leader, 11, 0, now.plus_millis(1000)), [0]);
+}
+
+#[test]
+fn a_share_consumer_that_releases_a_record_itself_waits_a_second_at_any_broker() {
+    let mut coordinator = Coordinator::new("attempts=2 backoff=none");
+    let (mut leader, now) = (coordinator.load(), coordinator.time.now);
+    coordinator.admit(&mut leader, 1);
+    assert_eq!(share_fetch(&mut leader, 0, 2, now), [0]);
+    End::Release.apply(&mut leader, &[(0, 1)], now);
+    assert!(share_fetch(&mut leader, 0, 2, now).is_empty());
+    assert_eq!(share_fetch(&mut leader, 0, 2, now.plus_millis(1000)), [0]);
+}
