@@ -411,6 +411,7 @@ impl ClientCore {
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response, RequestError> {
+        need_runtime()?;
         let connection = self.brokers.connection(node).await?;
         connection.call(request, timeout).await
     }
