@@ -271,7 +271,8 @@ impl BrokerTls {
         match name {
             Some(name) if is_user_name(&name) => Ok(Principal::User(name.into())),
             _ => Err(refusal(
-                "the certificate names no user in the place that tls.principal says".to_owned(),
+                "the certificate names no user in the place that tls.principal says, or several"
+                    .to_owned(),
             )),
         }
     }

@@ -9,6 +9,11 @@ use x509_parser::extensions::GeneralName;
 
 use super::TlsFileError;
 use super::files::Reading;
+use crate::mutant::{Mutant, mutate};
+
+/// The containers of Active Directory in which only administrators create accounts. `Computers` is not one of them: by default,
+/// every user may add a computer with any name.
+const CONTAINERS: [&str; 2] = ["Users", "Managed Service Accounts"];
 
 /// The name of a broker in its certificate: the URI `highwater://DOMAIN/node/ID`.
 ///
@@ -41,7 +46,7 @@ impl fmt::Display for NodeName {
 /// The contents of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
-    /// The common name, if there is exactly one.
+    /// The common name, if there is exactly one besides a container of accounts in Active Directory, such as `CN=Users`.
     pub common_name: Option<String>,
     /// The URIs among its alternative names.
     pub uris: Vec<String>,
@@ -60,12 +65,17 @@ impl Facts {
     #[must_use]
     pub fn of(certificate: &[u8]) -> Option<Self> {
         let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
-        let common_names: Vec<_> = certificate.subject().iter_common_name().collect();
+        let common_names = certificate.subject().iter_common_name();
+        let common_names: Vec<_> = common_names.map(|name| name.as_str().ok()).collect();
+        let common_name = match common_names[..] {
+            [name] => name,
+            // A subject is encoded from the root of its directory to its holder.
+            [Some(container), name] if CONTAINERS.contains(&container) => name,
+            // Issuers differ in which of the names they verify.
+            _ => mutate!(None, LastCommonNameCounts => common_names.last().copied().flatten()),
+        };
         let mut facts = Self {
-            common_name: match common_names[..] {
-                [name] => name.as_str().ok().map(str::to_owned),
-                _ => None,
-            },
+            common_name: common_name.map(str::to_owned),
             uris: Vec::new(),
             hosts: Vec::new(),
             serial: certificate.raw_serial().to_vec(),

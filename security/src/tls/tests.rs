@@ -165,3 +165,33 @@ fn a_ca_for_client_certificates_cannot_issue_broker_certificates_even_under_a_tr
     fs::write(files.user_trust.unwrap(), users.pem()).unwrap();
     assert!(why(load(&pki).node_of(&chain)).contains("authority of users"));
 }
+
+#[test]
+fn of_two_common_names_the_second_is_the_user_only_below_a_container_of_accounts() {
+    let key = || KeyPair::generate().unwrap();
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let directory = CertifiedIssuer::self_signed(params, key()).unwrap();
+    let (_dir, pki) = pki();
+    fs::write(pki.broker_files(ONE).user_trust.unwrap(), directory.pem()).unwrap();
+    let tls = load(&pki);
+    for (first, second, user) in [
+        ("Users", "alice", Some("alice")),
+        ("Managed Service Accounts", "billing", Some("billing")),
+        ("Computers", "admin", None),
+        ("mallory", "admin", None),
+        ("alice", "Users", None),
+    ] {
+        let mut params = CertificateParams::default();
+        let name = &mut params.distinguished_name;
+        name.push(DnType::CommonName, first);
+        // A second entry of the same type would replace the first.
+        name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), second);
+        let certificate = params.signed_by(&key(), &directory).unwrap();
+        let found = tls.user_of(std::slice::from_ref(certificate.der()));
+        match user {
+            Some(user) => assert_eq!(found, Ok(Principal::User(user.into()))),
+            None => assert!(why(found).contains("or several"), "{first}, {second}"),
+        }
+    }
+}
