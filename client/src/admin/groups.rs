@@ -344,7 +344,7 @@ impl Admin {
     }
 
     /// Like [`Self::set_group_offsets_with_metadata`], but the coordinator leaves out the partitions in which the group is as far,
-    /// or has an offset in an open transaction.
+    /// or has an offset in an open transaction. At the same offset, other metadata replaces what no member has committed.
     ///
     /// # Errors
     /// Those of [`Self::set_group_offsets`], and `UnknownMember` from a broker that is too old.

@@ -13,7 +13,7 @@ wire_struct! {
         pub group_id: String;
         /// The member that commits. Without it the group must have no members. An empty member id outside of a transaction means
         /// the same, and that offsets only advance: a partition is left out, also of the response, if the group is as far or has
-        /// an offset in an open transaction.
+        /// an offset in an open transaction. At the same offset, other metadata replaces what no member has committed.
         pub member: Option<GroupMember>;
         /// The transaction that the offsets are part of: they count when it commits.
         pub transaction: Option<CommitInTransaction>;

@@ -103,14 +103,19 @@ async fn a_promotion_names_each_group_and_queue_that_differs() {
     for (group, how) in [
         ("g-deleted", "no offset in the source and offset 1"),
         ("g-forgotten", "no offset in the source and offset 1"),
-        ("g-noted", "the metadata \"new\" in the source"),
         ("g-beyond", "offset 9 in the source and offset 2"),
         ("other", "offset 1 in the source and no offset"),
     ] {
         warnings.assert_has(&format!("{group:?} differs: in t/0 it has {how}"));
     }
     warnings.assert_has("in the source it has attempts=8");
-    assert!(!warnings.contains("g-equal"), "{warnings}");
+    for group in ["g-equal", "g-noted"] {
+        assert!(!warnings.contains(group), "{warnings}");
+    }
+    let here = Client::connect(to.address.clone()).await.unwrap().admin();
+    let noted = here.group_offsets("g-noted").await.unwrap();
+    let at = PartitionName::new("t", PartitionId::ZERO);
+    assert_eq!(noted[&at].metadata.as_deref(), Some("new"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -59,9 +59,14 @@ pub(super) fn resolve_advance(request: &mut OffsetCommitRequest, stored: Option<
                 topic_id,
                 partition: one.partition,
             };
-            let own = stored.offsets.get(&at).map(|own| own.offset);
-            // A negative number is no position.
-            !pending.contains(&at) && own.is_none_or(|own| own < one.offset || own > Offset::MAX)
+            let is_behind = |own: &OffsetValue| {
+                // Progress can be in the metadata alone. That of a member may be newer than the request's.
+                let is_outdated =
+                    own.offset == one.offset && own.committer == 0 && own.metadata != one.metadata;
+                // A negative number is no position.
+                own.offset < one.offset || own.offset > Offset::MAX || is_outdated
+            };
+            !pending.contains(&at) && stored.offsets.get(&at).is_none_or(is_behind)
         });
     }
 }

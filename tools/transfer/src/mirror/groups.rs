@@ -212,7 +212,8 @@ fn check(code: i16, what: &str) -> Result<(), Problem> {
     }
 }
 
-/// Commits the offsets that are ahead of the group's own, without leader epochs: those of the source would look like a truncation.
+/// Commits the offsets that are ahead of the group's own, or equal with other metadata. They get no leader epochs: those of the
+/// source would look like a truncation.
 async fn advance(job: &Job<'_>, group: &str, mut offsets: Offsets) -> Result<(), Problem> {
     if offsets.is_empty() {
         return Ok(());
@@ -221,6 +222,7 @@ async fn advance(job: &Job<'_>, group: &str, mut offsets: Offsets) -> Result<(),
         .borrow_mut()
         .offsets
         .insert(group.to_owned(), offsets.clone());
+    let mut lacking = None;
     let committed = async {
         let own = job.admin.group_offsets(group).await?;
         if offsets
@@ -229,7 +231,15 @@ async fn advance(job: &Job<'_>, group: &str, mut offsets: Offsets) -> Result<(),
         {
             job.groups.borrow_mut().ahead.insert(group.to_owned());
         }
-        offsets.retain(|at, (offset, _)| own.get(at).is_none_or(|own| own.offset < *offset));
+        lacking = offsets
+            .iter()
+            .find(|(at, (offset, _))| own.get(*at).is_none_or(|own| own.offset < *offset))
+            .map(|(at, _)| at.clone());
+        offsets.retain(|at, (offset, metadata)| {
+            own.get(at).is_none_or(|own| {
+                own.offset < *offset || (own.offset == *offset && own.metadata != *metadata)
+            })
+        });
         if offsets.is_empty() {
             return Ok(());
         }
@@ -241,7 +251,7 @@ async fn advance(job: &Job<'_>, group: &str, mut offsets: Offsets) -> Result<(),
         Ok(()) => {}
         Err(error) if error.broker_code() == Some(ErrorCode::GroupNotEmpty) => {
             let message = format!("group {group:?} has members here, so it keeps its own offsets");
-            match offsets.keys().next().filter(|_| job.plan.is_final) {
+            match lacking.filter(|_| job.plan.is_final) {
                 Some(at) => {
                     let message = format!("{message}, and lacks the source's offset in {at}");
                     let hint = "stop its members here; or --groups=PATTERN or --no-groups leaves the group out";

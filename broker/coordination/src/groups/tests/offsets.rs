@@ -116,6 +116,27 @@ fn a_commit_with_an_empty_member_id_never_moves_the_offset_backwards() {
 }
 
 #[test]
+fn advancing_to_an_equal_offset_replaces_only_metadata_that_no_member_has_committed() {
+    let mut host = Host::new(&[("a", 1)]);
+    let noted = |host: &mut Host, member_id: &str, offset: u64, text: &str| {
+        let mut noted = commit(at("a", 0), offset, Some(member(member_id, 1, 0)));
+        noted.topics[0].partitions[0].metadata = Some(text.to_owned());
+        let errors = host.commit_offsets(noted);
+        assert!(errors.iter().all(|error| *error == ErrorCode::None));
+        let mut found = host.fetch_all(GROUP, by_topic([at("a", 0)].into_iter()), false);
+        let committed = found.topics[0].partitions[0].committed.take();
+        committed.unwrap().metadata.unwrap()
+    };
+    assert_eq!(noted(&mut host, "", 5, "first"), "first");
+    assert_eq!(noted(&mut host, "", 5, "second"), "second");
+    assert_eq!(noted(&mut host, "", 4, "behind"), "second");
+    join(&mut host, &["a"]);
+    assert_eq!(noted(&mut host, "x", 5, "own"), "own");
+    host.ask_now(request(heartbeat("x", GroupIntent::Leave, 1)));
+    assert_eq!(noted(&mut host, "", 5, "third"), "own");
+}
+
+#[test]
 fn a_commit_stores_all_offsets_or_none() {
     let mut host = Host::new(&[("a", 2)]);
     let first = commit(at("a", 0), 5, None);

@@ -229,7 +229,7 @@ async fn compare_group(with: &Comparison<'_>, group: &str, there: &Commits) -> R
 
 fn difference(there: Option<&Commit>, here: Option<&Commit>, will_advance: bool) -> Option<String> {
     let offset = |side: Option<&Commit>| side.map(|one| one.offset);
-    if there == here || (will_advance && offset(here) < offset(there)) {
+    if there == here || (will_advance && offset(here) <= offset(there)) {
         return None;
     }
     let describe = |side: Option<&Commit>| match side {
