@@ -361,7 +361,8 @@ impl Groups {
                 Classic::new(group, turn).leave(&request)
             }
             GroupRequest::DescribeClassic(group_id) => {
-                GroupReply::DescribeClassic(describe::describe_classic(self.group(&group_id))?)
+                let group = self.group(&group_id).ok_or_else(offsets::group_not_found)?;
+                GroupReply::DescribeClassic(Classic::new(group, turn).describe()?)
             }
         }))
     }

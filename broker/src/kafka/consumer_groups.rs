@@ -310,7 +310,7 @@ fn described_group(shared: &Shared, group: m::GroupDescription) -> DescribedGrou
             client_id: member.client_name,
             client_host: member.client_host,
             subscribed_topic_names: names.map(|name| name.as_str().to_owned()).collect(),
-            subscribed_topic_regex: member.subscription.pattern,
+            subscribed_topic_regex: Some(member.subscription.pattern.unwrap_or_default()),
             assignment: described_assignment(shared, &member.assigned),
             target_assignment: described_assignment(shared, &member.target),
             member_type: UNKNOWN_TYPE,

@@ -351,6 +351,8 @@ async fn fetch(
         partitions,
     };
     let topics = match plan {
+        // From version 2 on, the error of the group stands alone.
+        _ if error_code != NONE && handlers.to.version >= 2 => Vec::new(),
         Some(plan) => {
             let results = found.map(|found| in_order(&wanted.unwrap_or_default(), found));
             plan.respond(results, |index, (), found| partition(index, found), named)
@@ -421,8 +423,12 @@ impl Translate for OffsetDeleteRequest {
         };
         call.translated::<Self, _>(request, move |result| {
             let results = by_topic(result.map(|found| found.topics), |topic| topic.partitions);
-            let error = results.as_ref().err().copied();
-            let error = error.unwrap_or(ErrorCode::None);
+            if let Err(error) = results {
+                return OffsetDeleteResponse {
+                    error_code: to.code::<Self>(error),
+                    ..OffsetDeleteResponse::default()
+                };
+            }
             let mut topics = plan.respond(
                 results,
                 |partition_index, (), result| OffsetDeleteResponsePartition {
@@ -442,7 +448,6 @@ impl Translate for OffsetDeleteRequest {
                 topics[topic].partitions.push(refused);
             }
             OffsetDeleteResponse {
-                error_code: to.code::<Self>(error),
                 topics,
                 ..OffsetDeleteResponse::default()
             }

@@ -360,6 +360,12 @@ async fn sync(
     handlers: &Handlers,
     request: SyncGroupRequest,
 ) -> Result<SyncGroupResponse, Refusal> {
+    if handlers.to.version >= 5
+        && (request.protocol_type.is_none() || request.protocol_name.is_none())
+    {
+        let message = "the member must name its protocol";
+        return Err(refusal(ErrorCode::InconsistentGroupProtocol, message));
+    }
     let group_id = request.group_id;
     let assignments = request.assignments.into_iter();
     let sync = ClassicSync {
@@ -550,7 +556,11 @@ async fn describe(handlers: &Handlers, group_id: String) -> DescribedGroup {
                 group_id,
                 group_state: state_name(group.state).to_owned(),
                 protocol_type: group.value.protocol_type,
-                protocol_data: group.value.assignor,
+                protocol_data: if is_stable {
+                    group.value.assignor
+                } else {
+                    String::new()
+                },
                 members,
                 ..DescribedGroup::default()
             };
@@ -564,16 +574,17 @@ async fn describe(handlers: &Handlers, group_id: String) -> DescribedGroup {
         }
         Err(refusal) => refusal,
     };
-    // Before version 6, a group that does not exist is a dead one.
-    let is_dead = refusal.code == ErrorCode::GroupNotFound && handlers.to.version < 6;
+    // A group that does not exist is a dead one, which is no error before version 6.
+    let is_dead = refusal.code == ErrorCode::GroupNotFound;
     DescribedGroup {
-        error_code: match is_dead {
-            true => NONE,
-            false => handlers.to.code::<DescribeGroupsRequest>(refusal.code),
+        error_code: if is_dead && handlers.to.version < 6 {
+            NONE
+        } else {
+            handlers.to.code::<DescribeGroupsRequest>(refusal.code)
         },
         error_message: Some(refusal.message),
         group_id,
-        group_state: "Dead".to_owned(),
+        group_state: if is_dead { "Dead" } else { "" }.to_owned(),
         ..DescribedGroup::default()
     }
 }

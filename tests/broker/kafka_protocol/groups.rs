@@ -4,6 +4,7 @@ use bytes::Bytes;
 use highwater_kafka::error::codes::*;
 use highwater_kafka::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
 use highwater_kafka::messages::describe_groups::DescribeGroupsRequest;
+use highwater_kafka::messages::heartbeat::HeartbeatRequest;
 use highwater_kafka::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
 use highwater_kafka::messages::list_groups::ListGroupsRequest;
 use highwater_kafka::messages::offset_commit::*;
@@ -290,7 +291,9 @@ async fn a_group_with_only_committed_offsets_is_described_as_an_empty_classic_gr
     let mut join = first_heartbeat(GROUP, "a", 10_000);
     join.subscribed_topic_names = Some(vec![TOPIC.to_owned()]);
     assert_eq!(client.ask(&join, 1).error_code, NONE);
-    assert_eq!(client.ask(&modern, 1).groups[0].error_code, NONE);
+    let group = client.ask(&modern, 1).groups.remove(0);
+    assert_eq!(group.error_code, NONE);
+    assert_eq!(group.members[0].subscribed_topic_regex.as_deref(), Some(""));
     broker.shutdown().await.unwrap();
 }
 
@@ -335,5 +338,80 @@ async fn members_of_a_consumer_group_are_described_like_classic_ones() {
         let assignment = b"\0\0\0\0\0\x01\0\x06orders\0\0\0\x01\0\0\0\0\0\0\0\0";
         assert_eq!(member.member_assignment, Bytes::from_static(assignment));
     }
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_classic_group_shows_its_protocol_once_a_member_has_synced_under_its_own_names() {
+    let (broker, mut client, _) = with_topic().await;
+    let shown = |client: &mut KafkaConnection| {
+        let group = client.ask(&describing(&[GROUP]), 5).groups.remove(0);
+        [group.group_state, group.protocol_type, group.protocol_data]
+    };
+    let mut join = joining();
+    let invited = with_coordinator(&mut client, |client| {
+        let invited = client.ask(&joining(), 5);
+        join.member_id = invited.member_id;
+        invited.error_code
+    });
+    assert_eq!(invited, MEMBER_ID_REQUIRED);
+    assert_eq!(shown(&mut client), ["Empty", "", ""]);
+    assert_eq!(client.ask(&join, 5).generation_id, 1);
+    assert_eq!(shown(&mut client), ["CompletingRebalance", "consumer", ""]);
+
+    let text = |text: Option<&str>| text.map(str::to_owned);
+    for (protocol, instance, expected) in [
+        (None, None, INCONSISTENT_GROUP_PROTOCOL),
+        (Some("range"), Some("other"), UNKNOWN_MEMBER_ID),
+        (Some("range"), None, NONE),
+    ] {
+        let sync = SyncGroupRequest {
+            group_id: GROUP.to_owned(),
+            generation_id: 1,
+            member_id: join.member_id.clone(),
+            group_instance_id: text(instance),
+            protocol_type: text(Some("consumer")),
+            protocol_name: text(protocol),
+            assignments: Vec::new(),
+        };
+        assert_eq!(client.ask(&sync, 5).error_code, expected);
+    }
+    assert_eq!(shown(&mut client), ["Stable", "consumer", "range"]);
+
+    let mut commit = simple_commit(5);
+    commit.generation_id_or_member_epoch = 1;
+    commit.member_id.clone_from(&join.member_id);
+    commit.group_instance_id = text(Some("other"));
+    let committed = client.ask(&commit, 9);
+    let beat = HeartbeatRequest {
+        group_id: GROUP.to_owned(),
+        generation_id: 1,
+        member_id: join.member_id,
+        group_instance_id: text(Some("other")),
+    };
+    let codes = [
+        committed.topics[0].partitions[0].error_code,
+        client.ask(&beat, 4).error_code,
+    ];
+    assert_eq!(codes, [UNKNOWN_MEMBER_ID; 2]);
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn offset_delete_names_no_partitions_beside_an_error_of_the_group() {
+    let (broker, mut client, _) = with_topic().await;
+    assert_eq!(commit(&mut client, 5), NONE);
+    let name = TOPIC.to_owned();
+    let partitions = vec![OffsetDeleteRequestPartition { partition_index: 0 }];
+    let request = OffsetDeleteRequest {
+        group_id: "unknown".to_owned(),
+        topics: vec![OffsetDeleteRequestTopic { name, partitions }],
+    };
+    let code = with_coordinator(&mut client, |client| {
+        let deleted = client.ask(&request, 0);
+        assert!(deleted.topics.is_empty());
+        deleted.error_code
+    });
+    assert_eq!(code, GROUP_ID_NOT_FOUND);
     broker.shutdown().await.unwrap();
 }

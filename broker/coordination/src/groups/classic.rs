@@ -14,10 +14,11 @@ use highwater_protocol::group_record::{ClassicProtocol, GroupValue, MemberValue}
 use highwater_protocol::ids::{GroupEpoch, TopicId};
 use highwater_protocol::messages::{GroupEngine, GroupState};
 
-use super::draft::Draft;
+use super::draft::{Draft, new_group};
 use super::heartbeat::unknown_member;
 use super::live::{LiveGroup, Session};
 use super::mutant::{Mutant, mutate};
+use super::offsets::group_not_found;
 use super::stored::StoredGroup;
 use super::turn::{GroupId, MemberId, Turn, refusal};
 use crate::moment::Moment;
@@ -163,7 +164,7 @@ pub struct ClassicDescription {
     pub value: GroupValue,
     /// Its state.
     pub state: ClassicState,
-    /// The members.
+    /// The members, with those that are joining and without those that have left.
     pub members: Vec<(String, MemberValue)>,
 }
 
@@ -320,21 +321,45 @@ impl<'a, 't> Classic<'a, 't> {
         Ok(Some(subscribed))
     }
 
+    /// Describes the group with what only its members can read. A group that never had members is a classic one as well.
+    ///
+    /// # Errors
+    /// `GroupNotFound` if its members use the other protocol, or its last ones did.
+    pub(super) fn describe(&self) -> Result<ClassicDescription, ShardRefusal> {
+        let (stored, state) = (self.stored.value.as_ref(), self.state());
+        let was_other = stored.is_some_and(|value| value.engine != GroupEngine::Classic);
+        if self.is_mixed() || (was_other && state == ClassicState::Empty) {
+            return Err(group_not_found());
+        }
+        let members = self.next_members().into_iter().map(|(id, member)| {
+            let mut member = member.clone();
+            if let Some(present) = self.stored.members.get(id) {
+                member.assignment = present.assignment.clone();
+            }
+            (id.to_string(), member)
+        });
+        Ok(ClassicDescription {
+            value: GroupValue {
+                engine: GroupEngine::Classic,
+                protocol_type: self.protocol_type().to_owned(),
+                ..stored.cloned().unwrap_or_else(new_group)
+            },
+            state,
+            members: members.collect(),
+        })
+    }
+
     /// The member that sends a request. Its session begins again.
     fn sender(&mut self, sender: &ClassicSender) -> Result<&'a MemberValue, ShardRefusal> {
         let id = sender.member_id.as_str();
         check_instance(self.stored, self.live, id, sender.instance_id.as_deref())?;
-        let has_left = |rebalance: &Rebalance| rebalance.left.contains(id);
-        if self.live.rebalance.as_ref().is_some_and(has_left) {
+        let member = self.stored.members.get(id);
+        if !self.knows(id) || member.is_some_and(|member| !is_classic(member)) {
             return Err(unknown_member());
         }
-        let member = self.stored.members.get(id);
-        let member = member
-            .filter(|member| is_classic(member))
-            .ok_or_else(unknown_member)?;
-        let generation = match self.is_mixed() {
-            true => member.epoch,
-            false => generation(self.stored),
+        let generation = match member {
+            Some(member) if self.is_mixed() => member.epoch,
+            _ => generation(self.stored),
         };
         if sender.generation != generation {
             let message = format!(
@@ -343,6 +368,8 @@ impl<'a, 't> Classic<'a, 't> {
             );
             return Err(refusal(ErrorCode::IllegalGeneration, message));
         }
+        // A new member waits for its first generation.
+        let member = member.ok_or_else(rebalance_in_progress)?;
         let session = self.live.sessions.entry(Arc::from(id));
         let session = session.or_insert_with(|| Session::until(self.turn.at.now));
         session.renew(Some(member), self.turn);
@@ -399,7 +426,7 @@ pub(super) fn state(stored: &StoredGroup, live: &LiveGroup) -> ClassicState {
 /// Checks that the instance id of a static member still belongs to it.
 ///
 /// # Errors
-/// `FencedInstance`
+/// `FencedInstance` if it belongs to another member, and `UnknownMember` if to none.
 pub(super) fn check_instance(
     stored: &StoredGroup,
     live: &LiveGroup,
@@ -411,12 +438,13 @@ pub(super) fn check_instance(
     };
     match holder(stored, live, instance_id) {
         Some(holder) if **holder != *member_id => Err(fenced()),
-        _ => Ok(()),
+        Some(_) => Ok(()),
+        None => Err(unknown_member()),
     }
 }
 
 /// The member with this instance id.
-fn holder<'a>(
+pub(super) fn holder<'a>(
     stored: &'a StoredGroup,
     live: &'a LiveGroup,
     instance: &str,

@@ -16,6 +16,7 @@ use super::turn::{GroupId, Turn, refusal};
 use super::{Group, GroupReply};
 use crate::cluster_image::ClusterImage;
 use crate::cluster_time::{Grace, Uptime};
+use crate::long_ids;
 use crate::moment::Moment;
 use crate::shard::{Expired, ShardRefusal, Ticket};
 
@@ -23,6 +24,11 @@ use crate::shard::{Expired, ShardRefusal, Ticket};
 const ROUND_INTERVAL_MS: u64 = 60_000;
 /// Most groups and offsets that a tick looks at.
 const LOOKED_AT_MAX: usize = 20_000;
+/// A group without members and offsets stays this long, in ms. Kafka Connect ignores a worker whose generation is lower than
+/// that of its predecessor.
+const EMPTY_KEPT_MS: i64 = 10 * 60_000;
+/// Most such groups that stay, so that they cannot take the room of others. One with a long id counts as several.
+pub(super) const EMPTY_KEPT_MAX: usize = 5_000;
 
 /// A round through all groups, a part of them in each tick.
 #[derive(Debug, Default)]
@@ -30,6 +36,8 @@ pub(super) struct Rounds {
     /// The last group of this round that was looked at.
     last: Option<GroupId>,
     is_running: bool,
+    /// The weight of the recently emptied groups that this round has met.
+    emptied: usize,
     /// When the next round begins.
     next: Moment,
     grace: Grace,
@@ -57,6 +65,7 @@ impl Rounds {
             }
             self.is_running = true;
             self.last = None;
+            self.emptied = 0;
             self.next = turn.after(ROUND_INTERVAL_MS);
         }
         let horizon = self.uptime.horizon(retention_ms).filter(|_| may_expire);
@@ -71,7 +80,10 @@ impl Rounds {
             if !group.stored.members.is_empty() {
                 with_members.push(Arc::clone(group_id));
             }
-            if !group.live.has_members(&group.stored) && is_unused(&group.stored, horizon, turn) {
+            if !group.live.has_members(&group.stored)
+                && is_unused(&group.stored, horizon, turn)
+                && !self.keeps_generation(group_id, &group.stored, turn)
+            {
                 delete(group_id, &group.stored, turn);
                 if !group.stored.offsets.is_empty() {
                     turn.expired.push(Expired::Offsets(group_id.to_string()));
@@ -84,10 +96,21 @@ impl Rounds {
         self.is_running = false;
         with_members
     }
+
+    /// Whether an unused group stays for members that may be restarting.
+    fn keeps_generation(&mut self, group_id: &str, stored: &StoredGroup, turn: &Turn<'_>) -> bool {
+        let since = stored.value.as_ref().and_then(|value| value.empty_since);
+        let is_recent = |since| turn.at.expiry.age_ms(since) < Some(EMPTY_KEPT_MS);
+        if !stored.offsets.is_empty() || !since.is_some_and(is_recent) {
+            return false;
+        }
+        self.emptied += long_ids::weight(group_id);
+        mutate!(self.emptied <= EMPTY_KEPT_MAX, EmptyGroupsUnbounded => true)
+    }
 }
 
 /// Whether nobody has used the group for the retention time. All its offsets expire together: a partition without new
-/// records has an old commit, and is still in use. Without offsets there is nothing to keep. A group that was used
+/// records has an old commit, and is still in use. Without offsets nothing is in use. A group that was used
 /// after the `horizon` stays.
 fn is_unused(stored: &StoredGroup, horizon: Option<Timestamp>, turn: &Turn<'_>) -> bool {
     if !stored.pending.is_empty() {

@@ -4,24 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::group_record::{GroupValue, TopicPartition};
+use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{GroupEpoch, Offset, Timestamp, TopicId};
 use highwater_protocol::messages::{
     GroupDescription, GroupEngine, GroupMemberDescription, GroupState, GroupSubscription,
     ListedGroup,
 };
 
-use super::classic::{self, ClassicDescription};
-use super::draft::{Draft, new_group};
+use super::classic;
+use super::draft::Draft;
 use super::hand_over::by_topic;
 use super::live::LiveGroup;
-use super::offsets::group_not_found;
 use super::rebalances::Rebalances;
 use super::stored::{StoredGroup, owned_by};
 use super::turn::{GroupId, Turn};
 use super::{Group, Groups, assignment};
 use crate::cluster_image::ClusterImage;
-use crate::shard::ShardRefusal;
 
 /// A group with committed offsets, and when it was last in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -145,36 +143,6 @@ pub(super) fn state_of(stored: &StoredGroup, live: &LiveGroup) -> GroupState {
         Some(GroupEngine::Consumer) => stored.state(),
         Some(GroupEngine::Classic) | None => classic::state(stored, live).into(),
     }
-}
-
-/// Describes a classic group with what only its members can read. A group that has committed offsets, and never had members,
-/// is a classic one as well.
-///
-/// # Errors
-/// `GroupNotFound`, also if its members use the other protocol.
-pub(super) fn describe_classic(
-    group: Option<(&GroupId, &StoredGroup, &mut LiveGroup)>,
-) -> Result<ClassicDescription, ShardRefusal> {
-    let classic = group.and_then(|(_, stored, live)| {
-        let without_members = || {
-            (!stored.is_empty()).then(|| GroupValue {
-                engine: GroupEngine::Classic,
-                ..new_group()
-            })
-        };
-        let value = stored.value.clone().or_else(without_members)?;
-        (value.engine == GroupEngine::Classic).then(|| {
-            let members = stored.members.iter();
-            ClassicDescription {
-                value,
-                state: classic::state(stored, live),
-                members: members
-                    .map(|(id, member)| (id.to_string(), (**member).clone()))
-                    .collect(),
-            }
-        })
-    });
-    classic.ok_or_else(group_not_found)
 }
 
 /// Lists the groups in these states, or all groups.

@@ -72,9 +72,12 @@ pub(super) fn heartbeat(
     check_name("member id", &request.member_id)?;
     // At `UnknownMember`, a replaced static member would join again, and compete with its successor.
     let is_member = stored.members.contains_key(request.member_id.as_str());
-    if !is_member && request.intent != GroupIntent::Join {
-        let instance_id = request.instance_id.as_deref();
-        classic::check_instance(stored, live, &request.member_id, instance_id)?;
+    if !is_member
+        && request.intent != GroupIntent::Join
+        && let Some(instance) = &request.instance_id
+        && classic::holder(stored, live, instance).is_some()
+    {
+        return Err(classic::fenced());
     }
     let mut draft = Draft::new(group_id, stored);
     let is_upgrade = stored.engine() == Some(GroupEngine::Classic)

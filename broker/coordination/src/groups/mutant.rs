@@ -39,4 +39,6 @@ highwater_protocol::mutants! {
     UnknownPartitionsAreFree,
     /// The time for which the cluster was switched off counts towards the expiry of offsets.
     DowntimeExpiresOffsets,
+    /// Any number of groups without members and offsets stay, and take the room of others.
+    EmptyGroupsUnbounded,
 }

@@ -280,3 +280,29 @@ async fn acl_apis_return_security_disabled_when_security_is_off() {
         }
     }
 }
+
+/// Version 1 of OffsetFetch has no error of the whole group.
+#[tokio::test]
+async fn the_refusal_of_a_group_has_no_state_and_from_version_2_on_no_offsets() {
+    let world = World::start(SecurityMode::On, |_| {}).await;
+    let offsets = k::offset_fetch::OffsetFetchRequest {
+        group_id: PRESENT.group.to_owned(),
+        topics: Some(vec![k::offset_fetch::OffsetFetchRequestTopic {
+            name: PRESENT.topic.to_owned(),
+            partition_indexes: vec![0],
+        }]),
+        ..Default::default()
+    };
+    for (version, topics) in [(1, 1), (2, 0), (7, 0)] {
+        let found = ask_in(&world, user("no-rule"), version, &offsets).await;
+        assert_eq!(found.topics.len(), topics, "{found:?}");
+    }
+    let describe = k::describe_groups::DescribeGroupsRequest {
+        groups: vec![offsets.group_id],
+        ..Default::default()
+    };
+    let described = ask_in(&world, user("no-rule"), 5, &describe).await;
+    let group = &described.groups[0];
+    assert_eq!((group.error_code, &*group.group_state), (30, ""));
+    world.broker.shutdown().await.unwrap();
+}

@@ -46,7 +46,8 @@ impl Classic<'_, '_> {
         let id: MemberId = if !is_new {
             super::check_instance(self.stored, self.live, &request.member_id, instance)?;
             let invitation = self.live.invited.remove(request.member_id.as_str());
-            if invitation.is_none() && !self.knows(&request.member_id) {
+            let is_invited = invitation.is_some_and(|until| until > self.turn.at.now);
+            if !is_invited && !self.knows(&request.member_id) {
                 return Err(unknown_member());
             }
             Arc::from(request.member_id.as_str())

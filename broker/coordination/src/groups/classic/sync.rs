@@ -200,7 +200,11 @@ impl Classic<'_, '_> {
             return self.leave_mixed(request);
         }
         let results = request.members.iter().map(|(member_id, instance_id)| {
-            if self.live.invited.remove(member_id.as_str()).is_some() {
+            // The invitation expires instead of going, so a group that has nothing else is empty for now, and not dead.
+            let now = self.turn.at.now;
+            let invitation = self.live.invited.get_mut(member_id.as_str());
+            if let Some(until) = invitation.filter(|until| **until > now) {
+                *until = now;
                 return ErrorCode::None;
             }
             let id = self.leaving(member_id, instance_id.as_deref());

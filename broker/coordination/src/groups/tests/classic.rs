@@ -13,6 +13,7 @@ use super::host::{Host, at, code, seeds};
 use super::offsets::deletion;
 use super::readers::{GROUP, commit, joining, member, request};
 use crate::groups::classic::*;
+use crate::groups::deletion::EMPTY_KEPT_MAX;
 use crate::groups::{GroupReply, GroupRequest, limits};
 use crate::shard::Ticket;
 
@@ -107,6 +108,17 @@ impl Host {
             Some(GroupReply::SyncClassic(synced)) => synced.assignment,
             other => panic!("{other:?}"),
         }
+    }
+
+    /// The state of a classic group and its members, each with its assignment.
+    fn shown(&mut self) -> (ClassicState, Vec<String>) {
+        let reply = self.ask_now(GroupRequest::DescribeClassic(GROUP.to_owned()));
+        let GroupReply::DescribeClassic(group) = reply else {
+            panic!("{reply:?}");
+        };
+        let members = group.members.iter();
+        let members = members.map(|(id, one)| format!("{id}:{}", one.assignment.escape_ascii()));
+        (group.state, members.collect())
     }
 
     pub(super) fn alive(&mut self, id: &str, generation: u32) -> ErrorCode {
@@ -672,4 +684,64 @@ fn a_pending_member_leaves_without_a_rebalance() {
     assert_eq!(host.leave(&["z", "z"]), GroupReply::LeaveClassic(results));
     assert_eq!(host.refused_join(again("z")), ErrorCode::UnknownMember);
     assert_eq!(host.alive("x", 1), ErrorCode::None);
+}
+
+#[test]
+fn a_description_has_the_members_that_are_joining_and_not_those_that_have_left() {
+    let mut host = Host::new(&[]);
+    host.join(ClassicJoin {
+        joins_twice: true,
+        ..join("x")
+    });
+    assert_eq!(host.shown(), (ClassicState::Empty, Vec::new()));
+    host.leave(&["x"]);
+    assert_eq!(host.shown(), (ClassicState::Empty, Vec::new()));
+    host.join(join("y"));
+    let first = vec!["y:".to_owned()];
+    assert_eq!(host.shown(), (ClassicState::Preparing, first));
+
+    let mut host = two_members();
+    host.join(join("z"));
+    host.join(again("x"));
+    assert_eq!(host.shown().1, ["x:0 1", "y:2 3", "z:"]);
+    host.leave(&["x"]);
+    assert_eq!(host.shown().1, ["y:2 3", "z:"]);
+}
+
+#[test]
+fn a_member_that_waits_for_its_first_generation_is_known_but_commits_nothing() {
+    let mut host = two_members();
+    host.join(join("z"));
+    assert_eq!(host.alive("z", u32::MAX), ErrorCode::IllegalGeneration);
+    assert_eq!(host.alive("z", 1), ErrorCode::RebalanceInProgress);
+    assert_eq!(host.commit_as("z", 1), ErrorCode::RebalanceInProgress);
+}
+
+#[test]
+fn an_empty_group_keeps_its_generation_for_ten_minutes() {
+    let mut host = two_members();
+    host.leave(&["x", "y"]);
+    host.fail_over(&mut Random::new(1));
+    host.pass(9 * 60_000);
+    let z = host.join(join("z"));
+    host.pass(1000);
+    assert_eq!(host.generation(z), 3);
+    host.leave(&["z"]);
+    host.pass(12 * 60_000);
+    assert!(host.groups.groups.is_empty());
+}
+
+#[test]
+fn only_a_limited_number_of_empty_groups_keep_their_generation() {
+    let mut host = Host::new(&[]);
+    for number in 0..EMPTY_KEPT_MAX + 10 {
+        let group_id = number.to_string();
+        host.join(ClassicJoin {
+            group_id,
+            ..join("x")
+        });
+    }
+    // The sessions end, and a round passes.
+    host.pass(90_000);
+    assert_eq!(host.groups.groups.len(), EMPTY_KEPT_MAX);
 }
