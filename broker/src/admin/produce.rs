@@ -9,8 +9,8 @@
 //! delivery.rs   a Produce request of the caller to each leader
 //! ```
 //!
-//! The whole body is checked before anything is appended. The status is 200 only if every record was acknowledged: Fluent Bit
-//! and Grafana's v2 look at nothing else, and would lose records in silence.
+//! The form of the whole body is checked before anything is appended. A record that is refused costs only itself. If any other is
+//! not acknowledged, the status is not 200: Fluent Bit and Grafana's v2 look at nothing else, and would lose records in silence.
 
 mod batches;
 mod codes;
@@ -42,7 +42,7 @@ use highwater_security::hosts::AllowedHosts;
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 
-use self::batches::Batcher;
+use self::batches::{Batcher, Place};
 pub(crate) use self::crowd::Crowd;
 use self::delivery::Delivery;
 use self::route::{Route, Version};
@@ -163,12 +163,25 @@ async fn answer(
     let deadline = Instant::now() + within;
     let admitting = applications::admit(&gateway.backend, &gateway.hosts, head, visitor, API);
     let (shared, origin) = before(deadline, admitting).await??;
-    let Route::Produce { topic, version } = Route::of(head, shared.cluster_id)? else {
+    let Route::Produce {
+        topic: name,
+        version,
+    } = Route::of(head, shared.cluster_id)?
+    else {
         return Ok(v3::clusters(shared.cluster_id));
     };
-    let topic = writable_topic(&shared, &origin, topic).await?;
+    // Leaders count their own refusals.
+    let count = |failure: &Failure| {
+        if TopicName::new(name).is_ok() {
+            let refusal = codes::as_refusal(failure);
+            shared.metrics.batch_refused(name, origin.address, &refusal);
+        }
+    };
+    let topic = writable_topic(&shared, &origin, name).await;
+    let topic = topic.inspect_err(count)?;
     let receiving = session.receive(&shared, &origin, body, within / 2);
-    let (text, mut memory) = before(deadline, receiving).await??;
+    let received = before(deadline, receiving).await.inspect_err(count)?;
+    let (text, mut memory) = received.inspect_err(count)?;
 
     let turn = gateway.requests.fetch_add(1, Ordering::Relaxed);
     let mut batcher = Batcher::new(&shared, &topic, turn, text.len());
@@ -176,16 +189,25 @@ async fn answer(
     let json = text.trim_start_matches('\u{feff}');
     let single = match version {
         Version::V2 { format, partition } => {
-            v2::read(json, format, partition, &mut batcher)?;
+            v2::read(json, format, partition, &mut batcher).inspect_err(count)?;
             None
         }
-        Version::V3 => Some(v3::read(json, &mut batcher)?),
+        Version::V3 => Some(v3::read(json, &mut batcher).inspect_err(count)?),
     };
     drop(text);
     let batches = batcher.finish();
     // Before the append, after which the response must not fail.
     let (budget, _) = gateway.memory(&shared);
-    before(deadline, budget.reserve(&mut memory, batches.memory())).await?;
+    let reserved = before(deadline, budget.reserve(&mut memory, batches.memory())).await;
+    reserved.inspect_err(count)?;
+    for place in &batches.places {
+        if let Err(failed) = &place.outcome
+            && failed.is_at_fault
+        {
+            let metrics = &shared.metrics;
+            metrics.batch_refused(name, origin.address, &failed.refusal);
+        }
+    }
 
     let delivery = Delivery {
         shared: &shared,
@@ -194,27 +216,18 @@ async fn answer(
         topic_id: topic.id,
         patience: within / 2,
     };
-    let outcomes = delivery.run(batches.partitions).await;
-    let places = batches.places;
-    let failed = places
-        .iter()
-        .filter(|place| outcomes[&place.partition].is_err())
-        .count();
+    let places = delivery.run(batches).await;
+    let failed = places.iter().filter(|one| one.outcome.is_err()).count();
     shared
         .metrics
         .http()
         .delivered(places.len() - failed, failed);
     let mut reply = match single {
         Some(record) => {
-            let partition = places[0].partition;
-            record.reply(
-                shared.cluster_id,
-                &topic.name,
-                partition,
-                &outcomes[&partition],
-            )
+            let Place { partition, outcome } = &places[0];
+            record.reply(shared.cluster_id, &topic.name, *partition, outcome)
         }
-        None => v2::reply(&head.headers, &places, &outcomes),
+        None => v2::reply(&head.headers, &places),
     };
     reply.memory = Some(memory);
     Ok(reply)

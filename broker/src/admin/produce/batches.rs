@@ -1,21 +1,28 @@
 //! Sorts the records of a request into batches for their partitions.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_config::TimestampPolicy;
 use highwater_coordination::cluster_image::TopicImage;
 use highwater_protocol::batch_builder::{BatchBuilder, HeaderPair};
 use highwater_protocol::compression::Compression;
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, Timestamp};
 use highwater_protocol::partitioner::partition_for_key;
+use highwater_protocol::record::records_ref;
+use highwater_protocol::record_batch;
+use highwater_replica::refusal::Refusal;
 use highwater_schemas::rest::Failure;
 
 use super::codes;
+use super::delivery::{Failed, Outcome};
+use crate::api::refusal;
 use crate::shared::Shared;
 
 /// Memory for the place of a record, and for its entry in the response.
-const RECORD_BYTES: usize = 160;
+const RECORD_BYTES: usize = 192;
 /// Memory for the result of a partition, whose message is also in the response.
 const PARTITION_BYTES: usize = 256 + 2 * codes::MESSAGE_BYTES_MAX;
 
@@ -27,27 +34,56 @@ pub(super) struct NewRecord<'a> {
     pub(super) headers: &'a [HeaderPair<'a>],
 }
 
-/// Where a record went.
-#[derive(Clone, Copy)]
+/// Where a record goes, and what has become of it.
 pub(super) struct Place {
     pub(super) partition: PartitionId,
-    /// Its position among the request's records for that partition.
-    pub(super) index: u32,
+    pub(super) outcome: Outcome,
 }
 
 /// The records of a request, ready to be sent.
 pub(super) struct Batches {
-    pub(super) partitions: BTreeMap<PartitionId, Bytes>,
+    pub(super) partitions: BTreeMap<PartitionId, Load>,
     /// In the order of the request.
     pub(super) places: Vec<Place>,
 }
 
 impl Batches {
-    /// Bytes that the request holds until it is answered. Forwarding makes a copy of the batches.
+    /// Bytes that the request holds until it is answered. Forwarding makes a copy of the batches, and so does a refusal.
     pub(super) fn memory(&self) -> usize {
         let partitions = self.partitions.values();
-        let of_partitions = partitions.map(|records| 2 * records.len() + PARTITION_BYTES);
+        let of_partitions = partitions.map(|load| 2 * load.records.len() + PARTITION_BYTES);
         of_partitions.sum::<usize>() + self.places.len() * RECORD_BYTES
+    }
+}
+
+/// The batches for one partition.
+pub(super) struct Load {
+    pub(super) records: Bytes,
+    /// The positions of the records in the request.
+    pub(super) positions: Vec<usize>,
+}
+
+impl Load {
+    /// Takes out the records with these ascending indexes, and returns their positions.
+    pub(super) fn remove(&mut self, indexes: &[u32]) -> Vec<usize> {
+        let (mut kept, mut removed) = (Vec::with_capacity(self.records.len()), Vec::new());
+        let mut builder = BatchBuilder::new(Compression::None, None);
+        let mut positions = std::mem::take(&mut self.positions).into_iter().zip(0_u32..);
+        for (_, batch) in record_batch::Batches::new(&self.records).map_while(Result::ok) {
+            let records = records_ref(batch).into_iter().flatten();
+            for (record, (position, index)) in records.map_while(Result::ok).zip(&mut positions) {
+                if indexes.binary_search(&index).is_ok() {
+                    removed.push(position);
+                } else {
+                    let headers: Vec<HeaderPair<'_>> = record.headers.iter().collect();
+                    builder.push(record.timestamp, record.key, record.value, &headers);
+                    self.positions.push(position);
+                }
+            }
+            kept.extend_from_slice(&builder.build());
+        }
+        self.records = kept.into();
+        removed
     }
 }
 
@@ -55,17 +91,18 @@ impl Batches {
 struct Filling {
     full_batches: Vec<u8>,
     builder: BatchBuilder,
-    records: u32,
+    positions: Vec<usize>,
 }
 
 impl Filling {
-    fn finish(mut self) -> Bytes {
-        let last = self.builder.build();
-        if self.full_batches.is_empty() {
-            return last;
+    fn finish(mut self) -> Load {
+        let mut records = self.builder.build();
+        if !self.full_batches.is_empty() {
+            self.full_batches.extend_from_slice(&records);
+            records = self.full_batches.into();
         }
-        self.full_batches.extend_from_slice(&last);
-        self.full_batches.into()
+        let positions = self.positions;
+        Load { records, positions }
     }
 }
 
@@ -81,6 +118,10 @@ pub(super) struct Batcher {
     body_bytes: usize,
     partitions: BTreeMap<PartitionId, Filling>,
     places: Vec<Place>,
+    /// The outcome of a record until its leader has written or refused it.
+    unwritten: Failed,
+    /// The first refusal with each code. Later ones share its message.
+    refusals: Vec<Arc<Refusal>>,
 }
 
 impl Batcher {
@@ -96,6 +137,7 @@ impl Batcher {
             .chain(0..drawn.get())
             .map(PartitionId::new)
             .find(|id| topic.partition(*id).is_some_and(|one| one.leader.is_some()));
+        let late = "not written, because the time ran out while refused records were taken out";
         Self {
             now: shared.clock.stamp(),
             keeps_timestamps: config.timestamp == TimestampPolicy::Create,
@@ -105,6 +147,11 @@ impl Batcher {
             body_bytes,
             partitions: BTreeMap::new(),
             places: Vec::new(),
+            unwritten: Failed {
+                refusal: Arc::new(refusal(ErrorCode::Busy, late)),
+                is_at_fault: false,
+            },
+            refusals: Vec::new(),
         }
     }
 
@@ -130,7 +177,7 @@ impl Batcher {
                 None,
                 expected_bytes.min(limit),
             ),
-            records: 0,
+            positions: Vec::new(),
         });
         let builder = &mut filling.builder;
         if builder.len_with(timestamp, key, value, headers) > limit {
@@ -145,12 +192,27 @@ impl Batcher {
             }
         }
         builder.push(timestamp, key, value, headers);
-        self.places.push(Place {
-            partition,
-            index: filling.records,
-        });
-        filling.records += 1;
+        filling.positions.push(self.places.len());
+        let outcome = Err(self.unwritten.clone());
+        self.places.push(Place { partition, outcome });
         Ok(())
+    }
+
+    /// Leaves out the record for which [`Self::push`] has just failed.
+    pub(super) fn leave_out(&mut self, failure: &Failure) {
+        let new = codes::as_refusal(failure);
+        let known = self.refusals.iter().position(|one| one.code == new.code);
+        let at = known.unwrap_or(self.refusals.len());
+        if known.is_none() {
+            self.refusals.push(Arc::new(new));
+        }
+        self.places.push(Place {
+            partition: self.for_keyless,
+            outcome: Err(Failed {
+                refusal: Arc::clone(&self.refusals[at]),
+                is_at_fault: true,
+            }),
+        });
     }
 
     fn existing(&self, number: i64) -> Result<PartitionId, Failure> {
@@ -171,6 +233,7 @@ impl Batcher {
         let partitions = self.partitions.into_iter();
         Batches {
             partitions: partitions
+                .filter(|(_, filling)| !filling.positions.is_empty())
                 .map(|(id, filling)| (id, filling.finish()))
                 .collect(),
             places: self.places,

@@ -6,6 +6,8 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_replica::refusal::Refusal;
 use highwater_schemas::rest::Failure;
 
+use crate::api::refusal;
+
 pub(super) const BAD_REQUEST: u32 = 400;
 const NOT_LOGGED_IN: u32 = 40101;
 const NOT_AUTHORIZED: u32 = 40301;
@@ -35,6 +37,23 @@ pub(super) fn clipped(message: &str) -> &str {
 /// The error of a request whose records the cluster has refused.
 pub(super) fn failure(refusal: &Refusal) -> Failure {
     Failure::new(of_request(refusal.code), clipped(&refusal.message))
+}
+
+/// What the metrics and the log say of records that the gateway refuses itself.
+pub(super) fn as_refusal(failure: &Failure) -> Refusal {
+    let code = match failure.error_code {
+        NOT_AUTHORIZED => ErrorCode::NotAuthorized,
+        TOPIC_NOT_FOUND | PARTITION_NOT_FOUND => ErrorCode::UnknownTopicOrPartition,
+        TOO_LARGE => ErrorCode::BatchTooLarge,
+        OVER_QUOTA => ErrorCode::QuotaExceeded,
+        TIMEOUT | UNAVAILABLE => ErrorCode::Busy,
+        _ => {
+            // Its own message can quote a record.
+            let message = "a request over HTTP is invalid; its response names the cause";
+            return refusal(ErrorCode::InvalidBatch, message);
+        }
+    };
+    refusal(code, failure.message.as_str())
 }
 
 fn of_request(code: ErrorCode) -> u32 {

@@ -1,13 +1,12 @@
 //! Brings batches to the leaders of their partitions, as Produce requests of the caller with `acks=all`.
 //!
 //! The batches have no sequence numbers. So they are sent again only after a refusal which proves that nothing was appended,
-//! and one request never stores a record twice.
+//! and one request never stores a record twice. If a leader names records as the cause, the others go again without them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
@@ -18,8 +17,10 @@ use highwater_protocol::messages::{
 use highwater_replica::refusal::Refusal;
 use highwater_transport::RequestError;
 use tokio::runtime::Handle;
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
+use super::batches::{Batches, Load, Place};
 use crate::api::acknowledgement::may_have_appended;
 use crate::api::{Peer, carry_out, refusal};
 use crate::auth::caller::Origin;
@@ -34,24 +35,19 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Time for the way to a leader and back.
 const TRANSIT: Duration = Duration::from_secs(1);
 
-/// The offset of the first record for a partition, or why its records are not acknowledged.
+/// The offset of a record, or why it is not acknowledged.
 pub(super) type Outcome = Result<Offset, Failed>;
-pub(super) type Outcomes = BTreeMap<PartitionId, Outcome>;
 
+#[derive(Clone)]
 pub(super) struct Failed {
-    pub(super) refusal: Refusal,
-    /// The indexes of the records that caused it, in order. Empty if it is about all.
-    pub(super) at_fault: Vec<u32>,
+    pub(super) refusal: Arc<Refusal>,
+    /// Whether this very record is refused, and not all those for its partition.
+    pub(super) is_at_fault: bool,
 }
 
-impl From<Refusal> for Failed {
-    fn from(refusal: Refusal) -> Self {
-        Self {
-            refusal,
-            at_fault: Vec::new(),
-        }
-    }
-}
+/// The offset of the first record for a partition, or a refusal with the ascending indexes of the records that caused it.
+type Answer = Result<Offset, (Refusal, Vec<u32>)>;
+type Answers = BTreeMap<PartitionId, Answer>;
 
 /// Connections to the other brokers on the current runtime. They carry only these records, so they delay no heartbeat.
 pub(super) fn links(shared: &Shared) -> Arc<Peers> {
@@ -72,10 +68,10 @@ pub(super) struct Delivery<'a> {
 }
 
 impl Delivery<'_> {
-    /// Returns an outcome for every partition.
-    pub(super) async fn run(&self, mut pending: BTreeMap<PartitionId, Bytes>) -> Outcomes {
+    /// Returns the places with their outcomes.
+    pub(super) async fn run(&self, batches: Batches) -> Vec<Place> {
+        let (mut pending, mut places) = (batches.partitions, batches.places);
         let deadline = Instant::now() + self.patience;
-        let mut outcomes = Outcomes::new();
         let mut pause = PAUSE_MIN;
         loop {
             let mut sending = Vec::new();
@@ -83,16 +79,28 @@ impl Delivery<'_> {
                 sending.push(self.send(leader, partitions));
             }
             let answers = join_all(sending).await;
-            outcomes.extend(answers.into_iter().flatten());
-            pending.retain(
-                |id, _| matches!(&outcomes[id], Err(failed) if is_repeated(&failed.refusal)),
-            );
+            let mut has_shrunk = false;
+            for (partition, answer) in answers.into_iter().flatten() {
+                let Some(mut load) = pending.remove(&partition) else {
+                    continue;
+                };
+                let before = load.positions.len();
+                let goes_again = settle(&mut load, answer, &mut places);
+                has_shrunk |= load.positions.len() < before;
+                if goes_again {
+                    pending.insert(partition, load);
+                }
+            }
             let is_over = Instant::now() + pause >= deadline || self.shared.draining.is_cancelled();
             if pending.is_empty() || is_over || self.is_topic_deleted() {
-                return outcomes;
+                return places;
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            if has_shrunk {
+                yield_now().await;
+            } else {
+                sleep(pause).await;
+                pause = (pause * 2).min(PAUSE_MAX);
+            }
         }
     }
 
@@ -106,23 +114,23 @@ impl Delivery<'_> {
 
     fn by_leader(
         &self,
-        pending: &BTreeMap<PartitionId, Bytes>,
+        pending: &BTreeMap<PartitionId, Load>,
     ) -> BTreeMap<Option<NodeId>, Vec<ProducePartition>> {
         let image = self.shared.metadata.image();
         let topic = image.topic_by_id(self.topic_id);
         let mut leaders: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (&partition, records) in pending {
+        for (&partition, load) in pending {
             let leader = topic.and_then(|topic| topic.partition(partition)?.leader);
             leaders.entry(leader).or_default().push(ProducePartition {
                 partition,
                 leader_epoch: None,
-                records: records.clone(),
+                records: load.records.clone(),
             });
         }
         leaders
     }
 
-    async fn send(&self, leader: Option<NodeId>, partitions: Vec<ProducePartition>) -> Outcomes {
+    async fn send(&self, leader: Option<NodeId>, partitions: Vec<ProducePartition>) -> Answers {
         let asked: Vec<PartitionId> = partitions.iter().map(|one| one.partition).collect();
         let answer = match leader {
             Some(leader) => self.produce(leader, partitions).await,
@@ -142,15 +150,15 @@ impl Delivery<'_> {
             Err(refused) => (Vec::new(), refused),
         };
         let results = topics.into_iter().flat_map(|topic| topic.partitions);
-        let mut outcomes: Outcomes = results
-            .map(|result| (result.partition, outcome_of(result)))
+        let mut answers: Answers = results
+            .map(|result| (result.partition, answer_of(result)))
             .collect();
         for partition in asked {
-            outcomes
+            answers
                 .entry(partition)
-                .or_insert_with(|| Err(of_others.clone().into()));
+                .or_insert_with(|| Err((of_others.clone(), Vec::new())));
         }
-        outcomes
+        answers
     }
 
     async fn produce(
@@ -190,6 +198,40 @@ impl Delivery<'_> {
     }
 }
 
+/// Notes what an answer means for the records of a partition. Returns whether those that are left are sent again.
+fn settle(load: &mut Load, answer: Answer, places: &mut [Place]) -> bool {
+    let (refused, at_fault) = match answer {
+        Ok(base) => {
+            for (position, offset) in load.positions.iter().zip(base.get()..) {
+                places[*position].outcome = Ok(Offset::new(offset));
+            }
+            return false;
+        }
+        Err(refused) => refused,
+    };
+    let failed = Failed {
+        refusal: Arc::new(refused),
+        is_at_fault: !at_fault.is_empty(),
+    };
+    if failed.is_at_fault {
+        for position in load.remove(&at_fault) {
+            places[position].outcome = Err(failed.clone());
+        }
+        return !load.positions.is_empty();
+    }
+    // A response names a limited number of records, and other partitions have used that up.
+    if matches!(
+        failed.refusal.code,
+        ErrorCode::KeyRequired | ErrorCode::SchemaMismatch
+    ) {
+        return true;
+    }
+    for position in &load.positions {
+        places[*position].outcome = Err(failed.clone());
+    }
+    is_repeated(&failed.refusal)
+}
+
 /// A storage quota stays used up for longer than a request can wait.
 fn is_repeated(refused: &Refusal) -> bool {
     refused.code.is_retriable()
@@ -197,16 +239,14 @@ fn is_repeated(refused: &Refusal) -> bool {
         && !may_have_appended(refused)
 }
 
-fn outcome_of(result: ProducePartitionResult) -> Outcome {
+fn answer_of(result: ProducePartitionResult) -> Answer {
     if let (ErrorCode::None, Some(offset)) = (result.error, result.base_offset) {
         return Ok(offset);
     }
     let mut at_fault = result.rejected;
     at_fault.sort_unstable();
-    Err(Failed {
-        refusal: refusal(result.error, result.message.unwrap_or_default()),
-        at_fault,
-    })
+    let message = result.message.unwrap_or_default();
+    Err((refusal(result.error, message), at_fault))
 }
 
 fn refusal_of(leader: NodeId, error: RequestError) -> Refusal {

@@ -1,6 +1,10 @@
 //! The request and the response of v2, which have many records.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use axum::http::{HeaderMap, header};
+use highwater_protocol::error_code::ErrorCode;
 use highwater_schemas::rest::Failure;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -8,7 +12,7 @@ use serde_json::value::RawValue;
 
 use super::batches::{Batcher, NewRecord, Place};
 use super::data::{Field, Format};
-use super::delivery::{Failed, Outcomes};
+use super::delivery::Failed;
 use super::list::List;
 use super::object::Object;
 use super::{Reply, codes};
@@ -71,7 +75,9 @@ pub(super) fn read(
             value: value.map_err(|cause| invalid("value", cause))?,
             headers: &[],
         };
-        batcher.push(&record)?;
+        if let Err(failure) = batcher.push(&record) {
+            batcher.leave_out(&failure);
+        }
     }
     Ok(())
 }
@@ -96,29 +102,28 @@ struct Entry<'a> {
 }
 
 /// The result of each record.
-pub(super) fn reply(headers: &HeaderMap, places: &[Place], outcomes: &Outcomes) -> Reply {
-    let listed = match headers.get(header::USER_AGENT) {
-        Some(agent) if agent.as_bytes().starts_with(b"Fluent-Bit") => {
-            places.len().min(FLUENT_BIT_OFFSETS_MAX)
-        }
-        _ => places.len(),
+pub(super) fn reply(headers: &HeaderMap, places: &[Place]) -> Reply {
+    let agent = headers.get(header::USER_AGENT);
+    let is_brief = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Fluent-Bit"));
+    let listed = if is_brief {
+        places.len().min(FLUENT_BIT_OFFSETS_MAX)
+    } else {
+        places.len()
     };
-    let entries = places[..listed]
-        .iter()
-        .map(|place| match &outcomes[&place.partition] {
-            Ok(base) => Entry {
-                partition: Some(place.partition.get()),
-                offset: Some(base.get() + u64::from(place.index)),
-                ..Entry::default()
-            },
-            Err(failed) => failed_entry(failed, place.index),
-        });
-    // The highest status, so that a client repeats the request if that can help any record.
-    let failure = outcomes
-        .values()
-        .filter_map(|outcome| outcome.as_ref().err())
-        .map(|failed| codes::failure(&failed.refusal))
-        .max_by_key(Failure::status);
+    let mut explained = BTreeSet::new();
+    let entries = places[..listed].iter().map(|place| match &place.outcome {
+        Ok(offset) => Entry {
+            partition: Some(place.partition.get()),
+            offset: Some(offset.get()),
+            ..Entry::default()
+        },
+        // Only the first record of a refusal has the whole message, which limits the size of the response.
+        Err(failed) => {
+            let is_first = explained.insert(Arc::as_ptr(&failed.refusal));
+            failed_entry(failed, is_first && !is_brief)
+        }
+    });
+    let failure = failure_of(places);
     let status = failure.as_ref().map_or(200, Failure::status);
     let response = Response {
         failure,
@@ -130,23 +135,39 @@ pub(super) fn reply(headers: &HeaderMap, places: &[Place], outcomes: &Outcomes) 
     Reply::new(status, &response)
 }
 
-/// Only one record of a partition has the whole message, which limits the size of the response.
-fn failed_entry(failed: &Failed, index: u32) -> Entry<'_> {
-    let Failed { refusal, at_fault } = failed;
-    let code = codes::of_record(refusal.code);
-    let (code, error) = if index == at_fault.first().copied().unwrap_or(0) {
-        (code, codes::clipped(&refusal.message))
-    } else if at_fault.is_empty() || at_fault.binary_search(&index).is_ok() {
-        (code, refusal.code.name())
+fn failed_entry(failed: &Failed, has_message: bool) -> Entry<'_> {
+    let code = if failed.is_at_fault {
+        codes::RECORD_REFUSED
     } else {
-        (
-            codes::RECORD_RETRIABLE,
-            "not written, because another record of its partition was refused",
-        )
+        codes::of_record(failed.refusal.code)
+    };
+    let error = if has_message {
+        codes::clipped(&failed.refusal.message)
+    } else {
+        failed.refusal.code.name()
     };
     Entry {
         error_code: Some(code),
         error: Some(error),
         ..Entry::default()
     }
+}
+
+/// The error of the request. It has none if it has written all records but those at fault: a client that repeats it because of
+/// the status would only write them twice.
+fn failure_of(places: &[Place]) -> Option<Failure> {
+    let failed = places.iter().filter_map(|one| one.outcome.as_ref().err());
+    // The highest status, so that a client repeats the request if that can help any record.
+    let of_partitions = failed
+        .filter(|failed| !failed.is_at_fault)
+        .map(|failed| codes::failure(&failed.refusal))
+        .max_by_key(Failure::status);
+    if of_partitions.is_some() || places.iter().any(|one| one.outcome.is_ok()) {
+        return of_partitions;
+    }
+    let first = &places.first()?.outcome.as_ref().err()?.refusal;
+    if first.code == ErrorCode::UnknownTopicOrPartition {
+        return Some(Failure::new(codes::PARTITION_NOT_FOUND, &first.message));
+    }
+    Some(codes::failure(first))
 }

@@ -4,6 +4,7 @@
 mod access;
 mod cluster;
 mod limits;
+mod refusals;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use highwater_config::ExtendedBrokerConfig;
@@ -297,8 +298,6 @@ async fn a_bad_http_request_names_its_fault_and_writes_nothing() {
         (r#"{"vlaue":1}"#, 42206, "unknown field `vlaue`"),
         (r#"{"value":"!"}"#, 42206, "records[1].value"),
         (r#"{"key":7}"#, 42206, "records[1].key"),
-        (r#"{"partition":1}"#, 40402, "record 1 is for partition 1"),
-        (r#"{"partition":-1}"#, 40402, "partition -1"),
     ] {
         let body = format!(r#"{{"records":[{{"value":"YQ=="}},{second}]}}"#);
         let answer = stage.post("/topics/logs", V2_BINARY, &body).await;
@@ -310,6 +309,12 @@ async fn a_bad_http_request_names_its_fault_and_writes_nothing() {
         (deep.as_str(), 400, "EOF"),
         ("{}", 42206, "missing field `records`"),
         (r#"{"records":[]}"#, 42206, "must not be empty"),
+        (
+            r#"{"records":[{"partition":1}]}"#,
+            40402,
+            "is for partition 1",
+        ),
+        (r#"{"records":[{"partition":-1}]}"#, 40402, "partition -1"),
     ] {
         stage.send(body).await.assert_refused(code, cause);
     }
@@ -359,18 +364,18 @@ async fn a_partly_failed_http_request_says_which_records_were_written() {
         {"partition": 0, "value": 3},
     ]});
     let answer = stage.send(&body.to_string()).await;
-    answer.assert_refused(42206, "has no key");
-    assert_eq!(answer.column("offset"), json!([null, 0, null]));
-    assert_eq!(answer.column("error_code"), json!([50003, null, 50002]));
-    assert!(stage.values(0).await.is_empty());
+    answer.assert_written();
+    assert_eq!(answer.column("offset"), json!([0, 0, null]));
+    assert_eq!(answer.column("error_code"), json!([null, null, 50002]));
+    assert_eq!(stage.values(0).await, ["1"]);
     assert_eq!(stage.values(1).await, ["2"]);
 
     let admin = stage.cluster.broker(0).admin_address();
     let metrics = request(admin, "GET", "/metrics", "", "").await.body;
     for line in [
-        r#"http_requests_total{status="422"} 1"#,
-        "http_records_total 1",
-        "http_failed_records_total 2",
+        r#"http_requests_total{status="200"} 1"#,
+        "http_records_total 2",
+        "http_failed_records_total 1",
     ] {
         assert!(metrics.contains(&format!("highwater_{line}\n")), "{line}");
     }
