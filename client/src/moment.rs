@@ -1,10 +1,9 @@
 //! Points in time, as typed and as printed. All times are UTC.
-//!
-//! The calendar is two short functions here, because chrono would be one more dependency of every program that uses this crate.
 
 use std::time::{Duration, UNIX_EPOCH};
 
 use highwater_protocol::ids::Timestamp;
+use highwater_protocol::time::{When, civil_from_days};
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -25,31 +24,17 @@ pub enum Moment {
 }
 
 impl Moment {
-    /// Reads `2026-01-31`, `2026-01-31T12:00[:00[.123]][Z|+02:00]`, 9 or 10 digits of seconds, 12 to 14
+    /// Reads `2026-01-31`, `2026-01-31T12:00[:00[.123]][Z|+02[[:]00]]`, 9 or 10 digits of seconds, 12 to 14
     /// of milliseconds, or a duration such as `-1h30m`.
     ///
     /// # Errors
     /// [`MomentError`] if the text has none of these forms.
     pub fn parse(text: &str) -> Result<Self, MomentError> {
-        let wrong = || MomentError(text.to_owned());
-        if !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit()) {
-            let number: i64 = text.parse().map_err(|_| wrong())?;
-            return match text.len() {
-                9 | 10 => Ok(Self::Absolute(Timestamp::from_millis(number * 1000))),
-                12..=14 => Ok(Self::Absolute(Timestamp::from_millis(number))),
-                _ => Err(wrong()),
-            };
+        match When::parse(text) {
+            Some(When::Absolute(timestamp)) => Ok(Self::Absolute(timestamp)),
+            Some(When::Relative(millis)) => Ok(Self::Relative(millis)),
+            None => Err(MomentError(text.to_owned())),
         }
-        if let Some(timestamp) = parse_date(text) {
-            return Ok(Self::Absolute(timestamp));
-        }
-        let (sign, length) = match text.strip_prefix('-') {
-            Some(rest) => (-1, rest),
-            None => (1, text),
-        };
-        let duration = highwater_protocol::units::parse_duration(length).map_err(|_| wrong())?;
-        let millis = i64::try_from(duration.as_millis()).map_err(|_| wrong())?;
-        Ok(Self::Relative(sign * millis))
     }
 
     /// The timestamp; relative times are counted from `base`.
@@ -84,94 +69,6 @@ pub fn format_timestamp(timestamp: Timestamp) -> String {
     let (second, milli) = (in_day / 1000, in_day % 1000);
     let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z")
-}
-
-fn parse_date(text: &str) -> Option<Timestamp> {
-    let number = |part: &str, digits: usize| -> Option<i64> {
-        (part.len() == digits && part.bytes().all(|b| b.is_ascii_digit()))
-            .then(|| part.parse().ok())?
-    };
-    let date = text.get(..10)?;
-    let mut parts = date.split('-');
-    let year = number(parts.next()?, 4)?;
-    let month = number(parts.next()?, 2)?;
-    let day = number(parts.next()?, 2)?;
-    if parts.next().is_some() || !(1..=12).contains(&month) {
-        return None;
-    }
-    let days = days_from_civil(year, month, day);
-    if civil_from_days(days) != (year, month, day) {
-        return None;
-    }
-    let midnight = days * DAY_MS;
-    let clock = &text[10..];
-    if clock.is_empty() {
-        return Some(Timestamp::from_millis(midnight));
-    }
-    let clock = clock.strip_prefix(['T', 't', ' '])?;
-    let (clock, zone_minutes) = split_zone(clock, number)?;
-    let (clock, millis) = match clock.split_once('.') {
-        None => (clock, 0),
-        Some((clock, fraction)) => (clock, parse_fraction(fraction)?),
-    };
-    let mut parts = clock.split(':');
-    let hour = number(parts.next()?, 2)?;
-    let minute = number(parts.next()?, 2)?;
-    let second = number(parts.next().unwrap_or("00"), 2)?;
-    if parts.next().is_some() || hour > 23 || minute > 59 || second > 59 {
-        return None;
-    }
-    let in_day = ((hour * 60 + minute - zone_minutes) * 60 + second) * 1000 + millis;
-    Some(Timestamp::from_millis(midnight + in_day))
-}
-
-/// Splits off `Z` or `+02:00`; without either it is UTC.
-fn split_zone(clock: &str, number: impl Fn(&str, usize) -> Option<i64>) -> Option<(&str, i64)> {
-    if let Some(clock) = clock.strip_suffix(['Z', 'z']) {
-        return Some((clock, 0));
-    }
-    let Some(at) = clock.find(['+', '-']) else {
-        return Some((clock, 0));
-    };
-    let (clock, zone) = clock.split_at(at);
-    let sign = if zone.starts_with('-') { -1 } else { 1 };
-    let (hours, minutes) = zone[1..].split_once(':')?;
-    let (hours, minutes) = (number(hours, 2)?, number(minutes, 2)?);
-    (hours < 24 && minutes < 60).then_some((clock, sign * (hours * 60 + minutes)))
-}
-
-/// Parses digits after the decimal point as milliseconds; further digits are ignored.
-fn parse_fraction(digits: &str) -> Option<i64> {
-    if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
-        return None;
-    }
-    let three: String = digits.chars().chain("00".chars()).take(3).collect();
-    three.parse().ok()
-}
-
-/// Days from 1970-01-01 to a date in the proleptic Gregorian calendar. (Howard Hinnant,
-/// "chrono-compatible low-level date algorithms".)
-fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let era = year.div_euclid(400);
-    let year_of_era = year.rem_euclid(400);
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    era * 146_097 + day_of_era - 719_468
-}
-
-fn civil_from_days(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let era = days.div_euclid(146_097);
-    let day_of_era = days.rem_euclid(146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = (shifted_month + 2) % 12 + 1;
-    let year = era * 400 + year_of_era + i64::from(month <= 2);
-    (year, month, day)
 }
 
 #[cfg(test)]
@@ -226,10 +123,11 @@ mod tests {
             "2026-02-30",
             "2026-01-01T",
             "2026-01-01T25:00",
-            "2026-01-01T1:00",
-            "2026-01-01T10:00:60",
+            "2026-01-01T10:00:61",
+            "2026-01-01T10:00.5",
+            "2026-01-01T10:00+24",
             "2026-01-01T10:00+2",
-            "2026-1-1",
+            "26-01-01",
             "yesterday",
             "-",
             "1",

@@ -64,6 +64,8 @@ pub mod schema;
 pub mod schema_record;
 pub mod shard_record;
 pub mod text;
+#[doc(hidden)]
+pub mod time;
 pub mod transaction_record;
 pub mod units;
 #[doc(hidden)]

@@ -9,12 +9,14 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicName;
 use highwater_protocol::messages::AclOperation;
 use highwater_protocol::messages::ResourceKind::{Group, Topic};
+use highwater_protocol::time::When;
 use highwater_protocol::views::{GroupListing, GroupSummary, GroupView, ResetOffset};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::routes::{AppState, JsonBody, Posted, Reply};
 use super::words::{NamePath, name_in};
 use super::{AdminError, Visit};
+use crate::resources::clock::Clock;
 
 /// The lag in a partition, in records and in time, with its topic; `None` if the leader does not respond.
 type TopicLag = (TopicName, Option<(u64, Duration)>);
@@ -62,7 +64,13 @@ pub(crate) enum ResetTo {
     /// This offset.
     Offset(u64),
     /// The first record at or after this time, in ms since 1970.
-    Time(i64),
+    Time(#[serde(deserialize_with = "millis_since_1970")] i64),
+}
+
+/// A duration counts from the machine's clock, as it does on the command line.
+fn millis_since_1970<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
+    let now = Clock::default().of_machine();
+    Ok(When::deserialize(deserializer)?.at(now).millis())
 }
 
 /// The result of a reset.

@@ -9,8 +9,8 @@ mod short;
 use std::cmp::Ordering;
 use std::sync::atomic::{self, AtomicBool};
 
-use chrono::{DateTime, FixedOffset};
 use highwater_client::RecordRef;
+use highwater_protocol::time::DateTime;
 
 pub use self::condition::Condition;
 use self::decimal::Decimal;
@@ -106,8 +106,8 @@ enum Operator {
 #[derive(Debug)]
 enum Literal {
     Text,
-    /// Text that is a time with a zone. One moment has many spellings, whose order as text is not that of time.
-    Moment(DateTime<FixedOffset>),
+    /// Text that is a date or a time. One moment has many spellings, whose order as text is not that of time.
+    Moment(DateTime),
     Number(Decimal<'static>),
     /// `true`, `false` or `null`.
     Word(String),
@@ -176,7 +176,7 @@ impl Node {
 
 impl Literal {
     fn of_text(text: &str) -> Self {
-        DateTime::parse_from_rfc3339(text).map_or(Self::Text, Self::Moment)
+        DateTime::parse(text).map_or(Self::Text, Self::Moment)
     }
 }
 
@@ -275,9 +275,9 @@ impl Field {
             Literal::Text => Some(self.text.order_of(json::string(found)?.as_bytes())),
             Literal::Moment(moment) => {
                 let found = json::string(found)?;
-                Some(match DateTime::parse_from_rfc3339(&found) {
-                    Ok(found) => found.cmp(moment),
-                    Err(_) => self.text.order_of(found.as_bytes()),
+                Some(match DateTime::parse(&found) {
+                    Some(found) => found.total_nanos().cmp(&moment.total_nanos()),
+                    None => self.text.order_of(found.as_bytes()),
                 })
             }
             Literal::Number(number) => Some(Decimal::parse(found)?.compare(number)),
@@ -434,12 +434,14 @@ mod tests {
     }
 
     #[test]
-    fn times_with_zones_are_compared_as_moments() {
+    fn dates_and_times_are_compared_as_moments() {
         let value = r#"{"at":"2026-03-04T00:00:00.000Z"}"#;
         for (filter, expected) in [
             ("$.at = 2026-03-04T00:00:00Z", Verdict::Hit),
             (r#"$.at = "2026-03-04T01:00:00+01:00""#, Verdict::Hit),
             ("$.at < 2026-03-04T00:30:00+01:00", Verdict::Miss),
+            ("$.at = 2026-03-04T05:00+05", Verdict::Hit),
+            (r#"$.at < "2026-03-04 00:01""#, Verdict::Hit),
             ("$.at >= 2026-03-04 and $.at < 2026-03-05", Verdict::Hit),
         ] {
             assert_eq!(verdict(filter, value), expected, "{filter}");

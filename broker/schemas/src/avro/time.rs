@@ -1,7 +1,7 @@
 //! The logical types of dates and times, in ISO 8601. Neither direction rounds.
 
-use chrono::format::{self, Parsed, StrftimeItems};
-use chrono::{DateTime, Datelike, NaiveDate, NaiveTime, Timelike};
+use chrono::Datelike;
+use highwater_protocol::time::DateTime;
 use serde_json::Value;
 
 use super::Kind;
@@ -50,7 +50,7 @@ impl Time {
             Form::Date => count.checked_mul(SECONDS_PER_DAY)?,
             _ => count.div_euclid(per_second),
         };
-        let moment = DateTime::from_timestamp(seconds, 0)?;
+        let moment = chrono::DateTime::from_timestamp(seconds, 0)?;
         let (date, time) = (moment.date_naive(), moment.time());
         let (fraction, width) = (count.rem_euclid(per_second), self.digits as usize);
         match self.form {
@@ -65,26 +65,22 @@ impl Time {
 
     /// A timestamp without an offset is in UTC. A date may come with the time of midnight, as pandas writes it.
     pub(super) fn count(self, text: &str) -> Option<i64> {
-        let (midnight, clock) = match self.form {
-            Form::TimeOfDay => (0, text),
-            _ => split_date(text)?,
+        let time = match self.form {
+            Form::TimeOfDay => DateTime::parse_time_of_day(text)?,
+            _ => DateTime::parse(text)?,
         };
-        let (time, zone) = split_time(clock)?;
-        let offset = match (self.form, zone) {
-            (_, "") | (Form::Date, "Z" | "+00:00") => 0,
-            (Form::Timestamp, _) => offset_seconds(zone)?,
-            _ => return None,
-        };
-        let seconds = midnight + i64::from(time.num_seconds_from_midnight()) - offset;
-        let nanos =
-            i128::from(seconds) * i128::from(NANOS_PER_SECOND) + i128::from(time.nanosecond());
+        let allows_zone = matches!(
+            (self.form, time.zone),
+            (_, None) | (Form::Date, Some(0)) | (Form::Timestamp, _)
+        );
+        let nanos = time.total_nanos();
         let unit = i128::from(match self.form {
             Form::Date => SECONDS_PER_DAY * NANOS_PER_SECOND,
             _ => NANOS_PER_SECOND / 10_i64.pow(self.digits),
         });
         i64::try_from(nanos / unit)
             .ok()
-            .filter(|_| nanos % unit == 0)
+            .filter(|_| allows_zone && time.is_exact && nanos % unit == 0)
     }
 
     /// What [`Self::count`] takes, for an error.
@@ -100,36 +96,4 @@ impl Time {
             self.digits
         )
     }
-}
-
-/// The seconds from 1970 to the date at the start of `text`, and the time that follows it.
-fn split_date(text: &str) -> Option<(i64, &str)> {
-    // chrono would take 26-03-04 as a day of the year 26.
-    if text.bytes().take_while(u8::is_ascii_digit).count() != 4 {
-        return None;
-    }
-    let (date, rest) = NaiveDate::parse_and_remainder(text, "%Y-%m-%d").ok()?;
-    let clock = match rest {
-        "" => "00:00",
-        _ => rest.strip_prefix(['T', 't', ' '])?,
-    };
-    Some((date.and_time(NaiveTime::MIN).and_utc().timestamp(), clock))
-}
-
-/// The time of day at the start of `text`, and the offset that follows it.
-fn split_time(text: &str) -> Option<(NaiveTime, &str)> {
-    let (time, zone) = NaiveTime::parse_and_remainder(text, "%H:%M:%S%.f")
-        .or_else(|_| NaiveTime::parse_and_remainder(text, "%H:%M"))
-        .ok()?;
-    // chrono drops the digits after the ninth, and takes leap seconds, which Avro cannot count.
-    let (_, fraction) = text.strip_suffix(zone)?.split_once('.').unwrap_or_default();
-    let is_exact = fraction.trim_end_matches('0').len() <= 9
-        && i64::from(time.nanosecond()) < NANOS_PER_SECOND;
-    is_exact.then_some((time, zone))
-}
-
-fn offset_seconds(zone: &str) -> Option<i64> {
-    let mut parsed = Parsed::new();
-    format::parse(&mut parsed, zone, StrftimeItems::new("%#z")).ok()?;
-    Some(parsed.to_fixed_offset().ok()?.local_minus_utc().into())
 }

@@ -3,6 +3,7 @@
 use chrono::{DateTime, SecondsFormat};
 use highwater_protocol::batch_builder::HeaderPair;
 use highwater_protocol::ids::{ClusterId, PartitionId, Timestamp, TopicName};
+use highwater_protocol::time::When;
 use highwater_schemas::rest::Failure;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -28,7 +29,8 @@ struct Request<'a> {
     key: Option<Object<Data<'a>>>,
     #[serde(borrow)]
     value: Option<Object<Data<'a>>>,
-    timestamp: Option<String>,
+    #[serde(borrow)]
+    timestamp: Option<&'a RawValue>,
 }
 
 #[derive(Deserialize)]
@@ -95,8 +97,8 @@ pub(super) fn read(body: &str, batcher: &mut Batcher) -> Result<Summary, Failure
         .collect();
     let record = NewRecord {
         partition: request.partition_id,
-        timestamp: match &request.timestamp {
-            Some(text) => parse_time(text)?,
+        timestamp: match request.timestamp {
+            Some(json) => parse_time(json, batcher.now)?,
             None => batcher.now,
         },
         key: decode(&mut keys, "key.data", request.key)?,
@@ -134,9 +136,9 @@ fn summarize(sent: Option<Object<Data<'_>>>, stored: Option<&[u8]>) -> Option<Da
     })
 }
 
-fn parse_time(text: &str) -> Result<Timestamp, Failure> {
-    match DateTime::parse_from_rfc3339(text).map(|time| time.timestamp_millis()) {
-        Ok(millis) if millis >= 0 => Ok(Timestamp::from_millis(millis)),
+fn parse_time(json: &RawValue, now: Timestamp) -> Result<Timestamp, Failure> {
+    match serde_json::from_str::<When>(json.get()).map(|time| time.at(now)) {
+        Ok(time) if time.millis() >= 0 => Ok(time),
         _ => Err(codes::invalid(
             "timestamp",
             "must be a time since 1970, such as 2024-05-01T12:00:00Z",

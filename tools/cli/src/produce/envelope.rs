@@ -6,10 +6,13 @@ use std::fmt;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use highwater_protocol::reserved_json::has_reserved_key;
+use highwater_protocol::time::When;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
+
+use crate::moment::now;
 
 /// A record as a JSON object. Its position (topic, partition, offset) and unknown fields are
 /// ignored.
@@ -21,7 +24,7 @@ struct Envelope<'a> {
     #[serde(borrow, default, deserialize_with = "present")]
     value: Option<&'a RawValue>,
     value_base64: Option<String>,
-    timestamp: Option<i64>,
+    timestamp: Option<When>,
     #[serde(borrow, default)]
     headers: Option<&'a RawValue>,
     /// The value in kcat's form. The fields below count only together with it.
@@ -148,16 +151,17 @@ pub(crate) fn parse(line: &[u8]) -> Result<JsonRecord, EnvelopeError> {
         return Err(EnvelopeError::NotAnObject);
     }
     let envelope: Envelope<'_> = serde_json::from_slice(line)?;
+    let timestamp = envelope.timestamp.map(|time| time.at(now()).millis());
     let (value, timestamp) = if envelope.value.is_some() || envelope.value_base64.is_some() {
         let value = content("value", envelope.value)?;
         let value = either("value", value, envelope.value_base64.as_deref())?;
-        (value, envelope.timestamp)
+        (value, timestamp)
     } else if envelope.payload.is_some() {
         let errors = [&envelope.key_error, &envelope.payload_error];
         if let Some(error) = errors.into_iter().find(|error| !error.is_null()) {
             return Err(EnvelopeError::Undecoded(error.to_string()));
         }
-        let timestamp = envelope.timestamp.or(envelope.ts.as_i64());
+        let timestamp = timestamp.or(envelope.ts.as_i64());
         (content("payload", envelope.payload)?, timestamp)
     } else {
         return Err(EnvelopeError::NoValue);

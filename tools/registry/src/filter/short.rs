@@ -2,6 +2,7 @@
 //!
 //! Unlike in a filter, the value needs no quotes and takes the type of the field, and any element of an array may match.
 
+use highwater_protocol::time::DateTime;
 use serde_json::Value;
 
 use crate::json;
@@ -61,11 +62,16 @@ impl Short {
 
     fn equals(&self, scalar: &Value) -> bool {
         self.readings.iter().any(|reading| match scalar {
-            Value::String(text) => text == reading,
+            Value::String(text) => text == reading || is_same_moment(reading, text),
             _ if scalar.is_f64() => scalar.as_f64() == reading.parse().ok(),
             _ => reading.parse().is_ok_and(|wanted: Value| wanted == *scalar),
         })
     }
+}
+
+fn is_same_moment(one: &str, other: &str) -> bool {
+    let moment = |text: &str| DateTime::parse(text).map(DateTime::total_nanos);
+    moment(one).is_some_and(|one| Some(one) == moment(other))
 }
 
 /// A name may have spaces inside it, and may begin with `$`, as `$ref` does.
