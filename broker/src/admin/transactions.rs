@@ -28,6 +28,9 @@ pub(crate) struct HangingView {
     pub(crate) transactions: Vec<HangingTransaction>,
     /// Partitions whose leader does not respond, as `topic/number`.
     pub(crate) unavailable: Vec<String>,
+    /// Whether a partition may have more open transactions than were examined.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_more: bool,
 }
 
 /// The body of `POST /v1/hanging-transactions/abort`.

@@ -7,6 +7,7 @@ use highwater_protocol::messages::{
     OpenTransaction, OpenTransactionsPartition, OpenTransactionsRequest, OpenTransactionsResponse,
     OpenTransactionsTopic, PartitionsOfTopic, ProducerIdentity,
 };
+use highwater_protocol::views::OpenInPartitions;
 use highwater_replica::key::Key;
 use highwater_replica::partitions::not_leader;
 use highwater_replica::refusal::Refusal;
@@ -15,7 +16,7 @@ use super::{Answer, Call, Handle, refusal};
 use crate::shared::Shared;
 
 /// Maximum number of transactions of a partition in a response.
-const OF_PARTITION_MAX: usize = 1000;
+const OF_PARTITION_MAX: usize = OpenInPartitions::OF_PARTITION_MAX;
 /// Maximum number of transactions in a response, about 3 MB.
 const IN_RESPONSE_MAX: usize = 100_000;
 
@@ -135,6 +136,12 @@ mod tests {
         let errors = listed[0].partitions.iter().map(|one| one.error);
         let busy = errors.filter(|error| *error == ErrorCode::Busy).count();
         assert_eq!(busy, 50);
+        let mut round = OpenInPartitions::default();
+        assert!(!round.has_more());
+        let topics = topic(&[0]).to_vec();
+        let response = OpenTransactionsResponse { topics: listed };
+        round.add(OpenTransactionsRequest { topics }, Some(response));
+        assert!(round.has_more());
         let refused = list(&topic(&[3, 4, 3]), many).unwrap_err();
         assert_eq!(refused.code, ErrorCode::InvalidRequest);
     }

@@ -37,6 +37,8 @@ pub struct OpenTransactions {
     pub unavailable: Vec<PartitionName>,
     /// Whether a leader refused because the client lacks the right Read on a topic.
     pub lacks_right: bool,
+    /// Whether a partition may have more transactions than the oldest 1,000, which are listed.
+    pub has_more: bool,
 }
 
 impl OpenTransactions {
@@ -54,6 +56,7 @@ impl OpenTransactions {
             transactions,
             unavailable,
             lacks_right: round.lacks_right,
+            has_more: round.has_more(),
         }
     }
 }

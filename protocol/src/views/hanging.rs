@@ -24,6 +24,16 @@ pub struct OpenInPartitions {
 }
 
 impl OpenInPartitions {
+    /// A leader names at most this many transactions of a partition, the oldest ones.
+    pub const OF_PARTITION_MAX: usize = 1000;
+
+    /// Whether a partition may have more transactions than its leader has named.
+    #[must_use]
+    pub fn has_more(&self) -> bool {
+        let mut all = self.open.values();
+        all.any(|named| named.len() >= Self::OF_PARTITION_MAX)
+    }
+
     /// The request for each leader. The partitions of a topic must follow each other.
     pub fn requests(
         &mut self,

@@ -199,6 +199,9 @@ pub(crate) fn describe(finding: &Finding) -> String {
             let _ = writeln!(text, "  $ {}", printable(&fix.command));
         }
     }
+    if let Some(left_out) = finding.fixes_left_out() {
+        text += &wrap("  ", &left_out);
+    }
     if let Some(see) = check.see {
         let _ = writeln!(text, "  see docs/{see}");
     }

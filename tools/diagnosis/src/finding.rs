@@ -96,6 +96,14 @@ impl Finding {
         let is_fix = self.fixes.iter().any(|fix| fix.command == command);
         (!is_fix).then_some(command)
     }
+
+    /// A sentence to follow the fixes, if they leave subjects out.
+    #[must_use]
+    pub fn fixes_left_out(&self) -> Option<String> {
+        let (shown, all) = (self.subjects.len(), self.count);
+        (shown < all && !self.fixes.is_empty())
+            .then(|| format!("These commands are for the first {shown} of {all}."))
+    }
 }
 
 impl Serialize for Finding {

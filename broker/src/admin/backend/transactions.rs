@@ -107,15 +107,15 @@ async fn look_at_partitions(client: &ClusterClient, image: &ClusterImage) -> Ope
     open
 }
 
-/// The open transactions that no coordinator knows, and the partitions without a response.
+/// The open transactions that no coordinator knows, and the last round of requests.
 async fn find_hanging(
     client: &ClusterClient,
     image: &ClusterImage,
-) -> Result<(Vec<(Key, m::OpenTransaction)>, Vec<Key>), Refusal> {
+) -> Result<(Vec<(Key, m::OpenTransaction)>, OpenInPartitions), Refusal> {
     let before = look_at_partitions(client, image).await;
     let (producers, mut known) = (before.producers(), HashMap::new());
     if producers.is_empty() {
-        return Ok((Vec::new(), before.unavailable));
+        return Ok((Vec::new(), before));
     }
     let listed = list_open(client, 0).await?;
     if listed.loading > 0 {
@@ -130,12 +130,12 @@ async fn find_hanging(
     let after = look_at_partitions(client, image).await;
     let open = after.still_open(&before, &known).into_iter();
     let hanging = open.filter_map(|(key, one, id)| id.is_none().then_some((key, one)));
-    Ok((hanging.collect(), after.unavailable))
+    Ok((hanging.collect(), after))
 }
 
 pub(super) async fn hanging(client: &ClusterClient) -> Result<HangingView, Refusal> {
     let image = client.image();
-    let (open, unavailable) = find_hanging(client, &image).await?;
+    let (open, round) = find_hanging(client, &image).await?;
     let topic = |key: &Key| Some(image.topic_by_id(key.0)?.name.to_string());
     let transactions = open.iter().filter_map(|(key, one)| {
         Some(HangingTransaction {
@@ -147,11 +147,12 @@ pub(super) async fn hanging(client: &ClusterClient) -> Result<HangingView, Refus
             last_written_at: one.last_written.millis(),
         })
     });
-    let unavailable = unavailable.iter();
+    let unavailable = round.unavailable.iter();
     let unavailable = unavailable.filter_map(|key| Some(format!("{}/{}", topic(key)?, key.1)));
     Ok(HangingView {
         transactions: transactions.collect(),
         unavailable: unavailable.collect(),
+        has_more: round.has_more(),
     })
 }
 

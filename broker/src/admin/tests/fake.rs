@@ -434,6 +434,7 @@ impl AdminBackend for FakeBackend {
         let view = HangingView {
             transactions: vec![hanging],
             unavailable: vec!["t/1".to_owned()],
+            has_more: true,
         };
         Box::pin(async move { Ok(view) })
     }

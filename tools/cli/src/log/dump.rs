@@ -53,6 +53,7 @@ pub(super) fn run(args: &DumpArgs, json: bool) -> Outcome {
         decode: args.decode,
         is_metadata: false,
         left: args.limit.unwrap_or(u64::MAX),
+        is_cut: false,
         damaged: false,
     };
     match dump.files(&files) {
@@ -85,15 +86,22 @@ struct Dump {
     is_metadata: bool,
     /// Number of batches that may still be printed.
     left: u64,
+    /// Something follows the last batch that may be printed.
+    is_cut: bool,
     damaged: bool,
 }
 
 impl Dump {
     fn files(&mut self, files: &[PathBuf]) -> Result<(), Trouble> {
         for file in files {
-            self.file(file)?;
+            if !self.is_cut {
+                self.file(file)?;
+            }
         }
         self.out.flush()?;
+        if self.is_cut {
+            output::note("there are more batches; -n says how many are printed");
+        }
         Ok(())
     }
 
@@ -107,9 +115,10 @@ impl Dump {
                 writeln!(self.out, "{HEADINGS}")?;
             }
         }
-        while self.left > 0 {
+        while !self.is_cut {
             match reader.next().map_err(unreadable)? {
                 None => break,
+                Some(_) if self.left == 0 => self.is_cut = true,
                 Some(Found::Batch(batch)) => {
                     self.left -= 1;
                     self.damaged |= batch.damage.is_some();

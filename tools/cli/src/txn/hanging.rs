@@ -34,6 +34,9 @@ pub(super) async fn run(args: &HangingArgs, session: &Session) -> Outcome {
             "note: the leaders of {partitions} do not respond: their transactions are missing"
         ));
     }
+    if open.has_more {
+        output::note("note: only the oldest 1,000 open transactions of a partition were examined");
+    }
     let hanging = open.transactions.iter().filter(|one| one.is_hanging());
     let hanging: Vec<_> = hanging.collect();
     let none = match open.unavailable.is_empty() {

@@ -145,7 +145,7 @@ fn requests(load: &BrokerLoad) -> Markup {
     let mut apis: Vec<_> = load.apis.iter().collect();
     apis.sort_by_key(|api| (Reverse(api.latency.count), &api.api));
     let rows = html! {
-        @for api in apis.iter().take(12) {
+        @for api in &apis {
             tr {
                 td { (api.api) @if api.is_kafka { " " span.tag { "Kafka" } } }
                 td.n { (look::number(api.latency.count)) }

@@ -16,6 +16,7 @@ use crate::visit::{Answer, Visit};
 use crate::{Allow, address};
 
 const MEMBERS_SHOWN: usize = 200;
+const TOPICS_SHOWN: usize = 10;
 
 pub(super) async fn page(visit: Visit) -> Answer {
     let (name, admin) = (visit.part("group"), visit.admin());
@@ -125,7 +126,7 @@ fn members(group: &GroupDescription) -> Markup {
             tr {
                 td.text title=(member.id) { (label(member)) }
                 td { (member.client_host) @if let Some(rack) = member.rack.as_ref().filter(|rack| !rack.is_empty()) { " " span.tag title="Rack" { (rack) } } }
-                td.text { (look::joined(member.topics.iter().take(10), ", ")) @if let Some(pattern) = &member.pattern { " " code { (pattern) } } }
+                td.text { (look::joined(member.topics.iter().take(TOPICS_SHOWN), ", ")) @if member.topics.len() > TOPICS_SHOWN { " and " (member.topics.len() - TOPICS_SHOWN) " more" } @if let Some(pattern) = &member.pattern { " " code { (pattern) } } }
                 td.n {
                     (member.partitions.len())
                     @if group.engine == GroupEngine::Consumer && member.target != member.partitions { " → " (member.target.len()) }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use highwater_client::{GroupState, Timestamp};
-use highwater_diagnosis::{Group, GroupScope, Lag, Pace, Survey};
+use highwater_diagnosis::{Gap, Group, GroupScope, Lag, Pace, Survey};
 use maud::{Markup, html};
 
 use crate::address;
@@ -96,6 +96,14 @@ pub(super) fn gaps(survey: &Survey) -> Markup {
             }
         }
     }
+}
+
+/// Says how many groups may be missing among the readers of a topic.
+pub(super) fn unexamined(survey: &Survey) -> Markup {
+    let is_unasked = |group: &&Group| matches!(group.positions, Err(Gap::NotAsked));
+    let others = survey.all_groups().filter(is_unasked).count();
+    let what = format!("the topics of {}", look::count(others, "group"));
+    html! { @if others > 0 { (look::missing(&what, "there are too many groups")) } }
 }
 
 pub(super) fn state(state: GroupState) -> Markup {

@@ -175,6 +175,7 @@ fn commands(finding: &Finding, with_broker: impl Fn(&str) -> String) -> Markup {
             p.muted { (same[0].purpose) ":" }
             @for fix in same { p { code { (with_broker(&fix.command)) } } }
         }
+        @if let Some(left_out) = finding.fixes_left_out() { p.muted { (left_out) } }
     }
 }
 
@@ -211,7 +212,7 @@ mod tests {
             purpose: "If unused",
             command: command.to_owned(),
         };
-        let finding = Finding {
+        let mut finding = Finding {
             check: checks().next().unwrap(),
             severity: Severity::Warning,
             subjects: Vec::new(),
@@ -226,5 +227,8 @@ mod tests {
         let expected = "<p class=\"muted\">If unused:</p><p><code>delete a -b h</code></p>\
                         <p><code>delete &lt;b&gt; -b h</code></p>";
         assert_eq!(shown.into_string(), expected);
+        (finding.subjects, finding.count) = (vec![Subject::Cluster], 21);
+        let shown = commands(&finding, str::to_owned).into_string();
+        assert!(shown.contains("the first 1 of 21"), "{shown}");
     }
 }

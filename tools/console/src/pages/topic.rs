@@ -106,7 +106,7 @@ pub(super) async fn groups(visit: Visit) -> Answer {
     let of_queues = queues::table(&survey, &topic.name);
     let body = html! {
         (head(&visit, &topic.name, Tab::Groups))
-        div { (groups::gaps(&survey)) (super::queues::gaps(&survey)) }
+        div { (groups::gaps(&survey)) (groups::unexamined(&survey)) (super::queues::gaps(&survey)) }
         @if readers.is_empty() && of_queues.is_none() {
             section.empty {
                 p { "No group has committed an offset in this topic. This command reads it as a member of one:" }

@@ -10,7 +10,7 @@ use highwater_diagnosis::{Condition, GroupScope, Scope, Survey};
 pub(super) use highwater_protocol::internal_topics::is_internal;
 use maud::{Markup, html};
 
-use super::{first_record, load, queues, topic};
+use super::{first_record, groups, load, queues, topic};
 use crate::action::checkbox;
 use crate::address;
 use crate::look::{self, Listing, Page, Section};
@@ -144,7 +144,7 @@ async fn list(
 struct Readers {
     /// By topic, the links to the queues that read it and to the groups that have committed offsets in it.
     links: BTreeMap<String, Vec<Markup>>,
-    /// Says which queues are missing.
+    /// Says which groups and queues are missing.
     gap: Markup,
 }
 
@@ -164,7 +164,7 @@ async fn readers(visit: &Visit) -> std::sync::Arc<Readers> {
                 links.entry(topic.to_owned()).or_default().push(link);
             }
         }
-        let gap = queues::unexamined(&survey);
+        let gap = html! { (groups::unexamined(&survey)) (queues::unexamined(&survey)) };
         (Readers { links, gap }, READERS_LIFETIME)
     };
     visit.cached("readers", fetch.boxed()).await

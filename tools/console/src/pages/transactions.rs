@@ -21,6 +21,7 @@ use crate::visit::{Answer, PART_TIMEOUT, Problem, Visit};
 /// Asking every partition is costly, and a transaction that matters here is open for longer.
 const HELD_LIFETIME: Duration = Duration::from_secs(5);
 const PARTITIONS_SHOWN: usize = 4;
+const HANGING_SHOWN: usize = 100;
 
 pub(super) async fn page(visit: Visit) -> Answer {
     let mut scope = Scope::BASIC;
@@ -28,7 +29,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
     let (survey, held) = tokio::join!(visit.survey(scope), held(&visit));
     let in_partitions = held.iter().flat_map(|held| &held.transactions);
     let hanging = in_partitions.clone().filter(|one| one.is_hanging());
-    let hanging: Vec<_> = hanging.take(100).collect();
+    let hanging: Vec<_> = hanging.collect();
     let listed = survey.transactions.as_ref();
     let open = listed.map_or(&[][..], |all| &all.open);
     let (shown, pager) = Listing::new(&visit).page(open);
@@ -49,7 +50,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
         }
     };
     let hanging_rows = html! {
-        @for one in &hanging {
+        @for one in hanging.iter().take(HANGING_SHOWN) {
             @let (partition, producer) = (one.partition.to_string(), one.producer_id.to_string());
             tr {
                 td { (place(one)) }
@@ -72,9 +73,13 @@ pub(super) async fn page(visit: Visit) -> Answer {
                 Ok(held) if held.lacks_right => (look::notice(Tone::Quiet, "The transactions in a topic need the right Read on it, which you do not have for every topic.")),
                 Ok(held) => (look::missing(&format!("the transactions in {}", look::count(held.unavailable.len(), "partition")), "their leaders do not respond")),
             }
+            @if held.iter().any(|held| held.has_more) {
+                (look::missing("the newest transactions of some partitions", "only the oldest 1,000 of each are examined"))
+            }
             @if !hanging.is_empty() {
                 (look::notice(Tone::Bad, "No coordinator knows these transactions, so they stay open until they are aborted."))
                 (look::table(&["Holds up readers of", "#Producer", "#Last written", ""], hanging_rows))
+                @if hanging.len() > HANGING_SHOWN { p.muted { "The first " (HANGING_SHOWN) " of " (hanging.len()) " are shown." } }
             }
         }
         @if !shown.is_empty() {

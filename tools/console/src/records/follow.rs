@@ -44,6 +44,8 @@ pub(super) struct Follower {
     progress: Progress,
     /// A partition that is down at first is read from this time when it returns.
     began: Timestamp,
+    /// The receiver has been told that the topic has outgrown the cursor.
+    is_outgrown: bool,
     pace: Pace,
 }
 
@@ -81,6 +83,7 @@ impl Follower {
             cursor,
             progress: Progress::default(),
             began: now(),
+            is_outgrown: false,
             pace: Pace::new(BYTES_PER_SECOND),
         }
     }
@@ -251,6 +254,15 @@ impl Follower {
         partitions.retain(|p| {
             self.query.wants(p.partition) && !self.cursor.ranges.contains_key(&p.partition)
         });
+        if let Some(first) = partitions.get(PARTITIONS_MAX - before)
+            && !self.is_outgrown
+        {
+            self.is_outgrown = true;
+            let text = format!(
+                "at most {PARTITIONS_MAX} partitions are followed, so this and later ones are not"
+            );
+            self.output.note(&Note::failed(first.partition, text));
+        }
         partitions.truncate(PARTITIONS_MAX - before);
         let is_new =
             |partition: &PartitionDescription| partition.partition.get() >= self.cursor.partitions;

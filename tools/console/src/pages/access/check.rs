@@ -1,5 +1,7 @@
 //! May a user do this with that, and by which rule?
 
+use std::collections::HashSet;
+
 use highwater_client::{Acl, AclFilter, AclOperation, AclPermission, ResourceKind};
 use maud::{Markup, html};
 
@@ -49,7 +51,7 @@ async fn answer(visit: &Visit) -> Result<Markup, Problem> {
     let groups = visit.fields.text("groups").split(',');
     let groups = groups.map(|group| format!("Group:{}", group.trim()));
     let users = [format!("User:{user}"), "User:*".to_owned()];
-    let principals: Vec<_> = groups.chain(users).take(100).collect();
+    let principals: HashSet<_> = groups.chain(users).collect();
     let covering = async |resource, name: &str| {
         let filter = AclFilter {
             resource: Some(resource),

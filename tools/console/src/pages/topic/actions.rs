@@ -13,6 +13,9 @@ use crate::look::{self, Page, Section, Tone};
 use crate::pages::{groups, load, places};
 use crate::visit::{Answer, Problem, Visit};
 
+/// The groups that the preview of a deletion names.
+const READERS_SHOWN: usize = 10;
+
 pub(crate) async fn create(visit: Visit) -> Answer {
     let inputs = html! {
         (action::input(&visit, "name", "Name", "", "Letters, digits, dots, dashes and underscores."))
@@ -45,7 +48,7 @@ async fn creation(visit: &Visit) -> Result<Plan<'_>, Problem> {
     }
     let lines = fields.text("settings").lines().map(str::trim);
     let mut settings = Vec::new();
-    for line in lines.filter(|line| !line.is_empty()).take(100) {
+    for line in lines.filter(|line| !line.is_empty()) {
         let pair = line.split_once('=');
         let (key, value) =
             pair.ok_or_else(|| Problem::bad(format!("\"{line}\" is not KEY=VALUE.")))?;
@@ -104,12 +107,16 @@ pub(crate) async fn delete(visit: Visit) -> Answer {
         @if total.is_some_and(|total| total.produced_records_per_second > 0) {
             (look::notice(Tone::Warning, "A producer is writing to this topic."))
         }
-        @for (group, lag) in readers.iter().take(10) {
+        @for (group, lag) in readers.iter().take(READERS_SHOWN) {
             (look::notice(Tone::Warning, html! {
                 "Group " a href=(address::group(&group.name)) { (group.name) } " reads it"
                 @if let Some(at) = lag.last_commit { "; its last commit was " (groups::ago(at, survey.at)) } "."
             }))
         }
+        @if readers.len() > READERS_SHOWN {
+            (look::notice(Tone::Warning, format!("The list leaves out {}.", look::count(readers.len() - READERS_SHOWN, "more group"))))
+        }
+        (groups::unexamined(&survey))
         (queues::on_deletion(&survey, name))
     };
     let plan = Plan::new(effect, visit.command(&["topic", "delete", name]), async {
