@@ -2,6 +2,7 @@
 
 mod elect;
 mod list;
+mod move_file;
 mod move_replicas;
 
 use clap::{Args, Subcommand};

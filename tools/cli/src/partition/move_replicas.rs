@@ -1,6 +1,7 @@
 //! `highwater partition move`
 
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -9,6 +10,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use tokio::time::sleep;
 
+use super::move_file;
 use crate::connect::Session;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output;
@@ -30,11 +32,12 @@ brokers lowers it, and with it an automatic min.insync.replicas. `topic set-repl
 
 Examples:
   highwater partition move orders/0=1,2,3 orders/1=2,3,1 --wait
+  highwater partition move reassignment.json
   highwater partition move --cancel orders/0")]
 pub(super) struct MoveArgs {
-    /// A partition and its new replicas
-    #[arg(value_name = "TOPIC/PARTITION=NODE,NODE", value_parser = parse_move, required_unless_present = "cancel")]
-    moves: Vec<ReplicaMove>,
+    /// A partition and its new replicas, or a reassignment file of Kafka's; `-` is standard input
+    #[arg(value_name = "TOPIC/PARTITION=NODE,NODE", value_parser = parse_argument, required_unless_present = "cancel")]
+    moves: Vec<Argument>,
     /// Cancel the current move of this partition; can be repeated
     #[arg(long, value_name = "TOPIC/PARTITION")]
     cancel: Vec<PartitionName>,
@@ -43,7 +46,21 @@ pub(super) struct MoveArgs {
     wait: bool,
 }
 
-fn parse_move(text: &str) -> Result<ReplicaMove, String> {
+#[derive(Debug, Clone)]
+enum Argument {
+    Move(ReplicaMove),
+    File(PathBuf),
+}
+
+fn parse_argument(text: &str) -> Result<Argument, String> {
+    let is_file = || text == "-" || text.ends_with(".json") || Path::new(text).exists();
+    match parse_move(text) {
+        Err(_) if is_file() => Ok(Argument::File(text.into())),
+        parsed => parsed.map(Argument::Move),
+    }
+}
+
+pub(super) fn parse_move(text: &str) -> Result<ReplicaMove, String> {
     let (partition, nodes) = text
         .split_once('=')
         .ok_or("write TOPIC/PARTITION=NODE,NODE, such as orders/0=1,2,3")?;
@@ -66,16 +83,23 @@ fn parse_move(text: &str) -> Result<ReplicaMove, String> {
 
 /// Does it.
 pub(super) async fn run(args: &MoveArgs, session: &Session) -> Outcome {
+    let mut wanted = Vec::new();
+    for argument in &args.moves {
+        match argument {
+            Argument::Move(one) => wanted.push(one.clone()),
+            Argument::File(path) => wanted.extend(move_file::read(path)?),
+        }
+    }
     let cancelled = args.cancel.iter().map(|name| ReplicaMove {
         topic: name.topic.clone(),
         partition: name.partition,
         replicas: None,
     });
-    let moves: Vec<ReplicaMove> = args.moves.iter().cloned().chain(cancelled).collect();
+    let moves: Vec<ReplicaMove> = wanted.iter().cloned().chain(cancelled).collect();
     let unchanged = if session.json {
         BTreeSet::new()
     } else {
-        find_unchanged(&args.moves, session).await
+        find_unchanged(&wanted, session).await
     };
     let outcomes = session.admin().move_replicas(moves).await?;
     let refused: BTreeSet<String> = outcomes
@@ -103,7 +127,7 @@ pub(super) async fn run(args: &MoveArgs, session: &Session) -> Outcome {
     if !args.wait {
         return Ok(exit);
     }
-    let begun = args.moves.iter().map(|wanted| {
+    let begun = wanted.iter().map(|wanted| {
         let name = PartitionName::new(&wanted.topic, wanted.partition);
         let replicas = wanted.replicas.iter().flatten().copied().collect();
         (name, Some(replicas))
