@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use highwater_protocol::messages::KAFKA_TEXT_PREFIX;
 
 use crate::setting::{Kind, Setting, Value};
-use crate::table;
 use crate::tier::Tiered;
 use crate::topic::TopicOverrides;
 use crate::units::{Ratio, format_ratio, parse_duration, parse_size};
+use crate::{refused, table};
 
 /// A setting of Kafka's topics.
 #[derive(Debug, Clone, Copy)]
@@ -138,7 +138,10 @@ pub fn of_text_key(key: &str) -> Option<&'static KafkaSetting> {
 fn meant(name: &str) -> Result<(Option<&'static Setting>, Option<&'static KafkaSetting>), String> {
     let native = table::find(name).filter(|setting| setting.is_topic());
     match (native, find(native.map_or(name, |setting| setting.key))) {
-        (None, None) if !IGNORED.contains(&name) => Err(format!("topics have no setting {name}")),
+        (None, None) if !IGNORED.contains(&name) => Err(match refused::reason(name) {
+            Some(hint) => format!("topics have no setting {name}: {hint}"),
+            None => format!("topics have no setting {name}"),
+        }),
         found => Ok(found),
     }
 }
@@ -187,6 +190,28 @@ pub fn to_native(name: &str, text: &str) -> Result<Vec<(String, String)>, String
     }
     overrides.extend(valid.map(|kafka| (kafka.text_key.to_owned(), text.to_owned())));
     Ok(overrides)
+}
+
+/// The changes of a topic's own values by which a Kafka client sets or resets one setting. `None` if there is no such setting,
+/// or the value is invalid.
+#[must_use]
+pub fn to_changes(name: &str, text: Option<&str>) -> Option<Vec<(String, Option<String>)>> {
+    let (native, kafka) = meant(name).ok()?;
+    let overrides = match text {
+        Some(text) => to_native(name, text).ok()?,
+        None => Vec::new(),
+    };
+    if text.is_some() && overrides.is_empty() && !IGNORED.contains(&name) {
+        return None;
+    }
+    let native = native.map(|setting| setting.key);
+    let native = native.filter(|native| overrides.iter().all(|(key, _)| key != native));
+    // A new value replaces the text in any case.
+    let text_key = kafka.map(|kafka| kafka.text_key).filter(|_| text.is_none());
+    let resets = native.into_iter().chain(text_key);
+    let resets = resets.map(|key| (key.to_owned(), None));
+    let values = overrides.into_iter().map(|(key, value)| (key, Some(value)));
+    Some(resets.chain(values).collect())
 }
 
 /// The value of one of Kafka's two names for `tiered`; `None` for any other name.

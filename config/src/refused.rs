@@ -39,6 +39,10 @@ const INDEXES: &str = "indexes are sized by themselves; remove the setting";
 const PREALLOCATION: &str = "segments are always allocated ahead; remove the setting";
 const RECORD_FORMAT: &str = "there is one record format; remove the setting";
 const SOCKET_BUFFERS: &str = "the operating system tunes socket buffers; remove the setting";
+const KEY_SCHEMA: &str = "use the topic's `key.schema.validation`: `id` checks the schema id, and `full` also the content";
+const VALUE_SCHEMA: &str = "use the topic's `value.schema.validation`: `id` checks the schema id, and `full` also the content";
+const SUBJECTS: &str = "`key.schema.validation` and `value.schema.validation` always use the subjects TOPIC-key and \
+    TOPIC-value; remove the setting";
 
 /// Whole names, and prefixes that end in a dot.
 const REFUSED: &[(&str, &str)] = &[
@@ -125,6 +129,16 @@ const REFUSED: &[(&str, &str)] = &[
     ("super.users", SECURITY),
     ("remote.storage.", TIERED),
     ("remote.log.", TIERED),
+    ("confluent.tier.", TIERED),
+    ("redpanda.remote.", TIERED),
+    ("confluent.key.schema.validation", KEY_SCHEMA),
+    ("confluent.value.schema.validation", VALUE_SCHEMA),
+    ("redpanda.key.schema.id.validation", KEY_SCHEMA),
+    ("redpanda.value.schema.id.validation", VALUE_SCHEMA),
+    ("confluent.key.subject.name.strategy", SUBJECTS),
+    ("confluent.value.subject.name.strategy", SUBJECTS),
+    ("redpanda.key.subject.name.strategy", SUBJECTS),
+    ("redpanda.value.subject.name.strategy", SUBJECTS),
     ("group.initial.rebalance.delay.ms", GROUPS),
     ("group.min.session.timeout.ms", GROUPS),
     ("group.max.session.timeout.ms", GROUPS),

@@ -344,6 +344,46 @@ impl TopicOverrides {
         Ok(overrides)
     }
 
+    /// Like [`Self::parse`], for pairs as a user writes them: one that only Kafka's clients could set is read as theirs.
+    ///
+    /// # Errors
+    /// As for [`Self::parse`].
+    pub fn read<K, V>(pairs: impl IntoIterator<Item = (K, V)>) -> Result<Self, ConfigErrors>
+    where
+        K: AsRef<str>,
+        V: AsRef<str>,
+    {
+        let mut stored = Vec::new();
+        for (key, text) in pairs {
+            let (key, text) = (key.as_ref(), text.as_ref());
+            match kafka::to_changes(key, Some(text)).filter(|_| parse_one(key, text).is_err()) {
+                Some(changes) => {
+                    let changes = changes.into_iter();
+                    stored.extend(changes.filter_map(|(key, value)| Some((key, value?))));
+                }
+                None => stored.push((key.to_owned(), text.to_owned())),
+            }
+        }
+        Self::parse(stored)
+    }
+
+    /// A warning for each of Kafka's texts that is not in force as it was written.
+    #[must_use]
+    pub fn text_warnings(&self) -> Vec<String> {
+        let warnings = self.texts.iter().filter_map(|(key, text)| {
+            let setting = kafka::of_text_key(key)?;
+            let name = setting.name;
+            if let Some(value) = self.values.get(name) {
+                let value = find(name)?.render(value);
+                return Some(format!("`{name}` is {text}, which counts as {value}"));
+            }
+            let may_count =
+                setting.implied(text).is_some() || kafka::flag(name, Tiered::Off).is_some();
+            (!may_count).then(|| format!("`{name}` is stored for Kafka's tools, and has no effect"))
+        });
+        warnings.collect()
+    }
+
     /// Sets a value that must not have been given before. Only [`RESTORE_ID`], [`MIRROR_ID`] and Kafka's texts may be repeated.
     fn add(&mut self, key: &str, text: &str) -> Result<(), ConfigErrors> {
         if let Some(setting) = kafka::of_text_key(key) {

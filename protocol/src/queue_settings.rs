@@ -1,5 +1,8 @@
 //! The settings of a queue, and the headers that queues read and write.
 
+#[doc(hidden)]
+pub mod kafka;
+
 use std::ops::RangeInclusive;
 use std::time::Duration;
 

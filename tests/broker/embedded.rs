@@ -273,7 +273,7 @@ async fn every_stored_batch_can_be_fetched() {
     let mut cluster = EmbeddedCluster::start_with(2, large).await.unwrap();
     let mut client = RawClient::hello(cluster.broker(0).address());
     let mut create = |replicas: u16, batch_bytes_max: usize| {
-        let (bytes_max, isr_min) = (batch_bytes_max.to_string(), replicas.to_string());
+        let (bytes_max, isr_min) = (format!("{batch_bytes_max}B"), replicas.to_string());
         let configs = [
             ("max.message.bytes", &*bytes_max),
             ("min.insync.replicas", &*isr_min),

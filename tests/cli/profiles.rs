@@ -49,7 +49,7 @@ fn the_cli_can_log_in_with_a_kafka_properties_file_and_save_it_as_a_profile() {
     run("topic list --client-config client.properties").fails_with(1, "chmod o-rwx");
     std::fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
     // `apply` needs its settings more than once.
-    std::fs::write(home.join("empty.toml"), "").unwrap();
+    std::fs::write(home.join("empty.toml"), "topic = []").unwrap();
     let mut piped = at_home(home, "apply empty.toml --client-config /dev/stdin");
     let applied = run_command(&mut piped, text.as_bytes());
     assert_eq!(applied.stderr.matches("ignored: linger.ms").count(), 1);

@@ -1,6 +1,8 @@
 //! A topic's settings on this broker: the topic's own values on top of the broker's defaults, and the
 //! resulting options of its logs.
 
+mod kafka_names;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 

@@ -12,7 +12,7 @@ use highwater_protocol::limits::DEAD_LETTER_HEADERS_BYTES;
 use highwater_protocol::messages::ResourceKind::{Group, Topic};
 use highwater_protocol::messages::{self as m, AclOperation, AlterQueueRequest, QueueAction};
 use highwater_protocol::metadata_version::QUEUES;
-use highwater_protocol::queue_settings::{QueueStart, default_dead_letters};
+use highwater_protocol::queue_settings::{QueueStart, default_dead_letters, kafka};
 use highwater_protocol::units::parse_size;
 use highwater_protocol::views::ResetOffset;
 use highwater_replica::key::Key;
@@ -54,6 +54,19 @@ pub(super) struct QueueChange {
 fn client(app: &AppState, visit: &Visit) -> Result<ClusterClient, AdminError> {
     app.check_serving()?;
     app.backend.client_for(visit.origin())
+}
+
+/// The settings in Highwater's notation.
+fn to_native(settings: &Settings) -> Result<Settings, AdminError> {
+    let mut native = Settings::new();
+    for (name, text) in settings {
+        let change = kafka::to_native(name, text.as_deref())
+            .map_err(|error| AdminError::of_broker(ErrorCode::InvalidConfig, error.to_string()))?;
+        if native.insert(change.key, change.value).is_some() {
+            return Err(invalid(format_args!("{name} is set twice")));
+        }
+    }
+    Ok(native)
 }
 
 fn request(name: &str, action: QueueAction, settings: Settings) -> AlterQueueRequest {
@@ -155,7 +168,8 @@ async fn size_dead_letter_topic(
                 name: name.to_string(),
                 changes: vec![m::ConfigChange {
                     key: SIZE_KEY.to_owned(),
-                    value: Some(bytes.to_string()),
+                    // A plain number would be Kafka's, which need not fit into a frame or a segment.
+                    value: Some(format!("{bytes}B")),
                 }],
             }],
             validate_only: false,
@@ -208,6 +222,7 @@ pub(super) async fn create(app: AppState, visit: Extension<Visit>, new: Posted<N
     visit.check(AclOperation::AlterConfigs, (Group, &new.name))?;
     visit.check(AclOperation::Read, (Group, &new.name))?;
     check_topics(&visit, &new.topics)?;
+    new.settings = to_native(&new.settings)?;
     let dead = new.settings.entry("dead.letters".to_owned()).or_default();
     if dead.is_none() {
         *dead = Some(default_dead_letters(&new.name).map_err(invalid)?);
@@ -265,7 +280,8 @@ pub(super) async fn change(
     change: Posted<QueueChange>,
 ) -> Reply {
     let (client, change) = (client(&app, &visit)?, change?.0);
-    let mut request = request(&name(path)?, QueueAction::Change, change.settings);
+    let settings = to_native(&change.settings)?;
+    let mut request = request(&name(path)?, QueueAction::Change, settings);
     request.is_paused = change.is_paused;
     alter(&client, &request).await?;
     Ok(StatusCode::NO_CONTENT.into_response())

@@ -75,7 +75,32 @@ fn described(
         source: ConfigSource::Topic,
         doc: "The text that a Kafka client has set, and reads back.".to_owned(),
     });
-    Ok(wanted.map(config_description).chain(texts).collect())
+    // Kafka's other settings would crowd a list of all, so they too are shown only by name.
+    let others = kafka::SETTINGS.iter().filter(|one| is_named(one.name));
+    let others = others.filter_map(|setting| {
+        let default = setting.default?;
+        let flag = kafka::flag(
+            setting.name,
+            shared.topic_settings().in_force(&topic.configs).tiered,
+        );
+        let (value, source) = match (topic.configs.get(setting.text_key), flag) {
+            (Some(text), _) => (text.clone(), ConfigSource::Topic),
+            (None, Some(flag)) => (flag.to_string(), ConfigSource::Default),
+            (None, None) => (default.to_owned(), ConfigSource::Default),
+        };
+        let doc = match flag {
+            Some(_) => "Setting it changes `tiered`, if the brokers have a `tier.store`.",
+            None => "Has no effect in Highwater.",
+        };
+        Some(ConfigDescription {
+            key: setting.name.to_owned(),
+            value,
+            source,
+            doc: doc.to_owned(),
+        })
+    });
+    let natives = wanted.map(config_description);
+    Ok(natives.chain(others).chain(texts).collect())
 }
 
 /// The wire format of a setting.

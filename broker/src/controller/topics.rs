@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_config::{Durability, Tiered, TopicConfig};
+use highwater_config::{Durability, Tiered, TopicConfig, kafka};
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_coordination::controller::internal_topics::ISR_MIN_KEY;
 use highwater_coordination::controller::{self as decide, ControllerError, CreateTopic, Decision};
@@ -16,7 +16,7 @@ use highwater_protocol::messages::{
     DeleteTopicsResponse, MorePartitions, NewTopic, NewTopicResult, RecoverTopicRequest,
     RecoverTopicResponse, TopicResult,
 };
-use highwater_protocol::metadata_version::ASSIGNED_REPLICAS;
+use highwater_protocol::metadata_version::{ASSIGNED_REPLICAS, KAFKA_SETTINGS};
 use highwater_replica::record_protection::{PINNED, guard_changes, guard_new};
 use highwater_replica::refusal::Refusal;
 use highwater_replica::topic_settings::WITH_STORED_DEFAULT;
@@ -44,7 +44,7 @@ impl Controller {
         let (mut asked, this) = (request.clone(), Arc::clone(self));
         let change = self.change(move |situation| {
             let (settings, image) = (this.topic_settings(), situation.image);
-            let config = settings.complete_new(&mut asked.configs, image.metadata_version())?;
+            let config = settings.accept_new(&mut asked.configs, image.metadata_version())?;
             guard_new(&mut asked.configs, &config);
             this.check_store(&config, image)?;
             let assigned = std::mem::take(&mut asked.assigned);
@@ -186,7 +186,7 @@ impl Controller {
         self.change(move |situation| {
             let (settings, topic) = (this.topic_settings(), known(situation.image, &asked)?);
             let in_force = situation.image.metadata_version();
-            let config = settings.complete_changes(&topic.configs, &mut changes, in_force)?;
+            let config = settings.accept_changes(&topic.configs, &mut changes, in_force)?;
             guard_changes(&asked, &topic.configs, &mut changes, |own| {
                 settings.in_force(own)
             })?;
@@ -406,21 +406,38 @@ impl ControllerRequest for AlterConfigsRequest {
             made(&response.topics, &wanted).all(|wanted| {
                 image.topic(&wanted.name).is_none_or(|topic| {
                     let is_so = |change: &ConfigChange| {
-                        let stored = highwater_config::find(&change.key);
-                        let key = stored.map_or(change.key.as_str(), |setting| setting.key);
-                        let stores_default = WITH_STORED_DEFAULT.contains(&key)
-                            || (topic.protects_records() && PINNED.contains(&key));
-                        let is_reset = change.value.is_none() && stores_default;
-                        // Other spellings are stored as one of these.
-                        let is_respelled = key == "tiered"
-                            && !matches!(change.value.as_deref(), Some("on" | "off" | "paused"));
-                        is_reset || is_respelled || topic.configs.get(key) == change.value.as_ref()
+                        is_stored(topic, change) || is_stored_as_kafkas(image, topic, change)
                     };
                     wanted.changes.iter().all(is_so)
                 })
             })
         }))
     }
+}
+
+/// Whether a topic has a change as it was written.
+fn is_stored(topic: &TopicImage, change: &ConfigChange) -> bool {
+    let native = highwater_config::find(&change.key).map(|setting| setting.key);
+    let text_key = || kafka::find(&change.key).map(|setting| setting.text_key);
+    let key = native.or_else(text_key).unwrap_or(change.key.as_str());
+    let stores_default =
+        WITH_STORED_DEFAULT.contains(&key) || (topic.protects_records() && PINNED.contains(&key));
+    let is_reset = change.value.is_none() && stores_default;
+    // Other spellings are stored as one of these.
+    let is_respelled =
+        key == "tiered" && !matches!(change.value.as_deref(), Some("on" | "off" | "paused"));
+    is_reset || is_respelled || topic.configs.get(key) == change.value.as_ref()
+}
+
+/// Whether a topic has a change as it would from a Kafka client.
+fn is_stored_as_kafkas(image: &ClusterImage, topic: &TopicImage, change: &ConfigChange) -> bool {
+    let drops_texts = image.metadata_version() < KAFKA_SETTINGS;
+    kafka::to_changes(&change.key, change.value.as_deref()).is_some_and(|meant| {
+        meant.iter().all(|(key, value)| {
+            topic.configs.get(key) == value.as_ref()
+                || (drops_texts && kafka::of_text_key(key).is_some())
+        })
+    })
 }
 
 /// The version of the metadata that a request needs, if its topics have these replicas.

@@ -9,6 +9,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::CoordinatorKind::Group;
 use highwater_protocol::messages::{self as m, AclOperation};
 use highwater_protocol::queue_settings::check_key;
+use highwater_protocol::queue_settings::kafka::{Form, SETTINGS, native_key, to_native};
 use highwater_protocol::units::parse_duration;
 use highwater_replica::refusal::Refusal;
 
@@ -21,77 +22,17 @@ use crate::api::cluster_client::ClusterClient;
 /// The source of a value that was set.
 const OF_GROUP: i8 = 8;
 
-/// How Kafka writes a value.
-#[derive(Debug, Clone, Copy)]
-enum Form {
-    Start,
-    Millis,
-    Number,
-    Flag,
-    Isolation,
-    Topic,
-}
-
-/// Highwater's name, and Kafka's.
-#[rustfmt::skip]
-const SETTINGS: [(&str, &str, Form); 10] = [
-    ("start", "share.auto.offset.reset", Form::Start),
-    ("lease", "share.record.lock.duration.ms", Form::Millis),
-    ("attempts", "share.delivery.count.limit", Form::Number),
-    ("leased.max", "share.partition.max.record.locks", Form::Number),
-    ("isolation", "share.isolation.level", Form::Isolation),
-    ("renew", "share.renew.acknowledge.enable", Form::Flag),
-    ("session.timeout", "share.session.timeout.ms", Form::Millis),
-    ("heartbeat.interval", "share.heartbeat.interval.ms", Form::Millis),
-    ("dead.letters", "errors.deadletterqueue.topic.name", Form::Topic),
-    ("dead.letters.copy", "errors.deadletterqueue.copy.record.enable", Form::Flag),
-];
-
-impl Form {
-    /// The native text, or what was expected. The coordinator checks its range.
-    fn read(self, text: &str) -> Result<String, &'static str> {
-        let lower = text.to_ascii_lowercase();
-        Ok(match (self, lower.as_str()) {
-            (Self::Start, "earliest" | "latest") | (Self::Number, _) => lower,
-            (Self::Start, age) => {
-                read_age(age).ok_or("earliest, latest, or such as by_duration:PT2H")?
-            }
-            (Self::Millis, ms) => format!("{}ms", ms.parse::<u32>().map_err(|_| "a number of ms")?),
-            (Self::Flag, "true") => "on".to_owned(),
-            (Self::Flag, "false") => "off".to_owned(),
-            (Self::Flag, _) => return Err("true or false"),
-            (Self::Isolation, "read_committed" | "read_uncommitted") => lower.replace("read_", ""),
-            (Self::Isolation, _) => return Err("read_committed or read_uncommitted"),
-            (Self::Topic, "") => "none".to_owned(),
-            (Self::Topic, _) if text == "none" => return Err("empty, or a topic of another name"),
-            (Self::Topic, _) => text.to_owned(),
-        })
+/// Kafka's text of a native one, and the code of its type: 1 is a boolean, 2 a string, 3 an integer.
+fn show(form: Form, text: &str) -> (String, i8) {
+    match (form, parse_duration(text)) {
+        (Form::Start, Ok(age)) => (show_age(age.as_millis()), 2),
+        (Form::Millis, Ok(time)) => (time.as_millis().to_string(), 3),
+        (Form::Number, _) => (text.to_owned(), 3),
+        (Form::Flag, _) => ((text == "on").to_string(), 1),
+        (Form::Isolation, _) => (format!("read_{text}"), 2),
+        (Form::Topic, _) if text == "none" => (String::new(), 2),
+        _ => (text.to_owned(), 2),
     }
-
-    /// Kafka's text of a native one, and the code of its type: 1 is a boolean, 2 a string, 3 an integer.
-    fn show(self, text: &str) -> (String, i8) {
-        match (self, parse_duration(text)) {
-            (Self::Start, Ok(age)) => (show_age(age.as_millis()), 2),
-            (Self::Millis, Ok(time)) => (time.as_millis().to_string(), 3),
-            (Self::Number, _) => (text.to_owned(), 3),
-            (Self::Flag, _) => ((text == "on").to_string(), 1),
-            (Self::Isolation, _) => (format!("read_{text}"), 2),
-            (Self::Topic, _) if text == "none" => (String::new(), 2),
-            _ => (text.to_owned(), 2),
-        }
-    }
-}
-
-/// `by_duration:p1dt2h` (ISO 8601) is `1d2h`.
-fn read_age(text: &str) -> Option<String> {
-    let period = text.strip_prefix("by_duration:p")?;
-    let (days, time) = period.split_once('t').unwrap_or((period, ""));
-    let has_units = |text: &str, units: &[char]| {
-        let mut parts = text.split_inclusive(char::is_alphabetic);
-        parts.all(|part| part.len() > 1 && part.ends_with(units))
-    };
-    let is_valid = has_units(days, &['d']) && has_units(time, &['h', 'm', 's']);
-    Some(format!("{days}{time}")).filter(|age| is_valid && parse_duration(age).is_ok())
 }
 
 /// In the largest unit that divides it.
@@ -157,7 +98,7 @@ pub(super) async fn describe(
     let definition = definition(handlers, &cluster, group).await?;
     let entries = definition.values().map(|(key, text)| {
         let (name, (value, config_type)) = match SETTINGS.iter().find(|one| one.0 == key) {
-            Some((_, name, form)) => (*name, form.show(text)),
+            Some((_, name, form)) => (*name, show(*form, text)),
             None => (key, (text.to_owned(), 2)),
         };
         let is_set = definition.settings.iter().any(|one| one.key == key);
@@ -174,20 +115,20 @@ pub(super) fn changes<'a>(
 ) -> Result<Vec<m::ConfigChange>, Refused> {
     let mut changes: Vec<m::ConfigChange> = Vec::new();
     for (name, operation, text) in wanted {
-        let of_kafka = SETTINGS.iter().find(|one| one.1 == name);
-        let key = of_kafka.map_or(name, |one| one.0).to_owned();
-        check_key(&key).map_err(|error| (INVALID_CONFIG, error.to_string()))?;
+        let key = native_key(name);
+        check_key(key).map_err(|error| (INVALID_CONFIG, error.to_string()))?;
         if changes.iter().any(|change| change.key == key) {
             return Err((INVALID_REQUEST, format!("{name} is changed twice")));
         }
-        let value = match (operation, text.map(str::trim), of_kafka) {
-            (DELETE, ..) => Ok(None),
-            (SET, Some(text), Some((.., form))) => form.read(text).map(Some),
-            (SET, Some(text), None) => Ok(Some(text.to_owned())),
-            _ => Err("set to a value, or deleted"),
+        let text = match (operation, text) {
+            (DELETE, _) => None,
+            (SET, Some(text)) => Some(text.trim()),
+            _ => {
+                let message = format!("{name} must be set to a value, or deleted");
+                return Err((INVALID_CONFIG, message));
+            }
         };
-        let value = value.map_err(|form| (INVALID_CONFIG, format!("{name} must be {form}")))?;
-        changes.push(m::ConfigChange { key, value });
+        changes.push(to_native(name, text).map_err(|error| (INVALID_CONFIG, error.to_string()))?);
     }
     Ok(changes)
 }

@@ -189,7 +189,8 @@ impl Admin {
         let refusals = [ErrorCode::InvalidConfig, ErrorCode::NotAuthorized].map(Some);
         let limits = [largest + DEAD_LETTER_HEADERS_BYTES, largest];
         for bytes in limits.into_iter().filter(|bytes| *bytes > present) {
-            let change = [(SIZE_KEY, Some(bytes.to_string()))];
+            // A plain number would be Kafka's, which need not fit into a frame or a segment.
+            let change = [(SIZE_KEY, Some(format!("{bytes}B")))];
             match self.alter_configs(name.as_str(), change).await {
                 Err(error) if refusals.contains(&error.broker_code()) => {}
                 result => return result,

@@ -174,6 +174,43 @@ async fn every_setting_of_kafka_reads_back_as_it_was_set() {
 }
 
 #[tokio::test]
+async fn both_protocols_take_every_setting_of_the_other_with_the_same_effect() {
+    let (broker, mut client, _) = with_topic().await;
+    let mut native = RawClient::hello(broker.address());
+    let change = |native: &mut RawClient, key: &str, value: Option<&str>| {
+        let (key, value) = (key.to_owned(), value.map(str::to_owned));
+        let topics = vec![m::TopicConfigChanges {
+            name: TOPIC.to_owned(),
+            changes: vec![m::ConfigChange { key, value }],
+        }];
+        let request = m::AlterConfigsRequest {
+            topics,
+            validate_only: false,
+        };
+        let result = native.call(&request).unwrap().topics.remove(0);
+        assert_eq!(result.message, None);
+    };
+    for &(name, _, texts) in SETTINGS {
+        for &(text, value) in texts {
+            change(&mut native, name, Some(text));
+            assert_eq!(in_force(&mut native, name), value, "{name}={text}");
+            if value.is_empty() || name == "compression.type" {
+                assert_eq!(overrides(&mut client), [format!("{name}={text}")]);
+            }
+        }
+        change(&mut native, name, None);
+        assert_eq!(overrides(&mut client), [""; 0], "{name}");
+    }
+    for setting in highwater_config::topic_settings() {
+        let (name, value) = (setting.key, in_force(&mut native, setting.key));
+        let code = alter(&mut client, SET, name, Some(value.as_str()));
+        assert_eq!(code, NONE, "{name}");
+        assert_eq!(in_force(&mut native, name), value, "{name}");
+    }
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
 async fn settings_with_units_or_aliases_read_back_in_kafkas_notation() {
     let (broker, mut client, _) = with_topic().await;
     let unlimited_lag = format!("max.compaction.lag.ms={LONG_MAX}");

@@ -12,6 +12,7 @@ mod file;
 mod plan;
 mod queues;
 mod state;
+mod topic_settings;
 
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};

@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use super::queues::QueueEdit;
 use super::state::{Topic, quota_name, quota_value};
+use super::topic_settings::key_of_reset;
 use crate::exit::Failure;
 
 /// ACLs or quotas in one request, within the limits of the brokers.
@@ -134,8 +135,8 @@ impl Change {
                 let mut before = earlier.iter().rev().take(2);
                 let follows_replicas = before
                     .any(|one| matches!(one, Self::SetReplicas { topic, .. } if topic == name));
-                let pairs = pairs(settings)
-                    .filter(|(key, _)| !follows_replicas || key.as_str() != ISR_MIN_KEY);
+                let pairs =
+                    pairs(settings).filter(|(key, _)| !follows_replicas || *key != ISR_MIN_KEY);
                 admin.validate_configs(name, pairs).await?;
             }
             Self::DeleteTopic(name) => admin.validate_deletion(name).await?,
@@ -235,6 +236,9 @@ fn new_topic(name: &str, topic: &Topic) -> NewTopic {
     settings.fold(new, |new, (key, value)| new.config(key, value))
 }
 
-fn pairs(settings: &[Setting]) -> impl Iterator<Item = (&String, Option<&String>)> {
-    settings.iter().map(|one| (&one.key, one.to.as_ref()))
+fn pairs(settings: &[Setting]) -> impl Iterator<Item = (&str, Option<&String>)> {
+    settings.iter().map(|one| match &one.to {
+        Some(to) => (one.key.as_str(), Some(to)),
+        None => (key_of_reset(&one.key), None),
+    })
 }

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use highwater_client::{
-    AclFilter, Admin, AdminError, Client, ConfigSource, ConnectError, Credentials, ErrorCode,
-    ScramHash, Secret, TopicDescription,
+    AclFilter, Admin, AdminError, Client, ConnectError, Credentials, ErrorCode, ScramHash, Secret,
+    TopicDescription,
 };
-use highwater_config::{MIRROR_ID, RESTORE_ID};
 
 use super::state::{State, Topic, User};
+use super::topic_settings;
 use crate::client_failure::if_allowed;
 use crate::exit::Failure;
 use crate::options::ConnectArgs;
@@ -104,10 +104,7 @@ async fn topics(
     let read = async |topic: TopicDescription| {
         let mut settings = BTreeMap::new();
         if needs_settings(&topic.name) {
-            let all = admin.describe_configs(&topic.name, None).await?.into_iter();
-            let own = all.filter(|one| one.source == ConfigSource::Topic);
-            let own = own.filter(|one| one.key != RESTORE_ID && one.key != MIRROR_ID);
-            settings.extend(own.map(|one| (one.key, one.value)));
+            settings = topic_settings::of_cluster(admin, &topic.name).await?;
         }
         let found = Topic {
             partitions: u32::try_from(topic.partitions.len()).ok(),

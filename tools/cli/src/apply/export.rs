@@ -69,6 +69,10 @@ pub(super) fn to_toml(state: &State) -> String {
             });
         }
     }
+    // A file must declare something.
+    if lines.len() == 1 {
+        lines.push("topic = []".to_owned());
+    }
     lines.join("\n") + "\n"
 }
 
@@ -126,6 +130,7 @@ mod tests {
                 { user = "*", produce-bytes = 1234567, requests = 5 },
                 { address = "2001:db8::1", connections = 3 },
             ]"#;
+        parse(Path::new("f"), &to_toml(&State::default())).unwrap();
         let state = parse(Path::new("f"), text).unwrap();
         let again = parse(Path::new("f"), &to_toml(&state)).unwrap();
         assert_eq!(again.acls.as_ref().unwrap().len(), 10);

@@ -8,7 +8,7 @@ use std::path::Path;
 use highwater_client::{
     Acl, AclPattern, AclPermission, Quota, QuotaEntity, QuotaLimit, ResourceKind, Secret, TopicName,
 };
-use highwater_config::{MIRROR_ID, RESTORE_ID, TopicOverrides, input, kafka, syntax_problem};
+use highwater_config::{MIRROR_ID, RESTORE_ID, input, kafka, syntax_problem};
 use highwater_coordination::controller::acls::check_acl;
 use highwater_coordination::controller::quotas::checked_quota;
 use highwater_protocol::internal_topics::is_internal;
@@ -17,8 +17,8 @@ use highwater_protocol::text::{self, TextError};
 use toml::de::DeTable;
 
 use super::fields::{Field, Fields, Source};
-use super::queues;
 use super::state::{ENTITY_KEYS, State, Topic, User, quota_name};
+use super::{queues, topic_settings};
 use crate::exit::{Exit, Failure};
 use crate::{acl, quota};
 
@@ -55,6 +55,11 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<State, Vec<Failure>> {
         source.fault(at, problem);
         source.failures()
     })?;
+    // Every cluster would match it, and most likely the program that writes it has failed.
+    if table.get_ref().is_empty() {
+        let problem = "the file declares nothing; `highwater apply --help` has an example";
+        source.fault(0, problem);
+    }
     let mut root = Fields::new(&source, 0, table.get_ref());
     let mut entries = |key| root.take(key).map(|field| field.tables());
     let dir = input::directory(source.path);
@@ -116,19 +121,18 @@ fn topic(fields: &mut Fields<'_>) -> Topic {
     let mut settings = BTreeMap::new();
     for field in fields.take_table("settings") {
         let Some(value) = field.text() else { continue };
-        match TopicOverrides::parse([(&field.key, value)]) {
+        match topic_settings::declared(&field.key, &value) {
             _ if field.key == RESTORE_ID => field.report("only a restore sets `restore.id`"),
             _ if kafka::of_text_key(&field.key).is_some() => {
                 field.report("only Kafka's clients set this");
             }
             _ if field.key == MIRROR_ID => field.report("only a mirror sets `mirror.id`"),
-            Ok(parsed) => {
-                for (key, value) in parsed.iter() {
-                    if settings.insert(key.to_owned(), value).is_some() {
-                        field.report(format_args!("`{key}` is set twice"));
-                    }
+            Ok(Some((key, value))) => {
+                if settings.insert(key.clone(), value).is_some() {
+                    field.report(format_args!("`{key}` is set twice"));
                 }
             }
+            Ok(None) => {}
             Err(error) => field.report(error),
         }
     }
@@ -322,6 +326,8 @@ name = 'b'
     #[test]
     fn the_apply_command_explains_why_a_malformed_toml_file_is_refused() {
         for (text, expected) in [
+            ("", "f:1: the file declares nothing"),
+            ("\n# [[topic]]\n", "f:1: the file declares nothing"),
             ("\n[[topic]\n", "f:2: "),
             ("[topic]\nname = 'a'", "did you mean `[[topic]]`?"),
             ("[topics.a]", "did you mean `[[topic]]`?"),

@@ -9,18 +9,21 @@ use highwater_protocol::messages::{PROTECTED, PROTECTED_RECORDS};
 use super::caller::Caller;
 use super::change::{Change, ISR_MIN_KEY, Setting, UserEdit};
 use super::state::{State, Topic, User, quota_name};
+use super::topic_settings::is_same;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, printable};
 
 /// Pruning leaves these settings alone. A reset of the first three stores a value again, and would never converge. A reset of
 /// the others can delete records, or allow the deletion of the topic.
-const NEVER_RESET: [&str; 6] = [
+const NEVER_RESET: [&str; 8] = [
     "tiered",
     "durability",
     "cleanup.policy",
     "retention.ms",
     "retention.bytes",
     "protected",
+    "remote.storage.enable",
+    "remote.log.copy.disable",
 ];
 
 /// A topic with `protected=records` always has values of these too.
@@ -139,7 +142,11 @@ impl Plan {
         {
             never_reset.extend(STORED_BY_PROTECTION);
         }
-        let settings = self.settings(&wanted.settings, &found.settings, &never_reset);
+        let mut settings = self.settings(&wanted.settings, &found.settings, &never_reset);
+        settings.retain(|one| match (&one.from, &one.to) {
+            (Some(from), Some(to)) => !is_same(&one.key, from, to),
+            _ => true,
+        });
         let configured =
             (!settings.is_empty()).then(|| Change::Configure(name.to_owned(), settings));
         let replicated = counts.map(|(from, to)| Change::SetReplicas {

@@ -7,7 +7,7 @@ use highwater_diagnosis::text::quote;
 use highwater_protocol::messages::{
     AlterQueueRequest, ConfigChange, ConfigEntry, QueueAction, QueueDefinition, QueueKind,
 };
-use highwater_protocol::queue_settings::{check_key, default_dead_letters};
+use highwater_protocol::queue_settings::{check_key, default_dead_letters, kafka};
 
 use super::change::{Change, Setting};
 use super::fields::Fields;
@@ -47,13 +47,20 @@ pub(super) fn of_file(fields: &mut Fields<'_>) -> Queue {
         queue.topics = field.texts().into_iter().filter_map(parse).collect();
     }
     for field in fields.take_table("settings") {
-        let Some(value) = field.text() else { continue };
-        let (key, mut trial) = (field.key.clone(), QueueDefinition::new(QueueKind::Created));
+        let Some(text) = field.text() else { continue };
+        let (key, value) = match kafka::to_native(&field.key, Some(text.as_str())) {
+            Ok(change) => (change.key, change.value.unwrap_or_default()),
+            Err(error) => {
+                field.report(error);
+                continue;
+            }
+        };
         if queue.settings.insert(key.clone(), value.clone()).is_some() {
             field.report(format_args!("`{key}` is set twice"));
         }
+        let (known, mut trial) = (check_key(&key), QueueDefinition::new(QueueKind::Created));
         trial.settings.push(ConfigEntry { key, value });
-        if let Err(error) = check_key(&field.key).and_then(|()| trial.parse()) {
+        if let Err(error) = known.and_then(|()| trial.parse()) {
             field.report(error);
         }
     }

@@ -1,9 +1,11 @@
 //! `highwater queue create` and `config`
 
+use std::convert::Infallible;
+
 use clap::{Args, Subcommand};
 use highwater_client::{NewQueue, TopicName};
 use highwater_protocol::messages::{AlterQueueRequest, ConfigChange, QueueAction};
-use highwater_protocol::queue_settings::check_key;
+use highwater_protocol::queue_settings::{check_key, kafka};
 use highwater_protocol::views::QueueView;
 use serde_json::json;
 
@@ -34,7 +36,7 @@ pub(super) struct CreateArgs {
     #[arg(long)]
     order: Option<String>,
     /// Any setting, such as lease=2m, delay=10m or dead.letters=none; can be repeated
-    #[arg(short = 'c', long, value_name = "KEY=VALUE", value_parser = parse_assignment)]
+    #[arg(short = 'c', long, value_name = "KEY=VALUE", value_parser = parse_setting)]
     config: Vec<(String, String)>,
     /// Do not fail if the queue exists
     #[arg(long)]
@@ -42,6 +44,17 @@ pub(super) struct CreateArgs {
     /// Check the request without changing anything
     #[arg(long)]
     dry_run: bool,
+}
+
+/// `KEY=VALUE`, in Highwater's notation or in Kafka's.
+fn parse_setting(text: &str) -> Result<(String, String), String> {
+    let (name, text) = parse_assignment(text)?;
+    let change = kafka::to_native(&name, Some(text.as_str())).map_err(|error| error.to_string())?;
+    Ok((change.key, change.value.unwrap_or_default()))
+}
+
+fn parse_key(name: &str) -> Result<String, Infallible> {
+    Ok(kafka::native_key(name).to_owned())
 }
 
 pub(super) async fn create(args: &CreateArgs, session: &Session) -> Outcome {
@@ -128,18 +141,19 @@ enum Action {
     /// Show all settings, or the named ones
     Get {
         /// The settings
+        #[arg(value_parser = parse_key)]
         keys: Vec<String>,
     },
     /// Set values; all are set, or none
     Set {
         /// The settings and their values
-        #[arg(required = true, value_name = "KEY=VALUE", value_parser = parse_assignment)]
+        #[arg(required = true, value_name = "KEY=VALUE", value_parser = parse_setting)]
         values: Vec<(String, String)>,
     },
     /// Use the defaults again; that of dead.letters is none
     Unset {
         /// The settings
-        #[arg(required = true)]
+        #[arg(required = true, value_parser = parse_key)]
         keys: Vec<String>,
     },
     /// Read further topics, from where the setting `start` says

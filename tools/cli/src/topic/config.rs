@@ -74,8 +74,9 @@ pub(super) async fn run(args: &TopicConfigArgs, session: &Session) -> Outcome {
 
 /// Warns about a value that the broker accepts, but does not use as it is. The broker reports invalid ones.
 pub(super) fn warn_about(values: &[(String, String)]) {
-    let own = highwater_config::TopicOverrides::parse(values.iter().cloned()).unwrap_or_default();
-    if let Some(warning) = own.apply(&Default::default()).segment_age_warning() {
+    let own = highwater_config::TopicOverrides::read(values.iter().cloned()).unwrap_or_default();
+    let of_age = own.apply(&Default::default()).segment_age_warning();
+    for warning in own.text_warnings().into_iter().chain(of_age) {
         output::note(format_args!("warning: {warning}"));
     }
 }

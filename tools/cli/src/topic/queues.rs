@@ -119,7 +119,7 @@ impl Changes {
 
     /// Adds a setting of a topic as it was typed. `None` is the broker's value.
     pub(crate) fn topic(&mut self, topic: &str, key: &str, value: Option<&str>) {
-        let parsed = TopicOverrides::parse(value.map(|value| (key, value))).unwrap_or_default();
+        let parsed = TopicOverrides::read(value.map(|value| (key, value))).unwrap_or_default();
         let canonical = parsed.iter().next();
         let (key, value) = canonical.map_or((key, None), |(key, value)| (key, Some(value)));
         if TopicLimits::KEYS.contains(&key) {

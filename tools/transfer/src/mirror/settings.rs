@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use highwater_client::{ConfigDescription, ConfigSource};
-use highwater_config::kafka::{native_keys, to_native};
+use highwater_config::kafka::{native_keys, of_text_key, to_native};
 use highwater_config::{MIRROR_ID, RESTORE_ID, TopicOverrides};
 use highwater_kafka::messages::describe_configs::DescribeConfigsResourceResult;
 use highwater_protocol::messages::{PROTECTED, PROTECTED_RECORDS};
@@ -165,14 +165,16 @@ pub(super) struct SettingsArgs {
 impl SettingsArgs {
     /// The values of `-c`, under their canonical names.
     pub(super) fn overrides(&self) -> Result<TopicOverrides, Failure> {
-        TopicOverrides::parse(self.configs.clone())
+        TopicOverrides::read(self.configs.clone())
             .map_err(|error| Failure::usage(error.to_string()))
     }
 
     /// The settings that are not taken from the source.
     pub(super) fn names(&self) -> Result<BTreeSet<String>, Failure> {
         let mut names: BTreeSet<String> = self.skipped.iter().cloned().collect();
-        names.extend(self.overrides()?.iter().map(|(key, _)| key.to_owned()));
+        for (key, _) in self.overrides()?.iter() {
+            names.insert(of_text_key(key).map_or(key, |of| of.name).to_owned());
+        }
         Ok(names)
     }
 

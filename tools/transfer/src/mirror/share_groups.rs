@@ -4,7 +4,6 @@
 //! records, a pause, or the progress of redrives.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use highwater_client::PartitionName;
 use highwater_kafka::error::codes;
@@ -18,8 +17,7 @@ use highwater_kafka::messages::find_coordinator::FindCoordinatorRequest;
 use highwater_kafka::messages::list_groups::ListGroupsRequest;
 use highwater_kafka::messages::share_group_describe::ShareGroupDescribeRequest;
 use highwater_protocol::messages::{ConfigEntry, QueueDefinition, QueueKind};
-use highwater_protocol::queue_settings::check_key;
-use highwater_protocol::units::format_duration;
+use highwater_protocol::queue_settings::{check_key, kafka};
 
 use super::groups::LIST_GROUPS_VERSION;
 use super::link::partition_name;
@@ -173,34 +171,11 @@ fn translate(configs: &[DescribeConfigsResourceResult]) -> QueueDefinition {
 
 /// A setting in Highwater's notation, or `None` if queues do not have it. The coordinator checks the value.
 fn native(name: &str, text: &str) -> Option<ConfigEntry> {
-    let lower = text.to_ascii_lowercase();
-    let time = match text.parse::<u64>() {
-        Ok(ms) => format_duration(Duration::from_millis(ms)),
-        Err(_) => text.to_owned(),
-    };
-    let switch = if lower == "true" { "on" } else { "off" };
-    let (key, value) = match name {
-        "share.auto.offset.reset" => {
-            let age = lower.strip_prefix("by_duration:p");
-            let age = age.map(|age| age.replace('t', ""));
-            ("start", age.unwrap_or(lower))
-        }
-        "share.record.lock.duration.ms" => ("lease", time),
-        "share.delivery.count.limit" => ("attempts", lower),
-        "share.partition.max.record.locks" => ("leased.max", lower),
-        "share.isolation.level" => ("isolation", lower.replace("read_", "")),
-        "share.renew.acknowledge.enable" => ("renew", switch.to_owned()),
-        "share.session.timeout.ms" => ("session.timeout", time),
-        "share.heartbeat.interval.ms" => ("heartbeat.interval", time),
-        "errors.deadletterqueue.topic.name" => {
-            let topic = if text.is_empty() { "none" } else { text };
-            ("dead.letters", topic.to_owned())
-        }
-        "errors.deadletterqueue.copy.record.enable" => ("dead.letters.copy", switch.to_owned()),
-        _ if check_key(name).is_ok() => (name, text.to_owned()),
-        _ => return None,
-    };
-    let key = key.to_owned();
+    let key = kafka::native_key(name).to_owned();
+    check_key(&key).ok()?;
+    let read = kafka::to_native(name, Some(text)).ok();
+    let value = read.and_then(|change| change.value);
+    let value = value.unwrap_or_else(|| text.to_owned());
     Some(ConfigEntry { key, value })
 }
 

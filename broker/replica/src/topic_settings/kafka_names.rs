@@ -1,0 +1,125 @@
+//! Settings that Highwater's own rules refuse are read again as Kafka's, so every client may set what Kafka's clients may.
+
+use std::collections::BTreeMap;
+
+use highwater_config::{Tiered, TopicConfig, kafka};
+use highwater_protocol::ids::MetadataVersion;
+use highwater_protocol::messages::{ConfigChange, ConfigEntry};
+use highwater_protocol::metadata_version::{self, KAFKA_SETTINGS};
+
+use super::TopicSettingsError::{self, Config, ValueTooLong};
+use super::{TIERED, TopicSettings};
+
+impl TopicSettings {
+    /// Like [`Self::complete_new`], for settings that may be Kafka's.
+    ///
+    /// # Errors
+    /// The settings are invalid in both readings, or `in_force` is too old for them.
+    pub fn accept_new(
+        &self,
+        entries: &mut Vec<ConfigEntry>,
+        in_force: MetadataVersion,
+    ) -> Result<TopicConfig, TopicSettingsError> {
+        let asked = entries.clone();
+        let native = self.complete_new(entries, in_force);
+        if !matches!(native, Err(Config(_) | ValueTooLong { .. })) {
+            return native;
+        }
+        let asked = asked.into_iter().map(|one| (one.key, Some(one.value)));
+        let changes = self.read_as_kafkas(asked, &BTreeMap::new(), self.tiered, in_force);
+        let entry = |ConfigChange { key, value }| Some(ConfigEntry { key, value: value? });
+        *entries = changes.into_iter().filter_map(entry).collect();
+        self.complete_new(entries, in_force)
+    }
+
+    /// Like [`Self::complete_changes`], for settings that may be Kafka's.
+    ///
+    /// # Errors
+    /// The settings are invalid in both readings, or `in_force` is too old for them.
+    pub fn accept_changes(
+        &self,
+        own: &BTreeMap<String, String>,
+        changes: &mut Vec<ConfigChange>,
+        in_force: MetadataVersion,
+    ) -> Result<TopicConfig, TopicSettingsError> {
+        let asked = changes.clone();
+        let native = self.complete_changes(own, changes, in_force);
+        if !matches!(native, Err(Config(_) | ValueTooLong { .. })) {
+            return native;
+        }
+        let asked = asked.into_iter().map(|one| (one.key, one.value));
+        *changes = self.read_as_kafkas(asked, own, self.in_force(own).tiered, in_force);
+        self.complete_changes(own, changes, in_force)
+    }
+
+    /// A setting that Kafka's clients cannot set either stays as it is, so that its error is reported. `now` is the value of
+    /// `tiered` without the changes.
+    fn read_as_kafkas(
+        &self,
+        asked: impl Iterator<Item = (String, Option<String>)>,
+        own: &BTreeMap<String, String>,
+        now: Tiered,
+        in_force: MetadataVersion,
+    ) -> Vec<ConfigChange> {
+        // A text that the request has under its stored key is a copy, and asks for nothing.
+        let (mut changes, mut translated) = (Vec::new(), BTreeMap::new());
+        for (name, text) in asked {
+            let Some(mut meant) = kafka::to_changes(&name, text.as_deref()) else {
+                changes.push((name, text));
+                continue;
+            };
+            meant
+                .retain(|(key, _)| in_force >= KAFKA_SETTINGS || kafka::of_text_key(key).is_none());
+            translated.extend(meant.iter().cloned());
+            changes.extend(meant);
+        }
+        // `tier.store = auto` does not count: a tool's habit must not keep a single broker from becoming a cluster.
+        let may_tier = (self.has_store && !self.has_private_store) || now != Tiered::Off;
+        if may_tier
+            && in_force >= metadata_version::TIERED
+            && !translated.contains_key(TIERED)
+            && let Some(tiered) = kafka::tiered_after(now, own, &translated, false)
+        {
+            changes.push((TIERED.to_owned(), Some(tiered.to_string())));
+        }
+        let change = |(key, value)| ConfigChange { key, value };
+        changes.into_iter().map(change).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_config::BrokerConfig;
+    use highwater_protocol::metadata_version::MetadataVersions;
+
+    use super::*;
+
+    fn create(config: &BrokerConfig, pairs: &[(&str, &str)]) -> Result<TopicConfig, String> {
+        let entries = pairs.iter().map(|(key, value)| ConfigEntry {
+            key: (*key).to_owned(),
+            value: (*value).to_owned(),
+        });
+        let (settings, newest) = (TopicSettings::new(config), MetadataVersions::KNOWN.highest);
+        let created = settings.accept_new(&mut entries.collect(), newest);
+        created.map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn an_error_beside_kafkas_settings_names_only_the_wrong_one() {
+        let pairs = [("compression.type", "lz4"), ("retention.sm", "1d")];
+        let refused = create(&BrokerConfig::default(), &pairs).unwrap_err();
+        assert!(refused.contains("did you mean `retention.ms`"), "{refused}");
+        assert!(!refused.contains("lz4"), "{refused}");
+    }
+
+    #[test]
+    fn remote_storage_enable_turns_tiering_on_only_with_a_shared_store() {
+        let mut config = BrokerConfig::default();
+        let remote = [("remote.storage.enable", "true")];
+        assert_eq!(create(&config, &remote).unwrap().tiered, Tiered::Off);
+        config.tier.store = Some("s3://bucket".to_owned());
+        assert_eq!(create(&config, &remote).unwrap().tiered, Tiered::On);
+        let copied = [("kafka.remote.storage.enable", "true"), ("flush.ms", "1")];
+        assert_eq!(create(&config, &copied).unwrap().tiered, Tiered::Off);
+    }
+}
