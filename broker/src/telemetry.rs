@@ -7,3 +7,4 @@ pub(crate) mod log_filter;
 pub(crate) mod log_level;
 pub(crate) mod metrics;
 pub(crate) mod recent_log;
+mod refusals;

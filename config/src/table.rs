@@ -662,7 +662,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "Maximum size of a record batch, including its header, as compressed. The default leaves room for the header and framing of a batch with 1 MiB of record values."
 
     "verify.compressed.batches" => Topic verify_compressed, Prefer("on"), Kind::Choice(SWITCH), "off";
-    "Whether the broker decompresses compressed batches and verifies their records before it stores them, as it always does with uncompressed records. This needs more processor time than everything else that the broker does with a batch. A batch may decompress to 16 times `max.message.bytes`, and the batches of a request together to 16 times the sum of `max.message.bytes` and their own size."
+    "Whether compressed batches have a tight limit. The broker decompresses and verifies every batch before it stores it. With on, a batch may decompress to 16 times `max.message.bytes`, and the batches of a request together to 16 times the sum of `max.message.bytes` and their own size. With off, a batch may decompress to 128 MiB, unless the topic is compacted or demands a schema."
 
     "cleanup.policy" => Topic cleanup_policy, MajorityOr("none"), Kind::Choice(CLEANUP_POLICIES), "delete",
         aliases ["log.cleanup.policy"];

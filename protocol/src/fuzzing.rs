@@ -21,7 +21,10 @@ use crate::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use crate::metadata_version::MetadataVersions;
 use crate::queue_record::ExtendedOffsetsRecord;
 use crate::record::{BatchRecords, RecordIter, RecordLimits, records_ref};
-use crate::record_batch::{Batches, first_batch, seal, verify_batch, verify_producer_batch};
+use crate::record_batch::{
+    Batches, first_batch, inspect_producer_batch, seal, set_create_time, verify_batch,
+    verify_producer_batch,
+};
 use crate::schema_record::ExtendedSchemaRecord;
 use crate::transaction_record::TransactionRecord;
 
@@ -246,6 +249,14 @@ fn accepted(data: &[u8]) {
         assert_eq!(verify_batch(data), Ok(header));
         assert!(header.record_count > 0 && header.batch_bytes as usize <= data.len());
         assert!(header.max_timestamp >= header.base_timestamp);
+    }
+    if let Ok((header, Some(times))) = inspect_producer_batch(data, u32::MAX) {
+        let mut batch = data[..header.batch_bytes as usize].to_vec();
+        set_create_time(&mut batch, *times.end());
+        assert!(verify_batch(&batch).is_ok());
+        let read = records_ref(&batch).expect("they were verified").flatten();
+        let newest = read.map(|record| record.timestamp).max();
+        assert_eq!(newest, Some(*times.end()));
     }
 }
 

@@ -17,6 +17,7 @@
 //! that share the batch's memory, one reference count for each of key, value and headers.
 
 use std::borrow::Cow;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -169,17 +170,24 @@ pub fn records_ref(batch: &[u8]) -> Result<RecordRefs<'_>, RecordError> {
 }
 
 /// Checks the plain records of a producer's batch: as many as the header counts, one for each offset, and
-/// nothing after them. One pass, without a copy.
-pub(crate) fn verify_records(header: &BatchHeader, records: &[u8]) -> Result<(), RecordError> {
+/// nothing after them. Returns the span of their own timestamps. One pass, without a copy.
+pub(crate) fn verify_records(
+    header: &BatchHeader,
+    records: &[u8],
+) -> Result<RangeInclusive<Timestamp>, RecordError> {
     // Their offsets rise and end with the last one, so as many as there are offsets leave no gap.
     debug_assert!(header.has_every_offset());
     let mut cursor = Cursor::new(header, records.len())?;
+    cursor.log_append_time = None;
     let mut rest = records;
+    let (mut oldest, mut newest) = (i64::MAX, i64::MIN);
     // Not with `Cursor::next`: as a function of its own, it takes three times as long, because it returns the record.
     while cursor.left() > 0 {
-        cursor.advance(&mut rest)?;
+        let time = cursor.advance(&mut rest)?.timestamp.millis();
+        (oldest, newest) = (oldest.min(time), newest.max(time));
     }
-    cursor.end(&mut rest).map_or(Ok(()), Err)
+    let times = Timestamp::from_millis(oldest)..=Timestamp::from_millis(newest);
+    cursor.end(&mut rest).map_or(Ok(times), Err)
 }
 
 /// Opens a producer's batch that [`crate::record_batch::verify_producer_batch`] has accepted. That function has checked
@@ -191,11 +199,24 @@ pub fn open_producer_batch(
     batch: &[u8],
     limits: RecordLimits,
 ) -> Result<UnpackedBatch<'_>, RecordError> {
-    let unpacked = UnpackedBatch::open(batch, limits)?;
-    if unpacked.unfolded_bytes() > 0 {
-        verify_records(&unpacked.header, &unpacked.records)?;
-    }
-    Ok(unpacked)
+    unfold_producer_batch(batch, limits).map(|(unpacked, _)| unpacked)
+}
+
+/// [`open_producer_batch`], and the span of the timestamps if the records were compressed. The records have their own
+/// timestamps, even if the header claims log-append time.
+///
+/// # Errors
+/// As [`open_producer_batch`].
+#[doc(hidden)]
+pub fn unfold_producer_batch(
+    batch: &[u8],
+    limits: RecordLimits,
+) -> Result<(UnpackedBatch<'_>, Option<RangeInclusive<Timestamp>>), RecordError> {
+    let mut unpacked = UnpackedBatch::open(batch, limits)?;
+    unpacked.header.timestamp_type = TimestampType::Create;
+    let was_compressed = unpacked.unfolded_bytes() > 0;
+    let times = was_compressed.then(|| verify_records(&unpacked.header, &unpacked.records));
+    Ok((unpacked, times.transpose()?))
 }
 
 fn split_batch(batch: &[u8]) -> Result<(BatchHeader, &[u8]), BatchError> {

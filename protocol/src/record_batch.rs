@@ -20,10 +20,12 @@
 //! What the leader stamps lies outside of the checksum, so that a batch is never encoded again on
 //! its way from the producer to the consumer.
 
+use std::ops::RangeInclusive;
+
 use crate::compression::Compression;
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 use crate::limits::{BATCH_BYTES_MAX_LIMIT, DECOMPRESSED_BYTES_MAX_DEFAULT};
-use crate::record::{RECORD_BYTES_MIN, verify_records};
+use crate::record::{RECORD_BYTES_MIN, RecordError, verify_records};
 
 mod error;
 mod records_crc;
@@ -307,6 +309,50 @@ pub fn verify_batch(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
 /// # Errors
 /// [`BatchError`] names the first thing that is wrong.
 pub fn verify_producer_batch(bytes: &[u8], bytes_max: u32) -> Result<BatchHeader, BatchError> {
+    let (header, _) = inspect_producer_batch(bytes, bytes_max).map_err(BatchError::of_records)?;
+    check_producer_times(&header)?;
+    Ok(header)
+}
+
+/// [`verify_producer_batch`] without [`check_producer_times`]. Also returns the span of the records' own timestamps, unless
+/// they are compressed.
+///
+/// # Errors
+/// [`RecordError`] names the first thing that is wrong.
+#[doc(hidden)]
+pub fn inspect_producer_batch(
+    bytes: &[u8],
+    bytes_max: u32,
+) -> Result<(BatchHeader, Option<RangeInclusive<Timestamp>>), RecordError> {
+    let header = verify_producer_header(bytes, bytes_max)?;
+    if header.compression != Compression::None {
+        return Ok((header, None));
+    }
+    let records = &bytes[BATCH_HEADER_BYTES..header.batch_bytes as usize];
+    Ok((header, Some(verify_records(&header, records)?)))
+}
+
+/// Refuses a header whose times no producer of Highwater's own protocol may write.
+///
+/// # Errors
+/// [`BatchError`] if it has log-append time, or a max timestamp before its base timestamp.
+#[doc(hidden)]
+pub fn check_producer_times(header: &BatchHeader) -> Result<(), BatchError> {
+    if header.timestamp_type == TimestampType::LogAppend {
+        return Err(BatchError::NotForProducers {
+            what: "log-append timestamps",
+        });
+    }
+    if header.max_timestamp < header.base_timestamp {
+        return Err(BatchError::Timestamps {
+            base_timestamp: header.base_timestamp,
+            max_timestamp: header.max_timestamp,
+        });
+    }
+    Ok(())
+}
+
+fn verify_producer_header(bytes: &[u8], bytes_max: u32) -> Result<BatchHeader, BatchError> {
     // Everything that the header alone can tell comes before the checksum reads the whole batch.
     let header = BatchHeader::parse(bytes)?;
     if header.batch_bytes > bytes_max {
@@ -334,11 +380,6 @@ pub fn verify_producer_batch(bytes: &[u8], bytes_max: u32) -> Result<BatchHeader
             what: "control batches",
         });
     }
-    if header.timestamp_type == TimestampType::LogAppend {
-        return Err(BatchError::NotForProducers {
-            what: "log-append timestamps",
-        });
-    }
     // A transaction belongs to a producer.
     let lacks_producer = header.is_transactional && header.producer.is_none();
     let is_partial = header
@@ -346,18 +387,6 @@ pub fn verify_producer_batch(bytes: &[u8], bytes_max: u32) -> Result<BatchHeader
         .is_some_and(|stamp| stamp.base_sequence.is_none());
     if lacks_producer || is_partial {
         return Err(BatchError::PartialProducer);
-    }
-    if header.max_timestamp < header.base_timestamp {
-        return Err(BatchError::Timestamps {
-            base_timestamp: header.base_timestamp,
-            max_timestamp: header.max_timestamp,
-        });
-    }
-    if header.compression == Compression::None {
-        let records = &bytes[BATCH_HEADER_BYTES..header.batch_bytes as usize];
-        verify_records(&header, records).map_err(|error| BatchError::Records {
-            reason: error.to_string(),
-        })?;
     }
     Ok(header)
 }
@@ -552,6 +581,16 @@ pub(crate) fn rewrite(batch: &mut [u8], codec: Compression, record_count: u32, n
 pub fn set_max_timestamp(batch: &mut [u8], newest: Timestamp) {
     batch[MAX_TIMESTAMP_AT..PRODUCER_ID_AT].copy_from_slice(&newest.millis().to_be_bytes());
     seal(batch);
+}
+
+/// Makes the header of exactly one batch agree with its records' own timestamps, and corrects the checksum.
+///
+/// # Panics
+/// When `batch` is not exactly one whole batch.
+#[doc(hidden)]
+pub fn set_create_time(batch: &mut [u8], newest: Timestamp) {
+    batch[ATTRIBUTES_AT + 1] &= !(LOG_APPEND_BIT as u8);
+    set_max_timestamp(batch, newest);
 }
 
 /// Gives all records of exactly one batch the time of their append, and corrects the checksum.

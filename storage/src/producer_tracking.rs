@@ -8,7 +8,7 @@
 use std::time::{Duration, Instant};
 
 use highwater_protocol::control_batch::Marker;
-use highwater_protocol::ids::{LeaderEpoch, Offset, Sequence, Timestamp};
+use highwater_protocol::ids::{LeaderEpoch, Offset, ProducerId, Sequence, Timestamp};
 use highwater_protocol::record_batch::{BatchHeader, Batches, ProducerStamp};
 use highwater_protocol::transaction_record::TransactionVersion;
 
@@ -21,7 +21,8 @@ use crate::layout;
 use crate::log::{Log, SyncState, Writer};
 use crate::producer_snapshot::{self, ProducerSnapshot};
 use crate::producer_state::{
-    EndedTransaction, MarkerVerdict, OPEN_TRANSACTIONS_MAX, Producers, SequenceError, UnitVerdict,
+    EndedTransaction, MarkerVerdict, OPEN_TRANSACTIONS_MAX, Producer, Producers, SequenceError,
+    UnitVerdict,
 };
 use crate::segment::BatchPlace;
 use crate::transactions::SavedTransactions;
@@ -353,6 +354,12 @@ impl Log {
         let headers: Vec<BatchHeader> = batches.map(|(header, _)| header).collect();
         let verdict = self.writer.lock().producers.state.check_all(headers.iter());
         matches!(verdict, Ok(UnitVerdict::Duplicate { last_offset, .. }) if last_offset.is_some())
+    }
+
+    /// What the log remembers of a producer.
+    #[must_use]
+    pub fn producer(&self, id: ProducerId) -> Option<Producer> {
+        self.writer.lock().producers.state.get(id).copied()
     }
 
     /// The number of idempotent producers that the log remembers.

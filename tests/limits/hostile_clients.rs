@@ -235,16 +235,16 @@ fn malformed_batches_with_a_valid_checksum_are_refused() {
     let garbage = [0xa5; 40];
     assert_eq!(produce(plain, batch(0, 1, &garbage)), refused);
     assert_eq!(produce(plain, batch(0, 1, b"")), refused);
-    // Compressed records are validated if the topic requires it.
     for codec in 1..5 {
-        let compressed = batch(codec, 1, &garbage);
-        assert_eq!(produce(verified, compressed), refused, "codec {codec}");
+        for topic in [plain, verified] {
+            let compressed = batch(codec, 1, &garbage);
+            assert_eq!(produce(topic, compressed), refused, "codec {codec}");
+        }
     }
     let good = batch_of([&b"good"[..]]).to_vec();
     for topic in [plain, verified] {
         assert_eq!(produce(topic, good.clone()), Ok(Offset::ZERO));
     }
-    assert_eq!(produce(plain, batch(3, 1, &garbage)), Ok(Offset::new(1)));
     let served = bystander.end_within(3, 3);
     served.assert_survives_restarts(broker, dir.path(), &[]);
 }

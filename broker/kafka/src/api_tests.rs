@@ -7,7 +7,6 @@ use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::Timestamp;
 
 use super::*;
-use crate::records::with_timestamps;
 use crate::sample::{Sample, Source};
 
 fn whole(message: &impl Wire, version: Version) -> Bytes {
@@ -189,8 +188,7 @@ fn produced_records_are_not_copied() {
         let read: produce::ProduceRequest =
             read_body(Reader::new(frame.clone(), version, 10)).unwrap();
         let read = read.topic_data[0].partition_data[0].records.as_ref();
-        let appended = with_timestamps(read.unwrap(), &0.into(), now);
-        assert!(frame.as_ptr_range().contains(&appended.as_ptr()));
+        assert!(frame.as_ptr_range().contains(&read.unwrap().as_ptr()));
     }
 }
 

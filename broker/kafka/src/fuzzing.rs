@@ -2,28 +2,21 @@
 //! crate `fuzz` wraps them for cargo-fuzz; a test here runs them over random messages and mutations of these, without
 //! nightly tools.
 
-use std::cell::Cell;
 use std::fmt::Debug;
 
 use bytes::Bytes;
-use highwater_protocol::ids::Timestamp;
-use highwater_protocol::record_batch::verify_batch;
 
 use crate::api::{
     ApiKey, Request, RequestStart, encode_request, read_body, read_client, read_start,
 };
 use crate::codec::Reader;
 use crate::messages::*;
-use crate::records::with_timestamps;
 
 /// A target: its name, and its function.
 pub type Target = (&'static str, fn(&[u8]));
 
 /// Every target of this crate.
-pub const TARGETS: &[Target] = &[
-    ("kafka_request", kafka_request),
-    ("kafka_timestamps", kafka_timestamps),
-];
+pub const TARGETS: &[Target] = &[("kafka_request", kafka_request)];
 
 const ELEMENTS_MAX: usize = 100_000;
 
@@ -68,27 +61,8 @@ fn check<R: Request + PartialEq + Debug>(start: RequestStart, body: Reader) {
     assert_eq!(written(&once), once);
 }
 
-/// Record batches of a producer. Only batches without a largest timestamp change, and none becomes valid by that.
-///
-/// # Panics
-/// On a bug.
-pub fn kafka_timestamps(data: &[u8]) {
-    let records = Bytes::copy_from_slice(data);
-    let now = Timestamp::from_millis(1_700_000_000_000);
-    let corrected = with_timestamps(&records, &Cell::new(1 << 20), now);
-    assert_eq!(corrected.len(), records.len());
-    assert_eq!(
-        verify_batch(&corrected).is_ok(),
-        verify_batch(&records).is_ok()
-    );
-}
-
 #[cfg(test)]
 mod tests {
-    use highwater_protocol::batch_builder::BatchBuilder;
-    use highwater_protocol::compression::Compression;
-    use highwater_protocol::record_batch::set_max_timestamp;
-
     use super::*;
     use crate::sample::{Sample, Source};
 
@@ -126,16 +100,6 @@ mod tests {
             )+};
         }
         for_each_kafka_api!(run_each);
-        for codec in Compression::ALL.iter().copied() {
-            let mut builder = BatchBuilder::new(codec, None);
-            for time in 1..20 {
-                builder.push(Timestamp::from_millis(time), None, Some(&[7; 90]), &[]);
-            }
-            let mut batch = builder.build().to_vec();
-            set_max_timestamp(&mut batch, Timestamp::from_millis(-1));
-            let mut source = Source::new(codec as u64, 0);
-            run(kafka_timestamps, &batch, &mut source);
-        }
     }
 
     #[test]

@@ -13,6 +13,5 @@ pub mod error;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzzing;
 pub mod messages;
-pub mod records;
 #[cfg(test)]
 mod sample;

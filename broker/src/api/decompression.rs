@@ -1,20 +1,38 @@
 //! Opens batches whose records must be read, and limits the work that one request can cause.
 //!
-//! A kilobyte can decompress to many megabytes, and a network thread serves no other connection meanwhile. So the
-//! decompressed bytes of a request are limited in proportion to its size, and the connection's turn on its thread ends
-//! when a request has used them.
+//! A kilobyte can decompress to many megabytes. So the decompressed bytes of a request are limited in proportion to its size.
+//! A network thread serves no other connection meanwhile, so it decompresses only a little, and leaves the rest to a thread
+//! that may block.
+
+use std::ops::RangeInclusive;
 
 use highwater_protocol::compression::{Compression, CompressionError};
 use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::Timestamp;
 use highwater_protocol::limits::DECOMPRESSED_BYTES_MAX_DEFAULT;
 use highwater_protocol::messages::ProduceRequest;
-use highwater_protocol::record::{RecordError, RecordLimits, UnpackedBatch, open_producer_batch};
-use highwater_protocol::record_batch::{BatchError, BatchHeader};
+use highwater_protocol::record::{RecordError, RecordLimits, UnpackedBatch, unfold_producer_batch};
+use highwater_protocol::record_batch::BatchHeader;
 use highwater_replica::refusal::Refusal;
+
+use super::produce::Rejection;
 
 /// A batch may decompress to this many times `max.message.bytes`, and the batches of a request together to this many
 /// times `max.message.bytes` and their own size.
 const RATIO_MAX: usize = 16;
+
+/// From this `max.message.bytes` on, a batch may decompress to as much as readers can open.
+pub(super) const MESSAGE_BYTES_FOR_ANY_BATCH: u32 =
+    (DECOMPRESSED_BYTES_MAX_DEFAULT / RATIO_MAX) as u32;
+
+/// What a network thread decompresses for one request.
+const ON_NETWORK_THREAD_BYTES_MAX: usize = 1 << 20;
+
+/// A network thread does not begin with a batch that would exceed its limit at this ratio.
+const RATIO_USUAL: usize = 4;
+
+/// A batch, and the span of its timestamps if it was compressed.
+pub(super) type Opened<'a> = (UnpackedBatch<'a>, Option<RangeInclusive<Timestamp>>);
 
 /// The work for one produce request.
 #[derive(Debug, Clone)]
@@ -25,6 +43,8 @@ pub(super) struct Decompression {
     bytes: usize,
     /// Decompressed bytes of the partitions before the current one.
     of_others: usize,
+    /// Bytes that the network thread may still decompress.
+    room: usize,
 }
 
 impl Decompression {
@@ -34,6 +54,7 @@ impl Decompression {
             received: partitions.map(|asked| asked.records.len()).sum(),
             bytes: 0,
             of_others: 0,
+            room: ON_NETWORK_THREAD_BYTES_MAX,
         }
     }
 
@@ -42,9 +63,41 @@ impl Decompression {
         self.of_others = self.bytes;
     }
 
-    /// Decompressed bytes so far.
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
+    /// The bytes that the network thread has decompressed, at most.
+    pub(super) fn on_network_thread(&self) -> usize {
+        ON_NETWORK_THREAD_BYTES_MAX - self.room
+    }
+
+    /// The limits of one batch, and of the request.
+    fn limits(&self, message_bytes_max: u32) -> (usize, usize) {
+        let message_bytes_max = message_bytes_max as usize;
+        // Compaction and readers could not open a larger one.
+        let of_batch = DECOMPRESSED_BYTES_MAX_DEFAULT.min(message_bytes_max * RATIO_MAX);
+        (of_batch, (message_bytes_max + self.received) * RATIO_MAX)
+    }
+
+    /// [`Self::open`] for a network thread. After `None`, another thread has to open all batches of the partition, and the
+    /// compressed ones of the following partitions. That thread also finds out whether the batch is large or damaged.
+    pub(super) fn open_if_small<'a>(
+        &mut self,
+        header: &BatchHeader,
+        batch: &'a [u8],
+        message_bytes_max: u32,
+    ) -> Option<Opened<'a>> {
+        let (of_batch, of_request) = self.limits(message_bytes_max);
+        let left = of_request.saturating_sub(self.bytes);
+        let limits = RecordLimits {
+            decompressed_bytes_max: self.room.min(of_batch).min(left),
+        };
+        if (header.compression == Compression::None || batch.len() <= self.room / RATIO_USUAL)
+            && let Ok(opened) = unfold_producer_batch(batch, limits)
+        {
+            self.bytes += opened.0.unfolded_bytes();
+            self.room -= opened.0.unfolded_bytes();
+            return Some(opened);
+        }
+        (self.bytes, self.room) = (self.of_others, 0);
+        None
     }
 
     /// Opens a batch. Its records are valid, also if they are compressed.
@@ -58,11 +111,8 @@ impl Decompression {
         header: &BatchHeader,
         batch: &'a [u8],
         message_bytes_max: u32,
-    ) -> Result<UnpackedBatch<'a>, Refusal> {
-        let message_bytes_max = message_bytes_max as usize;
-        // Compaction and readers could not open a larger one.
-        let of_batch = DECOMPRESSED_BYTES_MAX_DEFAULT.min(message_bytes_max * RATIO_MAX);
-        let of_request = (message_bytes_max + self.received) * RATIO_MAX;
+    ) -> Result<Opened<'a>, Rejection> {
+        let (of_batch, of_request) = self.limits(message_bytes_max);
         let left = of_request.saturating_sub(self.bytes);
         let decompressed_bytes_max = of_batch.min(left);
         let limits = RecordLimits {
@@ -79,37 +129,29 @@ impl Decompression {
             ),
         };
         if left == 0 && header.compression != Compression::None {
-            return Err(too_much());
+            return Err(too_much().into());
         }
-        let error = match open_producer_batch(batch, limits) {
+        let error = match unfold_producer_batch(batch, limits) {
             Ok(opened) => {
-                self.bytes += opened.unfolded_bytes();
+                self.bytes += opened.0.unfolded_bytes();
                 return Ok(opened);
             }
             Err(error) => error,
         };
         // It is not known how much was decompressed before the error.
         self.bytes += decompressed_bytes_max;
-        match error {
+        Err(match error {
             // A codec may also fail because of the smaller limit.
-            RecordError::Compression(_) if left < of_batch => Err(too_much()),
-            // Not `CorruptBatch`, after which clients send the same batch again.
-            RecordError::Compression(error @ CompressionError::TooLarge { .. }) => Err(Refusal {
-                code: ErrorCode::BatchTooLarge,
-                message: match of_batch {
+            RecordError::Compression(_) if left < of_batch => too_much().into(),
+            RecordError::Compression(error @ CompressionError::TooLarge { .. }) => {
+                let message = match of_batch {
                     DECOMPRESSED_BYTES_MAX_DEFAULT => format!("{error} (the limit of any batch)"),
                     _ => format!("{error} ({RATIO_MAX} times max.message.bytes of the topic)"),
-                },
-            }),
-            other => {
-                let error = BatchError::Records {
-                    reason: other.to_string(),
                 };
-                Err(Refusal {
-                    code: error.code(),
-                    message: error.to_string(),
-                })
+                let code = ErrorCode::BatchTooLarge;
+                Refusal { code, message }.into()
             }
-        }
+            other => Rejection::of_batch(other, true),
+        })
     }
 }

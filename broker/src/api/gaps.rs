@@ -8,6 +8,9 @@
 //! numbers go back: clients repeat their oldest unacknowledged batch first. If a gap was filled elsewhere and the log has
 //! forgotten the producer since, that costs one retry.
 //!
+//! A gap outlasts the producer's epoch. After a final refusal, Java's producer numbers its batches in flight from 0 in a new
+//! epoch, and may send a later batch before it repeats them.
+//!
 //! A log that knows the producer judges the order itself. But while the gap is open, the client must not hear that a batch is
 //! out of order: librdkafka would begin a new epoch, in which the log does not recognize the retry of a batch that has timed out.
 
@@ -15,7 +18,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::BuildHasher;
 
-use highwater_protocol::ids::{Sequence, TopicName};
+use highwater_protocol::ids::{ProducerEpoch, Sequence, TopicName};
 use highwater_protocol::record_batch::ProducerStamp;
 use uuid::Uuid;
 
@@ -27,11 +30,36 @@ const GAPS_MAX: usize = 896;
 /// A topic as the client has named it: by its name or by its id.
 type Topic<'a> = (&'a str, Uuid);
 
+/// Where a batch stands among those of its producer.
+#[derive(Debug, Clone, Copy)]
+struct Position {
+    epoch: ProducerEpoch,
+    sequence: Sequence,
+}
+
+impl Position {
+    fn of(batch: ProducerStamp) -> Self {
+        Self {
+            epoch: batch.epoch,
+            sequence: batch.base_sequence.unwrap_or_default(),
+        }
+    }
+
+    /// Whether this batch needs the other one in the log first. A new epoch begins at 0, and numbers wrap around at 2^31.
+    fn follows(self, other: Self) -> bool {
+        if self.epoch != other.epoch {
+            return self.epoch > other.epoch && self.sequence != Sequence::ZERO;
+        }
+        let distance = self.sequence.get().wrapping_sub(other.sequence.get()) % (1 << 31);
+        (1..1 << 30).contains(&distance)
+    }
+}
+
 /// The gaps of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Gaps {
     /// The last refused batch, by a keyed hash of partition and producer, which is smaller than their names.
-    refused: HashMap<u64, Sequence>,
+    refused: HashMap<u64, Position>,
     has_overflowed: bool,
 }
 
@@ -52,8 +80,7 @@ impl Gaps {
             return;
         };
         if self.refused.len() < GAPS_MAX || self.refused.contains_key(&key) {
-            self.refused
-                .insert(key, batch.base_sequence.unwrap_or_default());
+            self.refused.insert(key, Position::of(batch));
         } else {
             self.has_overflowed = true;
         }
@@ -67,11 +94,11 @@ impl Gaps {
 
     /// Records an acknowledgement. That of a batch before the gap, which can come late, leaves the gap open.
     pub(crate) fn close(&mut self, topic: Topic<'_>, partition: i32, batch: ProducerStamp) {
-        let sequence = batch.base_sequence.unwrap_or_default();
         if !self.refused.is_empty()
             && let Some(key) = self.key(topic, partition, batch)
             && let Entry::Occupied(last) = self.refused.entry(key)
-            && !is_after(*last.get(), sequence)
+            && last.get().epoch <= batch.epoch
+            && !last.get().follows(Position::of(batch))
         {
             last.remove();
         }
@@ -90,10 +117,10 @@ impl Gaps {
         if self.has_overflowed {
             return true;
         }
-        let sequence = batch.base_sequence.unwrap_or_default();
+        let position = Position::of(batch);
         match self.refused.get_mut(&key) {
-            Some(last) if mutate!(is_after(sequence, *last), RefusedBatchOvertaken => false) => {
-                *last = sequence;
+            Some(last) if mutate!(position.follows(*last), RefusedBatchOvertaken => false) => {
+                *last = position;
                 true
             }
             _ => {
@@ -105,19 +132,14 @@ impl Gaps {
 
     /// `None` for a name that no topic can have. Hashing it for each partition of a request would take seconds.
     fn key(&self, topic: Topic<'_>, partition: i32, batch: ProducerStamp) -> Option<u64> {
-        let parts = (topic, partition, batch.id, batch.epoch);
+        let parts = (topic, partition, batch.id);
         (topic.0.len() <= TopicName::LENGTH_MAX).then(|| self.refused.hasher().hash_one(parts))
     }
 }
 
-/// Sequence numbers wrap around at 2^31.
-fn is_after(sequence: Sequence, other: Sequence) -> bool {
-    (1..1 << 30).contains(&(sequence.get().wrapping_sub(other.get()) % (1 << 31)))
-}
-
 #[cfg(test)]
 mod tests {
-    use highwater_protocol::ids::{ProducerEpoch, ProducerId};
+    use highwater_protocol::ids::ProducerId;
 
     use super::*;
 
@@ -158,6 +180,23 @@ mod tests {
         gaps.close(topic, 0, batch(4));
         assert!(gaps.is_open(topic, 0, batch(6)));
         gaps.close(topic, 0, batch(6));
+        assert!(gaps.is_empty());
+    }
+
+    #[test]
+    fn a_gap_stays_open_until_the_first_batch_of_a_new_epoch() {
+        let (mut gaps, topic) = (Gaps::default(), ("a", Uuid::nil()));
+        let renumbered = |sequence| ProducerStamp {
+            epoch: ProducerEpoch::new(1),
+            ..batch(sequence)
+        };
+        gaps.open(topic, 0, batch(5));
+        assert!(gaps.holds_back(topic, 0, renumbered(2)));
+        gaps.close(topic, 0, batch(4));
+        assert!(gaps.holds_back(topic, 0, renumbered(3)));
+        assert!(!gaps.holds_back(topic, 0, renumbered(0)));
+        gaps.open(topic, 0, batch(0));
+        assert!(!gaps.holds_back(topic, 0, renumbered(0)));
         assert!(gaps.is_empty());
     }
 

@@ -1,38 +1,38 @@
 //! Produce: verifies, appends and acknowledges batches.
 //!
 //! - `in_transaction` batches of transactions, whose partitions the coordinator must know first
+//! - `inspection` the records of every batch, and its header's agreement with them
 //! - `validation` batches for topics that demand their schema
-//! - `postponed` requests that have to wait for that check
+//! - `postponed` requests that have to wait for one of these checks
+//! - `rejection` why batches are refused
 
 use std::borrow::Cow;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_config::{ExtendedTopicConfig, Switch, TimestampPolicy, TopicConfig};
+use highwater_config::{TimestampPolicy, TopicConfig};
 use highwater_coordination::partition_leader::AckWhen;
 use highwater_protocol::api::Api;
-use highwater_protocol::compression::Compression;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::Timestamp;
+use highwater_protocol::ids::{Timestamp, TopicId};
 use highwater_protocol::messages::{
     Acks, ProducePartition, ProducePartitionResult, ProduceRequest, ProduceResponse,
     ProduceTopicResult, QuotaLimit,
 };
 use highwater_protocol::principal::Principal;
 use highwater_protocol::producer_owner::ProducerOwner;
-use highwater_protocol::record::{RecordRef, UnpackedBatch};
-use highwater_protocol::record_batch::{
-    BatchError, BatchHeader, Batches, ProducerStamp, set_append_time, verify_producer_batch,
-};
+use highwater_protocol::record_batch::{BatchHeader, Batches, ProducerStamp, set_append_time};
 use highwater_replica::key::Key;
 use highwater_replica::partition::{Appended, Partition, PartitionAppendError};
 use highwater_replica::refusal::Refusal;
 use tokio::time::Instant;
 
 use self::in_transaction::{Transaction, Unwritten};
+use self::inspection::{Inspected, Rules, inspect};
 use self::postponed::Postponed;
-use self::validation::{Demand, QuickCheck};
+pub(super) use self::rejection::Rejection;
 use super::acknowledgement::{Wait, acknowledged};
 use super::append_times::AppendTimes;
 use super::coordinated::check_not_internal;
@@ -43,7 +43,9 @@ use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 mod in_transaction;
+mod inspection;
 mod postponed;
+mod rejection;
 mod validation;
 
 /// Memory that a waiting request holds per partition: the result and the waiter.
@@ -58,26 +60,8 @@ impl Handle for ProduceRequest {
 /// Records that a response names as the cause of an error.
 const REJECTED_MAX: usize = 1000;
 
-/// The timestamp of a record that has none, for Kafka's clients.
-const NO_TIMESTAMP: Timestamp = Timestamp::from_millis(-1);
-
 /// Position of a result in the response: topic, partition.
 type Place = (usize, usize);
-
-/// Why the batches of a partition are refused, and because of which records.
-struct Rejection {
-    refusal: Refusal,
-    records: Vec<u32>,
-}
-
-impl From<Refusal> for Rejection {
-    fn from(refusal: Refusal) -> Self {
-        Self {
-            refusal,
-            records: Vec::new(),
-        }
-    }
-}
 
 /// The response to a request, and the appends that it waits for.
 struct Outcomes {
@@ -87,6 +71,8 @@ struct Outcomes {
     /// Records that the response names.
     rejected: usize,
     append_times: Option<Arc<AppendTimes>>,
+    client: Option<SocketAddr>,
+    is_of_kafka_client: bool,
 }
 
 /// A request whose batches are being appended.
@@ -98,13 +84,12 @@ struct Producing {
     reply: Reply<ProduceRequest>,
 }
 
-/// A partition whose batches are verified.
+/// A partition that takes the batches of this producer.
 struct Checked {
     partition: Arc<Partition>,
-    /// The policy under which the timestamps were verified.
-    timestamps: TimestampPolicy,
-    /// What its topic demands, unless the batches are known to meet it.
-    unproven: Option<Demand>,
+    rules: Rules,
+    /// `None` if the batches are too much work for a network thread.
+    inspected: Option<Inspected>,
 }
 
 fn produce(
@@ -116,11 +101,10 @@ fn produce(
     let now = shared.clock.stamp();
     let transaction = match Transaction::of(shared, peer.transactions, request) {
         Ok(transaction) => transaction,
-        Err(_) if request.acks == Acks::None => return Answer::Never,
-        Err(refusal) => return Answer::Now(reply.refuse(shared, refusal)),
+        Err(refusal) => return refuse_request(shared, peer, request, reply, refusal),
     };
     let mut decompression = Decompression::of(request);
-    let mut outcomes = Outcomes::new(request, peer.append_times.take());
+    let mut outcomes = Outcomes::new(request, peer);
     outcomes.response.throttle_ms = peer.payers.throttle_ms(QuotaLimit::ProduceBytes);
     let mut producing = Producing {
         acks: request.acks,
@@ -148,10 +132,15 @@ fn produce(
                 // A request can name a partition twice, so nothing overtakes a batch that waits.
                 Ok(Checked {
                     partition,
-                    timestamps,
-                    unproven: None,
+                    rules,
+                    inspected:
+                        Some(Inspected {
+                            corrected,
+                            unproven: None,
+                        }),
                 }) if waiting.is_empty() => {
-                    let records = stored(timestamps, &asked.records, now);
+                    let records = corrected.as_ref().unwrap_or(&asked.records);
+                    let records = stored(rules.timestamps, records, now);
                     producing.append(shared, place, partition, &records, now);
                 }
                 Ok(checked) => waiting.push(Postponed {
@@ -162,11 +151,41 @@ fn produce(
             }
         }
     }
-    peer.decompressed += decompression.bytes();
+    peer.decompressed += decompression.on_network_thread();
     if waiting.is_empty() {
         return producing.answer(shared, peer);
     }
-    postponed::answer(shared, peer, request, producing, waiting)
+    postponed::answer(shared, peer, request, producing, waiting, decompression)
+}
+
+#[cold]
+fn refuse_request(
+    shared: &Shared,
+    peer: &Peer,
+    request: &ProduceRequest,
+    reply: Reply<ProduceRequest>,
+    refusal: Refusal,
+) -> Answer {
+    // Kafka's listener counts the partitions of a request that is refused as a whole.
+    if peer.kafka_listener.is_none() {
+        for topic in &request.topics {
+            let name = topic_name(shared, topic.topic_id);
+            for _ in &topic.partitions {
+                shared.metrics.batch_refused(&name, peer.remote, &refusal);
+            }
+        }
+    }
+    if request.acks == Acks::None {
+        return Answer::Never;
+    }
+    Answer::Now(reply.refuse(shared, refusal))
+}
+
+/// The name of a topic for the log, or its id if it does not exist.
+fn topic_name(shared: &Shared, id: TopicId) -> String {
+    let image = shared.metadata.image();
+    let topic = image.topic_by_id(id);
+    topic.map_or_else(|| id.to_string(), |topic| topic.name.as_str().to_owned())
 }
 
 impl Producing {
@@ -237,7 +256,7 @@ impl Producing {
 
 impl Outcomes {
     /// The response without results.
-    fn new(request: &ProduceRequest, append_times: Option<Arc<AppendTimes>>) -> Self {
+    fn new(request: &ProduceRequest, peer: &mut Peer) -> Self {
         let topics = request.topics.iter().map(|topic| ProduceTopicResult {
             topic_id: topic.topic_id,
             partitions: topic
@@ -262,20 +281,27 @@ impl Outcomes {
             waits: Vec::with_capacity(partitions.sum()),
             has_refusal: false,
             rejected: 0,
-            append_times,
+            append_times: peer.append_times.take(),
+            client: peer.remote,
+            is_of_kafka_client: peer.kafka_listener.is_some(),
         }
     }
 
     #[cold]
     fn refuse(&mut self, shared: &Shared, place: Place, refused: impl Into<Rejection>) {
         let Rejection {
-            refusal,
+            mut refusal,
             mut records,
+            for_kafka,
         } = refused.into();
         records.truncate(REJECTED_MAX - self.rejected);
         self.rejected += records.len();
         self.has_refusal = true;
-        shared.metrics.produce_refused(refusal.code);
+        let topic = topic_name(shared, self.response.topics[place.0].topic_id);
+        shared.metrics.batch_refused(&topic, self.client, &refusal);
+        if let Some(code) = for_kafka.filter(|_| self.is_of_kafka_client) {
+            refusal.code = code;
+        }
         fail(&mut self.response, place, refusal);
         self.response.topics[place.0].partitions[place.1].rejected = records;
     }
@@ -295,9 +321,9 @@ impl Outcomes {
         };
         if !appended.is_duplicate {
             shared.metrics.produced(records.len());
-            if let (Some(times), Some(offset)) = (&self.append_times, appended.base_offset) {
-                times.note(partition.key(), offset, records);
-            }
+        }
+        if let (Some(times), Some(offset)) = (&self.append_times, appended.base_offset) {
+            times.note(&partition, offset, records, appended.is_duplicate);
         }
         let result = &mut self.response.topics[place.0].partitions[place.1];
         result.base_offset = appended.base_offset;
@@ -335,7 +361,7 @@ fn check(
     key: Key,
     asked: &ProducePartition,
     now: Timestamp,
-    transaction: Option<&mut Transaction>,
+    mut transaction: Option<&mut Transaction>,
     decompression: &mut Decompression,
 ) -> Result<Checked, Rejection> {
     let partition = shared.leader(key, asked.leader_epoch)?;
@@ -348,21 +374,27 @@ fn check(
         partition.check_not_mirror()?;
     }
     check_lease(shared)?;
-    let unproven = verify(
-        shared,
-        peer,
-        (&*partition, &**config),
-        &asked.records,
-        now,
-        transaction,
-        decompression,
-    )?;
+    let rules = Rules::of(shared, peer, &config, now);
+    let quick_check = rules.quick_check(shared, &partition);
+    let open = |header: &BatchHeader, batch| {
+        let opened = decompression.open_if_small(header, batch, rules.decompression_base);
+        opened.ok_or(None::<Rejection>)
+    };
+    let inspected = match inspect(&partition, &rules, &asked.records, quick_check, open) {
+        Ok(inspected) => Some(inspected),
+        Err(None) => None,
+        Err(Some(rejection)) => return Err(rejection),
+    };
+    for (header, _) in Batches::new(&asked.records).map_while(Result::ok) {
+        in_transaction::check(transaction.as_deref_mut(), &header)?;
+        check_owner(shared, peer, &header)?;
+    }
     check_disk(shared)?;
     check_storage(shared, &partition)?;
     Ok(Checked {
         partition,
-        timestamps: config.timestamp,
-        unproven,
+        rules,
+        inspected,
     })
 }
 
@@ -404,69 +436,6 @@ pub(super) fn check_storage(shared: &Shared, partition: &Partition) -> Result<()
     Err(refusal(ErrorCode::QuotaExceeded, message))
 }
 
-/// Verifies every batch before the first is appended, so that all are appended or none. Returns [`Checked::unproven`].
-fn verify(
-    shared: &Arc<Shared>,
-    peer: &Peer,
-    (partition, config): (&Partition, &ExtendedTopicConfig),
-    records: &Bytes,
-    now: Timestamp,
-    mut transaction: Option<&mut Transaction>,
-    decompression: &mut Decompression,
-) -> Result<Option<Demand>, Rejection> {
-    let batch_bytes_max = batch_bytes_max(shared, config);
-    let mut rest = &records[..];
-    if rest.is_empty() {
-        let message = "the request has no records for this partition".to_owned();
-        let code = ErrorCode::InvalidBatch;
-        return Err(Refusal { code, message }.into());
-    }
-    let age_max = age_max(config);
-    // Where two clocks differ, a timestamp is too new by the later one, and too old by the earlier one.
-    let earliest = age_max.map_or(now, |_| shared.clock.expiry().due());
-    // The header has only the first and the newest timestamp. Kafka's clients rely on the limit for every record.
-    let (batch_age_max, record_age_max) = match peer.kafka_listener {
-        Some(_) => (None, age_max),
-        None => (age_max, None),
-    };
-    let (mut keyless, mut too_old) = (AtFault::default(), AtFault::default());
-    // A dead letter has the schema of its job, or none, and its queue could not go on if it were refused.
-    let demand = Demand::of(config).filter(|_| !peer.is_this_broker);
-    let mut quick_check = demand.and_then(|demand| QuickCheck::begin(shared, partition, demand));
-    while !rest.is_empty() {
-        let header = verify_producer_batch(rest, batch_bytes_max)
-            .map_err(|error| batch_refusal(partition, &error))?;
-        in_transaction::check(transaction.as_deref_mut(), &header)?;
-        check_owner(shared, peer, &header)?;
-        check_timestamps(config, &header, (earliest, now), batch_age_max)?;
-        let (batch, behind) = rest.split_at(header.batch_bytes as usize);
-        let needs_keys = config.cleanup_policy.compacts();
-        let is_verified = config.verify_compressed == Switch::On;
-        let needs_records = needs_keys || record_age_max.is_some() || quick_check.is_some();
-        if needs_records || is_verified && header.compression != Compression::None {
-            let opened = decompression
-                .open(&header, batch, batch_bytes_max)
-                .map_err(|refusal| Refusal {
-                    message: format!("topic {}: {}", partition.topic(), refusal.message),
-                    ..refusal
-                })?;
-            quick_check = quick_check.filter(|check| check.passes(&opened));
-            if needs_keys {
-                keyless.look_at(&opened, |record| record.key.is_none());
-            }
-            if let Some(limit) = record_age_max {
-                too_old.look_at(&opened, |record| {
-                    record.timestamp != NO_TIMESTAMP && is_older(record.timestamp, earliest, limit)
-                });
-            }
-        }
-        rest = behind;
-    }
-    too_old.refuse_as_too_old(earliest)?;
-    keyless.refuse_as_keyless(partition)?;
-    Ok(demand.filter(|_| quick_check.is_none()))
-}
-
 /// A batch that does not fit into a response could never be fetched, whatever the topic allows.
 fn batch_bytes_max(shared: &Shared, config: &TopicConfig) -> u32 {
     let of_frame = shared.config.network.batch_bytes_max();
@@ -501,110 +470,6 @@ fn stored(timestamps: TimestampPolicy, records: &Bytes, now: Timestamp) -> Cow<'
         at = end;
     }
     Cow::Owned(stored.freeze())
-}
-
-/// The records for a partition that break one rule.
-#[derive(Default)]
-struct AtFault {
-    seen: u32,
-    indexes: Vec<u32>,
-}
-
-impl AtFault {
-    fn look_at(&mut self, batch: &UnpackedBatch<'_>, is_at_fault: impl Fn(&RecordRef<'_>) -> bool) {
-        for record in batch.iter().map_while(Result::ok) {
-            if is_at_fault(&record) && self.indexes.len() < REJECTED_MAX {
-                self.indexes.push(self.seen);
-            }
-            self.seen += 1;
-        }
-    }
-
-    fn refuse_as_too_old(self, now: Timestamp) -> Result<(), Rejection> {
-        if self.indexes.is_empty() {
-            return Ok(());
-        }
-        let message = format!(
-            "a record's timestamp precedes the broker's time {now} by more than message.timestamp.before.max.ms"
-        );
-        let code = ErrorCode::InvalidTimestamp;
-        Err(Rejection {
-            refusal: Refusal { code, message },
-            records: self.indexes,
-        })
-    }
-
-    /// In a compacted topic, records without a key would stay for ever.
-    fn refuse_as_keyless(self, partition: &Partition) -> Result<(), Rejection> {
-        if mutate!(self.indexes.is_empty(), KeylessAccepted => true) {
-            return Ok(());
-        }
-        let topic = partition.topic();
-        let message = format!(
-            "topic {topic} is compacted, and a record has no key: send each record with a key, or turn compaction \
-             off (`highwater topic config {topic} set cleanup.policy=delete`)"
-        );
-        let code = ErrorCode::KeyRequired;
-        Err(Rejection {
-            refusal: Refusal { code, message },
-            records: self.indexes,
-        })
-    }
-}
-
-/// `message.timestamp.before.max.ms`, if the topic keeps the timestamps of producers.
-fn age_max(config: &TopicConfig) -> Option<Duration> {
-    match config.timestamp {
-        TimestampPolicy::Create => config.timestamp_before_max,
-        TimestampPolicy::LogAppend => None,
-    }
-}
-
-/// Whether `time` precedes `later` by more than the limit.
-fn is_older(time: Timestamp, later: Timestamp, limit: Duration) -> bool {
-    let limit = i64::try_from(limit.as_millis()).unwrap_or(i64::MAX);
-    later.millis().saturating_sub(time.millis()) > limit
-}
-
-fn check_timestamps(
-    config: &TopicConfig,
-    header: &BatchHeader,
-    (earliest, now): (Timestamp, Timestamp),
-    age_max: Option<Duration>,
-) -> Result<(), Refusal> {
-    if config.timestamp == TimestampPolicy::LogAppend {
-        return Ok(());
-    }
-    let refused = |key: &str, time: Timestamp| {
-        let message = format!(
-            "a record's timestamp {time} differs from the broker's time {now} by more than {key}"
-        );
-        Err(refusal(ErrorCode::InvalidTimestamp, message))
-    };
-    if let Some(limit) = config.timestamp_after_max
-        && is_older(now, header.max_timestamp, limit)
-    {
-        return refused("message.timestamp.after.max.ms", header.max_timestamp);
-    }
-    if let Some(limit) = age_max
-        && is_older(header.base_timestamp, earliest, limit)
-    {
-        return refused("message.timestamp.before.max.ms", header.base_timestamp);
-    }
-    Ok(())
-}
-
-#[cold]
-fn batch_refusal(partition: &Partition, error: &BatchError) -> Refusal {
-    let code = error.code();
-    let limit = match code {
-        ErrorCode::BatchTooLarge => {
-            " (max.message.bytes of the topic; network.frame.bytes.max less 64KiB)"
-        }
-        _ => "",
-    };
-    let message = format!("topic {}: {error}{limit}", partition.topic());
-    Refusal { code, message }
 }
 
 #[cold]

@@ -1,6 +1,6 @@
 //! Produce: appends record batches, which are not copied.
 
-use std::cell::Cell;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,12 +11,12 @@ use highwater_kafka::messages::produce::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceRequest, ProduceResponse,
     TopicProduceResponse,
 };
-use highwater_kafka::records::{lacks_timestamps, with_timestamps};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages as m;
 use highwater_protocol::record_batch::{BatchHeader, ProducerStamp};
 use highwater_protocol::transaction_record::TransactionVersion;
+use highwater_replica::partition::Partition;
 use highwater_replica::refusal::Refusal;
 
 use super::cluster::Entrance;
@@ -25,18 +25,28 @@ use super::partitions::{Plan, Topic, Use};
 use super::{Call, Recipient, Translate, known, offset_number, throttle_time};
 use crate::api::append_times::AppendTimes;
 use crate::api::gaps::Gaps;
-use crate::api::{Answer, Response, translated};
+use crate::api::{Answer, Response, refusal, translated};
 use crate::shared::Shared;
-
-/// Bytes that may be unfolded for each byte of a request, to correct timestamps.
-const UNFOLDED_RATIO_MAX: usize = 4;
 
 /// The first version whose clients leave it to the broker to add partitions to a transaction.
 const VERSION_TWO_FROM: i16 = 12;
 
+const BEHIND_GAP: &str = "an earlier batch of the producer was refused";
+
+/// The transactional id, which counts only if a batch is part of a transaction. Erlang's clients always send an empty one.
+pub(super) fn transactional_id(request: &ProduceRequest) -> Option<&str> {
+    let id = request.transactional_id.as_deref()?;
+    let topics = request.topic_data.iter();
+    let partitions = topics.flat_map(|topic| &topic.partition_data);
+    let mut headers =
+        partitions.filter_map(|asked| BatchHeader::parse(asked.records.as_ref()?).ok());
+    headers.any(|header| header.is_transactional).then_some(id)
+}
+
 impl Translate for ProduceRequest {
     fn answer(self, call: Call<'_>) -> Answer {
-        let to = call.to;
+        let (to, client) = (call.to, call.peer.remote);
+        let transactional_id = transactional_id(&self).map(str::to_owned);
         let is_silent = self.acks == 0;
         let topics = self.topic_data.into_iter().map(|topic| {
             let partitions = topic.partition_data.into_iter();
@@ -51,20 +61,21 @@ impl Translate for ProduceRequest {
             // the new leader.
             0 | 1 => m::Acks::Leader,
             _ => {
-                let refused = plan.respond(
-                    Err::<Vec<Vec<()>>, _>(ErrorCode::InvalidRequest),
-                    |index, _, _| failed(index, INVALID_REQUIRED_ACKS, None),
+                let invalid = refusal(ErrorCode::InvalidRequest, "acks must be -1, 0 or 1");
+                let refused = plan.respond_with_topics(
+                    Err::<Vec<Vec<()>>, _>(invalid.code),
+                    |topic, index, _, _| {
+                        count(call.shared, topic, client, &invalid);
+                        failed(index, INVALID_REQUIRED_ACKS, None)
+                    },
                     of_topic,
                 );
                 return call.now::<Self>(&response(refused));
             }
         };
         let gaps = Arc::clone(&call.peer.gaps);
-        let held_back = hold_back(call.shared, &mut plan, &mut gaps.lock());
+        let held_back = hold_back(call.shared, client, &mut plan, &mut gaps.lock());
         call.peer.has_unappended |= plan.has_unknown();
-        // As for other batches that the broker has to unfold: in proportion to the request.
-        let unfolded_max = call.held.saturating_mul(UNFOLDED_RATIO_MAX);
-        let left = Cell::new(unfolded_max);
         let request = m::ProduceRequest {
             acks,
             timeout_ms: u32::try_from(self.timeout_ms).unwrap_or(0),
@@ -72,16 +83,15 @@ impl Translate for ProduceRequest {
                 |partition, records| m::ProducePartition {
                     partition,
                     leader_epoch: None,
-                    records: corrected(call.shared, records, &left),
+                    records: records.clone(),
                 },
                 |topic_id, partitions| m::ProduceTopic {
                     topic_id,
                     partitions,
                 },
             ),
-            transactional_id: self.transactional_id,
+            transactional_id,
         };
-        call.peer.decompressed += unfolded_max - left.get();
         // The records must not stay in memory until they are acknowledged.
         let plan = plan.map(producer);
         let held = plan.bytes() + size_of_val(&held_back[..]);
@@ -102,7 +112,7 @@ impl Translate for ProduceRequest {
             move |shared, result| {
                 let throttle_ms = result.as_ref().map_or(0, |response| response.throttle_ms);
                 let mut gaps = gaps.lock();
-                let mut responses = translate(to, plan, &mut gaps, result);
+                let mut responses = translate(shared, (to, client), plan, &mut gaps, result);
                 for (topic, index) in held_back {
                     responses[topic].partition_responses.push(behind_gap(index));
                 }
@@ -128,12 +138,22 @@ impl Translate for ProduceRequest {
     }
 }
 
-/// The batches, each with its largest timestamp. Few clients leave it out, so only they cost a look at the clock.
-fn corrected(shared: &Shared, records: &Bytes, left: &Cell<usize>) -> Bytes {
-    match lacks_timestamps(records) {
-        true => with_timestamps(records, left, shared.clock.stamp()),
-        false => records.clone(),
+/// Counts a refusal that the handler has not seen.
+#[cold]
+fn count(shared: &Shared, topic: &Topic, client: Option<SocketAddr>, refusal: &Refusal) {
+    if topic.id.is_nil() {
+        shared.metrics.batch_refused(&topic.name, client, refusal);
+    } else {
+        let id = topic.id.to_string();
+        shared.metrics.batch_refused(&id, client, refusal);
     }
+}
+
+/// The partition, if this broker leads it.
+fn led(shared: &Shared, topic: &Topic, index: i32) -> Option<Arc<Partition>> {
+    let topic_id = topic.find(&shared.metadata.image()).ok()?;
+    let partition = known(index).map(PartitionId::new)?;
+    shared.leader((topic_id, partition), None).ok()
 }
 
 /// Producers report these times to the application in place of their own.
@@ -166,21 +186,24 @@ fn producer(records: &Bytes) -> Option<ProducerStamp> {
 }
 
 /// Takes the batches that follow a gap out of the plan.
-fn hold_back(shared: &Shared, plan: &mut Plan<Bytes>, gaps: &mut Gaps) -> Vec<(usize, i32)> {
+fn hold_back(
+    shared: &Shared,
+    client: Option<SocketAddr>,
+    plan: &mut Plan<Bytes>,
+    gaps: &mut Gaps,
+) -> Vec<(usize, i32)> {
     if gaps.is_empty() {
         return Vec::new();
     }
-    let image = shared.metadata.image();
     plan.remove(|topic, index, records| {
-        if !producer(records).is_some_and(|batch| gaps.holds_back(topic.key(), index, batch)) {
-            return false;
+        let is_held = producer(records)
+            .is_some_and(|batch| gaps.holds_back(topic.key(), index, batch))
+            && !led(shared, topic, index).is_some_and(|led| led.log().notices_gap_before(records));
+        if is_held {
+            let behind = refusal(ErrorCode::OutOfOrderSequence, BEHIND_GAP);
+            count(shared, topic, client, &behind);
         }
-        let key = topic
-            .find(&image)
-            .ok()
-            .zip(known(index).map(PartitionId::new));
-        let led = key.and_then(|key| shared.leader(key, None).ok());
-        !led.is_some_and(|led| led.log().notices_gap_before(records))
+        is_held
     })
 }
 
@@ -208,7 +231,8 @@ fn moved(topics: &mut [TopicProduceResponse]) -> impl Iterator<Item = Moved<'_>>
 
 /// The results for the client. Refusals open gaps, and acknowledgements close them.
 fn translate(
-    to: Recipient,
+    shared: &Shared,
+    (to, client): (Recipient, Option<SocketAddr>),
     plan: Plan<Option<ProducerStamp>>,
     gaps: &mut Gaps,
     result: Result<m::ProduceResponse, Refusal>,
@@ -221,24 +245,36 @@ fn translate(
         }
         Err(refusal) => (Err(refusal.code), Some(refusal.message)),
     };
-    let of_partition = |index, result: Result<m::ProducePartitionResult, ErrorCode>| match result {
-        Ok(result) if result.error == ErrorCode::None => PartitionProduceResponse {
-            index,
-            error_code: NONE,
-            base_offset: result.base_offset.map_or(-1, offset_number),
-            log_start_offset: result.log_start.map_or(-1, offset_number),
-            ..PartitionProduceResponse::default()
-        },
-        Ok(result) => PartitionProduceResponse {
-            record_errors: record_errors(&result),
-            ..failed(index, code(result.error), result.message)
-        },
-        Err(error) => failed(index, code(error), message.clone()),
-    };
+    let of_partition =
+        |topic: &Topic, index, result: Result<m::ProducePartitionResult, ErrorCode>| match result {
+            Ok(result) if result.error == ErrorCode::None => PartitionProduceResponse {
+                index,
+                error_code: NONE,
+                base_offset: result.base_offset.map_or(-1, offset_number),
+                log_start_offset: result.log_start.map_or(-1, offset_number),
+                ..PartitionProduceResponse::default()
+            },
+            Ok(result) => PartitionProduceResponse {
+                record_errors: record_errors(&result),
+                log_start_offset: log_start(shared, topic, index, result.error),
+                ..failed(index, code(result.error), result.message)
+            },
+            Err(error) => {
+                let reason = match error {
+                    ErrorCode::NotAuthorized => "the client may not write to the topic",
+                    ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId => {
+                        "the topic or the partition does not exist"
+                    }
+                    _ => message.as_deref().unwrap_or_default(),
+                };
+                count(shared, topic, client, &refusal(error, reason));
+                failed(index, code(error), message.clone())
+            }
+        };
     plan.respond_with_topics(
         results,
         |topic, index, batch, result| {
-            let response = of_partition(index, result);
+            let response = of_partition(topic, index, result);
             let Some(batch) = batch else {
                 return response;
             };
@@ -269,14 +305,33 @@ fn of_topic(
     }
 }
 
+/// Kafka tells the log start with the errors that its log finds in a batch.
+#[cold]
+fn log_start(shared: &Shared, topic: &Topic, index: i32, error: ErrorCode) -> i64 {
+    match error {
+        ErrorCode::InvalidBatch
+        | ErrorCode::KeyRequired
+        | ErrorCode::SchemaMismatch
+        | ErrorCode::InvalidTimestamp
+        | ErrorCode::OutOfOrderSequence
+        | ErrorCode::DuplicateSequence
+        | ErrorCode::InvalidProducerEpoch
+        | ErrorCode::InvalidTransactionState
+        | ErrorCode::Internal => {
+            led(shared, topic, index).map_or(-1, |led| offset_number(led.log().log_start()))
+        }
+        _ => -1,
+    }
+}
+
 /// The records that caused an error. Clients tell the application which ones it can send again.
 #[cold]
 fn record_errors(result: &m::ProducePartitionResult) -> Vec<BatchIndexAndErrorMessage> {
     let message = match result.error {
         ErrorCode::KeyRequired => Some("the topic is compacted, and the record has no key"),
-        ErrorCode::InvalidTimestamp => {
-            Some("the record is older than message.timestamp.before.max.ms allows")
-        }
+        ErrorCode::InvalidTimestamp => Some(
+            "the record's timestamp is outside of message.timestamp.before.max.ms or message.timestamp.after.max.ms",
+        ),
         ErrorCode::SchemaMismatch => {
             Some("the record does not have the schema that the topic demands")
         }
@@ -298,8 +353,7 @@ fn record_errors(result: &m::ProducePartitionResult) -> Vec<BatchIndexAndErrorMe
 
 /// All clients retry after this code, and know that nothing was appended.
 fn behind_gap(index: i32) -> PartitionProduceResponse {
-    let message = "an earlier batch of the producer was refused".to_owned();
-    failed(index, NOT_LEADER_OR_FOLLOWER, Some(message))
+    failed(index, NOT_LEADER_OR_FOLLOWER, Some(BEHIND_GAP.to_owned()))
 }
 
 #[cold]

@@ -150,7 +150,7 @@ impl Guarded for k::alter_replica_log_dirs::AlterReplicaLogDirsRequest {
 impl Guarded for k::produce::ProduceRequest {
     fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response> {
         use k::produce::{PartitionProduceResponse, ProduceResponse, TopicProduceResponse};
-        let error_code = as_producer(rights, self.transactional_id.as_ref()?)?;
+        let error_code = as_producer(rights, super::produce::transactional_id(self)?)?;
         let topics = self.topic_data.iter().map(|topic| {
             let partitions = topic.partition_data.iter();
             let partitions = partitions.map(|asked| PartitionProduceResponse {

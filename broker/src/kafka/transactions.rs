@@ -154,6 +154,10 @@ impl Handlers {
 impl Deferred for InitProducerIdRequest {
     async fn respond(self, handlers: &Handlers) -> InitProducerIdResponse {
         let initialized = match self.transactional_id {
+            _ if (self.producer_id == -1) != (self.producer_epoch == -1) => {
+                let message = "a producer id and its epoch go together";
+                Err(refusal(ErrorCode::InvalidRequest, message))
+            }
             None => {
                 let request = m::InitProducerIdRequest { reserved: false };
                 let given = handlers.ask(request).await;
@@ -482,8 +486,15 @@ fn described_state(handlers: &Handlers, described: m::TransactionDescription) ->
         }
         error => error,
     };
+    if error != ErrorCode::None {
+        return DescribedState {
+            error_code: handlers.to.code::<DescribeTransactionsRequest>(error),
+            transactional_id: described.transactional_id,
+            ..DescribedState::default()
+        };
+    }
     DescribedState {
-        error_code: handlers.to.code::<DescribeTransactionsRequest>(error),
+        error_code: NONE,
         transaction_state: state_name(described.state).to_owned(),
         transaction_timeout_ms: known(described.timeout_ms).unwrap_or(i32::MAX),
         transaction_start_time_ms: described.begun.map_or(-1, Timestamp::millis),

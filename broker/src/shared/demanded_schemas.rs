@@ -26,7 +26,7 @@ pub(crate) struct DemandedSchemas {
     pub(crate) parsed: Mutex<ParsedSchemas>,
     /// Turns to call the registry.
     pub(crate) calls: Semaphore,
-    /// Turns to validate records on a thread that may block.
+    /// Turns to decompress or validate records on a thread that may block.
     pub(crate) threads: Arc<Semaphore>,
 }
 

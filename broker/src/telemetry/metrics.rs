@@ -22,12 +22,14 @@ mod tls;
 mod validation;
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
+use highwater_replica::refusal::Refusal;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -59,6 +61,7 @@ pub(crate) use self::scrape::{
 };
 pub(crate) use self::tls::TlsMetrics;
 use self::validation::ValidationCounters;
+use super::refusals::RefusalLog;
 
 /// Prefix of all names except those of the process, which all programs have.
 const PREFIX: &str = "highwater";
@@ -93,6 +96,7 @@ pub(crate) struct Metrics {
     validation: ValidationCounters,
     http: HttpCounters,
     schema_requests: Family<[(&'static str, u16); 1], Counter>,
+    refusals: RefusalLog,
 }
 
 impl Metrics {
@@ -166,6 +170,7 @@ impl Metrics {
             validation,
             http,
             schema_requests,
+            refusals: RefusalLog::default(),
         }
     }
 
@@ -239,9 +244,10 @@ impl Metrics {
         }
     }
 
-    /// Counts a rejected partition of a produce request.
-    pub(crate) fn produce_refused(&self, code: ErrorCode) {
-        self.apis.produce_refused.add(code);
+    /// Counts the refusal of a producer's records for one partition, and logs its reason. Every protocol calls this.
+    pub(crate) fn batch_refused(&self, topic: &str, client: Option<SocketAddr>, refusal: &Refusal) {
+        self.apis.produce_refused.add(refusal.code);
+        self.refusals.note(topic, client, refusal);
     }
 
     /// Counts appended record batches.

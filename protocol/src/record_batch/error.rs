@@ -6,6 +6,7 @@ use super::LOG_OVERHEAD;
 use crate::error_code::ErrorCode;
 use crate::ids::{Offset, Timestamp};
 use crate::limits::BATCH_BYTES_MAX_LIMIT;
+use crate::record::RecordError;
 
 /// Why bytes are not a record batch, or not one that is allowed here.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -117,6 +118,18 @@ pub enum BatchError {
 }
 
 impl BatchError {
+    /// The error of a batch whose header or records cannot be read.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_records(error: RecordError) -> Self {
+        match error {
+            RecordError::Batch(error) => error,
+            other => Self::Records {
+                reason: other.to_string(),
+            },
+        }
+    }
+
     /// The wire code that tells a client.
     #[must_use]
     pub const fn code(&self) -> ErrorCode {

@@ -56,7 +56,7 @@ async fn a_log_append_time_topic_stamps_records_with_the_broker_time() {
     set_producer(&mut records, Some(first));
     let records = records.into();
     let mut told = Vec::new();
-    // The second one is a repetition, whose time of the append would differ.
+    // The second one is a repetition, which gets the time of the first append.
     for _ in 0..2 {
         let result = append(&mut client, &produce(id, 9, -1, &records), 9);
         assert_eq!((result.error_code, result.base_offset), (NONE, 0));
@@ -72,7 +72,7 @@ async fn a_log_append_time_topic_stamps_records_with_the_broker_time() {
     let hour_ago = SystemTime::now() - Duration::from_secs(3600);
     let hour_ago = hour_ago.duration_since(UNIX_EPOCH).unwrap().as_millis();
     assert_eq!(times.len(), 2);
-    assert_eq!(told, [times[0].millis(), -1]);
+    assert_eq!(told, [times[0].millis(); 2]);
     let are_recent = times.iter().all(|time| time.millis() as u128 > hour_ago);
     assert!(are_recent, "{times:?}");
     let found = client.ask(&latest(times[0].millis()), 7);

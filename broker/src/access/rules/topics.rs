@@ -47,6 +47,10 @@ impl Guarded for m::ProduceRequest {
                 transaction
                     .clone()
                     .and_then(|()| rights.check_topic(Write, topic.topic_id))
+                    .inspect_err(|refusal| {
+                        let (id, client) = (topic.topic_id.to_string(), rights.origin.address);
+                        rights.shared.metrics.batch_refused(&id, client, refusal);
+                    })
             },
             each_partition!(
                 ProduceTopicResult,

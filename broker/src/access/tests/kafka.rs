@@ -189,8 +189,12 @@ impl Protocol for Kafka {
                 let mut request = produce(name, world.batch());
                 let plain = needs(&[(Write, Topic)], &request);
                 request.transactional_id = Some(transactional_id);
+                let with_unused_id = needs(&[(Write, Topic)], &request);
+                let mut records = world.batch().to_vec();
+                highwater_protocol::record_batch::set_transactional(&mut records);
+                request.topic_data[0].partition_data[0].records = Some(records.into());
                 let both = [(Write, Topic), (Write, TransactionalId)];
-                return vec![plain, needs(&both, &request)];
+                return vec![plain, with_unused_id, needs(&both, &request)];
             }
             ApiKey::Fetch => case::<FetchRequest>(&[(Read, Topic)], |request| {
                 // Naming a replica gives no rights.

@@ -1,20 +1,26 @@
-//! Requests whose batches wait for the check of their schemas.
+//! Requests whose batches wait for another thread, which decompresses them or checks their schemas.
 //!
 //! The connection begins no other request until these batches are appended or refused. So they keep their order with every
 //! kind of producer, and a connection has at most one check under way. The wait for the acknowledgement overlaps as usual.
 
 use std::sync::Arc;
 
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{ProducePartition, ProduceRequest};
+use highwater_protocol::record_batch::BatchHeader;
 use highwater_replica::partition::Partition;
+use highwater_replica::refusal::Refusal;
 use tokio::sync::oneshot;
 
+use super::inspection::{Inspected, inspect};
 use super::validation::Validation;
 use super::{
     Checked, PARTITION_BYTES, Place, Producing, Rejection, check_disk, check_lease, stored,
 };
-use crate::api::{Answer, Peer};
+use crate::api::decompression::Decompression;
+use crate::api::{Answer, Peer, refusal};
 use crate::mutant::internal::{Mutant, mutate};
+use crate::resources::spawn;
 use crate::shared::Shared;
 
 /// The batches for one partition.
@@ -31,6 +37,7 @@ pub(super) fn answer(
     request: &ProduceRequest,
     mut producing: Producing,
     waiting: Vec<Postponed>,
+    mut decompression: Decompression,
 ) -> Answer {
     // One batch keeps the whole frame in memory.
     let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
@@ -46,11 +53,13 @@ pub(super) fn answer(
     let mut validation = Validation::of(request);
     let shared = Arc::clone(shared);
     let work = async move {
-        for batches in waiting {
-            match batches.admit(&shared, &mut validation).await {
+        for mut batches in waiting {
+            let admitted = batches.admit(&shared, &mut decompression, &mut validation);
+            match admitted.await {
                 Ok(partition) => {
                     let now = shared.clock.stamp();
-                    let records = stored(batches.checked.timestamps, &batches.asked.records, now);
+                    let timestamps = batches.checked.rules.timestamps;
+                    let records = stored(timestamps, &batches.asked.records, now);
                     producing.append(&shared, batches.place, partition, &records, now);
                 }
                 Err(refused) => producing.outcomes.refuse(&shared, batches.place, refused),
@@ -69,21 +78,63 @@ pub(super) fn answer(
     Answer::Later(Box::pin(work), held)
 }
 
+/// Runs work on a thread that may block. Few run at once, which bounds their memory.
+pub(super) async fn on_own_thread<T: Send + 'static>(
+    shared: &Shared,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Refusal> {
+    let threads = Arc::clone(&shared.coordinators.demanded_schemas.threads);
+    let turn = threads.acquire_owned().await;
+    let done = spawn::blocking(move || {
+        let _turn = turn;
+        work()
+    });
+    let stopping = |_| refusal(ErrorCode::Busy, "the broker is stopping");
+    done.await.map_err(stopping)
+}
+
 impl Postponed {
-    /// The partition, if the batches may be appended to it.
-    async fn admit(
+    /// Inspects batches that were too much work for the network thread.
+    async fn inspect_elsewhere(
         &self,
         shared: &Arc<Shared>,
+        decompression: &mut Decompression,
+    ) -> Result<Inspected, Rejection> {
+        let partition = Arc::clone(&self.checked.partition);
+        let (rules, records) = (self.checked.rules, self.asked.records.clone());
+        let quick_check = rules.quick_check(shared, &partition);
+        let mut lent = decompression.clone();
+        let done = on_own_thread(shared, move || {
+            lent.begin_partition();
+            let open = |header: &BatchHeader, batch| {
+                let opened = lent.open(header, batch, rules.decompression_base);
+                opened.map_err(|rejection| rejection.in_topic(&partition))
+            };
+            let inspected = inspect(&partition, &rules, &records, quick_check, open);
+            (inspected, lent)
+        });
+        let (inspected, lent) = done.await?;
+        *decompression = lent;
+        inspected
+    }
+
+    /// The partition, if the batches may be appended to it. It corrects their headers.
+    async fn admit(
+        &mut self,
+        shared: &Arc<Shared>,
+        decompression: &mut Decompression,
         validation: &mut Validation,
     ) -> Result<Arc<Partition>, Rejection> {
-        let Checked {
-            partition,
-            unproven,
-            ..
-        } = &self.checked;
-        let records = &self.asked.records;
-        let verdict = match unproven {
-            Some(demand) => validation.check(shared, partition, *demand, records).await,
+        let inspected = match self.checked.inspected.take() {
+            Some(inspected) => inspected,
+            None => self.inspect_elsewhere(shared, decompression).await?,
+        };
+        if let Some(corrected) = inspected.corrected {
+            self.asked.records = corrected;
+        }
+        let (partition, records) = (&self.checked.partition, &self.asked.records);
+        let verdict = match inspected.unproven {
+            Some(demand) => validation.check(shared, partition, demand, records).await,
             None => Ok(()),
         };
         // The leadership may have ended during the wait.

@@ -26,11 +26,11 @@ use highwater_replica::refusal::Refusal;
 use tokio::time::{Instant, timeout_at};
 
 use self::judge::{Findings, Judge, Rules, has_known_ids};
+use super::postponed::on_own_thread;
 use super::{REJECTED_MAX, Rejection, batch_bytes_max};
 use crate::api::decompression::Decompression;
 use crate::api::refusal;
 use crate::mutant::internal::{Mutant, mutate};
-use crate::resources::spawn;
 use crate::shared::Shared;
 use crate::shared::demanded_schemas::{DemandingTopic, Subjects};
 
@@ -145,10 +145,8 @@ impl Validation {
         }
         // One bad record decides, even if others could not be judged.
         if let Some(reason) = findings.reason.take() {
-            return Err(Rejection {
-                refusal: refusal(ErrorCode::SchemaMismatch, reason),
-                records: findings.refused,
-            });
+            let refusal = refusal(ErrorCode::SchemaMismatch, reason);
+            return Err(Rejection::of_records(refusal, findings.refused));
         }
         if findings.is_complete() {
             return Ok(());
@@ -194,16 +192,13 @@ impl Validation {
 
     /// Runs a pass on a thread that may block.
     async fn run(&mut self, mut pass: Pass) -> Result<Findings, Refusal> {
-        let threads = Arc::clone(&pass.shared.coordinators.demanded_schemas.threads);
-        let turn = threads.acquire_owned().await;
-        let done = spawn::blocking(move || {
-            let _turn = turn;
+        let shared = Arc::clone(&pass.shared);
+        let done = on_own_thread(&shared, move || {
             // A validator that panics must not end the broker.
             let findings = contain(|| pass.run());
             (findings, pass.decompression)
         });
-        let stopping = |_| refusal(ErrorCode::Busy, "the broker is stopping");
-        let (findings, decompression) = done.await.map_err(stopping)?;
+        let (findings, decompression) = done.await?;
         self.decompression = decompression;
         findings.map_err(|_| {
             refusal(
@@ -242,9 +237,10 @@ impl Pass {
             parsed: &parsed,
         });
         for (header, batch) in Batches::new(&self.records).map_while(Result::ok) {
-            let opened = self
+            let (opened, _) = self
                 .decompression
-                .open(&header, batch, self.batch_bytes_max)?;
+                .open(&header, batch, self.batch_bytes_max)
+                .map_err(|rejection| rejection.refusal)?;
             for (index, record) in opened.iter().map_while(Result::ok).enumerate() {
                 if index.is_multiple_of(RECORDS_PER_CLOCK_READING)
                     && began.elapsed() > PASS_TIME_MAX

@@ -347,6 +347,8 @@ pub(super) fn transactions(t: &mut Table) {
         .., init(None, -1) => [], "producer_epoch: 0 ";
         .., init(Some("copy"), 60_000) => [];
         .., init(Some(""), 60_000) => [INVALID_REQUEST], "producer_id: -1, producer_epoch: -1";
+        3.., with(init(Some("copy"), 60_000), |r| r.producer_epoch = 3) => [INVALID_REQUEST];
+        3.., with(init(None, -1), |r| r.producer_id = 3) => [INVALID_REQUEST];
         .., init(Some("copy"), 0) => [INVALID_TRANSACTION_TIMEOUT];
         .., init(Some("copy"), i32::MAX) => [INVALID_TRANSACTION_TIMEOUT];
         3.., with(init(Some("copy"), 60_000), |r| (r.producer_id, r.producer_epoch) = old) => [fenced(v, 4)];
@@ -385,7 +387,7 @@ pub(super) fn transactions(t: &mut Table) {
         }
     }
     rows! { t, v;
-        .., describe("absent") => [TRANSACTIONAL_ID_NOT_FOUND];
+        .., describe("absent") => [TRANSACTIONAL_ID_NOT_FOUND], "transaction_state: \"\"";
         .., describe("") => [INVALID_REQUEST];
         .., new!(ListTransactionsRequest { producer_id_filters: vec![-1] }) => [], "transaction_states: []";
     }
