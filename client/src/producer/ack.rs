@@ -38,7 +38,7 @@ impl fmt::Display for Ack {
 /// The outcome of a batch: the offset of its first record, if it is known.
 pub(super) type Outcome = Result<Option<Offset>, SendError>;
 
-/// The outcome of the records from `first` up to the next part. A batch has several parts if it was too large.
+/// The outcome of the records from `first` up to the next part. A batch has several parts if it was split.
 #[derive(Debug)]
 struct Part {
     first: u32,

@@ -1,5 +1,7 @@
 //! Open and completed batches, and the builders that encode them.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
@@ -86,6 +88,7 @@ impl OpenBatch {
             bytes,
             plain_bytes,
             is_too_large: false,
+            at_fault: Vec::new(),
             is_part: false,
             builder: self.builder,
             ticket: self.ticket,
@@ -117,7 +120,9 @@ pub(super) struct Batch {
     pub(super) plain_bytes: usize,
     /// Whether it has several records and was refused for its size.
     pub(super) is_too_large: bool,
-    /// Whether it is a part of a batch that was halved.
+    /// The ascending indexes of the records for which it was refused, until they are taken out.
+    pub(super) at_fault: Vec<u32>,
+    /// Whether it is a part of a batch that was split.
     pub(super) is_part: bool,
     /// The builder of the bytes, which reuses their memory.
     pub(super) builder: BatchBuilder,
@@ -135,9 +140,10 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Encodes its records again, in two batches with the same sequence numbers. It must have at least two records.
+    /// Encodes its records again, in batches with the same sequence numbers. `cuts` are the ascending indexes of the records
+    /// with which the second and the later parts begin.
     #[cold]
-    pub(super) fn halve(self, builders: &Builders) -> [Self; 2] {
+    pub(super) fn split(self, cuts: &[u32], builders: &Builders) -> Vec<Self> {
         const OWN: &str = "a batch that this producer has encoded can be decoded";
         let limits = RecordLimits {
             decompressed_bytes_max: FRAME_BYTES_MAX_LIMIT as usize,
@@ -145,39 +151,43 @@ impl Batch {
         let whole = BatchRecords::open(self.bytes, limits).expect(OWN);
         let mut records = whole.iter();
         builders.give_back(self.builder, self.charged);
-        let mut part =
-            |ticket: Ticket, count: u32, charged: usize, stamp: Option<ProducerStamp>| {
-                let mut builder = builders.take(charged > SMALL_BATCH_BYTES);
-                for record in records.by_ref().take(count as usize) {
-                    let record = record.expect(OWN);
-                    let headers: Vec<_> = record.headers.iter().collect();
-                    builder.push(record.timestamp, record.key, record.value, &headers);
-                }
-                let open = OpenBatch {
-                    builder,
-                    ticket,
-                    charged,
-                    opened_at: self.opened_at,
-                    mark: self.mark,
-                };
-                Self {
-                    numbered: self.numbered,
-                    is_part: true,
-                    // Refusals of the size must not lengthen later pauses.
-                    attempts: self.attempts.min(1),
-                    may_be_appended: self.may_be_appended,
-                    in_doubt: self.in_doubt,
-                    last_error: self.last_error.clone(),
-                    ..open.close(self.number, stamp, whole.header().is_transactional)
-                }
+        let mut part = |ticket: Ticket, indexes: Range<u32>, charged: usize| {
+            let stamp = self.stamp.map(|stamp| stamp_after(stamp, indexes.start));
+            let mut builder = builders.take(charged > SMALL_BATCH_BYTES);
+            for record in records.by_ref().take(indexes.len()) {
+                let record = record.expect(OWN);
+                let headers: Vec<_> = record.headers.iter().collect();
+                builder.push(record.timestamp, record.key, record.value, &headers);
+            }
+            let open = OpenBatch {
+                builder,
+                ticket,
+                charged,
+                opened_at: self.opened_at,
+                mark: self.mark,
             };
-        let (count, charged) = (self.records / 2, self.charged / 2);
-        let mut ticket = self.ticket;
-        let rest = ticket.split_off(count);
-        let first = part(ticket, count, charged, self.stamp);
-        let stamp = self.stamp.map(|stamp| stamp_after(stamp, count));
-        let second = part(rest, self.records - count, self.charged - charged, stamp);
-        [first, second]
+            Self {
+                numbered: self.numbered,
+                is_part: true,
+                // Refusals of the whole must not lengthen later pauses.
+                attempts: self.attempts.min(1),
+                may_be_appended: self.may_be_appended,
+                in_doubt: self.in_doubt,
+                last_error: self.last_error.clone(),
+                ..open.close(self.number, stamp, whole.header().is_transactional)
+            }
+        };
+        let per_record = self.charged / self.records as usize;
+        let (mut ticket, mut start, mut parts) = (self.ticket, 0, Vec::new());
+        for &cut in cuts {
+            let rest = ticket.split_off(cut - start);
+            let own = std::mem::replace(&mut ticket, rest);
+            parts.push(part(own, start..cut, per_record * (cut - start) as usize));
+            start = cut;
+        }
+        let charged = self.charged - per_record * start as usize;
+        parts.push(part(ticket, start..self.records, charged));
+        parts
     }
 }
 

@@ -225,7 +225,7 @@ impl ProducerCore {
                 }
                 let mut given_up = queue.expire(Instant::now(), &self.options);
                 given_up.extend(queue.follow(topic_id));
-                queue.fit_next(&self.builders);
+                given_up.extend(queue.fit_next(&self.options, &self.builders));
                 let sent = queue.take(connection.id(), topic_id, &self.options, self.hurries());
                 let readiness = self.readiness(&queue);
                 // Only further batches follow this one. If the next batch could not be taken, it
@@ -346,7 +346,7 @@ impl ProducerCore {
         let response = answer.and_then(Answer::decode::<ProduceRequest>);
         self.settle_all(lane, carried, |item| match &response {
             Ok(response) => match result_for(response, item) {
-                Some(result) => self.attempt_of_result(item, result),
+                Some(result) => self.attempt_of_result(item, result, response),
                 None => {
                     let message = "the broker's response does not contain this partition";
                     Attempt::Failed(item.refused(ErrorCode::Internal, Some(message)))
@@ -356,17 +356,29 @@ impl ProducerCore {
         });
     }
 
-    fn attempt_of_result(&self, item: &Carried, result: &ProducePartitionResult) -> Attempt {
+    fn attempt_of_result(
+        &self,
+        item: &Carried,
+        result: &ProducePartitionResult,
+        response: &ProduceResponse,
+    ) -> Attempt {
         if result.error == ErrorCode::None {
             return Attempt::Appended(result.base_offset);
-        }
-        if let Some(index) = result.rejected.first() {
-            item.partition.queue.lock().blame(item.number, *index);
         }
         let code = result.error;
         let error = item.refused(code, result.message.as_deref());
         match code {
             ErrorCode::BatchTooLarge => return Attempt::TooLarge(error),
+            _ if !result.rejected.is_empty() => {
+                return Attempt::AtFault(error, result.rejected.clone());
+            }
+            // A response names a limited number of records, and other partitions may have used that up.
+            ErrorCode::KeyRequired | ErrorCode::SchemaMismatch | ErrorCode::InvalidTimestamp
+                if names_records(response) =>
+            {
+                let needs_newer = None;
+                return Attempt::Returned { error, needs_newer };
+            }
             ErrorCode::OutOfOrderSequence if self.options.numbering != Numbering::None => {
                 return Attempt::OutOfOrder(error);
             }
@@ -454,6 +466,11 @@ fn attempt_of_error(
         None if is_retriable => Attempt::Returned { error, needs_newer },
         None => Attempt::Failed(error),
     }
+}
+
+fn names_records(response: &ProduceResponse) -> bool {
+    let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+    results.any(|result| !result.rejected.is_empty())
 }
 
 fn result_for<'a>(

@@ -20,9 +20,18 @@ struct Log {
     values: Vec<u64>,
     /// Batches of more records are too large.
     records_max: Option<u32>,
+    /// Records with these values are refused.
+    invalid: Vec<u64>,
 }
 
 impl Log {
+    /// The first two invalid records, as a broker's list is limited too.
+    fn at_fault(&self, bytes: &Bytes) -> Vec<u32> {
+        let indexed = (0_u32..).zip(values(bytes));
+        let invalid = indexed.filter(|(_, value)| self.invalid.contains(value));
+        invalid.map(|(index, _)| index).take(2).collect()
+    }
+
     fn append(&mut self, bytes: &Bytes) -> Result<Offset, ErrorCode> {
         let mut header = verify_batch(bytes).unwrap();
         if self
@@ -30,6 +39,9 @@ impl Log {
             .is_some_and(|max| header.record_count > max)
         {
             return Err(ErrorCode::BatchTooLarge);
+        }
+        if !self.at_fault(bytes).is_empty() {
+            return Err(ErrorCode::SchemaMismatch);
         }
         match self.producers.check(&header) {
             Verdict::Append => {
@@ -127,7 +139,8 @@ impl Bench {
         }
         let given_up = self.queue.follow(self.topic_id);
         self.finish(given_up);
-        self.queue.fit_next(&self.builders);
+        let refused = self.queue.fit_next(&self.options, &self.builders);
+        self.finish(refused);
         let (connection, topic_id) = (self.connection, self.topic_id);
         let sent = self.queue.take(connection, topic_id, &self.options, false);
         self.sent.extend(sent);
@@ -156,6 +169,9 @@ impl Bench {
             Some(code) => refused(code),
             None => match self.log.append(&sent.bytes) {
                 Ok(base) => Attempt::Appended(Some(base)),
+                Err(code @ ErrorCode::SchemaMismatch) => {
+                    Attempt::AtFault(tests::refusal(code), self.log.at_fault(&sent.bytes))
+                }
                 Err(ErrorCode::DuplicateSequence) => {
                     panic!("more batches were in flight than the broker remembers")
                 }
@@ -554,6 +570,27 @@ fn a_batch_that_was_appended_before_the_limit_was_lowered_is_not_appended_again_
 }
 
 #[test]
+fn refused_records_cost_no_others_and_no_pause_wherever_they_are() {
+    for set in 0_u32..1 << 9 {
+        for records in [1, 3, 9] {
+            let mut bench = Bench::proven(0);
+            bench.options.limits.records = records;
+            let (invalid, valid): (Vec<u64>, Vec<u64>) =
+                (1..=9_u64).partition(|value| (set >> (value - 1)) & 1 == 1);
+            bench.log.invalid = invalid;
+            (0..9).for_each(|_| bench.push());
+            while bench.queue.has_waiting() || !bench.queue.in_flight.is_empty() {
+                assert_eq!(bench.queue.hold_until(), None);
+                bench.take_all();
+                bench.exchange(None);
+            }
+            bench.check();
+            assert_eq!(bench.log.values[1..], valid);
+        }
+    }
+}
+
+#[test]
 fn nothing_of_a_transaction_is_sent_after_one_of_its_batches_has_expired() {
     let mut bench = Bench::new();
     bench.queue.begin_transaction(Identity {
@@ -643,6 +680,18 @@ proptest! {
     #[test]
     fn acknowledged_records_are_written_once_and_in_order_under_random_faults(steps in steps()) {
         endure(Bench::new(), steps);
+    }
+
+    #[test]
+    fn records_beside_refused_ones_are_written_once_and_in_order_under_random_faults(
+        steps in steps(),
+        invalid in prop::collection::vec(0_u64..40, 0..12),
+    ) {
+        let mut bench = Bench::new();
+        bench.options.limits.records = 5;
+        bench.log.invalid = invalid;
+        let is_kept = |step: &Step| !matches!(step, Step::Refuse(ErrorCode::BatchTooLarge));
+        endure(bench, steps.into_iter().filter(is_kept).collect());
     }
 
     #[test]

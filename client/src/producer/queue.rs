@@ -102,6 +102,8 @@ pub(super) enum Attempt {
     Fenced(SendError),
     /// The batch is larger than its topic or a request allows.
     TooLarge(SendError),
+    /// The batch was refused because of the records with these indexes.
+    AtFault(SendError, Vec<u32>),
     /// The batch failed permanently.
     Failed(SendError),
 }
@@ -299,13 +301,6 @@ impl PartitionQueue {
     /// The batch with the last record.
     pub(super) fn open_state(&self) -> Option<&Arc<BatchState>> {
         self.open.as_ref().map(|open| &open.ticket.state)
-    }
-
-    /// Notes the record for which the broker refuses a batch in flight.
-    pub(super) fn blame(&mut self, number: u64, index: u32) {
-        if let Some(batch) = self.in_flight.iter_mut().find(|b| b.number == number) {
-            batch.ticket.blame(index);
-        }
     }
 
     fn close_open(&mut self) {

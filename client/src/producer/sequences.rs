@@ -2,7 +2,7 @@
 //! recognizes repeated batches, and rejects batches that arrive too early.
 //!
 //! A batch keeps its producer id, epoch and sequence numbers, and has the same bytes in every
-//! attempt, unless it is halved. A batch that is given up leaves a gap in the sequence, and the broker rejects all later
+//! attempt, unless it is split. A batch that is given up leaves a gap in the sequence, and the broker rejects all later
 //! batches. The producer then starts a new sequence from 0 with the next epoch of the same id. The
 //! broker accepts that, and rejects late batches of the older epoch from then on.
 //!
@@ -164,6 +164,11 @@ impl Sequences {
     /// Whether the broker certainly lacks a batch before the first one.
     pub(super) fn are_refused(&self) -> bool {
         self.refused
+    }
+
+    /// Whether a numbered batch was given up.
+    pub(super) fn have_gap(&self) -> bool {
+        self.hole.is_some()
     }
 
     /// Whether a batch that was given up may be in the log.

@@ -6,13 +6,15 @@
 //!
 //! If an earlier attempt was appended before the limit was lowered, the broker refuses the parts for their used sequence
 //! numbers, and they fail as possibly committed.
+//!
+//! A batch for which the broker names records as the cause is split around those. They fail, and the other parts are sent.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::super::batch::{Batch, BatchLimits, Builders};
-use super::{PartitionQueue, QueueOptions};
+use super::{Finished, PartitionQueue, QueueOptions};
 
 /// Every topic accepts batches of this size, because `max.message.bytes` is at least 1 KiB.
 const BYTES_ALWAYS_ACCEPTED: usize = 1 << 10;
@@ -73,18 +75,68 @@ impl PartitionQueue {
     #[inline]
     pub(super) fn next_goes_alone(&self) -> bool {
         let next = self.ready.front();
-        next.is_some_and(|batch| batch.is_part || self.must_halve(batch))
+        next.is_some_and(|batch| {
+            batch.is_part || !batch.at_fault.is_empty() || self.must_halve(batch)
+        })
     }
 
-    /// Makes the next batch small enough. Call it before [`Self::take`].
-    pub(in crate::producer) fn fit_next(&mut self, builders: &Builders) {
+    /// Whether the other records of a refused batch can still be stored once and in order. A transaction fails as a whole.
+    pub(super) fn can_save_rest(&self, batch: &Batch, at_fault: &[u32]) -> bool {
+        let has_rest = at_fault.len() < batch.records as usize
+            && at_fault.iter().any(|index| *index < batch.records);
+        let is_last = self.in_flight.is_empty()
+            && self.returned.is_empty()
+            && self.appended <= Some(batch.number);
+        let keeps_order = self.sequences.is_some() || is_last;
+        has_rest && keeps_order && self.part().is_none() && !batch.may_be_appended
+    }
+
+    /// Gives up the records at fault in the next batch, and makes it small enough. Call it before [`Self::take`].
+    pub(in crate::producer) fn fit_next(
+        &mut self,
+        options: &QueueOptions,
+        builders: &Builders,
+    ) -> Vec<Finished> {
+        let mut finished = Vec::new();
+        let is_unfit =
+            |queue: &Self, next: &Batch| !next.at_fault.is_empty() || queue.must_halve(next);
         while self.in_flight.is_empty()
-            && self.ready.front().is_some_and(|next| self.must_halve(next))
+            && self.ready.front().is_some_and(|next| is_unfit(self, next))
             && let Some(batch) = self.ready.pop_front()
         {
-            let [first, second] = batch.halve(builders);
-            self.ready.push_front(second);
-            self.ready.push_front(first);
+            if batch.at_fault.is_empty() {
+                let middle = batch.records / 2;
+                for half in batch.split(&[middle], builders).into_iter().rev() {
+                    self.ready.push_front(half);
+                }
+            } else {
+                self.take_out_faults(batch, builders, &mut finished);
+                if self.sequences.is_some() {
+                    self.restart_numbers(options, &mut finished);
+                }
+            }
+        }
+        finished
+    }
+
+    fn take_out_faults(
+        &mut self,
+        mut batch: Batch,
+        builders: &Builders,
+        finished: &mut Vec<Finished>,
+    ) {
+        let (at_fault, error) = (std::mem::take(&mut batch.at_fault), self.cause(&batch));
+        let is_at_fault = |index: u32| at_fault.binary_search(&index).is_ok();
+        let is_cut = |index: &u32| is_at_fault(*index) != is_at_fault(*index - 1);
+        let cuts: Vec<u32> = (1..batch.records).filter(is_cut).collect();
+        let first = batch.ticket.first;
+        for mut part in batch.split(&cuts, builders).into_iter().rev() {
+            if is_at_fault(part.ticket.first - first) {
+                part.ticket.blame(0);
+                self.finish(part, Err(error.clone()), finished);
+            } else {
+                self.ready.push_front(part);
+            }
         }
     }
 

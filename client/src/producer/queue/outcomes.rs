@@ -30,6 +30,12 @@ impl PartitionQueue {
                 let needs_newer = None;
                 Attempt::Returned { error, needs_newer }
             }
+            Attempt::AtFault(error, mut indexes) if self.can_save_rest(&batch, &indexes) => {
+                indexes.sort_unstable();
+                batch.at_fault = indexes;
+                let needs_newer = None;
+                Attempt::Returned { error, needs_newer }
+            }
             attempt => attempt,
         };
         let mut finished = Vec::new();
@@ -42,6 +48,12 @@ impl PartitionQueue {
                 }
                 self.finish(batch, Ok(offset), &mut finished);
                 self.passed(number, &mut finished);
+            }
+            Attempt::AtFault(error, indexes) => {
+                if let Some(first) = indexes.first() {
+                    batch.ticket.blame(*first);
+                }
+                self.finish(batch, Err(error), &mut finished);
             }
             Attempt::Failed(error) | Attempt::TooLarge(error) => {
                 self.finish(batch, Err(error), &mut finished);
@@ -133,8 +145,14 @@ impl PartitionQueue {
         }
         let first = self.returned.first();
         let attempts = first.map_or(1, |batch| batch.attempts);
-        // Waiting does not make a batch smaller.
-        let needs_pause = first.is_none_or(|batch| !batch.is_too_large);
+        // Waiting neither mends a batch, nor fills the gap of one that was given up.
+        let has_gap = self.sequences.as_ref().is_some_and(Sequences::have_gap);
+        let is_pointless = |batch: &Batch| {
+            let code = batch.last_error.as_ref().and_then(SendError::broker_code);
+            let follows_gap = has_gap && code == Some(ErrorCode::OutOfOrderSequence);
+            batch.is_too_large || !batch.at_fault.is_empty() || follows_gap
+        };
+        let needs_pause = !first.is_some_and(is_pointless);
         for batch in self.returned.drain(..).rev() {
             self.ready.push_front(batch);
         }
@@ -144,7 +162,7 @@ impl PartitionQueue {
     }
 
     /// The broker lacks what comes before the first batch: what came back gets new numbers.
-    fn restart_numbers(&mut self, options: &QueueOptions, finished: &mut Vec<Finished>) {
+    pub(super) fn restart_numbers(&mut self, options: &QueueOptions, finished: &mut Vec<Finished>) {
         // What all in-sync replicas had to acknowledge is not lost with a leader. If the next one lacks what
         // came before, its log began behind it, and the batch in question may be there or deleted already.
         let doubt = options.acks_all || self.sequences.as_ref().is_some_and(Sequences::have_doubt);
@@ -188,7 +206,7 @@ impl PartitionQueue {
     }
 
     /// What its last attempt met.
-    fn cause(&self, batch: &Batch) -> SendError {
+    pub(super) fn cause(&self, batch: &Batch) -> SendError {
         let last = batch.last_error.clone();
         last.unwrap_or_else(|| self.abandoned(batch))
     }
