@@ -19,6 +19,7 @@ mod manual;
 mod mirror;
 mod queues;
 mod racks;
+mod refusals;
 mod resume;
 mod schemas;
 mod system_calls;
