@@ -33,6 +33,7 @@ mod amplification;
 mod answers;
 mod brokers;
 mod descriptions;
+mod fetches;
 mod gaps;
 mod groups;
 mod leaders;

@@ -40,7 +40,7 @@ mod tail_tests;
 mod tests;
 mod tier;
 
-pub use route::Route;
+pub use route::{Route, divergence};
 pub use session::FetchSessions;
 pub use tier::{TierRead, TierReads};
 
@@ -102,8 +102,12 @@ pub struct Answer {
 impl Fetches<'_> {
     /// Whether a reader that is no follower is a consumer of Highwater's own protocol: neither a client of Kafka nor a queue.
     const fn is_for_own_consumer(&self) -> bool {
-        let (is_kafka_client, is_queue) = (self.skips_empty_batches, self.reader & JUMPS != 0);
-        !is_kafka_client && !is_queue
+        let is_queue = self.reader & JUMPS != 0;
+        !self.is_for_kafka_client() && !is_queue
+    }
+
+    const fn is_for_kafka_client(&self) -> bool {
+        self.skips_empty_batches
     }
 
     /// Reads what is there for a request.

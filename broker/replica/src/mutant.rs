@@ -105,6 +105,8 @@ highwater_protocol::mutants! {
     TieredLogExpiresAlone,
     /// A leader delivers a queue's jobs by settings that may have been changed.
     OldSettingsUsed,
+    /// A consumer gets a batch beyond its limits although the answer has records already.
+    LaterBatchExceedsLimit,
     /// A follower serves consumers up to its log end.
     FollowerServesLogEnd,
     /// A follower serves consumers although no answer of its leader has confirmed its log.

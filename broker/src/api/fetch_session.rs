@@ -155,6 +155,7 @@ fn update(
             let asked = Asked {
                 leader_epoch: one.leader_epoch,
                 offset: one.offset,
+                last_epoch: None,
                 bytes_max: one.bytes_max,
             };
             // The consumer may have dropped the last result, as after a seek.

@@ -4,7 +4,8 @@
 use std::collections::HashSet;
 
 use highwater_config::units::{parse_duration, parse_size};
-use highwater_config::{ExtendedBrokerConfig, KafkaConfig, Kind, Setting, find};
+use highwater_config::{ExtendedBrokerConfig, KafkaConfig, Kind, SecurityMode, Setting, find};
+use highwater_coordination::controller::internal_topics::replicas_and_minimum;
 use highwater_kafka::api::Request;
 use highwater_kafka::error::codes::{
     CLUSTER_AUTHORIZATION_FAILED, INVALID_CONFIG, INVALID_REQUEST, NONE,
@@ -15,6 +16,7 @@ use highwater_kafka::messages::describe_configs::{
 use highwater_kafka::messages::{alter_configs as replace, incremental_alter_configs as change};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
+use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::messages::{
     AclOperation, AlterThrottlesRequest, MoveThrottle, ThrottleKind,
 };
@@ -32,6 +34,7 @@ use crate::shared::Shared;
 const BOOLEAN: i8 = 1;
 const STRING: i8 = 2;
 const INT: i8 = 3;
+const SHORT: i8 = 4;
 const LONG: i8 = 5;
 const DOUBLE: i8 = 6;
 const LIST: i8 = 7;
@@ -93,6 +96,19 @@ const CONFIGURED: &[(&str, i8, &str)] = &[
     ("transaction.max.timeout.ms", INT, "transaction.max.timeout"),
     ("transaction.state.log.num.partitions", INT, "transactions.partitions"),
     ("transactional.id.expiration.ms", INT, "transactional.id.expiration"),
+];
+
+/// Settings that tools read, and that no broker here can change. Those with a number have Kafka's default: a client that stays
+/// within it stays within Highwater's wider limits.
+const FIXED: [(&str, i8, &str); 8] = [
+    ("group.max.session.timeout.ms", INT, "1800000"),
+    ("group.min.session.timeout.ms", INT, "6000"),
+    ("inter.broker.protocol.version", STRING, "4.1-IV1"),
+    ("log.cleaner.enable", BOOLEAN, "true"),
+    ("log.message.format.version", STRING, "3.0-IV1"),
+    ("process.roles", LIST, "broker,controller"),
+    ("replica.fetch.max.bytes", INT, "1048576"),
+    ("unclean.leader.election.enable", BOOLEAN, "false"),
 ];
 
 /// The settings of this broker, or for the empty name the throttles for every broker.
@@ -241,7 +257,7 @@ fn outbound(name: &str, config_type: i8, setting: &Setting, value: &str) -> Opti
 }
 
 /// Who and where this broker is, and the settings from which tools conclude what a cluster can do.
-fn facts(handlers: &Handlers) -> [DescribeConfigsResourceResult; 9] {
+fn facts(handlers: &Handlers) -> Vec<DescribeConfigsResourceResult> {
     let shared = &handlers.shared;
     let listeners = shared.config.kafka.listeners.clone().unwrap_or_default();
     let advertised = listeners.iter().filter_map(|listener| {
@@ -251,36 +267,40 @@ fn facts(handlers: &Handlers) -> [DescribeConfigsResourceResult; 9] {
         Some(format!("{name}://{}", address(&host, told.port)))
     });
     let advertised: Vec<_> = advertised.collect();
+    let authorizer = if shared.config.security_mode() == SecurityMode::Off {
+        ""
+    } else {
+        "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+    };
+    let image = shared.metadata.image();
+    let (offsets, _) = replicas_and_minimum(&image, InternalTopic::Offsets);
+    let (states, states_min) = replicas_and_minimum(&image, InternalTopic::Transactions);
+    let deletes_topics = shared.agreed().config.deletes_topics;
+    let data_dir = shared.config.data_dir.display().to_string();
     let facts = [
         ("advertised.listeners", STRING, advertised.join(",")),
+        ("authorizer.class.name", STRING, authorizer.to_owned()),
         ("broker.id", INT, shared.node_id.to_string()),
-        (
-            "delete.topic.enable",
-            BOOLEAN,
-            shared.agreed().config.deletes_topics.to_string(),
-        ),
-        (
-            "inter.broker.protocol.version",
-            STRING,
-            "4.1-IV1".to_owned(),
-        ),
+        ("delete.topic.enable", BOOLEAN, deletes_topics.to_string()),
         ("listeners", STRING, listeners.join(",")),
-        ("log.cleaner.enable", BOOLEAN, "true".to_owned()),
-        (
-            "log.dirs",
-            STRING,
-            shared.config.data_dir.display().to_string(),
-        ),
+        ("log.dirs", STRING, data_dir),
         ("node.id", INT, shared.node_id.to_string()),
         (
-            "unclean.leader.election.enable",
-            BOOLEAN,
-            "false".to_owned(),
+            "offsets.topic.replication.factor",
+            SHORT,
+            offsets.to_string(),
+        ),
+        ("transaction.state.log.min.isr", INT, states_min.to_string()),
+        (
+            "transaction.state.log.replication.factor",
+            SHORT,
+            states.to_string(),
         ),
     ];
-    facts.map(|(name, config_type, value)| {
-        read_only(config_type, synonym(name, Some(value), STATIC))
-    })
+    let fixed = FIXED.map(|(name, config_type, value)| (name, config_type, value.to_owned()));
+    let all = facts.into_iter().chain(fixed);
+    all.map(|(name, config_type, value)| read_only(config_type, synonym(name, Some(value), STATIC)))
+        .collect()
 }
 
 /// The name, the operation and the value of a change.

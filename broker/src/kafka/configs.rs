@@ -4,13 +4,16 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use highwater_config::kafka::{self, KafkaSetting};
 use highwater_config::{Kind, Tiered, TopicConfig, find};
-use highwater_kafka::error::codes::{INVALID_CONFIG, INVALID_REQUEST, NONE};
+use highwater_kafka::error::codes::{
+    INVALID_CONFIG, INVALID_REQUEST, INVALID_TOPIC, NONE, UNKNOWN_TOPIC_OR_PARTITION,
+};
 use highwater_kafka::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use highwater_kafka::messages::{alter_configs as replace, incremental_alter_configs as change};
 use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::TopicName;
 use highwater_protocol::messages as m;
 use highwater_protocol::metadata_version::{KAFKA_SETTINGS, TIERED};
 
@@ -195,7 +198,13 @@ impl Deferred for DescribeConfigsRequest {
                 });
                 continue;
             }
-            results.push(describe(handlers, resource, self.include_synonyms).await);
+            let mut result = describe(handlers, resource, self.include_synonyms).await;
+            if !self.include_documentation {
+                for config in &mut result.configs {
+                    config.documentation = None;
+                }
+            }
+            results.push(result);
         }
         DescribeConfigsResponse {
             results,
@@ -260,13 +269,24 @@ async fn topic_configs(
         topics: vec![topic.to_owned()],
         keys: keys.map(<[String]>::to_vec),
     };
-    let refused = |error, message| (handlers.to.code::<DescribeConfigsRequest>(error), message);
+    let refused = |error, message| {
+        let code = handlers.to.code::<DescribeConfigsRequest>(error);
+        with_name_checked(topic, (code, message))
+    };
     let found = handlers.ask(request).await;
     let found = found.map_err(|refusal| refused(refusal.code, refusal.message))?;
     match found.topics.into_iter().next() {
         Some(topic) if topic.error == ErrorCode::None => Ok(topic.configs),
         Some(topic) => Err(refused(topic.error, topic.message.unwrap_or_default())),
         None => Ok(Vec::new()),
+    }
+}
+
+/// Replaces the refusal of a topic that does not exist, if none can have its name. Clients would retry the former.
+fn with_name_checked(topic: &str, refused: Refused) -> Refused {
+    match TopicName::new(topic) {
+        Err(error) if refused.0 == UNKNOWN_TOPIC_OR_PARTITION => (INVALID_TOPIC, error.to_string()),
+        _ => refused,
     }
 }
 
@@ -416,6 +436,8 @@ async fn increments(
                 return Err((INVALID_CONFIG, format!("{name} is set without a value")));
             }
             SET => config.value.clone(),
+            // There is nothing to remove. Tools remove settings that only other versions of Kafka have.
+            DELETE if kafka::native_keys(name).is_err() => continue,
             DELETE => None,
             operation => {
                 let Some(setting) = kafka::find(name).filter(|setting| setting.is_list()) else {
@@ -467,6 +489,10 @@ async fn alter<R: highwater_kafka::api::Request>(
             "only the settings of topics and groups, and the throttles of brokers, can be changed";
         return (INVALID_REQUEST, Some(message.to_owned()));
     }
+    if topic.is_empty() {
+        let message = "the topic has no name; the defaults of topics are settings of the brokers";
+        return (INVALID_REQUEST, Some(message.to_owned()));
+    }
     let changes = match changes {
         Ok(changes) => changes,
         Err((code, message)) => return (code, Some(message)),
@@ -485,7 +511,12 @@ async fn alter<R: highwater_kafka::api::Request>(
         },
         Err(refusal) => (refusal.code, Some(refusal.message)),
     };
-    (handlers.to.code::<R>(error), message)
+    if error == ErrorCode::None {
+        return (NONE, message);
+    }
+    let refused = (handlers.to.code::<R>(error), message.unwrap_or_default());
+    let (code, message) = with_name_checked(topic, refused);
+    (code, Some(message))
 }
 
 #[cfg(test)]

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use highwater_kafka::api::{ApiKey, encode_response};
 use highwater_kafka::error::codes::NONE;
 use highwater_kafka::messages::fetch::{
-    AbortedTransaction, FetchPartition, FetchRequest, FetchResponse, FetchableTopicResponse,
-    PartitionData,
+    AbortedTransaction, EpochEndOffset, FetchPartition, FetchRequest, FetchResponse,
+    FetchableTopicResponse, PartitionData,
 };
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, TopicId};
@@ -20,7 +20,7 @@ use self::read_replicas::ReadReplicas;
 use super::cluster::{Entrance, node_number};
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::{Plan, Topic, Use, by_topic};
-use super::{Call, Recipient, Translate, known, offset_number, throttle_time};
+use super::{Call, Recipient, Translate, epoch_number, known, offset_number, throttle_time};
 use crate::api::session_wait::FetchLimits;
 use crate::api::{Answer, Peer, Repeatable, Response, WAIT_MS_MAX, translated};
 use crate::cluster::lease;
@@ -73,6 +73,9 @@ fn asked(partition: &FetchPartition) -> (i32, Asked) {
         leader_epoch: known(partition.current_leader_epoch).map(LeaderEpoch::new),
         // A negative offset is beyond every log, so that the answer is "out of range".
         offset: known(partition.fetch_offset).map_or(Offset::MAX, Offset::new),
+        last_epoch: known(partition.last_fetched_epoch)
+            .filter(|_| partition.fetch_offset >= 0)
+            .map(LeaderEpoch::new),
         bytes_max: known(partition.partition_max_bytes).unwrap_or(0),
     };
     (partition.partition, asked)
@@ -212,13 +215,19 @@ fn translate(
                 aborted.sort_unstable_by_key(|aborted| aborted.first_offset);
                 aborted
             };
+            let diverging = result.diverging.as_ref().map(|found| EpochEndOffset {
+                epoch: epoch_number(found.epoch),
+                end_offset: offset_number(found.end),
+            });
+            let lists_aborted = isolation == m::Isolation::ReadCommitted && diverging.is_none();
             PartitionData {
                 partition_index,
                 error_code: NONE,
                 high_watermark: offset_number(result.high_watermark),
                 last_stable_offset: offset_number(result.last_stable),
                 log_start_offset: offset_number(result.log_start),
-                aborted_transactions: (isolation == m::Isolation::ReadCommitted).then(aborted),
+                aborted_transactions: lists_aborted.then(aborted),
+                diverging_epoch: diverging.unwrap_or_default(),
                 preferred_read_replica,
                 records: Some(result.records),
                 ..PartitionData::default()

@@ -1,30 +1,48 @@
 //! DescribeProducers. Tools look there for transactions that hold back readers, so only producers with an open transaction are
 //! described.
 
+use std::sync::Arc;
+
 use highwater_kafka::error::codes::{INVALID_TOPIC, NONE};
 use highwater_kafka::messages::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState,
     TopicResponse,
 };
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::TopicName;
+use highwater_protocol::ids::{TopicId, TopicName};
 use highwater_protocol::messages as m;
 
 use super::partitions::{Topic, Use, by_topic};
 use super::transactions::id_number;
-use super::{Call, Translate, offset_number};
+use super::{Call, Translate, epoch_number, offset_number};
 use crate::api::Answer;
+use crate::shared::Shared;
 
-fn described(open: &m::OpenTransaction) -> ProducerState {
-    ProducerState {
-        producer_id: id_number(open.identity.producer_id),
-        producer_epoch: open.identity.producer_epoch.get().into(),
-        last_timestamp: open.last_written.millis(),
-        // It is not stored before the transaction ends.
-        coordinator_epoch: -1,
-        current_txn_start_offset: offset_number(open.first_offset),
-        ..ProducerState::default()
-    }
+/// The result of a look-up, and its topic.
+type Found = (TopicId, m::OpenTransactionsPartition);
+
+/// Highwater's own response has neither sequence numbers nor coordinators, so those come from the log.
+fn described(shared: &Shared, (topic_id, found): &Found) -> Vec<ProducerState> {
+    let here = shared.partitions.online_one((*topic_id, found.partition));
+    let here = here.filter(|_| !found.transactions.is_empty());
+    let logged = here.map(|here| here.log().open_transactions(found.transactions.len()));
+    let logged = logged.unwrap_or_default();
+    let states = found.transactions.iter().map(|open| {
+        // The transaction may have ended meanwhile.
+        let place = logged.binary_search_by_key(&open.first_offset, |one| one.first);
+        let same = place.ok().map(|place| &logged[place]);
+        let sequence = same.and_then(|same| same.last_sequence);
+        let marked = same.filter(|same| same.follows_marker);
+        ProducerState {
+            producer_id: id_number(open.identity.producer_id),
+            producer_epoch: open.identity.producer_epoch.get().into(),
+            last_sequence: sequence.map_or(-1, |last| last.get().cast_signed()),
+            last_timestamp: open.last_written.millis(),
+            coordinator_epoch: marked.map_or(-1, |same| epoch_number(same.coordinator_epoch)),
+            current_txn_start_offset: offset_number(open.first_offset),
+        }
+    });
+    states.collect()
 }
 
 impl Translate for DescribeProducersRequest {
@@ -40,9 +58,12 @@ impl Translate for DescribeProducersRequest {
         let request = m::OpenTransactionsRequest {
             topics: plan.partitions(),
         };
+        let shared = Arc::clone(call.shared);
         call.translated::<Self, _>(request, move |result| {
             let message = result.as_ref().err().map(|refusal| refusal.message.clone());
-            let results = by_topic(result.map(|found| found.topics), |topic| topic.partitions);
+            let results = by_topic(result.map(|found| found.topics), |topic| {
+                std::iter::repeat(topic.topic_id).zip(topic.partitions)
+            });
             let failed = |partition_index, error, error_message| PartitionResponse {
                 partition_index,
                 error_code: to.code::<Self>(error),
@@ -51,14 +72,14 @@ impl Translate for DescribeProducersRequest {
             };
             let topics = plan.respond(
                 results,
-                |partition_index, (), found: Result<m::OpenTransactionsPartition, _>| match found {
-                    Ok(found) if found.error == ErrorCode::None => PartitionResponse {
+                |partition_index, (), found: Result<Found, _>| match found {
+                    Ok(found) if found.1.error == ErrorCode::None => PartitionResponse {
                         partition_index,
                         error_code: NONE,
-                        active_producers: found.transactions.iter().map(described).collect(),
+                        active_producers: described(&shared, &found),
                         ..PartitionResponse::default()
                     },
-                    Ok(found) => failed(partition_index, found.error, found.message),
+                    Ok((_, found)) => failed(partition_index, found.error, found.message),
                     Err(error) => failed(partition_index, error, message.clone()),
                 },
                 |topic, mut partitions: Vec<PartitionResponse>| {

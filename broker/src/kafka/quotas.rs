@@ -125,6 +125,15 @@ fn entries(
 }
 
 fn changes(entry: &alter::EntryData) -> Result<Vec<Quota>, String> {
+    // A quota that cannot exist here is as good as removed.
+    let has = |kind: &str| entry.entity.iter().any(|one| one.entity_type == kind);
+    let is_pair = entry.entity.len() == 2 && has("user") && has("client-id");
+    if is_pair && entry.ops.iter().all(|change| change.remove) {
+        return Ok(Vec::new());
+    }
+    let is_known = |key: &str| LIMITS.iter().any(|(known, ..)| *known == key);
+    let wanted = entry.ops.iter();
+    let wanted = wanted.filter(|change| !change.remove || is_known(&change.key));
     let [named] = &entry.entity[..] else {
         return Err("a quota is for one user, client-id or ip, not for a combination".to_owned());
     };
@@ -132,7 +141,7 @@ fn changes(entry: &alter::EntryData) -> Result<Vec<Quota>, String> {
         .into_iter()
         .find(|(name, _)| *name == named.entity_type);
     let (_, entity) = entity.ok_or("a quota is for a user, a client-id or an ip")?;
-    let changes = entry.ops.iter().map(|change| {
+    let changes = wanted.map(|change| {
         let limit = LIMITS.into_iter().find(|(key, ..)| *key == change.key);
         let (_, limit, units) = limit
             .ok_or_else(|| format!("the quotas are {}", LIMITS.map(|(key, ..)| key).join(", ")))?;

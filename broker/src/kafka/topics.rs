@@ -4,8 +4,8 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 
 use highwater_kafka::error::codes::{
-    INVALID_PARTITIONS, INVALID_REPLICA_ASSIGNMENT, INVALID_REPLICATION_FACTOR, INVALID_REQUEST,
-    NONE, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_ID,
+    INVALID_CONFIG, INVALID_PARTITIONS, INVALID_REPLICA_ASSIGNMENT, INVALID_REPLICATION_FACTOR,
+    INVALID_REQUEST, NONE, TOPIC_ALREADY_EXISTS, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_ID,
 };
 use highwater_kafka::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
@@ -152,6 +152,62 @@ impl Deferred for CreateTopicsRequest {
     }
 }
 
+async fn ask_controller(
+    handlers: &Handlers,
+    topic: m::NewTopic,
+    validate_only: bool,
+) -> Result<m::NewTopicResult, Refused> {
+    // The controller still answers for a client without the right, and for a topic that exists.
+    let is_reserved = KAFKAS_OWN_TOPICS.contains(&topic.name.as_str());
+    let request = m::CreateTopicsRequest {
+        topics: vec![topic],
+        validate_only: validate_only || is_reserved,
+    };
+    let result = handlers.ask(request).await;
+    let (mut results, error) = split(result.map(|response| response.topics));
+    let refused = |error: ErrorCode, message: Option<String>| {
+        let message = message.unwrap_or_else(|| error.to_string());
+        (handlers.to.code::<CreateTopicsRequest>(error), message)
+    };
+    match results.next() {
+        Some(created) if created.error == ErrorCode::None && is_reserved => {
+            let message =
+                "this is the name of an internal topic of Kafka, which Highwater does not have";
+            Err((INVALID_REQUEST, message.to_owned()))
+        }
+        Some(created) if created.error == ErrorCode::None => Ok(created),
+        Some(created) => Err(refused(created.error, created.message)),
+        None => Err(refused(error.0, error.1)),
+    }
+}
+
+/// That a topic exists comes before the faults of its description, because applications that create their topics at each start
+/// take it for success. The controller is asked, so that the client's rights are checked.
+async fn unless_existing(handlers: &Handlers, name: &str, refused: Refused) -> Refused {
+    let is_of_description = matches!(
+        refused.0,
+        INVALID_CONFIG
+            | INVALID_PARTITIONS
+            | INVALID_REPLICATION_FACTOR
+            | INVALID_REPLICA_ASSIGNMENT
+            | INVALID_REQUEST
+    );
+    if !is_of_description || handlers.shared.metadata.image().topic(name).is_none() {
+        return refused;
+    }
+    let plain = m::NewTopic {
+        name: name.to_owned(),
+        partitions: None,
+        replicas: None,
+        configs: Vec::new(),
+        assigned: Vec::new(),
+    };
+    match ask_controller(handlers, plain, true).await {
+        Err(exists) if exists.0 == TOPIC_ALREADY_EXISTS => exists,
+        _ => refused,
+    }
+}
+
 async fn create_one(
     handlers: &Handlers,
     topic: CreatableTopic,
@@ -162,27 +218,7 @@ async fn create_one(
         Err(refused) => Err(refused),
         Ok(topic) => {
             planned = validate_only.then(|| topic.configs.clone());
-            // The controller still answers for a client without the right, and for a topic that exists.
-            let is_reserved = KAFKAS_OWN_TOPICS.contains(&topic.name.as_str());
-            let request = m::CreateTopicsRequest {
-                topics: vec![topic],
-                validate_only: validate_only || is_reserved,
-            };
-            let result = handlers.ask(request).await;
-            let (mut results, error) = split(result.map(|response| response.topics));
-            let refused = |error: ErrorCode, message: Option<String>| {
-                let message = message.unwrap_or_else(|| error.to_string());
-                (handlers.to.code::<CreateTopicsRequest>(error), message)
-            };
-            match results.next() {
-                Some(created) if created.error == ErrorCode::None && is_reserved => {
-                    let message = "this is the name of an internal topic of Kafka, which Highwater does not have";
-                    Err((INVALID_REQUEST, message.to_owned()))
-                }
-                Some(created) if created.error == ErrorCode::None => Ok(created),
-                Some(created) => Err(refused(created.error, created.message)),
-                None => Err(refused(error.0, error.1)),
-            }
+            ask_controller(handlers, topic, validate_only).await
         }
     };
     let name = topic.name;
@@ -203,7 +239,10 @@ async fn create_one(
                 ..CreatableTopicResult::default()
             }
         }
-        Err(refused) => not_created(name, refused),
+        Err(refused) => {
+            let refused = unless_existing(handlers, &name, refused).await;
+            not_created(name, refused)
+        }
     }
 }
 

@@ -44,13 +44,21 @@ impl Entry {
     }
 }
 
+/// What this broker has seen of the beginning of an open transaction. It is not part of the state, and a snapshot lacks it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Beginning {
+    /// By this broker's clock. `None` if the transaction was read from the log.
+    pub(super) time: Option<Timestamp>,
+    /// The producer's previous batch was a marker.
+    pub(super) follows_marker: bool,
+}
+
 /// The state of all producers that a partition remembers.
 #[derive(Debug)]
 pub struct Producers {
     known: HashMap<ProducerId, Entry>,
-    /// Open transactions with their first offsets, oldest first, and when they began by this broker's clock. The time is
-    /// `None` if the transaction was read from the log. It is not part of the state.
-    pub(super) open: BTreeMap<(Offset, ProducerId), Option<Timestamp>>,
+    /// Open transactions with their first offsets, oldest first.
+    pub(super) open: BTreeMap<(Offset, ProducerId), Beginning>,
     max: usize,
     /// The part of the broker's budget that this table uses; copies and tables in tests use none.
     pub(super) share: Option<ProducerShare>,
@@ -163,8 +171,9 @@ impl Producers {
     /// Inserts a producer from a snapshot.
     pub(crate) fn insert(&mut self, id: ProducerId, producer: Producer) {
         let heard = None;
-        self.open
-            .extend(producer.transaction.map(|first| ((first, id), None)));
+        if let Some(first) = producer.transaction {
+            self.open.insert((first, id), Beginning::default());
+        }
         self.known.insert(id, Entry { producer, heard });
     }
 
@@ -230,14 +239,19 @@ impl Producers {
             return;
         };
         // Nearly every producer is known, and `entry` would hash its id twice.
-        let producer = match self.known.get_mut(&stamp.id) {
-            Some(known) => known.on_heard(now),
-            None => self.entry(stamp.id, stamp.epoch, now),
+        let (producer, is_known) = match self.known.get_mut(&stamp.id) {
+            Some(known) => (known.on_heard(now), true),
+            None => (self.entry(stamp.id, stamp.epoch, now), false),
         };
         let was_open = producer.transaction.is_some();
+        let follows_marker = header.is_transactional && is_known && producer.ends_with_marker();
         producer.record(&stamp, header);
         if let Some(first) = producer.transaction.filter(|_| !was_open) {
-            self.open.insert((first, stamp.id), now);
+            let beginning = Beginning {
+                time: now,
+                follows_marker,
+            };
+            self.open.insert((first, stamp.id), beginning);
         }
     }
 
@@ -363,7 +377,7 @@ impl Producers {
         let looked = self.looked.replace(now);
         let steady = looked.is_some_and(|looked| (0..IDLE_MS_MAX / 2).contains(&since(looked)));
         for began in self.open.values_mut() {
-            began.get_or_insert(now);
+            began.time.get_or_insert(now);
         }
         self.known.retain(|_, known| {
             let heard = known.heard.filter(|_| steady).unwrap_or(now);

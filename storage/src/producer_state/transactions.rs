@@ -20,7 +20,9 @@
 //! here: the coordinator, which must add the partition first, knows the epoch in force.
 
 use highwater_protocol::control_batch::Marker;
-use highwater_protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
+use highwater_protocol::ids::{
+    LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp,
+};
 use highwater_protocol::record_batch::BatchHeader;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
 use thiserror::Error;
@@ -47,6 +49,10 @@ pub struct OpenTransaction {
     pub last_written: Timestamp,
     /// The coordinator that ended the producer's last transaction here. Markers of earlier ones are refused.
     pub coordinator_epoch: LeaderEpoch,
+    /// Whether such a coordinator is known. A snapshot does not tell one of epoch 0 from none.
+    pub follows_marker: bool,
+    /// Sequence number of its last record.
+    pub last_sequence: Option<Sequence>,
 }
 
 /// A transaction that a marker has ended.
@@ -107,6 +113,12 @@ impl Producer {
         self.transaction
     }
 
+    /// Whether the last batch has no sequence numbers, as a marker does not.
+    pub(super) fn ends_with_marker(&self) -> bool {
+        self.last()
+            .is_none_or(|last| last.last_offset < self.last_offset)
+    }
+
     /// The verdict on a batch of a producer; `None` if the producer is unknown.
     pub(super) fn check(known: Option<&Self>, header: &BatchHeader) -> Verdict {
         let Some(stamp) = &header.producer else {
@@ -157,12 +169,12 @@ impl Producers {
     /// When the oldest open transaction began, by this broker's clock. `None` if there is none, or if it was read from the
     /// log a moment ago.
     pub(crate) fn oldest_began(&self) -> Option<Timestamp> {
-        self.open.values().next().copied().flatten()
+        self.open.values().next()?.time
     }
 
     /// Describes the open transactions, oldest first.
     pub(crate) fn describe_open(&self) -> impl Iterator<Item = OpenTransaction> + '_ {
-        self.open_transactions().filter_map(|(first, producer)| {
+        self.open.iter().filter_map(|(&(first, producer), began)| {
             let known = self.get(producer)?;
             let last_written = known.last().map(|last| last.timestamp);
             Some(OpenTransaction {
@@ -172,6 +184,8 @@ impl Producers {
                 last: known.last_offset,
                 last_written: last_written.unwrap_or_default(),
                 coordinator_epoch: known.coordinator_epoch,
+                follows_marker: began.follows_marker || known.coordinator_epoch > LeaderEpoch::ZERO,
+                last_sequence: known.last().map(|last| last.last_sequence),
             })
         })
     }

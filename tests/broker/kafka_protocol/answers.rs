@@ -321,6 +321,10 @@ fn topics(t: &mut Table) {
         .., create(&format!("new-{v}"), 1, 1) => [], "\"new-";
         4.., with(create("absent", -1, -1), |r| r.validate_only = true) => [], "\"absent\"";
         .., create(TOPIC, 1, 1) => [TOPIC_ALREADY_EXISTS];
+        .., create(TOPIC, -2, 1) => [TOPIC_ALREADY_EXISTS];
+        .., create(TOPIC, 1, 2) => [TOPIC_ALREADY_EXISTS];
+        .., creation(vec![new_topic(TOPIC, &[("speed", "1")])]) => [TOPIC_ALREADY_EXISTS];
+        .., creation(vec![new_topic(TOPIC, &[("min.insync.replicas", "2")])]) => [TOPIC_ALREADY_EXISTS];
         .., create("a b", 1, 1) => [INVALID_TOPIC];
         .., create("..", 1, 1) => [INVALID_TOPIC];
         .., create(&"x".repeat(250), 1, 1) => [INVALID_TOPIC];
@@ -467,6 +471,20 @@ fn settings(t: &mut Table) {
             }]
         })
     };
+    let unknown_removed = new!(some::AlterableConfig {
+        name: s("speed"),
+        config_operation: 1
+    });
+    let lift = |entities: &[&str], key: &str| {
+        with(limit("user", key, 0.0), |r| {
+            let named = entities.iter().map(|entity| quotas::EntityData {
+                entity_type: s(entity),
+                entity_name: Some(s("alice")),
+            });
+            r.entries[0].entity = named.collect();
+            r.entries[0].ops[0].remove = true;
+        })
+    };
     let limits = |entities: &[&str], match_type: i8| {
         new!(DescribeClientQuotasRequest {
             components: entities
@@ -487,6 +505,14 @@ fn settings(t: &mut Table) {
         .., change("absent", "-1") => [UNKNOWN];
         .., describing(TOPIC, None) => [], "name: \"retention.ms\", value: Some(\"-1\")";
         .., describing("absent", None) => [UNKNOWN];
+        .., describing("a b", None) => [INVALID_TOPIC];
+        .., describing("", None) => [INVALID_TOPIC];
+        .., replace("a b", "-1") => [INVALID_TOPIC];
+        .., change("a b", "-1") => [INVALID_TOPIC];
+        .., change("", "-1") => [INVALID_REQUEST];
+        .., with(change(TOPIC, ""), |r| r.resources[0].configs[0] = unknown_removed.clone()) => [], "\"orders\"";
+        3.., describing(TOPIC, Some(list(&["retention.ms"]))) => [], "documentation: None";
+        3.., with(describing(TOPIC, None), |r| r.include_documentation = true) => [], "documentation: Some(";
 
         ..1, ListConfigResourcesRequest::default() => [], "config_resources: []";
         1.., ListConfigResourcesRequest::default() => [], "\"orders\"";
@@ -497,6 +523,11 @@ fn settings(t: &mut Table) {
         .., limit("user", "speed", 1.0) => [INVALID_REQUEST];
         .., limit("users", "producer_byte_rate", 1.0) => [INVALID_REQUEST];
         .., limit("ip", "connection_creation_rate", 1.0) => [INVALID_REQUEST];
+        .., lift(&["user"], "speed") => [], "\"alice\"";
+        .., lift(&["user"], "request_percentage") => [], "\"alice\"";
+        .., lift(&["user", "client-id"], "producer_byte_rate") => [], "\"alice\"";
+        .., lift(&["user", "ip"], "producer_byte_rate") => [INVALID_REQUEST];
+        .., lift(&["users"], "speed") => [INVALID_REQUEST];
         .., limits(&[], 2) => [], "value: 1024.0";
         .., limits(&["user"], 2) => [], "value: 1024.0";
         .., limits(&["user"], 1) => [], "entries: Some([])";

@@ -17,6 +17,7 @@ use highwater_kafka::messages::{alter_configs as replace, incremental_alter_conf
 use highwater_protocol::metadata_version::SECURITY;
 use highwater_tests::embedded::{client_of, start_broker, start_cluster, start_old_broker};
 use highwater_tests::kafka_connection::KafkaConnection;
+use highwater_tests::secured::switched_on;
 use highwater_tests::waiting::until;
 use uuid::Uuid;
 
@@ -103,9 +104,22 @@ async fn describe_configs_returns_broker_settings_under_their_kafka_names() {
         ("log.retention.hours", "168, type 3, source 5"),
         ("message.max.bytes", "2097152, type 3, source 5"),
         ("transaction.max.timeout.ms", "900000, type 3, source 5"),
+        ("group.max.session.timeout.ms", "1800000, type 3, source 4"),
+        ("group.min.session.timeout.ms", "6000, type 3, source 4"),
+        ("log.message.format.version", "3.0-IV1, type 2, source 4"),
+        ("offsets.topic.replication.factor", "1, type 4, source 4"),
+        ("process.roles", "broker,controller, type 7, source 4"),
+        ("replica.fetch.max.bytes", "1048576, type 3, source 4"),
+        ("transaction.state.log.min.isr", "1, type 3, source 4"),
+        (
+            "transaction.state.log.replication.factor",
+            "1, type 4, source 4",
+        ),
     ] {
         assert_eq!(configs[name], expected, "{name}");
     }
+    let has_authorizer = configs["authorizer.class.name"].contains("StandardAuthorizer");
+    assert_eq!(has_authorizer, switched_on().is_some());
     assert_eq!(configs["broker.id"], format!("{id}, type 3, source 4"));
     let advertised = format!("kafka://{}, type 2, source 4", broker.kafka_address());
     assert_eq!(configs["advertised.listeners"], advertised);

@@ -7,6 +7,7 @@ use highwater_tests::embedded::start_cluster;
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::waiting::retry;
 
+use super::transactions::end;
 use super::{
     TOPIC, append, batch, connected, create, fetch, init_transactions, latest, metadata, produce,
     produce_in_transaction, with_topic,
@@ -132,23 +133,29 @@ async fn list_offsets_returns_the_leader_epoch_of_the_record_at_the_offset() {
 #[tokio::test]
 async fn describe_producers_returns_the_start_offset_of_an_open_transaction() {
     let (broker, mut client, id) = with_topic().await;
-    let producer = init_transactions(&mut client, "copy");
-    let request = produce_in_transaction(id, 13, producer, "a");
-    assert_eq!(append(&mut client, &request, 13).error_code, NONE);
-
-    let request = DescribeProducersRequest {
+    let asking = DescribeProducersRequest {
         topics: vec![TopicRequest {
             name: TOPIC.to_owned(),
             partition_indexes: vec![0],
         }],
     };
-    let described = client.ask(&request, 0);
-    let partition = &described.topics[0].partitions[0];
-    assert_eq!(partition.error_code, NONE);
-    let [state] = &partition.active_producers[..] else {
-        panic!("{partition:?}");
-    };
-    assert_eq!(state.producer_id, producer.0);
-    assert_eq!(state.current_txn_start_offset, 0);
+    // No coordinator has written a marker before the first transaction.
+    for (start, coordinator_epoch) in [(0, -1), (2, 0)] {
+        let producer = init_transactions(&mut client, "copy");
+        let request = produce_in_transaction(id, 13, producer, "a");
+        assert_eq!(append(&mut client, &request, 13).error_code, NONE);
+
+        let described = client.ask(&asking, 0);
+        let partition = &described.topics[0].partitions[0];
+        assert_eq!(partition.error_code, NONE);
+        let [state] = &partition.active_producers[..] else {
+            panic!("{partition:?}");
+        };
+        assert_eq!(state.producer_id, producer.0);
+        assert_eq!(state.current_txn_start_offset, start);
+        assert_eq!(state.last_sequence, 0);
+        assert_eq!(state.coordinator_epoch, coordinator_epoch);
+        assert_eq!(end(&mut client, producer, true, 5), NONE);
+    }
     broker.shutdown().await.unwrap();
 }

@@ -65,6 +65,16 @@ pub fn internal_topic(image: &ClusterImage, kind: impl Into<InternalTopic>) -> O
     (image.metadata_version() >= kind.since()).then_some(topic.as_ref())
 }
 
+/// The number of replicas and the `min.insync.replicas` that an internal topic has, or would get if it were created now.
+#[must_use]
+pub fn replicas_and_minimum(image: &ClusterImage, kind: InternalTopic) -> (u16, u16) {
+    if let Some(topic) = internal_topic(image, kind) {
+        return (topic.replication_factor(), topic.isr_min);
+    }
+    let replicas = replicas_for(&lasting_brokers(image)).max(1);
+    (replicas, if replicas == REPLICAS { ISR_MIN } else { 1 })
+}
+
 /// Refuses to introduce coordinators while a topic of a user has the name of theirs.
 pub(super) fn check_names_are_free(
     image: &ClusterImage,
@@ -100,13 +110,13 @@ pub fn create_internal_topic(
         _ => "coordinators of groups and transactions",
     };
     check_in_force(image, command.kind.since(), what)?;
-    let replicas = replicas_for(&lasting_brokers(image)).max(1);
+    let (replicas, isr_min) = replicas_and_minimum(image, command.kind);
     let topic = CreateTopic {
         id: command.id,
         name,
         partitions: command.partitions,
         replicas,
-        isr_min: if replicas == REPLICAS { ISR_MIN } else { 1 },
+        isr_min,
         configs: command.configs.clone(),
         assigned: Vec::new(),
     };

@@ -20,7 +20,7 @@ use highwater_storage::{DamageKind, FileRange, ReadError, ReadSlice, Work};
 use smallvec::SmallVec;
 
 use super::Fetches;
-use super::route::{Route, back_to_leader};
+use super::route::{Route, back_to_leader, divergence};
 use super::tier::Offer;
 use crate::key::Key;
 use crate::mutant::{Mutant, mutate};
@@ -31,6 +31,9 @@ use crate::storage_error::read_refusal;
 
 /// Most reads of one partition that only skip batches without records.
 const SKIPS_MAX: u32 = 16;
+
+/// After so many partitions whose next batch does not fit, the answer counts as full. Each attempt may read from the disk.
+const MISSES_MAX: u32 = 32;
 
 /// Shorter slices are sent from the map: a copy costs less than opening the file and a system call of their own.
 const FROM_FILE_BYTES_MIN: usize = 64 << 10;
@@ -51,6 +54,10 @@ pub(super) struct Found {
     pub(super) files: Vec<FileRange>,
     /// Bytes of records and lists of aborted transactions, including records that are not in memory yet.
     pub(super) bytes: usize,
+    /// Room that Kafka would have filled with parts of batches. Later partitions do not get it, so they get the same records.
+    forfeited: usize,
+    /// Partitions whose next batch did not fit.
+    misses: u32,
     /// See [`super::Answer::follower_bytes`].
     pub(super) follower_bytes: usize,
     pub(super) redirects: Vec<FetchRedirect>,
@@ -76,6 +83,17 @@ pub(super) struct Cold {
     work: Work,
 }
 
+/// The limits into which every batch but the first of an answer must fit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Strictness {
+    /// For followers, which take one more batch while any room is left.
+    None,
+    /// For Highwater's consumers, which need not let partitions take turns unless the answer is full.
+    Answer,
+    /// For Kafka's clients.
+    AnswerAndPartition,
+}
+
 /// The limits of a read.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Bounds {
@@ -96,6 +114,7 @@ pub(super) struct Bounds {
     left: usize,
     /// Most bytes that the reader wants of this partition.
     bytes_max: u32,
+    strictness: Strictness,
 }
 
 impl Bounds {
@@ -159,7 +178,7 @@ impl Found {
         for (asked, seen) in partitions {
             let key = (topic_id, asked.partition);
             let place = (self.topics.len(), results.len());
-            let left = (request.bytes_max as usize).saturating_sub(self.bytes);
+            let left = (request.bytes_max as usize).saturating_sub(self.bytes + self.forfeited);
             let read = match &request.replica {
                 None => fetches.route(key, asked, locality).and_then(|routed| {
                     self.read(fetches, routed, (asked, request.isolation), left, place)
@@ -202,6 +221,19 @@ impl Found {
             return Ok(result);
         }
         let is_at_follower = route == Route::Follower;
+        if fetches.is_for_kafka_client() {
+            result.diverging = match divergence(&partition, asked) {
+                Ok(None) => None,
+                _ if is_at_follower => {
+                    return Err(back_to_leader("its log differs from the consumer's"));
+                }
+                diverging => diverging?,
+            };
+            if result.diverging.is_some() {
+                self.is_final = true;
+                return Ok(result);
+            }
+        }
         let is_committed = mutate!(
             isolation == Isolation::ReadCommitted,
             OpenTransactionReadable => false
@@ -231,6 +263,11 @@ impl Found {
             },
             left,
             bytes_max: asked.bytes_max,
+            strictness: if fetches.is_for_kafka_client() {
+                Strictness::AnswerAndPartition
+            } else {
+                Strictness::Answer
+            },
         };
         let out_of_range = |requested| {
             let (start, end) = (partition.log_start(), partition.log().end());
@@ -242,11 +279,11 @@ impl Found {
             unreadable(&partition, &error, is_at_follower)
         };
         let mut next = Some(bounds).filter(|bounds| self.has_room(bounds));
+        // The local log follows the pointer's start only after a while. A read checks the end itself.
+        if asked.offset < log_start || (next.is_none() && asked.offset > partition.log().end()) {
+            return Err(out_of_range(asked.offset));
+        }
         while let Some(bounds) = next {
-            // The local log follows the pointer's start only after a while.
-            if bounds.offset < log_start {
-                return Err(out_of_range(bounds.offset));
-            }
             next = match self.read_records(&partition, bounds, place, &mut result) {
                 Ok(next) => next,
                 // Decided after the read, which an eviction may have overtaken.
@@ -268,7 +305,23 @@ impl Found {
     /// The first batch of an answer is sent whole, whatever its size, so that a reader always makes
     /// progress. Partitions for which no bytes are left get nothing this time.
     fn has_room(&self, bounds: &Bounds) -> bool {
-        bounds.left > 0 || self.bytes == 0
+        (bounds.left > 0 && self.misses < MISSES_MAX) || self.bytes == 0
+    }
+
+    /// Whether the answer takes records of this size. A read returns one batch even if that exceeds the limits, and librdkafka
+    /// drops its connection at a response that is larger than it has asked for.
+    pub(super) fn admits(&mut self, bounds: &Bounds, bytes: usize) -> bool {
+        let fits = match bounds.strictness {
+            Strictness::None => true,
+            Strictness::Answer => bytes <= bounds.left,
+            Strictness::AnswerAndPartition => bytes <= bounds.room(),
+        };
+        if mutate!(fits, LaterBatchExceedsLimit => true) || self.bytes == 0 {
+            return true;
+        }
+        self.misses += 1;
+        self.is_final = true;
+        false
     }
 
     /// Reads the local log. Returns where to read instead if the first batches are to be skipped.
@@ -291,6 +344,9 @@ impl Found {
         if let Some(after) = bounds.skipping(slice.empty_until) {
             return Ok(Some(after));
         }
+        if !self.admits(&bounds, slice.records.len()) {
+            return Ok(None);
+        }
         let bytes = slice.records.len() + aborted.len() * size_of::<AbortedBatches>();
         self.bytes += bytes;
         if bounds.is_at_follower {
@@ -302,7 +358,12 @@ impl Found {
         });
         result.aborted = aborted.collect();
         // The end of a segment or a limit cut the slice off: waiting would not add to it.
-        self.is_final |= slice.next < bounds.end;
+        if slice.next < bounds.end {
+            self.is_final = true;
+            if bounds.strictness == Strictness::AnswerAndPartition {
+                self.forfeited += bytes_max.saturating_sub(bytes);
+            }
+        }
         if slice.records.len() >= FROM_FILE_BYTES_MIN {
             self.files.extend(slice.source.clone());
         }
@@ -500,6 +561,7 @@ impl Found {
                         skips: 0,
                         left,
                         bytes_max: asked.bytes_max,
+                        strictness: Strictness::None,
                     };
                     if self.has_room(&bounds)
                         && let Err(error) =

@@ -9,7 +9,7 @@ use highwater_coordination::cluster_image::PartitionImage;
 use highwater_coordination::locality::Locality;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
-use highwater_protocol::messages::FetchPartition;
+use highwater_protocol::messages::{EpochEnd, FetchPartition};
 
 use super::Fetches;
 use crate::key::Key;
@@ -82,6 +82,33 @@ impl Fetches<'_> {
         partition.admit_reader(known.leader_epoch, asked.offset)?;
         Ok(partition)
     }
+}
+
+/// Where the log differs from the one that a consumer has read, if the consumer names the epoch of its last batch (KIP-595).
+///
+/// An epoch that only the tier has seems to end at the local log start. That is never before its real end, so no divergence
+/// is found where there is none.
+///
+/// # Errors
+/// The epoch is newer than the log.
+pub fn divergence(
+    partition: &Partition,
+    asked: &FetchPartition,
+) -> Result<Option<EpochEnd>, Refusal> {
+    let Some(epoch) = asked.last_epoch else {
+        return Ok(None);
+    };
+    let Some(found) = partition.log().end_offset_for(epoch) else {
+        let message = format!("the log has not reached leader epoch {epoch}");
+        return Err(Refusal::new(ErrorCode::OffsetOutOfRange, message));
+    };
+    let differs = found.epoch < epoch || found.end_offset < asked.offset;
+    // An offset before the log start is out of range, whatever its epoch.
+    let diverges = differs && asked.offset >= partition.log_start();
+    Ok(diverges.then_some(EpochEnd {
+        epoch: found.epoch,
+        end: found.end_offset,
+    }))
 }
 
 /// The refusal of a follower.

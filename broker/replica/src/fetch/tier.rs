@@ -103,6 +103,9 @@ impl Found {
                     let bytes = before.map(|(_, batch)| batch.len()).sum();
                     records.truncate(bytes);
                 }
+                if !self.admits(&bounds, records.len()) {
+                    return None;
+                }
                 aborted.retain(|one| bounds.is_committed && one.first_offset < bounds.end);
                 self.bytes += records.len() + aborted.len() * size_of::<AbortedBatches>();
                 self.is_final |= next < bounds.end;

@@ -467,6 +467,51 @@ fn the_response_to_a_follower_fetch_of_offsets_moved_to_tiered_storage_respects_
 }
 
 #[test]
+fn only_the_first_batch_of_a_response_to_a_consumer_exceeds_its_limit() {
+    let [a, _] = pair();
+    fill(&a, 1);
+    let batch = a.bytes().len() as u32;
+    let stored = TierRead::Records {
+        records: Bytes::from(a.bytes()),
+        next: Offset::new(2),
+        empty_until: None,
+        aborted: Vec::new(),
+    };
+    for is_evicted in [false, true] {
+        if is_evicted {
+            point(&[&a], 0, 2, 1);
+            evict(&a);
+        }
+        // The limits of the response and of each of three partitions, and how many get a batch in Highwater's protocol and in Kafka's.
+        for (of_all, of_each, expected) in [
+            (0, batch, [1, 1]),
+            (2 * batch - 1, batch, [1, 1]),
+            (2 * batch, batch, [2, 2]),
+            (3 * batch - 1, batch, [2, 2]),
+            (3 * batch, batch, [3, 3]),
+            (3 * batch, batch - 1, [3, 1]),
+            (3 * batch, 0, [3, 1]),
+        ] {
+            let served = [false, true].map(|is_kafka_client| {
+                let mut request = request(0, Isolation::ReadUncommitted);
+                request.bytes_max = of_all;
+                let asked = &mut request.topics[0].partitions;
+                asked[0].bytes_max = of_each;
+                *asked = vec![asked[0].clone(); 3];
+                let fetches = Fetches {
+                    tier: Some(&stored),
+                    skips_empty_batches: is_kafka_client,
+                    ..a.fetches()
+                };
+                let results = results(&a, fetches.answer(request, Moment::default()).unwrap());
+                results.iter().filter(|one| !one.records.is_empty()).count()
+            });
+            assert_eq!(served, expected, "{is_evicted} {of_all} {of_each}");
+        }
+    }
+}
+
+#[test]
 fn a_fetch_reads_locally_deleted_records_from_remote_storage() {
     let [a, _] = pair();
     fill(&a, 1);

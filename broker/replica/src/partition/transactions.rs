@@ -125,7 +125,7 @@ mod tests {
     use highwater_coordination::moment::Moment;
     use highwater_coordination::partition_leader::{AckWhen, FollowerFetch};
     use highwater_protocol::error_code::ErrorCode;
-    use highwater_protocol::ids::{NodeId, ProducerEpoch, ProducerId};
+    use highwater_protocol::ids::{NodeId, ProducerEpoch, ProducerId, Sequence};
     use highwater_protocol::transaction_record::TransactionResult;
     use highwater_storage::{AppendError, OpenTransaction};
 
@@ -157,6 +157,8 @@ mod tests {
             last: Offset::new(1),
             last_written: Timestamp::from_millis(3),
             coordinator_epoch: LeaderEpoch::ZERO,
+            follows_marker: false,
+            last_sequence: Some(Sequence::ZERO),
         };
         assert_eq!(a.log().open_transactions(10), [open]);
         assert_eq!(b.log().open_transactions(10), [open]);

@@ -15,7 +15,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use highwater_protocol::messages as m;
 use highwater_replica::dirty_keys::DirtyKeys;
-use highwater_replica::fetch::{Fetches, Route};
+use highwater_replica::fetch::{Fetches, Route, divergence};
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
 use highwater_replica::progress::Watch;
@@ -44,6 +44,8 @@ type Ends = [i64; 3];
 pub(crate) struct Asked {
     pub(crate) leader_epoch: Option<LeaderEpoch>,
     pub(crate) offset: Offset,
+    /// The leader epoch of the client's last batch. Only Kafka's protocol has it for consumers.
+    pub(crate) last_epoch: Option<LeaderEpoch>,
     pub(crate) bytes_max: u32,
 }
 
@@ -54,7 +56,7 @@ impl Asked {
             partition,
             leader_epoch: self.leader_epoch,
             offset: self.offset,
-            last_epoch: None,
+            last_epoch: self.last_epoch,
             durable_end: None,
             log_start: None,
             bytes_max: self.bytes_max,
@@ -137,7 +139,7 @@ impl Entry {
         (self.key, self.sent, self.watched) = (key, None, None);
     }
 
-    /// The partition, whose progress is marked from now on. `None`: reading it gives an error or a redirect.
+    /// The partition, whose progress is marked from now on. `None`: reading it gives an error, a redirect or a divergence.
     fn watch(
         &mut self,
         fetches: &Fetches<'_>,
@@ -145,8 +147,9 @@ impl Entry {
         marks: &Arc<DirtyKeys>,
     ) -> Option<Arc<Partition>> {
         let key = self.key?;
-        let (partition, route) = fetches.route(key, &self.asked.of(key.1), locality).ok()?;
-        if matches!(route, Route::Redirect(_)) {
+        let asked = self.asked.of(key.1);
+        let (partition, route) = fetches.route(key, &asked, locality).ok()?;
+        if matches!(route, Route::Redirect(_)) || divergence(&partition, &asked).ok()?.is_some() {
             return None;
         }
         // The replica may have been opened anew.
@@ -378,7 +381,9 @@ impl Session {
         topics.retain_mut(|topic| {
             topic.partitions.retain(|result| {
                 let has_records = result.records.iter().any(|records| !records.is_empty());
-                let is_served = result.error_code == NONE && result.preferred_read_replica < 0;
+                let is_served = result.error_code == NONE
+                    && result.preferred_read_replica < 0
+                    && result.diverging_epoch.epoch < 0;
                 let ends = is_served.then_some([
                     result.high_watermark,
                     result.last_stable_offset,
@@ -413,7 +418,7 @@ impl Session {
         });
     }
 
-    /// Records the result of a pending partition, and returns whether it is news. An error or a redirect has no `ends`.
+    /// Records the result of a pending partition, and returns whether it is news. An error, a redirect or a divergence has no `ends`.
     fn on_result(&mut self, place: Place, has_records: bool, ends: Option<Ends>) -> bool {
         let Some(entry) = self.entries.get_mut(&place) else {
             return true;
