@@ -14,6 +14,7 @@ mod keywords;
 mod limit_tests;
 mod metered;
 mod patterns;
+mod tree;
 #[cfg(test)]
 mod validation_tests;
 mod validator;
@@ -24,14 +25,13 @@ use serde_json::Value;
 use self::compatibility::Graph;
 pub(crate) use self::decode::decode;
 use self::documents::{Documents, Reference, Subschema};
+use self::tree::Tree;
 use self::validator::Validator;
 pub(crate) use self::values::read_value;
-use crate::{
-    Findings, Invalid, MEMORY_BYTES_MAX, Origin, Referenced, invalid, json_memory, parse_json,
-};
+use crate::{Findings, Invalid, MEMORY_BYTES_MAX, Origin, Referenced, invalid, parse_json};
 
 /// A record up to this size cannot exceed [`MEMORY_BYTES_MAX`], so its memory is not estimated.
-const SMALL_RECORD_BYTES: usize = 128 << 10;
+const SMALL_RECORD_BYTES: usize = 2 << 20;
 
 /// Only a stored schema holds an error. Its records must stay readable, so the error waits until that part is used.
 #[derive(Debug)]
@@ -127,12 +127,17 @@ impl JsonSchema {
             .validator
             .as_ref()
             .map_err(|why| Invalid(format!("the schema cannot validate records: {why}")))?;
-        decode::check_size(json.as_bytes())?;
-        if json.len() > SMALL_RECORD_BYTES && json_memory(json) > MEMORY_BYTES_MAX {
+        if json.len() > SMALL_RECORD_BYTES && tree::memory(json) > MEMORY_BYTES_MAX {
             return Err(invalid(
                 "it has too many values to validate in 128 MiB of memory",
             ));
         }
-        validator.validate(&parse_json(json)?, json.len())
+        let check = |text: &str| -> serde_json::Result<Result<(), Invalid>> {
+            let record: Tree<'_> = serde_json::from_str(text)?;
+            Ok(validator.validate(&record, text.len()))
+        };
+        check(json)
+            .or_else(|_| check(&tree::without_lone_surrogates(json)))
+            .map_err(|error| Invalid(format!("it is not JSON: {error}")))?
     }
 }

@@ -279,6 +279,23 @@ fn validation_bounds_the_values_that_take_no_bytes() {
     });
     let validated = parse(&huge).validate(&[], Message::default());
     refused(validated.map_err(|error| error.0), "too many fields");
+    let nulls = parse(&array("null")).validate(b"\x80\x80\x80\x10\0", Message::default());
+    refused(nulls.map_err(|error| error.0), "too many items");
+}
+
+#[test]
+fn a_valid_record_may_be_deeper_and_longer_than_json_can_show() {
+    let list = parse(&record("R", [field("a", ["null", "R"])]));
+    let verdict = |levels: usize| {
+        let links = [vec![2; levels - 1], vec![0]].concat();
+        list.validate(&links, Message::default())
+    };
+    assert_eq!(verdict(256), Ok(()));
+    refused(verdict(257).map_err(|error| error.0), "256 levels");
+    // One block of 2^23 + 1 items, and the end.
+    let flags = [b"\x82\x80\x80\x08".to_vec(), vec![0; (1 << 23) + 2]].concat();
+    let many = parse(&array("boolean")).validate(&flags, Message::default());
+    assert_eq!(many, Ok(()));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::branches::Rule;
 use super::encode::{Budget, branch_of};
-use super::input::{Input, LARGE};
+use super::input::{ITEMS_MAX, Input, LARGE};
 use super::{Avro, DEEP, Kind, Member, Node, Result, require, within};
 use crate::text::quote;
 use crate::{DEPTH_MAX, Message, OUTPUT_BYTES_MAX, invalid};
@@ -132,6 +132,7 @@ impl Decoder<'_> {
             }
         } else {
             while let count @ 1.. = input.block()? {
+                require(count <= ITEMS_MAX, LARGE)?;
                 for _ in 0..count {
                     if !is_array {
                         self.text(input.bytes()?)?;

@@ -62,7 +62,6 @@ impl<'a> Input<'a> {
     #[inline(always)]
     pub(super) fn block(&mut self) -> Result<u64> {
         let count = self.long()?;
-        require(count.unsigned_abs() <= ITEMS_MAX, LARGE)?;
         if count < 0 {
             // A negative count is followed by the size of its block.
             self.long()?;

@@ -22,10 +22,10 @@ fn decode(schema: &Schema, record: &[u8]) -> Result<String, String> {
     let mut out = Vec::new();
     let decoded = schema.decode(record, Message::default(), &mut out);
     let validated = schema.validate(record, Message::default());
-    // Only decoding is limited by the size of the JSON.
+    // Only decoding is limited by the size and the depth of the JSON.
     if !decoded
         .as_ref()
-        .is_err_and(|error| error.0.contains("16 MiB"))
+        .is_err_and(|error| error.0.contains("16 MiB") || error.0.contains("64 levels"))
     {
         assert_eq!(validated, decoded);
     }

@@ -1,13 +1,15 @@
 //! Checks a record as the decoder does, but writes and allocates nothing. A broker runs this on what is produced, so the work is
 //! bounded by the size of the record, and not by that of its JSON.
 
-use super::input::{ITEMS_MAX, Input, LARGE};
-use super::{Avro, DEEP, Kind, Node, Result, decimal, require, within};
+use super::input::{ITEMS_MAX, Input};
+use super::{Avro, Kind, Node, Result, decimal, require, within};
 use crate::{DEPTH_MAX, Message, invalid};
 
 /// Records of records of nulls take no bytes, and can have exponentially many fields. These limits bound them.
 const FIELDS_PER_RECORD: usize = 1 << 16;
 const FIELDS_PER_BYTE: usize = 2 * DEPTH_MAX;
+/// Bounds the stack. The libraries have no other limit than theirs.
+const LEVELS_MAX: usize = 256;
 
 impl Avro {
     pub(crate) fn validate(&self, record: &[u8], message: Message<'_>) -> Result {
@@ -18,7 +20,7 @@ impl Avro {
             nodes: &self.nodes,
             input: Input { rest: record },
             fields_left: FIELDS_PER_RECORD + FIELDS_PER_BYTE * record.len(),
-            items: 0,
+            items_left: ITEMS_MAX + record.len() as u64,
         };
         validator.value(self.root, 0)?;
         validator.input.finish()
@@ -29,7 +31,7 @@ struct Validator<'a> {
     nodes: &'a [Node],
     input: Input<'a>,
     fields_left: usize,
-    items: u64,
+    items_left: u64,
 }
 
 impl Validator<'_> {
@@ -51,7 +53,7 @@ impl Validator<'_> {
             Kind::Bytes => check_bytes(node, self.input.bytes()?),
             Kind::Fixed => check_bytes(node, self.input.take(node.size)?),
             Kind::Enum => self.input.choice(node).map(drop),
-            _ if depth == DEPTH_MAX => Err(invalid(DEEP)),
+            _ if depth == LEVELS_MAX => Err(invalid("it has more than 256 levels")),
             Kind::Record => self.record(node, depth + 1),
             _ => self.blocks(node, depth + 1),
         }
@@ -71,8 +73,8 @@ impl Validator<'_> {
 
     fn blocks(&mut self, node: &Node, depth: usize) -> Result {
         while let count @ 1.. = self.input.block()? {
-            self.items += count;
-            require(self.items <= ITEMS_MAX, LARGE)?;
+            require(count <= self.items_left, "the record has too many items")?;
+            self.items_left -= count;
             let bytes_left = self.input.rest.len();
             for _ in 0..count {
                 if node.kind == Kind::Map {

@@ -8,10 +8,7 @@ use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
-
 use super::patterns::Cost;
-use super::values;
 
 /// A step is one look at a value of the record.
 const STEPS_PER_RECORD: usize = 1_000_000;
@@ -165,8 +162,7 @@ pub(super) fn match_name(name: &str) {
 }
 
 /// Each error takes the value that it is about, and a failed `anyOf` keeps copies for all errors of all its options.
-pub(super) fn copy(value: &Value) {
-    let bytes = values::memory(value);
+pub(super) fn copy(bytes: usize) {
     scan(bytes);
     charge(|budget| {
         budget.errors_bytes += budget.task.error_bytes.map_or(0, |rest| bytes + rest);

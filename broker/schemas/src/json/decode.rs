@@ -6,7 +6,7 @@
 use crate::text::{after_number, plain};
 use crate::{DEPTH_MAX, Invalid, OUTPUT_BYTES_MAX, invalid};
 
-pub(super) fn check_size(record: &[u8]) -> Result<(), Invalid> {
+fn check_size(record: &[u8]) -> Result<(), Invalid> {
     if record.len() > OUTPUT_BYTES_MAX {
         return Err(invalid("it has more than 16 MiB"));
     }

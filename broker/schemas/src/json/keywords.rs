@@ -52,10 +52,9 @@ impl<'i> Keyword<'i, Metered> for WrittenAsInteger {
 
     fn is_valid(&self, node: Node<'i>) -> bool {
         // Beyond 64 bits, an integer is parsed as a float however it is written.
-        let value = node.look();
-        !value.is_f64()
-            || value
-                .as_f64()
-                .is_some_and(|float| float.abs() >= i64::MAX as f64)
+        let float = node.look().as_number().filter(|number| number.is_f64());
+        float
+            .and_then(serde_json::Number::as_f64)
+            .is_none_or(|float| float.abs() >= i64::MAX as f64)
     }
 }

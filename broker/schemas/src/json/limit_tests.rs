@@ -135,6 +135,38 @@ fn patterns_are_limited_in_size_and_in_work() {
 }
 
 #[test]
+fn a_long_string_is_matched_if_the_lookarounds_of_its_pattern_are_short() {
+    let text = "hello world ".repeat(10_000);
+    for (pattern, spoiler) in [
+        ("^((?!<script).)*$", "<script"),
+        (r"^(?:(?!\\.\\.)[a-z. ])+$", ".."),
+        (r"^[a-z. ]*(?<!\\.)$", "."),
+    ] {
+        let schema = stored(&format!("{{'pattern':'{pattern}'}}"));
+        assert_eq!(encode(&schema, &format!("'{text}'")), Ok(()), "{pattern}");
+        let short = format!("'hello {spoiler}'");
+        assert_refused(encode(&schema, &short), "does not match");
+    }
+    for pattern in ["(?!x)[a-z ]+!", "^((?!.*!).)*$"] {
+        let schema = stored(&format!("{{'pattern':'{pattern}'}}"));
+        assert_refused(encode(&schema, &format!("'{text}'")), "too long");
+    }
+}
+
+#[test]
+fn a_valid_record_may_be_larger_and_deeper_than_one_that_is_shown() {
+    let schema = stored("{'items':{'required':['v']}}");
+    for record in [
+        list(200_000, |_| r#"{"v": 1}"#.to_owned()),
+        format!("\"{}\"", "a".repeat(17 << 20)),
+        "[".repeat(127) + &"]".repeat(127),
+    ] {
+        let verdict = schema.validate(record.as_bytes(), crate::Message::default());
+        assert_eq!(verdict, Ok(()), "{record:.20}");
+    }
+}
+
+#[test]
 fn items_that_differ_only_in_their_nesting_are_told_apart_in_linear_time() {
     let record = list(10_000, |number| {
         list(14, |bit| ["0", "[0]"][(number >> bit) % 2].to_owned())
@@ -145,7 +177,7 @@ fn items_that_differ_only_in_their_nesting_are_told_apart_in_linear_time() {
 #[test]
 fn the_memory_of_a_record_and_of_its_errors_is_limited() {
     assert_refused(
-        encode(&stored("{}"), &list(200_000, |_| "{'a':1}".to_owned())),
+        encode(&stored("{}"), &format!("[{}0]", "[],".repeat(2_100_000))),
         "128 MiB",
     );
     let schema = stored(&format!(

@@ -1,4 +1,4 @@
-//! A record as the library sees it: a [`Value`] that charges each look at it to the [`budget`].
+//! A record as the library sees it: a [`Tree`] that charges each look at it to the [`budget`].
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -6,8 +6,9 @@ use std::{ptr, slice};
 
 use jsonschema::JsonType;
 use jsonschema::json::{self, NodeIdentity, SerdeJson};
-use serde_json::{Map, Number, Value, map};
+use serde_json::{Number, Value};
 
+use super::tree::{self, Member, Tree};
 use super::{budget, values};
 
 /// Names this representation in the library's types.
@@ -19,7 +20,7 @@ impl json::Json for Metered {
     type StringBuffer = ();
 
     const KEYS_PER_LOOKUP: usize = <SerdeJson as json::Json>::KEYS_PER_LOOKUP;
-    const SORTED_MEMBERS: bool = <SerdeJson as json::Json>::SORTED_MEMBERS;
+    const SORTED_MEMBERS: bool = true;
     const ACYCLIC: bool = true;
 
     fn prepare_key(key: &str) -> String {
@@ -27,24 +28,24 @@ impl json::Json for Metered {
     }
 
     fn with_string_node<T>((): &mut (), string: &str, visit: impl FnOnce(Node<'_>) -> T) -> T {
-        let value = Value::from(string);
+        let value = Tree::String(Cow::Borrowed(string));
         visit(Node::new(&value))
     }
 }
 
 #[derive(Clone, Copy)]
 pub(super) struct Node<'a> {
-    value: &'a Value,
+    value: &'a Tree<'a>,
 }
 
 impl<'a> Node<'a> {
-    pub(super) fn new(value: &'a Value) -> Self {
+    pub(super) fn new(value: &'a Tree<'a>) -> Self {
         Self { value }
     }
 
     /// The value, for one step.
     #[inline]
-    pub(super) fn look(self) -> &'a Value {
+    pub(super) fn look(self) -> &'a Tree<'a> {
         budget::step();
         self.value
     }
@@ -56,11 +57,17 @@ impl<'a> json::Node<'a, Metered> for Node<'a> {
     type Number = &'a Number;
 
     fn as_object(&self) -> Option<Object<'a>> {
-        Value::as_object(self.look()).map(|members| Object { members })
+        match self.look() {
+            Tree::Object(members) => Some(Object { members }),
+            _ => None,
+        }
     }
 
     fn as_array(&self) -> Option<Array<'a>> {
-        Value::as_array(self.look()).map(|items| Array { items })
+        match self.look() {
+            Tree::Array(items) => Some(Array { items }),
+            _ => None,
+        }
     }
 
     fn as_string(&self) -> Option<Cow<'a, str>> {
@@ -70,29 +77,39 @@ impl<'a> json::Node<'a, Metered> for Node<'a> {
     }
 
     fn as_number(&self) -> Option<&'a Number> {
-        Value::as_number(self.look())
+        Tree::as_number(self.look())
     }
 
     fn as_boolean(&self) -> Option<bool> {
-        self.look().as_bool()
+        match self.look() {
+            Tree::Bool(flag) => Some(*flag),
+            _ => None,
+        }
     }
 
     fn is_null(&self) -> bool {
-        Value::is_null(self.look())
+        matches!(self.look(), Tree::Null)
     }
 
     fn json_type(&self) -> JsonType {
-        <&Value as json::Node<'_, SerdeJson>>::json_type(&self.look())
+        match self.look() {
+            Tree::Null => JsonType::Null,
+            Tree::Bool(_) => JsonType::Boolean,
+            Tree::Number(_) => JsonType::Number,
+            Tree::String(_) => JsonType::String,
+            Tree::Array(_) => JsonType::Array,
+            Tree::Object(_) => JsonType::Object,
+        }
     }
 
     fn equals_value(&self, expected: &Value) -> bool {
         budget::scan(values::memory(expected));
-        json::cmp::equal(self.value, expected)
+        self.value.equals(expected)
     }
 
     fn to_value(&self) -> Cow<'a, Value> {
-        budget::copy(self.value);
-        Cow::Borrowed(self.value)
+        budget::copy(self.value.memory_as_value());
+        Cow::Owned(Tree::to_value(self.value))
     }
 
     fn identity(&self) -> Option<NodeIdentity> {
@@ -101,7 +118,7 @@ impl<'a> json::Node<'a, Metered> for Node<'a> {
 }
 
 pub(super) struct Object<'a> {
-    members: &'a Map<String, Value>,
+    members: &'a [Member<'a>],
 }
 
 impl<'a> json::Object<'a, Metered> for Object<'a> {
@@ -110,12 +127,12 @@ impl<'a> json::Object<'a, Metered> for Object<'a> {
     type MembersIter = Members<'a>;
 
     fn len(&self) -> usize {
-        Map::len(self.members)
+        self.members.len()
     }
 
     fn get(&self, key: &String) -> Option<Node<'a>> {
         budget::scan(key.len());
-        Map::get(self.members, key).map(Node::new)
+        tree::find(self.members, key).map(Node::new)
     }
 
     fn members(&self) -> Members<'a> {
@@ -126,7 +143,7 @@ impl<'a> json::Object<'a, Metered> for Object<'a> {
 }
 
 pub(super) struct Members<'a> {
-    rest: map::Iter<'a>,
+    rest: slice::Iter<'a, Member<'a>>,
 }
 
 impl<'a> Iterator for Members<'a> {
@@ -135,12 +152,12 @@ impl<'a> Iterator for Members<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         let (name, value) = self.rest.next()?;
         budget::match_name(name);
-        Some((name.as_str(), Node::new(value)))
+        Some((&**name, Node::new(value)))
     }
 }
 
 pub(super) struct Array<'a> {
-    items: &'a [Value],
+    items: &'a [Tree<'a>],
 }
 
 impl<'a> json::Array<'a, Metered> for Array<'a> {
@@ -161,14 +178,14 @@ impl<'a> json::Array<'a, Metered> for Array<'a> {
     fn is_unique(&self) -> bool {
         let mut seen = HashSet::new();
         self.items.iter().all(|item| {
-            budget::scan(values::memory(item));
-            seen.insert(values::equality_key(item))
+            budget::scan(item.memory_as_value());
+            seen.insert(item.equality_key())
         })
     }
 }
 
 pub(super) struct Items<'a> {
-    rest: slice::Iter<'a, Value>,
+    rest: slice::Iter<'a, Tree<'a>>,
 }
 
 impl<'a> Iterator for Items<'a> {

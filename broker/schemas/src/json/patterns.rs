@@ -13,15 +13,23 @@ const TEXT_BYTES_MAX: usize = 64 << 10;
 const COMPILED_BYTES_MAX: usize = 32 << 20;
 const CACHE_BYTES_MAX: usize = 128 << 10;
 const BACKTRACKS_MAX: usize = 100_000;
+/// A pattern that [only steps](only_steps) backtracks at least once for each character, but then does little.
+const STEPPING_BACKTRACKS_MAX: usize = 1_000_000;
+const STEPPING_STATES_MAX: usize = 256;
 /// Estimates for the parts of a compiled pattern.
 const ENGINE_BYTES: usize = 32 << 10;
 const STATE_BYTES: usize = 64;
 const CLASS_BYTES: usize = 512;
 const UNICODE_CLASS_BYTES: usize = 40 << 10;
 
-pub(super) fn options() -> PatternOptions<FancyRegex> {
+pub(super) fn options(cost: Cost) -> PatternOptions<FancyRegex> {
+    let backtracks = if cost.is_stepping {
+        STEPPING_BACKTRACKS_MAX
+    } else {
+        BACKTRACKS_MAX
+    };
     PatternOptions::fancy_regex()
-        .backtrack_limit(BACKTRACKS_MAX)
+        .backtrack_limit(backtracks)
         .size_limit(COMPILED_BYTES_MAX)
         .dfa_size_limit(CACHE_BYTES_MAX)
 }
@@ -34,12 +42,18 @@ pub(super) struct Cost {
     pub(super) bytes: usize,
     /// Whether there are lookarounds or backreferences, which an automaton cannot match.
     pub(super) backtracks: bool,
+    /// Whether the limit of backtracking bounds the work, because the pattern is small and [only steps](only_steps).
+    is_stepping: bool,
 }
 
 impl Cost {
     /// An automaton may be in all its states at each byte. A lookaround may scan the text again from each byte.
     pub(super) fn work(self, text_bytes: usize) -> usize {
-        let scans = if self.backtracks { text_bytes } else { 1 };
+        let scans = if self.backtracks && !self.is_stepping {
+            text_bytes
+        } else {
+            1
+        };
         self.states.saturating_mul(text_bytes).saturating_mul(scans)
     }
 
@@ -48,6 +62,7 @@ impl Cost {
             states: self.states.saturating_add(other.states),
             bytes: self.bytes.saturating_add(other.bytes),
             backtracks: self.backtracks || other.backtracks,
+            is_stepping: false,
         }
     }
 
@@ -55,7 +70,7 @@ impl Cost {
         Self {
             states: 1,
             bytes,
-            backtracks: false,
+            ..Self::default()
         }
     }
 
@@ -72,6 +87,8 @@ impl Cost {
         let tree = Expr::parse_tree(&translated).ok()?;
         let mut cost = Self::of_expression(&tree.expr)?.plus(Self::of_state(ENGINE_BYTES));
         cost.backtracks &= !looks_around_only_at_start(&tree.expr);
+        cost.is_stepping =
+            cost.backtracks && cost.states <= STEPPING_STATES_MAX && only_steps(&tree.expr, false);
         (cost.bytes <= COMPILED_BYTES_MAX).then_some(cost)
     }
 
@@ -126,6 +143,37 @@ fn looks_around_only_at_start(expression: &Expr) -> bool {
         .all(is_plain)
 }
 
+/// Whether the pattern is like `^((?!<script).)*$` or `\b\w+\b`, and never scans the text without counting its steps. The library
+/// steps through a repetition that has a lookaround inside or after it, and leaves any other to an automaton.
+fn only_steps(expression: &Expr, is_stepped: bool) -> bool {
+    let looks_around =
+        |part: &Expr| part.has_descendant_or_self(|one| matches!(one, Expr::LookAround(..)));
+    match expression {
+        Expr::Empty
+        | Expr::Any { .. }
+        | Expr::Assertion(_)
+        | Expr::Literal { .. }
+        | Expr::Delegate { .. } => true,
+        Expr::Group(_) | Expr::Alt(_) => expression
+            .children_iter()
+            .all(|part| only_steps(part, is_stepped)),
+        Expr::Concat(parts) => {
+            let last = parts.iter().rposition(looks_around);
+            let mut places = parts.iter().enumerate();
+            places.all(|(at, part)| only_steps(part, is_stepped || Some(at) < last))
+        }
+        Expr::Repeat { child, hi, .. } => {
+            (*hi != usize::MAX || is_stepped || looks_around(child))
+                && only_steps(child, is_stepped)
+        }
+        Expr::LookAround(inside, _) => {
+            let is_endless = |one: &Expr| matches!(one, Expr::Repeat { hi: usize::MAX, .. });
+            !inside.has_descendant_or_self(is_endless) && only_steps(inside, false)
+        }
+        _ => false,
+    }
+}
+
 /// The bytes that reading a pattern goes through. The library parses it again after each of these escapes.
 pub(super) fn parsing_bytes(text: &str) -> usize {
     let escapes: usize = ["\\c", "\\0", "\\b"]
@@ -145,7 +193,7 @@ impl Pattern {
     pub(super) fn compile(text: &str, cost: Cost) -> Option<Self> {
         let builder = jsonschema::options_for::<Metered>()
             .offline()
-            .with_pattern_options(options());
+            .with_pattern_options(options(cost));
         let matcher = builder.build(&json!({"pattern": text})).ok()?;
         Some(Self {
             text: text.to_owned(),

@@ -70,6 +70,8 @@ fn each_keyword_is_enforced_as_its_draft_defines_it() {
 {'dependencies':{'a':['b'],'b':{'required':['c']}}} | {'b':1,'c':1} | {'a':1,'b':1}
 {'dependentRequired':{'a':['b']}} | {'b':1} | {'a':1}
 {'uniqueItems':true} | [1,'1',true,[1],9007199254740993,9007199254740992.0] | [{'a':1},{'a':1.0}]
+{'const':{'b':[1],'a':null}} | {'b':2,'a':null,'b':[1.0]} | {'b':[1],'a':null,'b':2}
+{'minLength':2,'maxLength':2} | '\\ud83d\\ude00\\ud83d' | '\\\\ud83d\\ude00'
 {'multipleOf':0.01} | 19.99 | 0.001
 {'oneOf':[true,false,{'type':'null'}]} | 1 | null
 {'type':'string','format':'date'} | 'soon' | 1

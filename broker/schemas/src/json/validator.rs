@@ -6,6 +6,7 @@ use std::{mem, panic, thread};
 use jsonschema::ValidationError;
 use jsonschema::error::ValidationErrorKind as Kind;
 use referencing::meta;
+use serde::Deserialize as _;
 use serde_json::Value;
 
 use super::budget::{self, Task};
@@ -15,6 +16,7 @@ use super::flatten::{Flat, flatten};
 use super::keywords::{MeteredPattern, WrittenAsInteger};
 use super::metered::{Metered, Node};
 use super::patterns::{self, Cost};
+use super::tree::Tree;
 use crate::{Invalid, Origin, invalid};
 
 /// An estimate for one of the library's errors, without what it copies from the schema and the record.
@@ -50,7 +52,7 @@ impl Validator {
             jsonschema::options_for::<Metered>()
                 .offline()
                 .with_draft(Draft::Draft202012)
-                .with_pattern_options(patterns::options())
+                .with_pattern_options(patterns::options(Cost::default()))
                 .with_keyword(WrittenAsInteger::NAME, |_, _, _| {
                     Ok(Box::new(WrittenAsInteger))
                 })
@@ -83,7 +85,7 @@ impl Validator {
     }
 
     /// `record_bytes` is the size of `record` as text. An error begins with a path.
-    pub(super) fn validate(&self, record: &Value, record_bytes: usize) -> Result<(), Invalid> {
+    pub(super) fn validate(&self, record: &Tree<'_>, record_bytes: usize) -> Result<(), Invalid> {
         let compiled = self
             .compiled
             .as_ref()
@@ -146,7 +148,8 @@ fn with_stack_for<T: Send>(entries: usize, work: impl FnOnce() -> T + Send) -> R
 
 /// Checks a new schema, which has `bytes` as text, against the metaschema of its draft.
 pub(super) fn check_metaschema(root: Subschema<'_>, bytes: usize) -> Result<(), Invalid> {
-    let check = |draft: Draft| metaschema(draft)?.validate(root.value, bytes);
+    let tree = Tree::deserialize(root.value).map_err(invalid)?;
+    let check = |draft: Draft| metaschema(draft)?.validate(&tree, bytes);
     match check(root.draft) {
         // Without `$schema`, `$defs` may stand beside a list in `items`, which 2019-09 allows.
         Err(_) if drafts::declared(root.value).is_none() && check(Draft::Draft201909).is_ok() => {

@@ -1,9 +1,13 @@
-//! JSON values: reading them, their memory, and their equality.
+//! JSON values: reading them, and their memory.
 
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde_json::{Map, Number, Value};
+use serde_json::{Map, Value};
+
+/// Estimates for an object, and for each of its members.
+pub(super) const MAP_BYTES: usize = 600;
+pub(super) const MEMBER_BYTES: usize = 64;
 
 /// Parses JSON. `Value`'s own parser replaces an object with the key `$serde_json::private::RawValue` by the JSON inside
 /// its string, which would pass both validation and the limit of nesting as something that it is not.
@@ -71,8 +75,6 @@ impl<'de> Visitor<'de> for LiteralVisitor {
 
 /// An estimate of the bytes that a copy of `value` takes.
 pub(super) fn memory(value: &Value) -> usize {
-    const MAP_BYTES: usize = 600;
-    const MEMBER_BYTES: usize = 64;
     let heap: usize = match value {
         Value::String(text) => text.len(),
         Value::Array(items) => items.iter().map(memory).sum(),
@@ -85,24 +87,4 @@ pub(super) fn memory(value: &Value) -> usize {
         _ => 0,
     };
     size_of::<Value>() + heap
-}
-
-/// A text that two values share exactly if JSON Schema calls them equal, as it does 1 and 1.0.
-pub(super) fn equality_key(value: &Value) -> String {
-    let joined = |parts: Vec<String>| parts.join(",");
-    match value {
-        Value::Array(items) => format!("[{}]", joined(items.iter().map(equality_key).collect())),
-        Value::Object(members) => {
-            let members = members
-                .iter()
-                .map(|(name, value)| format!("{name:?}:{}", equality_key(value)));
-            format!("{{{}}}", joined(members.collect()))
-        }
-        Value::Number(number) if number.is_f64() => {
-            let whole = number.as_f64().filter(|float| float.fract() == 0.0);
-            let integer = whole.and_then(|float| Number::from_i128(float as i128));
-            integer.as_ref().unwrap_or(number).to_string()
-        }
-        _ => value.to_string(),
-    }
 }
