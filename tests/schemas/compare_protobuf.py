@@ -24,6 +24,7 @@ from harness import RefusedError, Schema, run
 from protobuf_generator import DOUBTFUL, File, changed, fill, random_members
 
 Indexes = dict[str, list[int]]
+PLACEHOLDER = "_placeholder"
 
 
 def protoc(text: str) -> Any:
@@ -43,11 +44,14 @@ class Compiled:
         text = text.replace("option map_entry = true;", "option deprecated = true;")
         *self.imports, self.file = protoc(text)
         declared = list(walk(self.file.message_type, counts_entries=False))
-        self.indexes_in_text = {name: indexes for name, indexes, message in declared if not message.options.deprecated}
+        own = [(name, indexes) for name, indexes, message in declared if not message.options.deprecated]
+        self.indexes_in_text = {name: indexes for name, indexes in own if not name.endswith(PLACEHOLDER)}
         for _, _, message in declared:
             if message.options.deprecated:
                 message.options.Clear()
                 message.options.map_entry = True
+        for message in self.file.message_type:
+            fold(message)
         self.pool = self.link(self.file)
 
     def link(self, file: Any) -> Any:
@@ -77,6 +81,16 @@ def walk(messages: Any, *, counts_entries: bool, scope: str = "shop") -> Iterato
             yield own, [index], message
             for name, indexes, nested in walk(message.nested_type, counts_entries=counts_entries, scope=own):
                 yield name, [index, *indexes], nested
+
+
+def fold(message: Any) -> None:
+    """Puts the entries of maps in the places of their placeholders, which protoc's descriptor has before them."""
+    nested = message.nested_type
+    for at in reversed(range(len(nested))):
+        fold(nested[at])
+        if placeholder := next((one for one in nested if one.name == nested[at].name + PLACEHOLDER), None):
+            placeholder.CopyFrom(nested[at])
+            del nested[at]
 
 
 def indexes_in_descriptor(file: Any) -> Indexes:

@@ -12,12 +12,16 @@ mod rules;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod validate;
 
 use crate::{DEPTH_MAX, Invalid, Origin, Referenced, TEXT_BYTES_MAX, check_size, invalid};
 use base64::{Engine, prelude::BASE64_STANDARD};
+use prost_reflect::prost::Message as _;
 use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto as Enum};
 use prost_reflect::prost_types::{FieldDescriptorProto as Field, FileDescriptorProto};
-use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, ReflectMessage};
+use prost_reflect::{
+    DescriptorPool, DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMessage,
+};
 use std::{collections::BTreeSet, sync::OnceLock};
 
 /// The file name that Confluent's clients give a schema.
@@ -26,6 +30,7 @@ const DESCRIPTOR: &str = "google/protobuf/descriptor.proto";
 const META: &str = "confluent/meta.proto";
 const EDITIONS: &str = "Protobuf editions are not supported; use syntax proto2 or proto3";
 const NAME_BYTES_MAX: usize = 512;
+const BUILT_IN: &str = include_str!("protobuf/built_in.txt");
 
 type Result<T = ()> = std::result::Result<T, Invalid>;
 
@@ -68,7 +73,23 @@ pub(crate) fn parse(
     let (text, schema) = load(&mut pool, ROOT, text, origin)?;
     screen(&text, origin)?;
     rules::check(&schema.file)?;
-    Ok((text, schema))
+    Ok((with_maps(&schema, known).unwrap_or(text), schema))
+}
+
+/// The same schema with `map<>`, if its text spells out entries of maps. Java's serializer does that, and protoc refuses it.
+fn with_maps(schema: &Protobuf, known: &[Referenced<'_>]) -> Option<String> {
+    let is_spelled_out = |one: MessageDescriptor| {
+        one.is_map_entry()
+            && one.parent_file().name() == ROOT
+            && !schema.implicit_entries.contains(one.full_name())
+    };
+    if schema.is_from_descriptor || !schema.file.parent_pool().all_messages().any(is_spelled_out) {
+        return None;
+    }
+    let bytes = schema.served_descriptor().ok()?.encode_to_vec();
+    let (text, printed) = load_descriptor(&mut load_references(known).ok()?, ROOT, &bytes).ok()?;
+    let is_same = printed.normal_form() == schema.normal_form();
+    (is_same && !text.contains("option map_entry")).then_some(text)
 }
 
 fn load_references(known: &[Referenced<'_>]) -> Result<DescriptorPool> {
@@ -105,10 +126,27 @@ fn built_in(name: &str) -> Option<FileDescriptorProto> {
     if let Some(file) = DescriptorPool::global().get_file_by_name(name) {
         return Some(file.file_descriptor_proto().clone());
     }
-    let mut files = include_str!("protobuf/built_in.txt").split("# ");
+    let mut files = BUILT_IN.split("# ");
     let (_, body) = files.find_map(|file| file.split_once(' ').filter(|(own, _)| *own == name))?;
     let package = name.rsplit_once('/')?.0.replace('/', ".");
     read(name, &format!("syntax='proto3'; package {package};{body}")).ok()
+}
+
+/// A schema that imports every built-in file.
+fn all_built_in() -> Option<&'static Protobuf> {
+    static ALL: OnceLock<Option<Protobuf>> = OnceLock::new();
+    let link_all = || {
+        let (standard, mut file) = (
+            DescriptorPool::global(),
+            read(ROOT, "syntax = 'proto3';").ok()?,
+        );
+        let others = BUILT_IN.split("# ").filter_map(|one| one.split_once(' '));
+        file.dependency = standard.files().map(|one| one.name().to_owned()).collect();
+        file.dependency
+            .extend(others.map(|(name, _)| name.to_owned()));
+        Protobuf::new(&mut DescriptorPool::new(), file).ok()
+    };
+    ALL.get_or_init(link_all).as_ref()
 }
 
 /// Decodes a descriptor, with the custom options that `pool` declares.
@@ -169,7 +207,8 @@ fn load_descriptor(
     bytes: &[u8],
 ) -> Result<(String, Protobuf)> {
     ensure(!bytes.is_empty(), "the schema is empty")?;
-    let (before, mut given, mut lost) = (pool.clone(), reflect(pool, bytes)?, String::new());
+    let folded = |pool: &DescriptorPool| reflect(pool, bytes).map(identity::folded);
+    let (before, mut given, mut lost) = (pool.clone(), folded(pool)?, String::new());
     let syntax = print::text(&given, "syntax");
     ensure(["", "proto2", "proto3"].contains(&syntax), EDITIONS)?;
     // The second round knows the custom options that the first has linked.
@@ -178,7 +217,7 @@ fn load_descriptor(
         *pool = before.clone();
         let mut schema = Protobuf::new(pool, read(name, &text)?)?;
         schema.is_from_descriptor = true;
-        given = reflect(pool, bytes)?;
+        given = folded(pool)?;
         match print::lost(&given, &schema.descriptor()?) {
             Some(path) => lost = path,
             None => return Ok((text, schema)),

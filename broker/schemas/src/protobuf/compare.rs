@@ -1,7 +1,7 @@
 //! Compatibility: messages match by name, and fields and extensions by number.
 
 use super::Protobuf;
-use super::tables::{Field, Form, Table, Tables};
+use super::tables::{Field, Table, Tables};
 use crate::Findings;
 use prost_reflect::prost_types::field_descriptor_proto::Type;
 use std::collections::{HashMap, HashSet};
@@ -32,7 +32,7 @@ impl Protobuf {
         while let Some(place) = comparison.open.pop().filter(|_| comparison.found.step()) {
             let written = &writer.messages[place];
             // An entry is named after its field, which may be renamed, so it is compared with the field.
-            if !seen.insert(place) || written.form == Form::Entry {
+            if !seen.insert(place) || written.is_of_map() {
                 continue;
             }
             match reader.get(written.name()) {

@@ -47,6 +47,8 @@ struct Key<'a> {
 type Run = std::ops::Range<usize>;
 
 struct Decoder<'a> {
+    schema: &'a Tables,
+    /// Those of the present message, which inside an `Any` may be the built-in ones.
     tables: &'a Tables,
     stack: Vec<Item<'a>>,
     /// The keys of the open maps, the innermost last.
@@ -55,55 +57,13 @@ struct Decoder<'a> {
     end: usize,
     cost: usize,
     expects_order: bool,
-    checks_required: bool,
 }
 
 pub(super) fn decode(tables: &Tables, table: &Table, data: &[u8], out: &mut Vec<u8>) -> Result {
-    show(tables, table, data, false, out)
-}
-
-pub(super) fn validate(tables: &Tables, table: &Table, data: &[u8]) -> Result {
-    show(tables, table, data, true, &mut Vec::with_capacity(1024))?;
-    check_occurrences(tables, table, data, 1)
-}
-
-/// Decoding skips an occurrence that a later one replaces, but a client fails on it if it is malformed.
-fn check_occurrences(tables: &Tables, table: &Table, mut data: &[u8], depth: usize) -> Result {
-    // The entries of maps are levels here, but not in decoding.
-    ensure(depth <= 2 * DEPTH_MAX, LARGE)?;
-    while !data.is_empty() {
-        let (number, kind) = wire::decode_key(&mut data).map_err(invalid)?;
-        let mut own = content(number, kind, &mut data)?;
-        ensure(
-            kind != WireType::Varint || own.len() <= 10,
-            "invalid varint",
-        )?;
-        let Some(field) = table.field(number).filter(|field| field.accepts(kind)) else {
-            continue;
-        };
-        if let Some(inner) = tables.of(field) {
-            check_occurrences(tables, inner, own, depth + 1)?;
-        } else if field.kind == Type::String {
-            ensure(str::from_utf8(own).is_ok(), "a string is not UTF-8")?;
-        } else if field.is_number() {
-            while !own.is_empty() {
-                bits(field, &mut own)?;
-            }
-        }
-    }
-    Ok(())
-}
-
-fn show(
-    tables: &Tables,
-    table: &Table,
-    data: &[u8],
-    checks_required: bool,
-    out: &mut Vec<u8>,
-) -> Result {
     // The first cost keeps a record under 4 MiB, and so bounds what a single value prints.
     let (start, cost) = (out.len(), data.len() * 16);
     let mut decoder = Decoder {
+        schema: tables,
         tables,
         stack: Vec::new(),
         keys: Vec::new(),
@@ -111,7 +71,6 @@ fn show(
         end: start + OUTPUT_BYTES_MAX,
         cost,
         expects_order: true,
-        checks_required,
     };
     if table.form == Form::Plain && decoder.in_order(table, data, 1).is_ok() {
         out.pop();
@@ -119,7 +78,7 @@ fn show(
     }
     // The whole record again: a second attempt at every level would take exponential time.
     decoder.out.truncate(start);
-    (decoder.cost, decoder.expects_order) = (cost, false);
+    (decoder.tables, decoder.cost, decoder.expects_order) = (tables, cost, false);
     decoder.stack.clear();
     decoder.keys.clear();
     decoder.stack.push(Item {
@@ -141,7 +100,6 @@ impl<'a> Decoder<'a> {
         for field in &table.fields {
             let mut next = take(field, &mut data);
             if next.is_none() && field.has_presence {
-                ensure(!field.is_required, UNUSUAL)?;
                 continue;
             }
             if field.oneof.is_some() {
@@ -255,8 +213,6 @@ impl<'a> Decoder<'a> {
                     if !field.has_presence || !run.is_empty() {
                         self.out.extend_from_slice(field.label.as_bytes());
                         self.field(field, run, depth)?;
-                    } else if field.is_required && self.checks_required {
-                        return Err(table.lacks(field));
                     }
                 }
                 self.close(b'}')?;
@@ -289,7 +245,7 @@ impl<'a> Decoder<'a> {
     /// The value of an unknown type is shown as bytes.
     fn any(&mut self, url: &Field, value: &Field, all: &Run, depth: usize) -> Result {
         let url = str::from_utf8(self.last(self.find(url, all))).map_err(invalid)?;
-        let (tables, run) = (self.tables, self.find(value, all));
+        let (schema, outer, run) = (self.schema, self.tables, self.find(value, all));
         if url.is_empty() && self.last(run.clone()).is_empty() {
             self.out.push(b'{');
             return self.close(b'}');
@@ -297,7 +253,8 @@ impl<'a> Decoder<'a> {
         let last = run.start.max(run.end - 1)..run.end;
         self.out.extend_from_slice(b"{\"@type\":");
         self.print(url)?;
-        let table = tables.by_url(url);
+        let (tables, table) = schema.by_url(url).unzip();
+        self.tables = tables.unwrap_or(outer);
         if let Some(table) = table.filter(|one| one.form == Form::Plain) {
             // The fields join the open object.
             let brace = self.out.len();
@@ -311,6 +268,7 @@ impl<'a> Decoder<'a> {
                 None => self.field(value, last, depth)?,
             }
         }
+        self.tables = outer;
         self.close(b'}')
     }
 
@@ -454,7 +412,7 @@ impl<'a> Decoder<'a> {
 
 /// Whether an occurrence gives its field no value: it is an empty packed list, or has only numbers that a closed enum lacks.
 #[inline]
-fn is_void(field: &Field, mut content: &[u8]) -> bool {
+pub(super) fn is_void(field: &Field, mut content: &[u8]) -> bool {
     if let Some(symbols) = &field.symbols {
         while !content.is_empty() {
             if varint(&mut content).is_none_or(|bits| symbols.allows(bits as i32)) {
@@ -496,7 +454,7 @@ fn sized<'a>(kind: WireType, data: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 /// Takes the content of a field, without its length or the end of its group.
-fn content<'a>(number: u32, kind: WireType, data: &mut &'a [u8]) -> Result<&'a [u8]> {
+pub(super) fn content<'a>(number: u32, kind: WireType, data: &mut &'a [u8]) -> Result<&'a [u8]> {
     if matches!(kind, WireType::StartGroup | WireType::EndGroup) {
         let all = *data;
         wire::skip_field(kind, number, data, Default::default()).map_err(invalid)?;
@@ -507,7 +465,7 @@ fn content<'a>(number: u32, kind: WireType, data: &mut &'a [u8]) -> Result<&'a [
 
 /// Takes a number, cut to the width of its type; 0 if there is none.
 #[inline(always)]
-fn bits(field: &Field, data: &mut &[u8]) -> Result<u64> {
+pub(super) fn bits(field: &Field, data: &mut &[u8]) -> Result<u64> {
     Ok(match (field.wire, field.kind) {
         _ if data.is_empty() || !field.is_number() => 0,
         (WireType::ThirtyTwoBit, _) => data.try_get_u32_le().map_err(invalid)?.into(),

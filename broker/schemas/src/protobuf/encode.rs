@@ -16,6 +16,8 @@ const TYPE_KEY: &str = "@type";
 const TOO_DEEP: &str = "it has more than 64 levels";
 
 struct Encoder<'a> {
+    schema: &'a Tables,
+    /// Those of the present message, which inside an `Any` may be the built-in ones.
     tables: &'a Tables,
     json: Reader<'a>,
     out: &'a mut Vec<u8>,
@@ -30,6 +32,7 @@ struct Written<'a> {
 
 pub(super) fn encode(tables: &Tables, table: &Table, json: &str, out: &mut Vec<u8>) -> Result {
     let mut encoder = Encoder {
+        schema: tables,
         tables,
         json: Reader::new(json),
         out,
@@ -252,7 +255,10 @@ impl<'a> Encoder<'a> {
         };
         self.put_string(url, &text);
         let (start, content) = (self.out.len(), self.open(value));
-        match self.tables.by_url(&text) {
+        let (schema, outer) = (self.schema, self.tables);
+        let (tables, table) = schema.by_url(&text).unzip();
+        self.tables = tables.unwrap_or(outer);
+        match table {
             Some(table) if table.form == Form::Plain => {
                 ensure(depth < DEPTH_MAX, TOO_DEEP)?;
                 self.object(table, true, depth + 1)?;
@@ -261,6 +267,7 @@ impl<'a> Encoder<'a> {
                 .wrapped(table, depth)
                 .map_err(|error| within(&text, &error))?,
         }
+        self.tables = outer;
         if self.out.len() == content {
             self.out.truncate(start);
         } else {
@@ -366,7 +373,7 @@ fn sort_fields(written: &mut [Written<'_>], out: &mut Vec<u8>) -> Result {
 
 /// Each required field must be set, and at most one of each oneof. `written` is sorted.
 fn check_fields(table: &Table, written: &[Written<'_>]) -> Result {
-    if table.has_required {
+    if table.required > 0 {
         for field in table.fields.iter().filter(|field| field.is_required) {
             if written
                 .binary_search_by_key(&field.number, |one| one.field.number)

@@ -1,5 +1,6 @@
 //! Descriptors as `.proto` text. They are read by reflection, which keeps custom options, and may be invalid.
 
+use super::identity::PLACEHOLDER;
 use super::names::camel_case;
 use crate::TEXT_BYTES_MAX as BYTES_MAX;
 use prost_reflect::prost_types::field_descriptor_proto::Type;
@@ -96,7 +97,7 @@ impl Printer {
             .enumerate()
             .map(|(at, &one)| (full_name(one), (at, one)))
             .collect();
-        // Message indexes do not count a `map<>`, so only entries after the last message become one.
+        // Message indexes do not count a `map<>`, so an entry before the last message needs a placeholder to become one.
         let last = all.iter().rposition(|one| !is_entry(one));
         // Entries are also spelled out if their places would change the order of the fields.
         let declared_by_fields = nodes(node, "field").filter_map(|field| {
@@ -106,15 +107,34 @@ impl Printer {
         let has_maps = declared_by_fields.is_sorted() || self.is_normal;
         let mut oneofs: BTreeMap<_, _> = (0..).zip(nodes(node, "oneof_decl")).collect();
         let mut places = BTreeMap::<usize, Vec<String>>::new();
+        // With placeholders all fields come last, so that protoc's descriptor has the same indexes. A group cannot move there.
+        let mut members = nodes(node, "field").chain(nodes(node, "extension"));
+        if has_maps
+            && !self.is_normal
+            && members.all(|field| kind(field) != Some(Type::Group))
+            && all
+                .iter()
+                .all(|one| !text(one, "name").ends_with(PLACEHOLDER))
+        {
+            let early = all.iter().enumerate().take(last.unwrap_or(0));
+            for (index, entry) in early.filter(|(_, one)| is_entry(one)) {
+                let (name, why) = (
+                    text(entry, "name"),
+                    "It keeps the indexes of later messages.",
+                );
+                let block = format!("// {why}\nmessage {name}{PLACEHOLDER} {{}}\n");
+                places.insert(2 * index + 1, vec![block]);
+            }
+        }
+        let has_placeholders = !places.is_empty();
         for key in ["field", "extension"] {
             let (fields, mut place) = (Vec::from_iter(nodes(node, key)), 0);
             for run in fields.chunk_by(|a, b| oneof(a).is_some() && oneof(a) == oneof(b)) {
                 let mut lines = self.join(run.iter().map(|field| {
                     let name = text(field, "type_name");
-                    let is_inline = nested
-                        .get(name)
-                        .is_some_and(|(at, _)| has_maps && Some(*at) > last)
-                        || kind(field) == Some(Type::Group) && !self.is_normal;
+                    let is_inline = nested.get(name).is_some_and(|(at, one)| {
+                        (has_maps && Some(*at) > last) || (has_placeholders && is_entry(one))
+                    }) || kind(field) == Some(Type::Group) && !self.is_normal;
                     let inline = is_inline.then(|| nested.remove(name)).flatten();
                     place = inline.map_or(place, |(at, _)| if self.is_normal { 0 } else { at });
                     self.field(field, inline.map(|(_, message)| message))
@@ -125,7 +145,8 @@ impl Printer {
                 } else if key == "extension" {
                     lines = format!("extend {} {{\n{lines}}}\n", text(run[0], "extendee"));
                 }
-                places.entry(2 * place).or_default().push(lines);
+                let own = if has_placeholders { all.len() } else { place };
+                places.entry(2 * own).or_default().push(lines);
             }
         }
         for (index, message) in nested.into_values() {

@@ -1,7 +1,7 @@
 //! Which message of a schema a record is.
 
-use super::tables::{Form, Table, Tables};
-use super::{Protobuf, Result, decode, encode};
+use super::tables::{Table, Tables};
+use super::{Protobuf, Result, decode, encode, validate};
 use crate::{Message, invalid, varint};
 use prost_reflect::prost::encoding::encode_varint;
 
@@ -13,7 +13,7 @@ impl Protobuf {
 
     pub(crate) fn validate(&self, mut data: &[u8], of: Message<'_>) -> Result {
         let table = self.message_of(&mut data, of)?;
-        decode::validate(self.tables(), table, data)
+        validate::validate(self.tables(), table, data)
     }
 
     /// After an error `out` is as it was.
@@ -80,7 +80,7 @@ fn nested<'a>(tables: &'a Tables, outer: &Table, index: usize) -> Option<&'a Tab
         tables
             .messages
             .get(*place)
-            .filter(|table| table.form != Form::Entry)
+            .filter(|table| !table.is_of_map())
     };
     let declared = outer.declared.get(index).and_then(message);
     declared

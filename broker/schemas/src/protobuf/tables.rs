@@ -1,6 +1,7 @@
 //! What decoding, encoding and comparing need to know about each message, worked out once for a schema.
 
-use super::{Field as RawField, names};
+use super::identity::PLACEHOLDER;
+use super::{Field as RawField, all_built_in, names};
 use crate::{Invalid, invalid};
 use prost_reflect::prost::encoding::WireType;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
@@ -31,7 +32,8 @@ pub(super) struct Table {
     pub(super) fields: Vec<Field>,
     /// The position in `fields` for each key that JSON may have.
     pub(super) keys: BTreeMap<String, usize>,
-    pub(super) has_required: bool,
+    /// The number of its required fields.
+    pub(super) required: usize,
     /// The places of its nested messages, in protoc's order.
     pub(super) nested: Vec<usize>,
     /// Those of `nested` that the text declares, which message indexes count.
@@ -139,6 +141,11 @@ impl Table {
         self.descriptor.full_name()
     }
 
+    /// Whether it is the entry of a map, or its placeholder. No record is such a message.
+    pub(super) fn is_of_map(&self) -> bool {
+        self.form == Form::Entry || (self.fields.is_empty() && self.name().ends_with(PLACEHOLDER))
+    }
+
     #[inline]
     pub(super) fn field(&self, number: u32) -> Option<&Field> {
         let found = self
@@ -196,9 +203,14 @@ impl Tables {
             .filter(|table| field.is_list && table.form == Form::Entry)
     }
 
-    /// The message that the URL of an `Any` names.
-    pub(super) fn by_url(&self, url: &str) -> Option<&Table> {
-        self.get(url.rsplit('/').next()?)
+    /// The message that the URL of an `Any` names, and the tables that have it. A built-in one needs no import.
+    pub(super) fn by_url(&self, url: &str) -> Option<(&Self, &Table)> {
+        let name = url.rsplit('/').next()?;
+        if let Some(table) = self.get(name) {
+            return Some((self, table));
+        }
+        let built_in = all_built_in()?.tables();
+        Some((built_in, built_in.get(name)?))
     }
 
     fn assign_indexes(&mut self, places: Vec<usize>, outer: &[usize]) {
@@ -238,7 +250,7 @@ impl Tables {
         Table {
             descriptor: of.clone(),
             form: form(of, &fields),
-            has_required: fields.iter().any(|field| field.is_required),
+            required: fields.iter().filter(|field| field.is_required).count(),
             fields,
             keys,
             nested: of.child_messages().map(place).collect(),

@@ -78,9 +78,112 @@ message T {
         file.normalized_text()
             .map(|text| schema(&text).normal_form())
     };
-    assert_eq!(normalized(from_python.text()), Some(map_last.normal_form()));
+    assert_eq!(normalized(earlier), Some(map_last.normal_form()));
+    assert_eq!(normalized(from_python.text()), None);
     assert_eq!(normalized(&from_python.serialized()), None);
     assert_eq!(normalized(map_first.text()), None);
+}
+
+#[test]
+fn the_entries_of_maps_are_served_as_protoc_takes_them_and_keep_their_indexes() {
+    let entry = "message MEntry { option map_entry = true; bool key = 1; bool value = 2; }";
+    let from_java =
+        |nested: &str| proto3(&format!("message T {{ repeated MEntry m = 1; {nested} }}"));
+    let late = schema(&from_java(&format!("message A {{}} {entry}")));
+    assert!(late.text().contains("map<bool, bool> m") && !late.text().contains("MEntry"));
+
+    let expected = r#"syntax = "proto3";
+message T {
+  // It keeps the indexes of later messages.
+  message MEntry_placeholder {}
+  message A {
+  }
+  map<bool, bool> m = 1;
+}
+"#;
+    let spelled = from_java(&format!("{entry} message A {{}}"));
+    let pool = &mut prost_reflect::DescriptorPool::new();
+    let file = crate::protobuf::read("default", expected).unwrap();
+    let from_protoc = crate::protobuf::link(pool, file).unwrap().encode_to_vec();
+    for given in [
+        compiled(&proto3("message T { map<bool, bool> m = 1; message A {} }")),
+        schema(&spelled),
+        schema(expected),
+        schema(&BASE64_STANDARD.encode(from_protoc)),
+    ] {
+        assert_eq!(given.text(), expected);
+        assert_eq!(given.normal_form(), stored(&spelled).normal_form());
+        let nested = descriptor(&given).message_type.remove(0).nested_type;
+        assert_eq!([nested[0].name(), nested[1].name()], ["MEntry", "A"]);
+        assert_eq!(late.can_read(&given), [""; 0]);
+        let a = Message {
+            name: Some("T.A"),
+            ..INDEXED
+        };
+        assert_eq!(encode(&given, &json!({}), a).unwrap(), [4, 0, 2]);
+    }
+}
+
+#[test]
+fn a_built_in_type_inside_an_any_needs_no_import() {
+    let file = schema(&proto3(
+        "import 'google/protobuf/any.proto'; message A { google.protobuf.Any a = 1; B b = 2; } message B {}",
+    ));
+    let own = r#"{"@type":"x/A","b":{}}"#;
+    let option = format!(r#","name":"n","value":{own}"#);
+    for (kind, members) in [
+        ("protobuf.StringValue", r#","value":"tea""#),
+        ("protobuf.BytesValue", r#","value":"/w==""#),
+        ("protobuf.BoolValue", r#","value":true"#),
+        ("protobuf.Int32Value", r#","value":-1"#),
+        ("protobuf.UInt32Value", r#","value":1"#),
+        ("protobuf.Int64Value", r#","value":"-1""#),
+        ("protobuf.UInt64Value", r#","value":"1""#),
+        ("protobuf.FloatValue", r#","value":0.5"#),
+        ("protobuf.DoubleValue", r#","value":"NaN""#),
+        ("protobuf.Timestamp", r#","value":"2026-01-02T00:00:00Z""#),
+        ("protobuf.Duration", r#","value":"3s""#),
+        ("protobuf.FieldMask", r#","value":"aB,c""#),
+        ("protobuf.Struct", r#","value":{"k":[null,{}]}"#),
+        ("protobuf.ListValue", r#","value":["a",true]"#),
+        ("protobuf.Value", r#","value":"a""#),
+        ("protobuf.Empty", ""),
+        ("protobuf.SourceContext", r#","file_name":"f""#),
+        ("protobuf.Option", option.as_str()),
+        ("type.Date", r#","year":2026,"month":1,"day":2"#),
+    ] {
+        let line = format!(r#"{{"a":{{"@type":"x/google.{kind}"{members}}},"b":{{}}}}"#);
+        assert_eq!(through(&file, &line).as_ref(), Ok(&line));
+    }
+}
+
+#[test]
+fn what_the_runtimes_parse_is_valid_although_json_cannot_show_it() {
+    let nested = |levels: usize| (0..levels).fold(vec![], |inner, _| field(1, &inner));
+    let number = |value: f64| [&[0x11][..], &value.to_le_bytes()[..]].concat();
+    let mut far = vec![8];
+    encode_varint(1 << 40, &mut far);
+    let broken = [field(1, b"x/google.protobuf.Duration"), field(2, &[8])].concat();
+    for (kind, content) in [
+        ("FieldMask", field(1, b"address_line_1")),
+        ("FieldMask", field(1, b"a").repeat(30_000)),
+        ("Value", number(f64::NAN)),
+        ("Value", number(f64::INFINITY)),
+        ("Timestamp", far.clone()),
+        ("Duration", far),
+        ("Any", broken),
+        ("bytes", vec![0; 20 << 20]),
+        ("int32", vec![1]),
+        ("A", nested(99)),
+    ] {
+        let verdict = with_field(kind).validate(&field(1, &content), BARE);
+        assert_eq!(verdict, Ok(()), "{kind}");
+    }
+    assert_refused(with_field("A").validate(&nested(101), BARE), "100 nested");
+    assert_refused(
+        with_field("Value").validate(&field(1, &[0x11]), BARE),
+        "ends early",
+    );
 }
 
 #[test]
@@ -265,14 +368,28 @@ fn a_number_that_a_closed_enum_lacks_is_an_unknown_field() {
 }
 
 #[test]
-fn validation_demands_required_fields_after_merging_and_utf_8_in_every_occurrence() {
+fn validation_demands_required_fields_after_merging_and_in_proto3_utf_8_in_every_occurrence() {
     let file = schema(
-        "message A { optional B b = 1; optional string s = 2; } message B { required bool r = 1; }",
+        "message A { oneof o { B b = 1; string s = 2; } repeated B l = 3; } message B { required bool r = 1; }",
     );
-    assert_refused(file.validate(&[10, 0], BARE), "B.r is required");
-    assert_eq!(decode(&file, &[10, 0], BARE), Ok(json!({ "b": {} })));
-    assert_eq!(file.validate(&[10, 0, 10, 2, 8, 1], BARE), Ok(()));
-    assert_refused(file.validate(&[18, 1, 255, 18, 0], BARE), "UTF-8");
+    assert_eq!(
+        decode(&file, &[10, 0], BARE),
+        Ok(json!({ "b": {}, "l": [] }))
+    );
+    for record in [
+        &[10, 0][..],
+        &[10, 2, 8, 1, 18, 0, 10, 0],
+        &[26, 2, 8, 1, 26, 0],
+    ] {
+        assert_refused(file.validate(record, BARE), "B.r is required");
+    }
+    for record in [&[10, 0, 10, 2, 8, 1][..], &[10, 0, 18, 0], &[18, 1, 255]] {
+        assert_eq!(file.validate(record, BARE), Ok(()));
+    }
+    assert_refused(
+        with_field("string").validate(&[10, 1, 255, 10, 0], BARE),
+        "UTF-8",
+    );
 }
 
 #[test]

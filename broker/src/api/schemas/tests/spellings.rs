@@ -225,8 +225,12 @@ async fn two_orders_of_a_text_that_are_stored_under_two_ids_each_keep_their_own(
 
 #[tokio::test]
 async fn with_normalize_the_entries_that_a_text_spells_out_do_not_count() {
-    let spelled = Schema::parse(SchemaType::Protobuf, EVENT_DESCRIPTOR, &[]).unwrap();
-    let spelled = spelled.text();
+    let spelled = EVENT_TEXT.replace(
+        "map<string, string> labels = 1;",
+        "repeated LabelsEntry labels = 1;
+        message LabelsEntry { option map_entry = true; string key = 1; string value = 2; }",
+    );
+    let spelled = spelled.as_str();
     let broker = EmbeddedBroker::start().await.unwrap();
     let at = At::of(&broker);
     let counted = at.add("s", protobuf(spelled)).await;
