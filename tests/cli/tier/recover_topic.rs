@@ -72,6 +72,38 @@ fn a_deleted_topic_is_recovered_without_its_trimmed_records_and_leaves_its_succe
 }
 
 #[test]
+fn a_namesake_without_records_is_passed_over_and_one_with_records_names_the_earlier_topic() {
+    let (dir, broker) = flushed();
+    let objects = folder(&broker, dir.path(), "t");
+    let id = objects.parent().unwrap().file_name().unwrap().display();
+    let replace = |records: &str| {
+        broker.ok("topic delete t -y");
+        broker.ok(CREATE_SLOW);
+        broker.feed("produce t", records);
+        broker.ok("tier flush");
+    };
+    replace("");
+    replace("");
+    broker.ok("tier recover --topic t --as first --no-groups");
+    assert_eq!(broker.ok("consume first -e"), lines(0..10));
+
+    replace("new\n");
+    broker.ok("topic delete t -y");
+    let run = broker.run("tier recover --topic t --no-groups");
+    assert!(run.stderr.contains(&format!("--topic {id} ")), "{run:?}");
+    assert_eq!(broker.ok("consume t -e"), "new\n");
+}
+
+#[test]
+fn a_topic_that_is_recovered_under_another_name_warns_of_the_subject_that_it_demands() {
+    let (_dir, broker) = flushed();
+    broker.ok("topic config t set value.schema.validation=id");
+    broker.ok("tier flush");
+    let run = broker.run("tier recover --topic t --as copy --no-groups");
+    assert!(run.stdout.contains("the subject copy-value"), "{run:?}");
+}
+
+#[test]
 fn a_topic_is_recovered_from_the_store_of_a_live_cluster_which_keeps_that_store() {
     let (dir, live) = flushed();
     schemas::add(&live, "t");

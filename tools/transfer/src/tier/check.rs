@@ -112,14 +112,14 @@ pub(super) async fn repair(args: &RepairArgs, session: &Session) -> Outcome {
         let key = (topics[0].topic_id, name.partition);
         let replicas = reported.remove(&key).unwrap_or_default();
         let mut partitions = topics[0].partitions.iter();
-        if partitions
-            .any(|one| one.partition == key.1 && one.replicas.len() > replicas.replicas.len())
-        {
+        let is_any_silent = partitions
+            .any(|one| one.partition == key.1 && one.replicas.len() > replicas.replicas.len());
+        if is_any_silent {
             note(format_args!(
                 "warning: a replica of {name} does not respond, and may have its records"
             ));
         }
-        if let Err(failure) = settle(args, name, found, &replicas, session).await {
+        if let Err(failure) = settle(args, name, found, &replicas, is_any_silent, session).await {
             failures.add(failure);
         }
     }
@@ -133,6 +133,7 @@ async fn settle(
     name: &PartitionName,
     found: &mut TierCheck,
     replicas: &TierPartition<'_>,
+    is_any_silent: bool,
     session: &Session,
 ) -> Result<(), Failure> {
     let left = |why: &str| Failure::new(Exit::Error, "not_repaired", format!("{name}: {why}"));
@@ -163,6 +164,9 @@ async fn settle(
             TierAction::GiveUp,
             format!("Give up as many as {lost} of {name} permanently?"),
         )
+    } else if is_any_silent {
+        return Err(left("no replica that responds has all records of the lost objects")
+            .hint("start the missing broker, or remove it if it is lost for good, and repeat the repair"));
     } else {
         let hint =
             "put the objects back into the store, or let readers skip their records with --give-up";

@@ -2,14 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::stream::{self, StreamExt as _};
 use highwater_protocol::ids::{ClusterId, TopicId};
 use highwater_protocol::messages::RESTORE_ID;
-use highwater_tier::catalog::{self, CatalogTopic};
+use highwater_tier::catalog::{self, Catalog, CatalogTopic, Listed};
+use highwater_tier::recover;
 
 use super::of_store;
-use super::plan::Plan;
+use super::plan::{AT_ONCE, Plan};
 use super::remote::Remote;
 use crate::exit::{Exit, Failure};
+use crate::moment::format_timestamp;
+use crate::output::note;
 
 /// A topic as the newest catalog that has it describes it.
 pub(super) struct Source {
@@ -33,23 +37,67 @@ fn is_meant(topic: &CatalogTopic, wanted: &str) -> bool {
     topic.name.as_str() == wanted || former_name(topic) == wanted || topic.id.to_string() == wanted
 }
 
-/// Finds the newest topic with this name or id, and begins a plan for it. Topics that are `in_use` come last.
+/// A topic, and the newest catalog that has it.
+type Namesake = (Listed, Catalog, CatalogTopic);
+
+async fn has_records(remote: &Remote, topic: &CatalogTopic) -> Result<bool, Failure> {
+    for (key, known) in topic.keyed() {
+        let found = recover::find(remote, topic, key, known)
+            .await
+            .map_err(of_store)?;
+        if found.gives_up || !found.manifest.entries.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The first that has records in the store, or else the first. An application that creates a deleted topic again must not hide
+/// its records, so the others that have some are named.
+async fn choose(remote: &Remote, mut all: Vec<Namesake>) -> Result<Option<Namesake>, Failure> {
+    if all.len() < 2 {
+        return Ok(all.pop());
+    }
+    let mut chosen = None;
+    for (at, (listed, _, topic)) in all.iter().enumerate() {
+        if has_records(remote, topic).await? && *chosen.get_or_insert(at) != at {
+            note(format_args!(
+                "the store also has records of another topic {}, last seen at {}; `--topic {} --as NAME` recovers them",
+                former_name(topic),
+                format_timestamp(listed.written),
+                topic.id
+            ));
+        }
+    }
+    Ok(Some(all.swap_remove(chosen.unwrap_or(0))))
+}
+
+/// Finds the newest topic with this name or id that has records, and begins a plan for it. Topics that are `in_use` come last.
 pub(super) async fn find(
     remote: &Remote,
     wanted: &str,
     in_use: &BTreeSet<TopicId>,
 ) -> Result<(Source, Plan), Failure> {
     let all = catalog::list(remote).await.map_err(of_store)?;
-    let (mut best, mut warnings) = (None, Vec::new());
+    let (mut namesakes, mut warnings) = (Vec::<Namesake>::new(), Vec::new());
     // What `tier drop` has deleted stays deleted.
     let mut untiered = BTreeSet::new();
-    for listed in all.iter().rev() {
-        let catalog = match catalog::load(remote, listed).await {
+    let loads = Vec::from_iter(all.iter().rev().map(|listed| catalog::load(remote, listed)));
+    let mut loaded = stream::iter(loads)
+        .buffered(AT_ONCE)
+        .zip(stream::iter(all.iter().rev()));
+    while let Some((result, listed)) = loaded.next().await {
+        let catalog = match result {
             Err(error) if error.is_damage() => {
-                warnings.push(format!("{} cannot be read, and is skipped", listed.name()));
+                let skipped = format!("{} cannot be read, and is skipped", listed.name());
+                if namesakes.iter().all(|one| in_use.contains(&one.2.id)) {
+                    warnings.push(skipped);
+                } else {
+                    note(skipped);
+                }
                 continue;
             }
-            loaded => loaded.map_err(of_store)?,
+            other => other.map_err(of_store)?,
         };
         let meant = catalog.topics.iter().filter(|one| is_meant(one, wanted));
         untiered.extend(
@@ -61,18 +109,18 @@ pub(super) async fn find(
         // A locked topic is incomplete, and may be the work of an earlier run.
         let whole =
             meant.filter(|one| !untiered.contains(&one.id) && one.setting(RESTORE_ID).is_none());
-        let Some(topic) = whole.min_by_key(|one| in_use.contains(&one.id)).cloned() else {
-            continue;
-        };
-        let is_lost = !in_use.contains(&topic.id);
-        if is_lost || best.is_none() {
-            best = Some((*listed, catalog, topic));
+        for topic in whole {
+            if namesakes.iter().all(|one| one.2.id != topic.id) {
+                namesakes.push((*listed, catalog.clone(), topic.clone()));
+            }
         }
-        if is_lost {
+        if namesakes.iter().any(|one| one.2.id.to_string() == wanted) {
             break;
         }
     }
-    let Some((listed, mut catalog, topic)) = best else {
+    drop(loaded);
+    namesakes.sort_by_key(|one| in_use.contains(&one.2.id));
+    let Some((listed, mut catalog, topic)) = choose(remote, namesakes).await? else {
         let message = match (all.is_empty(), untiered.is_empty()) {
             (true, _) => "the store has no catalog".to_owned(),
             (_, false) => {
