@@ -22,11 +22,36 @@ pub(crate) async fn page(visit: Visit) -> Answer {
         Err(gap) => look::missing("the listeners", gap),
         Ok(cluster) => {
             let all = settings::of_all_brokers(&visit, cluster).await;
-            listeners(&visit, cluster, &all, &topic.name)
+            let record = example_record(&visit, &topic.name).await;
+            listeners(&visit, cluster, &all, &topic.name, record)
         }
     };
     let body = html! { (head(&visit, &topic.name, Tab::Http)) div { (content) } };
     Ok(Page::new(Section::Topics, &topic.name).render(&visit, body))
+}
+
+/// A record that the topic takes; `None` if that needs a schema. Settings that the viewer may not read count as the defaults.
+async fn example_record(visit: &Visit, topic: &str) -> Option<&'static str> {
+    let settings = visit
+        .admin()
+        .describe_configs(topic, None)
+        .await
+        .unwrap_or_default();
+    let value = |key: &str| {
+        settings
+            .iter()
+            .find(|one| one.key == key)
+            .map(|one| one.value.as_str())
+    };
+    let demands = |key: &str| value(key).is_some_and(|level| level != "none");
+    let needs_key = value("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
+    if demands("value.schema.validation") || (needs_key && demands("key.schema.validation")) {
+        None
+    } else if needs_key {
+        Some(r#"{"key":"greeting","value":"hello"}"#)
+    } else {
+        Some(r#"{"value":"hello"}"#)
+    }
 }
 
 fn listeners(
@@ -34,6 +59,7 @@ fn listeners(
     cluster: &ClusterDescription,
     all: &ClusterSettings,
     topic: &str,
+    record: Option<&str>,
 ) -> Markup {
     let is_closed = visit.cluster().is_some_and(|one| one.client.tls.is_some());
     let (scheme, login) = if is_closed {
@@ -52,10 +78,10 @@ fn listeners(
             ))
         })
         .collect();
-    let example = urls.first().map(|(_, url)| {
+    let example = urls.first().zip(record).map(|((_, url), record)| {
         format!(
             "curl{login} '{url}' \\\n  -H 'Content-Type: application/vnd.kafka.json.v2+json' \\\n  \
-             -d '{{\"records\":[{{\"value\":\"hello\"}}]}}'"
+             -d '{{\"records\":[{record}]}}'"
         )
     });
     let rows = html! {
@@ -65,10 +91,18 @@ fn listeners(
     };
     html! {
         @for (node, error) in &all.failed { (look::missing(&format!("the listener of broker {node}"), error)) }
-        @if let Some(example) = &example {
+        @if !urls.is_empty() {
             p.muted { "Each of these brokers takes records for all partitions, with the routes of Confluent's REST Proxy." }
             (look::table(&["Broker", "URL"], rows))
-            section { h2 { "Example" } (look::command(example)) }
+            @if let Some(example) = &example {
+                section { h2 { "Example" } (look::command(example)) }
+            } @else {
+                section {
+                    h2 { "The topic demands its schema" }
+                    p { (look::prose("The broker does not encode records. Send what a serializer has encoded, with the schema id in front, in base64 and as `application/vnd.kafka.binary.v2+json`.")) }
+                    p { (look::link(visit, &format!("{}/send", address::topic(topic)), "Send a record from here")) }
+                }
+            }
         } @else if !all.settings.is_empty() {
             p.empty { (look::prose("Producing over HTTP is off. To turn it on, set `http.listen` on a broker, and restart it.")) }
         }
