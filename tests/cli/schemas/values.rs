@@ -265,3 +265,65 @@ fn produce_names_the_line_for_which_a_topic_refuses_a_batch() {
             .assert_has("line 6 of");
     }
 }
+
+#[test]
+fn the_lists_of_a_queue_decode_values_and_on_request_keys() {
+    let broker = with_topic("t -p 1");
+    let value = [
+        register_fields(&broker, &[("invoice", json!("int"))]),
+        vec![14],
+    ]
+    .concat();
+    let key = [register(&broker, "t-key", "avro", r#""int""#), vec![6]].concat();
+    broker.ok("queue create mail --topic t");
+    for _ in 0..2 {
+        send(&broker, "t", &key, &value);
+    }
+    let mut work = broker.command("queue work mail -n 1");
+    run_command(work.args(["--", "sh", "-c", "exit 65"]), b"").ok();
+    broker.ok("consume mail.dead -n 1");
+    let shown = r#"{"invoice":7}"#;
+    for verb in [
+        "peek",
+        "dead",
+        "redrive --dry-run",
+        "discard --all --dry-run",
+    ] {
+        broker.prints(&format!("queue {verb} mail"), shown);
+    }
+    for (verb, list) in [("peek", "jobs"), ("dead", "letters")] {
+        let first =
+            |options: &str| broker.json(&format!("queue {verb} mail {options}"))[list][0].clone();
+        assert_ne!(first("-o json")["value_start"], shown);
+        let row = first("-o json --decode");
+        assert_eq!(
+            [&row["key"], &row["value_start"]],
+            [&json!("3"), &json!(shown)]
+        );
+    }
+}
+
+#[test]
+fn a_command_that_leaves_a_topic_without_the_subject_that_it_demands_warns() {
+    let broker = with_topic("t -p 1 -c value.schema.validation=id");
+    register(&broker, "t-value", "avro", r#""int""#);
+    let dir = tempfile::tempdir().unwrap();
+    let saved = dir.path().join("saved");
+    broker.ok(&format!("backup create {}", saved.display()));
+    let restore = format!("backup restore {} --topic t", saved.display());
+    let restored = broker.run(&format!("{restore} --as copy"));
+    assert_eq!(restored.status, 2, "{restored:?}");
+    restored
+        .stdout
+        .assert_has("until the subject copy-value has a version");
+    broker.ok(&format!(
+        "{restore} --as lax -c value.schema.validation=none"
+    ));
+    for (options, warning) in [
+        ("1 --dry-run", "will refuse records with version 1"),
+        ("-y", "until the subject t-value has a version"),
+    ] {
+        let deleted = broker.run(&format!("schema delete t-value {options}"));
+        deleted.stderr.assert_has(warning);
+    }
+}

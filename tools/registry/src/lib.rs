@@ -11,6 +11,7 @@ mod fetch;
 pub mod filter;
 mod frame;
 pub mod json;
+mod listed;
 mod registry;
 #[cfg(test)]
 mod tests;
@@ -20,5 +21,6 @@ pub use decoder::{Decoder, Local};
 pub use encoder::Encoder;
 pub use fetch::{Fetched, version_path};
 pub use frame::{Part, SchemaId};
+pub use listed::Listed;
 pub use registry::Registry;
 pub use text::{Change, DiffLine, diff, pretty};

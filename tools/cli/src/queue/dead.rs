@@ -5,6 +5,7 @@ use std::num::NonZero;
 
 use clap::Args;
 use highwater_client::{DeadLetter, DeadLetters, LetterSelection, ReasonCount, Redrive};
+use highwater_registry::Listed;
 use serde_json::{Value, json};
 
 use super::selection::SelectionArgs;
@@ -37,6 +38,9 @@ pub(super) struct DeadArgs {
     /// Show at most this many letters, or reasons
     #[arg(short = 'n', long, value_name = "COUNT", default_value = "100")]
     number: NonZero<usize>,
+    /// Show keys and values that have a schema as JSON. A table does that for values anyway
+    #[arg(long)]
+    decode: bool,
 }
 
 pub(super) async fn list(args: &DeadArgs, session: &Session) -> Outcome {
@@ -45,6 +49,7 @@ pub(super) async fn list(args: &DeadArgs, session: &Session) -> Outcome {
     advice::note_unwritten_letters(&admin, name).await;
     let limit = if args.by_reason { 0 } else { rows };
     let mut found = admin.dead_letters(name, selection, limit).await?;
+    excerpt::decode(rows_of(&mut found), args.decode, session).await;
     let hidden = found.reasons.split_off(rows.min(found.reasons.len()));
     found.other_reasons += hidden.iter().map(|one| one.letters).sum::<u64>();
     if session.json {
@@ -62,6 +67,13 @@ pub(super) async fn list(args: &DeadArgs, session: &Session) -> Outcome {
         output::note("`highwater queue redrive` and `discard` select letters in the same way");
     }
     Ok(warn(&found))
+}
+
+fn rows_of(found: &mut DeadLetters) -> Vec<Listed<'_>> {
+    let (topic, letters) = (found.topic.as_str(), found.letters.iter_mut());
+    letters
+        .map(|letter| Listed::letter(topic, letter))
+        .collect()
 }
 
 /// Notes why letters may be missing, and returns the status of a command that has listed the others.
@@ -208,7 +220,8 @@ async fn preview(name: &str, args: &SelectionArgs, session: &Session) -> Outcome
     let admin = session.admin();
     let selection = args.resolve(&admin, name).await?;
     advice::note_unwritten_letters(&admin, name).await;
-    let found = admin.dead_letters(name, selection, PREVIEW_LETTERS).await?;
+    let mut found = admin.dead_letters(name, selection, PREVIEW_LETTERS).await?;
+    excerpt::decode(rows_of(&mut found), false, session).await;
     let exit = warn(&found);
     check_matched(name, args, found.total)?;
     if !session.json && found.total > 0 {

@@ -1,15 +1,37 @@
 //! The key and the start of the value, by which people recognize a job in a list.
 
+use highwater_registry::{Decoder, Listed, Part, Registry};
 use serde_json::Value;
 
+use crate::connect::Session;
 use crate::escape::escape;
 use crate::log::insert_bytes;
+use crate::output::note;
 
 /// The most characters of a value in a table.
 const CELL_CHARS: usize = 40;
 
 /// The same for a key. A binary UUID fits even if all of its bytes are escaped.
 const KEY_CHARS: usize = 64;
+
+/// Shows parts with a schema as JSON. Unless that `is_asked` for, keys stay as `--key` takes them, and scripts get the bytes.
+pub(super) async fn decode(rows: Vec<Listed<'_>>, is_asked: bool, session: &Session) {
+    if session.json && !is_asked {
+        return;
+    }
+    let parts: &[Part] = if is_asked {
+        &[Part::Key, Part::Value]
+    } else {
+        &[Part::Value]
+    };
+    let mut decoder = Decoder::new(Registry::of(session.client()));
+    let failure = decoder.decode_listed(session.client(), rows, parts).await;
+    if let Some(why) = failure.filter(|_| is_asked) {
+        note(format_args!(
+            "warning: some keys or values are not decoded: {why}"
+        ));
+    }
+}
 
 pub(super) fn cell(bytes: Option<&[u8]>) -> String {
     cut(&String::from_utf8_lossy(bytes.unwrap_or(b"-")), CELL_CHARS)

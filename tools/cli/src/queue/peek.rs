@@ -5,6 +5,7 @@ use std::num::NonZero;
 use clap::{Args, ValueEnum};
 use highwater_client::{JobState, Peek, QueuedJob};
 use highwater_protocol::ids::{Offset, PartitionId, Timestamp};
+use highwater_registry::Listed;
 use serde_json::{Value, json};
 
 use super::selection::parse_offset;
@@ -40,6 +41,9 @@ pub(super) struct PeekArgs {
     /// Show at most this many jobs
     #[arg(short = 'n', long, value_name = "COUNT", default_value = "100")]
     number: NonZero<usize>,
+    /// Show keys and values that have a schema as JSON. A table does that for values anyway
+    #[arg(long)]
+    decode: bool,
 }
 
 impl PeekArgs {
@@ -89,7 +93,9 @@ pub(super) async fn run(args: &PeekArgs, session: &Session) -> Outcome {
     if let Some(from) = args.from {
         peek = peek.from_offset(from);
     }
-    let found = session.admin().peek_queue(&args.name, peek).await?;
+    let mut found = session.admin().peek_queue(&args.name, peek).await?;
+    let rows = Vec::from_iter(found.jobs.iter_mut().map(Listed::job));
+    excerpt::decode(rows, args.decode, session).await;
     if session.json {
         let jobs: Vec<_> = found.jobs.iter().map(to_json).collect();
         output::print_json(&json!({ "jobs": jobs, "has_more": found.has_more }))?;

@@ -1,5 +1,6 @@
 //! Records with schemas, and the pages of the registry.
 
+mod queues;
 mod registering;
 mod sending;
 mod times;

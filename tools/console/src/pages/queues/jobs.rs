@@ -1,7 +1,8 @@
 //! The unfinished jobs of a queue.
 
 use highwater_client::moment::now;
-use highwater_client::{JobState, Peek, QueuedJob, Timestamp};
+use highwater_client::{JobState, Peek, Peeked, QueuedJob, Timestamp};
+use highwater_registry::Listed;
 use maud::{Markup, html};
 
 use super::{Tab, scan};
@@ -72,6 +73,7 @@ async fn list(visit: &Visit) -> Result<Markup, Problem> {
     let (admin, peek) = (visit.admin(), peek_of(&visit.fields)?);
     let peeked = scan::limited(visit, admin.peek_queue(visit.part("queue"), peek)).await?;
     let seen_at = now();
+    let peeked = scan::decoded(visit, peeked, listed).await?;
     let rows = html! { @for job in &peeked.jobs { (row(job, seen_at)) } };
     let columns = [
         "Job",
@@ -102,6 +104,10 @@ async fn list(visit: &Visit) -> Result<Markup, Problem> {
             }
         }
     })
+}
+
+fn listed(peeked: &mut Peeked) -> Vec<Listed<'_>> {
+    peeked.jobs.iter_mut().map(Listed::job).collect()
 }
 
 fn address_after(visit: &Visit, job: &QueuedJob) -> String {

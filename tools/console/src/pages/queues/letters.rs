@@ -2,6 +2,7 @@
 
 use highwater_client::{DeadLetter, DeadLetters};
 use highwater_protocol::views::QueueView;
+use highwater_registry::Listed;
 use maud::{Markup, html};
 
 use super::selection::{self, FIELDS, Selection, address_of};
@@ -48,7 +49,8 @@ async fn list(visit: &Visit) -> Result<Markup, Problem> {
         return Ok(html! { (warnings) p.empty { (nothing) } });
     }
     let (shown, pager) = Listing::new(visit).page(&found.letters);
-    let rows = html! { @for letter in shown { (row(visit, &found.topic, letter)) } };
+    let (_, shown) = scan::decoded(visit, (found.topic.clone(), shown.to_vec()), rows_of).await?;
+    let rows = html! { @for letter in &shown { (row(visit, &found.topic, letter)) } };
     let columns = ["Job", "Died", "#Attempts", "Reason", "Key", "Value", ""];
     let listed = found.letters.len() as u64;
     Ok(html! {
@@ -66,6 +68,13 @@ async fn list(visit: &Visit) -> Result<Markup, Problem> {
             @if found.total > listed { p.muted { "The first " (look::number(listed)) " are listed. Use the filter to see the others." } }
         }
     })
+}
+
+fn rows_of((topic, letters): &mut (String, Vec<DeadLetter>)) -> Vec<Listed<'_>> {
+    let (topic, letters) = (topic.as_str(), letters.iter_mut());
+    letters
+        .map(|letter| Listed::letter(topic, letter))
+        .collect()
 }
 
 /// The table of the most frequent reasons.

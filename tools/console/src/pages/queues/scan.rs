@@ -6,10 +6,13 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 use highwater_client::{AdminError, Offset, PartitionId};
+use highwater_registry::{Decoder, Listed, Part};
 use maud::{Markup, html};
+use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use crate::look::{self, Page, Section};
+use crate::records::apart::apart;
 use crate::visit::{Problem, Visit};
 use crate::{address, records};
 
@@ -30,6 +33,24 @@ pub(super) async fn limited<T>(
         return Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, message).hint(hint));
     };
     Ok(result?)
+}
+
+/// The list with JSON for the keys and values of its `rows` that have a schema. The page of a record says why one has not.
+pub(super) async fn decoded<T: Send + 'static>(
+    visit: &Visit,
+    mut list: T,
+    rows: fn(&mut T) -> Vec<Listed<'_>>,
+) -> Result<T, Problem> {
+    let slot = visit.stream_slot()?;
+    let (client, mut decoder) = (visit.client.clone(), Decoder::new(visit.registry()));
+    decoder.has_iso_times = true;
+    let threads = visit.share(|pools| &pools.threads);
+    let decoding = apart(&threads, move |_| {
+        let (_slot, parts) = (slot, [Part::Key, Part::Value]);
+        Handle::current().block_on(decoder.decode_listed(&client, rows(&mut list), &parts));
+        list
+    });
+    Ok(decoding.await)
 }
 
 /// The command `queue VERB NAME` with these options.
