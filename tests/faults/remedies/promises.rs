@@ -32,6 +32,32 @@ async fn doctor_offers_fixes_for_topics_that_the_promises_do_not_cover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn doctor_names_the_topics_that_demand_a_subject_without_a_version() {
+    let (_broker, patient) = Patient::start(|_| {}).await;
+    let operator = &patient.operator;
+    let topic = NewTopic::new("orders")
+        .config("key.schema.validation", "id")
+        .config("value.schema.validation", "full");
+    patient.create(topic).await;
+    let finding = operator.finds("subject-missing", "orders-key").await;
+    let values = [("TOPIC", "orders"), ("SETTING", "key.schema.validation")];
+    let unset = "highwater topic config TOPIC unset SETTING";
+    operator.follows(&finding, unset, &values).await;
+
+    let finding = operator.finds("subject-missing", "orders-value").await;
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("order.avsc");
+    std::fs::write(&file, r#""int""#).unwrap();
+    let values = [
+        ("SUBJECT", "orders-value"),
+        ("FILE", file.to_str().unwrap()),
+    ];
+    let add = "highwater schema add SUBJECT FILE";
+    operator.follows(&finding, add, &values).await;
+    operator.sees_cured("subject-missing").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn doctor_names_a_setting_in_which_brokers_differ() {
     let (mut cluster, patient) = Patient::cluster(3, |index, config| {
         if index < 2 {

@@ -6,6 +6,7 @@ mod import;
 use std::path::PathBuf;
 
 use clap::builder::NonEmptyStringValueParser;
+use highwater_diagnosis::Demand;
 use highwater_registry::{Registry, diff, pretty, version_path};
 use highwater_schemas::rest::{self, Api as _, escape};
 use highwater_schemas::transfer::input;
@@ -16,7 +17,7 @@ pub(crate) use self::files::SchemaSource;
 use crate::connect::{Session, confirm};
 use crate::exit::Outcome;
 use crate::options::{ConnectArgs, OutputArgs};
-use crate::output::{Table, or_dash, printable, text_or};
+use crate::output::{Table, note, or_dash, printable, text_or};
 use crate::registry_failure::refused;
 
 #[derive(Debug, clap::Args)]
@@ -114,6 +115,7 @@ pub(crate) async fn run(args: &SchemaArgs) -> Outcome {
         Verb::Config { subject, level } => config(api, subject.as_deref(), *level, is_dry).await,
         Verb::Delete { at, permanent, yes } => {
             let what = (at.version).map_or("all versions".into(), |n| format!("version {n}"));
+            warn_of_demand(&session, at).await;
             confirm(&format!("Delete {what} of {}?", at.subject), *yes || is_dry)?;
             delete(api, at, *permanent, is_dry).await
         }
@@ -179,6 +181,27 @@ async fn config(api: &Registry, subject: Option<&str>, new: Option<Level>, is_dr
         api.call::<Value>("PUT", &path, body.clone()).await?;
     }
     Ok((body, or_dash(level)))
+}
+
+/// Says before a deletion what the subject's topic will refuse.
+async fn warn_of_demand(session: &Session, at: &At) {
+    let Some((topic, "key" | "value")) = at.subject.rsplit_once('-') else {
+        return;
+    };
+    let demands = Demand::of(&session.admin(), &[topic.to_owned()]).await;
+    for demand in demands
+        .iter()
+        .flatten()
+        .filter(|one| one.subject == at.subject)
+    {
+        match at.version {
+            None => note(format_args!("warning: after the deletion, topic {demand}")),
+            Some(version) => note(format_args!(
+                "warning: topic {topic} has {}, and will refuse records with version {version}",
+                demand.setting
+            )),
+        }
+    }
 }
 
 async fn delete(api: &Registry, at: &At, is_permanent: bool, is_dry: bool) -> Reply {

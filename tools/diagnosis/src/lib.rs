@@ -22,6 +22,7 @@
 mod check;
 mod checks;
 mod condition;
+mod demands;
 mod disk_work;
 mod finding;
 mod fixes;
@@ -39,6 +40,7 @@ pub mod usage;
 pub use check::{Alert, Check, Severity};
 pub use checks::checks;
 pub use condition::{Condition, IsrMins, is_offline};
+pub use demands::Demand;
 pub use disk_work::DiskWork;
 pub use finding::{Finding, Subject, findings, unchecked};
 pub use fixes::Fix;

@@ -36,6 +36,7 @@ use self::safety::Safety;
 pub use self::tiers::{TierPartition, Tiers};
 pub use self::transactions::Transactions;
 use crate::condition::{Condition, IsrMins};
+use crate::demands::Demand;
 use crate::finding::Subject;
 use crate::lag::Paces;
 use crate::reading::Reading;
@@ -100,7 +101,7 @@ pub struct Scope {
     pub transactions: bool,
     /// A probe of every advertised address.
     pub addresses: bool,
-    /// The settings of every topic on which the promises depend.
+    /// The settings of every topic on which the promises depend, and the subjects that topics demand.
     pub safety: bool,
     /// Time limit of each request.
     pub deadline: Duration,
@@ -182,6 +183,8 @@ pub struct Survey {
     pub isr_mins_gap: Option<Gap>,
     /// By topic, without the internal ones.
     pub(crate) safety: Part<BTreeMap<String, Safety>>,
+    /// The demands for subjects that have no version.
+    pub(crate) unmet_demands: Part<Vec<Demand>>,
     /// The metadata quorum.
     pub quorum: Part<QuorumDescription>,
     /// Moves of replicas, and absent brokers.
@@ -390,6 +393,7 @@ impl Survey {
             isr_mins: IsrMins::default(),
             isr_mins_gap: Some(gap.into()),
             safety: Err(gap.into()),
+            unmet_demands: Err(gap.into()),
             quorum: Err(gap.into()),
             moves: Err(gap.into()),
             loads: BTreeMap::new(),
@@ -445,13 +449,18 @@ impl Surveyor {
                 Queues::list(admin, &nodes, scope)
             );
             let known = topics.as_deref().unwrap_or_default();
-            let (isr_mins, safety, groups, queues) = tokio::join!(
+            let names = Vec::from_iter(known.iter().map(|topic| topic.name.clone()));
+            let (isr_mins, safety, unmet_demands, groups, queues) = tokio::join!(
                 within(deadline, IsrMins::ask(admin, known)),
                 if_asked(scope.safety, safety::ask(admin, known, deadline)),
+                if_asked(
+                    scope.safety,
+                    within(deadline, Box::pin(Demand::unmet(admin, &names)))
+                ),
                 async { Ok(groups::locate(admin, listed?, &topics, scope).await) },
                 async { queues?.locate(admin, &topics, scope).await }
             );
-            (topics, isr_mins, safety, groups, queues)
+            (topics, isr_mins, safety, unmet_demands, groups, queues)
         };
         let loads_and_addresses = async {
             if !scope.addresses {
@@ -486,7 +495,7 @@ impl Surveyor {
             if_asked(scope.load != LoadScope::None, tiers),
         );
         let (cluster, inactive) = of_cluster;
-        let (topics, isr_mins, safety, mut groups, queues) = of_topics;
+        let (topics, isr_mins, safety, unmet_demands, mut groups, queues) = of_topics;
         if let (Ok(groups), Ok(mut paces)) = (&mut groups, self.paces.lock()) {
             paces.update(&mut groups.groups, Instant::now());
         }
@@ -497,6 +506,7 @@ impl Surveyor {
             isr_mins_gap: isr_mins.as_ref().err().cloned(),
             isr_mins: isr_mins.unwrap_or_default(),
             safety,
+            unmet_demands,
             quorum,
             moves,
             loads,

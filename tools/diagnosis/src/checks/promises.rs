@@ -1,4 +1,4 @@
-//! Settings that weaken what the cluster promises.
+//! Settings that weaken what the cluster promises, or that no record can meet.
 
 use crate::check::{Check, Judge, NOTE, Seen, WARNING, alert};
 use crate::finding::Subject;
@@ -26,6 +26,15 @@ pub(super) const CHECKS: &[Check] = &[
         ..NOTE
     },
     Check {
+        code: "subject-missing",
+        title: "Topics demand a schema, and have none",
+        meaning: "These topics take only records with a version of their subject, and it has none. It was deleted or never registered, or the topic was restored under another name.",
+        remedy: "Register the schema with `highwater schema add SUBJECT FILE`. If the topic needs none, remove `key.schema.validation` or `value.schema.validation` with `highwater topic config TOPIC unset SETTING`.",
+        see: Some("guides/SCHEMA-VALIDATION.md#what-passes"),
+        judge: Judge::Survey(missing_subjects),
+        ..WARNING
+    },
+    Check {
         code: "settings-differ",
         title: "Brokers differ in a setting that should be equal",
         meaning: "Brokers have different values of a setting that decides what is kept, promised or accepted. Where it could remove data or weaken an acknowledgement, all use the safest value or that of the majority.",
@@ -40,6 +49,14 @@ pub(super) const CHECKS: &[Check] = &[
         ..WARNING
     },
 ];
+
+fn missing_subjects(survey: &Survey) -> Part<Option<Seen>> {
+    let unmet = survey.unmet_demands.as_ref()?;
+    survey.topics.as_ref()?;
+    Ok(Seen::fold(unmet.iter().map(|one| {
+        Seen::new(Subject::Topic(one.topic.clone()), format!("Topic {one}."))
+    })))
+}
 
 /// A topic with one replica has a finding of its own.
 fn weakness(replicas: u16, safety: Safety) -> Option<&'static str> {

@@ -15,6 +15,7 @@ use highwater_client::{
 };
 use highwater_config::units::{parse_duration, parse_size};
 use highwater_config::{RESTORE_ID, TopicOverrides, kafka};
+use highwater_diagnosis::Demand;
 use highwater_objects::Store;
 use highwater_protocol::metadata_version::KAFKA_SETTINGS;
 use highwater_registry::Registry;
@@ -188,6 +189,8 @@ pub(super) async fn run(
         () = interrupt.wait() => Err(Failure::new(Exit::Interrupted, "interrupted", "interrupted")),
     };
     written.map_err(|failure| restore.unfinished(failure))?;
+    let names = Vec::from_iter(targets.iter().map(|one| one.name.clone()));
+    warnings.extend(Demand::warnings(&restore.admin, &names).await);
     restore.report(&targets, &warnings, json)?;
     Ok(Exit::ok_or_findings(warnings.is_empty()))
 }
@@ -322,7 +325,7 @@ impl<'a> Restore<'a> {
         if let Some(name) = live.first().filter(|_| !continues) {
             let message = format!("topic {name} exists, and a restore never changes a live topic");
             return Err(Failure::new(Exit::Error, "TopicAlreadyExists", message)
-                .hint("choose other topics with --topic or another name with --as, or delete the topic first"));
+                .hint("choose other topics with --topic, or another name with --as; deleting the topic first loses its records since the backup"));
         }
         for name in live {
             warnings.push(format!(

@@ -171,6 +171,9 @@ pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
         ),
         ..failure
     })?;
+    let names = Vec::from_iter(plan.catalog.topics.iter().map(|one| one.name.to_string()));
+    plan.warnings
+        .extend(highwater_diagnosis::Demand::warnings(&remote.admin, &names).await);
     plan.report(args, session)
 }
 

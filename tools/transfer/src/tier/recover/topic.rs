@@ -9,6 +9,7 @@ use std::path::Path;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use highwater_client::{ErrorCode, TopicDescription};
+use highwater_diagnosis::Demand;
 use highwater_protocol::ids::{ClusterId, PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::{
     ConfigEntry, DescribeTierRequest, MIRROR_ID, RECOVERY_ID, RESTORE_ID, RecoveryStep,
@@ -118,6 +119,9 @@ pub(super) async fn run(wanted: &str, args: &RecoverArgs, session: &Session) -> 
             ),
             ..failure
         })?;
+        let names = [target.topic.name.to_string()];
+        let unmet = Demand::warnings(&recovery.remote.admin, &names).await;
+        recovery.plan.warnings.extend(unmet);
     }
     for reported in &mut recovery.plan.catalog.topics {
         reported.name = target.topic.name.clone();
