@@ -195,10 +195,18 @@ fn translate(
             let result = match result.map(|(_, result)| result) {
                 Ok(result) if result.error == ErrorCode::None => result,
                 Ok(m::FetchPartitionResult { error, .. }) | Err(error) => {
+                    // Kafka has an empty list for what it refuses without a look at a log.
+                    let is_unread = matches!(
+                        error,
+                        ErrorCode::UnknownTopicOrPartition
+                            | ErrorCode::UnknownTopicId
+                            | ErrorCode::NotAuthorized
+                    );
                     return PartitionData {
                         partition_index,
                         error_code: to.code::<FetchRequest>(error),
                         high_watermark: -1,
+                        aborted_transactions: is_unread.then(Vec::new),
                         preferred_read_replica,
                         records: Some(bytes::Bytes::new()),
                         ..PartitionData::default()

@@ -251,6 +251,7 @@ fn not_created(name: String, (error_code, message): Refused) -> CreatableTopicRe
         name,
         error_code,
         error_message: Some(message),
+        configs: Some(Vec::new()),
         ..CreatableTopicResult::default()
     }
 }

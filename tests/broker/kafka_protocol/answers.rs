@@ -243,7 +243,7 @@ fn records(t: &mut Table) {
         .., fetch(id, v, 99, 0) => [OFFSET_OUT_OF_RANGE];
         .., fetch(id, v, -1, 0) => [OFFSET_OUT_OF_RANGE];
         .., with(fetch(no_id, v, 0, 0), |r| r.topics[0].topic = s("absent")) => [unknown(v, 13)], "high_watermark: -1,";
-        .., with(fetch(id, v, 0, 0), |r| r.topics[0].partitions[0].partition = 1) => [UNKNOWN];
+        .., with(fetch(id, v, 0, 0), |r| r.topics[0].partitions[0].partition = 1) => [UNKNOWN], "aborted_transactions: Some([])";
         9.., with(fetch(id, v, 0, 0), |r| r.topics[0].partitions[0].current_leader_epoch = 99) => [UNKNOWN_LEADER_EPOCH];
 
         ..1, latest(-2) => [], "old_style_offsets: [0]";
@@ -321,6 +321,7 @@ fn topics(t: &mut Table) {
         .., create(&format!("new-{v}"), 1, 1) => [], "\"new-";
         4.., with(create("absent", -1, -1), |r| r.validate_only = true) => [], "\"absent\"";
         .., create(TOPIC, 1, 1) => [TOPIC_ALREADY_EXISTS];
+        5.., create(TOPIC, 1, 1) => [TOPIC_ALREADY_EXISTS], "configs: Some([])";
         .., create(TOPIC, -2, 1) => [TOPIC_ALREADY_EXISTS];
         .., create(TOPIC, 1, 2) => [TOPIC_ALREADY_EXISTS];
         .., creation(vec![new_topic(TOPIC, &[("speed", "1")])]) => [TOPIC_ALREADY_EXISTS];
