@@ -113,7 +113,7 @@ fn read(
     translated(shared, peer, held, request, move |shared, result| {
         let redirects = result.iter().flat_map(|found| &found.redirects);
         let replicas = has_rack.then(|| ReadReplicas::new(shared, redirects));
-        let result = result.map(|found| found.base);
+        let result = result.map(|found| with_deletions(shared, found.base));
         let mut response = FetchResponse {
             throttle_time_ms: throttle_time(
                 result.as_ref().map_or(0, |response| response.throttle_ms),
@@ -136,6 +136,21 @@ fn read(
                 throttled,
             })
     })
+}
+
+/// A broker stops leading a deleted topic, which wakes its fetches, before requests see the deletion. Their clients are told of it
+/// instead of looking for another leader.
+fn with_deletions(shared: &Shared, mut found: m::FetchResponse) -> m::FetchResponse {
+    for topic in &mut found.topics {
+        for result in &mut topic.partitions {
+            if result.error == ErrorCode::NotLeader
+                && shared.quorum.applied().image.was_deleted(topic.topic_id)
+            {
+                result.error = ErrorCode::UnknownTopicId;
+            }
+        }
+    }
+    found
 }
 
 /// Whether a response may depend on the rights, the quota or the address of its client.

@@ -1,6 +1,7 @@
 //! What a fetch gets of several partitions, and of a log that differs from the one that its client has read.
 
 use highwater_kafka::error::codes::*;
+use highwater_kafka::messages::delete_topics::DeleteTopicsRequest;
 use highwater_kafka::messages::fetch::{FetchPartition, FetchRequest, FetchResponse};
 use highwater_protocol::record_batch::Batches;
 use highwater_tests::kafka_connection::KafkaConnection;
@@ -9,8 +10,8 @@ use uuid::Uuid;
 
 use super::transactions::end;
 use super::{
-    TOPIC, append, batch, connected, creation, fetch, init_transactions, new_topic, produce,
-    produce_in_transaction, with_topic,
+    TOPIC, append, batch, connected, create, creation, fetch, init_transactions, new_topic,
+    produce, produce_in_transaction, with_topic,
 };
 
 const VERSION: i16 = 12;
@@ -117,6 +118,26 @@ async fn a_fetch_that_names_its_last_epoch_learns_at_once_where_the_log_differs(
             assert_eq!(found, (code, diverging), "{request:?}");
             assert_eq!(batch_counts(&response), [batches], "{request:?}");
         }
+    }
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_waiting_fetch_is_told_that_its_topic_was_deleted() {
+    let (broker, mut client) = connected().await;
+    let mut waiting = KafkaConnection::open(broker.kafka_address());
+    let deletion = DeleteTopicsRequest {
+        topic_names: vec![TOPIC.to_owned()],
+        ..DeleteTopicsRequest::default()
+    };
+    // The end of the leadership races with the publication of the metadata.
+    for _ in 0..10 {
+        let id = create(&mut client);
+        waiting.send(&fetch(id, 16, 0, 300_000), 16);
+        assert_eq!(client.ask(&deletion, 4).responses[0].error_code, NONE);
+        let response = waiting.receive::<FetchRequest>(16);
+        let code = response.responses[0].partitions[0].error_code;
+        assert_eq!(code, UNKNOWN_TOPIC_ID);
     }
     broker.shutdown().await.unwrap();
 }
