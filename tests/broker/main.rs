@@ -19,6 +19,7 @@ mod operations;
 mod process_kill;
 mod queues;
 mod redirects;
+mod refusals;
 mod relocation;
 mod schema_validation;
 mod security;

@@ -13,6 +13,7 @@ mod console;
 mod consume;
 mod container_files;
 mod doctor;
+mod doors;
 mod errors;
 mod group_client;
 mod groups;

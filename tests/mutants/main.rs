@@ -33,6 +33,7 @@ use highwater_coordination::schemas::mutant::Mutant as SchemaMutant;
 use highwater_coordination::transactions::mutant::Mutant as TransactionMutant;
 use highwater_quorum::mutant::Mutant as QuorumMutant;
 use highwater_replica::mutant::Mutant as ReplicaMutant;
+use highwater_security::mutant::Mutant as SecurityMutant;
 use highwater_storage::mutant::Mutant as StorageMutant;
 use highwater_tests::cargo;
 use highwater_tier::mutant::Mutant as TierMutant;
@@ -218,6 +219,13 @@ fn unit_tests_catch_every_client_mutant() {
 #[test]
 fn unit_tests_catch_every_configuration_mutant() {
     hunt("highwater_config", &ConfigMutant::ALL, tables::of_config);
+}
+
+#[test]
+fn unit_tests_catch_every_security_mutant() {
+    hunt("highwater_security", &SecurityMutant::ALL, |_| {
+        &["of_two_common_names_the_second_is_the_user_only_below_a_container_of_accounts"]
+    });
 }
 
 #[test]

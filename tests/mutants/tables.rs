@@ -295,6 +295,7 @@ pub(crate) fn of_groups(mutant: GroupMutant) -> &'static [&'static str] {
         ClassicReportIgnored => &[
             "partitions_of_a_cooperative_consumer_are_reassigned_only_after_it_rejoins_without_them",
         ],
+        EmptyGroupsUnbounded => &["only_a_limited_number_of_empty_groups_keep_their_generation"],
         DowntimeExpiresOffsets => &["time_without_a_coordinator_does_not_expire_offsets"],
         UnknownPartitionsAreFree => &[
             "migrating_a_group_to_kip_848_returns_coordinator_loading_until_topic_metadata_arrives",
@@ -321,6 +322,9 @@ pub(crate) fn of_replica(mutant: ReplicaMutant) -> &'static [&'static str] {
         DuplicateNotAwaited => &["a_retried_batch_is_not_acknowledged_before_the_original_batch"],
         LaterMarkerTakenForLost => {
             &["a_new_replica_is_not_rebuilt_when_a_commit_marker_is_above_the_high_watermark"]
+        }
+        LaterBatchExceedsLimit => {
+            &["only_the_first_batch_of_a_response_to_a_consumer_exceeds_its_limit"]
         }
         InSyncReplicaThrottled => &["only_a_new_replica_that_is_not_in_sync_is_throttled"],
         NeededReplicaThrottled => &["only_a_new_replica_that_is_not_in_sync_is_throttled"],
@@ -602,6 +606,7 @@ pub(crate) fn of_broker_internals(mutant: InternalMutant) -> &'static [&'static 
         HttpQuotaIgnored => {
             &["a_quota_delays_http_requests_and_refuses_those_that_would_wait_too_long"]
         }
+        MaxTimestampTrusted => &["the_largest_timestamp_of_a_batch_is_computed_from_its_records"],
         ValidatedBatchOvertaken => {
             &["pipelined_batches_keep_their_order_while_a_schema_is_looked_up"]
         }

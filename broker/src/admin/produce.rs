@@ -9,8 +9,8 @@
 //! delivery.rs   a Produce request of the caller to each leader
 //! ```
 //!
-//! The form of the whole body is checked before anything is appended. A record that is refused costs only itself. If any other is
-//! not acknowledged, the status is not 200: Fluent Bit and Grafana's v2 look at nothing else, and would lose records in silence.
+//! The form of the whole body is checked before anything is appended. A record that is refused costs only itself. The status is 200
+//! only if every record was acknowledged, because many clients look at nothing else. [`v2::reply`] has the one exception.
 
 mod batches;
 mod codes;

@@ -17,6 +17,8 @@ highwater_protocol::mutants! {
     ReaderChangesLogLevel,
     /// A connection goes on with its next request while the schemas of a batch are checked.
     ValidatedBatchOvertaken,
+    /// A batch is stored with the largest timestamp that its producer claims.
+    MaxTimestampTrusted,
     /// The listener for HTTP producers looks a topic up for a caller who may not write to it.
     HttpRightsNotChecked,
     /// Records from HTTP reach their leaders with an administrator's rights.

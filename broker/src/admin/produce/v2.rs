@@ -104,8 +104,8 @@ struct Entry<'a> {
 /// The result of each record.
 pub(super) fn reply(headers: &HeaderMap, places: &[Place]) -> Reply {
     let agent = headers.get(header::USER_AGENT);
-    let is_brief = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Fluent-Bit"));
-    let listed = if is_brief {
+    let is_fluent_bit = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Fluent-Bit"));
+    let listed = if is_fluent_bit {
         places.len().min(FLUENT_BIT_OFFSETS_MAX)
     } else {
         places.len()
@@ -120,10 +120,13 @@ pub(super) fn reply(headers: &HeaderMap, places: &[Place]) -> Reply {
         // Only the first record of a refusal has the whole message, which limits the size of the response.
         Err(failed) => {
             let is_first = explained.insert(Arc::as_ptr(&failed.refusal));
-            failed_entry(failed, is_first && !is_brief)
+            failed_entry(failed, is_first && !is_fluent_bit)
         }
     });
-    let failure = failure_of(places);
+    // Fluent Bit repeats a chunk after any status but 200, which would only store its good records twice.
+    let is_excused = is_fluent_bit && places.iter().any(|one| one.outcome.is_ok());
+    let failure = failure_of_partitions(places)
+        .or_else(|| failure_of_records(places).filter(|_| !is_excused));
     let status = failure.as_ref().map_or(200, Failure::status);
     let response = Response {
         failure,
@@ -153,21 +156,21 @@ fn failed_entry(failed: &Failed, has_message: bool) -> Entry<'_> {
     }
 }
 
-/// The error of the request. It has none if it has written all records but those at fault: a client that repeats it because of
-/// the status would only write them twice.
-fn failure_of(places: &[Place]) -> Option<Failure> {
+/// The error with the highest status, so that a client repeats the request if that can help any record.
+fn failure_of_partitions(places: &[Place]) -> Option<Failure> {
     let failed = places.iter().filter_map(|one| one.outcome.as_ref().err());
-    // The highest status, so that a client repeats the request if that can help any record.
-    let of_partitions = failed
+    failed
         .filter(|failed| !failed.is_at_fault)
         .map(|failed| codes::failure(&failed.refusal))
-        .max_by_key(Failure::status);
-    if of_partitions.is_some() || places.iter().any(|one| one.outcome.is_ok()) {
-        return of_partitions;
+        .max_by_key(Failure::status)
+}
+
+/// The error of the first record that has failed.
+fn failure_of_records(places: &[Place]) -> Option<Failure> {
+    let first = places.iter().find_map(|one| one.outcome.as_ref().err())?;
+    let refusal = &first.refusal;
+    if refusal.code == ErrorCode::UnknownTopicOrPartition {
+        return Some(Failure::new(codes::PARTITION_NOT_FOUND, &refusal.message));
     }
-    let first = &places.first()?.outcome.as_ref().err()?.refusal;
-    if first.code == ErrorCode::UnknownTopicOrPartition {
-        return Some(Failure::new(codes::PARTITION_NOT_FOUND, &first.message));
-    }
-    Some(codes::failure(first))
+    Some(codes::failure(refusal))
 }

@@ -364,7 +364,7 @@ async fn a_partly_failed_http_request_says_which_records_were_written() {
         {"partition": 0, "value": 3},
     ]});
     let answer = stage.send(&body.to_string()).await;
-    answer.assert_written();
+    answer.assert_refused(42206, "has no key");
     assert_eq!(answer.column("offset"), json!([0, 0, null]));
     assert_eq!(answer.column("error_code"), json!([null, null, 50002]));
     assert_eq!(stage.values(0).await, ["1"]);
@@ -373,7 +373,7 @@ async fn a_partly_failed_http_request_says_which_records_were_written() {
     let admin = stage.cluster.broker(0).admin_address();
     let metrics = request(admin, "GET", "/metrics", "", "").await.body;
     for line in [
-        r#"http_requests_total{status="200"} 1"#,
+        r#"http_requests_total{status="422"} 1"#,
         "http_records_total 2",
         "http_failed_records_total 1",
     ] {

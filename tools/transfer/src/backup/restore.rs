@@ -130,7 +130,7 @@ pub(super) async fn run(
 ) -> Outcome {
     let until = point_in_time(args.until)?;
     let overrides =
-        TopicOverrides::parse(args.configs.clone()).map_err(|e| Failure::usage(e.to_string()))?;
+        TopicOverrides::read(args.configs.clone()).map_err(|e| Failure::usage(e.to_string()))?;
     let archive = Archive::open(&args.backup, store).await?;
     let is_in_time = until.is_some() || archive.manifest.until_ms.is_some();
     let overrides = overrides.iter().map(|(key, value)| (key.to_owned(), value));

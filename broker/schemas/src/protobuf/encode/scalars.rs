@@ -5,6 +5,7 @@ use crate::protobuf::tables::{Symbols, TIMESTAMP_SECONDS};
 use crate::protobuf::{Result, ensure, print::keyword};
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, NO_PAD};
 use base64::{Engine, alphabet};
+use highwater_protocol::time::DateTime;
 use prost_reflect::prost_types::{Duration, Timestamp, field_descriptor_proto::Type};
 
 /// The seconds of 10,000 years.
@@ -92,14 +93,10 @@ pub(super) fn bytes(text: &str, out: &mut Vec<u8>) -> Result {
 /// Takes ISO 8601. The seconds or the whole time may be missing, and without an offset it is UTC.
 pub(super) fn timestamp(text: &str) -> Result<Timestamp> {
     check_precision(text)?;
-    let parsed: Option<Timestamp> = match text.split_at_checked("2026-01-02T03:04".len()) {
-        // The library takes signed years of any length.
-        _ if text.starts_with(['+', '-']) => None,
-        Some((minute, offset)) if !offset.starts_with(':') => {
-            format!("{minute}:00{offset}").parse().ok()
-        }
-        _ => text.parse().ok(),
-    };
+    let parsed = DateTime::parse(text).map(|time| Timestamp {
+        seconds: time.seconds,
+        nanos: time.nanos.cast_signed(),
+    });
     let parsed = parsed.filter(|time| TIMESTAMP_SECONDS.contains(&time.seconds));
     parsed.ok_or_else(|| {
         invalid(format_args!(
@@ -119,7 +116,7 @@ pub(super) fn duration(text: &str) -> Result<Duration> {
     })
 }
 
-/// The library would cut further digits off.
+/// Further digits would be cut off.
 fn check_precision(text: &str) -> Result {
     let (_, fraction) = text.split_once('.').unwrap_or_default();
     let mut excess = fraction.bytes().take_while(u8::is_ascii_digit).skip(9);

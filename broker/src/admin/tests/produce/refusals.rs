@@ -65,7 +65,7 @@ async fn a_refused_http_record_costs_only_itself_for_every_reason_and_position()
                 records.insert(position, bad.clone());
                 offsets.insert(position, Value::Null);
                 let answer = send(&records).await;
-                answer.assert_written();
+                answer.assert_refused(*code, cause);
                 assert_eq!(answer.column("offset"), Value::from(offsets));
                 assert_eq!(answer.column("error_code")[position], 50002);
                 let error = answer.column("error")[position].to_string();
@@ -101,7 +101,7 @@ async fn more_http_records_can_be_refused_than_a_leader_names_at_once() {
         json!({"partition": number % 2, "key": key, "value": number})
     });
     let answer = stage.send(&body_of(&Vec::from_iter(records))).await;
-    answer.assert_written();
+    answer.assert_refused(42206, "has no key");
     assert_eq!(
         stage.values(0).await,
         ["998", "1998", "2998", "3998", "4998"]
