@@ -46,7 +46,10 @@ const PAGES: &[&str] = &[
     tutorial::PAGE,
 ];
 
-/// Every page in these folders that has an `sh` block must be in [`PAGES`].
+/// This page needs other programs, so `.ci/pipelines` runs it.
+const PIPELINES: &str = "docs/guides/PIPELINES.md";
+
+/// Every other page in these folders that has an `sh` block must be in [`PAGES`].
 const FOLDERS: &[&str] = &["docs/start", "docs/guides"];
 
 /// The addresses that a broker and the commands use when the page names none.
@@ -305,7 +308,7 @@ fn every_manual_page_with_shell_examples_has_a_test() {
         for entry in fs::read_dir(workspace_root().join(folder)).unwrap() {
             let path = format!("{folder}/{}", entry.unwrap().file_name().display());
             let has_blocks = !blocks(&read(&path)).is_empty();
-            let is_run = PAGES.contains(&path.as_str());
+            let is_run = PAGES.contains(&path.as_str()) || path == PIPELINES;
             assert!(is_run || !has_blocks, "no test runs {path}");
         }
     }
