@@ -105,8 +105,9 @@ class Machine:
 
     def attempt(self, script: str) -> subprocess.CompletedProcess[str]:
         environment = {**self.environment, "HIGHWATER_BOOTSTRAP": ",".join(self.native.values())}
+        command = ["bash", "-euc", script]
         return subprocess.run(
-            ["bash", "-euc", script], cwd=self.root, env=environment, input="", capture_output=True, text=True, timeout=DEADLINE, check=False
+            command, cwd=self.root, env=environment, input="", capture_output=True, text=True, timeout=DEADLINE, check=False
         )
 
     def run(self, script: str) -> str:
