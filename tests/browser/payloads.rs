@@ -125,8 +125,9 @@ pub(crate) fn times_are_in_one_zone(browser: &Browser, site: &Site) {
             assert_shown(in_utc);
             browser.click("#zone");
         }
-        // A time that is typed is in the zone of the page too.
-        browser.fill("from", &format!("@{}{ENTER}", &times[0][..16]));
+        // A time that is typed is in the zone of the page too, also without leading zeros.
+        let typed = times[0][..16].replace("-0", "-").replace(" 0", " ");
+        browser.fill("from", &format!("@{typed}{ENTER}"));
         browser.wait_for_text("#searched", "1 record");
         assert_eq!(browser.eval("column(2)"), json!([times[0]]));
     }

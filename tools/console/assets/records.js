@@ -167,11 +167,12 @@
 
   /** The server takes a time without a zone as UTC. Adds the zone of the page, so that an address means one instant. */
   function withZone(text) {
-    const [, date, time = "00:00"] = text.match(/^@(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?$/) ?? [];
-    const east = -new Date(`${date}T${time}`).getTimezoneOffset();
+    const unzoned = /^@ *(\d{4})-(\d\d?)-(\d\d?)(?:[Tt ] *(\d\d?):(\d\d?)(?::\d\d?(?:\.\d+)?)?)?$/;
+    const [, year, month, day, hour, minute] = text.match(unzoned) ?? [];
+    const east = -new Date(year, month - 1, day, hour ?? 0, minute ?? 0).getTimezoneOffset();
     if (!east || document.documentElement.dataset.zone === "utc") return text;
     const two = number => String(Math.floor(number)).padStart(2, "0");
-    return `@${date}T${time}${east < 0 ? "-" : "+"}${two(Math.abs(east) / 60)}:${two(Math.abs(east) % 60)}`;
+    return `${text}${hour ? "" : "T00:00"}${east < 0 ? "-" : "+"}${two(Math.abs(east) / 60)}:${two(Math.abs(east) % 60)}`;
   }
 
   function updateAddress() {
