@@ -50,8 +50,13 @@ pub(super) struct Decompression {
 impl Decompression {
     pub(super) fn of(request: &ProduceRequest) -> Self {
         let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+        Self::of_bytes(partitions.map(|asked| asked.records.len()).sum())
+    }
+
+    /// For batches of this size that count as a request of their own.
+    pub(super) const fn of_bytes(received: usize) -> Self {
         Self {
-            received: partitions.map(|asked| asked.records.len()).sum(),
+            received,
             bytes: 0,
             of_others: 0,
             room: ON_NETWORK_THREAD_BYTES_MAX,

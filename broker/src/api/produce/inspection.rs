@@ -40,6 +40,8 @@ pub(super) struct Rules {
     pub(super) timestamps: TimestampPolicy,
     /// The `max.message.bytes` from which the limits of decompression follow.
     pub(super) decompression_base: u32,
+    /// Whether the batches share these limits with those for the other partitions of their request.
+    pub(super) is_strict: bool,
     batch_bytes_max: u32,
     /// The oldest and the newest timestamp that a record may have.
     oldest: Timestamp,
@@ -86,6 +88,7 @@ impl Rules {
             } else {
                 batch_bytes_max.max(MESSAGE_BYTES_FOR_ANY_BATCH)
             },
+            is_strict,
             batch_bytes_max,
             oldest: Timestamp::from_millis(oldest),
             newest: Timestamp::from_millis(newest),

@@ -103,7 +103,13 @@ impl Postponed {
         let partition = Arc::clone(&self.checked.partition);
         let (rules, records) = (self.checked.rules, self.asked.records.clone());
         let quick_check = rules.quick_check(shared, &partition);
-        let mut lent = decompression.clone();
+        // Producers limit a request by its compressed size, and with `acks=0` they never repeat it. Each partition waits for
+        // a turn of its own, so it takes no more from other connections than a request of its own would.
+        let mut lent = if rules.is_strict {
+            decompression.clone()
+        } else {
+            Decompression::of_bytes(records.len())
+        };
         let done = on_own_thread(shared, move || {
             lent.begin_partition();
             let open = |header: &BatchHeader, batch| {
@@ -114,7 +120,9 @@ impl Postponed {
             (inspected, lent)
         });
         let (inspected, lent) = done.await?;
-        *decompression = lent;
+        if rules.is_strict {
+            *decompression = lent;
+        }
         inspected
     }
 

@@ -3,6 +3,7 @@
 
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
+use highwater_protocol::messages::Acks;
 use highwater_protocol::record_batch::{set_max_timestamp, verify_batch};
 
 use super::*;
@@ -71,4 +72,27 @@ async fn an_ordinary_topic_takes_a_batch_of_more_than_16_times_its_limit() {
     let answer = produce(shared, topic_id, records).await;
     assert_eq!(answer.error, ErrorCode::None, "{answer:?}");
     broker.shutdown().await.unwrap();
+}
+
+/// Java's producer fills a request by its compressed size, so one of 20 KB can hold more than any batch may.
+#[tokio::test]
+async fn the_partitions_of_a_request_share_their_limit_of_decompression_only_in_strict_topics() {
+    for (policy, megabytes, last) in [
+        ("delete", 50, ErrorCode::None),
+        ("compact", 10, ErrorCode::Busy),
+    ] {
+        let broker = EmbeddedBroker::start().await.unwrap();
+        let shared = broker.running().shared();
+        let (topic_id, _) = create(shared, policy).await;
+        let zeros = vec![0_u8; megabytes << 20];
+        let records = batch(shared, Compression::Zstd, &[Some("tea")], &zeros);
+        let mut request = requests::produce(topic_id, Acks::All, 10_000, records);
+        let partitions = &mut request.topics[0].partitions;
+        *partitions = vec![partitions[0].clone(); 4];
+        let response = call_as(None, shared, &request).await.unwrap();
+        let results = &response.topics[0].partitions;
+        let errors = (results[0].error, results[3].error);
+        assert_eq!(errors, (ErrorCode::None, last), "{policy}: {results:?}");
+        broker.shutdown().await.unwrap();
+    }
 }
