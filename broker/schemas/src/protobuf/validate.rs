@@ -2,7 +2,7 @@
 //! a valid record need not have a form in JSON.
 
 use super::decode::{bits, content, is_void};
-use super::tables::{Field, Table, Tables};
+use super::tables::{Field, Form, Table, Tables};
 use super::{Result, ensure};
 use crate::invalid;
 use prost_reflect::Syntax;
@@ -33,6 +33,15 @@ fn take<'t, 'd>(table: &'t Table, data: &mut &'d [u8]) -> Result<Option<(&'t Fie
     Ok(field.map(|field| (field, own)))
 }
 
+/// The value of a map's entry. If the entry leaves it out, it counts as empty.
+fn entry_value(table: &Table) -> Option<&Field> {
+    if table.form == Form::Entry {
+        table.field(2)
+    } else {
+        None
+    }
+}
+
 /// Also checks the occurrences that later ones replace. Returns whether any of the messages has required fields.
 fn check_occurrences(
     tables: &Tables,
@@ -41,7 +50,8 @@ fn check_occurrences(
     depth: usize,
 ) -> Result<bool> {
     ensure(depth <= NESTING_MAX, "it has over 100 nested messages")?;
-    let mut has_required = table.required > 0;
+    let value = entry_value(table).and_then(|field| tables.of(field));
+    let mut has_required = table.required > 0 || value.is_some_and(|value| value.required > 0);
     while !data.is_empty() {
         let Some((field, mut own)) = take(table, &mut data)? else {
             continue;
@@ -68,6 +78,9 @@ fn check_required(tables: &Tables, table: &Table, parts: &[&[u8]]) -> Result {
     let mut present = BTreeSet::new();
     // By slot, the single field that is set last, with the parts of its message.
     let mut singles = BTreeMap::<u32, (&Field, Vec<&[u8]>)>::new();
+    if let Some(field) = entry_value(table) {
+        singles.insert(field.slot(), (field, Vec::new()));
+    }
     for mut data in parts.iter().copied() {
         while !data.is_empty() {
             let taken = take(table, &mut data)?;

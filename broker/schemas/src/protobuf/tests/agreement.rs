@@ -368,6 +368,15 @@ fn a_number_that_a_closed_enum_lacks_is_an_unknown_field() {
 }
 
 #[test]
+fn an_entry_of_a_map_without_its_value_lacks_the_required_fields_of_that() {
+    let file = schema("message A { map<bool, B> m = 1; } message B { required bool r = 1; }");
+    assert_refused(file.validate(&[10, 2, 8, 1], BARE), "B.r is required");
+    for record in [&[][..], &[10, 4, 18, 2, 8, 1]] {
+        assert_eq!(file.validate(record, BARE), Ok(()));
+    }
+}
+
+#[test]
 fn validation_demands_required_fields_after_merging_and_in_proto3_utf_8_in_every_occurrence() {
     let file = schema(
         "message A { oneof o { B b = 1; string s = 2; } repeated B l = 3; } message B { required bool r = 1; }",
