@@ -89,6 +89,15 @@ fn queue_dead_lists_groups_and_selects_letters() {
     assert_eq!(grouped["other_reasons"], 1);
     broker.prints("queue dead mail --by-reason", "exit status 65: slow\n");
     broker.prints("queue dead mail", r"c\x1b");
+    for (options, is_cut) in [
+        ("-n 1", true),
+        ("-n 1 --by-reason", true),
+        ("-n 100", false),
+        ("-n 100 --by-reason", false),
+    ] {
+        let listed = broker.run(&format!("queue dead mail {options} -o csv"));
+        assert_eq!(listed.stderr.contains("has_more"), is_cut, "{options}");
+    }
     let notes = broker.run("queue dead mail -n 1").stderr;
     notes.assert_has("1 of 4 letters");
     let hints = broker.run("queue describe mail").stderr;

@@ -53,7 +53,13 @@ pub(super) async fn list(args: &DeadArgs, session: &Session) -> Outcome {
     let hidden = found.reasons.split_off(rows.min(found.reasons.len()));
     found.other_reasons += hidden.iter().map(|one| one.letters).sum::<u64>();
     if session.json {
-        output::print_json(&to_json(&found))?;
+        let mut result = to_json(&found);
+        result["has_more"] = Value::Bool(if args.by_reason {
+            found.other_reasons > 0
+        } else {
+            (found.letters.len() as u64) < found.total
+        });
+        output::print_json(&result)?;
     } else if found.total == 0 && args.selection.is_all() {
         output::note("no dead letters");
     } else if found.total == 0 {
