@@ -94,7 +94,8 @@ impl ConcurrentConsumer {
     }
 
     /// The time for which it waits for handlers when it stops. Then it cancels them, and takes up to 5 s more to commit and to
-    /// leave the group. Default: 20 s.
+    /// leave the group. So that this suffices, a partition waits while one of its keys has more records than it can handle in
+    /// half of this time, and more than 16. Default: 20 s.
     pub fn drain_timeout(mut self, timeout: Duration) -> Self {
         self.limits.drain_timeout = bounded(timeout);
         self

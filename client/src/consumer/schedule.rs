@@ -10,6 +10,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use crate::mutant::{Mutant, mutate};
 use crate::reader::Key;
 
+/// So many records may wait in any lane, also before its pace is known.
+const DEPTH_MIN: usize = 16;
+
 /// A partition, with the ownership in which its records were fetched.
 pub(super) type Owned = (Key, u64);
 
@@ -32,6 +35,14 @@ pub(super) struct Ticket {
     place: u64,
 }
 
+/// The later records of a lane that has a first one.
+#[derive(Debug)]
+struct Lane<T> {
+    waiting: VecDeque<(Ticket, T)>,
+    /// They drain one by one, so their partition is paused when there are more.
+    depth_max: usize,
+}
+
 /// The unfinished records of a partition.
 #[derive(Debug, Default)]
 struct Window {
@@ -41,6 +52,8 @@ struct Window {
     /// The number of those that were not started.
     waiting: usize,
     last_started: u64,
+    /// The lane that has become too deep.
+    deep_lane: Option<u64>,
     is_paused: bool,
 }
 
@@ -57,8 +70,7 @@ pub(super) struct Schedule<T> {
     waiting_max: usize,
     /// The records that are first in their lanes, and were not started.
     ready: VecDeque<(Ticket, T)>,
-    /// The later records of each lane that has a first one.
-    lanes: HashMap<u64, VecDeque<(Ticket, T)>>,
+    lanes: HashMap<u64, Lane<T>>,
     windows: BTreeMap<Owned, Window>,
     /// The sum of all spans.
     bytes: u64,
@@ -97,9 +109,18 @@ impl<T> Schedule<T> {
         window.waiting += 1;
         self.bytes += bytes;
         match lane.map(|lane| self.lanes.entry(lane)) {
-            Some(Entry::Occupied(mut lane)) => lane.get_mut().push_back((ticket, record)),
+            Some(Entry::Occupied(lane)) => {
+                let lane = lane.into_mut();
+                lane.waiting.push_back((ticket, record));
+                if lane.waiting.len() > lane.depth_max {
+                    window.deep_lane = ticket.lane;
+                }
+            }
             Some(Entry::Vacant(lane)) => {
-                lane.insert(VecDeque::new());
+                lane.insert(Lane {
+                    waiting: VecDeque::new(),
+                    depth_max: DEPTH_MIN,
+                });
                 self.ready.push_back((ticket, record));
             }
             None => self.ready.push_back((ticket, record)),
@@ -128,10 +149,18 @@ impl<T> Schedule<T> {
         None
     }
 
+    /// Says how many records of this one's lane can be drained in time.
+    pub(super) fn set_depth(&mut self, ticket: Ticket, records: usize) {
+        if let Some(lane) = ticket.lane.and_then(|lane| self.lanes.get_mut(&lane)) {
+            lane.depth_max = records.max(DEPTH_MIN);
+        }
+    }
+
     /// Ends a record that was started, and makes the next one of its lane ready.
     pub(super) fn finish(&mut self, ticket: Ticket) {
         if let Some(lane) = ticket.lane {
-            match self.lanes.get_mut(&lane).and_then(VecDeque::pop_front) {
+            let later = self.lanes.get_mut(&lane);
+            match later.and_then(|later| later.waiting.pop_front()) {
                 Some(next) => self.ready.push_back(next),
                 None => drop(self.lanes.remove(&lane)),
             }
@@ -156,7 +185,11 @@ impl<T> Schedule<T> {
             self.waiting_max
         };
         let is_over_share = mutate!(window.span() > share, SlowPartitionNotPaused => false);
-        let is_full = is_over_share || window.waiting > waiting_max;
+        window.deep_lane = window.deep_lane.filter(|lane| {
+            let lane = self.lanes.get(lane);
+            lane.is_some_and(|lane| lane.waiting.len() > lane.depth_max / 2)
+        });
+        let is_full = is_over_share || window.waiting > waiting_max || window.deep_lane.is_some();
         if std::mem::replace(&mut window.is_paused, is_full) != is_full {
             self.pauses.push((partition, is_full));
         }
@@ -219,6 +252,20 @@ mod tests {
         assert_eq!(later, [1]);
         assert!(schedule.windows.is_empty() && schedule.lanes.is_empty());
         assert_eq!(schedule.bytes, 0);
+    }
+
+    #[test]
+    fn a_deep_lane_pauses_its_partition_until_it_is_known_to_drain_in_time() {
+        for (depth, pauses) in [(0, vec![]), (100, vec![(partition(0), false)])] {
+            let mut schedule = with_lanes(&[1; DEPTH_MIN + 1]);
+            assert_eq!(schedule.take_pauses(), []);
+            schedule.add(partition(0), Some(1), 10, 0);
+            assert_eq!(schedule.take_pauses(), [(partition(0), true)]);
+            let first = start_all(&mut schedule, Starting::Everything).0[0];
+            schedule.set_depth(first, depth);
+            schedule.finish(first);
+            assert_eq!(schedule.take_pauses(), pauses);
+        }
     }
 
     #[test]

@@ -251,6 +251,11 @@ impl<'a> Workers<'a> {
         let Some(running) = self.running.remove(&id) else {
             return;
         };
+        // Half of the time is left for records that take longer than this one.
+        let time = self.limits.drain_timeout.min(self.handler_timeout) / 2;
+        let depth = time.as_micros() / running.since.elapsed().as_micros().max(1);
+        let depth = usize::try_from(depth).unwrap_or(usize::MAX);
+        self.schedule.set_depth(running.ticket, depth);
         self.schedule.finish(running.ticket);
         match result {
             Ok(()) => _ = running.marker.mark(),

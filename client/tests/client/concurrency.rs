@@ -275,6 +275,25 @@ async fn a_stop_first_handles_the_records_that_later_ones_have_overtaken() {
 }
 
 #[tokio::test]
+async fn other_keys_do_not_run_further_ahead_of_a_slow_one_than_a_stop_can_drain() {
+    let (_broker, client) = start(1).await;
+    fill_with_keys(&client, 0, 800).await;
+    let step = |(_, offset): Place| match offset % KEYS {
+        0 => Step::Wait,
+        _ => Step::Return,
+    };
+    let mut service = Service::start(consumer(&client).concurrently(64, OrderBy::Key), step);
+    service.until(Event::Finished, 48).await;
+    sleep(MOMENT).await;
+    let ahead = service.count(Event::Finished);
+    assert!(ahead <= 60, "{ahead}");
+    service.release();
+    service.until(Event::Finished, 800).await;
+    service.stop().await.unwrap();
+    assert_in_order(&service, KEYS);
+}
+
+#[tokio::test]
 async fn no_record_is_handled_twice_across_a_rebalance_and_a_stop() {
     let (_broker, client) = start(4).await;
     // One key is slow, so the others are always ahead of it.
