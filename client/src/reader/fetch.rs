@@ -512,7 +512,7 @@ impl ReaderCore {
         };
         warn!(%error, offset = %go_on, "reading goes on at another offset");
         self.client.tally().positions_reset.add(1);
-        state.restart(key, go_on);
+        state.reset(key, go_on);
     }
 
     /// Starts a partition over, in front of something damaged.

@@ -37,7 +37,7 @@ const YIELD_AFTER: Duration = Duration::from_millis(10);
 pub(crate) enum Step {
     /// A batch with at least one record that was asked for.
     Batch(ReadBatch),
-    /// The position has passed a batch without records for the application: a marker, or aborted records.
+    /// The position has passed a batch without records for the application: a marker, or aborted records. Or it was reset.
     Hidden {
         key: Key,
         tenure: u64,
@@ -157,6 +157,20 @@ impl Intake {
                         }));
                     }
                     Next::Frame(frame) => self.open(frame)?,
+                    Next::Reset {
+                        key,
+                        tenure,
+                        era,
+                        to,
+                    } => {
+                        return Poll::Ready(Ok(Step::Hidden {
+                            key,
+                            tenure,
+                            era,
+                            next: to,
+                            leader_epoch: None,
+                        }));
+                    }
                     Next::Done => return Poll::Ready(Ok(Step::Done)),
                     Next::Wait(until) => return Poll::Ready(Ok(Step::Wait(until))),
                 }

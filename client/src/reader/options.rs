@@ -71,7 +71,8 @@ macro_rules! reading_options {
         }
 
         /// The reaction to a position that is not in the log. Default: [`OutOfRange::Fail`], because
-        /// records should not be skipped or repeated silently.
+        /// records should not be skipped or repeated silently. A consumer that commits in the
+        /// background also commits the new position.
         pub fn on_out_of_range(mut self, policy: OutOfRange) -> Self {
             self.options.out_of_range = policy;
             self

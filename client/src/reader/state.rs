@@ -50,6 +50,13 @@ pub(crate) struct Assigned {
 pub(super) enum Next {
     /// A batch.
     Frame(Frame),
+    /// The position of a partition was not in its log, and is now `to`.
+    Reset {
+        key: Key,
+        tenure: u64,
+        era: u64,
+        to: Offset,
+    },
     /// Every partition is read to its end.
     Done,
     /// Nothing yet; look again at this time at the latest.
@@ -178,6 +185,8 @@ pub(super) struct State {
     /// The chunks of paused partitions. They do not count as buffered, because they would keep the others from being fetched.
     aside: BTreeMap<Key, Vec<Chunk>>,
     aside_bytes: usize,
+    /// The resets that were not handed out yet, with the eras that they began.
+    resets: BTreeMap<Key, u64>,
     reported_at: Instant,
     stalls: Reminder,
     /// `None` if added partitions are none of the reader's business.
@@ -201,6 +210,7 @@ impl State {
             buffered_bytes: 0,
             aside: BTreeMap::new(),
             aside_bytes: 0,
+            resets: BTreeMap::new(),
             reported_at: Instant::now(),
             stalls: Reminder::default(),
             added: None,
@@ -332,6 +342,16 @@ impl State {
     ) -> Result<Next, ReadError> {
         if now >= self.reported_at + REPORT_INTERVAL {
             self.report(now, retry_timeout)?;
+        }
+        while let Some((key, era)) = self.resets.pop_first() {
+            if let Some(partition) = self.get_mut(key).filter(|one| one.era == era) {
+                return Ok(Next::Reset {
+                    key,
+                    tenure: partition.tenure,
+                    era,
+                    to: partition.position,
+                });
+            }
         }
         if let Some(frame) = self.take_frame() {
             return Ok(Next::Frame(frame));
@@ -482,6 +502,14 @@ impl State {
         partition.restart(at, era);
         self.drop_chunks(key);
         true
+    }
+
+    /// Like [`Self::restart`], but not at the application's wish. A consumer has to commit the offset, or its successor would
+    /// find the old one out of range again, and skip to a later end.
+    pub(super) fn reset(&mut self, key: Key, at: Offset) {
+        if self.restart(key, at) {
+            self.resets.insert(key, self.eras);
+        }
     }
 
     /// Sends the partitions that are read from this follower back to their leaders. Returns one of their topics.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_client::{
-    Client, Commit, ConcurrentConsumer, ConsumeError, OrderBy, PartitionId, ProducerRecord,
-    ReadRecord,
+    Client, Commit, ConcurrentConsumer, ConsumeError, OrderBy, OutOfRange, PartitionId,
+    ProducerRecord, ReadRecord,
 };
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
@@ -512,6 +512,30 @@ async fn a_concurrent_consumer_goes_on_after_a_damaged_batch_only_if_it_may_skip
             assert_eq!(committed(&client, 0).await, Some(20));
         }
     }
+}
+
+#[tokio::test]
+async fn a_position_that_was_reset_to_the_end_is_committed_so_that_a_restart_skips_nothing() {
+    let (broker, client) = filled(1, 10).await;
+    let join = || {
+        let builder = consumer(&client).on_out_of_range(OutOfRange::End);
+        let builder = builder.commit(Commit::Handled);
+        Service::start(builder.concurrently(4, OrderBy::Nothing), |_| Step::Return)
+    };
+    let mut service = join();
+    service.until(Event::Finished, 10).await;
+    service.stop().await.unwrap();
+    fill(&client, 0, 20).await;
+    broker.trim("t", 0, 20);
+
+    let mut service = join();
+    until_committed(&client, 0, 30).await;
+    service.stop().await.unwrap();
+    fill(&client, 0, 10).await;
+    let mut service = join();
+    service.until(Event::Finished, 10).await;
+    service.stop().await.unwrap();
+    assert_eq!(service.places(Event::Started)[0], (0, 30));
 }
 
 #[tokio::test]
