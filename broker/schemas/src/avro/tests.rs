@@ -360,7 +360,7 @@ fn the_decoder_refuses_corrupt_oversized_and_too_deeply_nested_records() {
         (decimal(4, 2), &[0], "decimal"),
         (
             array("null"),
-            b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01",
+            b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\0",
             "16 MiB",
         ),
         (array(wide), b"\x80\x80\x40\0", "16 MiB"),
