@@ -163,6 +163,12 @@ impl<'a> Rights<'a> {
         }
     }
 
+    /// Counts and logs the refusal of a producer's records, which no handler will see.
+    pub(crate) fn note_refused_batch(&self, topic: &str, refusal: &Refusal) {
+        let metrics = &self.shared.metrics;
+        metrics.batch_refused(topic, self.origin.address, refusal);
+    }
+
     /// Whether the caller may still make all of a request that was allowed earlier. Only a refusal is recorded.
     pub(crate) fn still_allow<R: Guarded>(
         shared: &'a Shared,

@@ -10,6 +10,7 @@ use highwater_kafka::error::codes::{
     TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
 };
 use highwater_kafka::messages as k;
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::AclOperation::{
     self, Alter, Delete, Describe, DescribeConfigs, Read, Write,
 };
@@ -151,7 +152,12 @@ impl Guarded for k::produce::ProduceRequest {
     fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response> {
         use k::produce::{PartitionProduceResponse, ProduceResponse, TopicProduceResponse};
         let error_code = as_producer(rights, super::produce::transactional_id(self)?)?;
+        let message = "the client may not write with its transactional id";
+        let denied = crate::api::refusal(ErrorCode::NotAuthorized, message);
         let topics = self.topic_data.iter().map(|topic| {
+            for _ in &topic.partition_data {
+                rights.note_refused_batch(&topic.name, &denied);
+            }
             let partitions = topic.partition_data.iter();
             let partitions = partitions.map(|asked| PartitionProduceResponse {
                 index: asked.index,

@@ -48,8 +48,7 @@ impl Guarded for m::ProduceRequest {
                     .clone()
                     .and_then(|()| rights.check_topic(Write, topic.topic_id))
                     .inspect_err(|refusal| {
-                        let (id, client) = (topic.topic_id.to_string(), rights.origin.address);
-                        rights.shared.metrics.batch_refused(&id, client, refusal);
+                        rights.note_refused_batch(&topic.topic_id.to_string(), refusal);
                     })
             },
             each_partition!(
