@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use super::groups::old_offset_fetch;
 use super::topics::election;
-use super::{TOPIC, batch, connected, find_request, produce};
+use super::{TOPIC, batch, connected, find_request, produce, with_coordinator};
 
 /// A broker in a new directory, and the address of its Kafka listener.
 fn start_process(settings: &[&str]) -> (TempDir, BrokerProcess, SocketAddr) {
@@ -61,6 +61,7 @@ async fn duplicate_entries_in_a_request_are_merged_capped_or_refused() {
     RawClient::hello(broker.address()).create_topic_with(TOPIC, 1, &configs);
     let mut client = KafkaConnection::open(broker.kafka_address());
     let offsets = old_offset_fetch(vec![0; 1000]);
+    with_coordinator(&mut client, |client| client.ask(&offsets, 7).error_code);
     assert_eq!(client.ask(&offsets, 7).topics[0].partitions.len(), 1);
 
     let mut keyless = produce(Uuid::nil(), 12, -1, &batch(&[""; 600]));
