@@ -60,6 +60,9 @@ impl Handle for ProduceRequest {
 /// Records that a response names as the cause of an error.
 const REJECTED_MAX: usize = 1000;
 
+/// The least time for which a request of a Kafka client waits, if it waits only for this broker's disk.
+const OWN_DISK_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
 /// Position of a result in the response: topic, partition.
 type Place = (usize, usize);
 
@@ -230,7 +233,7 @@ impl Producing {
         }
         peer.has_unappended |=
             outcomes.has_refusal || unwritten.as_ref().is_some_and(Unwritten::can_be_overtaken);
-        let deadline = Instant::now() + timeout;
+        let deadline = Instant::now() + outcomes.patience(acks, timeout);
         let shared = Arc::clone(shared);
         let held = outcomes.waits.capacity() * PARTITION_BYTES
             + unwritten.as_ref().map_or(0, Unwritten::bytes);
@@ -304,6 +307,19 @@ impl Outcomes {
         }
         fail(&mut self.response, place, refusal);
         self.response.topics[place.0].partitions[place.1].rejected = records;
+    }
+
+    /// The time for which the appends may wait. Kafka's timeout bounds only the wait for followers, so it may be 0.
+    fn patience(&self, acks: Acks, timeout: Duration) -> Duration {
+        let is_alone = |wait: &Wait<Place>| wait.partition.follower_lags().is_empty();
+        if timeout < OWN_DISK_TIMEOUT_MIN
+            && self.is_of_kafka_client
+            && (acks == Acks::Leader || self.waits.iter().all(is_alone))
+        {
+            OWN_DISK_TIMEOUT_MIN
+        } else {
+            timeout
+        }
     }
 
     /// Sets the result of an append of these batches.

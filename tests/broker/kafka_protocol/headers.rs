@@ -27,6 +27,19 @@ async fn the_transactional_id_of_a_request_without_a_transaction_is_ignored() {
 }
 
 #[tokio::test]
+async fn a_produce_without_a_timeout_still_waits_for_the_disk_of_its_leader() {
+    let (broker, mut client, id) = with_topic().await;
+    let records = batch(&["a".repeat(500_000).as_str()]);
+    for (timeout_ms, acks) in [(0, -1), (0, 1), (-1, -1), (-1, 1)] {
+        let mut request = produce(id, 7, acks, &records);
+        request.timeout_ms = timeout_ms;
+        let result = append(&mut client, &request, 7);
+        assert_eq!(result.error_code, NONE, "{timeout_ms} {acks}");
+    }
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
 async fn the_times_in_a_header_are_those_of_the_records() {
     const LOG_APPEND: u8 = 8;
     const HORIZON: u8 = 64;
