@@ -312,9 +312,9 @@ fn a_command_that_leaves_a_topic_without_the_subject_that_it_demands_warns() {
     broker.ok(&format!("backup create {}", saved.display()));
     let restore = format!("backup restore {} --topic t", saved.display());
     let restored = broker.run(&format!("{restore} --as copy"));
-    assert_eq!(restored.status, 2, "{restored:?}");
+    assert_eq!(restored.status, 0, "{restored:?}");
     restored
-        .stdout
+        .stderr
         .assert_has("until the subject copy-value has a version");
     broker.ok(&format!(
         "{restore} --as lax -c value.schema.validation=none"

@@ -100,7 +100,7 @@ fn a_topic_that_is_recovered_under_another_name_warns_of_the_subject_that_it_dem
     broker.ok("topic config t set value.schema.validation=id");
     broker.ok("tier flush");
     let run = broker.run("tier recover --topic t --as copy --no-groups");
-    assert!(run.stdout.contains("the subject copy-value"), "{run:?}");
+    assert!(run.stderr.contains("the subject copy-value"), "{run:?}");
 }
 
 #[test]

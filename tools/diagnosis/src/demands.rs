@@ -101,14 +101,4 @@ impl Demand {
         }
         Ok(unmet)
     }
-
-    /// The warnings of a command that has made these topics. It has succeeded, so a failure to ask is only another warning.
-    pub async fn warnings(admin: &Admin, topics: &[String]) -> Vec<String> {
-        match Self::unmet(admin, topics).await {
-            Ok(unmet) => unmet.iter().map(|one| format!("topic {one}")).collect(),
-            Err(error) => vec![format!(
-                "topics that demand their schema were not checked for their subjects: {error}"
-            )],
-        }
-    }
 }

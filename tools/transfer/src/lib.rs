@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod backup;
+mod demands;
 mod import;
 mod mirror;
 mod queue_starts;

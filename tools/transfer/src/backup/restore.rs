@@ -15,7 +15,6 @@ use highwater_client::{
 };
 use highwater_config::units::{parse_duration, parse_size};
 use highwater_config::{RESTORE_ID, TopicOverrides, kafka};
-use highwater_diagnosis::Demand;
 use highwater_objects::Store;
 use highwater_protocol::metadata_version::KAFKA_SETTINGS;
 use highwater_registry::Registry;
@@ -28,6 +27,7 @@ use super::refill::{Destination, Refill};
 use super::scan::{Scanned, scan};
 use super::{AT_ONCE, cut, groups, live_letters, manifest, patiently, point_in_time, show};
 use crate::connect::connect;
+use crate::demands;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::moment::{self, Moment};
@@ -190,7 +190,7 @@ pub(super) async fn run(
     };
     written.map_err(|failure| restore.unfinished(failure))?;
     let names = Vec::from_iter(targets.iter().map(|one| one.name.clone()));
-    warnings.extend(Demand::warnings(&restore.admin, &names).await);
+    demands::warn_of_unmet(&restore.admin, &names).await;
     restore.report(&targets, &warnings, json)?;
     Ok(Exit::ok_or_findings(warnings.is_empty()))
 }

@@ -28,6 +28,7 @@ use self::remote::Remote;
 use crate::backup::bucket::BucketArgs;
 use crate::backup::patiently;
 use crate::connect::Session;
+use crate::demands;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{note, short_duration};
 use crate::registry_failure::refused;
@@ -172,8 +173,7 @@ pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
         ..failure
     })?;
     let names = Vec::from_iter(plan.catalog.topics.iter().map(|one| one.name.to_string()));
-    plan.warnings
-        .extend(highwater_diagnosis::Demand::warnings(&remote.admin, &names).await);
+    demands::warn_of_unmet(&remote.admin, &names).await;
     plan.report(args, session)
 }
 

@@ -9,7 +9,6 @@ use std::path::Path;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use highwater_client::{ErrorCode, TopicDescription};
-use highwater_diagnosis::Demand;
 use highwater_protocol::ids::{ClusterId, PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::{
     ConfigEntry, DescribeTierRequest, MIRROR_ID, RECOVERY_ID, RESTORE_ID, RecoveryStep,
@@ -28,6 +27,7 @@ use super::write::OnLoss;
 use super::{RecoverArgs, has_newest_catalog, lock_of, of_store, subjects};
 use crate::backup::{groups, patiently};
 use crate::connect::Session;
+use crate::demands;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::moment::format_timestamp;
 use crate::output::note;
@@ -120,8 +120,7 @@ pub(super) async fn run(wanted: &str, args: &RecoverArgs, session: &Session) -> 
             ..failure
         })?;
         let names = [target.topic.name.to_string()];
-        let unmet = Demand::warnings(&recovery.remote.admin, &names).await;
-        recovery.plan.warnings.extend(unmet);
+        demands::warn_of_unmet(&recovery.remote.admin, &names).await;
     }
     for reported in &mut recovery.plan.catalog.topics {
         reported.name = target.topic.name.clone();
