@@ -257,6 +257,10 @@ fn the_zeros_of_a_new_journal_spare_the_blocks_that_it_has_committed() {
     assert_eq!(disk.operations() - before, 2, "one write and one sync");
     assert_eq!(log.end().records_since(log.synced_end()), 1);
     engine.write_zeros_ahead(BYTES).unwrap();
+    // The next commit makes the zeros durable.
+    append(&log, 10);
+    log.request_durable();
+    assert!(commit(&engine.shared));
     let copy = disk.copy();
     copy.crash(&mut Dice::new(1));
     let journal = copy.content(&engine.dir().join(layout::JOURNAL));
