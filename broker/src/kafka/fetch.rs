@@ -138,8 +138,8 @@ fn read(
     })
 }
 
-/// A broker stops leading a deleted topic, which wakes its fetches, before requests see the deletion. Their clients are told of it
-/// instead of looking for another leader.
+/// Replaces `NotLeader` by `UnknownTopicId` for deleted topics, so that clients do not look for another leader. A deletion ends
+/// the leadership, and so wakes waiting fetches, before the metadata that requests see has changed.
 fn with_deletions(shared: &Shared, mut found: m::FetchResponse) -> m::FetchResponse {
     for topic in &mut found.topics {
         for result in &mut topic.partitions {

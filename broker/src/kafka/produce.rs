@@ -31,7 +31,7 @@ use crate::shared::Shared;
 /// The first version whose clients leave it to the broker to add partitions to a transaction.
 const VERSION_TWO_FROM: i16 = 12;
 
-const BEHIND_GAP: &str = "an earlier batch of the producer was refused";
+const AFTER_GAP: &str = "an earlier batch of the producer was refused";
 
 /// The transactional id, which counts only if a batch is part of a transaction. Erlang's clients always send an empty one.
 pub(super) fn transactional_id(request: &ProduceRequest) -> Option<&str> {
@@ -200,8 +200,8 @@ fn hold_back(
             .is_some_and(|batch| gaps.holds_back(topic.key(), index, batch))
             && !led(shared, topic, index).is_some_and(|led| led.log().notices_gap_before(records));
         if is_held {
-            let behind = refusal(ErrorCode::OutOfOrderSequence, BEHIND_GAP);
-            count(shared, topic, client, &behind);
+            let refused = refusal(ErrorCode::OutOfOrderSequence, AFTER_GAP);
+            count(shared, topic, client, &refused);
         }
         is_held
     })
@@ -353,7 +353,7 @@ fn record_errors(result: &m::ProducePartitionResult) -> Vec<BatchIndexAndErrorMe
 
 /// All clients retry after this code, and know that nothing was appended.
 fn behind_gap(index: i32) -> PartitionProduceResponse {
-    failed(index, NOT_LEADER_OR_FOLLOWER, Some(BEHIND_GAP.to_owned()))
+    failed(index, NOT_LEADER_OR_FOLLOWER, Some(AFTER_GAP.to_owned()))
 }
 
 #[cold]

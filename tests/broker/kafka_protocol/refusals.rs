@@ -130,7 +130,7 @@ impl Scene {
         errors.collect()
     }
 
-    /// Has `a`, `b`, `c` and the bad batch in flight, and `d` behind them. Returns the error of the bad one.
+    /// Has `a`, `b`, `c` and the bad batch in flight, and `d` queued after them. Returns the error of the bad one.
     fn play(&mut self, producer: Producer, (_, bad, code, _): &Fault, position: usize) -> i32 {
         self.producer_id += 1;
         let mut keys = b"abc".to_vec();

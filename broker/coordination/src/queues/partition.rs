@@ -43,8 +43,9 @@ const TIMER_STEP_MS: u64 = 10;
 /// The pause before a share consumer gets the last attempt of a suspect, in ms.
 const LAST_PAUSE_MS: u64 = 1000;
 
-/// That pause is longer by so many ms from one broker to the next, and begins anew after so many brokers.
+/// The difference between the pauses of two brokers with consecutive ranks, in ms.
 const STAGGER_MS: u64 = 2000;
+/// The number of different pauses. A broker's rank is taken modulo this number.
 const STAGGER_STEPS: usize = 8;
 
 /// The reason for the dead letter of a record with [`Seen::has_unreadable_time`].
