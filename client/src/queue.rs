@@ -313,7 +313,10 @@ impl Job {
             let changed = worker.lost.notified();
             let until = worker.state.lock().held_until(&self.item);
             match until.filter(|until| *until > Instant::now()) {
-                Some(until) => _ = timeout_at(until, changed).await,
+                Some(until) => {
+                    let waiting = async { timeout_at(until, changed).await };
+                    let _ = worker.core.with_timers(waiting).await;
+                }
                 None => return,
             }
         }

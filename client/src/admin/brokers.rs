@@ -11,6 +11,7 @@ use super::settings::ClusterSettings;
 use super::{Admin, BrokerDiagnostics, BrokerLoad, ClusterDescription, LoadQuery};
 use crate::client::address;
 use crate::error::{AdminError, CallFault, RequestError};
+use crate::runtimes::need_runtime;
 
 /// The result of each broker, in the order of [`ClusterDescription::brokers`].
 pub type PerBroker<T> = Vec<(NodeId, Result<T, AdminError>)>;
@@ -100,6 +101,9 @@ impl Admin {
         let request = &request;
         let asked = cluster.brokers.iter().map(|broker| async move {
             let (node, address) = (broker.node_id, address(&broker.host, broker.port));
+            if let Err(error) = need_runtime() {
+                return (node, Err(AdminError::from(RequestError::from(error))));
+            }
             // The metadata for clients leaves out fenced brokers, which are the interesting ones here.
             self.core().brokers.set_address(node, Arc::clone(&address));
             let asked = tokio::time::timeout(timeout, self.core().ask(node, request)).await;

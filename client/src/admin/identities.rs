@@ -13,7 +13,8 @@ use highwater_security::{Secret, scram, token};
 
 use super::Admin;
 use super::lost_answers::Repetition;
-use crate::error::AdminError;
+use crate::error::{AdminError, RequestError};
+use crate::runtimes::need_runtime;
 
 /// A new user, or what changes for one. Whatever is not named stays as it is.
 #[derive(Debug, Clone)]
@@ -82,6 +83,7 @@ impl Admin {
     /// # Errors
     /// [`AdminError`]; `IdentityExists` if the name is taken.
     pub async fn create_user(&self, user: UserChange) -> Result<UserDescription, AdminError> {
+        need_runtime().map_err(RequestError::from)?;
         let request = user.into_request(UserPresence::Absent).await;
         Ok(self.ask(&request, |_| None).await?.user)
     }
@@ -91,6 +93,7 @@ impl Admin {
     /// # Errors
     /// [`AdminError`]; `IdentityNotFound`, or `PreconditionFailed` if no administrator would be left.
     pub async fn alter_user(&self, change: UserChange) -> Result<UserDescription, AdminError> {
+        need_runtime().map_err(RequestError::from)?;
         let request = change.into_request(UserPresence::Present).await;
         Ok(self.ask(&request, |_| None).await?.user)
     }

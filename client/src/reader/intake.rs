@@ -111,12 +111,22 @@ impl Intake {
             return Poll::Ready(());
         }
         self.busy_since = None;
-        // Outside of a runtime there are no timers. The next news ends the wait.
-        let (Some(until), Ok(runtime)) = (until, Handle::try_current()) else {
+        let Some(until) = until else {
+            return Poll::Pending;
+        };
+        // A caller without a runtime gets the timers of the client's own thread. Those of an ended runtime would panic.
+        let lent = || {
+            let lender = self.core.client.on_own_thread();
+            (!lender.is_stranded()).then(|| lender.runtime.clone())
+        };
+        let Some(runtime) = Handle::try_current().ok().or_else(lent) else {
             return Poll::Pending;
         };
         self.alarm.take_if(|(made_on, _)| *made_on != runtime.id());
-        let new_alarm = || (runtime.id(), Box::pin(sleep_until(until)));
+        let new_alarm = || {
+            let _entered = runtime.enter();
+            (runtime.id(), Box::pin(sleep_until(until)))
+        };
         let (_, alarm) = self.alarm.get_or_insert_with(new_alarm);
         if alarm.deadline() != until {
             alarm.as_mut().reset(until);

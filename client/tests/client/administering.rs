@@ -8,11 +8,12 @@ use highwater_client::range::Place;
 use highwater_client::{
     Admin, AdminError, Backoff, Client, ClientBuilder, Election, ErrorCode, LetterSelection,
     LoadQuery, NewQueue, NewTopic, Offset, OffsetSpec, PartitionId, PartitionName, Peek,
-    ProducerRecord,
+    ProducerRecord, UserChange,
 };
 use tokio::task::spawn_blocking;
 
-use crate::support::{QUICK_BACKOFF, fails, send, soon, succeeds};
+use crate::runtimes::without_runtime;
+use crate::support::{QUICK_BACKOFF, fails, on_thread, send, soon, succeeds};
 
 #[derive(Debug, Clone, Copy)]
 enum Call {
@@ -315,4 +316,22 @@ async fn a_kept_admin_works_while_the_runtime_of_its_client_is_not_driven() {
     let listed = soon(admin.list_topics()).await;
     idle.shutdown_background();
     assert!(listed.unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn asking_each_broker_and_setting_a_password_outside_of_a_runtime_fail_with_that_cause() {
+    let (_broker, builder) = start().await;
+    let admin = succeeds(builder.connect()).await.admin();
+    let cluster = succeeds(admin.describe_cluster()).await;
+    let calls = async move {
+        let (query, time) = (LoadQuery::new(), Duration::from_secs(60));
+        let loads = admin.describe_loads(&cluster, &query, time).await;
+        let user = || UserChange::new("ann").password("a long password");
+        [
+            loads[0].1.as_ref().unwrap_err().code(),
+            admin.create_user(user()).await.unwrap_err().code(),
+            admin.alter_user(user()).await.unwrap_err().code(),
+        ]
+    };
+    assert_eq!(on_thread(|| without_runtime(calls)).await, ["NoRuntime"; 3]);
 }

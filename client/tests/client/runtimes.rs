@@ -1,18 +1,21 @@
 //! The client works on any tokio runtime and across tasks.
 
 use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::Thread;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use highwater_client::{
-    Acks, Client, ClientBuilder, Consumer, NewTopic, OrderBy, Producer, ProducerRecord, Reader,
-    Until,
+    Acks, Client, ClientBuilder, Consumer, NewTopic, OrderBy, Producer, ProducerRecord, ReadError,
+    Reader, Until,
 };
 
 use crate::consuming::{CLOSE, SESSION, committed, consumer, filled, range};
 use crate::support::{
-    build_reader, fails, next, on_thread, quick, read_rest, reader_to_end, send_many,
-    single_threaded, soon, start, succeeds, text, with_one_worker,
+    assert_matches, build_reader, fails, next, on_thread, quick, read_rest, reader_to_end,
+    send_many, single_threaded, soon, start, succeeds, text, with_one_worker,
 };
 
 fn is_send_and_static<T: Send + 'static>(_: &T) {}
@@ -194,14 +197,23 @@ async fn a_concurrent_consumer_that_runs_outside_of_a_runtime_fails() {
     assert_eq!(result.unwrap().unwrap_err().code(), "NoRuntime");
 }
 
-/// Runs a call as an executor does that is not tokio's.
-fn without_runtime<T>(call: impl Future<Output = T>) -> T {
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+/// Runs a call as an executor does that is not tokio's. It polls only when it is woken, so a call that lacks a timer hangs.
+pub(crate) fn without_runtime<T>(call: impl Future<Output = T>) -> T {
     let mut call = pin!(call);
+    let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
     loop {
-        if let Some(output) = call.as_mut().now_or_never() {
+        if let Poll::Ready(output) = call.as_mut().poll(&mut Context::from_waker(&waker)) {
             return output;
         }
-        std::thread::sleep(Duration::from_millis(1));
+        std::thread::park();
     }
 }
 
@@ -241,4 +253,14 @@ async fn sending_committing_and_closing_work_outside_of_a_runtime() {
     on_thread(|| without_runtime(calls)).await;
     assert_eq!(broker.values(0).len(), 11);
     assert_eq!(committed(&client, 0).await, Some(10));
+}
+
+#[tokio::test]
+async fn a_reader_outside_of_a_runtime_reports_an_outage_after_its_retry_timeout() {
+    let (mut broker, client) = start(1).await;
+    let builder = client.reader("t").retry_timeout(Duration::from_millis(150));
+    let mut reader = build_reader(builder).await;
+    broker.stop().await;
+    let error = on_thread(move || without_runtime(reader.next()).unwrap_err()).await;
+    assert_matches!(error, ReadError::Stalled { .. });
 }

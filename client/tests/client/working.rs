@@ -14,7 +14,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::subscriber::NoSubscriber;
 
-use crate::support::{QUICK_BACKOFF, eventually, fails, record, send, soon, succeeds};
+use crate::runtimes::without_runtime;
+use crate::support::{QUICK_BACKOFF, eventually, fails, on_thread, record, send, soon, succeeds};
 
 const SHORT_LEASE: &[(&str, &str)] = &[("lease", "1500ms"), ("session.timeout", "1500ms")];
 
@@ -284,6 +285,25 @@ async fn a_worker_follows_a_topic_that_grows_is_deleted_and_is_created_again() {
         soon(held[0].lost()).await;
         assert_eq!(fails(jobs.accept_all(held)).await.code(), "LeaseLost");
     }
+}
+
+#[tokio::test]
+async fn the_loss_of_a_job_can_be_awaited_outside_of_a_runtime() {
+    let scene = Scene::start(&[("lease", "1h"), ("heartbeat.interval", "100ms")]).await;
+    scene.write(&["a"]).await;
+    let (client, mut jobs) = connect_worker(scene.builder.clone()).await;
+    let job = next(&mut jobs).await;
+    let looking = on_thread(move || {
+        assert!(job.lost().now_or_never().is_none());
+        job
+    });
+    let job = looking.await;
+    succeeds(client.admin().delete_topic("t")).await;
+    let waiting = on_thread(move || {
+        without_runtime(job.lost());
+        job
+    });
+    assert_eq!(fails(waiting.await.accept()).await.code(), "LeaseLost");
 }
 
 #[test]
