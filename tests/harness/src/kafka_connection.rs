@@ -1,7 +1,7 @@
 //! A client of Kafka's protocol that sends what a test wants.
 
 use std::fmt::Debug;
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
@@ -84,7 +84,14 @@ impl KafkaConnection {
     }
 
     /// The next frame without its length; `None` if the broker has closed the connection.
+    ///
+    /// # Panics
+    /// If the broker neither responds nor closes it in time.
     pub fn frame(&mut self) -> Option<Bytes> {
-        self.connection.frame().ok()
+        let frame = self.connection.frame();
+        let kind = frame.as_ref().err().map(std::io::Error::kind);
+        let is_silent = matches!(kind, Some(ErrorKind::WouldBlock | ErrorKind::TimedOut));
+        assert!(!is_silent, "the broker neither responds nor closes");
+        frame.ok()
     }
 }

@@ -358,15 +358,21 @@ async fn the_idle_connection_of_a_share_session_stays_open_while_its_member_hold
     client.ask(&set(QUEUE, "lease", "1h"), 1);
     let mut ann = Member::new(&broker, id, "ann");
     assert_eq!(ann.next(&[]), [(0, 2, 1)]);
-    // Each connection that only acknowledges is closed as idle, which releases nothing. The first one is silent for longer.
-    for offset in 0..3_i32 {
-        let mut other = Member::new(&broker, id, "ann");
-        other.epoch = ann.epoch + offset;
-        let offset = i64::from(offset);
-        assert_eq!(other.acknowledge(&[(offset, offset, &[1])]), NONE);
-        assert_eq!(other.client.frame(), None);
+    let mut other = Member::new(&broker, id, "ann");
+    other.epoch = ann.epoch;
+    assert_eq!(other.acknowledge(&[(0, 0, &[1])]), NONE);
+    // Both stay open while two connections without a session are closed as idle, one after the other.
+    for _ in 0..2 {
+        let mut idle = KafkaConnection::open(broker.kafka_address());
+        idle.ask(&metadata(), 12);
+        assert_eq!(idle.frame(), None);
     }
-    assert_eq!(ann.client.frame(), None);
+    ann.epoch = other.epoch;
+    assert_eq!(ann.acknowledge(&[(1, 1, &[1])]), NONE);
+    other.epoch = ann.epoch;
+    assert_eq!(other.acknowledge(&[(2, 2, &[1])]), NONE);
+    // The member holds nothing any more.
+    assert_eq!((ann.client.frame(), other.client.frame()), (None, None));
     broker.shutdown().await.unwrap();
 }
 
