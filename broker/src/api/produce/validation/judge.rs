@@ -211,7 +211,7 @@ impl<'a> Judge<'a> {
                     self.findings.refused.push(index);
                     self.findings.reason.get_or_insert_with(|| {
                         let (name, fault) = (part.name(), fault.describe(part, topic));
-                        format!("topic {topic} has {name}.schema.validation={level}, and refuses the whole batch because of record {index} (counted from 0): {fault}")
+                        format!("topic {topic} has {name}.schema.validation={level}, and refuses record {index} (counted from 0) of a batch: {fault}")
                     });
                     return;
                 }
