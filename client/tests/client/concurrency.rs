@@ -539,6 +539,23 @@ async fn a_position_that_was_reset_to_the_end_is_committed_so_that_a_restart_ski
 }
 
 #[tokio::test]
+async fn a_topic_that_is_created_again_is_handled_from_its_first_record() {
+    let (broker, client) = filled(1, 10).await;
+    let builder = consumer(&client).commit(Commit::Handled);
+    let builder = builder.concurrently(4, OrderBy::Partition);
+    let mut service = Service::start(builder, |_| Step::Return);
+    until_committed(&client, 0, 10).await;
+    // The new topic reaches beyond the position in the old one.
+    broker.topic("t", 1);
+    fill(&client, 0, 20).await;
+    service.until(Event::Finished, 30).await;
+    service.stop().await.unwrap();
+    let expected: Vec<Place> = (0..10).chain(0..20).map(|offset| (0, offset)).collect();
+    assert_eq!(service.places(Event::Finished), expected);
+    assert_eq!(committed(&client, 0).await, Some(20));
+}
+
+#[tokio::test]
 async fn a_concurrent_consumer_cannot_commit_before_handling() {
     let (_broker, client) = filled(1, 10).await;
     let builder = consumer(&client).commit(Commit::BeforeHandling);

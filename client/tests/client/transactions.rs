@@ -115,6 +115,27 @@ async fn a_new_producer_fences_the_old_one_with_the_same_transactional_id() {
 }
 
 #[tokio::test]
+async fn a_transactional_producer_follows_a_topic_that_is_created_again() {
+    let (broker, client, mut producer) = with_producer(1).await;
+    commit(&mut producer, 1, "old").await;
+    broker.topic("t", 1);
+    commit(&mut producer, 1, "new").await;
+    assert_eq!(committed(&client).await, ["new"]);
+}
+
+/// They are deleted with their topic, as they would be just after the commit.
+#[tokio::test]
+async fn a_transaction_commits_without_the_records_of_a_topic_that_was_deleted_meanwhile() {
+    let (broker, client, mut producer) = with_producer(1).await;
+    let transaction = begin_with(&mut producer, "old").await;
+    broker.topic("t", 1);
+    succeeds(transaction.send(record(0, "new"))).await;
+    assert_eq!(committed(&client).await, [""; 0]);
+    succeeds(transaction.commit()).await;
+    assert_eq!(committed(&client).await, ["new"]);
+}
+
+#[tokio::test]
 async fn a_failed_send_aborts_the_transaction() {
     let (broker, client, mut producer) = with_producer(2).await;
     let transaction = begin_with(&mut producer, "a").await;
