@@ -1,8 +1,9 @@
-//! The log level of running brokers.
+//! The log of running brokers, and its level.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 
+use highwater_client::{Client, ProducerRecord};
 use highwater_kafka::error::codes::{INVALID_CONFIG, NONE};
 use highwater_kafka::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource,
@@ -76,6 +77,26 @@ fn a_temporary_log_level_shows_no_secret_cannot_hide_the_audit_log_and_ends_by_i
     for secret in ["planted", "PRIVATE KEY", token.trim(), password.trim()] {
         assert!(!text.contains(secret), "the log has {secret}");
     }
+}
+
+#[tokio::test]
+async fn the_log_of_a_broker_has_the_reason_for_a_refused_batch() {
+    let (data, logs) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let file = logs.path().join("log");
+    let launch = Launch::new(binary(), "127.0.0.1:0", data.path());
+    let launch = launch.settings(["log.level=info", "storage.journal.bytes=1MiB"]);
+    let broker = BrokerProcess::start(&launch.log_to(&file), &Cleanup::default()).unwrap();
+    let at = At(broker.address().to_string());
+    at.ok("topic create t -p 1 -c cleanup.policy=compact");
+    // The command line would refuse this record itself.
+    let client = Client::builder().seed(at.0).connect().await.unwrap();
+    let producer = client.producer().build();
+    let sent = producer.send(ProducerRecord::new("t", "keyless")).await;
+    assert_eq!(sent.unwrap_err().code(), "KeyRequired");
+    let log = || String::from_utf8_lossy(&fs::read(&file).unwrap()).into_owned();
+    let reason = "refused a batch: topic t is compacted, and a record has no key";
+    let is_refusal = |line: &str| line.contains(reason) && line.contains("KeyRequired");
+    until("the refusal is logged", || log().lines().any(is_refusal));
 }
 
 #[test]

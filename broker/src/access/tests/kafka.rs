@@ -10,10 +10,29 @@ use uuid::Uuid;
 
 use super::*;
 use crate::kafka::test_client::{frame_in, send_frame};
+use crate::telemetry::metrics::Scrape;
 
 #[tokio::test]
 async fn every_kafka_api_requires_exactly_the_expected_acls() {
     check_every_api::<Kafka>().await;
+}
+
+#[tokio::test]
+async fn a_produce_without_the_right_to_its_transactional_id_is_counted_as_refused() {
+    let world = World::start(SecurityMode::On, |_| {}).await;
+    let [topic, _, transactional_id] = PRESENT.owned();
+    let mut records = world.batch().to_vec();
+    highwater_protocol::record_batch::set_transactional(&mut records);
+    let mut request = produce(topic, records.into());
+    request.transactional_id = Some(transactional_id);
+    let response = ask_kafka(&world, user("ann"), &request).await;
+    assert_eq!(
+        response.responses[0].partition_responses[0].error_code,
+        highwater_kafka::error::codes::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+    );
+    let metrics = world.shared().metrics.render(Scrape::default());
+    let line = "highwater_produce_refused_total{code=\"NotAuthorized\"} 1\n";
+    assert!(metrics.contains(line), "{metrics}");
 }
 
 struct Kafka;

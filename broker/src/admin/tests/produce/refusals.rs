@@ -143,3 +143,28 @@ async fn an_http_request_that_is_refused_as_a_whole_is_counted() {
         assert!(metrics.contains(&line), "{line}");
     }
 }
+
+#[tokio::test]
+async fn an_http_record_with_a_timestamp_beyond_a_limit_is_refused_and_counted() {
+    let (before, after) = (
+        "message.timestamp.before.max.ms",
+        "message.timestamp.after.max.ms",
+    );
+    let stage = Stage::with_logs(1, &[(before, "3600000"), (after, "3600000")]).await;
+    let path = stage.v3_path().await;
+    let mut record = json!({"value": {"type": "STRING", "data": "timely"}});
+    let timely = record.to_string();
+    for (time, limit) in [
+        ("2001-01-01T00:00:00Z", before),
+        ("2200-01-01T00:00:00Z", after),
+    ] {
+        record["timestamp"] = json!(time);
+        let answer = stage.post(&path, JSON, &record.to_string()).await;
+        answer.assert_refused(42206, limit);
+    }
+    stage.post(&path, JSON, &timely).await.assert_written();
+    assert_eq!(stage.values(0).await, ["timely"]);
+    let metrics = metrics(&stage).await;
+    let line = "highwater_produce_refused_total{code=\"InvalidTimestamp\"} 2\n";
+    assert!(metrics.contains(line), "{metrics}");
+}
