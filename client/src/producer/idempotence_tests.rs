@@ -172,13 +172,18 @@ impl Bench {
                 Err(code @ ErrorCode::SchemaMismatch) => {
                     Attempt::AtFault(tests::refusal(code), self.log.at_fault(&sent.bytes))
                 }
-                Err(ErrorCode::DuplicateSequence) => {
+                Err(ErrorCode::DuplicateSequence) if !self.is_part(&sent) => {
                     panic!("more batches were in flight than the broker remembers")
                 }
                 Err(code) => refused(code),
             },
         };
         self.answers.push_back((sent.number, attempt));
+    }
+
+    fn is_part(&self, sent: &Sent) -> bool {
+        let mut in_flight = self.queue.in_flight.iter();
+        in_flight.any(|batch| batch.number == sent.number && batch.is_part)
     }
 
     fn answer(&mut self) {
@@ -570,6 +575,23 @@ fn a_batch_that_was_appended_before_the_limit_was_lowered_is_not_appended_again_
 }
 
 #[test]
+fn a_late_request_is_not_overtaken_after_the_parts_of_an_appended_batch_were_refused() {
+    let mut bench = Bench::proven(0);
+    bench.options.limits.records = 2;
+    (0..4).for_each(|_| bench.push());
+    bench.take_all();
+    bench.deliver(None);
+    bench.lose_connection();
+    bench.retry();
+    bench.exchange(Some(ErrorCode::BatchTooLarge));
+    bench.push();
+    bench.settle();
+    bench.arrive_late(0);
+    bench.ends_with(&[0, 1, 2, 3, 4, 5]);
+    assert!(bench.outcome(3).is_ok());
+}
+
+#[test]
 fn refused_records_cost_no_others_and_no_pause_wherever_they_are() {
     for set in 0_u32..1 << 9 {
         for records in [1, 3, 9] {
@@ -692,6 +714,13 @@ proptest! {
         bench.log.invalid = invalid;
         let is_kept = |step: &Step| !matches!(step, Step::Refuse(ErrorCode::BatchTooLarge));
         endure(bench, steps.into_iter().filter(is_kept).collect());
+    }
+
+    #[test]
+    fn batches_are_written_once_and_in_order_while_the_size_limit_changes(steps in steps()) {
+        let mut bench = Bench::new();
+        bench.options.limits.records = 3;
+        endure(bench, steps);
     }
 
     #[test]

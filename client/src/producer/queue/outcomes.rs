@@ -36,6 +36,7 @@ impl PartitionQueue {
                 let needs_newer = None;
                 Attempt::Returned { error, needs_newer }
             }
+            Attempt::Fenced(error) if is_repeated_part(&batch, &error) => Attempt::Failed(error),
             attempt => attempt,
         };
         let mut finished = Vec::new();
@@ -350,4 +351,11 @@ impl PartitionQueue {
         self.release();
         finished
     }
+}
+
+/// Whether the sequence numbers of a part are used because its whole batch was appended. The producer id must be kept then:
+/// the broker would accept late requests with the old id after those with a new one.
+fn is_repeated_part(batch: &Batch, error: &SendError) -> bool {
+    let is_used = error.broker_code() == Some(ErrorCode::DuplicateSequence);
+    is_used && batch.is_part && batch.may_be_appended
 }
