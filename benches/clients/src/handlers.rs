@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use highwater_client::{Client, OrderBy, ProducerRecord, ReadRecord, Start};
 use tokio::sync::Notify;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 
 use crate::highwater::CLOSE_WITHIN;
 use crate::{ROUNDS, median, new_topic};
@@ -28,7 +28,9 @@ struct Progress {
 impl Progress {
     async fn handle(&self) {
         self.first_start.get_or_init(Instant::now);
-        tokio::time::sleep(WAIT).await;
+        // Tokio's timer would round the wait up to 11 ms.
+        let slept = spawn_blocking(|| std::thread::sleep(WAIT)).await;
+        slept.expect("sleeping does not panic");
         if self.handled.fetch_add(1, Ordering::Relaxed) + 1 == RECORDS {
             self.last_end.get_or_init(Instant::now);
             self.all_handled.notify_one();
@@ -109,7 +111,7 @@ async fn with_consumer(client: &Client, topic: &str, round: usize) -> Result<f64
     progress.rate()
 }
 
-/// The same handlers in plain loops. Tokio rounds a sleep up to a whole millisecond, so no consumer can reach the ideal rate.
+/// The same handlers in plain loops, which no consumer can beat.
 async fn without_client() -> Result<f64> {
     let progress = Arc::new(Progress::default());
     let mut loops = JoinSet::new();
