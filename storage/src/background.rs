@@ -11,6 +11,7 @@
 //! | `hw-read-ahead` | loads what a reader of cold records will want next | `bring_in` |
 //! | `hw-maintain` | seals, repairs, deletions | a roll, a damaged index, a deleted log |
 //! | `hw-shrink` | frees disk space in steps | a large segment that was deleted |
+//! | `hw-unmap` | unmaps sealed segments that are unused or exceed their memory | a timer, while any is mapped |
 //!
 //! A log is in each queue at most once, so the queues are bounded by the number of logs. There may be several
 //! `hw-prepare` and `hw-maintain`, but each log always uses the same ones (`sharded_queue`).
@@ -19,7 +20,7 @@ use std::collections::VecDeque;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Condvar, Mutex};
 
@@ -42,6 +43,7 @@ use crate::tail::Sizes;
 use crate::tail_file::Descriptors;
 
 mod flush_queue;
+mod map_cache;
 mod sharded_queue;
 mod write_back_queue;
 
@@ -49,6 +51,7 @@ pub(crate) use flush_queue::{FlushQueue, FlushReason};
 pub(crate) use write_back_queue::timer_grid;
 
 use flush_queue::FlushTurn;
+use map_cache::MapCache;
 use sharded_queue::ShardedQueue;
 use write_back_queue::WriteBackQueue;
 
@@ -113,7 +116,7 @@ pub(crate) enum Maintenance {
 
 impl Shared {
     pub(crate) fn new(options: EngineOptions) -> Arc<Self> {
-        let maps = MapCache::new(options.mapped_segments_max);
+        let maps = MapCache::new(options.mapped_segments_max, options.mapped_memory_max);
         let producers = Arc::new(ProducerBudget::new(options.producers_max));
         let journal = Journal::new(&options);
         let descriptors = Descriptors::new(options.descriptors_max);
@@ -269,52 +272,6 @@ impl<T> Queue<T> {
     }
 }
 
-/// Tracks which sealed segments are mapped, and unmaps the least recently used ones.
-#[derive(Debug)]
-pub(crate) struct MapCache {
-    max: usize,
-    mapped: Mutex<VecDeque<Weak<Segment>>>,
-}
-
-impl MapCache {
-    fn new(max: usize) -> Self {
-        Self {
-            max: max.max(1),
-            mapped: Mutex::new(VecDeque::new()),
-        }
-    }
-
-    /// Records that a segment was mapped. If there are too many, others are unmapped: those not used since the last
-    /// check, in the order in which they were mapped.
-    pub(crate) fn on_mapped(&self, segment: &Arc<Segment>) {
-        let mut victims = Vec::new();
-        {
-            let mut mapped = self.mapped.lock();
-            mapped.push_back(Arc::downgrade(segment));
-            // Each round checks every segment at most once, plus once more if all were used.
-            let mut looks = mapped.len() * 2;
-            while mapped.len() > self.max && looks > 0 {
-                looks -= 1;
-                let Some(candidate) = mapped.pop_front().and_then(|oldest| oldest.upgrade()) else {
-                    continue;
-                };
-                if candidate.touched.swap(false, Ordering::Relaxed) {
-                    mapped.push_back(Arc::downgrade(&candidate));
-                } else {
-                    victims.push(candidate);
-                }
-            }
-        }
-        for victim in victims {
-            victim.unmap();
-        }
-    }
-
-    pub(crate) fn mapped(&self) -> u64 {
-        self.mapped.lock().len() as u64
-    }
-}
-
 /// The running threads; they end when this is stopped.
 #[derive(Debug, Default)]
 pub(crate) struct Threads {
@@ -345,6 +302,11 @@ impl Threads {
         threads.spawn("hw-shrink", shared, |shared| {
             while let Some(deleted) = shared.shrink.pop() {
                 deleted.free(shared);
+            }
+        })?;
+        threads.spawn("hw-unmap", shared, |shared| {
+            while shared.maps.wait_for_sweep() {
+                shared.maps.sweep();
             }
         })?;
         threads.spawn("hw-read-ahead", shared, |shared| {
@@ -409,6 +371,7 @@ impl Threads {
         shared.flush.stop(discard);
         shared.prepare.stop(true);
         shared.shrink.stop(true);
+        shared.maps.stop();
         shared.maintain.stop(discard);
         for handle in self.handles.drain(..) {
             if handle.join().is_err() {

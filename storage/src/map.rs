@@ -39,6 +39,10 @@ use memmap2::{Advice, MmapOptions, MmapRaw, UncheckedAdvice};
 
 use crate::{pages, shrink};
 
+mod loaded;
+
+use loaded::Loaded;
+
 /// Larger ranges are synced in pieces. Whatever else needs the disk waits for one piece: other syncs, and the allocation of
 /// space, which blocks appends meanwhile.
 const SYNC_BYTES_MAX: usize = 8 << 20;
@@ -57,6 +61,7 @@ pub struct Map {
     takes_stores: AtomicBool,
     /// The numbers of the file system and of the file. No other file gets them while the map lives.
     file: Option<(u64, u64)>,
+    loaded: Loaded,
 }
 
 impl Map {
@@ -69,7 +74,10 @@ impl Map {
         install_handler();
         shrink::keep_whole(file)?;
         let raw = MmapOptions::new().len(length).map_raw(file)?;
-        Ok(Self::over(raw, Some(file), length, published))
+        let map = Self::over(raw, Some(file), length, published);
+        // Appends and reads at the tail touch its pages without loading them.
+        map.loaded.note(&(0..length));
+        Ok(map)
     }
 
     /// Maps the first `length` bytes of a file that no longer changes.
@@ -114,6 +122,7 @@ impl Map {
             has_writer: AtomicBool::new(false),
             takes_stores: AtomicBool::new(true),
             file: file.and_then(numbers_of),
+            loaded: Loaded::nothing(),
         })
     }
 
@@ -198,7 +207,13 @@ impl Map {
     /// # Errors
     /// The error of the disk.
     pub fn populate_read(&self, range: Range<usize>) -> io::Result<()> {
+        self.loaded.note(&range);
         self.advise(Advice::PopulateRead, range)
+    }
+
+    /// About how much memory the kernel keeps until the map is dropped, mostly for page tables.
+    pub(crate) fn kernel_bytes(&self) -> usize {
+        self.loaded.kernel_bytes(self.published(), page_bytes())
     }
 
     /// Prefaults the pages of a range for writing, so that appends do not wait for them.

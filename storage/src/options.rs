@@ -154,6 +154,9 @@ pub struct EngineOptions {
     pub recovery_threads: usize,
     /// The maximal number of mapped sealed segments. Readers keep the maps that they use beyond that.
     pub mapped_segments_max: usize,
+    /// The memory for their page tables, indexes and aborted transactions, in bytes. A thread enforces it shortly after it is
+    /// exceeded.
+    pub mapped_memory_max: u64,
     /// The number of open segment files beyond which a log with several finished segments waits for their seals before
     /// it begins another one. Each log may always have two finished segments that are not sealed yet.
     pub open_segments_max: usize,
@@ -190,6 +193,7 @@ impl Default for EngineOptions {
             segment_threads: 1,
             recovery_threads: 0,
             mapped_segments_max: 8192,
+            mapped_memory_max: u64::MAX,
             open_segments_max: 8192,
             descriptors_max: usize::MAX,
             logs_max: usize::MAX,

@@ -93,6 +93,17 @@ impl MappedIndex {
             Self::Rebuilt(builder) => (&builder.offsets, &builder.times),
         }
     }
+
+    /// Its memory beside the page cache, in bytes.
+    fn memory(&self) -> usize {
+        match self {
+            Self::Files { offsets, times } => {
+                let maps = offsets.iter().chain(times);
+                maps.map(|map| map.kernel_bytes()).sum()
+            }
+            Self::Rebuilt(builder) => builder.offsets.len() + builder.times.len(),
+        }
+    }
 }
 
 fn whole(map: Option<&Arc<Map>>) -> &[u8] {
@@ -137,6 +148,8 @@ pub(crate) struct Segment {
     aborted: RwLock<Option<Aborted>>,
     /// Whether the segment was used since the map cache last checked.
     pub(crate) touched: AtomicBool,
+    /// How many sweeps of the map cache in a row have found it unused.
+    pub(crate) unused_sweeps: AtomicU32,
     /// The segment is no longer part of its log: its files are being removed, or their names have other content.
     is_gone: AtomicBool,
     /// The file may have readers that `content` does not show: sockets ([`crate::FileRange::open`]), or an evicted map.
@@ -206,6 +219,7 @@ impl Segment {
             needs_repair: AtomicBool::new(false),
             aborted: RwLock::new(None),
             touched: AtomicBool::new(false),
+            unused_sweeps: AtomicU32::new(0),
             is_gone: AtomicBool::new(false),
             has_lent_pages: AtomicBool::new(false),
         })
@@ -297,8 +311,10 @@ impl Segment {
     // ---- appends ----
 
     pub(crate) fn attach_tail(&self, tail: Arc<Tail>) {
+        // Held across both changes, or `unmap` could drop the new map.
+        let mut attached = self.tail.lock();
         *self.content.write() = Some(Arc::clone(&tail.map));
-        *self.tail.lock() = Some(tail);
+        *attached = Some(tail);
         self.has_tail.store(true, Ordering::Release);
     }
 
@@ -432,20 +448,39 @@ impl Segment {
         *self.aborted.write() = aborted;
     }
 
+    /// About how much memory [`Segment::unmap`] would free, in bytes. The page cache does not count.
+    pub(crate) fn mapped_memory(&self) -> u64 {
+        if self.has_tail.load(Ordering::Acquire) {
+            return 0;
+        }
+        let content = self.content.read().as_deref().map_or(0, Map::kernel_bytes);
+        let aborted = self.aborted.read().as_deref().map_or(0, size_of_val);
+        let index = match &*self.index.read() {
+            SegmentIndex::Sealed(_, Some(loaded)) => loaded.memory(),
+            SegmentIndex::Sealed(_, None) | SegmentIndex::Memory(_) => 0,
+        };
+        (content + aborted + index) as u64
+    }
+
     /// Drops the map and the indexes, unless the segment is being written.
     pub(crate) fn unmap(&self) {
-        if self.tail.lock().is_some() {
+        let tail = self.tail.lock();
+        if tail.is_some() {
             return;
         }
-        self.set_aborted(None);
         let mut content = self.content.write();
-        if content.take().as_ref().is_some_and(has_readers) {
+        // Dropped last, so that no reader waits for the kernel to free its page tables.
+        let map = content.take();
+        if map.as_ref().is_some_and(has_readers) {
             self.lend_pages();
         }
-        drop(content);
+        drop((content, tail));
+        self.set_aborted(None);
+        self.unverified.shrink();
         if let SegmentIndex::Sealed(_, loaded) = &mut *self.index.write() {
             *loaded = None;
         }
+        drop(map);
     }
 
     /// Notes that the file must not be shortened any more, because its readers cannot be counted.
@@ -488,7 +523,10 @@ impl Segment {
             SegmentIndex::Sealed(seal, None) => *seal,
         };
         let loaded = Arc::new(self.load_index(disk, map, &seal)?);
-        if let SegmentIndex::Sealed(_, slot) = &mut *self.index.write() {
+        // If the segment was unmapped meanwhile, nothing would drop the index again.
+        if let SegmentIndex::Sealed(_, slot) = &mut *self.index.write()
+            && self.content.read().is_some()
+        {
             *slot = Some(Arc::clone(&loaded));
         }
         let (offsets, times) = loaded.bytes();

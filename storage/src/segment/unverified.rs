@@ -7,6 +7,8 @@ use parking_lot::RwLock;
 
 /// The most ranges of a segment. Beyond that, bytes in the middle of a range are verified at each read.
 const RANGES_MAX: usize = 4096;
+/// The most ranges of a segment that is not mapped.
+const UNMAPPED_RANGES_MAX: usize = 16;
 /// The most damaged places to remember of a segment. Beyond that, the one that was found first is forgotten.
 const DAMAGED_MAX: usize = 16;
 
@@ -79,6 +81,17 @@ impl Unverified {
         ranges.splice(first..end, rest);
         let end = ranges.last().map_or(0, |last| last.end);
         self.end.store(end, Ordering::Release);
+    }
+
+    /// Frees the memory of many ranges. The bytes between them count as unverified again.
+    pub(super) fn shrink(&self) {
+        let mut ranges = self.ranges.write();
+        let count = ranges.len();
+        if count > UNMAPPED_RANGES_MAX {
+            ranges[0].end = ranges[count - 1].end;
+            ranges.truncate(1);
+        }
+        ranges.shrink_to_fit();
     }
 
     /// Notes where a read has met damage. Returns whether that is news.
@@ -171,5 +184,9 @@ mod tests {
         }
         assert_eq!(unverified.ranges.read().len(), RANGES_MAX);
         assert!(unverified.overlaps(&(99_998..99_999)));
+        unverified.shrink();
+        assert!(unverified.ranges.read().capacity() <= UNMAPPED_RANGES_MAX);
+        let mut never_verified = (0..100_000).step_by(2);
+        assert!(never_verified.all(|at| unverified.overlaps(&(at..at + 1))));
     }
 }
