@@ -32,6 +32,9 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause is at least this many times as long as the processor time of the look, which is long if there are very many
 /// logs.
 const LOOK_INTERVAL_FACTOR: u32 = 100;
+/// The order that a look has found holds for this many times its processor time. A look after every pass would make each pass
+/// cost as much as there are logs.
+const ORDER_FACTOR: u32 = 20;
 /// How often the compacted logs are listed while the metadata stays the same. A log that had to wait for disk space appears
 /// without a change of the metadata.
 const LIST_INTERVAL: Duration = Duration::from_secs(10);
@@ -104,6 +107,21 @@ struct Schedule {
     due: VecDeque<(Dirt, Arc<Partition>)>,
     /// The wait for the next look, once all of them are taken.
     pause: Duration,
+    /// Until then they keep their order.
+    ordered_until: Option<Instant>,
+}
+
+impl Schedule {
+    /// Notes a look that ends now, and has used so much processor time.
+    fn on_look(&mut self, now: Instant, used: Duration) {
+        self.pause = LOOK_INTERVAL.max(used * LOOK_INTERVAL_FACTOR);
+        self.ordered_until = Some(now + used * ORDER_FACTOR);
+    }
+
+    /// Whether it is worth finding out which log is the dirtiest by now.
+    fn is_order_old(&self, now: Instant) -> bool {
+        self.ordered_until.is_none_or(|until| now >= until)
+    }
 }
 
 /// A pass that may begin.
@@ -144,11 +162,12 @@ impl Worker {
                 false => Duration::ZERO,
             };
             // During a pass, another log may have become the dirtiest.
-            if self.passes.wait_for_completion(pause)? || schedule.due.is_empty() {
+            let has_completed = self.passes.wait_for_completion(pause)?;
+            if schedule.due.is_empty() || (has_completed && schedule.is_order_old(Instant::now())) {
                 let began = processor_time();
                 schedule.due = self.look(&mut schedule).into();
                 let used = processor_time().saturating_sub(began);
-                schedule.pause = LOOK_INTERVAL.max(used * LOOK_INTERVAL_FACTOR);
+                schedule.on_look(Instant::now(), used);
             }
             if let Some((dirt, partition)) = schedule.due.pop_front() {
                 return self.admit(partition, dirt);
@@ -355,6 +374,24 @@ fn pass(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_time_for_looks_between_passes_does_not_grow_with_the_square_of_the_logs() {
+        let (pass, look_per_log) = (Duration::from_millis(1), Duration::from_micros(2));
+        for logs in [500, 5000, 20_000] {
+            let (mut schedule, mut now) = (Schedule::default(), Instant::now());
+            let (look, mut looks) = (look_per_log * logs, 0_u32);
+            for _ in 0..logs {
+                if schedule.is_order_old(now) {
+                    now += look;
+                    looks += 1;
+                    schedule.on_look(now, look);
+                }
+                now += pass;
+            }
+            assert!(looks > 1 && look * looks <= pass * logs / 10, "{looks}");
+        }
+    }
 
     #[test]
     fn the_compactor_alternates_between_overdue_logs_and_the_dirtiest_log() {
