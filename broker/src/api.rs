@@ -6,7 +6,7 @@
 //! instead of a handler, and an API that coordinators answer a `CoordinatorRequest`.
 //!
 //! The task that has read a request also handles it, if it need not wait: passing it to another
-//! thread costs more than the work itself.
+//! thread costs more than the work itself. [`surveys`] are the exception.
 
 mod abort_hanging;
 pub(crate) mod acknowledgement;
@@ -66,6 +66,7 @@ mod response;
 mod restore_batches;
 pub(crate) mod schemas;
 pub(crate) mod session_wait;
+pub(crate) mod surveys;
 #[cfg(test)]
 mod test_peer;
 #[cfg(test)]
@@ -192,8 +193,8 @@ pub(crate) struct Peer {
     pub(crate) queues: Arc<UsedQueues>,
     /// The order of requests with batches of transactions.
     pub(crate) producer_turns: ProducerTurns,
-    /// Set while a produce request waits for the check of its schemas. It has taken `producer_turns` along, and no other
-    /// request begins until they are back, so that appends keep their order.
+    /// Set while a produce request waits for the check of its schemas, or a survey for its handler. It has taken
+    /// `producer_turns` along, and no other request begins until they are back, so that requests keep their order.
     pub(crate) lent_turns: Option<oneshot::Receiver<ProducerTurns>>,
     /// The request is this broker's own, such as one that appends dead letters.
     pub(crate) is_this_broker: bool,
@@ -372,6 +373,7 @@ pub(crate) fn dispatch(
     frame: Bytes,
     received: Instant,
 ) -> Answer {
+    let is_survey = surveys::is_survey(shared, &frame);
     let mut input = Decoder::new(frame).limit_elements(REQUEST_ELEMENTS_MAX);
     let Ok(header) = decode_request_header(&mut input) else {
         // Without a correlation id the response cannot be matched to a request, so the connection
@@ -443,13 +445,21 @@ pub(crate) fn dispatch(
     if let Err(refusal) = gate::check(shared, api, peer.node_id()) {
         return Answer::Now(sender.refuse(api, shared, &refusal));
     }
-    old_forms::answer(Incoming {
-        shared,
-        peer,
-        api,
-        sender,
-        input,
-    })
+    let held = input.remaining().saturating_mul(4);
+    let handle = move |shared: &Arc<Shared>, peer: &mut Peer| {
+        old_forms::answer(Incoming {
+            shared,
+            peer,
+            api,
+            sender,
+            input,
+        })
+    };
+    if is_survey {
+        surveys::answer(shared, peer, held, handle)
+    } else {
+        handle(shared, peer)
+    }
 }
 
 /// A request that is not decoded yet.

@@ -42,6 +42,7 @@ mod share_fetch;
 mod share_groups;
 mod share_offsets;
 mod shared_polls;
+mod surveys;
 #[cfg(test)]
 pub(crate) mod test_client;
 mod topic_partitions;
@@ -198,6 +199,7 @@ pub(crate) fn dispatch(
         peer.audit_refusal(shared, api.name(), NOT_LOGGED_IN);
         return CLOSE;
     }
+    let is_survey = surveys::is_survey(shared, api, start.version, &rest);
     let body = match read_header(peer, api, start.version, rest) {
         Ok(body) => body,
         Err(error) => {
@@ -206,17 +208,24 @@ pub(crate) fn dispatch(
         }
     };
     let held = body.remaining().saturating_mul(4);
-    let call = Call {
-        shared,
-        origin: peer.origin(),
-        api,
-        peer,
-        to,
-        held,
+    let handle = move |shared: &Arc<Shared>, peer: &mut Peer| {
+        let call = Call {
+            shared,
+            origin: peer.origin(),
+            api,
+            peer,
+            to,
+            held,
+        };
+        match api {
+            ApiKey::Fetch => shared_polls::answer(body, call),
+            _ => answer(api, body, call),
+        }
     };
-    match api {
-        ApiKey::Fetch => shared_polls::answer(body, call),
-        _ => answer(api, body, call),
+    if is_survey {
+        crate::api::surveys::answer(shared, peer, held, handle)
+    } else {
+        handle(shared, peer)
     }
 }
 

@@ -61,6 +61,7 @@ use crate::resources::disk_space::{DiskSpace, Writers};
 use crate::resources::disk_turns::DiskTurns;
 use crate::resources::machine::Limits;
 use crate::resources::quotas::Accounts;
+use crate::resources::spawn::Aside;
 use crate::telemetry::foreign::ForeignPeers;
 use crate::telemetry::load::{Load, Sources};
 use crate::telemetry::metrics::Metrics;
@@ -110,6 +111,8 @@ pub(crate) struct Shared {
     /// The connections for those of their requests that need other brokers.
     pub(crate) kafka_peers: OnceLock<Arc<Peers>>,
     pub(crate) disk_turns: DiskTurns,
+    /// Runs the requests that cost more as the cluster grows.
+    pub(crate) surveys: Aside,
     pub(crate) logins: Logins,
     pub(crate) lease: Arc<Lease>,
     pub(crate) witness: Arc<OwnWitness>,

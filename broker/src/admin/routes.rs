@@ -13,6 +13,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, delete, get, patch, post, put};
 use axum::{Extension, Json, Router};
+use futures_util::FutureExt;
 use highwater_config::{AdminConfig, SecurityMode, Switch};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicName;
@@ -33,6 +34,7 @@ use super::{
     queues, quotas, transactions,
 };
 use crate::access::CLUSTER;
+use crate::resources::spawn::Aside;
 use crate::telemetry::metrics;
 
 /// Number of potentially large responses that are generated at the same time.
@@ -49,6 +51,7 @@ pub(super) struct App {
     allowed_hosts: AllowedHosts,
     request_bytes_max: usize,
     large_responses: Semaphore,
+    surveys: Aside,
 }
 
 /// The argument by which a handler gets the [`App`].
@@ -148,6 +151,7 @@ pub(super) fn router(
         allowed_hosts: AllowedHosts::new(config.hosts.clone(), address),
         request_bytes_max,
         large_responses,
+        surveys: Aside::new(LARGE_RESPONSES_MAX),
     });
     let table = ROUTES.iter().fold(Router::new(), |router, route| {
         let admit = middleware::from_fn_with_state((Arc::clone(&app), route), admit);
@@ -181,15 +185,29 @@ impl App {
         &self,
         question: impl FnOnce(&dyn AdminBackend) -> T + Send + 'static,
     ) -> Result<T, AdminError> {
-        let failed = || {
-            let message = "the request failed inside the broker; see the broker's log";
-            AdminError::of_broker(ErrorCode::Internal, message)
-        };
         let _permit = self.large_responses.acquire().await.map_err(|_| failed())?;
         let backend = Arc::clone(&self.backend);
         let asked = tokio::task::spawn_blocking(move || question(&*backend));
         asked.await.map_err(|_| failed())
     }
+}
+
+fn failed() -> AdminError {
+    let message = "the request failed inside the broker; see the broker's log";
+    AdminError::of_broker(ErrorCode::Internal, message)
+}
+
+/// Whether the response grows with the cluster. The thread of the endpoint also accepts the connections of clients.
+fn is_survey(method: &Method, path: &str) -> bool {
+    let lists = [
+        "/v1/acls",
+        "/v1/groups",
+        "/v1/hanging-transactions",
+        "/v1/queues",
+        "/v1/topics",
+        "/v1/transactions",
+    ];
+    *method == Method::GET && lists.into_iter().any(|list| path.starts_with(list))
 }
 
 pub(super) fn not_ready() -> AdminError {
@@ -249,7 +267,17 @@ async fn guard(app: AppState, request: Request, next: Next) -> Response {
     if let Err(refused) = host.and(check_origin(request.method(), request.headers())) {
         return refused.into_response();
     }
-    match tokio::time::timeout(app.request_timeout, next.run(request)).await {
+    let is_aside = is_survey(request.method(), request.uri().path());
+    let (surveys, work) = (&app.surveys, next.run(request).boxed());
+    let handled = async move {
+        if is_aside {
+            let response = surveys.drive(work).await;
+            response.unwrap_or_else(|| failed().into_response())
+        } else {
+            work.await
+        }
+    };
+    match tokio::time::timeout(app.request_timeout, handled).await {
         Ok(response) => response,
         Err(_) => {
             let message = "the request was not received completely, or not completed, in time";

@@ -3,6 +3,8 @@
 //! tokio compiles its code for a task again for each type of future or closure. These functions box the work and its result,
 //! so that all callers share one copy.
 
+mod aside;
+
 use std::any::Any;
 use std::io;
 use std::time::Duration;
@@ -13,7 +15,9 @@ use highwater_transport::build_runtime;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::{JoinError, JoinHandle};
 
-/// The threads of each network thread for blocking work: reads of cold data and topic changes.
+pub(crate) use self::aside::Aside;
+
+/// The threads of each network thread for blocking work: reads of cold data, topic changes and surveys.
 pub(crate) const NETWORK_BLOCKING_THREADS: usize = 16;
 
 /// A result that passes through code which is not generic.

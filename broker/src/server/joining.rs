@@ -43,6 +43,7 @@ use crate::resources::disk_space::DiskSpace;
 use crate::resources::disk_turns::DiskTurns;
 use crate::resources::machine::{Limits, Machine};
 use crate::resources::quotas::Accounts;
+use crate::resources::spawn::Aside;
 use crate::server::cluster_tasks::ClusterTasks;
 use crate::server::opening::{Directory, advertised};
 use crate::server::{StartError, blocking_step};
@@ -288,6 +289,7 @@ impl Joining {
             share_sessions: ShareSessions::new(limits.in_flight_bytes_max),
             kafka_peers: Default::default(),
             disk_turns: DiskTurns::new().map_err(StartError::Thread)?,
+            surveys: Aside::for_surveys(),
             controller_client,
             metadata,
             partitions,

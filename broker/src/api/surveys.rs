@@ -1,0 +1,192 @@
+//! Surveys: requests that list or describe a part of the cluster, and so cost more as it grows.
+//!
+//! Whatever the protocol, a survey passes the checks of its connection on the network thread. Everything after that runs
+//! [aside](crate::resources::spawn::Aside): decoding, the rules of access, the handler, and the encoding of the response.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use highwater_coordination::cluster_image::TopicImage;
+use highwater_protocol::api::Api;
+use highwater_protocol::codec::Decoder;
+use highwater_protocol::frame::{decode_body, decode_request_header};
+use highwater_protocol::messages::MetadataRequest;
+use tokio::sync::oneshot;
+
+use super::{Answer, Peer, Response};
+use crate::shared::Shared;
+
+/// A request up to this size names few enough topics to be answered at once, without a wait for the surveys of others.
+pub(crate) const FEW_NAMES_BYTES: usize = 2 << 10;
+
+/// The same for the partitions in the metadata. Producers and consumers wait for it.
+const FEW_PARTITIONS: usize = 2_000;
+
+/// Whether a frame of Highwater's own protocol is a survey.
+pub(super) fn is_survey(shared: &Shared, frame: &Bytes) -> bool {
+    let code = frame.first_chunk::<2>().copied().map(u16::from_be_bytes);
+    match code.and_then(Api::from_code) {
+        Some(Api::Metadata) => {
+            frame.len() > FEW_NAMES_BYTES || asks_for_many(shared, frame) == Some(true)
+        }
+        Some(Api::DescribeConfigs) => frame.len() > FEW_NAMES_BYTES,
+        Some(
+            Api::Balance
+            | Api::DescribeAcls
+            | Api::DescribeGroups
+            | Api::DescribeQuotas
+            | Api::DescribeTokens
+            | Api::DescribeTransactions
+            | Api::DescribeUsers
+            | Api::ListGroups
+            | Api::ListQueues
+            | Api::ListTransactions
+            | Api::OpenTransactions,
+        ) => true,
+        _ => false,
+    }
+}
+
+/// `None` if the request for metadata is malformed.
+fn asks_for_many(shared: &Shared, frame: &Bytes) -> Option<bool> {
+    let mut input = Decoder::new(frame.clone()).limit_elements(FEW_NAMES_BYTES);
+    let header = decode_request_header(&mut input).ok()?;
+    let request: MetadataRequest = decode_body(input, header.version).ok()?;
+    let image = shared.metadata.image();
+    let Some(names) = request.topics else {
+        return Some(have_many_partitions(image.topics()));
+    };
+    let topics = names.iter().filter_map(|name| image.topic(name));
+    Some(have_many_partitions(topics))
+}
+
+/// Whether the metadata of these topics is a survey. It counts no further than it must.
+pub(crate) fn have_many_partitions<'a>(
+    mut topics: impl Iterator<Item = &'a Arc<TopicImage>>,
+) -> bool {
+    let mut partitions = 0;
+    topics.any(|topic| {
+        partitions += topic.partitions.len();
+        partitions > FEW_PARTITIONS
+    })
+}
+
+/// Answers a survey with `handle`. The request holds `held` bytes until then.
+pub(crate) fn answer(
+    shared: &Arc<Shared>,
+    peer: &mut Peer,
+    held: usize,
+    handle: impl FnOnce(&Arc<Shared>, &mut Peer) -> Answer + Send + 'static,
+) -> Answer {
+    let mut asker = Peer {
+        // Without it, a client's request would count as one of the broker that has forwarded it.
+        is_forwarded: peer.is_forwarded,
+        ..peer.for_one_request()
+    };
+    // The next request waits for the handler, so requests begin in their order, and a client that reads no responses cannot
+    // pile them up. Kafka's requests wait anyway, and those of a broker may be heartbeats.
+    let mut lent = None;
+    if peer.kafka_listener.is_none() && peer.node_id().is_none() {
+        let (give_back, lent_turns) = oneshot::channel();
+        peer.lent_turns = Some(lent_turns);
+        lent = Some((give_back, std::mem::take(&mut peer.producer_turns)));
+    }
+    let (shared, own) = (Arc::clone(shared), Arc::clone(shared));
+    let begin = move || handle(&own, &mut asker);
+    let work = async move {
+        let answer = shared.surveys.run(begin).await;
+        if let Some((give_back, turns)) = lent {
+            // The receiver is gone if the connection is.
+            let _ = give_back.send(turns);
+        }
+        let response = match answer {
+            Some(Answer::Now(response)) => Some(response),
+            Some(Answer::Later(rest, _)) => shared.surveys.drive(rest).await,
+            Some(Answer::Never) => Some(Response::none()),
+            Some(Answer::Last(response)) => Some(response.and_close()),
+            None => None,
+        };
+        response.unwrap_or_else(Response::closing)
+    };
+    Answer::Later(Box::pin(work), held)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::thread;
+    use std::time::Instant;
+
+    use highwater_protocol::ids::NodeId;
+    use highwater_protocol::messages::{DescribeConfigsRequest, ListGroupsRequest};
+
+    use super::*;
+    use crate::EmbeddedBroker;
+    use crate::access::tests::{decoded, frame, peer};
+    use crate::api::dispatch;
+    use crate::api::test_peer::call;
+    use crate::api::test_requests::create_topic;
+    use crate::auth::caller::Caller;
+
+    #[tokio::test]
+    async fn lists_and_requests_for_many_topics_are_surveys_but_the_metadata_of_few_is_not() {
+        let broker = EmbeddedBroker::start().await.unwrap();
+        let shared = broker.running().shared();
+        call(shared, &create_topic("a", 20, &[])).await;
+        let names = |count: usize| vec!["a".to_owned(); count];
+        let metadata = |topics| is_survey(shared, &frame(&MetadataRequest { topics }));
+        assert!(!metadata(None));
+        // A name counts each time, which saves the test from creating so many partitions.
+        assert!(!metadata(Some(names(FEW_PARTITIONS / 20))));
+        assert!(metadata(Some(names(FEW_PARTITIONS / 20 + 1))));
+        let configs = |topics| {
+            let request = DescribeConfigsRequest { topics, keys: None };
+            is_survey(shared, &frame(&request))
+        };
+        assert!(!configs(names(1)));
+        assert!(configs(names(FEW_NAMES_BYTES)));
+        let states = Vec::new();
+        assert!(is_survey(shared, &frame(&ListGroupsRequest { states })));
+        assert!(!is_survey(shared, &Bytes::new()));
+        broker.shutdown().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn the_next_request_of_a_client_waits_until_its_survey_is_handled() {
+        let broker = EmbeddedBroker::start().await.unwrap();
+        let shared = broker.running().shared();
+        let mut client = peer(Caller::default(), None);
+        let request = frame(&DescribeConfigsRequest {
+            topics: vec!["orders".to_owned(); 1000],
+            keys: None,
+        });
+        let later = dispatch(shared, &mut client, request, Instant::now());
+        let mut turns = client.lent_turns.take().unwrap();
+        assert!(turns.try_recv().is_err());
+        let response = later.into_response().await;
+        assert!(turns.try_recv().is_ok());
+        let response = Bytes::from(response.into_slices().concat()).slice(4..);
+        let described = decoded::<DescribeConfigsRequest>(response).unwrap();
+        assert_eq!(described.topics.len(), 1);
+        broker.shutdown().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_forwarded_survey_runs_on_another_thread_without_the_rights_of_the_broker() {
+        let broker = EmbeddedBroker::start().await.unwrap();
+        let mut link = peer(Caller::default(), Some(NodeId::new(77)));
+        link.is_forwarded = true;
+        let (report, reported) = mpsc::channel();
+        let later = answer(broker.running().shared(), &mut link, 0, move |_, asker| {
+            let seen = (thread::current().id(), asker.origin().link);
+            report.send(seen).unwrap();
+            Answer::Never
+        });
+        assert!(link.lent_turns.is_none(), "heartbeats would wait");
+        later.into_response().await;
+        let (handled_by, as_broker) = reported.try_recv().unwrap();
+        assert_ne!(handled_by, thread::current().id());
+        assert_eq!(as_broker, None);
+        broker.shutdown().await.unwrap();
+    }
+}

@@ -1,0 +1,146 @@
+//! Runs work beside a thread that others wait for.
+//!
+//! The work runs on the blocking threads of the caller's runtime. So it can use that runtime's timers and connections, and ends
+//! with it.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+
+use futures_util::future::BoxFuture;
+use highwater_config::machine_scale;
+use tokio::sync::{Notify, Semaphore};
+
+use super::blocking;
+use crate::resources::machine::Machine;
+
+/// Surveys that a broker works on at once, to be multiplied by [`machine_scale`].
+const SURVEYS: usize = 2;
+
+/// Limits how much of such work runs at once, because it builds large responses. The rest waits in order.
+#[derive(Debug)]
+pub(crate) struct Aside {
+    places: Arc<Semaphore>,
+}
+
+/// Keeps a wake-up that comes while the work is being polled.
+#[derive(Default)]
+struct Woken(Notify);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
+}
+
+impl Aside {
+    pub(crate) fn new(places: usize) -> Self {
+        Self {
+            places: Arc::new(Semaphore::new(places)),
+        }
+    }
+
+    /// For the lists and descriptions that clients ask for.
+    pub(crate) fn for_surveys() -> Self {
+        Self::new(SURVEYS * Machine::take().scale_within_memory(machine_scale()))
+    }
+
+    /// Runs a function. `None` if it panics, or the runtime ends.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let place = Arc::clone(&self.places).acquire_owned().await.ok()?;
+        let done = blocking(move || {
+            let _place = place;
+            work()
+        });
+        done.await.ok()
+    }
+
+    /// Like [`Self::run`], for each poll of a future. While the future waits, it has neither a place nor a thread.
+    ///
+    /// Cancel safety: the future is dropped after its present poll.
+    pub(crate) async fn drive<T: Send + 'static>(&self, work: BoxFuture<'static, T>) -> Option<T> {
+        let mut work = Polled {
+            work,
+            woken: Arc::default(),
+        };
+        loop {
+            let (rest, polled) = self.run(move || work.once()).await?;
+            if let Poll::Ready(output) = polled {
+                return Some(output);
+            }
+            work = rest;
+            let woken = Arc::clone(&work.woken);
+            woken.0.notified().await;
+        }
+    }
+}
+
+/// A future that moves to another thread for each poll.
+struct Polled<T> {
+    work: BoxFuture<'static, T>,
+    woken: Arc<Woken>,
+}
+
+impl<T> Polled<T> {
+    fn once(mut self) -> (Self, Poll<T>) {
+        let waker = Waker::from(Arc::clone(&self.woken));
+        let polled = self.work.as_mut().poll(&mut Context::from_waker(&waker));
+        (self, polled)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::thread;
+    use std::time::Duration;
+
+    use futures_util::future::join;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    const PATIENCE: Duration = Duration::from_secs(60);
+
+    #[tokio::test]
+    async fn the_thread_of_the_caller_goes_on_while_the_work_blocks() {
+        let aside = Aside::new(1);
+        let (begin, has_begun) = oneshot::channel();
+        let (release, released) = mpsc::channel();
+        let work = aside.run(move || {
+            begin.send(()).unwrap();
+            released.recv_timeout(PATIENCE)
+        });
+        let bystander = async move {
+            has_begun.await.unwrap();
+            release.send(()).unwrap();
+        };
+        let (outcome, ()) = join(work, bystander).await;
+        assert_eq!(outcome, Some(Ok(())));
+    }
+
+    #[tokio::test]
+    async fn a_future_is_always_polled_aside_and_has_no_place_while_it_waits() {
+        let aside = Aside::new(1);
+        let (begin, has_begun) = oneshot::channel::<()>();
+        let (release, released) = oneshot::channel::<()>();
+        let work = async move {
+            let first = thread::current().id();
+            begin.send(()).unwrap();
+            released.await.unwrap();
+            tokio::task::yield_now().await;
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            [first, thread::current().id()]
+        };
+        let other = async {
+            has_begun.await.unwrap();
+            aside.run(move || release.send(()).unwrap()).await
+        };
+        let both = join(aside.drive(Box::pin(work)), other);
+        let (threads, other) = tokio::time::timeout(PATIENCE, both).await.unwrap();
+        assert_eq!(other, Some(()));
+        assert!(!threads.unwrap().contains(&thread::current().id()));
+    }
+}
