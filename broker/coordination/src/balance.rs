@@ -1,4 +1,4 @@
-//! Balancing: gives every node its share of replicas, leaders and bytes.
+//! Balancing: gives every node its share of each topic's replicas and leaders, and of the bytes.
 
 use std::collections::BTreeSet;
 
@@ -43,7 +43,8 @@ impl BalanceMove {
 }
 
 /// Plans moves that spread replicas and preferred leaders evenly over the brokers that are active and not being
-/// drained. Afterwards, no further move that the rule about racks allows would make them more even. Replicas also leave
+/// drained: first those of each topic, and then the totals, as [`crate::placement`] does for new topics. Afterwards, no
+/// further move that the rule about racks allows would make them more even. Replicas also leave
 /// a rack that holds at least two more replicas of the partition than another rack that could take one. Between equal
 /// brokers, the one with more bytes gives, and the one with fewer takes. Brokers that have reported their disks also swap large
 /// replicas for small ones, until their bytes are about in proportion to their disks.

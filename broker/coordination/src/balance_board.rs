@@ -1,19 +1,28 @@
 //! The search for moves that balance a cluster.
 //!
-//! Every step reduces, in this order of priority: the crowding of racks, the sum of the squares of the nodes' replica
-//! counts, that of their leader counts, and that of their bytes. So the search ends, and another search finds nothing more
-//! to improve.
+//! The rule is that of [`crate::placement`]: racks come first, then the shares of each topic, and then the totals. Every step
+//! reduces one of these measures, and raises none before it:
+//!
+//! 1. the crowding of racks;
+//! 2. the sum of the squares of the nodes' replica counts in each topic, and then that of their totals;
+//! 3. the same two sums for preferred leaders;
+//! 4. the sum of the squares of the nodes' bytes.
+//!
+//! So the search ends, and another search finds nothing more to improve.
 
+mod chains;
 mod swaps;
+mod trades;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeSet;
+use std::ops::Range;
 
 use highwater_protocol::ids::{NodeId, PartitionId};
+use highwater_protocol::limits::REPLICAS_PER_BROKER_MAX;
 
 use crate::cluster_image::{ClusterImage, TopicImage};
 use crate::failure_domains::FailureDomains;
-use crate::leader_spread::{LeaderCounts, even_out, path_to};
 use crate::node_loads::NodeLoads;
 use crate::reassignment::partitions_of;
 use crate::replica_sizes::{Coming, ReplicaSizes};
@@ -21,32 +30,42 @@ use crate::replica_sizes::{Coming, ReplicaSizes};
 /// All nodes and partitions, as indices. A node is `open` if its broker is active and not being drained. Only
 /// partitions whose replicas are all on open nodes can change.
 pub(crate) struct Board<'a> {
-    topics: Vec<&'a TopicImage>,
+    topics: Vec<Topic<'a>>,
     nodes: Vec<Node>,
+    /// The partitions that can change, topic by topic.
     partitions: Vec<Partition>,
-    /// For each node, its partitions that can change, by topic.
-    held: Vec<BTreeMap<usize, BTreeSet<usize>>>,
-    /// For each topic, the number of its replicas on each node.
-    of_topic: Vec<Vec<u32>>,
-    /// Pairs (from, to) of nodes between which no partition can move, as a search has found.
-    closed: Vec<bool>,
-    /// For each pair of nodes, the partition at which the next search starts. Those before it have moved already or
-    /// could not, so they are tried last.
-    searched: Vec<usize>,
+    /// For each node, its partitions that can change.
+    held: Vec<BTreeSet<usize>>,
     /// Number of swaps that have evened out bytes.
     swaps: usize,
+    /// How often the search has examined a partition.
+    #[cfg(test)]
+    looks: std::cell::Cell<usize>,
 }
 
-/// Once a partition is found that can move, the search examines at most this many for one that also suits the leader
-/// counts.
-const PREFERENCE_SEARCH_MAX: usize = 64;
+/// What a node has of a partition, and can pass to another node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Replica,
+    Leader,
+}
+
+/// A number for each [`Role`].
+type Counts = [u32; 2];
+
+struct Topic<'a> {
+    image: &'a TopicImage,
+    /// Its place in [`Board::partitions`].
+    span: Range<usize>,
+    /// What each node has of it, including the partitions that cannot change.
+    counts: Vec<Counts>,
+}
 
 struct Node {
     id: NodeId,
     domain: usize,
     open: bool,
-    replicas: u64,
-    leaders: u64,
+    counts: Counts,
     bytes: u64,
     /// Size of its disk in bytes; `None` if the sizes of its replicas are not known.
     capacity: Option<u64>,
@@ -85,8 +104,7 @@ impl<'a> Board<'a> {
                     id,
                     domain: domains.domain(id).unwrap_or_default(),
                     open: broker.takes_replicas(),
-                    replicas: 0,
-                    leaders: 0,
+                    counts: [0; 2],
                     // Known sizes are added up below, because a report may be older than the last move.
                     bytes: if capacity.is_some() {
                         0
@@ -101,19 +119,23 @@ impl<'a> Board<'a> {
                 }
             })
             .collect();
+        let topics = image.topics().map(|topic| Topic {
+            image: topic.as_ref(),
+            span: 0..0,
+            counts: vec![[0; 2]; nodes.len()],
+        });
         let mut board = Self {
-            topics: image.topics().map(AsRef::as_ref).collect(),
-            held: vec![BTreeMap::new(); nodes.len()],
-            of_topic: vec![vec![0; nodes.len()]; image.topics().len()],
-            closed: vec![false; nodes.len() * nodes.len()],
-            searched: vec![0; nodes.len() * nodes.len()],
+            topics: topics.collect(),
+            held: vec![BTreeSet::new(); nodes.len()],
             swaps: 0,
+            #[cfg(test)]
+            looks: std::cell::Cell::new(0),
             partitions: Vec::new(),
             nodes,
         };
         let mut topic = 0;
         for (owner, partition, now) in partitions_of(image) {
-            while board.topics[topic].id != owner.id {
+            while board.topics[topic].image.id != owner.id {
                 topic += 1;
             }
             let size = sizes.of_partition(owner, partition, now);
@@ -125,12 +147,13 @@ impl<'a> Board<'a> {
             for (position, node) in replicas.iter().enumerate() {
                 if let Some(node) = *node {
                     let holder = &mut board.nodes[node];
-                    holder.replicas += 1;
-                    holder.leaders += u64::from(position == 0);
                     if holder.capacity.is_some() {
                         holder.bytes = holder.bytes.saturating_add(size);
                     }
-                    board.of_topic[topic][node] += 1;
+                    board.count_in(Role::Replica, topic, node);
+                    if position == 0 {
+                        board.count_in(Role::Leader, topic, node);
+                    }
                 }
             }
             let open: Option<Vec<usize>> = replicas
@@ -160,36 +183,49 @@ impl<'a> Board<'a> {
     fn add(&mut self, partition: Partition) {
         let index = self.partitions.len();
         for node in &partition.replicas {
-            self.hold(*node, partition.topic, index);
+            self.held[*node].insert(index);
         }
+        let span = &mut self.topics[partition.topic].span;
+        *span = index - span.len()..index + 1;
         self.partitions.push(partition);
     }
 
-    fn hold(&mut self, node: usize, topic: usize, partition: usize) {
-        self.held[node].entry(topic).or_default().insert(partition);
+    fn count_in(&mut self, role: Role, topic: usize, node: usize) {
+        self.topics[topic].counts[node][role as usize] += 1;
+        self.nodes[node].counts[role as usize] += 1;
+    }
+
+    fn recount(&mut self, role: Role, topic: usize, from: usize, to: usize) {
+        self.topics[topic].counts[from][role as usize] -= 1;
+        self.nodes[from].counts[role as usize] -= 1;
+        self.count_in(role, topic, to);
+    }
+
+    /// What a node has of one topic, or with `None` of all.
+    fn count(&self, role: Role, topic: Option<usize>, node: usize) -> u32 {
+        let total = self.nodes[node].counts;
+        topic.map_or(total, |topic| self.topics[topic].counts[node])[role as usize]
+    }
+
+    /// Whether `from` can pass one to `to` without making these counts less even.
+    fn has_more(&self, role: Role, topic: Option<usize>, from: usize, to: usize) -> bool {
+        self.count(role, topic, from) > self.count(role, topic, to)
+    }
+
+    fn leads(&self, partition: usize, node: usize) -> bool {
+        self.partitions[partition].replicas[0] == node
     }
 
     /// Moves replicas and leaderships until no move is an improvement.
     pub(crate) fn balance(&mut self) {
         self.uncrowd_racks();
         loop {
-            self.even_replicas();
-            self.even_leaders();
+            self.even(Role::Replica);
+            self.even(Role::Leader);
             if !self.trade_leaders() && !self.even_bytes() {
                 break;
             }
         }
-        debug_assert!(self.closed_ways_are_closed());
-    }
-
-    /// Checks that no partition can move between nodes that are marked as closed.
-    fn closed_ways_are_closed(&self) -> bool {
-        let nodes = self.nodes.len();
-        let goes = |from: usize, to: usize| {
-            let mut held = self.held[from].values().flatten();
-            held.any(|partition| self.can_go(*partition, from, to))
-        };
-        (0..nodes * nodes).all(|way| !self.closed[way] || !goes(way / nodes, way % nodes))
     }
 
     /// The partitions whose replicas, or their order, have changed.
@@ -199,7 +235,7 @@ impl<'a> Board<'a> {
             .iter()
             .filter(|partition| partition.replicas != partition.before)
             .map(move |partition| Change {
-                topic: self.topics[partition.topic],
+                topic: self.topics[partition.topic].image,
                 partition: partition.partition,
                 from: ids(&partition.before),
                 to: ids(&partition.replicas),
@@ -224,6 +260,7 @@ impl<'a> Board<'a> {
     fn can_take(&self, partition: usize, to: usize) -> bool {
         let held = &self.partitions[partition];
         self.nodes[to].open
+            && self.count(Role::Replica, None, to) < REPLICAS_PER_BROKER_MAX
             && !held.replicas.contains(&to)
             && (held.before.contains(&to) || self.has_room(to, held.size))
     }
@@ -249,107 +286,42 @@ impl<'a> Board<'a> {
         }
         if !moved.before.contains(&from) {
             self.nodes[from].room = self.nodes[from].room.saturating_add(size);
-            for other in 0..self.nodes.len() {
-                self.set_closed(other, from, false);
-            }
         }
-        let led = u64::from(position == 0);
-        let giver = &mut self.nodes[from];
-        giver.replicas -= 1;
-        giver.leaders -= led;
-        giver.bytes = giver.bytes.saturating_sub(size);
-        let taker = &mut self.nodes[to];
-        taker.replicas += 1;
-        taker.leaders += led;
-        taker.bytes = taker.bytes.saturating_add(size);
-        self.of_topic[topic][from] -= 1;
-        self.of_topic[topic][to] += 1;
-        if let Some(held) = self.held[from].get_mut(&topic) {
-            held.remove(&partition);
-            if held.is_empty() {
-                self.held[from].remove(&topic);
-            }
+        self.nodes[from].bytes = self.nodes[from].bytes.saturating_sub(size);
+        self.nodes[to].bytes = self.nodes[to].bytes.saturating_add(size);
+        self.recount(Role::Replica, topic, from, to);
+        if position == 0 {
+            self.recount(Role::Leader, topic, from, to);
         }
-        self.hold(to, topic, partition);
-        self.reopen(partition);
+        self.held[from].remove(&partition);
+        self.held[to].insert(partition);
     }
 
-    /// Reopens the pairs of nodes between which this partition can move now. For all other partitions nothing has
-    /// changed.
-    fn reopen(&mut self, partition: usize) {
-        for from in self.partitions[partition].replicas.clone() {
-            for to in 0..self.nodes.len() {
-                if self.is_closed(from, to) && self.can_go(partition, from, to) {
-                    self.set_closed(from, to, false);
-                }
+    /// Whether `from`, which has a replica of the partition, can pass the role to `to`.
+    fn can_pass(&self, role: Role, partition: usize, from: usize, to: usize) -> bool {
+        #[cfg(test)]
+        self.looks.set(self.looks.get() + 1);
+        match role {
+            Role::Replica => self.can_go(partition, from, to),
+            Role::Leader => {
+                self.leads(partition, from)
+                    && self.partitions[partition].replicas[1..].contains(&to)
             }
         }
     }
 
-    fn is_closed(&self, from: usize, to: usize) -> bool {
-        self.closed[from * self.nodes.len() + to]
-    }
-
-    fn set_closed(&mut self, from: usize, to: usize, closed: bool) {
-        let nodes = self.nodes.len();
-        self.closed[from * nodes + to] = closed;
-    }
-
-    /// Chooses the partition to move from one node to the other. The topic that is spread most unevenly between the two
-    /// comes first. If `from` has more leaderships than `to`, a partition that it leads is preferred, otherwise one
-    /// that it follows.
-    fn find(&mut self, from: usize, to: usize) -> Option<usize> {
-        if from == to || !self.nodes[to].open || self.is_closed(from, to) {
-            return None;
+    /// Passes the role from one node to the other. Passing it back restores the order of the replicas.
+    fn pass(&mut self, role: Role, partition: usize, from: usize, to: usize) {
+        if role == Role::Replica {
+            self.shift(partition, from, to);
+            return;
         }
-        let with_lead = self.nodes[from].leaders > self.nodes[to].leaders;
-        let excess = |topic: usize| {
-            let held = &self.of_topic[topic];
-            i64::from(held[from]) - i64::from(held[to])
-        };
-        let mut last = None;
-        // Do not sort: nearly always, the first topic has a partition that can move.
-        while let Some(next) = self.held[from]
-            .keys()
-            .map(|topic| (excess(*topic), Reverse(*topic)))
-            .filter(|next| last.is_none_or(|last| *next < last))
-            .max()
-        {
-            last = Some(next);
-            if let Some(partition) = self.find_of_topic(next.1.0, from, to, with_lead) {
-                let nodes = self.nodes.len();
-                self.searched[from * nodes + to] = partition;
-                return Some(partition);
-            }
+        let led = &mut self.partitions[partition];
+        if let Some(position) = led.replicas.iter().position(|node| *node == to) {
+            led.replicas.swap(0, position);
+            let topic = led.topic;
+            self.recount(Role::Leader, topic, from, to);
         }
-        self.set_closed(from, to, true);
-        None
-    }
-
-    fn find_of_topic(
-        &self,
-        topic: usize,
-        from: usize,
-        to: usize,
-        with_lead: bool,
-    ) -> Option<usize> {
-        let held = self.held[from].get(&topic)?;
-        let start = self.searched[from * self.nodes.len() + to];
-        let mut fallback = None;
-        let mut looked_at = 0;
-        for partition in held.range(start..).chain(held.range(..start)).copied() {
-            if self.can_go(partition, from, to) {
-                if (self.partitions[partition].replicas[0] == from) == with_lead {
-                    return Some(partition);
-                }
-                fallback = fallback.or(Some(partition));
-            }
-            looked_at += usize::from(fallback.is_some());
-            if looked_at > PREFERENCE_SEARCH_MAX {
-                break;
-            }
-        }
-        fallback
     }
 
     /// Moves replicas out of racks that hold at least two more replicas of a partition than another rack that could
@@ -364,7 +336,8 @@ impl<'a> Board<'a> {
 
     fn uncrowding(&self, partition: usize) -> Option<(usize, usize)> {
         let crowd = |node: usize| self.inside(partition, self.nodes[node].domain);
-        let load = |node: usize| (self.nodes[node].replicas, self.nodes[node].bytes);
+        let topic = Some(self.partitions[partition].topic);
+        let load = |node: usize| self.load(Role::Replica, topic, node);
         let from = self.partitions[partition]
             .replicas
             .iter()
@@ -381,148 +354,74 @@ impl<'a> Board<'a> {
         nodes.filter(|node| self.nodes[*node].open).collect()
     }
 
-    /// Open nodes, those with the most replicas first.
-    fn by_load(&self) -> Vec<usize> {
+    /// Of two nodes, the one with the higher load gives, and the other one takes.
+    fn load(&self, role: Role, topic: Option<usize>, node: usize) -> (u32, u32, u64) {
+        let total = self.count(role, None, node);
+        (self.count(role, topic, node), total, self.nodes[node].bytes)
+    }
+
+    /// Open nodes, those with the highest load first.
+    fn by_load(&self, role: Role, topic: Option<usize>) -> Vec<usize> {
         let mut nodes = self.open_nodes();
-        nodes.sort_by_key(|node| {
-            let held = &self.nodes[*node];
-            (Reverse((held.replicas, held.bytes)), *node)
-        });
+        nodes.sort_by_key(|node| (Reverse(self.load(role, topic, *node)), *node));
         nodes
     }
+}
 
-    fn even_replicas(&mut self) {
-        let mut failed = BTreeSet::new();
-        loop {
-            let nodes = self.by_load();
-            if self.shift_directly(&nodes) {
-                continue;
-            }
-            // Where racks forbid a direct move, a chain of moves over other nodes may be possible.
-            let path = nodes
-                .iter()
-                .filter(|giver| !failed.contains(*giver))
-                .find_map(|giver| self.path(*giver));
-            match path {
-                None => return,
-                Some(path) if self.shift_along(&path) => failed.clear(),
-                Some(path) => {
-                    failed.insert(path[0]);
-                }
-            }
-        }
-    }
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::ids::{TopicId, TopicName};
+    use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 
-    fn shift_directly(&mut self, nodes: &[usize]) -> bool {
-        for from in nodes {
-            for to in nodes.iter().rev() {
-                if self.nodes[*from].replicas < self.nodes[*to].replicas + 2 {
-                    break;
-                }
-                if let Some(partition) = self.find(*from, *to) {
-                    self.shift(partition, *from, *to);
-                    return true;
-                }
-            }
-        }
-        false
-    }
+    use super::*;
+    use crate::cluster_image::PartitionImage;
+    use crate::controller::test_cluster::{TestCluster, node, nodes};
+    use crate::node_loads::NodeLoad;
 
-    /// The shortest path from a node to one with at least two replicas fewer.
-    fn path(&mut self, giver: usize) -> Option<Vec<usize>> {
-        let fewer = self.nodes[giver].replicas.checked_sub(2)?;
-        let mut before: BTreeMap<usize, usize> = BTreeMap::from([(giver, giver)]);
-        let mut queue = VecDeque::from([giver]);
-        while let Some(node) = queue.pop_front() {
-            if self.nodes[node].replicas <= fewer {
-                return Some(path_to(node, &before));
-            }
-            for next in 0..self.nodes.len() {
-                if !before.contains_key(&next) && self.find(node, next).is_some() {
-                    before.insert(next, node);
-                    queue.push_back(next);
-                }
-            }
-        }
-        None
-    }
-
-    /// Moves one replica along each step of the path. If a step fails, all are undone: an earlier step can take what a
-    /// later one needs.
-    fn shift_along(&mut self, path: &[usize]) -> bool {
-        let mut done = Vec::new();
-        for step in path.windows(2) {
-            let [from, to] = [step[0], step[1]];
-            let Some(partition) = self.find(from, to) else {
-                for (partition, from, to) in done.into_iter().rev() {
-                    self.shift(partition, to, from);
-                }
-                return false;
+    /// The partitions that the search examines, if all replicas are on the first three of five brokers. The disk of the fifth
+    /// has no room, so nothing can move between most pairs of brokers.
+    fn looks(topics: u32, partitions: u32) -> usize {
+        let mut image = TestCluster::of(5).image;
+        for number in 1..=topics {
+            let id = TopicId::from_bytes(u128::from(number).to_be_bytes());
+            let created = MetadataRecord::TopicCreated {
+                id,
+                name: TopicName::new(format!("t{number}").as_str()).unwrap(),
+                partitions,
+                replicas: 3,
+                isr_min: 1,
+                configs: Vec::new(),
             };
-            self.shift(partition, from, to);
-            done.push((partition, from, to));
-        }
-        true
-    }
-
-    /// Changes the order of replicas to even out the leaders.
-    fn even_leaders(&mut self) {
-        let mut counts: Vec<LeaderCounts> =
-            self.nodes.iter().map(|node| [node.leaders; 2]).collect();
-        let sets: Vec<Vec<usize>> = self
-            .partitions
-            .iter()
-            .map(|partition| partition.replicas.clone())
-            .collect();
-        let mut firsts: Vec<usize> = sets.iter().map(|set| set[0]).collect();
-        even_out(&mut counts, &sets, &mut firsts);
-        for (node, count) in self.nodes.iter_mut().zip(counts) {
-            node.leaders = count[0];
-        }
-        for (partition, first) in self.partitions.iter_mut().zip(firsts) {
-            if let Some(position) = partition.replicas.iter().position(|node| *node == first) {
-                partition.replicas[..=position].rotate_right(1);
-            }
-        }
-    }
-
-    /// For leaders that no order of replicas evens out: nodes with too many leaderships hand over partitions that they
-    /// lead, if necessary in exchange for partitions that they then follow.
-    fn trade_leaders(&mut self) -> bool {
-        let mut traded = false;
-        while let Some(trade) = self.leader_trade() {
-            for (partition, from, to) in trade {
-                self.shift(partition, from, to);
-            }
-            traded = true;
-        }
-        traded
-    }
-
-    fn leader_trade(&self) -> Option<Vec<(usize, usize, usize)>> {
-        let mut nodes = self.open_nodes();
-        nodes.sort_by_key(|node| (Reverse(self.nodes[*node].leaders), *node));
-        for from in &nodes {
-            for to in nodes.iter().rev() {
-                if self.nodes[*from].leaders < self.nodes[*to].leaders + 2 {
-                    break;
-                }
-                let goes = |partition: &usize, from: usize, to: usize, is_led: bool| {
-                    (self.partitions[*partition].replicas[0] == from) == is_led
-                        && self.can_go(*partition, from, to)
+            image.apply(&created).unwrap();
+            for index in 0..partitions {
+                let placed = PartitionImage {
+                    leader: Some(node(1)),
+                    replicas: nodes(&[1, 2, 3]),
+                    isr: nodes(&[1, 2, 3]),
+                    partition_epoch: 1,
+                    ..PartitionImage::default()
                 };
-                let held = |node: usize| self.held[node].values().flatten().copied();
-                let Some(given) = held(*from).find(|one| goes(one, *from, *to, true)) else {
-                    continue;
-                };
-                if self.nodes[*from].replicas > self.nodes[*to].replicas {
-                    return Some(vec![(given, *from, *to)]);
-                }
-                if let Some(taken) = held(*to).find(|one| goes(one, *to, *from, false)) {
-                    return Some(vec![(given, *from, *to), (taken, *to, *from)]);
-                }
+                let record = placed.record(id, PartitionId::new(index));
+                image.apply(&record).unwrap();
             }
         }
-        None
+        let roomy = NodeLoad {
+            disk_free_bytes: 1 << 40,
+            disk_total_bytes: 1 << 40,
+            ..NodeLoad::default()
+        };
+        let loads: NodeLoads = (1..=4).map(|id| (node(id), roomy.clone())).collect();
+        let mut board = Board::of(&image, &loads, 85);
+        board.balance();
+        let share = topics * partitions / 4;
+        let counts: Vec<Counts> = board.nodes.iter().map(|node| node.counts).collect();
+        assert_eq!(counts[..4], [[3 * share, share]; 4]);
+        board.looks.get()
+    }
+
+    #[test]
+    fn ten_times_the_topics_or_partitions_cost_at_most_twenty_times_the_search() {
+        assert!(looks(4000, 1) <= 20 * looks(400, 1));
+        assert!(looks(1, 4000) <= 20 * looks(1, 400));
     }
 }

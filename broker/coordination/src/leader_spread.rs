@@ -38,12 +38,12 @@ pub(crate) fn even_out(counts: &mut [LeaderCounts], sets: &[Vec<usize>], firsts:
 /// Whether the counts are more even with one leadership less for `giver` and one more for `taker`. Each such step
 /// reduces the sum of the squares of the first counts, or keeps it and reduces that of the second ones, so the search
 /// ends.
-fn is_fairer(giver: LeaderCounts, taker: LeaderCounts) -> bool {
+pub(crate) fn is_fairer(giver: LeaderCounts, taker: LeaderCounts) -> bool {
     giver[0] >= taker[0] + 2 || (giver[0] == taker[0] + 1 && giver[1] >= taker[1] + 2)
 }
 
 /// The path on which a search has reached `end`. `before` has the predecessor of each node; the start is its own.
-pub(crate) fn path_to(end: usize, before: &BTreeMap<usize, usize>) -> Vec<usize> {
+fn path_to(end: usize, before: &BTreeMap<usize, usize>) -> Vec<usize> {
     let back = |node: &usize| Some(before[node]).filter(|previous| previous != node);
     let mut path: Vec<usize> = std::iter::successors(Some(end), back).collect();
     path.reverse();

@@ -64,7 +64,9 @@ fn grow(page: &mut Page) {
     page.step("--seed");
     page.step("cluster grow");
     page.step_until("partition list", |list| {
+        let leaders = column(list, "LEADER");
         column(list, "CONDITION") == ["healthy"; 3]
+            && ["1", "2", "3"].iter().all(|id| leaders.contains(id))
             && column(list, "ISR")
                 .iter()
                 .all(|isr| isr.split(',').count() == 3)

@@ -1,11 +1,12 @@
 //! Evens out bytes: a node gives a large replica, and takes a small one in return.
 //!
-//! Both replicas are preferred leaders, or neither is. So a swap changes none of the counts, which are even already.
+//! Both replicas are preferred leaders, or neither is. So a swap changes none of the totals, which are even already. Nor
+//! does it make a topic less even.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::Board;
+use super::{Board, Role};
 
 /// Most swaps in one plan, which bounds the time of the search.
 const SWAPS_MAX: usize = 500;
@@ -63,7 +64,7 @@ impl Board<'_> {
             .saturating_sub((both * own / (own + other)) as u64)
     }
 
-    /// The partitions to give and to take. Two of the same topic are preferred, so that each topic stays spread.
+    /// The partitions to give and to take. Two of the same topic are preferred.
     fn best_swap(&self, from: usize, to: usize) -> Option<(usize, usize)> {
         // A plan goes twice as far as it takes to begin one. Otherwise a few more records would call for the next plan.
         let zeal: u64 = if self.swaps == 0 { 1 } else { 2 };
@@ -75,7 +76,7 @@ impl Board<'_> {
         let size = |partition: usize| self.partitions[partition].size;
         let mut smallest: BTreeMap<Kind, usize> = BTreeMap::new();
         for taken in self.movable(to, from) {
-            for kind in self.kinds(taken, to) {
+            for kind in self.kinds(taken, to, from) {
                 let known = smallest.entry(kind).or_insert(taken);
                 if size(taken) < size(*known) {
                     *known = taken;
@@ -84,7 +85,7 @@ impl Board<'_> {
         }
         let mut best = None;
         for given in self.movable(from, to) {
-            for kind in self.kinds(given, from) {
+            for kind in self.kinds(given, from, to) {
                 let Some(taken) = smallest.get(&kind).copied() else {
                     continue;
                 };
@@ -101,15 +102,22 @@ impl Board<'_> {
     }
 
     fn movable(&self, from: usize, to: usize) -> Vec<usize> {
-        let held = self.held[from].values().flatten().copied();
+        let held = self.held[from].iter().copied();
         held.filter(|partition| self.can_go(*partition, from, to))
             .collect()
     }
 
-    fn kinds(&self, partition: usize, node: usize) -> [Kind; 2] {
-        let held = &self.partitions[partition];
-        let leads = held.replicas[0] == node;
-        [Some(held.topic), None].map(|topic| Kind { leads, topic })
+    /// A replica is swapped for one of another topic only if its own topic stays as even without it.
+    fn kinds(&self, partition: usize, from: usize, to: usize) -> Vec<Kind> {
+        let topic = Some(self.partitions[partition].topic);
+        let leads = self.leads(partition, from);
+        let mut kinds = vec![Kind { leads, topic }];
+        if self.has_more(Role::Replica, topic, from, to)
+            && (!leads || self.has_more(Role::Leader, topic, from, to))
+        {
+            kinds.push(Kind { leads, topic: None });
+        }
+        kinds
     }
 }
 

@@ -1,6 +1,6 @@
 //! Balancing: every node gets its share.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_coordination::balance::{
     BalancePlan, BalanceWave, next_wave, plan_balance, preferred_leaders,
@@ -217,11 +217,62 @@ fn leadership_returns_to_the_preferred_replica_only_if_it_is_in_sync_and_eligibl
     assert!(preferred(&cluster, 9).is_empty());
 }
 
-/// Number of replicas that nodes hold beyond an even share.
-fn excess(cluster: &Cluster) -> u64 {
-    let counts: Vec<u64> = cluster.counts().values().map(|counts| counts.0).collect();
+/// The replicas and the preferred leaderships of a topic on each node.
+fn shares(cluster: &Cluster, topic: &str) -> BTreeMap<NodeId, (u64, u64)> {
+    let partitions = &cluster.image.topic(topic).unwrap().partitions;
+    let share = |id: NodeId| {
+        let held = partitions.iter().filter(|one| one.replicas.contains(&id));
+        let led = partitions.iter().filter(|one| one.replicas[0] == id);
+        (id, (held.count() as u64, led.count() as u64))
+    };
+    candidates(&cluster.image).into_iter().map(share).collect()
+}
+
+/// The counts of each topic, and then the totals.
+fn all_counts(cluster: &Cluster) -> Vec<BTreeMap<NodeId, (u64, u64)>> {
+    let topics = cluster.image.topics();
+    let of_topics = topics.map(|topic| shares(cluster, topic.name.as_str()));
+    of_topics.chain([cluster.counts()]).collect()
+}
+
+/// Number of replicas that nodes hold beyond an even share of a topic.
+fn excess(cluster: &Cluster, topic: &str) -> u64 {
+    let counts: Vec<u64> = shares(cluster, topic).values().map(|one| one.0).collect();
     let share = counts.iter().sum::<u64>() / counts.len() as u64;
     counts.iter().map(|count| count.saturating_sub(share)).sum()
+}
+
+#[test]
+fn even_totals_do_not_pass_for_balanced_while_each_topic_has_one_leader() {
+    let mut cluster = Cluster::without_racks(3)
+        .with_topic("a", &[&[1, 2, 3][..]; 12])
+        .with_topic("b", &[&[2, 3, 1][..]; 12])
+        .with_topic("c", &[&[3, 1, 2][..]; 12]);
+    assert!(plan(&cluster).moves.iter().all(|one| !one.copies()));
+    balance(&mut cluster, 1);
+    for topic in ["a", "b", "c"] {
+        let shares = shares(&cluster, topic);
+        assert!(shares.values().all(|share| *share == (12, 4)), "{shares:?}");
+    }
+    assert_eq!(plan(&cluster), BalancePlan::default());
+}
+
+#[test]
+fn a_new_broker_takes_the_share_of_each_topic_that_placing_would_give_it() {
+    let mut cluster = Cluster::of(&["a", "b", "c"].map(Some));
+    assert!(cluster.placed_topic("three", 24, 3));
+    assert!(cluster.placed_topic("one", 12, 1));
+    cluster.join(4, Some("a"));
+    balance(&mut cluster, 5);
+    // Brokers 1 and 4 share the replicas of their rack, and so have the fewest. That gives them no more of the other topic.
+    let three: Vec<_> = shares(&cluster, "three").into_values().collect();
+    assert_eq!(three, [(12, 6), (24, 6), (24, 6), (12, 6)]);
+    assert!(
+        shares(&cluster, "one")
+            .values()
+            .all(|share| *share == (3, 3))
+    );
+    assert_eq!(plan(&cluster), BalancePlan::default());
 }
 
 proptest! {
@@ -257,12 +308,15 @@ proptest! {
         for (_, _, partition) in cluster.partitions() {
             prop_assert!(cluster.is_spread(&partition.replicas));
         }
-        // No move that the rule about racks allows would make the replica counts more even.
+        // No move that the rule about racks allows would make a topic more even, or the totals at no cost to the topic.
         let counts = cluster.counts();
-        for (_, _, partition) in cluster.partitions() {
+        for (topic, _, partition) in cluster.partitions() {
+            let shares = shares(&cluster, &topic);
             for from in &partition.replicas {
                 for (to, (held, _)) in &counts {
-                    if partition.replicas.contains(to) || counts[from].0 < held + 2 {
+                    let (own, other) = (shares[from].0, shares[to].0);
+                    let is_fairer = own >= other + 2 || (own > other && counts[from].0 >= held + 2);
+                    if partition.replicas.contains(to) || !is_fairer {
                         continue;
                     }
                     let moved: Vec<NodeId> = partition
@@ -275,10 +329,11 @@ proptest! {
             }
         }
         // Within a rack, nothing prevents even counts.
-        for id in candidates(&cluster.image) {
-            let counts = cluster.counts();
-            let alike = counts.iter().filter(|(other, _)| cluster.domain(**other) == cluster.domain(id));
-            prop_assert!(gap(alike.map(|(_, counts)| counts.0)) <= 1);
+        for counts in all_counts(&cluster) {
+            for id in candidates(&cluster.image) {
+                let alike = counts.iter().filter(|(other, _)| cluster.domain(**other) == cluster.domain(id));
+                prop_assert!(gap(alike.map(|(_, counts)| counts.0)) <= 1);
+            }
         }
     }
 
@@ -289,16 +344,17 @@ proptest! {
         seeds in proptest::collection::vec(any::<u32>(), 1..20),
     ) {
         let mut cluster = scattered(&vec![None; nodes], &topics, &seeds);
-        let needed = excess(&cluster);
+        let needed: u64 = cluster.image.topics().map(|topic| excess(&cluster, topic.name.as_str())).sum();
         let leaders: u64 = cluster.partitions().len() as u64;
         let plan = plan(&cluster);
         let copies = plan.moves.iter().flat_map(|one| added(&one.from, &one.target)).count() as u64;
         // A leadership that no order of replicas evens out costs at most two copies.
         prop_assert!(copies <= needed + 2 * leaders);
         carry_out(&mut cluster, &plan, 7);
-        let counts = cluster.counts();
-        prop_assert!(gap(counts.values().map(|counts| counts.0)) <= 1, "{:?}", counts);
-        prop_assert!(gap(counts.values().map(|counts| counts.1)) <= 1, "{:?}", counts);
+        for counts in all_counts(&cluster) {
+            prop_assert!(gap(counts.values().map(|counts| counts.0)) <= 1, "{:?}", counts);
+            prop_assert!(gap(counts.values().map(|counts| counts.1)) <= 1, "{:?}", counts);
+        }
     }
 
     #[test]
@@ -309,8 +365,9 @@ proptest! {
     ) {
         let mut cluster = scattered(&racks, &topics, &seeds);
         balance(&mut cluster, 7);
-        let counts = cluster.counts();
-        prop_assert!(gap(counts.values().map(|counts| counts.0)) <= 1, "{:?}", counts);
+        for counts in all_counts(&cluster) {
+            prop_assert!(gap(counts.values().map(|counts| counts.0)) <= 1, "{:?}", counts);
+        }
     }
 
     #[test]
