@@ -118,6 +118,7 @@ use crate::resources::quotas::Payers;
 use crate::shared::Shared;
 use crate::shared::share_sessions::OwnSessions;
 use crate::shared::used_queues::UsedQueues;
+use crate::telemetry::metrics::Stalls;
 
 /// How a request is answered.
 pub(crate) enum Answer {
@@ -417,6 +418,7 @@ pub(crate) fn dispatch(
             correlation,
         ));
     };
+    Stalls::on_request(api.name(), received);
     let (lowest, highest) = api.versions();
     if version < lowest || version > highest {
         let message = format!(

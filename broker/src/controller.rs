@@ -30,6 +30,7 @@ mod tier;
 mod topics;
 mod upkeep;
 
+use std::panic::Location;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,6 +56,7 @@ use crate::cluster::peers::Peers;
 use crate::resources::clock::Clock;
 use crate::resources::spawn::{self, Erased, erase, restore};
 use crate::telemetry::load::Load;
+use crate::telemetry::metrics::Stalls;
 
 pub(crate) use description::describe_cluster;
 pub(crate) use mandate::{IsAllowed, Mandate};
@@ -170,6 +172,7 @@ pub(crate) struct Controller {
     peers: Arc<Peers>,
     agreed: Arc<AgreedSettings>,
     load: Arc<Load>,
+    stalls: Arc<Stalls>,
     settings: ControllerSettings,
     started: tokio::time::Instant,
     runtime: tokio::runtime::Handle,
@@ -194,7 +197,7 @@ impl Controller {
         quorum: Arc<Quorum>,
         peers: Arc<Peers>,
         agreed: Arc<AgreedSettings>,
-        load: Arc<Load>,
+        (load, stalls): (Arc<Load>, Arc<Stalls>),
         settings: ControllerSettings,
         runtime: tokio::runtime::Handle,
     ) -> Arc<Self> {
@@ -207,6 +210,7 @@ impl Controller {
             peers,
             agreed,
             load,
+            stalls,
             settings,
             started: tokio::time::Instant::now(),
             runtime,
@@ -304,18 +308,24 @@ impl Controller {
     }
 
     /// [`Self::change`] for a decision of the policy.
-    async fn change_by_policy<R, D>(self: &Arc<Self>, decide: D) -> Result<(R, u64), ChangeError>
+    #[track_caller]
+    fn change_by_policy<R, D>(
+        self: &Arc<Self>,
+        decide: D,
+    ) -> impl Future<Output = Result<(R, u64), ChangeError>>
     where
         R: Send + 'static,
         D: FnOnce(&mut ActiveController, &Situation<'_>) -> Decided<R> + Send + 'static,
     {
-        let this = Arc::clone(self);
+        let (this, caller) = (Arc::clone(self), Location::caller());
         self.change(move |now| {
             let mut policy = this.policy.lock();
             policy.configure(policy_settings(&this.agreed.at(now.image)));
-            Ok(decide(&mut policy, now)?)
+            let decided = this
+                .stalls
+                .time_decision(caller, || decide(&mut policy, now));
+            Ok(decided?)
         })
-        .await
     }
 
     async fn change_erased(self: &Arc<Self>, decide: Decide) -> Result<(Erased, u64), ChangeError> {

@@ -77,6 +77,7 @@ use crate::api::{Answer, Answered, Client, Peer, Response, carry_out, knows_lead
 use crate::auth::audit::NOT_LOGGED_IN;
 use crate::auth::caller::Origin;
 use crate::shared::Shared;
+use crate::telemetry::metrics::Stalls;
 
 /// Clients' names are cut to this length, because they are logged.
 const NAME_BYTES_MAX: usize = 256;
@@ -195,6 +196,7 @@ pub(crate) fn dispatch(
         }
         return CLOSE;
     };
+    Stalls::on_request(api.name(), received);
     if !sasl::allows(shared, peer, api) {
         peer.audit_refusal(shared, api.name(), NOT_LOGGED_IN);
         return CLOSE;

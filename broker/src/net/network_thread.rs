@@ -143,6 +143,7 @@ async fn serve_all(
                 let (doorbell, activity) = (Arc::clone(&doorbell), Arc::clone(&activity));
                 tokio::spawn(async move {
                     let is_consumer = AtomicBool::new(false);
+                    let (stalls, mut latest) = (Arc::clone(shared.metrics.stalls()), "handshake");
                     let mut served = pin!(serve(
                         shared,
                         stream,
@@ -155,7 +156,7 @@ async fn serve_all(
                     let noted = pin!(poll_fn(|context| {
                         activity.note();
                         turns.notify_one();
-                        served.as_mut().poll(context)
+                        stalls.time_turn(&mut latest, || served.as_mut().poll(context))
                     }));
                     doorbell.relay(noted, &is_consumer).await;
                     drop(open);

@@ -227,7 +227,7 @@ impl Joining {
             Arc::clone(&quorum),
             Arc::clone(&peers),
             Arc::clone(&settings),
-            Arc::clone(&load),
+            (Arc::clone(&load), Arc::clone(self.metrics.stalls())),
             ControllerSettings {
                 cluster: config.cluster.clone(),
                 coordinators: config.coordinators.clone(),

@@ -18,6 +18,7 @@ mod readings;
 mod replication;
 mod resources;
 mod scrape;
+mod stalls;
 mod tls;
 mod validation;
 
@@ -59,6 +60,7 @@ pub(crate) use self::scrape::{
     DurationBuckets, GroupScrape, HealthScrape, PartitionScrape, PeerScrape, Scrape, StorageScrape,
     TierCounts, TierScrape, TransactionScrape, UnstableScrape,
 };
+pub(crate) use self::stalls::Stalls;
 pub(crate) use self::tls::TlsMetrics;
 use self::validation::ValidationCounters;
 use super::refusals::RefusalLog;
@@ -95,6 +97,7 @@ pub(crate) struct Metrics {
     resources: ResourceGauges,
     validation: ValidationCounters,
     http: HttpCounters,
+    stalls: Arc<Stalls>,
     schema_requests: Family<[(&'static str, u16); 1], Counter>,
     refusals: RefusalLog,
 }
@@ -115,6 +118,7 @@ impl Metrics {
         let resources = ResourceGauges::new(&mut registry);
         let validation = ValidationCounters::new(&mut registry);
         let http = HttpCounters::new(&mut registry);
+        let stalls = Arc::new(Stalls::new(&mut registry));
         let schema_requests = Family::default();
         let help = "HTTP requests to the schema registry";
         registry.register("schema_requests", help, schema_requests.clone());
@@ -169,6 +173,7 @@ impl Metrics {
             resources,
             validation,
             http,
+            stalls,
             schema_requests,
             refusals: RefusalLog::default(),
         }
@@ -187,6 +192,11 @@ impl Metrics {
     /// The counters of producers that use HTTP.
     pub(crate) fn http(&self) -> &HttpCounters {
         &self.http
+    }
+
+    /// The counters of work that holds up other requests.
+    pub(crate) fn stalls(&self) -> &Arc<Stalls> {
+        &self.stalls
     }
 
     /// The counters of refusals.
