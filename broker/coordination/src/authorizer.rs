@@ -166,11 +166,7 @@ impl Acls {
     /// Whether exactly this rule exists.
     #[must_use]
     pub fn contains(&self, acl: &Acl) -> bool {
-        let rules = match acl.principal.split_once(':') {
-            Some((USER, name)) => self.users.get(name),
-            Some((GROUP, name)) => self.groups.get(name),
-            _ => None,
-        };
+        let rules = self.rules_of(&acl.principal);
         let names = rules.map(|rules| &rules[acl.resource as usize][acl.pattern as usize]);
         let effects = names.and_then(|names| names.get(&acl.name));
         effects.is_some_and(|effects| effects[acl.permission as usize] & bit(acl.operation) != 0)
@@ -182,7 +178,21 @@ impl Acls {
         let groups = self.groups.iter().map(|holder| (GROUP, holder));
         users
             .chain(groups)
-            .flat_map(|(kind, (holder, rules))| listed(&format!("{kind}:{holder}"), rules))
+            .flat_map(|(kind, (holder, rules))| listed(&format!("{kind}:{holder}"), rules, None))
+    }
+
+    /// The rules of a principal that have exactly this name, in the order of [`Self::iter`]. It visits no others.
+    pub(crate) fn named(&self, principal: &str, name: &str) -> Vec<Acl> {
+        let rules = self.rules_of(principal);
+        rules.map_or_else(Vec::new, |rules| listed(principal, rules, Some(name)))
+    }
+
+    fn rules_of(&self, principal: &str) -> Option<&Arc<Rules>> {
+        match principal.split_once(':')? {
+            (USER, name) => self.users.get(name),
+            (GROUP, name) => self.groups.get(name),
+            _ => None,
+        }
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = MetadataRecord> {
@@ -222,14 +232,16 @@ impl Acls {
     }
 }
 
-fn listed(principal: &str, rules: &Rules) -> Vec<Acl> {
+/// The rules of a principal, or `only` those with one name.
+fn listed(principal: &str, rules: &Rules, only: Option<&str>) -> Vec<Acl> {
+    let bound = only.map_or(Bound::Unbounded, Bound::Included);
     let mut acls = Vec::new();
     for (resource, patterns) in ResourceKind::ALL.into_iter().zip(rules) {
         for (pattern, names) in [AclPattern::Literal, AclPattern::Prefixed]
             .into_iter()
             .zip(patterns)
         {
-            for (name, [allows, denies]) in names {
+            for (name, [allows, denies]) in names.range::<str, _>((bound, bound)) {
                 for operation in AclOperation::ALL {
                     let acl = || Acl {
                         pattern,

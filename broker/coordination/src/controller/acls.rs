@@ -1,5 +1,7 @@
 //! Adding and removing rules of who may do what.
 
+use std::collections::BTreeSet;
+
 use highwater_protocol::ids::{TopicName, TopicNameError};
 use highwater_protocol::messages::{
     Acl, AclFilter, AclPattern, AclPermission, CreateAclsResponse, DeleteAclsResponse, DeletedAcls,
@@ -11,6 +13,7 @@ use highwater_protocol::principal::ANONYMOUS;
 
 use super::metadata_version::check_in_force;
 use super::{ControllerError, Decision};
+use crate::authorizer::Acls;
 use crate::cluster_image::ClusterImage;
 
 /// Maximum number of rules in a cluster.
@@ -19,7 +22,7 @@ pub const RULES_MAX: usize = 100_000;
 /// Maximum number of rules that a request adds or removes. They are one entry of the metadata log.
 pub const CHANGED_MAX: usize = 5000;
 
-/// Maximum number of filters in a request. Each is compared with every rule.
+/// Maximum number of filters in a request. Each may be compared with every rule.
 const FILTERS_MAX: usize = 1000;
 
 /// Longest name of a principal or a resource in a rule, in bytes.
@@ -138,7 +141,7 @@ pub fn delete_acls(
     }
     let mut deleted = vec![DeletedAcls { acls: Vec::new() }; filters.len()];
     let mut records = Vec::new();
-    for acl in image.security().acls().iter() {
+    for acl in candidates(image.security().acls(), filters) {
         let Some(first) = filters.iter().position(|filter| filter.selects(&acl)) else {
             continue;
         };
@@ -154,6 +157,24 @@ pub fn delete_acls(
     Ok(Decision { records, reply })
 }
 
+/// The rules that the filters may select, each once. If all filters name a principal and a resource, as those for single rules
+/// do, these are looked up.
+fn candidates<'a>(acls: &'a Acls, filters: &'a [AclFilter]) -> Box<dyn Iterator<Item = Acl> + 'a> {
+    let mut names = BTreeSet::new();
+    for filter in filters {
+        let (Some(principal), Some(name), false) =
+            (&filter.principal, &filter.name, filter.covering)
+        else {
+            return Box::new(acls.iter());
+        };
+        names.insert((principal, name));
+    }
+    let named = names
+        .into_iter()
+        .flat_map(move |(principal, name)| acls.named(principal, name));
+    Box::new(named)
+}
+
 #[cfg(test)]
 mod tests {
     use highwater_protocol::error_code::ErrorCode;
@@ -162,6 +183,23 @@ mod tests {
 
     use super::super::test_cluster::TestCluster;
     use super::*;
+
+    #[test]
+    fn the_deletion_of_single_rules_visits_only_those_with_their_principal_and_name() {
+        let rule = |user: u32, topic: u32| {
+            Acl::allow(&format!("User:{user}"), Read, Topic, &topic.to_string())
+        };
+        let mut acls = Acls::default();
+        for number in 0..400 {
+            acls.insert(&rule(number / 20, number % 20));
+        }
+        acls.insert(&rule(3, 1).prefixed());
+        let mut filters = [rule(3, 1), rule(3, 1), rule(77, 1)].map(AclFilter::from);
+        let visited: Vec<_> = candidates(&acls, &filters).collect();
+        assert_eq!(visited, [rule(3, 1), rule(3, 1).prefixed()]);
+        filters[0].covering = true;
+        assert_eq!(candidates(&acls, &filters).count(), acls.count());
+    }
 
     #[test]
     fn create_acls_skips_duplicates_and_delete_acls_removes_by_filter() {
