@@ -120,10 +120,7 @@ fn count_needs(image: &ClusterImage, lost: &BTreeSet<NodeId>) -> usize {
 /// Number of replicas that the node still has.
 #[must_use]
 pub fn replicas_left(image: &ClusterImage, node: NodeId) -> u32 {
-    let left = partitions_of(image)
-        .filter(|(_, _, now)| now.replicas.contains(&node))
-        .count();
-    u32::try_from(left).unwrap_or(u32::MAX)
+    u32::try_from(image.held_by(node).replicas).unwrap_or(u32::MAX)
 }
 
 /// Nodes that have been absent for too long. A node that is being drained is emptied anyway and does not
