@@ -10,6 +10,7 @@
 //! if the caller no longer waits.
 
 mod acls;
+mod balancing;
 mod brokers;
 pub(crate) mod client;
 mod clocks;
@@ -184,6 +185,8 @@ pub(crate) struct Controller {
     policy: Mutex<ActiveController>,
     /// The policy as the last scrape saw it.
     scraped: Mutex<ActiveController>,
+    /// Held while a plan of balancing is made.
+    planning: Arc<tokio::sync::Mutex<()>>,
     creation_rate: Mutex<creation_rate::CreationRate>,
     clock: Arc<Clock>,
     heard_clocks: Mutex<HeardClocks>,
@@ -218,6 +221,7 @@ impl Controller {
             waiting: Arc::new(Semaphore::new(WAITING_MAX)),
             scraped: Mutex::new(policy.clone()),
             policy: Mutex::new(policy),
+            planning: Arc::default(),
             creation_rate: Mutex::default(),
             clock,
             heard_clocks: Mutex::new(heard_clocks),

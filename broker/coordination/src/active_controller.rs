@@ -25,6 +25,7 @@ mod joint_fencing;
 mod moves;
 mod newcomers;
 mod presence;
+mod shares;
 mod silence;
 mod teams;
 mod upkeep;
@@ -49,6 +50,7 @@ use crate::timers::Timers;
 
 pub use comparisons::{Awaited, Compared, Grounds, LogQuestion, log_questions};
 pub use heartbeats::Judged;
+pub use shares::{AddedBrokers, Shares};
 pub use silence::{Inquired, Suspicion};
 pub use upkeep::{Event, Tick, Ticked};
 

@@ -18,7 +18,7 @@ use highwater_quorum::ProposeError;
 use tokio::time::Instant;
 use tracing::info;
 
-use super::{ChangeError, Controller, or_not_controller, refusal, when_free};
+use super::{ChangeError, Controller, or_not_controller, refusal};
 use crate::controller::client::{ControllerRequest, Outcome};
 use crate::telemetry::metrics::{AwaitedScrape, ControllerScrape};
 
@@ -162,13 +162,10 @@ impl ControllerRequest for BalanceRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         controller.term()?;
         match self.action {
-            BalanceAction::Plan => Ok(controller
-                .ask_copy(ActiveController::plan_balancing)
-                .await
-                .0),
-            BalanceAction::Run => Ok(controller.run_balancing().await),
+            BalanceAction::Plan => Ok(controller.plan(ActiveController::plan_balancing).await?.0),
+            BalanceAction::Run => Ok(controller.run_balancing().await?),
             BalanceAction::Status => {
-                let mut status = controller.moves_under_way().await;
+                let mut status = controller.moves_under_way().await?;
                 controller.measure_moves(&mut status.moves).await;
                 Ok(status)
             }
@@ -187,7 +184,7 @@ impl ControllerRequest for BalanceRequest {
                     );
                     return Err(refusal(ErrorCode::PreconditionFailed, message));
                 }
-                Ok(controller.moves_under_way().await)
+                Ok(controller.moves_under_way().await?)
             }
         }
     }
@@ -252,21 +249,5 @@ impl Controller {
     pub(super) fn members(&self) -> Members {
         let (voters, learners) = self.quorum.members();
         Members { voters, learners }
-    }
-
-    async fn run_balancing(&self) -> BalanceResponse {
-        when_free(&self.policy, ActiveController::resume_relief).await;
-        let (response, plan) = self.ask_copy(ActiveController::plan_balancing).await;
-        if !plan.moves.is_empty() {
-            info!(moves = plan.moves.len(), "balancing on request");
-            when_free(&self.policy, |policy| policy.run_balancing(plan)).await;
-            self.upkeep_soon();
-        }
-        response
-    }
-
-    async fn moves_under_way(&self) -> BalanceResponse {
-        self.ask_copy(|policy, now| policy.moves_under_way(now))
-            .await
     }
 }

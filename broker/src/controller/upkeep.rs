@@ -4,15 +4,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::active_controller::{Event, Tick};
+use highwater_coordination::active_controller::{ActiveController, Event, Tick};
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::health::Outlook;
 use highwater_coordination::quorum_members::{Members, MembersPlan};
 use highwater_coordination::timers::TICKS_PER_SESSION;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{debug, info, warn};
 
 use super::{ChangeError, Controller, now_ms, when_free};
+use crate::resources::spawn;
 
 /// Bounds of the time between two ticks.
 const TICK_MIN: Duration = Duration::from_millis(20);
@@ -23,6 +25,7 @@ impl Controller {
     pub(crate) async fn keep_up(self: Arc<Self>) {
         let mut leadership = self.quorum.watch_leadership();
         let mut applied = self.quorum.watch_applied();
+        let mut sharing: Option<JoinHandle<()>> = None;
         loop {
             let term = *leadership.borrow_and_update();
             let Some(term) = term else {
@@ -70,6 +73,11 @@ impl Controller {
                 }
                 if !is_brief {
                     whole_round_at = Instant::now() + every;
+                }
+                if sharing.as_ref().is_none_or(JoinHandle::is_finished)
+                    && let Some(added) = self.ask_policy(ActiveController::added_brokers).await
+                {
+                    sharing = Some(spawn::here(Arc::clone(&self).give_shares(added)));
                 }
                 // Heartbeats poll for the policy's lock, so long plans must not follow each other without a pause.
                 let is_deferring = self.is_deferring_fencing().await;

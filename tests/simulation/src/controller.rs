@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use highwater_coordination::active_controller::{self, ActiveController, Situation, Tick};
+use highwater_coordination::active_controller::{self, ActiveController, Situation, Tick, Ticked};
 use highwater_coordination::broker_settings::store_report;
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_coordination::controller::{
@@ -351,7 +351,8 @@ impl Cluster {
                 (decision.records, Reply::Nothing)
             }
             Turn::Upkeep(tick) => {
-                let decision = self.ask_policy(node, |policy, now| policy.on_tick(now, *tick))?;
+                let decision =
+                    self.ask_policy(node, |policy, now| tick_once(policy, now, *tick))?;
                 split(decision, Reply::Ticked)
             }
             Turn::Operator(operation) => (self.decide_operation(image, operation), Reply::Nothing),
@@ -634,4 +635,20 @@ pub(crate) fn durability(durability: Durability) -> ConfigEntry {
         key: "durability".to_owned(),
         value: value.to_owned(),
     }
+}
+
+/// One decision of the upkeep. At the end of a round new brokers get their plan, which takes no time here.
+fn tick_once(
+    policy: &mut ActiveController,
+    now: &Situation<'_>,
+    tick: Tick,
+) -> Result<Decision<Ticked>, ControllerError> {
+    let decision = policy.on_tick(now, tick)?;
+    if decision.reply.next.is_none()
+        && let Some(added) = policy.added_brokers(now)
+        && let Some(shares) = policy.plan_shares(now, added)
+    {
+        policy.begin_shares(shares);
+    }
+    Ok(decision)
 }

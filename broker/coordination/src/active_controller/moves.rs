@@ -1,7 +1,7 @@
 //! Moves of replicas and leaderships: healing, draining, balancing.
 //!
-//! A plan is made and carried out in the same turn. All its changes are one decision, so a partition changes in
-//! it at most once.
+//! A plan of healing is made and carried out in the same turn. All its changes are one decision, so a partition changes in
+//! it at most once. A plan of balancing takes too long for a turn. It is made on a copy of the policy, and carried out in waves.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,17 +14,10 @@ use super::{ActiveController, Event, Situation};
 use crate::balance::{BalancePlan, next_wave, plan_balance, preferred_leaders};
 use crate::cluster_image::ClusterImage;
 use crate::controller::{ControllerError, Decision, cancel_move, elect_nodes, set_replicas};
-use crate::healing::{HealingPlan, plan_healing};
+use crate::healing::{HealingPlan, LEADERS_PER_PLAN_MAX, plan_healing};
 use crate::mutant::{Mutant, mutate};
-use crate::placement::candidates;
 use crate::reassignment::{LeaderTarget, ReplicaTarget, under_way};
 use crate::timers::LEADERSHIPS_RETURN_MS;
-
-/// Pause between two searches for brokers without replicas, in ms.
-const EMPTY_LOOK_MS: u64 = 1000;
-
-/// Most leaderships that return to preferred leaders at a time.
-const LEADERS_MAX: usize = 50;
 
 impl ActiveController {
     /// What healing has to do now.
@@ -126,7 +119,6 @@ impl ActiveController {
         now: &Situation<'_>,
         events: &mut Vec<Event>,
     ) -> Vec<MetadataRecord> {
-        self.plan_for_added(now, events);
         self.spare_filling_disks();
         let is_held = self.safe_mode_reason().is_some();
         let Some(plan) = self.memory.balancing.as_ref().filter(|_| !is_held) else {
@@ -142,39 +134,8 @@ impl ActiveController {
         self.begin_moves(now.image, begin, events)
     }
 
-    /// Plans balancing for new brokers. Any active broker without replicas counts as new, because a
-    /// controller that took over meanwhile has no other way to tell.
-    fn plan_for_added(&mut self, now: &Situation<'_>, events: &mut Vec<Event>) {
-        let memory = &self.memory;
-        // While a broker is absent, the shares of the others would be wrong.
-        if !self.settings.balance_on_add
-            || memory.safe_mode.reason().is_some()
-            || memory.has_absent
-            || memory.balancing.is_some()
-            || now.now_ms.saturating_sub(memory.empty_looked_at_ms) < EMPTY_LOOK_MS
-        {
-            return;
-        }
-        self.memory.empty_looked_at_ms = now.now_ms;
-        let mut added = candidates(now.image);
-        added.retain(|node| {
-            let mut partitions = now.image.all_partitions();
-            !partitions.any(|partition| partition.replicas.contains(node))
-        });
-        if added.is_empty() {
-            return;
-        }
-        let disk_percent_max = self.settings.healing.disk_percent_max;
-        let plan = plan_balance(now.image, &self.loads_for_balancing(now), disk_percent_max);
-        // A broker that stays empty, as with a full disk, must not keep the others balancing unasked.
-        let mut takers = plan.moves.iter().flat_map(|one| &one.target.replicas);
-        if takers.any(|node| added.contains(node)) {
-            let moves = plan.moves.len();
-            events.push(Event::BalancingBegun { added, moves });
-            self.memory.balancing = Some(Arc::new(plan));
-        }
-    }
-
+    /// Returns leaderships once in each interval, and when a broker has been active for one. A decision moves a limited number,
+    /// so that brokers go on serving while they apply it, and the next round of upkeep continues.
     pub(super) fn give_leaders_back(
         &mut self,
         now: &Situation<'_>,
@@ -183,12 +144,15 @@ impl ActiveController {
         let Some(interval_ms) = self.settings.leader_balance_ms else {
             return Vec::new();
         };
-        let memory = &mut self.memory;
-        let is_soon = now.now_ms.saturating_sub(memory.leaders_balanced_ms) < interval_ms;
-        if is_soon || memory.safe_mode.reason().is_some() {
+        let last_ms = self.memory.leaders_balanced_ms;
+        let is_due = |since_ms: &u64| {
+            let due_ms = since_ms.saturating_add(interval_ms);
+            last_ms < due_ms && due_ms <= now.now_ms
+        };
+        let mut starts = self.memory.active_since.values().chain([&last_ms]);
+        if !starts.any(is_due) || self.safe_mode_reason().is_some() {
             return Vec::new();
         }
-        memory.leaders_balanced_ms = now.now_ms;
         let wait_ms = LEADERSHIPS_RETURN_MS.min(interval_ms);
         let full = self.too_full_to_lead(now);
         let may_lead_again = |node: NodeId| {
@@ -196,14 +160,20 @@ impl ActiveController {
             since.is_some_and(|since| now.now_ms.saturating_sub(*since) >= wait_ms)
                 && !full.contains(&node)
         };
-        let mut leaders = preferred_leaders(now.image, may_lead_again, LEADERS_MAX);
+        let mut leaders = preferred_leaders(now.image, may_lead_again, usize::MAX);
         self.keep_sound_teams(now.image, &mut leaders);
-        hand_leaderships(now.image, &leaders, events).1
+        let has_more = leaders.len() > LEADERS_PER_PLAN_MAX;
+        leaders.truncate(LEADERS_PER_PLAN_MAX);
+        let records = hand_leaderships(now.image, &leaders, events).1;
+        if !has_more || records.is_empty() {
+            self.memory.leaders_balanced_ms = now.now_ms;
+        }
+        records
     }
 
     // ---- on request ----
 
-    /// Plans balancing. Returns the answer for the operator, and the plan.
+    /// Plans balancing. Returns the answer for the operator, and the plan. This takes long, so ask a copy of the policy.
     #[must_use]
     pub fn plan_balancing(&mut self, now: &Situation<'_>) -> (BalanceResponse, BalancePlan) {
         let disk_percent_max = self.settings.healing.disk_percent_max;

@@ -10,6 +10,7 @@ use super::*;
 use crate::controller::Decision;
 use crate::controller::test_cluster::{TestCluster, directory, is_synced, node, nodes, removal};
 
+mod balancing;
 mod comparisons;
 mod copies;
 mod deaths;
@@ -147,6 +148,12 @@ impl Bed {
             all.push(ticked.events);
             next = ticked.next;
         }
+        let begun = self.ask(|policy, now| {
+            let added = policy.added_brokers(now)?;
+            let shares = policy.plan_shares(now, added)?;
+            policy.begin_shares(shares)
+        });
+        all.push(begun.into_iter().collect());
         self.idle_since_ms = Some(self.now_ms);
         all.retain(|events| !events.is_empty());
         all

@@ -6,7 +6,7 @@
 //! cargo test --profile dist -p highwater-coordination --test coordination -- --ignored --nocapture decision
 //! ```
 //!
-//! Measured: 5 to 9 ms, and 62 ms for the plan that is made once when a broker is added.
+//! The plan for an added broker is not part of a decision, but its waves are.
 
 use std::time::{Duration, Instant};
 
@@ -96,6 +96,17 @@ impl Bed {
                     self.index += 1;
                 }
                 next = decision.reply.next;
+            }
+            let now = Situation {
+                term: Some(1),
+                image: &self.cluster.image,
+                index: self.index,
+                now_ms: self.now_ms,
+            };
+            if let Some(added) = self.policy.added_brokers(&now)
+                && let Some(shares) = self.policy.plan_shares(&now, added)
+            {
+                self.policy.begin_shares(shares);
             }
             self.idle_since_ms = Some(self.now_ms);
         }
