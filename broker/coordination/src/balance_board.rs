@@ -66,6 +66,8 @@ struct Node {
     domain: usize,
     open: bool,
     counts: Counts,
+    /// Most replicas that it may hold.
+    replicas_max: u32,
     bytes: u64,
     /// Size of its disk in bytes; `None` if the sizes of its replicas are not known.
     capacity: Option<u64>,
@@ -100,11 +102,14 @@ impl<'a> Board<'a> {
                 let load = loads.get(&id).cloned().unwrap_or_default();
                 let capacity = load.disk.as_ref().map(|disk| disk.total_bytes.max(1));
                 let coming = coming.at(id);
+                let in_memory = image.broker_settings().replicas_max(id);
+                let in_memory = in_memory.and_then(|most| u32::try_from(most).ok());
                 Node {
                     id,
                     domain: domains.domain(id).unwrap_or_default(),
                     open: broker.takes_replicas(),
                     counts: [0; 2],
+                    replicas_max: in_memory.unwrap_or(u32::MAX).min(REPLICAS_PER_BROKER_MAX),
                     // Known sizes are added up below, because a report may be older than the last move.
                     bytes: if capacity.is_some() {
                         0
@@ -260,7 +265,7 @@ impl<'a> Board<'a> {
     fn can_take(&self, partition: usize, to: usize) -> bool {
         let held = &self.partitions[partition];
         self.nodes[to].open
-            && self.count(Role::Replica, None, to) < REPLICAS_PER_BROKER_MAX
+            && self.count(Role::Replica, None, to) < self.nodes[to].replicas_max
             && !held.replicas.contains(&to)
             && (held.before.contains(&to) || self.has_room(to, held.size))
     }
