@@ -6,6 +6,7 @@ pub(crate) mod disk_probe;
 pub(crate) mod disk_space;
 pub(crate) mod disk_turns;
 pub(crate) mod machine;
+pub(crate) mod memory;
 pub(crate) mod quotas;
 pub(crate) mod seldom;
 pub(crate) mod spawn;

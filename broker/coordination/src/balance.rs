@@ -7,6 +7,7 @@ use highwater_protocol::messages::MoveReason;
 
 use crate::balance_board::Board;
 use crate::cluster_image::ClusterImage;
+use crate::controller::room::has_room;
 use crate::node_loads::NodeLoads;
 use crate::placement::candidates;
 use crate::reassignment::{LeaderTarget, ReplicaTarget, moves_in_flight, partitions_of};
@@ -125,7 +126,7 @@ pub fn next_wave(plan: &BalancePlan, image: &ClusterImage, moves_max: usize) -> 
     wave
 }
 
-/// Divides moves into those for which the disks have room now, and the others. A plan may be hours old.
+/// Divides moves into those for which the disks and the memory have room now, and the others. A plan may be hours old.
 pub(crate) fn split_by_room(
     targets: Vec<ReplicaTarget>,
     image: &ClusterImage,
@@ -142,7 +143,7 @@ pub(crate) fn split_by_room(
         let size = sizes.of_partition(topic, target.partition, now);
         for node in &target.replicas {
             if !now.replicas.contains(node) {
-                if !coming.leaves_room(*node, size, disk_percent_max) {
+                if !has_room(image, *node) || !coming.leaves_room(*node, size, disk_percent_max) {
                     return false;
                 }
                 coming.add(*node, size);

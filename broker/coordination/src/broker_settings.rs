@@ -18,6 +18,9 @@ use crate::controller::{ControllerError, Decision, registered_broker};
 /// The most bytes of names and values that one broker can store.
 pub(crate) const BYTES_MAX: usize = 16 << 10;
 
+/// The name under which a broker reports how many replicas fit into its memory. It is no setting, so brokers do not compare it.
+pub const REPLICAS_MAX: &str = "memory.replicas.max";
+
 /// The values of one broker, by the names of their settings.
 pub type Values = BTreeMap<String, String>;
 
@@ -29,6 +32,11 @@ impl BrokerSettings {
     /// The brokers with their values.
     pub fn all(&self) -> impl Iterator<Item = (NodeId, &Values)> {
         self.0.iter().map(|(node, values)| (*node, values))
+    }
+
+    /// How many replicas fit into a broker's memory, if it has reported that.
+    pub(crate) fn replicas_max(&self, node: NodeId) -> Option<usize> {
+        self.0.get(&node)?.get(REPLICAS_MAX)?.parse().ok()
     }
 
     pub(crate) fn set(&mut self, node: NodeId, settings: &[ConfigEntry]) {

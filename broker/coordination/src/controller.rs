@@ -46,6 +46,7 @@ pub mod quorum_recovery;
 pub mod quotas;
 mod refusal;
 pub mod replication_factor;
+pub(crate) mod room;
 pub mod throttles;
 pub mod tier;
 pub mod tier_recovery;

@@ -14,6 +14,7 @@ use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
 use highwater_protocol::messages::MoveReason;
 
 use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
+use crate::controller::room::has_room;
 use crate::failure_domains::FailureDomains;
 use crate::healing::HealingSettings;
 use crate::node_loads::NodeLoads;
@@ -298,7 +299,7 @@ impl<'a> Disks<'a> {
             let allowed = load.room(disk_percent_max).saturating_sub(disk.coming);
             // The giver's own disk has no room below its own level.
             let room = disk.room_until(level_max).min(allowed);
-            if room > 0 && self.takes_replicas(*node) {
+            if room > 0 && self.takes_replicas(*node) && has_room(self.image, *node) {
                 takers.push((disk.level_of(disk.peak()), *node, room));
             }
         }

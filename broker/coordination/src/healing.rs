@@ -7,9 +7,11 @@
 use std::collections::BTreeSet;
 
 use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
+use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::{AbsentNode, MoveReason};
 
 use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
+use crate::controller::room::has_room;
 use crate::drain;
 use crate::node_loads::NodeLoads;
 use crate::outage::outage;
@@ -290,6 +292,8 @@ impl<'a> Need<'a> {
 enum NoPlace {
     /// All nodes that could take the partition have a replica already.
     Nodes,
+    /// Some nodes could take it if they had more memory.
+    Memory,
     /// Some nodes may be able to take it, but their disks are not known.
     Reports,
     /// Some nodes could take it if their disks had space.
@@ -362,6 +366,9 @@ fn begin_moves(
                     None => reason,
                 }
             }
+            NoPlace::Memory => format!(
+                "{need}, and the brokers that could take {them} lack the memory for more replicas"
+            ),
             NoPlace::Reports => {
                 format!("{need}, and a broker that could take {them} has not reported its disk yet")
             }
@@ -435,18 +442,25 @@ impl Search<'_> {
         size: u64,
         no_place: &mut NoPlace,
     ) -> Option<NodeId> {
+        let fits = |node: NodeId| {
+            need.now.replicas.contains(&node)
+                || is_internal(need.topic.name.as_str())
+                || has_room(self.image, node)
+        };
         let found = self.spread.choose(others, |node| {
             let is_held = need.now.replicas.contains(&node);
             let more = if is_held { 0 } else { size };
-            self.coming
-                .leaves_room(node, more, self.settings.disk_percent_max)
+            let percent_max = self.settings.disk_percent_max;
+            fits(node) && self.coming.leaves_room(node, more, percent_max)
         });
         if found.is_none() && self.spread.choose(others, |_| true).is_some() {
             let is_unknown = |node: NodeId| {
                 let load = self.loads.get(&node);
                 load.is_none_or(|load| load.disk_total_bytes == 0)
             };
-            *no_place = if self.spread.choose(others, is_unknown).is_some() {
+            *no_place = if self.spread.choose(others, fits).is_none() {
+                NoPlace::Memory
+            } else if self.spread.choose(others, is_unknown).is_some() {
                 NoPlace::Reports
             } else {
                 NoPlace::Disks

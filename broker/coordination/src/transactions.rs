@@ -67,7 +67,7 @@ pub use request::{
 pub use rules::is_foreign;
 
 /// The most transactional ids of a shard; long ones count as several. Every id needs memory until it expires.
-const IDS_MAX: usize = 100_000;
+pub const IDS_MAX: usize = 100_000;
 /// The most partitions of all transactions of a shard that have not ended.
 const PARTITIONS_MAX: usize = 1_000_000;
 /// How many unused transactional ids a tick removes.
@@ -83,6 +83,8 @@ pub struct Settings {
     pub timeout_ms_max: u32,
     /// A transactional id without a change for this time is removed, in milliseconds.
     pub expiration_ms: i64,
+    /// The part of [`IDS_MAX`] that fits into the broker's memory.
+    pub ids_max: usize,
     /// The last epoch of a producer id. Only tests choose another value.
     pub epoch_max: ProducerEpoch,
 }
@@ -92,6 +94,7 @@ impl Default for Settings {
         Self {
             timeout_ms_max: 15 * 60 * 1000,
             expiration_ms: 7 * 24 * 3600 * 1000,
+            ids_max: IDS_MAX,
             epoch_max: ProducerEpoch::new(i16::MAX as u16 - 1),
         }
     }
@@ -177,7 +180,7 @@ impl Transactions {
     }
 
     fn has_room_for(&self, id: &str) -> bool {
-        self.weight + long_ids::weight(id) <= IDS_MAX
+        self.weight + long_ids::weight(id) <= self.settings.ids_max
     }
 
     /// Checks what does not depend on the state.
@@ -209,7 +212,8 @@ impl Transactions {
             || displaced.is_some_and(|other| long_ids::weight(other) >= long_ids::weight(id));
         if !has_room && !self.map.contains_key(id) {
             let message = format!(
-                "the coordinator has {IDS_MAX} transactional ids (long ones count as several), and none can be displaced yet"
+                "the coordinator has {} transactional ids (long ones count as several), and none can be displaced yet",
+                self.settings.ids_max
             );
             return Some(refused(ErrorCode::Busy, message));
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use highwater_config::ExtendedBrokerConfig;
-use highwater_coordination::broker_settings::{BrokerSettings, Values, to_report};
+use highwater_coordination::broker_settings::{BrokerSettings, REPLICAS_MAX, Values, to_report};
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::ConfigEntry;
@@ -63,6 +63,14 @@ impl AgreedSettings {
             last: ArcSwap::from_pointee(Agreed::of(node, &own, BrokerSettings::default())),
             own,
         }
+    }
+
+    /// Also reports to the controller how many replicas fit into this broker's memory.
+    #[must_use]
+    pub fn with_replicas_max(mut self, replicas_max: usize) -> Self {
+        self.compared
+            .insert(REPLICAS_MAX.to_owned(), replicas_max.to_string());
+        self
     }
 
     /// The settings in force with this image.

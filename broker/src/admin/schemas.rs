@@ -19,8 +19,6 @@ use super::{Visitor, applications};
 use crate::api;
 
 const BODY_BYTES_MAX: usize = 4 << 20;
-/// Memory for the bodies of all requests and unread responses.
-pub(crate) const MEMORY_BYTES: usize = 64 << 20;
 /// The part of each body that is not counted, so that large ones cannot keep ordinary ones out.
 const FREE_BYTES: usize = 32 << 10;
 
@@ -28,7 +26,10 @@ const FREE_BYTES: usize = 32 << 10;
 pub(crate) struct Registry {
     pub(crate) backend: Arc<Backend>,
     pub(crate) hosts: AllowedHosts,
+    /// Memory for the bodies of all requests and unread responses.
     pub(crate) memory: Arc<Semaphore>,
+    /// All of `memory`. A larger body takes that, and so is served alone.
+    pub(crate) memory_bytes: usize,
 }
 
 /// What a request is answered with.
@@ -138,7 +139,7 @@ impl Registry {
     }
 
     fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Failure> {
-        let counted = bytes.saturating_sub(FREE_BYTES).min(MEMORY_BYTES) as u32;
+        let counted = bytes.saturating_sub(FREE_BYTES).min(self.memory_bytes) as u32;
         let reserved = Arc::clone(&self.memory).try_acquire_many_owned(counted);
         reserved.map_err(|_| Failure::new(50301, "too many large requests at once; try again"))
     }

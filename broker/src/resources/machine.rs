@@ -2,15 +2,15 @@
 //!
 //! Configured limits are upper bounds; the limits in force also depend on the machine or container.
 //! More connections than file descriptors would leave none for writing segments, and more buffers
-//! than memory would end the process.
+//! than memory would end the process. `memory.rs` divides the memory.
 
 use std::path::{Path, PathBuf};
 
-use highwater_config::NetworkConfig;
+use highwater_config::BrokerConfig;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 
-use crate::resources::admission::{FREE_BYTES, FREE_RESPONSE_BYTES};
+use crate::resources::memory::Memory;
 
 /// Assumed memory if the system does not report it.
 const MEMORY_ASSUMED: u64 = 1 << 30;
@@ -37,33 +37,12 @@ const OPEN_SEGMENTS_MAX: u64 = 8192;
 /// segments, stacks and the heap: an allocation that gets no map ends the process.
 const MAPPINGS_PER_SEALED_SEGMENT: u64 = 3 * 2;
 
-/// One idempotent producer is remembered for so many bytes of memory. It takes about a tenth of them.
-const MEMORY_PER_PRODUCER: u64 = 4096;
-
-/// One replica is created for so many bytes of memory. A quiet one takes over a third of them, with what the kernel needs for it.
-const MEMORY_PER_REPLICA: u64 = 32 << 10;
-
-/// The keys of a compaction may use this fraction of the memory (1/n).
-const MEMORY_FOR_COMPACTION: u64 = 4;
+/// The engine creates one log for so many bytes of memory. That is more than [`Memory::replicas_max`], and stops what a controller
+/// accepts without knowing that budget.
+const MEMORY_PER_LOG: u64 = 32 << 10;
 
 /// Work that holds buffers gets one share of threads for so many bytes of memory. A decompressed batch may take 128 MiB.
 const MEMORY_PER_SHARE: u64 = 1 << 30;
-
-/// Connections may use this fraction of the memory (1/n) for their free allowances.
-const MEMORY_FOR_CONNECTIONS: u64 = 4;
-
-/// Requests and responses may use this fraction of the memory (1/n) if
-/// `network.in.flight.bytes.max` is not set.
-const MEMORY_IN_FLIGHT: u64 = 16;
-
-/// The largest default: more does not help, it is a second of a very fast network.
-const IN_FLIGHT_BYTES_MAX: u64 = 1 << 30;
-
-/// Consumer groups may use this fraction of the memory (1/n), if this broker has all of their coordinators.
-const MEMORY_FOR_GROUPS: u64 = 4;
-
-/// Every coordinator of groups may use this much, in bytes: a large group needs it.
-const GROUP_BYTES_MIN: u64 = 16 << 20;
 
 /// The resources that this process may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,6 +57,7 @@ pub(crate) struct Machine {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Limits {
     pub(crate) machine: Machine,
+    pub(crate) memory: Memory,
     pub(crate) connections_max: usize,
     pub(crate) connections_per_ip_max: usize,
     /// Connections of other brokers that are accepted when clients have reached the limits.
@@ -132,19 +112,9 @@ impl Machine {
         (self.descriptors / DESCRIPTORS_FOR_SEGMENTS) as usize
     }
 
-    /// The number of idempotent producers that fit into the memory.
-    pub(crate) fn producers_max(self) -> usize {
-        (self.memory_bytes / MEMORY_PER_PRODUCER) as usize
-    }
-
-    /// The number of replicas that fit into the memory.
-    pub(crate) fn replicas_max(self) -> usize {
-        (self.memory_bytes / MEMORY_PER_REPLICA) as usize
-    }
-
-    /// The part of `compaction.memory` that fits into the memory, in bytes.
-    pub(crate) fn compaction_bytes(self, configured: u64) -> usize {
-        configured.min(self.memory_bytes / MEMORY_FOR_COMPACTION) as usize
+    /// The number of logs beyond which new replicas wait.
+    pub(crate) fn logs_max(self) -> usize {
+        (self.memory_bytes / MEMORY_PER_LOG) as usize
     }
 
     /// The part of [`highwater_config::machine_scale`] that fits into the memory, for work that holds buffers. A small container
@@ -153,24 +123,17 @@ impl Machine {
         let by_memory = (self.memory_bytes / MEMORY_PER_SHARE) as usize;
         scale.min(by_memory).max(1)
     }
-
-    /// Maximum size of the groups of one of so many coordinators, in bytes.
-    pub(crate) fn group_bytes_max(self, coordinators: u32) -> usize {
-        let share = self.memory_bytes / MEMORY_FOR_GROUPS / u64::from(coordinators.max(1));
-        usize::try_from(share.max(GROUP_BYTES_MIN)).unwrap_or(usize::MAX)
-    }
 }
 
 impl Limits {
     /// Reduces the configured limits to what this machine can support.
-    pub(crate) fn of(machine: Machine, network: &NetworkConfig) -> Self {
+    pub(crate) fn of(machine: Machine, config: &BrokerConfig) -> Self {
+        let (network, memory) = (&config.network, Memory::of(machine.memory_bytes, config));
         let (part, of) = DESCRIPTORS_RESERVED;
         let reserved = machine.descriptors / of * part;
         let least = DESCRIPTORS_RESERVED_MIN.min(machine.descriptors / 2);
         let by_descriptors = machine.descriptors - reserved.max(least);
-        let held = (FREE_BYTES + FREE_RESPONSE_BYTES) as u64;
-        let by_memory = machine.memory_bytes / MEMORY_FOR_CONNECTIONS / held;
-        let possible = usize::try_from(by_descriptors.min(by_memory)).unwrap_or(usize::MAX);
+        let possible = by_descriptors.min(memory.connections_max as u64) as usize;
         let configured = network.connections_max;
         let connections_max = configured.min(possible).max(1);
         // One address must not be able to take all connections because there are fewer of them.
@@ -178,15 +141,26 @@ impl Limits {
             true => network.connections_per_ip_max.min(connections_max * 3 / 5),
             false => network.connections_per_ip_max,
         };
-        let by_memory = (machine.memory_bytes / MEMORY_IN_FLIGHT).min(IN_FLIGHT_BYTES_MAX);
         Self {
             machine,
+            memory,
             connections_max,
             connections_per_ip_max: of_one.max(1),
             connections_beyond_max: (reserved / 4).clamp(1, CONNECTIONS_BEYOND_MAX) as usize,
-            in_flight_bytes_max: network
-                .in_flight_bytes_max
-                .unwrap_or(by_memory.max(network.connection_in_flight_bytes_max)),
+            in_flight_bytes_max: memory.in_flight_bytes,
+        }
+    }
+
+    /// Tells the operator if the values that they have set do not fit into the memory.
+    pub(crate) fn warn_if_overcommitted(&self) {
+        let (budgets_bytes, memory_bytes) = (self.memory.total_bytes, self.machine.memory_bytes);
+        if budgets_bytes > memory_bytes {
+            warn!(
+                budgets_bytes,
+                memory_bytes,
+                "the budgets exceed the memory, so this broker can run out of it; lower \
+                 network.in.flight.bytes.max, network.connections.max, tier.cache.bytes or compaction.memory"
+            );
         }
     }
 }
@@ -265,23 +239,22 @@ mod tests {
     use super::*;
 
     fn with(descriptors: u64, memory_bytes: u64) -> Limits {
-        let network = highwater_config::BrokerConfig::default().network;
-        configured(descriptors, memory_bytes, &network)
+        configured(descriptors, memory_bytes, &BrokerConfig::default())
     }
 
-    fn configured(descriptors: u64, memory_bytes: u64, network: &NetworkConfig) -> Limits {
+    fn configured(descriptors: u64, memory_bytes: u64, config: &BrokerConfig) -> Limits {
         let machine = Machine {
             descriptors,
             memory_bytes,
         };
-        Limits::of(machine, network)
+        Limits::of(machine, config)
     }
 
     #[test]
     fn a_configured_per_ip_connection_limit_is_kept_on_a_small_machine() {
-        let mut network = highwater_config::BrokerConfig::default().network;
-        network.connections_per_ip_max = 10;
-        let small = configured(1024, 1 << 30, &network);
+        let mut config = BrokerConfig::default();
+        config.network.connections_per_ip_max = 10;
+        let small = configured(1024, 1 << 30, &config);
         assert_eq!(small.connections_per_ip_max, 10);
     }
 
@@ -299,9 +272,6 @@ mod tests {
         assert_eq!(small.in_flight_bytes_max, 64 << 20);
         let odd = with(1, 0);
         assert_eq!((odd.connections_max, odd.connections_per_ip_max), (1, 1));
-        assert_eq!(large.machine.group_bytes_max(16), 1 << 30);
-        assert_eq!(small.machine.group_bytes_max(1), 256 << 20);
-        assert_eq!(odd.machine.group_bytes_max(0), 16 << 20);
     }
 
     #[test]
@@ -359,10 +329,8 @@ mod tests {
         let small = with(256, 128 << 20);
         assert_eq!(small.connections_max, 128);
         assert_eq!(small.machine.segment_descriptors_max(), 32);
-        assert_eq!(small.machine.producers_max(), 32_768);
-        assert_eq!(small.machine.replicas_max(), 4096);
-        assert_eq!(small.machine.compaction_bytes(64 << 20), 32 << 20);
-        assert_eq!(small.machine.compaction_bytes(1 << 20), 1 << 20);
+        assert_eq!(small.machine.logs_max(), 4096);
+        assert!(small.memory.replicas_max < small.machine.logs_max());
         assert_eq!(mapped_segments_max(16_384, Some(65_530)), 10_921);
         assert_eq!(mapped_segments_max(16_384, Some(1 << 20)), 16_384);
         assert_eq!(mapped_segments_max(16_384, None), 16_384);

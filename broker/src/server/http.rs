@@ -15,11 +15,12 @@ use super::ports::{Bound, bind};
 use super::{Ending, RunningBroker, StartError};
 use crate::admin::backend::Backend;
 use crate::admin::produce::{Crowd, Gateway};
-use crate::admin::schemas::{MEMORY_BYTES, Registry};
+use crate::admin::schemas::Registry;
 use crate::admin::{AdminServer, Site};
 use crate::auth::certificates::Certificates;
 use crate::net::network_thread::NetworkThread;
-use crate::resources::machine::cores;
+use crate::resources::machine::{Machine, cores};
+use crate::resources::memory::Memory;
 use crate::resources::spawn::Threads;
 
 /// Threads on which the passwords and the schemas of producers are checked.
@@ -164,10 +165,12 @@ async fn start_schemas(
     };
     ports.push(bound.clone());
     let (own, hosts) = for_applications(config, listen, bound.port.address());
+    let memory_bytes = Memory::of(Machine::take().memory_bytes, config).registry_request_bytes;
     let site = Site::Schemas(Arc::new(Registry {
         backend: Arc::clone(backend),
         hosts,
-        memory: Arc::new(Semaphore::new(MEMORY_BYTES)),
+        memory: Arc::new(Semaphore::new(memory_bytes)),
+        memory_bytes,
     }));
     let server = AdminServer::start(bound.port, site, &own, certificates);
     Ok(Some(server))

@@ -216,7 +216,10 @@ impl Joining {
             let formed = tasks.run(form).await?;
             formed.map_err(|error| StartError::Quorum(error.to_string()))?;
         }
-        let settings = Arc::new(AgreedSettings::new(me, config.clone()));
+        let limits = Limits::of(Machine::take(), &config);
+        limits.warn_if_overcommitted();
+        let settings = AgreedSettings::new(me, config.clone());
+        let settings = Arc::new(settings.with_replicas_max(limits.memory.replicas_max));
         let partitions = Arc::new(Partitions::default());
         let beyond = config.beyond_loopback();
         let is_loopback =
@@ -244,12 +247,9 @@ impl Joining {
         });
         let broker_epoch = Arc::new(BrokerEpochCell::default());
         let producer_ids = producer_ids(me, &broker_epoch, &controller_client);
-        let limits = Limits::of(Machine::take(), &config.network);
         partitions.notify_on_progress(&engine);
         let disk = Arc::new(DiskSpace::default());
-        let group_partitions = config.coordinators.group_partitions;
-        let group_bytes_max = limits.machine.group_bytes_max(group_partitions);
-        let coordinators = Coordinators::new(&config.coordinators, group_bytes_max, &disk);
+        let coordinators = Coordinators::new(&config.coordinators, &limits.memory, &disk);
         let failover_ms = config.cluster.failover().map(millis);
         let lease = Lease::new(failover_ms, Arc::clone(self.metrics.replication()));
         let metadata = Arc::new(Metadata::default());

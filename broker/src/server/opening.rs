@@ -23,6 +23,7 @@ use crate::cluster::identity::{Identity, Stage};
 use crate::membership::mending::{NotMended, mend_identity, remedy};
 use crate::membership::stale_copy;
 use crate::resources::machine::{Machine, mapped_segments_max, mappings_max};
+use crate::resources::memory::Memory;
 use crate::server::StartError;
 use crate::shared::readiness::{Phase, Readiness};
 
@@ -285,15 +286,17 @@ fn opened_partition(meta: PartitionMeta, result: Opened) -> OpenedPartition {
 fn engine_options(config: &ExtendedBrokerConfig) -> EngineOptions {
     let storage = &config.storage;
     let (machine, defaults) = (Machine::take(), EngineOptions::default());
+    let memory = Memory::of(machine.memory_bytes, config);
     EngineOptions {
         flush_threads: storage.flush_threads,
         segment_threads: highwater_config::machine_scale(),
         recovery_threads: storage.recovery_threads.unwrap_or(0),
         mapped_segments_max: mapped_segments_max(storage.mapped_segments_max, mappings_max()),
+        mapped_memory_max: memory.mapped_bytes,
         open_segments_max: machine.open_segments_max(),
         descriptors_max: machine.segment_descriptors_max(),
-        logs_max: machine.replicas_max(),
-        producers_max: defaults.producers_max.min(machine.producers_max()),
+        logs_max: machine.logs_max(),
+        producers_max: memory.producers_max,
         prefault_ahead_bytes: storage.prefault_ahead_bytes,
         journal_bytes: storage.journal_bytes.unwrap_or(0),
         journal_linger_max: config.journal_linger_max,

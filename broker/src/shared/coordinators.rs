@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwap;
 use highwater_config::CoordinatorConfig;
 use highwater_coordination::groups::{GroupSettings, Groups};
-use highwater_coordination::schemas::{BYTES_MAX, Schemas};
+use highwater_coordination::schemas::Schemas;
 use highwater_coordination::transactions::{Settings as TransactionSettings, Transactions};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::internal_topics::InternalTopic;
@@ -24,6 +24,7 @@ use super::registry::Registry;
 use crate::cluster::peers::Peers;
 use crate::controller::millis;
 use crate::resources::disk_space::{DiskSpace, Writers};
+use crate::resources::memory::Memory;
 use crate::telemetry::lag::GroupLags;
 
 /// All coordinators of this broker.
@@ -45,36 +46,36 @@ pub(crate) struct Coordinators {
 }
 
 impl Coordinators {
-    /// `group_bytes_max`: maximum size of the groups of one coordinator.
-    pub(crate) fn new(
-        config: &CoordinatorConfig,
-        group_bytes_max: usize,
-        disk: &Arc<DiskSpace>,
-    ) -> Self {
+    pub(crate) fn new(config: &CoordinatorConfig, memory: &Memory, disk: &Arc<DiskSpace>) -> Self {
         let disk = Arc::clone(disk);
         // Their logs are compacted, so they may use the space that followers may use.
         let may_append: MayAppend = Arc::new(move || disk.writers() >= Writers::Followers);
         let groups = GroupSettings {
             offsets_retention_ms: millis(config.offsets_retention),
             assignment_interval_ms: millis(config.assignment_interval),
-            bytes_max: group_bytes_max,
+            bytes_max: memory.group_bytes,
         };
         let transactions = TransactionSettings {
             timeout_ms_max: u32::try_from(millis(config.transaction_timeout_max))
                 .unwrap_or(u32::MAX),
             expiration_ms: i64::try_from(millis(config.transactional_id_expiration))
                 .unwrap_or(i64::MAX),
+            ids_max: memory.transactional_ids_max,
             ..TransactionSettings::default()
         };
         let groups = Shards::new(CoordinatorKind::Group, groups, Arc::clone(&may_append));
-        let schemas = Shards::new(InternalTopic::Schemas, BYTES_MAX, Arc::clone(&may_append));
+        let schemas = Shards::new(
+            InternalTopic::Schemas,
+            memory.registry_bytes,
+            Arc::clone(&may_append),
+        );
         let transactions = Shards::new(CoordinatorKind::Transaction, transactions, may_append);
         Self {
             groups: Arc::new(groups),
             transactions: Arc::new(transactions),
             schemas: Arc::new(schemas),
             registry: Registry::new(),
-            demanded_schemas: DemandedSchemas::new(),
+            demanded_schemas: DemandedSchemas::new(memory),
             lags: ArcSwap::default(),
             arrivals: Arrivals::default(),
             requests: AtomicU64::new(0),

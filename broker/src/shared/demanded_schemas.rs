@@ -7,14 +7,17 @@ use std::sync::Arc;
 use std::thread::available_parallelism;
 
 use highwater_protocol::ids::{TopicId, TopicName};
-use highwater_schemas::{MEMORY_BYTES_MAX, Schema};
+use highwater_protocol::limits::DECOMPRESSED_BYTES_MAX_DEFAULT;
+use highwater_schemas::Schema;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// Memory for parsed schemas. The largest schemas of a key and of a value fit together.
-const PARSED_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
+use crate::resources::memory::{Memory, RECORD_THREADS_MAX};
+
+/// So many parsed schemas are kept whatever their size: those of a key and of a value must fit together.
+const PARSED_KEPT: usize = 2;
 /// The least memory that a parsed schema counts for.
 const PARSED_BYTES_MIN: usize = 16 << 10;
 /// Number of calls that a broker has under way at the registry.
@@ -68,8 +71,9 @@ pub(crate) struct Versions {
 }
 
 /// Schemas by id. An id never means another schema, so no entry gets outdated.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct ParsedSchemas {
+    bytes_max: usize,
     by_id: HashMap<u32, Parsed>,
 }
 
@@ -81,13 +85,18 @@ struct Parsed {
 }
 
 impl DemandedSchemas {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(memory: &Memory) -> Self {
         let cores = available_parallelism().map_or(1, usize::from);
+        let by_memory = (memory.record_bytes / DECOMPRESSED_BYTES_MAX_DEFAULT).max(1);
+        let threads = (cores / 2).clamp(2, RECORD_THREADS_MAX).min(by_memory);
         Self {
             topics: RwLock::default(),
-            parsed: Mutex::default(),
+            parsed: Mutex::new(ParsedSchemas {
+                bytes_max: memory.parsed_schema_bytes,
+                by_id: HashMap::new(),
+            }),
             calls: Semaphore::new(CALLS_MAX),
-            threads: Arc::new(Semaphore::new((cores / 2).clamp(2, 8))),
+            threads: Arc::new(Semaphore::new(threads)),
         }
     }
 
@@ -138,7 +147,7 @@ impl ParsedSchemas {
         };
         self.by_id.insert(id, parsed);
         let mut bytes: usize = self.by_id.values().map(|parsed| parsed.bytes).sum();
-        while bytes > PARSED_BYTES_MAX {
+        while bytes > self.bytes_max && self.by_id.len() > PARSED_KEPT {
             let oldest = self.by_id.iter().min_by_key(|(_, parsed)| parsed.used);
             let Some((&id, parsed)) = oldest else { break };
             bytes -= parsed.bytes;

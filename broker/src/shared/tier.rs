@@ -38,6 +38,7 @@ use crate::cluster::identity::Identity;
 use crate::cluster::metadata::Metadata;
 use crate::resources::clock::Clock;
 use crate::resources::machine::Machine;
+use crate::resources::memory::Memory;
 
 /// A deep check holds blocks in memory.
 const CHECKS_AT_ONCE: usize = 16;
@@ -80,9 +81,7 @@ impl Tier {
         let tier = &config.tier;
         let owner = Arc::new(Owner::new(identity, tier, settings, metadata));
         let commits = Commits::new(Arc::clone(metadata), Arc::clone(partitions));
-        let cache_bytes = tier
-            .cache_bytes
-            .unwrap_or_else(|| Machine::take().memory_bytes / 16);
+        let cache_bytes = Memory::of(Machine::take().memory_bytes, config).tier_cache_bytes;
         Self {
             manifests: Manifests::default(),
             reads: Reads::new(cache_bytes, tier.timeout),

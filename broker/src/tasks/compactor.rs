@@ -60,7 +60,7 @@ impl Compactor {
     /// Starts so many threads; with `None`, as many as suit the machine.
     pub(crate) fn start(shared: &Arc<Shared>, threads: Option<usize>) -> io::Result<Self> {
         let (config, machine) = (&shared.config.compaction, shared.limits.machine);
-        let memory_bytes = machine.compaction_bytes(config.memory_bytes);
+        let memory_bytes = shared.limits.memory.compaction_bytes;
         let mut compactor = Self {
             passes: Arc::new(Passes::new(memory_bytes, config.rate)),
             threads: Vec::new(),

@@ -13,6 +13,7 @@ use crate::reassignment::{Factor, check_target, origin_of};
 
 use super::election::result;
 use super::replication_factor::TopicChange;
+use super::room::Arrivals;
 use super::{ControllerError, Decision, partition_of, topic, topic_by_id};
 
 /// Starts a move of a partition to other replicas, the preferred leader first. It replaces a move that is
@@ -68,6 +69,7 @@ pub fn move_replicas(
 ) -> Decision<Vec<TopicResult>> {
     let mut seen = BTreeSet::new();
     let mut changes = BTreeMap::new();
+    let mut arrivals = Arrivals::default();
     let mut results = Vec::with_capacity(moves.len());
     for wanted in moves {
         let index = wanted.partition;
@@ -83,7 +85,12 @@ pub fn move_replicas(
                 .entry(topic.id)
                 .or_insert_with(|| TopicChange::of(topic, isr_min_default));
             match &wanted.replicas {
-                Some(target) => change.move_to(image, index, now, target),
+                Some(target) => {
+                    arrivals.check_move(image, &wanted.topic, now, target)?;
+                    change.move_to(image, index, now, target)?;
+                    arrivals.count_move(now, target);
+                    Ok(())
+                }
                 None => {
                     without_move(image, topic, index, now).map(|after| change.set(index, after))
                 }

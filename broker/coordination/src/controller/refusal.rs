@@ -148,6 +148,20 @@ pub enum ControllerError {
         /// The number of replicas that it would hold.
         replicas: usize,
     },
+    /// A broker would hold more replicas than fit into its memory.
+    #[error(
+        "broker {node_id} would hold {replicas} replicas, but its memory holds only \
+         {replicas_max}: ask for fewer, delete unused topics, give the broker more memory, \
+         or add brokers"
+    )]
+    BrokerLacksMemory {
+        /// The broker.
+        node_id: NodeId,
+        /// The number of replicas that it would hold.
+        replicas: usize,
+        /// The number that it has reported.
+        replicas_max: usize,
+    },
     /// The number of partitions cannot decrease.
     #[error("topic {name} has {now} partitions; the number cannot be reduced to {total}")]
     FewerPartitions {
@@ -520,7 +534,8 @@ impl ControllerError {
             Self::UnknownTopicId { .. } => ErrorCode::UnknownTopicId,
             Self::PartitionCount { .. }
             | Self::FewerPartitions { .. }
-            | Self::BrokerFull { .. } => ErrorCode::InvalidPartitions,
+            | Self::BrokerFull { .. }
+            | Self::BrokerLacksMemory { .. } => ErrorCode::InvalidPartitions,
             Self::NoReplicas | Self::ReplicationFactor { .. } | Self::FewerThanMinimum { .. } => {
                 ErrorCode::InvalidReplicationFactor
             }

@@ -30,7 +30,7 @@ use crate::surplus::Surplus;
 use super::internal_topics::{ISR_MIN_KEY, has_own_minimum};
 use super::metadata_version::check_in_force;
 use super::moves::with_target;
-use super::topics::check_room;
+use super::room::check_room;
 use super::{ControllerError, Decision, topic};
 
 /// The outcome of [`set_replication_factor`].
@@ -202,7 +202,7 @@ fn check_growth(
         }
         added.push(nodes.split_off(held));
     }
-    check_room(image, &added)
+    check_room(image, topic.name.as_str(), &added)
 }
 
 /// The changes of one decision to a topic's replication factor, its minimum and its partitions.

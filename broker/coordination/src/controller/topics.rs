@@ -1,20 +1,19 @@
 //! Creating, deleting and enlarging topics, and changing their settings.
 
-use std::collections::BTreeMap;
-
 use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, TopicId, TopicName};
 use highwater_protocol::internal_topics::InternalTopic;
-use highwater_protocol::limits::{PARTITIONS_PER_TOPIC_MAX, REPLICAS_PER_BROKER_MAX};
+use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
 use highwater_protocol::messages::{ConfigChange, ConfigEntry};
 use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
 use crate::mutant::{Mutant, mutate};
 use crate::partition_change::{PartitionChange, Standings};
-use crate::placement::{active_among, lasting_brokers, place_new};
+use crate::placement::{active_among, lasting_brokers, place_beside_filling, place_new};
 use crate::reassignment::{ReassignmentError, check_takes_replicas};
 
 use super::internal_topics::{check_not_internal, check_settings};
+use super::room::{check_room, short_of_memory};
 use super::{ControllerError, Decision, protection, tier, topic};
 
 /// A topic to create. The caller has checked the settings.
@@ -74,7 +73,7 @@ pub(super) fn create(
         isr_min: command.isr_min,
         leader_epoch: LeaderEpoch::ZERO,
     };
-    let placed = new.placed(image, &command.assigned)?;
+    let placed = new.placed(image, command.name, &command.assigned)?;
     if command.isr_min == 0 || command.isr_min > command.replicas {
         return Err(ControllerError::InSyncMin {
             isr_min: command.isr_min,
@@ -161,7 +160,7 @@ pub fn add_partitions(
         isr_min: topic.isr_min,
         leader_epoch: epoch,
     };
-    let placed = new.placed(image, assigned)?;
+    let placed = new.placed(image, name, assigned)?;
     Ok(Decision {
         records: std::iter::once(added).chain(placed).collect(),
         reply: (),
@@ -276,24 +275,6 @@ pub fn settle_topics(
     }
 }
 
-/// Checks that no broker would hold too many replicas.
-pub(super) fn check_room(
-    image: &ClusterImage,
-    placed: &[Vec<NodeId>],
-) -> Result<(), ControllerError> {
-    let mut replicas: BTreeMap<NodeId, usize> = BTreeMap::new();
-    for node in placed.iter().flatten() {
-        let held = image.held_by(*node).replicas as usize;
-        *replicas.entry(*node).or_insert(held) += 1;
-    }
-    match replicas.into_iter().max_by_key(|(_, replicas)| *replicas) {
-        Some((node_id, replicas)) if replicas > REPLICAS_PER_BROKER_MAX as usize => {
-            Err(ControllerError::BrokerFull { node_id, replicas })
-        }
-        Some(_) | None => Ok(()),
-    }
-}
-
 /// Partitions that a topic gets.
 #[derive(Debug, Clone, Copy)]
 struct NewPartitions {
@@ -307,23 +288,32 @@ struct NewPartitions {
 }
 
 impl NewPartitions {
+    /// Chooses the brokers. One that lacks memory is avoided like one whose disk is filling, so that it does not stop all creation.
+    fn place(self, image: &ClusterImage) -> Option<Vec<Vec<NodeId>>> {
+        let usual = place_new(image, self.count, self.replicas, self.isr_min)?;
+        let short = short_of_memory(image, &usual);
+        let beside = place_beside_filling(image, &short, self.count, self.replicas);
+        let beside = beside.filter(|placed| short_of_memory(image, placed).is_empty());
+        Some(beside.unwrap_or(usual))
+    }
+
     fn placed(
         self,
         image: &ClusterImage,
+        topic: &str,
         assigned: &[Vec<NodeId>],
     ) -> Result<Vec<MetadataRecord>, ControllerError> {
         let placed = if assigned.is_empty() {
-            place_new(image, self.count, self.replicas, self.isr_min).ok_or_else(|| {
-                ControllerError::ReplicationFactor {
+            self.place(image)
+                .ok_or_else(|| ControllerError::ReplicationFactor {
                     replicas: self.replicas,
                     brokers: lasting_brokers(image).len(),
-                }
-            })?
+                })?
         } else {
             self.check_assigned(image, assigned)?;
             assigned.to_vec()
         };
-        check_room(image, &placed)?;
+        check_room(image, topic, &placed)?;
         let records = placed.into_iter().enumerate().map(|(step, replicas)| {
             let partition = self.number(step);
             let isr = active_among(image, &replicas);

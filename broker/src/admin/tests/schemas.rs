@@ -330,6 +330,7 @@ async fn the_schema_registry_returns_401_for_basic_auth_without_tls_and_503_at_i
         backend: Arc::new(backend),
         hosts: AllowedHosts::new(Vec::new(), remote.ip()),
         memory: Arc::new(Semaphore::new(100_000)),
+        memory_bytes: 100_000,
     };
     let get = async |is_encrypted| {
         let request = hyper::Request::get(format!("{VERSIONS}/1"))

@@ -60,7 +60,7 @@ pub(crate) fn describe(shared: &Shared, request: &DescribeLoadRequest) -> Descri
         connections_max: count(shared.limits.connections_max),
         replicas: count(figures.replicas),
         replicas_offline: count(shared.partitions.failed_count()),
-        replicas_max: REPLICAS_PER_BROKER_MAX,
+        replicas_max: count(shared.limits.memory.replicas_max).min(REPLICAS_PER_BROKER_MAX),
         leaders: figures.leaders,
         current: figures.current,
         recent: figures.recent,
