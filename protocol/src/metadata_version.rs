@@ -111,6 +111,10 @@ pub const AGREED_SETTINGS: MetadataVersion = MetadataVersion::new(12);
 /// has such a journal.
 pub const OVERLAPPING_COMMITS: MetadataVersion = MetadataVersion::new(12);
 
+/// The version from which on a broker adds to a long list of its logs without writing it again. An older build could not tell
+/// from such a list which logs have existed.
+pub const KNOWN_LOG_SLOTS: MetadataVersion = MetadataVersion::new(12);
+
 impl MetadataVersions {
     /// What this build knows.
     pub const KNOWN: Self = Self {

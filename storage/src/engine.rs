@@ -64,6 +64,8 @@ pub struct Engine {
     closed_before: Option<ClosedLogs>,
     /// `None`: it is not known which logs have existed here.
     pub(crate) known_logs: Mutex<Option<KnownLogs>>,
+    /// See [`Engine::allow_known_log_slots`].
+    pub(crate) may_have_slots: AtomicBool,
     /// Sorted by name, so that a run on a simulated disk can be replayed.
     pub(crate) logs: Mutex<BTreeMap<LogKey, Arc<Log>>>,
     threads: Mutex<Threads>,
@@ -144,6 +146,7 @@ impl Engine {
             last_life,
             closed_before: begun.closed,
             known_logs: Mutex::new(known_logs),
+            may_have_slots: AtomicBool::new(false),
             logs: Mutex::new(BTreeMap::new()),
             threads: Mutex::new(threads),
             is_closed: AtomicBool::new(false),

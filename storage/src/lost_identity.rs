@@ -15,10 +15,14 @@ use crate::identity::{COMPACTION_FORMAT, DirId, IDENTITY_KIND, Identity, Stored}
 use crate::small_file::{self, Fields, Kind};
 use crate::{known_logs, layout, session};
 
-/// The other files whose payload begins with the id of the directory.
-const WITNESSES: [(&str, Kind); 2] = [
-    (layout::BROKER_EPOCH, session::KIND),
-    (layout::KNOWN_LOGS, known_logs::KIND),
+/// The other files whose payload begins with the id of the directory, each with its newest version.
+const WITNESSES: [(&str, Kind, u16); 2] = [
+    (layout::BROKER_EPOCH, session::KIND, 1),
+    (
+        layout::KNOWN_LOGS,
+        known_logs::KIND,
+        known_logs::SLOTS_VERSION,
+    ),
 ];
 
 /// What a data directory says about its id.
@@ -45,9 +49,9 @@ impl DirectoryIdentity {
             let intact = |stored: Stored| Self::Intact(id(stored.identity.dir.into_bytes()));
             return Ok(Stored::decode(&bytes).map_or(Self::Unknown, intact));
         }
-        for (name, kind) in WITNESSES {
+        for (name, kind, version) in WITNESSES {
             let bytes = small_file::read_all(&FsDisk, &dir.join(name))?.unwrap_or_default();
-            let payload = small_file::unwrap(kind, 1, &bytes);
+            let payload = small_file::unwrap(kind, version, &bytes);
             if let Ok(found) = payload.and_then(|payload| Fields::new(payload).bytes16()) {
                 return Ok(Self::Lost(id(found)));
             }

@@ -16,6 +16,8 @@ highwater_protocol::mutants! {
     TrimBeforeEpochs,
     /// The directory of a new log is not synced: its first record counts as durable in a file that a power loss removes.
     NewLogNotSynced,
+    /// The slot that names a new log is not synced: after a power loss, the log would count as new if it were lost.
+    KnownLogNotSynced,
     /// A failed sync is retried. The kernel has marked the pages clean, so the second one succeeds, and records count
     /// as durable that never reached the disk.
     FailedSyncRepeated,

@@ -32,6 +32,9 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         NewLogNotSynced => {
             &["a_crash_at_any_step_of_log_creation_or_the_first_append_loses_no_synced_record"]
         }
+        KnownLogNotSynced => {
+            &["a_log_that_is_named_in_a_slot_stays_known_after_a_power_loss_at_any_step"]
+        }
         FailedSyncRepeated => {
             &["a_failed_sync_takes_the_log_offline_and_a_restart_discards_unsynced_records"]
         }

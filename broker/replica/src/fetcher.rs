@@ -15,7 +15,7 @@
 //! - `spread` how many threads append an answer
 //! - `report` tells the leader at once how far logs are durable, beside the fetch that waits for records
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_coordination::backlog::Answered;
@@ -25,7 +25,7 @@ use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, Partitio
 use highwater_protocol::messages::{ExtendedFetchRequest, FetchPartitionResult, FetchResponse};
 use tracing::{debug, error, warn};
 
-use crate::following::{self, Lane, Source, Standing};
+use crate::following::{self, Lane, Revision, Source, Standing};
 use crate::key::Key;
 use crate::mutant::{Mutant, mutate};
 use crate::partition::{Followed, Partition};
@@ -46,6 +46,12 @@ use session::Session;
 const BACKOFF_MIN_MS: u64 = 20;
 const BACKOFF_MAX_MS: u64 = 1000;
 
+/// After a topic was created or deleted, more such changes are expected for this time.
+const AMENDMENTS_EXPECTED_MS: u64 = 1000;
+
+/// A session outlasts so many consecutive refusals of a partition by a leader whose metadata differs.
+const REFUSALS_IN_SESSION_MAX: u32 = 5;
+
 /// The pause of a lane without partitions. The first one ends it.
 const EMPTY_LANE_MS: u64 = 60_000;
 
@@ -60,6 +66,8 @@ pub struct Fetcher {
     pauses: BTreeMap<Key, Pause>,
     /// The fetch session, while all partitions are in order.
     session: Option<Session>,
+    /// The revision at the last request, and the time of the last amendment in that revision.
+    amended: (Revision, Option<Moment>),
     /// Number of consecutive failed requests.
     failures: u32,
     lacks_catchup: bool,
@@ -145,6 +153,7 @@ impl Fetcher {
     /// Fetches the partitions of one lane from this leader.
     pub fn new(source: Arc<Source>, lane: Lane) -> Self {
         Self {
+            amended: (source.revision(), None),
             source,
             lane,
             first: None,
@@ -168,18 +177,34 @@ impl Fetcher {
     /// Plans the next request: within a session only the changed partitions, otherwise all.
     pub fn next(&mut self, now: &Situation) -> Next {
         let revision = self.source.revision();
+        let amendments = match self.lane {
+            Lane::InSync => self.source.take_amendments(),
+            Lane::CatchUp => BTreeSet::new(),
+        };
+        let expects_more = self.expects_amendments(revision, !amendments.is_empty(), now.now);
         self.lacks_catchup = false;
         self.pacing.begin_request(now);
         // Without room on the disk a replica that lacks no record still stays in sync, and one that diverges is
         // truncated.
         if let Some(session) = self.session.take()
             && let Some(bytes_max) = now.bytes_max
+            && let Some(session) = session.amend(&self.source, revision, amendments, expects_more)
         {
+            // Within a session, a partition that is no longer refused may get no answer that would end its pause.
+            self.pauses
+                .retain(|_, pause| now.now.millis_since(pause.until) < BACKOFF_MAX_MS);
+            let pause_ms = |key: &Key| {
+                let pause = self.pauses.get(key);
+                pause.map_or(0, |pause| pause.until.millis_since(now.now))
+            };
             let each = self
                 .last_answer
                 .partition_bytes_max(bytes_max, self.appenders);
             let mut draft = Draft::new(now);
-            if let Some(session) = session.go_on(&mut draft, &self.source, revision, each) {
+            if let Some(session) = session.go_on(&mut draft, &self.source, each, pause_ms) {
+                if expects_more {
+                    session.expect_amendments(&mut draft);
+                }
                 return Self::send(draft, Some(session));
             }
         }
@@ -203,7 +228,38 @@ impl Fetcher {
         let has_nothing_else = later.is_none() && self.pauses.is_empty();
         let is_in_order = has_nothing_else && now.bytes_max.is_some() && draft.is_all_in_sync();
         let session = is_in_order.then(|| Session::begin(&mut draft, now.random, revision));
+        if expects_more && let Some(session) = &session {
+            session.expect_amendments(&mut draft);
+        }
         Self::send(draft, session)
+    }
+
+    /// Whether topics were lately created or deleted, and nothing else has changed since. Other changes end the session, and
+    /// short waits would then only cause more fetches of all partitions.
+    fn expects_amendments(&mut self, revision: Revision, has_new: bool, now: Moment) -> bool {
+        if revision != self.amended.0 {
+            self.amended = (revision, None);
+        } else if has_new {
+            self.amended.1 = Some(now);
+        }
+        let is_recent = |at: Moment| now.millis_since(at) < AMENDMENTS_EXPECTED_MS;
+        self.amended.1.is_some_and(is_recent)
+    }
+
+    /// Whether the session can go on after this outcome of a partition, which has failed so often before.
+    fn session_outlasts(&self, key: Key, outcome: &Followed, failures: u32) -> bool {
+        match outcome {
+            Followed::Took | Followed::Cut => true,
+            // The log has not changed, so the leader's copy of the request is still right.
+            Followed::Refused(
+                ErrorCode::NotLeader
+                | ErrorCode::UnknownTopicId
+                | ErrorCode::UnknownTopicOrPartition,
+            ) => failures < REFUSALS_IN_SESSION_MAX,
+            // Unless its topic was deleted, the new revision ends the session.
+            Followed::Dropped => self.source.partition(key).is_none(),
+            Followed::Refused(_) | Followed::Failed(_) | Followed::Quarantined => false,
+        }
     }
 
     fn send(draft: Draft, session: Option<Session>) -> Next {
@@ -343,7 +399,7 @@ impl Fetcher {
         let leader = self.source.leader();
         let before = self.pauses.get(&key).filter(|pause| pause.epoch == epoch);
         let failures = before.map_or(0, |pause| pause.failures.saturating_add(1));
-        if !matches!(outcome, Followed::Took | Followed::Cut) {
+        if !self.session_outlasts(key, outcome, failures) {
             self.session = None;
         }
         match outcome {

@@ -1,6 +1,6 @@
 //! The partitions that this broker follows, by leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -41,8 +41,11 @@ pub struct Source {
     partitions: Mutex<BTreeMap<Key, Followed>>,
     /// By [`Lane`].
     lanes: [Changes; 2],
-    /// Number of times that a followed partition has joined or left the ISR.
-    joins: AtomicUsize,
+    /// See [`Revision`].
+    revision: AtomicUsize,
+    /// The changes with which a fetch session can go on: partitions that were in sync when they began to be followed here, and
+    /// those of deleted topics.
+    amendments: DirtyKeys,
     /// Followed partitions whose durable end has moved.
     reports: Arc<DirtyKeys>,
     /// Followed partitions with a report that the leader has not accepted, or that can wait for the next fetch.
@@ -71,12 +74,9 @@ struct Changes {
     changed: Notify,
 }
 
-/// Version of the set of partitions that are followed at a leader.
+/// Counts the changes of the partitions that are followed at a leader, as far as they end a fetch session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Revision {
-    changes: usize,
-    joins: usize,
-}
+pub struct Revision(usize);
 
 /// A followed partition.
 #[derive(Debug, Clone)]
@@ -181,11 +181,20 @@ impl Following {
 
     /// Stops following a partition.
     pub fn unfollow(&self, key: Key) {
+        self.leave(key, Source::remove);
+    }
+
+    /// The same for a partition whose topic was deleted. It never returns, so the leader's fetch session may keep it.
+    pub(crate) fn unfollow_deleted(&self, key: Key) {
+        self.leave(key, Source::remove_deleted);
+    }
+
+    fn leave(&self, key: Key, remove: fn(&Source, Key)) {
         let mut inner = self.inner.lock();
         if let Some(leader) = inner.leaders.remove(&key)
             && let Some(source) = inner.sources.get(&leader)
         {
-            source.remove(key);
+            remove(source, key);
         }
     }
 
@@ -226,7 +235,8 @@ impl Source {
             leader,
             partitions: Mutex::new(BTreeMap::new()),
             lanes: Default::default(),
-            joins: AtomicUsize::new(0),
+            revision: AtomicUsize::new(0),
+            amendments: DirtyKeys::default(),
             reports: Arc::new(DirtyKeys::default()),
             unreported: Arc::default(),
         }
@@ -288,12 +298,14 @@ impl Source {
         self.lanes[lane as usize].count.load(Ordering::Acquire)
     }
 
-    /// Version of the set of partitions in the lane [`Lane::InSync`], including their standing.
+    /// Version of the set of partitions in the lane [`Lane::InSync`], including their standing. Amendments do not change it.
     pub fn revision(&self) -> Revision {
-        Revision {
-            changes: self.changes(Lane::InSync),
-            joins: self.joins.load(Ordering::Acquire),
-        }
+        Revision(self.revision.load(Ordering::Acquire))
+    }
+
+    /// Takes the partitions that have entered or left the lane [`Lane::InSync`] without a new revision.
+    pub(crate) fn take_amendments(&self) -> BTreeSet<Key> {
+        self.amendments.take()
     }
 
     /// Waits until the number of changes in a lane differs from `seen`.
@@ -331,7 +343,10 @@ impl Source {
         });
         followed.is_caught_up =
             followed.standing != Standing::InSync && same.is_some_and(|same| same.is_caught_up);
-        if same.is_none_or(|same| same.lane() != followed.lane()) {
+        if before.is_none() && followed.standing == Standing::InSync {
+            followed.partition.set_catching_up(false);
+            self.note_amendment(key);
+        } else if same.is_none_or(|same| same.lane() != followed.lane()) {
             if let Some(before) = before.as_ref().filter(|one| one.lane() != followed.lane()) {
                 self.note_change(before.lane());
             }
@@ -339,7 +354,7 @@ impl Source {
         }
         let is_in_sync = |one: &Followed| one.standing == Standing::InSync;
         if before.is_some_and(|before| is_in_sync(&before) != is_in_sync(&followed)) {
-            self.joins.fetch_add(1, Ordering::AcqRel);
+            self.revision.fetch_add(1, Ordering::AcqRel);
         }
         partitions.insert(key, followed);
     }
@@ -351,6 +366,16 @@ impl Source {
         }
     }
 
+    fn remove_deleted(&self, key: Key) {
+        if let Some(before) = self.partitions.lock().remove(&key) {
+            before.partition.set_catching_up(false);
+            match before.lane() {
+                Lane::InSync => self.note_amendment(key),
+                Lane::CatchUp => self.note_change(Lane::CatchUp),
+            }
+        }
+    }
+
     /// The caller holds `partitions`.
     fn enter_lane(&self, followed: &Followed) {
         let lane = followed.lane();
@@ -359,6 +384,19 @@ impl Source {
     }
 
     fn note_change(&self, lane: Lane) {
+        if lane == Lane::InSync {
+            self.revision.fetch_add(1, Ordering::AcqRel);
+        }
+        self.wake(lane);
+    }
+
+    fn note_amendment(&self, key: Key) {
+        self.amendments.mark(key);
+        self.wake(Lane::InSync);
+    }
+
+    /// Must come last: a fetcher that has seen the count is not woken for this change again.
+    fn wake(&self, lane: Lane) {
         let changes = &self.lanes[lane as usize];
         changes.count.fetch_add(1, Ordering::AcqRel);
         changes.changed.notify_one();

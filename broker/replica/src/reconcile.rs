@@ -182,7 +182,9 @@ impl Reconcile {
         let strays = opened.into_values().map(|stray| stray.meta);
         *self.strays.lock() = strays.collect();
         // Includes the logs that are missing, which may have had records.
-        self.deps.engine.begin_known_logs(held);
+        let engine = &self.deps.engine;
+        engine.begin_known_logs(held);
+        engine.forget_deleted_topics(|topic| image.was_deleted(topic));
         self.remove_strays(image);
     }
 
@@ -191,6 +193,9 @@ impl Reconcile {
     fn allow_formats(&self, image: &ClusterImage) {
         if image.metadata_version() < metadata_version::COMPACTION {
             return;
+        }
+        if image.metadata_version() >= metadata_version::KNOWN_LOG_SLOTS {
+            self.deps.engine.allow_known_log_slots();
         }
         let allowed = self.deps.engine.allow_compaction();
         self.lacks_formats
@@ -248,7 +253,7 @@ impl Reconcile {
             },
         );
         publish();
-        self.remove(&gone);
+        self.remove(after, &gone);
         self.remove_strays(after);
     }
 
@@ -667,10 +672,14 @@ impl Reconcile {
     // ---- letting go ----
 
     /// Removes partitions and their data. An offline partition has only data.
-    fn remove(&self, gone: &[PartitionMeta]) {
+    fn remove(&self, image: &ClusterImage, gone: &[PartitionMeta]) {
         for meta in gone {
             let key = (meta.topic_id, meta.partition);
-            self.deps.following.unfollow(key);
+            if image.was_deleted(key.0) {
+                self.deps.following.unfollow_deleted(key);
+            } else {
+                self.deps.following.unfollow(key);
+            }
             if let Some(Hosted::Online(gone)) = self.deps.partitions.remove(key) {
                 gone.retire();
             }

@@ -338,7 +338,8 @@ impl Session {
                 }
                 let is_news = self.is_news(&key, result);
                 if is_news && let Some(entry) = self.entries.get_mut(&key) {
-                    entry.sent = Some(ends(result));
+                    // After an error, the next result is news whatever its ends are.
+                    entry.sent = (result.error == ErrorCode::None).then(|| ends(result));
                 }
                 is_news
             });

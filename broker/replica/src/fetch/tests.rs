@@ -17,6 +17,7 @@ use crate::fetcher::{Fetcher, Next, Sent, Situation};
 use crate::following::{Following, Lane, Source, Standing};
 use crate::test_replica::{Replica, batch, broker_epoch, end_transaction, key, transactional};
 
+mod amendments;
 mod lanes;
 
 const NOW: Moment = Moment::from_millis(1);
