@@ -28,8 +28,9 @@ use crate::auth::caller::Origin;
 use crate::cluster::forwarding::{forward, is_wrapped};
 use crate::cluster::metadata::Metadata;
 use crate::cluster::peers::Peers;
+use crate::resources::clock::Clock;
 use crate::shared::Shared;
-use crate::telemetry::lag::Lag;
+use crate::telemetry::lag::{FirstRecord, KnownRecords, Lag};
 
 /// Time limit for a response.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,6 +53,7 @@ pub(crate) struct ClusterClient {
     me: NodeId,
     peers: Arc<Peers>,
     metadata: Arc<Metadata>,
+    clock: Arc<Clock>,
     /// The caller of changes, and the links between brokers on which they are forwarded.
     on_behalf: Option<(Origin, Arc<Peers>)>,
 }
@@ -71,6 +73,7 @@ impl ClusterClient {
                 runtime.clone(),
             ),
             metadata: Arc::clone(&shared.metadata),
+            clock: Arc::clone(&shared.clock),
             on_behalf: None,
         }
     }
@@ -214,38 +217,85 @@ impl ClusterClient {
     /// The lag from an offset or a time on, in the same order; `None` where the leader does not respond. An offset at the
     /// end of its partition costs no look-up in the log.
     pub(crate) async fn lags(&self, origins: &[Lookup]) -> Vec<Option<Lag>> {
-        let (mut ends, mut times) = (Vec::new(), Vec::new());
-        for &(key, spec) in origins {
-            ends.push((key, OffsetSpec::Latest));
-            if !matches!(spec, OffsetSpec::FromOffset(_)) {
-                times.push((key, spec));
+        let mut known = KnownRecords::default();
+        self.lags_knowing(origins, &mut known).await
+    }
+
+    /// Like [`Self::lags`], but without the look-ups whose results are `known`. Adds the others to these.
+    pub(crate) async fn lags_knowing(
+        &self,
+        origins: &[Lookup],
+        known: &mut KnownRecords,
+    ) -> Vec<Option<Lag>> {
+        let ends = origins.iter().map(|(key, _)| (*key, OffsetSpec::Latest));
+        let ends: Vec<Lookup> = ends.collect();
+        let ends = self.list_offsets(&ends).await;
+        let (mut answered, mut times) = (Vec::new(), Vec::new());
+        for (place, end) in ends.into_iter().enumerate() {
+            if let Some(end) = end.and_then(|end| end.offset) {
+                answered.push((place, end));
+                if !matches!(origins[place].1, OffsetSpec::FromOffset(_)) {
+                    times.push((origins[place], end));
+                }
             }
         }
-        let mut by_time = self.list_offsets(&times).await.into_iter();
-        let ends = self.list_offsets(&ends).await;
+        let mut by_time = self.first_records(&times, known).await.into_iter();
         let mut lags = vec![None; origins.len()];
         let (mut behind, mut wanted) = (Vec::new(), Vec::new());
-        for (place, ((key, spec), end)) in origins.iter().zip(&ends).enumerate() {
+        for (place, end) in answered {
+            let (key, spec) = origins[place];
             let offset = if let OffsetSpec::FromOffset(offset) = spec {
-                Some(*offset)
+                Some(offset)
             } else {
                 let found = by_time.next().flatten();
                 found.map(|found| found.offset.unwrap_or(Offset::MAX))
             };
-            match end.as_ref().zip(offset) {
-                Some((end, offset)) if end.offset > Some(offset) => {
+            match offset {
+                Some(offset) if end > offset => {
                     behind.push((place, end));
-                    wanted.push((*key, OffsetSpec::FromOffset(offset)));
+                    wanted.push(((key, OffsetSpec::FromOffset(offset)), end));
                 }
                 Some(_) => lags[place] = Some(Lag::default()),
                 None => {}
             }
         }
-        let records = self.list_offsets(&wanted).await;
+        let records = self.first_records(&wanted, known).await;
         for ((place, end), next) in behind.into_iter().zip(records) {
-            lags[place] = next.and_then(|next| Lag::new(end, &next));
+            lags[place] = next.map(|next| Lag::between(next, end));
         }
         lags
+    }
+
+    /// The results of look-ups in logs, in the same order. Each comes with an end that its partition has had before this call.
+    async fn first_records(
+        &self,
+        wanted: &[(Lookup, Offset)],
+        known: &mut KnownRecords,
+    ) -> Vec<Option<FirstRecord>> {
+        let now = self.clock.stamp();
+        let mut records = Vec::with_capacity(wanted.len());
+        let (mut places, mut unknown, mut stable) = (Vec::new(), Vec::new(), Vec::new());
+        for (place, (lookup, end)) in wanted.iter().enumerate() {
+            let record = known.get(lookup, *end, now);
+            if record.is_none() {
+                places.push(place);
+                unknown.push(*lookup);
+                stable.push((lookup.0, OffsetSpec::LastStable));
+            }
+            records.push(record);
+        }
+        let stable = self.list_offsets(&stable).await;
+        let found = self.list_offsets(&unknown).await;
+        let now = self.clock.stamp();
+        for ((place, found), stable) in places.into_iter().zip(found).zip(stable) {
+            if let Some(found) = found {
+                let (lookup, end) = wanted[place];
+                let stable = stable.and_then(|stable| stable.offset).unwrap_or_default();
+                known.insert(lookup, end, stable, &found, now);
+                records[place] = Some(FirstRecord::of(&found));
+            }
+        }
+        records
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use highwater_coordination::groups::GroupUse;
 use highwater_coordination::long_ids;
-use highwater_protocol::ids::{LeaderEpoch, Timestamp, TopicName};
+use highwater_protocol::ids::{LeaderEpoch, Timestamp, TopicId, TopicName};
 use highwater_protocol::messages::OffsetSpec;
 use highwater_replica::key::Key;
 use tokio::runtime::Handle;
@@ -16,7 +16,9 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::api::cluster_client::ClusterClient;
 use crate::shared::Shared;
-use crate::telemetry::lag::{Commit, GroupLag, GroupLags, LAGS_MAX, committed, uncommitted};
+use crate::telemetry::lag::{
+    Commit, GroupLag, GroupLags, KnownRecords, LAGS_MAX, Lag, committed, uncommitted,
+};
 
 /// Interval at which the counts of the coordinators are taken over.
 const EVERY: Duration = Duration::from_secs(1);
@@ -49,13 +51,14 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut ticks = interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut served, mut unchanged) = (Vec::new(), 0u64);
+    let mut known = KnownRecords::default();
     loop {
         ticks.tick().await;
         let serving = count_rebalances(&shared);
         unchanged = if serving == served { unchanged + 1 } else { 0 };
         served = serving;
         if unchanged < LAG_AFTER_CHANGE || unchanged.is_multiple_of(LAG_EVERY) {
-            let lags = look(&shared, &client).await;
+            let lags = look(&shared, &client, &mut known).await;
             shared.coordinators.set_lags(lags);
         }
     }
@@ -132,14 +135,39 @@ fn choose(shared: &Shared) -> Chosen {
     chosen
 }
 
-async fn look(shared: &Shared, client: &ClusterClient) -> GroupLags {
+/// Whether a look-up in a topic can find something else although its partition has the same start and leader: compaction removes
+/// records, and while the store is down, the age of a record in the tier is an estimate.
+fn may_change(shared: &Shared, topic: TopicId) -> bool {
+    let image = shared.metadata.image();
+    image.topic_by_id(topic).is_none_or(|topic| {
+        let config = shared.topic_settings().in_force(&topic.configs);
+        config.cleanup_policy.compacts() || topic.was_tiered()
+    })
+}
+
+async fn measure(
+    shared: &Shared,
+    client: &ClusterClient,
+    origins: &[(Key, OffsetSpec)],
+    known: &mut KnownRecords,
+) -> Vec<Option<Lag>> {
+    let asked = known.starts_to_ask();
+    let starts = client.list_offsets(&asked).await;
+    let starts = asked.iter().map(|(key, _)| *key).zip(starts);
+    known.review(starts, shared.clock.stamp(), |topic| {
+        may_change(shared, topic)
+    });
+    client.lags_knowing(origins, known).await
+}
+
+async fn look(shared: &Shared, client: &ClusterClient, known: &mut KnownRecords) -> GroupLags {
     // Without a lease another broker may coordinate the groups, and knows better.
     if !shared.lease.is_valid() {
         return GroupLags::default();
     }
     let chosen = choose(shared);
-    let (found, (queues, queues_left_out)) =
-        tokio::join!(client.lags(&chosen.origins), queues::look(shared, client));
+    let measuring = measure(shared, client, &chosen.origins, known);
+    let (found, (queues, queues_left_out)) = tokio::join!(measuring, queues::look(shared, client));
     let image = client.image();
     let lags = chosen.groups.into_iter().zip(chosen.origins).zip(found);
     let lags = lags.filter_map(|((group, ((topic, partition), _)), lag)| {

@@ -1,5 +1,7 @@
 //! How far consumer groups and queues are behind. `tasks/group_watch.rs` measures it.
 
+mod known_records;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +10,8 @@ use highwater_protocol::ids::{Offset, PartitionId, Timestamp, TopicName};
 use highwater_protocol::messages::{ListOffsetsPartitionResult, OffsetSpec};
 use highwater_protocol::views::{QueueCounts, lag_records};
 use highwater_replica::key::Key;
+
+pub(crate) use known_records::{FirstRecord, KnownRecords};
 
 /// Maximum number of partitions whose lag is in the metrics, and of those without a committed offset in a list of groups.
 pub(crate) const LAGS_MAX: usize = 50_000;
@@ -95,10 +99,14 @@ impl Lag {
         end: &ListOffsetsPartitionResult,
         next: &ListOffsetsPartitionResult,
     ) -> Option<Self> {
-        let end = end.offset?;
-        Some(Self {
+        Some(Self::between(FirstRecord::of(next), end.offset?))
+    }
+
+    /// From the first unread record to the end of its partition.
+    pub(crate) fn between(next: FirstRecord, end: Offset) -> Self {
+        Self {
             records: lag_records(end, next.offset),
-            time: Duration::from_millis(next.age_ms.unwrap_or_default()),
-        })
+            time: next.age,
+        }
     }
 }
