@@ -268,6 +268,14 @@ pub enum AppendError {
         /// The number of open transactions.
         open: usize,
     },
+    /// The producer is new to the partition, and there is no room to remember it until others fall silent. Retriable.
+    #[error(
+        "a new producer must wait for memory: the partition remembers {known} producers, and their retries may still come"
+    )]
+    TooManyProducers {
+        /// The number of producers that the partition remembers.
+        known: usize,
+    },
     /// The marker is outdated.
     #[error(transparent)]
     Marker(#[from] MarkerError),

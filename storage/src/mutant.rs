@@ -117,6 +117,10 @@ highwater_protocol::mutants! {
     /// The first batch of a transaction is compared with plain batches that another client has written in the name of its
     /// producer: it is taken for a duplicate, and lost.
     PlainBatchesCompared,
+    /// A leader admits new producers without room for them: they displace active ones, whose retries are stored twice.
+    NewProducersNeverWait,
+    /// A jump of the clock counts as silence: producers are forgotten just before their retries.
+    ClockJumpSilencesProducers,
     /// A marker that arrives late ends the next transaction.
     LateMarkerAccepted,
     /// A batch is appended after the end of its transaction: nobody ends it then.

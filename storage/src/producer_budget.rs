@@ -1,27 +1,34 @@
 //! Bounds the number of idempotent producers that a broker remembers, over all of its partitions.
 //!
-//! If a partition forgets an active producer, it stores that producer's next retry a second time. But any client can
-//! invent producer ids, and a partition must accept unknown ids, so memory is bounded for the broker as a whole:
+//! A producer is *active* until it has been silent for [`SILENT_MS_MIN`]. If a partition forgets an active producer, it stores
+//! that producer's next retry a second time. So leaders let new producers wait instead. A partition's *share* of a number is that
+//! number divided by the number of partitions that have producers.
 //!
-//! - Below the bound, every partition remembers all producers whose ids the cluster allocated. Invented ids may
-//!   only fill a quarter of it: beyond that, each displaces another one.
-//! - Above it, a partition with more than its fair share (the bound divided by the number of partitions that have
-//!   producers) removes one producer for each new one, but only a dispensable one: its id was never allocated by
-//!   the cluster, or it has been silent for [`SILENT_MS_MIN`]. Without such a producer the partition grows.
-//! - At the hard limit, one and a half times the bound, such a partition also removes active producers, and the
-//!   broker's log says so.
-//! - A partition with less than its fair share always grows.
-//! - Producers with an open transaction are never removed. So at the hard limit, no transaction begins in a partition whose
-//!   open ones take its fair share.
+//! | the broker remembers | a partition with more than | does this |
+//! |---|---|---|
+//! | half of the bound | its share of that | forgets silent producers |
+//! | the bound | its share of what is left up to the hard limit | lets new producers wait |
+//! | a quarter more | its share of that | forgets an active producer for each new one that cannot wait |
+//! | half as many more: the hard limit | its share of that | forgets active producers, when retention runs |
 //!
-//! Retention removes the surplus by the same rules.
+//! - Silent producers go long before new ones wait, because all count as active after a start or a truncation.
+//! - The shares beyond the bound shrink as they are used, so that crowded partitions leave room for the others.
+//! - Followers, markers and the internal topics cannot wait, so they have a reserve.
+//! - Any client can invent producer ids. Beyond a quarter of the bound, each such id displaces another one. They also make way
+//!   for a producer that would have to wait.
+//! - Producers with an open transaction are never removed. So at the hard limit, no new producer begins a transaction in a
+//!   partition whose open ones take its share of the bound.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
 use highwater_protocol::ids::{ProducerId, Timestamp};
 
-/// Producers that have been silent for this long are removed first: by then clients have given up their last batches.
+use crate::engine::Engine;
+use crate::producer_state::PRODUCERS_MAX;
+
+/// After this long, clients have given up their last batches. By default, ours and Java's retry for 2 minutes, and librdkafka
+/// for 5.
 pub(crate) const SILENT_MS_MIN: i64 = 10 * 60 * 1000;
 
 /// The part of the bound that producers with invented ids may fill is one divided by this.
@@ -30,15 +37,25 @@ const UNALLOCATED_PART: usize = 4;
 /// Shortest time between two warnings about active producers that were removed.
 const WARNING_INTERVAL_MS: i64 = 60 * 1000;
 
-/// The producers that a new one may displace.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Displaces {
-    /// None: there is room.
-    Nobody,
-    /// One with an id that was never allocated, or one that has been silent for [`SILENT_MS_MIN`].
-    Dispensable,
-    /// Any.
-    Anybody,
+/// A partition admits this many producers even if that is more than a quarter of the bound.
+const PARTITION_MIN: usize = 20_000;
+
+/// How short of room a partition is. Each level includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Pressure {
+    /// Nobody is forgotten.
+    Low,
+    /// Silent producers are forgotten.
+    Crowded,
+    /// Ids that were never allocated are forgotten, and a leader lets new producers wait.
+    Full,
+    /// Active producers are forgotten.
+    Overfull,
+}
+
+/// A number of producers that leaders admit, and the reserve for those that cannot wait.
+pub(crate) const fn with_reserve(admitted: usize) -> usize {
+    admitted.saturating_add(admitted / 4)
 }
 
 /// The bound, and how much of it is used.
@@ -52,7 +69,9 @@ pub(crate) struct ProducerBudget {
     allocated_below: AtomicU64,
     /// Active producers that were removed since the start.
     active_removed: AtomicU64,
-    /// When the last warning about them was logged.
+    /// Appends that were refused since the start, because their producer has to wait.
+    refused: AtomicU64,
+    /// When the last warning about removed producers was logged.
     warned_at_ms: AtomicI64,
 }
 
@@ -64,6 +83,7 @@ impl ProducerBudget {
             holders: AtomicUsize::new(0),
             allocated_below: AtomicU64::new(0),
             active_removed: AtomicU64::new(0),
+            refused: AtomicU64::new(0),
             warned_at_ms: AtomicI64::new(i64::MIN),
         }
     }
@@ -78,18 +98,21 @@ impl ProducerBudget {
         self.held.load(Ordering::Relaxed)
     }
 
-    fn is_at_hard_limit(&self) -> bool {
-        self.held() >= self.max.saturating_add(self.max / 2)
+    /// The most producers that the leader of one partition admits.
+    pub(crate) fn partition_max(&self) -> usize {
+        (self.max / 4).clamp(PARTITION_MIN, PRODUCERS_MAX)
+    }
+
+    fn hard_limit(&self) -> usize {
+        self.max.saturating_add(self.max / 2)
     }
 
     /// What each partition with producers may remember if all of them together remember `max`.
     fn fair_share(&self, max: usize) -> usize {
-        let holders = self.holders.load(Ordering::Relaxed).max(1);
-        (max / holders).max(1)
+        max / self.holders.load(Ordering::Relaxed).max(1)
     }
 
     /// Active producers that were removed since the start.
-    #[cfg(test)]
     pub(crate) fn active_removed(&self) -> u64 {
         self.active_removed.load(Ordering::Relaxed)
     }
@@ -111,6 +134,20 @@ impl ProducerBudget {
                  if it retries its last batch, the records are stored twice"
             );
         }
+    }
+}
+
+impl Engine {
+    /// The appends that were refused since the start, because their producer was new and had to wait for memory.
+    #[must_use]
+    pub fn producer_refusals(&self) -> u64 {
+        self.shared.producers.refused.load(Ordering::Relaxed)
+    }
+
+    /// The producers that were forgotten since the start although their retry might still have come.
+    #[must_use]
+    pub fn producers_forgotten_early(&self) -> u64 {
+        self.shared.producers.active_removed()
     }
 }
 
@@ -145,30 +182,53 @@ impl ProducerShare {
         self.held = producers;
     }
 
-    /// Which producers of the partition a new one may displace.
-    pub(crate) fn displaces(&self) -> Displaces {
-        if !self.is_over(self.budget.max) {
-            Displaces::Nobody
-        } else if !self.budget.is_at_hard_limit() {
-            Displaces::Dispensable
+    /// The pressure on the partition when `more` producers are about to be added.
+    pub(crate) fn pressure(&self, more: usize) -> Pressure {
+        let budget = &self.budget;
+        let (all, own) = (budget.held(), self.held + more);
+        let left = budget.hard_limit().saturating_sub(all);
+        // Without new producers, only the hard limit is a reason to forget active ones.
+        let overfull_from = if more == 0 {
+            budget.hard_limit()
         } else {
-            Displaces::Anybody
+            with_reserve(budget.max)
+        };
+        let is_full = all + more > budget.max && own > budget.fair_share(left);
+        if self.is_over(overfull_from, more) {
+            Pressure::Overfull
+        } else if more > 0 && (is_full || own > budget.partition_max()) {
+            Pressure::Full
+        } else if self.is_over(budget.max / 2, more) {
+            Pressure::Crowded
+        } else {
+            Pressure::Low
         }
     }
 
-    /// Whether a transaction may begin in the partition, which has `open` others.
+    /// Whether a new producer may begin a transaction in the partition, which has `open` others.
     pub(crate) fn may_open_transaction(&self, open: usize) -> bool {
-        !self.budget.is_at_hard_limit() || open < self.budget.fair_share(self.budget.max)
+        let budget = &self.budget;
+        budget.held() < budget.hard_limit() || open < budget.fair_share(budget.max).max(1)
     }
 
     /// Whether a new producer with an invented id must displace another one.
     pub(crate) fn has_many_unallocated(&self) -> bool {
-        self.is_over(self.budget.max / UNALLOCATED_PART)
+        self.is_over(self.budget.max / UNALLOCATED_PART, 1)
     }
 
-    /// Whether the broker remembers `max` producers, and this partition its fair share of them.
-    fn is_over(&self, max: usize) -> bool {
-        self.budget.held() >= max && self.held >= self.budget.fair_share(max)
+    /// Whether `more` producers take the broker beyond `max`, and this partition beyond its fair share of that.
+    fn is_over(&self, max: usize, more: usize) -> bool {
+        self.budget.held() + more > max && self.held + more > self.budget.fair_share(max).max(1)
+    }
+
+    /// The budget of which this is a part.
+    pub(crate) fn budget(&self) -> &ProducerBudget {
+        &self.budget
+    }
+
+    /// Counts an append whose producer has to wait.
+    pub(crate) fn on_refused(&self) {
+        self.budget.refused.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Whether the cluster allocated an id. Until this broker knows of any allocation, all ids count as

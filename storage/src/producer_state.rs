@@ -1,8 +1,8 @@
 //! The state of a partition's idempotent producers, and the deduplication of their batches.
 //!
 //! Pure: no files, no clock. The state is a function of the batches in the log, in their order, so it is the same on
-//! every replica and after every restart. The only exception: producers that have been silent for a day are forgotten
-//! at some point, which makes a broker accept more, never less.
+//! every replica and after every restart. The only exception: producers are forgotten after a day of silence, or
+//! sooner if room is short (`producer_budget.rs`), which makes a broker accept more, never less.
 //!
 //! This module is in this crate, and not with the other decision logic in `coordination`, because a verdict is valid
 //! only in the critical section of the append that follows it, because truncation reverts the state together with the
@@ -43,6 +43,9 @@ use highwater_protocol::record_batch::{BatchHeader, ProducerStamp};
 
 use crate::mutant::{Mutant, mutate};
 
+#[cfg(test)]
+mod churn_tests;
+mod steady_clock;
 mod table;
 mod transactions;
 mod verdict;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use highwater_protocol::control_batch::Marker;
-use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::ProducerId;
 use highwater_protocol::transaction_record::TransactionResult;
 use proptest::prelude::*;
@@ -344,6 +343,13 @@ fn known(producers: &Producers) -> Vec<u64> {
     producers.sorted().iter().map(|(id, _)| id.get()).collect()
 }
 
+/// Runs retention once a minute, until the producers that wrote at time 0 are silent.
+fn fall_silent(producers: &mut Producers) {
+    for now in (0..=SILENT_MS_MIN).step_by(60_000) {
+        producers.forget_idle(exactly(now));
+    }
+}
+
 /// A request with ten thousand invented ids must not displace an honest producer, whose retry would be appended a
 /// second time.
 #[test]
@@ -430,18 +436,16 @@ fn the_number_of_tracked_producers_is_bounded_across_all_partitions() {
     }
     assert_eq!(known(&logs[0]), id_range(0..few));
     // Most of them were active within the last minutes, until they fall silent.
-    for now in [ms(0), ms(SILENT_MS_MIN)] {
-        for log in &mut logs {
-            log.forget_idle(ExpiryTime::exact(now));
-        }
+    for log in &mut logs {
+        fall_silent(log);
     }
-    assert!(budget.held() <= 1000, "{}", budget.held());
+    assert!(budget.held() <= 500, "{}", budget.held());
     assert_eq!(logs[0].len() as u64, few);
     // There is still room for new producers in a partition that has few.
     for id in few..90 {
         logs[0].record(&header(id, 0, ZERO, 1, id), None);
     }
-    assert_eq!(logs[0].len(), 90);
+    assert!(known(&logs[0]).ends_with(&id_range(few..90)));
     drop(logs);
     assert_eq!(budget.held(), 0);
 }
@@ -475,7 +479,7 @@ fn retries_are_deduplicated_for_producers_that_write_to_ten_thousand_partitions(
     }
 }
 
-/// Above the bound, producers are removed in this order: ids that were never allocated, silent producers, active ones.
+/// A follower cannot let producers wait. It removes them in this order: silent ones, ids that were never allocated, active ones.
 #[test]
 fn a_full_producer_state_table_evicts_idle_producers_before_active_ones() {
     let budget = Arc::new(ProducerBudget::new(100));
@@ -489,20 +493,21 @@ fn a_full_producer_state_table_evicts_idle_producers_before_active_ones() {
         }
     };
     write(&mut log, 0..40, 0);
+    fall_silent(&mut log);
     write(&mut log, 5000..5020, SILENT_MS_MIN);
     assert_eq!(log.len(), 41, "unallocated ids displace each other early");
-    write(&mut log, 40..80, SILENT_MS_MIN);
-    write(&mut log, 80..100, SILENT_MS_MIN);
-    let ids = known(&log);
-    assert_eq!(ids, id_range(0..100), "the unallocated id was removed");
-    write(&mut log, 100..140, SILENT_MS_MIN);
-    assert_eq!(known(&log), id_range(40..140), "silent ones went");
-    write(&mut log, 140..190, SILENT_MS_MIN);
-    assert_eq!(known(&log), id_range(40..190), "active ones stay");
-    assert_eq!(budget.active_removed(), 0);
-    write(&mut log, 190..200, SILENT_MS_MIN);
-    assert_eq!(known(&log), id_range(50..200), "the hard limit");
-    assert_eq!(budget.active_removed(), 10);
+    write(&mut log, 40..89, SILENT_MS_MIN);
+    let expected = [id_range(40..89), vec![5019]].concat();
+    assert_eq!(known(&log), expected, "silent ones went");
+    assert_eq!(budget.active_removed(), 19);
+    write(&mut log, 89..140, SILENT_MS_MIN);
+    assert_eq!(known(&log), id_range(40..140), "the unallocated id went");
+    write(&mut log, 140..165, SILENT_MS_MIN);
+    assert_eq!(known(&log), id_range(40..165), "active ones stay");
+    assert_eq!(budget.active_removed(), 20);
+    write(&mut log, 165..175, SILENT_MS_MIN);
+    assert_eq!(known(&log), id_range(50..175), "the reserve is used up");
+    assert_eq!(budget.active_removed(), 30);
 }
 
 /// `EngineOptions::producers_max` and docs/internals/PRODUCER-STATE.md say how much memory a producer takes: a hash table is

@@ -1,9 +1,9 @@
 //! Keeps the producer state in step with the log: appends update it, snapshots save it, recovery and truncation rebuild
 //! it.
 //!
-//! The state is copied under the writer lock: at a roll, before a close and every 64 MiB. The copy is written by the
-//! sync that makes the preceding batches durable, before the checkpoint. So recovery reads only the headers after the
-//! newest snapshot.
+//! The state is copied under the writer lock: at a roll, before a close, every 64 MiB and after many new producers.
+//! The copy is written by the sync that makes the preceding batches durable, before the checkpoint. So recovery reads only
+//! the headers after the newest snapshot.
 
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,7 @@ use crate::background::FlushReason;
 use crate::checkpoint::RecoveryPoint;
 use crate::error::{AppendError, IoError, ReadError, StorageError};
 use crate::guards::{Guard, Guards};
+use crate::inodes::is_exempt;
 use crate::layout;
 use crate::log::{Log, SyncState, Writer};
 use crate::producer_snapshot::{self, ProducerSnapshot};
@@ -36,8 +37,11 @@ pub(crate) use earlier::{Derived, Earlier};
 use rebuild::saved_state;
 pub(crate) use rebuild::{Headers, Rebuilt, fitting, rebuild};
 
-/// Minimal interval between snapshots that are due because of the bytes since the last one.
+/// Minimal interval between snapshots that are due because of what was appended since the last one.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
+/// A snapshot is due after this many new producers. A rebuild revives all producers after the last snapshot as active ones, and
+/// 64 MiB of tiny batches can have so many that new ones would have to wait.
+const SNAPSHOT_PRODUCERS: usize = 5000;
 /// Without producers, fewer bytes than this are read again instead of saved: closing ten thousand small logs must not
 /// write ten thousand files.
 const NOT_WORTH_A_FILE_BYTES: u64 = 64 << 10;
@@ -114,7 +118,8 @@ impl ProducerTracking {
         permission: Option<Permission>,
     ) -> Result<(), AppendError> {
         let open = self.state.open_transactions().len();
-        if open >= OPEN_TRANSACTIONS_MAX || !self.state.may_open_transaction() {
+        let has_room = self.state.get(stamp.id).is_some() || self.state.may_open_transaction();
+        if open >= OPEN_TRANSACTIONS_MAX || !has_room {
             return Err(AppendError::TooManyTransactions { open });
         }
         let permission = permission
@@ -146,6 +151,7 @@ impl ProducerTracking {
     /// Copies the state, which must be that at `point`.
     fn copy(&mut self, point: &RecoveryPoint, transactions: Option<SavedTransactions>) {
         self.unsaved_bytes = 0;
+        self.state.unsaved = 0;
         self.pending.push(ProducerSnapshot {
             offset: point.offset,
             segment: point.segment,
@@ -248,7 +254,13 @@ impl Log {
             self.check_online()
                 .map_err(|reason| AppendError::Offline { reason })?;
             let headers = writer.places.iter().map(|place| &place.header);
-            match writer.producers.state.check_all(headers)? {
+            let state = &mut writer.producers.state;
+            let verdict = state.check_all(headers.clone())?;
+            if !is_exempt(self.meta()) && !state.admits(headers, now) {
+                let known = state.len();
+                return Err(AppendError::TooManyProducers { known });
+            }
+            match verdict {
                 UnitVerdict::Append => {}
                 UnitVerdict::Begins(stamp) => writer.producers.may_begin(&stamp, permission)?,
                 UnitVerdict::Duplicate {
@@ -323,16 +335,16 @@ impl Log {
         sync: &SyncState,
         point: &RecoveryPoint,
     ) -> Vec<ProducerSnapshot> {
-        if self.producer_snapshot_is_due(sync, writer.producers.unsaved_bytes) {
+        if self.producer_snapshot_is_due(sync, &writer.producers) {
             self.copy_producers(writer, point);
         }
         std::mem::take(&mut writer.producers.pending)
     }
 
-    /// Whether a snapshot is due with this many bytes since the last one.
-    fn producer_snapshot_is_due(&self, sync: &SyncState, unsaved_bytes: u64) -> bool {
+    fn producer_snapshot_is_due(&self, sync: &SyncState, tracking: &ProducerTracking) -> bool {
         let is_old = |at: Instant| at.elapsed() >= SNAPSHOT_INTERVAL;
-        unsaved_bytes >= self.shared.options.producer_snapshot_bytes.max(1)
+        let bytes = self.shared.options.producer_snapshot_bytes.max(1);
+        (tracking.unsaved_bytes >= bytes || tracking.state.unsaved >= SNAPSHOT_PRODUCERS)
             && (!self.shared.has_threads() || sync.last_producer_snapshot.is_none_or(is_old))
     }
 

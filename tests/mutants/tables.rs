@@ -134,6 +134,8 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         PlainBatchesCompared => {
             &["a_transactional_batch_is_not_a_duplicate_of_a_non_transactional_one"]
         }
+        NewProducersNeverWait => &["new_producers_wait_for_memory_while_known_ones_go_on"],
+        ClockJumpSilencesProducers => &["a_jump_of_the_clock_does_not_make_producers_silent"],
         LateMarkerAccepted => {
             &["a_producer_cannot_append_to_a_new_transaction_until_its_previous_one_has_a_marker"]
         }

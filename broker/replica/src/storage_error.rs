@@ -25,6 +25,7 @@ fn append_code(error: &AppendError) -> ErrorCode {
         AppendError::Io(error) if error.is_transient() => ErrorCode::Busy,
         // This broker has not applied the metadata.version that allows transactions yet.
         AppendError::FormatNotAllowed | AppendError::TooManyTransactions { .. } => ErrorCode::Busy,
+        AppendError::TooManyProducers { .. } => ErrorCode::Busy,
         AppendError::Offline { .. } | AppendError::Io(_) => ErrorCode::PartitionOffline,
         AppendError::Batch(_) | AppendError::EpochMissing => ErrorCode::CorruptBatch,
         AppendError::Empty => ErrorCode::InvalidBatch,

@@ -30,7 +30,11 @@ pub(super) struct KnownBatches {
 impl KnownBatches {
     /// Begins with the newest snapshot before `end`. `None`: the log has never had producers.
     pub(super) fn begin(log: &Log, end: Offset) -> Result<Option<Self>, ReadError> {
-        Ok(log.newest_producers(end)?.map(|(rebuilt, from)| Self {
+        let Some((mut rebuilt, from)) = log.newest_producers(end)? else {
+            return Ok(None);
+        };
+        rebuilt.producers.bound_by(&log.shared.producers);
+        Ok(Some(Self {
             producers: rebuilt.producers,
             at: from.offset,
             from,

@@ -437,17 +437,15 @@ fn a_new_transaction_is_refused_when_the_limit_of_tracked_producers_is_reached()
     let budget = Arc::new(ProducerBudget::new(2));
     harness.log().writer.lock().producers.state = Producers::default().paid_from(&budget);
     let begin = |harness: &mut Harness, id| harness.send_in_transaction(id, 0, 0, id);
-    for id in 0..3 {
+    for id in 0..2 {
         begin(&mut harness, id).unwrap();
     }
-    let refused = begin(&mut harness, 3).unwrap_err();
-    let are_too_many = matches!(refused, AppendError::TooManyTransactions { open: 3 });
+    let refused = begin(&mut harness, 2).unwrap_err();
+    let are_too_many = matches!(refused, AppendError::TooManyProducers { known: 2 });
     assert!(are_too_many, "{refused}");
-    for id in 0..2 {
-        harness.end(id, 1, COMMIT).unwrap();
-    }
-    begin(&mut harness, 3).unwrap();
-    assert_eq!(budget.held(), 3);
+    harness.end(0, 1, COMMIT).unwrap();
+    harness.send_in_transaction(0, 1, 0, 9).unwrap();
+    assert_eq!(budget.held(), 2, "a known producer goes on");
 }
 
 /// Without it, the transaction would be open for ever to all readers.

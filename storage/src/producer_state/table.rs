@@ -1,6 +1,6 @@
 //! The producers that a partition remembers, and which of them it forgets first.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use highwater_protocol::expiry_time::ExpiryTime;
@@ -8,39 +8,48 @@ use highwater_protocol::ids::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use highwater_protocol::record_batch::BatchHeader;
 
 use super::Producer;
+use super::steady_clock::SteadyClock;
 use super::verdict::{SequenceError, UnitVerdict, Verdict, one};
-use crate::producer_budget::{Displaces, ProducerBudget, ProducerShare, SILENT_MS_MIN};
+use crate::mutant::{Mutant, mutate};
+use crate::producer_budget::{
+    Pressure, ProducerBudget, ProducerShare, SILENT_MS_MIN, with_reserve,
+};
 
-/// The most producers that a partition remembers, about 4 MB, besides those with an open transaction
-/// ([`OPEN_TRANSACTIONS_MAX`]); all partitions of a broker together have another bound ([`ProducerBudget`]). Beyond it, each
-/// new producer displaces another one, whose next batch then counts as that of a new producer.
-pub const PRODUCERS_MAX: usize = 10_000;
+/// The most producers that the leader of a partition admits; further ones wait. It bounds the size of a snapshot, and the time
+/// for which copying one holds up appends. All partitions of a broker together have another bound.
+pub const PRODUCERS_MAX: usize = 120_000;
+
+/// A partition with more producers forgets the silent ones, which keeps its snapshots small.
+const CROWDED_FROM: usize = 10_000;
 
 /// A producer that has been silent for this long may be forgotten.
 pub const IDLE_MS_MAX: i64 = 24 * 3600 * 1000;
 
-/// A producer and the time of its last batch by this broker's clock. The time is `None` if the producer is known only
-/// from the log, whose timestamps are the producer's own. It is not part of the state.
+/// A producer and the time of its last batch, which is not part of the state. The timestamps in the log are the producer's own, so
+/// one that is known only from there counts as heard when the table is first used.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Entry {
     producer: Producer,
-    heard: Option<Timestamp>,
+    /// By this broker's clock; the end of time until [`Producers::forget_idle`] has seen a producer from the log.
+    heard: Timestamp,
+    /// By the table's [`SteadyClock`].
+    heard_steady_ms: i64,
 }
 
 impl Entry {
-    /// Notes that the producer has just written, and returns its state.
-    fn on_heard(&mut self, now: Option<Timestamp>) -> &mut Producer {
-        self.heard = self.heard.max(now);
-        &mut self.producer
+    fn new(producer: Producer) -> Self {
+        Self {
+            producer,
+            heard: Timestamp::from_millis(i64::MAX),
+            heard_steady_ms: 0,
+        }
     }
 
-    /// Whether the producer has been silent for so long that it no longer retries its last batches. A producer that is
-    /// known only from the log may have written them just before the start.
-    fn is_silent(&self, now: Option<Timestamp>) -> bool {
-        let heard = self.heard.zip(now);
-        heard.is_some_and(|(heard, now)| {
-            now.millis().saturating_sub(heard.millis()) >= SILENT_MS_MIN
-        })
+    /// Notes that the producer has just written, and returns its state.
+    fn on_heard(&mut self, clock: SteadyClock) -> &mut Producer {
+        self.heard = clock.reading.unwrap_or(self.heard);
+        self.heard_steady_ms = clock.elapsed_ms;
+        &mut self.producer
     }
 }
 
@@ -59,7 +68,11 @@ pub struct Producers {
     known: HashMap<ProducerId, Entry>,
     /// Open transactions with their first offsets, oldest first.
     pub(super) open: BTreeMap<(Offset, ProducerId), Beginning>,
+    /// Beyond this many producers without an open transaction, each new one displaces another, even an active one.
     max: usize,
+    clock: SteadyClock,
+    /// The producers that were added since the last snapshot.
+    pub(crate) unsaved: usize,
     /// The part of the broker's budget that this table uses; copies and tables in tests use none.
     pub(super) share: Option<ProducerShare>,
     /// When silent producers were last looked for.
@@ -73,7 +86,7 @@ pub struct Producers {
 
 impl Default for Producers {
     fn default() -> Self {
-        Self::with_max(PRODUCERS_MAX)
+        Self::with_max(with_reserve(PRODUCERS_MAX))
     }
 }
 
@@ -98,13 +111,15 @@ impl PartialEq for Producers {
 impl Eq for Producers {}
 
 impl Producers {
-    /// An empty table with another bound than [`PRODUCERS_MAX`], at least 1.
+    /// An empty table that remembers at most `max` producers without an open transaction, and at least 1.
     #[must_use]
     pub fn with_max(max: usize) -> Self {
         Self {
             known: HashMap::new(),
             open: BTreeMap::new(),
             max: max.max(1),
+            clock: SteadyClock::default(),
+            unsaved: 0,
             share: None,
             looked: None,
             silent: VecDeque::new(),
@@ -117,7 +132,13 @@ impl Producers {
         self.with_share(ProducerShare::new(budget))
     }
 
+    /// Lets the table grow only as far as one partition may on a broker with this budget.
+    pub(crate) fn bound_by(&mut self, budget: &ProducerBudget) {
+        self.max = self.max.min(with_reserve(budget.partition_max()));
+    }
+
     fn with_share(mut self, mut share: ProducerShare) -> Self {
+        self.bound_by(share.budget());
         share.hold(self.known.len());
         self.share = Some(share);
         self.unallocated = self.by_silence().into_iter().map(|(id, _)| id).collect();
@@ -170,11 +191,10 @@ impl Producers {
 
     /// Inserts a producer from a snapshot.
     pub(crate) fn insert(&mut self, id: ProducerId, producer: Producer) {
-        let heard = None;
         if let Some(first) = producer.transaction {
             self.open.insert((first, id), Beginning::default());
         }
-        self.known.insert(id, Entry { producer, heard });
+        self.known.insert(id, Entry::new(producer));
     }
 
     /// The verdict on a batch. A batch without a producer id is appended.
@@ -231,6 +251,29 @@ impl Producers {
         Ok(unit.unwrap_or(UnitVerdict::Append))
     }
 
+    /// Whether a leader can record these batches without forgetting an active producer. If not, their producer must wait.
+    pub(crate) fn admits<'a>(
+        &mut self,
+        headers: impl Iterator<Item = &'a BatchHeader>,
+        now: Timestamp,
+    ) -> bool {
+        let mut ids = headers
+            .filter_map(|header| header.producer.map(|stamp| stamp.id))
+            .filter(|id| !self.known.contains_key(id))
+            .peekable();
+        if ids.peek().is_none() {
+            return true;
+        }
+        let new = ids.collect::<HashSet<_>>().len();
+        self.clock.advance(now);
+        let has_room = self.pressure(new) < Pressure::Full
+            || (new == 1 && self.first_to_forget(Pressure::Full).is_some());
+        if !has_room && let Some(share) = &self.share {
+            share.on_refused();
+        }
+        mutate!(has_room, NewProducersNeverWait => true)
+    }
+
     /// Records a batch that is in the log. Never rejects it: a batch that a leader accepted is binding for its
     /// followers. `now` is `None` if the batch was read from the log, not appended. For markers there is
     /// [`Self::end_transaction`]; other control batches mean nothing for producers.
@@ -238,9 +281,10 @@ impl Producers {
         let Some(stamp) = header.producer.filter(|_| !header.is_control) else {
             return;
         };
+        let clock = self.clock_at(now);
         // Nearly every producer is known, and `entry` would hash its id twice.
         let (producer, is_known) = match self.known.get_mut(&stamp.id) {
-            Some(known) => (known.on_heard(now), true),
+            Some(known) => (known.on_heard(clock), true),
             None => (self.entry(stamp.id, stamp.epoch, now), false),
         };
         let was_open = producer.transaction.is_some();
@@ -262,51 +306,85 @@ impl Producers {
         epoch: ProducerEpoch,
         now: Option<Timestamp>,
     ) -> &mut Producer {
+        let clock = self.clock_at(now);
         if !self.known.contains_key(&id) {
-            self.add(id, epoch, now);
+            self.add(id, epoch);
         }
-        let known = self.known.entry(id).or_insert_with(|| Entry {
-            producer: Producer::new(epoch),
-            heard: now,
-        });
-        known.on_heard(now)
+        let new = || Entry::new(Producer::new(epoch));
+        self.known.entry(id).or_insert_with(new).on_heard(clock)
     }
 
-    fn add(&mut self, id: ProducerId, epoch: ProducerEpoch, now: Option<Timestamp>) {
+    fn clock_at(&mut self, now: Option<Timestamp>) -> SteadyClock {
+        if let Some(now) = now {
+            self.clock.advance(now);
+        }
+        self.clock
+    }
+
+    fn add(&mut self, id: ProducerId, epoch: ProducerEpoch) {
         let share = self.share.as_ref();
         let unallocated_in = share.filter(|share| !share.was_allocated(id));
         let is_unallocated = unallocated_in.is_some();
-        if !(unallocated_in.is_some_and(ProducerShare::has_many_unallocated)
-            && self.forget_unallocated())
+        if unallocated_in.is_some_and(ProducerShare::has_many_unallocated)
+            && let Some(other) = self.first_unallocated()
         {
-            self.displace(1, now);
+            self.forget(other);
+        } else {
+            self.displace(1);
         }
-        let producer = Producer::new(epoch);
-        let heard = now;
-        self.known.insert(id, Entry { producer, heard });
+        self.known.insert(id, Entry::new(Producer::new(epoch)));
+        self.unsaved += 1;
         self.update_share();
         if is_unallocated {
             self.unallocated.push_back(id);
         }
     }
 
-    /// Which producers may be removed when `more` are about to be added.
-    fn displaces(&self, more: usize) -> Displaces {
-        // Producers with an open transaction cannot be removed. If they counted, the others would displace each other.
-        let removable = self.known.len().saturating_sub(self.open.len());
-        if removable + more > self.max {
-            return Displaces::Anybody;
-        }
-        let share = self.share.as_ref();
-        share.map_or(Displaces::Nobody, ProducerShare::displaces)
+    /// Producers with an open transaction cannot be removed. If they counted, the others would displace each other.
+    fn removable(&self) -> usize {
+        self.known.len().saturating_sub(self.open.len())
     }
 
-    /// Removes one producer if there is no room for `more`. Returns whether it did.
-    fn displace(&mut self, more: usize, now: Option<Timestamp>) -> bool {
-        let displaces = self.displaces(more);
-        let only_silent = displaces == Displaces::Dispensable;
-        displaces != Displaces::Nobody
-            && (self.forget_unallocated() || self.forget_longest_silent(now, only_silent))
+    /// The pressure when `more` producers are about to be added.
+    fn pressure(&self, more: usize) -> Pressure {
+        let own = match self.removable() + more {
+            count if count > self.max => Pressure::Overfull,
+            count if count > CROWDED_FROM => Pressure::Crowded,
+            _ => Pressure::Low,
+        };
+        let share = self.share.as_ref();
+        share.map_or(own, |share| own.max(share.pressure(more)))
+    }
+
+    /// Removes one producer if room for `more` is short. Returns whether it did.
+    fn displace(&mut self, more: usize) -> bool {
+        let Some(id) = self.first_to_forget(self.pressure(more)) else {
+            return false;
+        };
+        self.forget(id);
+        true
+    }
+
+    /// The producer that makes way under this pressure.
+    fn first_to_forget(&mut self, pressure: Pressure) -> Option<ProducerId> {
+        if pressure == Pressure::Low {
+            return None;
+        }
+        let oldest = self.longest_silent();
+        let entry = oldest.and_then(|id| self.known.get(&id));
+        if entry.is_some_and(|entry| self.is_silent(entry)) {
+            return oldest;
+        }
+        match pressure {
+            Pressure::Low | Pressure::Crowded => None,
+            Pressure::Full => self.first_unallocated(),
+            Pressure::Overfull => self.first_unallocated().or(oldest),
+        }
+    }
+
+    /// Whether a producer has been silent for so long that it no longer retries its last batches.
+    fn is_silent(&self, entry: &Entry) -> bool {
+        self.clock.elapsed_ms - entry.heard_steady_ms >= SILENT_MS_MIN
     }
 
     fn update_share(&mut self) {
@@ -315,58 +393,49 @@ impl Producers {
         }
     }
 
-    fn forget(&mut self, id: ProducerId) -> Option<Entry> {
+    fn forget(&mut self, id: ProducerId) {
         let forgotten = self.known.remove(&id);
         self.update_share();
-        forgotten
+        if forgotten.is_some_and(|entry| !self.is_silent(&entry))
+            && let (Some(share), Some(now)) = (&self.share, self.clock.reading)
+        {
+            share.on_active_removed(id, now);
+        }
     }
 
-    /// Forgets a producer whose id the cluster never allocated. Returns whether there was one.
-    fn forget_unallocated(&mut self) -> bool {
-        while let Some(id) = self.unallocated.pop_front() {
+    /// The oldest producer whose id the cluster never allocated.
+    fn first_unallocated(&mut self) -> Option<ProducerId> {
+        while let Some(id) = self.unallocated.front().copied() {
             // The metadata may have reported the allocation since.
             let share = self.share.as_ref();
             let is_unallocated = share.is_some_and(|share| !share.was_allocated(id));
-            if is_unallocated && !self.has_transaction(id) && self.forget(id).is_some() {
-                return true;
+            if is_unallocated && self.get(id).is_some_and(|one| one.transaction.is_none()) {
+                return Some(id);
             }
+            self.unallocated.pop_front();
         }
-        false
+        None
     }
 
-    /// Forgets the producer whose last batch has the lowest offset; with `only_silent`, only if it has been silent for
-    /// [`SILENT_MS_MIN`]. Returns whether it did. The cost of sorting all producers is spread over as many calls as
-    /// there are producers.
-    fn forget_longest_silent(&mut self, now: Option<Timestamp>, only_silent: bool) -> bool {
-        // The queue may contain only producers that have written since it was sorted. Right after sorting, it does not.
-        for _ in 0..2 {
-            // Producers that are not in the queue are newer than all that are, and those that have written since the
-            // sorting have moved to the back. So the first one whose offset is unchanged has been silent for longest.
-            while let Some((id, offset)) = self.silent.front().copied() {
-                let entry = self.known.get(&id);
-                let is_valid = |entry: &&Entry| {
-                    entry.producer.last_offset == offset && entry.producer.transaction.is_none()
-                };
-                if let Some(entry) = entry.filter(is_valid) {
-                    let is_silent = entry.is_silent(now);
-                    if only_silent && !is_silent {
-                        return false;
-                    }
-                    self.silent.pop_front();
-                    self.forget(id);
-                    if let (false, Some(share), Some(now)) = (is_silent, &self.share, now) {
-                        share.on_active_removed(id, now);
-                    }
-                    return true;
-                }
-                self.silent.pop_front();
+    /// The removable producer whose last batch has the lowest offset. The cost of sorting all producers is spread over as many
+    /// batches as there are producers.
+    fn longest_silent(&mut self) -> Option<ProducerId> {
+        // Producers that are not in the queue are newer than all that are, and those that have written since the
+        // sorting have moved to the back. So the first one whose offset is unchanged has been silent for longest.
+        while let Some((id, offset)) = self.silent.front().copied() {
+            let is_valid = |one: &Producer| one.last_offset == offset && one.transaction.is_none();
+            if self.get(id).is_some_and(is_valid) {
+                return Some(id);
             }
+            self.silent.pop_front();
+        }
+        if self.removable() > 0 {
             self.silent = self.by_silence().into();
         }
-        false
+        self.silent.front().map(|(id, _)| *id)
     }
 
-    /// Forgets producers without a batch for [`IDLE_MS_MAX`], and those above the bound. Called periodically.
+    /// Forgets producers without a batch for [`IDLE_MS_MAX`], and those for which room is short. Called periodically.
     ///
     /// A producer that is known only from the log counts as active now, because its timestamps say nothing about this
     /// broker's clock. If that clock seems to have jumped since the last call, all producers count as active now: a
@@ -380,13 +449,20 @@ impl Producers {
             began.time.get_or_insert(now);
         }
         self.known.retain(|_, known| {
-            let heard = known.heard.filter(|_| steady).unwrap_or(now);
-            known.heard = Some(heard);
+            let heard = if steady { known.heard.min(now) } else { now };
+            known.heard = heard;
             // An open transaction whose producer is forgotten would never end for readers.
             known.producer.transaction.is_some() || expiry.age_ms(heard) <= Some(IDLE_MS_MAX)
         });
         self.update_share();
-        while self.displace(0, Some(now)) {}
+        self.clock.advance(now);
+        while self.displace(0) {}
         self.unallocated.retain(|id| self.known.contains_key(id));
+        // The budget counts producers, so the memory of a past crowd must be returned.
+        if self.known.capacity() > 4 * self.known.len() {
+            self.known.shrink_to_fit();
+            self.unallocated.shrink_to_fit();
+            self.silent = VecDeque::new();
+        }
     }
 }
