@@ -52,6 +52,7 @@ const CASES: &[(&str, &str, &str)] = &[
     ("file-limit", "process_max_fds 1024x; build_info 1x | process_max_fds 10000x; process_open_fds 9000x; build_info 1x", "process_max_fds 10000x; process_open_fds 500x; build_info 1x; process_max_fds{instance='not-a-broker'} 1024x"),
     ("connections-refused", "connections_refused_total 0 0 1x", "connections_refused_total 7x"),
     ("resource-short", "resource_used{resource='threads'} 95x; resource_limit{resource='threads'} 100x | replicas_waiting 3x", "resource_used{resource='threads'} 50x; resource_limit{resource='threads'} 100x; replicas_waiting 0x"),
+    ("too-many-producers", "producer_refusals_total 0 0 1x | producers_forgotten_early_total 0 0 1x", "producer_refusals_total 7x; producers_forgotten_early_total 7x"),
     ("quota-reached", "quota_delayed_requests_total 0+60x | quota_refused_connections_total 0+1x", "quota_delayed_requests_total 7x"),
     ("overloaded", "admission_waiting 3x", "admission_waiting 3 3 0x"),
     ("tiny-batches", "produced_batches_total 0+60000x; produced_records_total 0+60000x; produced_bytes_total 0+6000000x", "produced_batches_total 0+60000x; produced_records_total 0+600000x; produced_bytes_total 0+6000000x | produced_batches_total 0+60x; produced_records_total 0+60x; produced_bytes_total 0+6000x | produced_batches_total 0+60000x; produced_records_total 0+60000x; produced_bytes_total 0+600000000x"),

@@ -11,8 +11,11 @@ use highwater_client::{
 use highwater_config::BrokerConfig;
 use highwater_diagnosis::Survey;
 use highwater_diagnosis::text::with_options;
-use highwater_protocol::ids::GroupEpoch;
-use highwater_protocol::messages::{GroupHeartbeatRequest, GroupIntent, GroupSubscription};
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{GroupEpoch, ProducerId};
+use highwater_protocol::messages::{Acks, GroupHeartbeatRequest, GroupIntent, GroupSubscription};
+use highwater_protocol::record_batch::set_producer;
+use highwater_tests::raw::{RawClient, assert_refused, batch_of, stamp_of};
 use highwater_tests::rot::{dir_of_topic, files};
 use highwater_tests::waiting::DEADLINE;
 use serde_json::Value;
@@ -40,6 +43,34 @@ async fn doctor_reports_refused_connections_when_a_client_opens_too_many() {
     let finding = operator.finds("connections-refused", "has refused").await;
     finding.advises("the client that opens them");
     operator.sees_end("connections-refused", &[&broker]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_reports_that_new_producers_wait_when_a_partition_has_too_many() {
+    let (broker, patient) = Patient::start(|_| {}).await;
+    let mut raw = RawClient::hello(broker.address());
+    let topic = raw.create_topic_with("orders", 1, &[("durability", "replicated")]);
+    patient.is_well().await;
+    let one = batch_of([b"record".as_slice()]);
+    let mut send = |ids: std::ops::Range<u64>| {
+        let batches = ids.flat_map(|id| {
+            let mut batch = one.to_vec();
+            set_producer(&mut batch, Some(stamp_of(ProducerId::new(id), 0, 0)));
+            batch
+        });
+        let answer = raw.produce(topic, PartitionId::ZERO, Acks::All, batches.collect());
+        answer.unwrap()
+    };
+    let mut answers = (0..25).map(|round| send(round * 5000..(round + 1) * 5000));
+    let refused = answers.find(Result::is_err).unwrap();
+    let message = assert_refused(refused, ErrorCode::Busy);
+    assert!(message.contains("a new producer must wait"), "{message}");
+    assert_eq!(send(0..1).unwrap(), Offset::ZERO, "a retry");
+
+    let operator = &patient.operator;
+    let finding = operator.finds("too-many-producers", "new producers").await;
+    finding.advises("keep their producers");
+    operator.sees_end("too-many-producers", &[&broker]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -245,6 +245,8 @@ fn storage(shared: &Shared) -> StorageScrape {
         segments_prepared: stats.segments_prepared,
         segments_late: stats.segments_created_inline + stats.inline_growths,
         disk_full: stats.disk_full_refusals,
+        producer_refusals: shared.engine.producer_refusals(),
+        producers_forgotten_early: shared.engine.producers_forgotten_early(),
         journal_commits: stats.journal_commits,
         journal_bytes: stats.journal_bytes,
         journal_overflows: stats.journal_overflows,

@@ -129,6 +129,10 @@ pub(crate) struct StorageScrape {
     pub(crate) segments_late: u64,
     /// Appends that found no space on the disk.
     pub(crate) disk_full: u64,
+    /// Appends that were refused because their producer was new and had to wait for memory.
+    pub(crate) producer_refusals: u64,
+    /// Producers that were forgotten although their retry might still have come.
+    pub(crate) producers_forgotten_early: u64,
     /// Syncs of the journal that made records durable.
     pub(crate) journal_commits: u64,
     /// Bytes that were written to the journal.
@@ -277,6 +281,11 @@ impl StorageScrape {
         counter("segments_late", help, self.segments_late)?;
         let help = "Appends that found no space on the disk";
         counter("disk_full", help, self.disk_full)?;
+        let help = "Appends that were refused because a new producer had to wait for memory";
+        counter("producer_refusals", help, self.producer_refusals)?;
+        let help = "Producers that were forgotten although their retry might still have come";
+        let forgotten = self.producers_forgotten_early;
+        counter("producers_forgotten_early", help, forgotten)?;
         let help = "Syncs of the journal that made records durable";
         counter("journal_commits", help, self.journal_commits)?;
         let help = "Bytes that were written to the journal";

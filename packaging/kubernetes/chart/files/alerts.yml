@@ -460,6 +460,17 @@ groups:
           description: "It uses 90% of the threads, mappings, inodes, memory or address space that it may have, or new replicas wait for inodes, memory, disk space or file descriptors. No records are lost, and what waits goes on when there is enough again."
           remedy: "Raise the limit: `TasksMax` or `ulimit -u` for threads, `vm.max_map_count` for mappings, that of the container for memory, `ulimit -v` for address space. For inodes, enlarge the file system, or delete topics with many partitions or tiny segments. The broker's log says what new replicas wait for."
           documentation: "docs/reference/LIMITS.md#when-a-resource-runs-out"
+      - alert: HighwaterTooManyProducers
+        expr: "increase(highwater_producer_refusals_total[10m]) > 0 or increase(highwater_producers_forgotten_early_total[10m]) > 0"
+        for: 0m
+        labels:
+          severity: warning
+          code: too-many-producers
+        annotations:
+          summary: "A broker cannot remember all producers{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
+          description: "More idempotent producers have written within 10 minutes than a partition or the broker has room for. New producers wait, and known ones go on. If a producer was forgotten early, its retry may be stored twice."
+          remedy: "Let applications keep their producers, instead of creating one for each record or call. Otherwise give the brokers more memory, or spread the producers over more partitions and brokers."
+          documentation: "docs/reference/LIMITS.md#idempotent-producers"
       - alert: HighwaterQuotaReached
         expr: "rate(highwater_quota_delayed_requests_total[5m]) > 0 or rate(highwater_quota_refused_connections_total[5m]) > 0"
         for: 10m

@@ -73,6 +73,19 @@ pub(super) const CHECKS: &[Check] = &[
         ..WARNING
     },
     Check {
+        code: "too-many-producers",
+        title: "A broker cannot remember all producers",
+        meaning: "More idempotent producers have written within 10 minutes than a partition or the broker has room for. New producers wait, and known ones go on. If a producer was forgotten early, its retry may be stored twice.",
+        remedy: "Let applications keep their producers, instead of creating one for each record or call. Otherwise give the brokers more memory, or spread the producers over more partitions and brokers.",
+        see: Some("reference/LIMITS.md#idempotent-producers"),
+        alert: alert(
+            "increase(highwater_producer_refusals_total[10m]) > 0 or increase(highwater_producers_forgotten_early_total[10m]) > 0",
+            0,
+        ),
+        judge: Judge::Recent(too_many_producers),
+        ..WARNING
+    },
+    Check {
         code: "quota-reached",
         title: "Clients have reached a quota",
         meaning: "A quota slows clients down, or refuses their connections. Other clients are not affected.",
@@ -135,6 +148,13 @@ fn connections_refused(reading: &Reading) -> Option<String> {
         Some(format!("{refused}, while {address} had {open} open"))
     });
     Some(named.unwrap_or(refused))
+}
+
+fn too_many_producers(reading: &Reading) -> Option<String> {
+    let forgotten = ("has forgotten", "active producer");
+    let refused = ("has made new producers repeat", "request");
+    grown(reading, "producers_forgotten_early", 1, forgotten)
+        .or_else(|| grown(reading, "producer_refusals", 1, refused))
 }
 
 fn resource_short(reading: &Reading) -> Option<String> {

@@ -40,6 +40,8 @@ async fn broker_metrics_above_their_thresholds_are_reported_as_problems() {
         ("compaction-failing", "compaction_failed", "", 0),
         ("compaction-memory", "compaction_map_used_ratio", "", 0),
         ("overloaded", "admission_waiting", "", 0),
+        ("too-many-producers", "producer_refusals", "", 0),
+        ("too-many-producers", "producers_forgotten_early", "", 0),
         ("coordinator-unavailable", "coordinators", "unavailable", 0),
         ("coordinator-loading", "coordinators", "loading", 0),
         ("members-expiring", "group_rebalances", "session_expired", 4),
