@@ -612,6 +612,9 @@ pub(crate) fn of_broker_internals(mutant: InternalMutant) -> &'static [&'static 
             &["a_quota_delays_http_requests_and_refuses_those_that_would_wait_too_long"]
         }
         MaxTimestampTrusted => &["the_largest_timestamp_of_a_batch_is_computed_from_its_records"],
+        ForwardedSurveyPassesForBroker => {
+            &["a_forwarded_survey_runs_on_another_thread_without_the_rights_of_the_broker"]
+        }
         ValidatedBatchOvertaken => {
             &["pipelined_batches_keep_their_order_while_a_schema_is_looked_up"]
         }

@@ -14,6 +14,7 @@ use highwater_protocol::messages::MetadataRequest;
 use tokio::sync::oneshot;
 
 use super::{Answer, Peer, Response};
+use crate::mutant::internal::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// A request up to this size names few enough topics to be answered at once, without a wait for the surveys of others.
@@ -80,7 +81,7 @@ pub(crate) fn answer(
 ) -> Answer {
     let mut asker = Peer {
         // Without it, a client's request would count as one of the broker that has forwarded it.
-        is_forwarded: peer.is_forwarded,
+        is_forwarded: mutate!(peer.is_forwarded, ForwardedSurveyPassesForBroker => false),
         ..peer.for_one_request()
     };
     // The next request waits for the handler, so requests begin in their order, and a client that reads no responses cannot

@@ -35,4 +35,6 @@ highwater_protocol::mutants! {
     CopyPassesForMoved,
     /// A topic with `protected=records` is trimmed.
     ProtectedRecordsTrimmed,
+    /// A survey that a broker has forwarded for a client counts as that broker's own.
+    ForwardedSurveyPassesForBroker,
 }
