@@ -1,5 +1,6 @@
 //! What the controller reports about the cluster: brokers, quorum, moves.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,14 +32,17 @@ pub(crate) fn describe_cluster(
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-    let partitions = || image.topics().flat_map(|topic| &topic.partitions);
+    let partitions = image.topics().flat_map(|topic| &topic.partitions);
+    let mut led = BTreeMap::<NodeId, u32>::new();
+    for leader in partitions.filter_map(|partition| partition.leader) {
+        *led.entry(leader).or_default() += 1;
+    }
     let brokers = image.brokers();
     let brokers = brokers.filter(|(_, broker)| request.include_fenced || !broker.fenced);
     let brokers = brokers.map(|(node_id, broker)| {
         let vitals = registry.and_then(|registry| registry.vitals(node_id));
         let clients = broker.for_clients();
         let life = broker.registration.as_ref();
-        let led = partitions().filter(|partition| partition.leader == Some(node_id));
         BrokerDescription {
             node_id,
             host: clients.host.clone(),
@@ -54,7 +58,7 @@ pub(crate) fn describe_cluster(
             broker_epoch: broker.epoch().unwrap_or_default(),
             silent_ms: registry.and_then(|registry| registry.silent_ms(node_id, now_ms)),
             replicas: decide::replicas_on(image, node_id),
-            leaders: count(led.count()),
+            leaders: led.get(&node_id).copied().unwrap_or(0),
             log_bytes: vitals.map_or(0, |vitals| vitals.log_bytes),
             disk_free_bytes: vitals.and_then(|vitals| vitals.disk_free_bytes),
             disk_total_bytes: vitals.and_then(|vitals| vitals.disk_total_bytes),
