@@ -501,11 +501,12 @@ impl Log {
     pub(crate) fn seal_locked(&self, sync: &mut SyncState) -> Result<(), StorageError> {
         self.check_online().map_err(StorageError::Offline)?;
         let finished: Vec<_> = {
-            let writer = self.writer.lock();
+            let mut writer = self.writer.lock();
             let active = writer.active.as_ref().map(|active| active.segment.base);
             let list = self.segment_list();
             let last = list.last().map(|last| last.base);
-            list.iter()
+            let rest = writer.skip_sealed(&list);
+            rest.iter()
                 .filter(|segment| !segment.is_sealed())
                 // The last segment may be resumed, unless it was truncated or compacted.
                 .filter(|segment| Some(segment.base) != active.or(last) || segment.generation > 0)

@@ -90,9 +90,24 @@ pub(crate) struct Writer {
     /// The markers among them, with their offsets.
     pub(crate) markers: Vec<(Offset, Marker)>,
     pub(crate) producers: ProducerTracking,
+    /// A segment before which all are sealed, and its base. That holds for as long as it is listed: only a truncation takes a
+    /// seal away, and it removes all later segments.
+    pub(crate) sealed_before: (Offset, Weak<Segment>),
 }
 
 impl Writer {
+    /// The segments from the first unsealed one on. Does not look at the sealed ones again, of which there may be very many.
+    pub(crate) fn skip_sealed<'a>(&mut self, list: &'a [Arc<Segment>]) -> &'a [Arc<Segment>] {
+        let (base, known) = &self.sealed_before;
+        let start = index_of(list, *base, known.as_ptr()).unwrap_or(0);
+        let sealed = list[start..].iter().take_while(|one| one.is_sealed());
+        let (before, rest) = list.split_at(start + sealed.count());
+        if let Some(segment) = rest.first().or(before.last()) {
+            self.sealed_before = (segment.base, Arc::downgrade(segment));
+        }
+        rest
+    }
+
     /// An append begins.
     pub(crate) fn begin_input(&mut self) {
         self.places.clear();
@@ -112,6 +127,12 @@ impl Writer {
         }
         Ok(())
     }
+}
+
+/// The place of the segment with this base and this address, if it is in the list.
+fn index_of(list: &[Arc<Segment>], base: Offset, address: *const Segment) -> Option<usize> {
+    let index = list.binary_search_by_key(&base, |one| one.base).ok()?;
+    std::ptr::eq(Arc::as_ptr(&list[index]), address).then_some(index)
 }
 
 /// State for syncs of the batches.
@@ -141,6 +162,8 @@ pub(crate) struct SyncState {
     /// Offset of the newest producer snapshot.
     pub(crate) producer_snapshot: Option<Offset>,
     pub(crate) last_producer_snapshot: Option<std::time::Instant>,
+    /// So many more snapshots are written without removing older ones.
+    pub(crate) snapshots_before_removal: usize,
 }
 
 /// How much of the last segment's index is written to its files.
@@ -453,8 +476,7 @@ impl Log {
 
     /// Whether a segment is still part of the log.
     pub(crate) fn has_segment(&self, segment: &Arc<Segment>) -> bool {
-        let list = self.segment_list();
-        list.iter().any(|listed| Arc::ptr_eq(listed, segment))
+        index_of(&self.segment_list(), segment.base, Arc::as_ptr(segment)).is_some()
     }
 
     /// Takes the log offline and notifies the waiters; the first reason is kept.

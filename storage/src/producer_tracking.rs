@@ -45,6 +45,9 @@ const SNAPSHOT_PRODUCERS: usize = 5000;
 /// Without producers, fewer bytes than this are read again instead of saved: closing ten thousand small logs must not
 /// write ten thousand files.
 const NOT_WORTH_A_FILE_BYTES: u64 = 64 << 10;
+/// Finding old snapshots reads the names of all files of the log. So a log may have one more snapshot for so many segments, and
+/// removes them together.
+pub(crate) const SEGMENTS_PER_EXTRA_SNAPSHOT: usize = 256;
 /// Copies that may wait for a sync; beyond that, the oldest are dropped. So a log holds its producers in memory at most
 /// twice. If the disk is full, recovery has to read more.
 pub(crate) const PENDING_MAX: usize = 1;
@@ -314,7 +317,7 @@ impl Log {
     fn copy_producers(&self, writer: &mut Writer, point: &RecoveryPoint) {
         let first_unsealed = || {
             let list = self.segment_list();
-            let first = list.iter().find(|segment| !segment.is_sealed());
+            let first = writer.skip_sealed(&list).first();
             first.map_or(point.offset, |first| first.base)
         };
         let transactions = self.transactions.save(first_unsealed);
@@ -398,7 +401,7 @@ impl Log {
     ) -> Result<(), StorageError> {
         self.save_start_producers(sync, None)?;
         while let Some(snapshot) = snapshots.first() {
-            match self.write_newest_producers(snapshot) {
+            match self.write_newest_producers(sync, snapshot) {
                 Ok(()) => {}
                 Err(error) if error.is_transient() => {
                     tracing::warn!(log = %self.dir.display(), %error, "cannot save the producers; the next sync tries again");
@@ -415,9 +418,18 @@ impl Log {
     }
 
     /// Writes a snapshot, and removes older ones that are no longer needed.
-    fn write_newest_producers(&self, snapshot: &ProducerSnapshot) -> Result<(), IoError> {
+    fn write_newest_producers(
+        &self,
+        sync: &mut SyncState,
+        snapshot: &ProducerSnapshot,
+    ) -> Result<(), IoError> {
         let disk = self.shared.disk();
         snapshot.write(disk, &self.dir)?;
+        if let Some(left) = sync.snapshots_before_removal.checked_sub(1) {
+            sync.snapshots_before_removal = left;
+            return Ok(());
+        }
+        sync.snapshots_before_removal = self.segment_count() / SEGMENTS_PER_EXTRA_SNAPSHOT;
         let mut saved = producer_snapshot::list(disk, &self.dir)?;
         saved.retain(|at| *at <= snapshot.offset);
         let is_kept = self.kept_snapshots(&saved);

@@ -52,7 +52,8 @@ impl Log {
     #[must_use]
     pub fn bytes_from(&self, from: Offset) -> u64 {
         let list = self.segment_list();
-        list.iter().map(|segment| segment.bytes_from(from)).sum()
+        let first = list.partition_point(|segment| segment.end() <= from);
+        list[first..].iter().map(|one| one.bytes_from(from)).sum()
     }
 
     /// The end of the segments before `bound` that exceed a local retention. Their records are not deleted, so a timestamp in

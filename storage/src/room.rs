@@ -189,14 +189,13 @@ impl Log {
         self.copy_producers_on_roll(writer, base);
         writer.active = None;
         let mut list = self.segments.write();
-        let listed = list.iter().map(Arc::clone);
-        let (replaced, mut segments): (Vec<_>, Vec<_>) =
-            listed.partition(|before| before.base == base);
+        // Copies the list only if a reader has it at this moment.
+        let segments: &mut Vec<Arc<Segment>> = Arc::make_mut(&mut list);
+        let replaced = segments.pop_if(|last| last.base == base);
         let has_finished = !segments.is_empty();
         segments.push(Arc::clone(&segment));
-        *list = Arc::new(segments);
         drop(list);
-        for empty in replaced {
+        if let Some(empty) = replaced {
             empty.leave();
             empty.detach_tail();
         }
@@ -310,5 +309,74 @@ pub(crate) fn storage_error(error: AppendError) -> StorageError {
             IoError::on("allocate", &path)(std::io::ErrorKind::StorageFull.into()).into()
         }
         other => IoError::other("append to", Path::new(""), &other).into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::ids::LeaderEpoch;
+
+    use super::*;
+    use crate::producer_snapshot;
+    use crate::producer_tracking::SEGMENTS_PER_EXTRA_SNAPSHOT;
+    use crate::sim_disk::SimDisk;
+    use crate::testing::{create, meta, ms, one_record, start};
+
+    fn append_and_roll(log: &Log, value_bytes: usize) {
+        let value = vec![0; value_bytes];
+        let batch = one_record(1, None, Some(value.as_slice()));
+        log.append(&batch, LeaderEpoch::new(1), ms(1)).unwrap();
+        log.roll().unwrap();
+    }
+
+    #[test]
+    fn a_roll_copies_the_list_of_segments_only_while_a_reader_has_it() {
+        let engine = start(&SimDisk::new());
+        let log = create(&engine, meta());
+        append_and_roll(&log, 1);
+        let address = Arc::as_ptr(&log.segment_list());
+        append_and_roll(&log, 1);
+        let held = log.segment_list();
+        assert_eq!(Arc::as_ptr(&held), address);
+        append_and_roll(&log, 1);
+        assert_eq!((held.len(), log.segment_count()), (3, 4));
+    }
+
+    #[test]
+    fn finished_segments_are_sealed_also_after_a_truncation_below_the_last_seal() {
+        let engine = start(&SimDisk::new());
+        let log = create(&engine, meta());
+        for _ in 0..2 {
+            for _ in 0..4 {
+                append_and_roll(&log, 1);
+                engine.run_pending();
+                let list = log.segment_list();
+                let unsealed = list.iter().filter(|segment| !segment.is_sealed());
+                assert_eq!(unsealed.count(), 1);
+            }
+            log.truncate_suffix(Offset::new(1)).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_long_log_removes_old_producer_snapshots_at_every_few_rolls() {
+        let engine = start(&SimDisk::new());
+        let options = LogOptions {
+            segment_bytes: 256 << 10,
+            ..LogOptions::default()
+        };
+        let log = engine.create_log(meta(), options).unwrap();
+        for _ in 0..SEGMENTS_PER_EXTRA_SNAPSHOT {
+            append_and_roll(&log, 1);
+            engine.run_pending();
+        }
+        let mut counts = Vec::new();
+        for _ in 0..8 {
+            append_and_roll(&log, 64 << 10);
+            engine.run_pending();
+            let saved = producer_snapshot::list(log.shared.disk(), log.dir()).unwrap();
+            counts.push(saved.len());
+        }
+        assert_eq!(counts, [1, 2, 3, 4, 3, 4, 3, 4]);
     }
 }

@@ -255,7 +255,8 @@ impl Log {
     /// The segment exists, but its file cannot be opened.
     pub fn begin_scrub(&self, base: Offset) -> Result<Option<SegmentScrub>, StorageError> {
         let list = self.segment_list();
-        let segment = list.iter().find(|segment| segment.base == base);
+        let found = list.binary_search_by_key(&base, |segment| segment.base);
+        let segment = found.ok().map(|index| &list[index]);
         let (Some(segment), Some(log), Ok(())) = (segment, self.me.upgrade(), self.check_online())
         else {
             return Ok(None);

@@ -68,11 +68,18 @@ impl Compaction {
         let first = list.partition_point(|segment| segment.base < from);
         let segments = list[first..].iter();
         let segments = segments.take_while(|segment| segment.base < self.rules.end);
+        let options = self.log.options();
+        let segment_bytes = options.segment_bytes_bounded();
+        // More cannot be merged. Looking at all the others before each copy would take quadratic time.
+        let mut bytes = 0;
+        let segments = segments.take_while(|segment| {
+            let has_room = bytes <= segment_bytes;
+            bytes += segment.log_bytes();
+            has_room
+        });
         let mut sources: Vec<_> = segments.map_while(Source::of).collect();
         let infos = sources.iter().map(|one| SegmentInfo::of(&one.segment));
         let infos: Vec<_> = infos.collect();
-        let options = self.log.options();
-        let segment_bytes = options.segment_bytes_bounded();
         sources.truncate(range::merged(&infos, segment_bytes, options.retention_ms));
         (!sources.is_empty()).then(|| {
             Box::new(Copying {

@@ -60,13 +60,10 @@ impl Log {
             // Appends add segments at the end meanwhile.
             let _writer = self.writer.lock();
             let mut list = self.segments.write();
-            let is_source =
-                |listed: &Arc<Segment>| (seal.base_offset..seal.end_offset).contains(&listed.base);
-            let first = list.iter().position(is_source).unwrap_or(0);
-            let mut segments = list.to_vec();
-            segments.retain(|listed| !is_source(listed));
-            segments.insert(first, segment);
-            *list = Arc::new(segments);
+            let segments: &mut Vec<Arc<Segment>> = Arc::make_mut(&mut list);
+            let first = segments.partition_point(|listed| listed.base < seal.base_offset);
+            let end = segments.partition_point(|listed| listed.base < seal.end_offset);
+            segments.splice(first..end, [segment]);
         }
         for source in sources {
             source.segment.leave();
