@@ -25,6 +25,7 @@ mod joint_fencing;
 mod moves;
 mod newcomers;
 mod presence;
+mod rest;
 mod shares;
 mod silence;
 mod teams;
@@ -152,6 +153,7 @@ struct Memory {
     /// Whether a broker was absent at the last tick.
     has_absent: bool,
     leaders_balanced_ms: u64,
+    rest: rest::Rest,
 }
 
 impl Memory {
@@ -176,6 +178,7 @@ impl Memory {
             healing_paused: None,
             has_absent: false,
             leaders_balanced_ms: now_ms,
+            rest: rest::Rest::default(),
         }
     }
 }

@@ -249,6 +249,19 @@ impl ClusterImage {
         })
     }
 
+    /// Whether the topics, the brokers and the version are certainly those of another image. Visits no topic.
+    pub(crate) fn shares_topics_and_brokers(&self, other: &Self) -> bool {
+        self.topics.by_name.is_shared_with(&other.topics.by_name)
+            && self.brokers == other.brokers
+            && self.broker_settings == other.broker_settings
+            && self.metadata_version == other.metadata_version
+    }
+
+    /// The number of partitions that have eligible replicas and an empty ISR.
+    pub(crate) fn undecided_count(&self) -> usize {
+        self.topics.totals.undecided as usize
+    }
+
     /// The replicas on a node.
     pub(crate) fn held_by(&self, node: NodeId) -> Held {
         let held = self.topics.totals.held.get(&node);

@@ -131,9 +131,15 @@ fn undecided(
     image: &ClusterImage,
 ) -> impl Iterator<Item = (&TopicImage, PartitionId, &PartitionImage)> {
     let compares_logs = image.metadata_version() >= UNPROVEN_REPLICAS;
-    partitions_of(image).filter(move |(_, _, partition)| {
-        compares_logs && partition.isr.is_empty() && !partition.elr.is_empty()
-    })
+    // The controller asks this after each change of the metadata.
+    let count = if compares_logs {
+        image.undecided_count()
+    } else {
+        0
+    };
+    let all = partitions_of(image);
+    all.filter(|(_, _, partition)| partition.is_undecided())
+        .take(count)
 }
 
 impl ActiveController {

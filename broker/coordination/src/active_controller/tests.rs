@@ -490,3 +490,24 @@ fn a_suspension_of_the_controller_does_not_count_as_a_heartbeat() {
     let late = bed.heartbeat(2);
     assert_eq!(bed.ask(|policy, now| policy.patience_ms(now, &late)), 0);
 }
+
+#[test]
+fn the_upkeep_skips_the_topics_of_an_idle_cluster_until_a_topic_or_a_broker_changes() {
+    let is_at_rest = |bed: &mut Bed| bed.ask(|policy, now| policy.is_at_rest(now));
+    let mut bed = Bed::running();
+    let id = bed.cluster.topic("t", &[1, 2], 1);
+    bed.pass(5 * SESSION);
+    assert!(is_at_rest(&mut bed));
+
+    let unsettled = MetadataRecord::TopicSettled { id, settled: false };
+    bed.cluster.apply_records(vec![unsettled]);
+    assert!(!is_at_rest(&mut bed));
+    let events = bed.pass(SESSION);
+    assert!(events.contains(&Event::TopicsSettled { topics: 1 }));
+    assert!(is_at_rest(&mut bed));
+
+    // The absence of a broker needs healing after some time, without another change of the metadata.
+    bed.alive.remove(&2);
+    bed.pass(5 * SESSION);
+    assert!(!is_at_rest(&mut bed));
+}

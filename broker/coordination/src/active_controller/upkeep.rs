@@ -245,6 +245,7 @@ impl ActiveController {
             }
             Step::Sessions => self.end_sessions(now, tick, events),
             Step::Teams => self.follow_teams(now, events),
+            Step::Topics if self.is_at_rest(now) => Vec::new(),
             Step::Topics => self.settle_topics(now, events),
             Step::Newcomers => self.remove_old_newcomers(now, events)?,
             Step::Observe => {
@@ -252,7 +253,15 @@ impl ActiveController {
                 Vec::new()
             }
             Step::Grow => self.grow_topics(now, events),
-            Step::Heal => self.heal(now, events),
+            Step::Heal if self.is_at_rest(now) => {
+                self.memory.disks.review_arrivals(now);
+                Vec::new()
+            }
+            Step::Heal => {
+                let records = self.heal(now, events);
+                self.look_for_rest(now);
+                records
+            }
             Step::FullLeaders => self.replace_full_leaders(now, events),
             Step::Relieve => self.relieve_disks(now, events),
             Step::Balance => self.balance(now, events),
@@ -322,7 +331,11 @@ impl ActiveController {
             return Vec::new();
         }
         let mut records = Vec::new();
-        let moved = follow_moves(now.image, self.settings.isr_min_default);
+        let moved = if self.is_at_rest(now) {
+            Decision::nothing(Vec::new())
+        } else {
+            follow_moves(now.image, self.settings.isr_min_default)
+        };
         for grown in [resize_internal_topics(now.image), moved] {
             let topics = grown.reply.into_iter();
             events.extend(topics.map(|topic| Event::TopicGrows { topic }));

@@ -19,6 +19,11 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.len
     }
 
+    /// Whether one map is a clone of the other, and neither has changed since.
+    pub(super) fn is_shared_with(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.chunks, &other.chunks)
+    }
+
     /// All entries by key.
     pub(super) fn iter(&self) -> Iter<'_, (K, V)> {
         Iter::new(self.chunks.as_slice(), self.len)

@@ -176,3 +176,30 @@ proptest! {
         prop_assert_eq!(&replay(&image.snapshot()), &image);
     }
 }
+
+#[test]
+fn an_image_counts_its_partitions_that_have_only_eligible_replicas() {
+    let eligible = |topic, index| {
+        let partition = PartitionImage {
+            replicas: nodes(&[1]),
+            elr: nodes(&[1]),
+            ..PartitionImage::default()
+        };
+        partition.record(id(topic), PartitionId::new(index))
+    };
+    let mut image = replay(&[created(0, 0, 2), created(1, 1, 1)]);
+    for (record, count) in [
+        (eligible(0, 0), 1),
+        (eligible(0, 0), 1),
+        (eligible(0, 1), 2),
+        (eligible(1, 0), 3),
+        (placed(0, 0, &[1], &[]), 2),
+        (MetadataRecord::TopicDeleted { id: id(0) }, 1),
+    ] {
+        let before = image.clone();
+        assert!(image.shares_topics_and_brokers(&before));
+        image.apply(&record).unwrap();
+        assert!(!image.shares_topics_and_brokers(&before));
+        assert_eq!(image.undecided_count(), count, "{record:?}");
+    }
+}

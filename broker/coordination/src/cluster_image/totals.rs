@@ -31,6 +31,15 @@ pub(super) struct Totals {
     pub(super) held: BTreeMap<NodeId, Held>,
     /// The sum of a hash of each topic's id and number of partitions.
     pub(super) sizes_hash: u64,
+    /// The number of partitions that are [undecided](PartitionImage::is_undecided).
+    pub(super) undecided: u64,
+}
+
+impl PartitionImage {
+    /// Whether the partition has eligible replicas and an empty ISR.
+    pub(crate) fn is_undecided(&self) -> bool {
+        self.isr.is_empty() && !self.elr.is_empty()
+    }
 }
 
 impl Totals {
@@ -43,6 +52,7 @@ impl Totals {
 
     /// Counts the partition's replicas.
     pub(super) fn count_replicas(&mut self, partition: &PartitionImage, operation: Operation) {
+        self.undecided = operation(self.undecided, u64::from(partition.is_undecided()));
         let mut has_preferred = false;
         for node in &partition.replicas {
             let stays = !partition.removing.contains(node);
