@@ -6,6 +6,7 @@ mod apply;
 mod backup;
 mod bench;
 mod bench_crowds;
+mod bench_scale;
 mod broker_process;
 mod cluster;
 mod conformance;

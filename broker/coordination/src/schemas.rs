@@ -38,7 +38,7 @@ pub mod mutant {
 pub const BYTES_MAX: usize = 256 << 20;
 
 /// What a version, a setting, a reference or an id counts towards it, with its subject and indexes.
-const ENTRY_BYTES: usize = 512;
+pub const ENTRY_BYTES: usize = 512;
 
 /// The registry.
 #[derive(Debug, Default)]

@@ -64,7 +64,7 @@ pub use request::{
     Identity, Listed, Markers, MarkersWritten, ProducerRequest, Reply, Request, TopicPartition,
     takes_markers,
 };
-pub use rules::is_foreign;
+pub use rules::{PARTITIONS_MAX as PARTITIONS_OF_TRANSACTION_MAX, is_foreign};
 
 /// The most transactional ids of a shard; long ones count as several. Every id needs memory until it expires.
 pub const IDS_MAX: usize = 100_000;

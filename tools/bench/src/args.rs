@@ -22,6 +22,7 @@ use crate::partitions::PartitionsArgs;
 use crate::peer::PeerArgs;
 use crate::queue::QueueArgs;
 use crate::racks::RacksArgs;
+use crate::scale::ScaleArgs;
 use crate::schema::SchemaArgs;
 use crate::suite::SuiteArgs;
 use crate::tier::TierArgs;
@@ -40,6 +41,7 @@ Examples:
   highwater bench catch-up --size 500MB
   highwater bench beside history catch-up
   highwater bench partitions --partitions 1000
+  highwater bench scale topics members --fraction 0.1
   highwater bench compaction --size 256MiB
   highwater bench groups --consumers 16
   highwater bench transactions --producers 16
@@ -88,6 +90,9 @@ pub(crate) enum BenchCommand {
     /// Three brokers with very many partitions: the time until all are in sync, the cost of the
     /// idle cluster, and the time until other brokers lead after a kill
     Partitions(PartitionsArgs),
+    /// Reach each limit of topics, groups, transactions and more, and use, restart and grow the
+    /// cluster there; compared with a tenth of the limit
+    Scale(ScaleArgs),
     /// Compact a log with two records for each key, without a broker; compared with copying and
     /// syncing the same bytes
     Compaction(CompactionArgs),

@@ -1,6 +1,6 @@
 //! `bench beside`: how much each kind of background work delays the acknowledgements of another topic.
 
-mod bystander;
+pub(crate) mod bystander;
 mod work;
 
 use std::time::Duration;

@@ -252,6 +252,12 @@ impl Cluster {
         self.runtime.block_on(read_counter(admin, name))
     }
 
+    /// Starts one more broker, and waits until it is ready.
+    pub(crate) fn add_broker(&mut self, args: &ClusterArgs) -> Result<()> {
+        let seeds = self.brokers.seeds()[..usize::from(BROKERS)].to_vec();
+        own_brokers::add(&mut self.brokers, &seeds, &args.settings, &self.scratch)
+    }
+
     /// Kills a broker's process.
     pub(crate) fn kill(&mut self, node: NodeId) -> Result<()> {
         Ok(self.brokers.kill(number_of(node))?)

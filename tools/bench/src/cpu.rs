@@ -84,11 +84,29 @@ pub(crate) fn minor_faults(pid: u32) -> Option<u64> {
 
 /// Bytes that the process has written to a disk directly, or has made dirty in the page cache.
 pub(crate) fn written_bytes(pid: u32) -> Option<u64> {
+    io_count(pid, "write_bytes:")
+}
+
+/// Bytes that the process has read from a disk, which leaves out those from the page cache.
+pub(crate) fn read_bytes(pid: u32) -> Option<u64> {
+    io_count(pid, "read_bytes:")
+}
+
+fn io_count(pid: u32, label: &str) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
-    let count = text
-        .lines()
-        .find_map(|line| line.strip_prefix("write_bytes:"))?;
+    let count = text.lines().find_map(|line| line.strip_prefix(label))?;
     count.trim().parse().ok()
+}
+
+/// CPU time of the children of this process that have ended and were waited for.
+pub(crate) fn ended_children_cpu_time() -> Option<Duration> {
+    parse_times_at(&fs::read_to_string("/proc/self/stat").ok()?, 13)
+}
+
+/// Bytes of the page tables of a process.
+pub(crate) fn page_tables(pid: u32) -> Option<u64> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    parse_memory(&status, "VmPTE:")
 }
 
 /// CPU time of this process.
@@ -117,7 +135,12 @@ fn parse_minor_faults(stat: &str) -> Option<u64> {
 }
 
 fn parse_cpu_time(stat: &str) -> Option<Duration> {
-    let mut fields = fields_after_name(stat)?.skip(11);
+    parse_times_at(stat, 11)
+}
+
+/// The sum of the user time in this field after the name, and the system time in the next.
+fn parse_times_at(stat: &str, field: usize) -> Option<Duration> {
+    let mut fields = fields_after_name(stat)?.skip(field);
     let user: u64 = fields.next()?.parse().ok()?;
     let system: u64 = fields.next()?.parse().ok()?;
     let ticks = user.checked_add(system)?;

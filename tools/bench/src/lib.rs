@@ -55,6 +55,7 @@ mod relay;
 mod report;
 mod restricted;
 mod result;
+mod scale;
 mod schema;
 mod scratch;
 mod suite;
@@ -156,6 +157,11 @@ fn measure(args: BenchArgs, cleanup: &Cleanup, interrupt: &Interrupt) -> Result<
             show(&measured, compaction::compaction_text, json)
         }
         BenchCommand::Beside(args) => show(&measure_beside(&args, cleanup)?, beside_text, json),
+        BenchCommand::Scale(args) => {
+            let measured = scale::measure_scale(&args, cleanup);
+            show(&measured, scale::scale_text, json)?;
+            measured.check()
+        }
         BenchCommand::Groups(args) => show(&measure_groups(&args, cleanup)?, groups_text, json),
         BenchCommand::Kafka(args) => {
             if let Some(partitions) = args.idle {

@@ -79,6 +79,26 @@ pub(crate) fn start_behind_gates(
     Ok((Cluster::start(launches.collect(), cleanup)?, gates))
 }
 
+/// Adds a broker without TLS to a cluster, and waits until it serves.
+pub(crate) fn add(
+    cluster: &mut Cluster,
+    seeds: &[String],
+    settings: &[String],
+    scratch: &Scratch,
+) -> Result<()> {
+    let number = cluster.count();
+    let program = std::env::current_exe().context("finding this executable")?;
+    let dir = scratch.new_directory(number)?;
+    let plan = ClusterPlan {
+        program: &program,
+        dir: &dir,
+        seeds,
+        settings,
+    };
+    cluster.add(plan.launch(node_of(number).get(), &free_addresses(1)?[0]))?;
+    Ok(())
+}
+
 fn free_addresses(count: u16) -> Result<Vec<String>> {
     let free = free_loopback_addresses(count.into()).context("looking for free ports")?;
     Ok(free.iter().map(ToString::to_string).collect())

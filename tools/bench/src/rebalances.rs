@@ -18,7 +18,7 @@ use crate::median::median_by;
 
 const TOPIC: &str = "highwater-bench";
 /// Members that share a connection. Each could be a process of its own, but this one may only have so many files open.
-const MEMBERS_OF_CLIENT: u32 = 10;
+pub(crate) const MEMBERS_OF_CLIENT: u32 = 10;
 /// Time limit of a rebalance.
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -36,13 +36,13 @@ pub(crate) struct RebalanceReport {
 
 /// The number of partitions of each member, according to its last assignment.
 #[derive(Debug, Default)]
-struct Shares {
+pub(crate) struct Shares {
     owned: Mutex<BTreeMap<u32, usize>>,
     changed: Notify,
 }
 
 impl Shares {
-    fn on_rebalance(&self, member: u32, change: &Rebalance) {
+    pub(crate) fn on_rebalance(&self, member: u32, change: &Rebalance) {
         let mut owned = self.owned.lock();
         let share = owned.entry(member).or_default();
         match change {
@@ -55,19 +55,21 @@ impl Shares {
         self.changed.notify_waiters();
     }
 
-    /// Waits until so many members have all partitions, and none has more than its share.
-    async fn are_even(&self, members: u32, partitions: u32) {
+    /// Whether so many members have all partitions, and none has more than its share.
+    pub(crate) fn is_even(&self, members: u32, partitions: u32) -> bool {
         let most = partitions.div_ceil(members) as usize;
+        let owned = self.owned.lock();
+        let shares: Vec<_> = owned.values().copied().filter(|share| *share > 0).collect();
+        shares.len() == members as usize
+            && shares.iter().sum::<usize>() == partitions as usize
+            && shares.iter().all(|share| *share <= most)
+    }
+
+    /// Waits until [`Self::is_even`] holds.
+    async fn are_even(&self, members: u32, partitions: u32) {
         loop {
             let changed = self.changed.notified();
-            let shares: Vec<_> = {
-                let owned = self.owned.lock();
-                owned.values().copied().filter(|share| *share > 0).collect()
-            };
-            let is_even = shares.len() == members as usize
-                && shares.iter().sum::<usize>() == partitions as usize
-                && shares.iter().all(|share| *share <= most);
-            if is_even {
+            if self.is_even(members, partitions) {
                 return;
             }
             changed.await;

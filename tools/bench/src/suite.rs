@@ -10,7 +10,7 @@ mod commits;
 mod connection;
 mod crowd;
 mod crowd_clients;
-mod descriptors;
+pub(crate) mod descriptors;
 mod device;
 mod producer;
 mod reader;

@@ -30,10 +30,11 @@ mod handled;
 mod members;
 mod state;
 
+pub use alter::TOPICS_MAX;
 use members::Member;
 
 /// Most partitions of a queue: one batch resets or deletes all of them.
-const PARTITIONS_MAX: usize = 20_000;
+pub const PARTITIONS_MAX: usize = 20_000;
 
 // One decision deletes everything that has a queue's name in its key, so a new queue of that name inherits nothing.
 const _: () = assert!(

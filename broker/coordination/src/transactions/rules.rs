@@ -17,7 +17,7 @@ use crate::cluster_image::ClusterImage;
 use crate::shard::ShardRefusal;
 
 /// The most partitions of a transaction: the record of a transactional id has all of them.
-pub(super) const PARTITIONS_MAX: usize = 100_000;
+pub const PARTITIONS_MAX: usize = 100_000;
 
 /// What a decision depends on besides the state and the request.
 #[derive(Debug)]

@@ -46,7 +46,7 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ),
     (
         "bench",
-        "client config kafka objects protocol rig security storage terminal transport registry schemas",
+        "client config coordination kafka objects protocol rig security storage terminal transport registry schemas",
     ),
     (
         "broker",

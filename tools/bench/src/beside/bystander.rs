@@ -15,26 +15,26 @@ use crate::latency::{Latencies, Percentiles};
 use crate::pace::{Pace, Schedule};
 use crate::payload::Payload;
 
-pub(super) const TOPIC: &str = "highwater-bench";
+pub(crate) const TOPIC: &str = "highwater-bench";
 const RECORD_BYTES: usize = 1024;
 /// The default of Java's producer and of librdkafka.
 const LINGER: Duration = Duration::from_millis(5);
 
 /// Tells whether the producer has failed, after which the work is not worth waiting for.
-pub(super) type HasFailed<'a> = &'a dyn Fn() -> bool;
+pub(crate) type HasFailed<'a> = &'a dyn Fn() -> bool;
 
 /// An idempotent producer with `acks=all`.
 #[derive(Debug)]
-pub(super) struct Bystander {
-    pub(super) seeds: Vec<String>,
-    pub(super) per_second: u64,
+pub(crate) struct Bystander {
+    pub(crate) seeds: Vec<String>,
+    pub(crate) per_second: u64,
     /// The records of this first time are not counted, because they find no connections and no journal.
-    pub(super) warm_up: Duration,
+    pub(crate) warm_up: Duration,
 }
 
 impl Bystander {
     /// Produces while `work` runs. Returns the latencies of the records that were due meanwhile, and the time of the work.
-    pub(super) fn measure(
+    pub(crate) fn measure(
         &self,
         work: impl FnOnce(HasFailed<'_>) -> Result<()>,
     ) -> Result<(Percentiles, Duration)> {

@@ -10,7 +10,7 @@ use super::workloads::{Kind, Workload};
 const SPARE: u64 = 256;
 
 /// Raises the soft limit to the hard limit if it can, also for children. Returns the limit in force.
-pub(super) fn raise_limit() -> u64 {
+pub(crate) fn raise_limit() -> u64 {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
         current: limit.maximum,

@@ -24,7 +24,7 @@ use crate::queues::{Time, page, refusal};
 use crate::shard::ShardRefusal;
 
 /// Most topics of a queue.
-pub(super) const TOPICS_MAX: usize = 1000;
+pub const TOPICS_MAX: usize = 1000;
 
 /// More than a leader ever stores for one partition.
 const RUNS_BYTES_MAX: usize = 4 << 20;
