@@ -69,6 +69,7 @@ use crate::reader::{Cursor, Hold, Intake, Key, ReadBatch, Step};
 use crate::retry::bounded;
 
 pub use builder::{Commit, ConsumerBuilder};
+pub(crate) use commits::PARTITIONS_MAX as COMMIT_PARTITIONS_MAX;
 pub use concurrent::{ConcurrentConsumer, OrderBy};
 pub use delivery::{Delivery, Marker};
 pub use position::PartitionLag;

@@ -11,7 +11,7 @@ use highwater_protocol::views::{GroupDescription, GroupPosition};
 
 use super::handovers::Leaders;
 use super::{Admin, PartitionName, check, only};
-use crate::consumer::Unstable;
+use crate::consumer::{COMMIT_PARTITIONS_MAX, Unstable};
 use crate::coordinators::Coordinated;
 use crate::error::AdminError;
 use crate::reader::Key;
@@ -312,7 +312,8 @@ impl Admin {
         })
     }
 
-    /// Sets offsets of a group: all of them, or none. The group must have no members.
+    /// Sets offsets of a group: all of them, or none. The group must have no members. More than 10,000 offsets are set in parts of
+    /// that size, so after an error the first parts may be set.
     ///
     /// # Errors
     /// [`AdminError`] if the group has members, a partition does not exist, or the coordinator does not respond.
@@ -378,8 +379,28 @@ impl Admin {
             .await
     }
 
-    /// `offsets` are sorted by topic.
+    /// `offsets` are sorted by topic. A group can have more partitions than one request may commit.
     fn commit<'a>(
+        &'a self,
+        name: &'a str,
+        mut offsets: Vec<(&'a PartitionName, (Offset, Option<String>))>,
+        member: Option<m::GroupMember>,
+        transaction: Option<&'a m::CommitInTransaction>,
+    ) -> BoxFuture<'a, Result<(), AdminError>> {
+        Box::pin(async move {
+            loop {
+                let rest = offsets.split_off(offsets.len().min(COMMIT_PARTITIONS_MAX));
+                let part = std::mem::replace(&mut offsets, rest);
+                self.commit_part(name, part, member.clone(), transaction)
+                    .await?;
+                if offsets.is_empty() {
+                    return Ok(());
+                }
+            }
+        })
+    }
+
+    fn commit_part<'a>(
         &'a self,
         name: &'a str,
         offsets: Vec<(&'a PartitionName, (Offset, Option<String>))>,

@@ -28,7 +28,7 @@ use crate::outages::Reminder;
 use crate::reader::{Key, ReadBatch};
 
 /// Maximum number of partitions in a request.
-const PARTITIONS_MAX: usize = 10_000;
+pub(crate) const PARTITIONS_MAX: usize = 10_000;
 
 /// A coordinator may not know a new topic yet. After so many refusals the topic was deleted.
 const UNKNOWN_TOPIC_MAX: u32 = 5;

@@ -698,3 +698,13 @@ async fn handle_records(client: Client, handled: Arc<Mutex<Vec<[bool; 100]>>>) {
         let _ = consumer.commit(&batch).await;
     }
 }
+
+#[tokio::test]
+async fn more_offsets_than_fit_into_a_commit_are_set_in_parts() {
+    let (broker, client) = start(10_001).await;
+    let offsets: BTreeMap<_, _> = (0..10_001).map(|number| (name(number), at(0))).collect();
+    let admin = client.admin();
+    succeeds(admin.set_group_offsets("g", &offsets)).await;
+    assert!(broker.requests(ApiKey::OffsetCommit) >= 2);
+    assert_eq!(succeeds(admin.group_offsets("g")).await.len(), 10_001);
+}
