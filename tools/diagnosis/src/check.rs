@@ -131,6 +131,8 @@ pub(crate) struct Seen {
     pub(crate) evidence: String,
     /// Replaces the command of the check.
     pub(crate) command: Option<String>,
+    /// Replaces the remedy of the check.
+    pub(crate) remedy: Option<&'static str>,
     pub(crate) since: Option<Duration>,
 }
 
@@ -140,6 +142,7 @@ impl Seen {
             subjects: vec![subject],
             evidence: evidence.into(),
             command: None,
+            remedy: None,
             since: None,
         }
     }

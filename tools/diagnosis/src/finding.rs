@@ -131,7 +131,7 @@ pub fn findings(survey: &Survey) -> Vec<Finding> {
         let mut seen = apply(check, survey).ok()??;
         let count = seen.subjects.len();
         seen.subjects.truncate(SUBJECTS_MAX);
-        let mut remedy = check.remedy.replace('`', "");
+        let mut remedy = seen.remedy.unwrap_or(check.remedy).replace('`', "");
         if matches!(check.judge, Judge::Recent(_)) {
             remedy += OUTLASTS;
         }

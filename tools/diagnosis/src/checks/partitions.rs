@@ -26,13 +26,7 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater partition list --only offline"),
         see: Some("operating/REPAIRS.md#the-last-resort-unclean-election"),
         alert: alert("max by (job) (highwater_partitions_leaderless) > 0", 1),
-        judge: Judge::Survey(|survey| {
-            partitions(survey, "no leader", |topic, partition| {
-                // A broker without a controller knows no leaders, and no election would help.
-                survey.condition(topic, partition) == Condition::Offline
-                    && !partition.is_leader_unknown()
-            })
-        }),
+        judge: Judge::Survey(offline),
         ..CRITICAL
     },
     Check {
@@ -209,6 +203,41 @@ pub(super) const CHECKS: &[Check] = &[
         ..NOTE
     },
 ];
+
+/// A leader that waits for a resource has no log yet, and no election gives it one.
+fn offline(survey: &Survey) -> Part<Option<Seen>> {
+    let is_offline = |topic: &str, partition: &PartitionDescription| {
+        // A broker without a controller knows no leaders, and no election would help.
+        survey.condition(topic, partition) == Condition::Offline && !partition.is_leader_unknown()
+    };
+    let Some(mut seen) = partitions(survey, "no leader", is_offline)? else {
+        return Ok(None);
+    };
+    let short: BTreeSet<NodeId> = survey
+        .readings()
+        .filter(|(_, reading)| reading.present("replicas_waiting").is_some())
+        .map(|(node, _)| node)
+        .collect();
+    let mut leaders = BTreeSet::new();
+    for topic in survey.topics.iter().flatten() {
+        let all = topic.partitions.iter();
+        let affected = all.filter(|partition| is_offline(&topic.name, partition));
+        leaders.extend(affected.map(|partition| partition.leader));
+    }
+    let waiting = leaders.iter().flatten();
+    let waiting: Vec<&NodeId> = waiting.filter(|node| short.contains(*node)).collect();
+    for node in &waiting {
+        seen.evidence += &format!(
+            " New replicas on broker {node} wait for inodes, memory, disk space or file descriptors."
+        );
+    }
+    if waiting.len() == leaders.len() {
+        seen.remedy = Some(
+            "Give the broker what it lacks, or delete topics. Its log says what new replicas wait for.",
+        );
+    }
+    Ok(Some(seen))
+}
 
 fn partitions(
     survey: &Survey,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use highwater_broker::EmbeddedBroker;
-use highwater_client::{BrokerLoad, NodeId, Timestamp};
+use highwater_client::{BrokerLoad, ErrorCode, NewTopic, NodeId, Timestamp};
 
 use super::{Patient, find};
 use crate::{Severity, Survey};
@@ -190,6 +190,23 @@ async fn doctor_reports_mixed_broker_versions_and_paused_reassignments_but_no_fa
         (reading.clock_offset_ms, reading.round_trip) = (3000, Duration::from_secs(4));
     });
     assert_eq!(skew, "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_election_is_advised_for_a_replica_that_waits_for_a_resource() {
+    let (_broker, patient) = Patient::start(|_| {}).await;
+    patient.create(NewTopic::new("orders")).await;
+    let mut survey = patient.is_well().await;
+    let mut topics = survey.topics.iter_mut().flatten();
+    let orders = topics.find(|topic| topic.name == "orders").unwrap();
+    orders.partitions[0].error = ErrorCode::PartitionOffline;
+    let finding = find(&survey, "partition-offline").unwrap();
+    assert!(finding.remedy.contains("unclean election"));
+    set(load(&mut survey), "replicas_waiting", "", 1.0);
+    let finding = find(&survey, "partition-offline").unwrap();
+    assert!(finding.evidence.contains("wait for inodes, memory"));
+    assert!(!finding.remedy.contains("election"));
+    assert!(finding.fixes.is_empty());
 }
 
 /// Gives the survey brokers whose clocks are so many hours ahead of the client's.
