@@ -462,7 +462,7 @@ pub static SETTINGS: &[Setting] = settings! {
 
     "network.connections.max" => Broker network.connections_max, Harmless, number(1, 1_000_000), "20000",
         aliases ["max.connections"];
-    "Maximum number of client connections. Further connections are refused, except those of other brokers, and a few of the console and the command line. The limit is reduced if it would need more than three quarters of the file descriptors (hard limit, see `ulimit -Hn`) or a quarter of the memory; one address can then use at most 60% of the connections. The broker logs the limits in force at its start."
+    "Maximum number of client connections. Further connections are refused, except those of other brokers, and a few of the console and the command line. The limit is reduced if it would need more than three quarters of the file descriptors (hard limit, see `ulimit -Hn`) or its share of the memory, which is at most a quarter; one address can then use at most 60% of the connections. The broker logs the limits in force at its start."
 
     "network.connections.per.ip.max" => Broker network.connections_per_ip_max, Harmless, number(1, 1_000_000),
         "12000", aliases ["max.connections.per.ip"];
@@ -540,7 +540,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "Maximum rate of this broker's uploads, in bytes per second. Each object is also read back once. With auto it is unlimited, and the pace follows the disk's latency. Set a rate if the network is slower than the disk."
 
     "tier.cache.bytes" => Broker tier.cache_bytes, Harmless, size(MIB, TIB), "auto", none "auto";
-    "Memory for records that are read from the store. With auto it is a sixteenth of the machine's or container's memory."
+    "Memory for records that are read from the store. With auto it is at most a sixteenth of the machine's or container's memory."
 
     "tier.timeout" => Broker tier.timeout, Harmless, time(50, HOUR), "30s";
     "Time without progress after which a request to the store is tried again. Readers get a retriable error once the store has failed for this long."
