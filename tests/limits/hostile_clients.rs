@@ -14,6 +14,7 @@ use highwater_protocol::frame::{decode_error_message, decode_response_header, en
 use highwater_protocol::ids::{CorrelationId, Offset, PartitionId, ProducerId};
 use highwater_protocol::messages::{Acks, InitProducerIdRequest, MetadataRequest};
 use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, set_producer};
+use highwater_storage::producer_state::PRODUCERS_MAX;
 use highwater_tests::broker_process::{BrokerProcess, start_connected, start_fresh};
 use highwater_tests::bystander::Bystander;
 use highwater_tests::http::get_blocking;
@@ -249,11 +250,10 @@ fn malformed_batches_with_a_valid_checksum_are_refused() {
     served.assert_survives_restarts(broker, dir.path(), &[]);
 }
 
-/// Producer ids are not secret. If a client uses the id of another producer, or thousands of invented ids, the broker
-/// neither drops nor duplicates that producer's records.
+/// Producer ids are not secret. If a client uses the id of another producer, or fills a partition with invented ids,
+/// the broker neither drops nor duplicates that producer's records.
 #[test]
 fn spoofed_producer_ids_cause_no_lost_or_duplicated_records() {
-    const INVENTED: u64 = 10_001;
     let (dir, broker) = start_fresh(&[]);
     let bystander = Bystander::start(&broker, "bystander", 100);
     let mut client = broker.client();
@@ -276,9 +276,27 @@ fn spoofed_producer_ids_cause_no_lost_or_duplicated_records() {
     // It must not be acknowledged, because the record would be missing.
     let refused = Err(ErrorCode::OutOfOrderSequence);
     assert_eq!(produce(batch(own, 1, b"own")), refused);
-    let invented = (0..INVENTED).map(|n| batch(ProducerId::new((1 << 40) + n), 0, b"x"));
-    let invented: Vec<u8> = invented.flat_map(|batch| batch.to_vec()).collect();
-    assert_eq!(produce(invented.into()), Ok(Offset::new(2)));
+    let invent = |first: u64, count: u64| {
+        let ids = (first..first + count).map(|n| ProducerId::new((1 << 40) + n));
+        let batches = ids.flat_map(|id| batch(id, 0, b"x").to_vec());
+        Bytes::from(batches.collect::<Vec<u8>>())
+    };
+    // Several new producers at once are refused if they do not all fit, so ever smaller requests fill the partition.
+    let mut invented = 0;
+    for count in [8192, 512, 32, 2] {
+        while invented <= PRODUCERS_MAX as u64 {
+            let answer = produce(invent(invented, count));
+            if answer == Err(ErrorCode::Busy) {
+                break;
+            }
+            assert_eq!(answer, Ok(Offset::new(2 + invented)));
+            invented += count;
+        }
+    }
+    // A single one displaces an invented id.
+    for next in invented..invented + 3 {
+        assert_eq!(produce(invent(next, 1)), Ok(Offset::new(2 + next)));
+    }
     // A retry is still recognized.
     assert_eq!(produce(batch(own, 0, b"own")), Ok(Offset::ZERO));
     let served = bystander.end_within(3, 3);
