@@ -313,7 +313,10 @@ impl Segment {
     pub(crate) fn attach_tail(&self, tail: Arc<Tail>) {
         // Held across both changes, or `unmap` could drop the new map.
         let mut attached = self.tail.lock();
-        *self.content.write() = Some(Arc::clone(&tail.map));
+        let replaced = self.content.write().replace(Arc::clone(&tail.map));
+        if replaced.as_ref().is_some_and(has_readers) {
+            self.lend_pages();
+        }
         *attached = Some(tail);
         self.has_tail.store(true, Ordering::Release);
     }
@@ -638,13 +641,14 @@ pub(crate) struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    /// Starts at `position`, which must be the start of a batch.
-    pub(crate) const fn new(segment: &'a Segment, map: &'a Map, position: u64, end: u64) -> Self {
+    /// Starts at `position`, which must be the start of a batch. Ends with the map at the latest: the first append after a
+    /// start makes a new map, so the segment may have grown beyond the one that a reader has.
+    pub(crate) fn new(segment: &'a Segment, map: &'a Map, position: u64, end: u64) -> Self {
         Self {
             segment,
             map,
             position,
-            end,
+            end: end.min(map.published() as u64),
             present_to: position,
             requested: 0..0,
             expected: if position == 0 {
@@ -673,7 +677,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Like [`Walk::new`], for bytes that are in memory.
-    pub(crate) const fn hot(segment: &'a Segment, map: &'a Map, position: u64, end: u64) -> Self {
+    pub(crate) fn hot(segment: &'a Segment, map: &'a Map, position: u64, end: u64) -> Self {
         Self {
             present_to: end,
             ..Self::new(segment, map, position, end)

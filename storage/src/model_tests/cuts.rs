@@ -169,3 +169,33 @@ fn log_truncation_does_not_shrink_a_segment_file_that_a_reader_still_has_memory_
         drop(held);
     }
 }
+
+/// The first append after a start replaces the map of the last segment.
+#[test]
+fn log_truncation_does_not_shrink_a_segment_file_that_a_reader_mapped_before_the_first_append() {
+    let mut harness = Harness::with_flushed(2, 1, 100);
+    harness.reboot(1);
+    let log = Arc::clone(harness.log());
+    let held = log.read(Offset::ZERO, log.end(), 1 << 20).unwrap();
+    harness.append(1, 1, 100).unwrap();
+    assert_eq!(log.segment_count(), 1);
+    harness.truncate(1).unwrap();
+    let path = log.segment_list()[0].path(SegmentFileKind::Log);
+    assert!(harness.disk.file_bytes(&path).unwrap() >= held.records.len() as u64);
+}
+
+#[test]
+fn a_read_that_the_first_append_after_a_start_overtakes_ends_with_its_map() {
+    let mut harness = Harness::with_flushed(2, 1, 100);
+    harness.reboot(1);
+    let log = Arc::clone(harness.log());
+    let segment = Arc::clone(&log.segment_list()[0]);
+    let map = log.map_of(&segment).unwrap();
+    harness.append(1, 1, 100).unwrap();
+    assert_eq!(segment.end(), Offset::new(3));
+    let is_found = |offset: u64| {
+        let found = log.find_batch(&segment, &map, Offset::new(offset), segment.log_bytes());
+        found.unwrap().is_some()
+    };
+    assert_eq!([1, 2].map(is_found), [true, false]);
+}

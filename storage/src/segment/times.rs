@@ -274,8 +274,7 @@ impl Log {
 
     fn has_untimed_batch(&self, segment: &Arc<Segment>) -> Result<bool, ReadError> {
         let map = self.map_of(segment)?;
-        let end = segment.log_bytes().min(map.published() as u64);
-        let mut batches = Walk::new(segment, &map, 0, end);
+        let mut batches = Walk::new(segment, &map, 0, segment.log_bytes());
         while let Some(place) = batches.next()? {
             if is_untimed(&place.header) {
                 return Ok(true);
