@@ -5,6 +5,7 @@
 mod agreement;
 mod overlap;
 mod protection;
+mod slots;
 
 use std::io::Write as _;
 use std::path::Path;
@@ -738,7 +739,8 @@ fn record_history(release: &Path) {
 type Recorder = fn(&Path);
 
 /// Each fixture with what records it. That of `clean` also records `backup`.
-const RECORDERS: [(&str, Recorder); 15] = [
+const RECORDERS: [(&str, Recorder); 16] = [
+    ("slots", slots::record),
     ("overlap", overlap::record),
     ("agreement", agreement::record),
     ("protection", protection::record),
