@@ -38,7 +38,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) const PARTS_MAX: usize = 1000;
 
 /// Memory of the replies to a request, in bytes, above which its other parts are refused.
-pub(super) const REPLY_BYTES_MAX: usize = 16 << 20;
+const REPLY_BYTES_MAX: usize = 16 << 20;
 
 /// A request that coordinators answer.
 pub(super) trait CoordinatorRequest: Request + 'static {

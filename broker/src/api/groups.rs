@@ -10,9 +10,7 @@ use highwater_replica::refusal::Refusal;
 use highwater_replica::shard::{Outcome, not_coordinator};
 use highwater_replica::shards::Shards;
 
-use super::coordinated::{
-    CoordinatorRequest, PARTS_MAX, REPLY_BYTES_MAX, carry_out, only, outcomes, unexpected,
-};
+use super::coordinated::{CoordinatorRequest, PARTS_MAX, carry_out, only, outcomes, unexpected};
 use super::queues::{is_queue, reminders};
 use super::transactions::{leaders, not_begun};
 use super::{Answer, Call, Handle, Peer, refusal};
@@ -252,6 +250,7 @@ pub(super) fn list<T: Send>(
     let leaders = leaders(now.image(), m::CoordinatorKind::Group);
     let mut loading = not_begun(&leaders, shared.node_id, &begun);
     let (mut accepted, mut reply_bytes) = (Vec::new(), 0);
+    let bytes_max = shared.limits.memory.list_bytes_max();
     for shard in shards {
         match ask(shared, &shard, request.clone(), &now) {
             Err(refusal) if refusal.code == ErrorCode::CoordinatorLoading => loading += 1,
@@ -260,8 +259,11 @@ pub(super) fn list<T: Send>(
                 accepted.push(asked);
             }
         }
-        if reply_bytes > REPLY_BYTES_MAX {
-            let message = "too many groups: list those in some states only";
+        if reply_bytes > bytes_max {
+            let message = format!(
+                "this broker's list of groups or queues would exceed {bytes_max} bytes: list the groups in some states only, \
+                 or delete what is not used"
+            );
             return Err(refusal(ErrorCode::InvalidRequest, message));
         }
     }

@@ -519,7 +519,8 @@ const KAFKAS_STATES: [&str; 8] = [
 
 impl Deferred for ListTransactionsRequest {
     async fn respond(self, handlers: &Handlers) -> ListTransactionsResponse {
-        let listed = list(&self, |page| handlers.ask(page)).await;
+        let bytes_max = handlers.shared.limits.memory.list_bytes_max();
+        let listed = list(&self, bytes_max, |page| handlers.ask(page)).await;
         let (error, transaction_states) = match listed {
             Ok(states) => (ErrorCode::None, states),
             Err(refusal) => (refusal.code, Vec::new()),
@@ -538,6 +539,7 @@ impl Deferred for ListTransactionsRequest {
 /// Gathers the pages of this broker. Kafka's clients get all in one response, so its size has a limit.
 async fn list<P>(
     request: &ListTransactionsRequest,
+    bytes_max: usize,
     page: impl Fn(m::ListTransactionsRequest) -> P,
 ) -> Result<Vec<ListedState>, Refusal>
 where
@@ -575,8 +577,10 @@ where
                 states.push(listed);
             }
         }
-        if bytes > RESPONSE_BYTES_MAX {
-            let message = "too many transactional ids: list those in some states only";
+        if bytes > bytes_max {
+            let message = format!(
+                "this broker's list of transactional ids would exceed {bytes_max} bytes: list those in some states only"
+            );
             return Err(refusal(ErrorCode::InvalidRequest, message));
         }
         if !page.has_more || after.is_none() {
@@ -602,7 +606,7 @@ mod tests {
             }))
         };
         let all = ListTransactionsRequest::default();
-        let refusal = list(&all, loading).await.unwrap_err();
+        let refusal = list(&all, RESPONSE_BYTES_MAX, loading).await.unwrap_err();
         assert_eq!(refusal.code, ErrorCode::CoordinatorLoading);
     }
 
@@ -630,7 +634,7 @@ mod tests {
             }))
         };
         let all = ListTransactionsRequest::default();
-        let refusal = list(&all, endless).await.unwrap_err();
+        let refusal = list(&all, RESPONSE_BYTES_MAX, endless).await.unwrap_err();
         assert_eq!(refusal.code, ErrorCode::InvalidRequest);
         assert!(pages.get() * OF_PAGE * 255 < 2 * RESPONSE_BYTES_MAX);
 
@@ -640,6 +644,16 @@ mod tests {
             state_filters: vec!["Ongoing".to_owned()],
             ..ListTransactionsRequest::default()
         };
-        assert_eq!(list(&open, endless).await.unwrap().len(), 100);
+        assert_eq!(
+            list(&open, RESPONSE_BYTES_MAX, endless)
+                .await
+                .unwrap()
+                .len(),
+            100
+        );
+
+        // The largest limit holds the ids of a full coordinator.
+        pages.set(0);
+        assert_eq!(list(&all, 64 << 20, endless).await.unwrap().len(), 100_000);
     }
 }

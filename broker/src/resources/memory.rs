@@ -6,7 +6,9 @@
 use highwater_config::BrokerConfig;
 use highwater_coordination::schemas::BYTES_MAX as REGISTRY_BYTES_MAX;
 use highwater_coordination::transactions::IDS_MAX;
-use highwater_protocol::limits::{DECOMPRESSED_BYTES_MAX_DEFAULT, REPLICAS_PER_BROKER_MAX};
+use highwater_protocol::limits::{
+    DECOMPRESSED_BYTES_MAX_DEFAULT, FRAME_BYTES_MAX_DEFAULT, REPLICAS_PER_BROKER_MAX,
+};
 
 use crate::resources::admission::{FREE_BYTES, FREE_RESPONSE_BYTES};
 
@@ -42,8 +44,11 @@ const EIGHTHS_OF_REQUESTS: u64 = 8 + 1 + 2 + 1;
 /// Eighths of its groups' limit that a coordinator takes in all: offsets in transactions get one more, and queues four.
 const EIGHTHS_OF_GROUPS: u64 = 8 + 1 + 4;
 
-/// What a coordinator needs for the largest group.
+/// What a coordinator needs for a group that reads the largest topic. The largest group needs more.
 const GROUP_BYTES_MIN: u64 = 16 * MIB;
+
+/// The limit of a list is never lower.
+const LIST_BYTES_MIN: u64 = 16 * MIB;
 
 /// The most threads that decompress and validate records.
 pub(crate) const RECORD_THREADS_MAX: usize = 8;
@@ -148,6 +153,12 @@ impl Memory {
             total_bytes: shares.iter().sum(),
         }
     }
+
+    /// The most memory of a list that is sent in one response. One address gets half of the bytes in flight.
+    pub(crate) fn list_bytes_max(&self) -> usize {
+        let most = u64::from(FRAME_BYTES_MAX_DEFAULT);
+        (self.in_flight_bytes / 2).clamp(LIST_BYTES_MIN, most) as usize
+    }
 }
 
 /// All budgets, in the order in which [`Memory::of`] names them.
@@ -204,6 +215,8 @@ fn divide<const N: usize>(bytes: u64, claims: [Claim; N]) -> [u64; N] {
 
 #[cfg(test)]
 mod tests {
+    use highwater_coordination::groups::limits::{GROUPS_MAX, ID_BYTES_MAX};
+
     use super::*;
 
     const GIB: u64 = 1 << 30;
@@ -255,13 +268,29 @@ mod tests {
     }
 
     #[test]
-    fn two_gib_hold_the_most_replicas_the_largest_group_and_two_of_the_largest_batches() {
+    fn two_gib_hold_the_most_replicas_a_large_group_and_two_of_the_largest_batches() {
         let memory = by_default(2 * GIB);
         assert!(memory.replicas_max >= REPLICAS_PER_BROKER_MAX as usize);
         assert_eq!(memory.group_bytes, 16 << 20);
         assert_eq!(memory.record_bytes, 2 * DECOMPRESSED_BYTES_MAX_DEFAULT);
         assert_eq!(memory.in_flight_bytes, 128 * MIB);
         assert_eq!(memory.compaction_bytes, 64 << 20);
+    }
+
+    #[test]
+    fn four_gib_give_each_coordinator_the_memory_of_the_largest_group() {
+        assert!(by_default(4 * GIB).group_bytes >= 32 << 20);
+    }
+
+    #[test]
+    fn with_two_gib_a_list_holds_a_full_coordinator_with_long_ids_and_fits_into_a_frame() {
+        // An entry counts 100 bytes, its id and the type of its protocol.
+        let full = GROUPS_MAX.max(IDS_MAX) * (100 + 2 * ID_BYTES_MAX);
+        for bytes in [2 * GIB, 64 * GIB] {
+            let most = by_default(bytes).list_bytes_max();
+            assert!((full..=FRAME_BYTES_MAX_DEFAULT as usize).contains(&most));
+        }
+        assert_eq!(by_default(SMALLEST).list_bytes_max(), 16 << 20);
     }
 
     #[test]

@@ -63,7 +63,7 @@ pub(super) fn check_room(
 ) -> Result<(), ShardRefusal> {
     let subscriptions = subscriptions(draft, live, turn);
     match subscriptions.without_room {
-        Some(_) if subscriptions.partition_count() == 0 => Err(no_room()),
+        Some(_) if subscriptions.partition_count() == 0 => Err(no_room(turn.settings.bytes_max)),
         _ => Ok(()),
     }
 }

@@ -12,7 +12,7 @@ use highwater_protocol::messages::{
 use super::classic::{self, ClassicState, is_classic, migration};
 use super::draft::{Draft, new_member};
 use super::hand_over::{advance, advance_waiting, flat, release, respond};
-use super::limits::{PROFILES_BYTES_MAX, check_name, check_timeouts, profile_bytes};
+use super::limits::{check_name, check_profiles, check_timeouts, profile_bytes};
 use super::live::{LiveGroup, Session};
 use super::mutant::{Mutant, mutate};
 use super::rebalances::RebalanceReason;
@@ -232,11 +232,8 @@ pub(super) fn check_room(
     }
     let before = before.map_or(0, |before| profile_bytes(id, before));
     let added = profile_bytes(id, member).saturating_sub(before);
-    if added > 0 && draft.profiles_bytes() + added > PROFILES_BYTES_MAX {
-        let message = format!(
-            "the subscriptions of the group's members would exceed {PROFILES_BYTES_MAX} bytes"
-        );
-        return Err(refusal(ErrorCode::GroupFull, message));
+    if added > 0 {
+        check_profiles(draft.profiles_bytes() + added)?;
     }
     turn.check_room(added)
 }

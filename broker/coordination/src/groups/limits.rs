@@ -19,7 +19,7 @@ pub const MEMBERS_MAX: usize = 5_000;
 pub const PARTITIONS_MAX: usize = 130_000;
 /// A topic counts as so many partitions: a heartbeat names it among the subscribed topics, and among the owned partitions.
 pub const TOPIC_COUNTS_AS: usize = 2;
-/// Most partitions in one commit.
+/// Most partitions in one commit. Kafka's clients do not divide their commits, so only the size limits theirs.
 pub const COMMIT_PARTITIONS_MAX: usize = 10_000;
 /// Longest text that is committed with an offset, in bytes.
 pub const METADATA_BYTES_MAX: usize = 4096;
@@ -175,6 +175,19 @@ pub(super) fn check_members(group_id: &str, members: usize) -> Result<(), ShardR
         MEMBERS_MAX => format!("the group has {max} members, which is the limit"),
         _ => format!("the group has {max} members, which is the limit with an id of this length"),
     };
+    Err(refusal(ErrorCode::GroupFull, message))
+}
+
+/// Checks the size of all members' descriptions of themselves.
+pub(super) fn check_profiles(bytes: usize) -> Result<(), ShardRefusal> {
+    if bytes <= PROFILES_BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!(
+        "the subscriptions and protocols of the group's members would exceed {PROFILES_BYTES_MAX} bytes together, which leaves {} \
+         to each of {MEMBERS_MAX} members: name fewer topics, or divide the group",
+        PROFILES_BYTES_MAX / MEMBERS_MAX
+    );
     Err(refusal(ErrorCode::GroupFull, message))
 }
 

@@ -96,7 +96,7 @@ pub(super) fn commit(
         .iter()
         .map(|topic| topic.partitions.len())
         .sum();
-    if count > COMMIT_PARTITIONS_MAX {
+    if dialect == Dialect::Own && count > COMMIT_PARTITIONS_MAX {
         let message =
             format!("the request has {count} partitions; the limit is {COMMIT_PARTITIONS_MAX}");
         return Err(refusal(ErrorCode::InvalidRequest, message));

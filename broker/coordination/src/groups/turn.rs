@@ -116,7 +116,7 @@ impl<'a> Turn<'a> {
         if growth == 0 || self.stored_bytes + self.bytes + growth <= bytes_max {
             return Ok(());
         }
-        Err(no_room())
+        Err(no_room(bytes_max))
     }
 
     pub(super) fn write(&mut self, record: GroupRecord) {
@@ -140,11 +140,12 @@ impl<'a> Turn<'a> {
 }
 
 /// The refusal of whatever needs more memory than the groups may use.
-pub(super) fn no_room() -> ShardRefusal {
-    refusal(
-        ErrorCode::Busy,
-        "the groups of the coordinator use their share of its memory: delete those that are not needed",
-    )
+pub(super) fn no_room(bytes_max: usize) -> ShardRefusal {
+    let message = format!(
+        "the groups of the coordinator would exceed their share of its memory, which is {bytes_max} bytes for this request: \
+         delete those that are not needed, or give the brokers more memory"
+    );
+    refusal(ErrorCode::Busy, message)
 }
 
 pub(super) fn refusal(code: ErrorCode, message: impl Into<String>) -> ShardRefusal {

@@ -111,7 +111,7 @@ impl QueueReply {
                 let handled = queue.handled.as_deref().unwrap_or_default();
                 200 * queue.partitions.len() + 500 * queue.members.len() + size_of_val(handled)
             }
-            Self::List(queues) => 100 * queues.len(),
+            Self::List(queues) => queues.iter().map(|one| 100 + one.queue.len()).sum(),
             Self::Load(loaded) => size_of_val(&loaded.pages[..]),
             Self::Alter(_) | Self::Heartbeat(_) | Self::Store(_) => 500,
         }

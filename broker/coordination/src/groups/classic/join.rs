@@ -14,7 +14,7 @@ use crate::groups::GroupReply;
 use crate::groups::draft::{Draft, new_member};
 use crate::groups::heartbeat::unknown_member;
 use crate::groups::limits::{
-    MEMBERS_MAX, PROFILES_BYTES_MAX, check_members, check_name, check_timeouts, profile_bytes,
+    MEMBERS_MAX, check_members, check_name, check_profiles, check_timeouts, profile_bytes,
 };
 use crate::groups::turn::{MemberId, refusal};
 use crate::shard::{ShardRefusal, Ticket};
@@ -184,12 +184,7 @@ impl Classic<'_, '_> {
         check_members(self.group_id, others().count())?;
         let added = profile_bytes(id, member);
         let bytes: usize = others().map(|(id, member)| profile_bytes(id, member)).sum();
-        if bytes + added > PROFILES_BYTES_MAX {
-            let message = format!(
-                "the metadata of the group's members would exceed {PROFILES_BYTES_MAX} bytes"
-            );
-            return Err(refusal(ErrorCode::GroupFull, message));
-        }
+        check_profiles(bytes + added)?;
         let present = self.stored.members.get(id);
         let present = present.map_or(0, |present| profile_bytes(id, present));
         self.turn.check_room(added.saturating_sub(present))

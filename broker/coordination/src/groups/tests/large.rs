@@ -1,23 +1,28 @@
 //! A group as large as the limits allow.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_protocol::codec::{ApiVersion, Decoder, Encoder, Wire};
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::decode_body;
 use highwater_protocol::group_record::{GroupRecord, GroupValue, MemberValue};
-use highwater_protocol::ids::{GroupEpoch, TopicName};
+use highwater_protocol::ids::{GroupEpoch, PartitionId, TopicName};
 use highwater_protocol::limits::REQUEST_ELEMENTS_MAX;
 use highwater_protocol::messages::{
-    GroupHeartbeatRequest, GroupIntent, GroupState, OffsetFetchGroup, OffsetFetchRequest,
+    GroupHeartbeatRequest, GroupIntent, GroupState, OffsetCommitPartition, OffsetFetchGroup,
+    OffsetFetchRequest,
 };
 use highwater_protocol::queue_record::ExtendedOffsetsRecord;
 
-use super::host::Host;
-use super::readers::{GROUP, REBALANCE_MS, heartbeat, joining, request, subscription};
-use crate::groups::GroupReply;
+use super::host::{Host, at, code};
+use super::readers::{self, GROUP, REBALANCE_MS, heartbeat, joining, request, subscription};
 use crate::groups::draft::{new_group, new_member};
-use crate::groups::limits::{MEMBERS_MAX, PARTITIONS_MAX, PROFILES_BYTES_MAX};
+use crate::groups::limits::{
+    MEMBERS_MAX, PARTITIONS_MAX, PROFILES_BYTES_MAX, TOPIC_COUNTS_AS, check_profiles, profile_bytes,
+};
+use crate::groups::{GroupReply, GroupRequest, GroupSettings};
 use crate::shard::Machine;
 
 const TOPICS: usize = 4_000;
@@ -79,6 +84,69 @@ fn the_largest_possible_assignment_fits_in_a_heartbeat_and_an_offset_fetch() {
         assert_eq!(received(&report), report);
         assert_eq!(received(&fetch), fetch);
     }
+}
+
+#[test]
+fn a_kafka_member_of_the_largest_group_commits_whole_topics_if_the_coordinator_has_the_memory() {
+    let half = (PARTITIONS_MAX / 2 - TOPIC_COUNTS_AS) as u32;
+    for (bytes_max, last) in [(16 << 20, ErrorCode::Busy), (21 << 20, ErrorCode::None)] {
+        let settings = GroupSettings {
+            bytes_max,
+            ..GroupSettings::default()
+        };
+        let mut host = Host::with(settings, &[("a", half), ("b", half)]);
+        assert_eq!(
+            host.code(request(joining("x", &["a", "b"]))),
+            ErrorCode::None
+        );
+        let epoch = host.member_epoch(GROUP, "x").unwrap();
+        for (topic, expected) in [("a", ErrorCode::None), ("b", last)] {
+            let mut whole = readers::commit(at(topic, 0), 5, Some(readers::member("x", epoch, 0)));
+            let first = whole.topics[0].partitions[0].clone();
+            let partitions = (0..half).map(|number| OffsetCommitPartition {
+                partition: PartitionId::new(number),
+                ..first.clone()
+            });
+            whole.topics[0].partitions = partitions.collect();
+            let own = GroupRequest::Commit(whole.clone());
+            assert_eq!(host.code(own), ErrorCode::InvalidRequest);
+            let reply = host.ask_now(GroupRequest::CommitClassic {
+                request: whole,
+                removed: BTreeSet::new(),
+                instance_id: None,
+                verified_from: None,
+            });
+            assert_eq!(code(&reply), expected);
+            if let GroupReply::Refused(refusal) = reply {
+                assert!(refusal.message.contains("16777216 bytes"), "{refusal:?}");
+            }
+            let stored = (expected == ErrorCode::None).then_some(5);
+            assert_eq!(host.committed(GROUP, at(topic, half - 1)), stored);
+        }
+    }
+}
+
+#[test]
+fn each_of_the_most_members_can_name_25_topics_and_the_refusal_of_more_names_their_share() {
+    let check = |topics: usize| {
+        let names = (0..topics).map(|number| format!("{number:022}"));
+        let member = MemberValue {
+            topics: names
+                .map(|name| TopicName::new(name.as_str()).unwrap())
+                .collect(),
+            ..new_member(
+                "billing-service-consumer-1",
+                "192.0.2.100",
+                45_000,
+                REBALANCE_MS,
+            )
+        };
+        check_profiles(MEMBERS_MAX * profile_bytes(&"m".repeat(36), &member))
+    };
+    assert_eq!(check(25), Ok(()));
+    let refusal = check(27).unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::GroupFull);
+    assert!(refusal.message.contains("1048 to each of 5000 members"));
 }
 
 /// A message as a broker decodes it.
