@@ -1,6 +1,6 @@
 //! Adding and removing rules of who may do what.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_protocol::ids::{TopicName, TopicNameError};
 use highwater_protocol::messages::{
@@ -22,7 +22,7 @@ pub const RULES_MAX: usize = 100_000;
 /// Maximum number of rules that a request adds or removes. They are one entry of the metadata log.
 pub const CHANGED_MAX: usize = 5000;
 
-/// Maximum number of filters in a request. Each may be compared with every rule.
+/// Maximum number of filters in a request. Each is compared with the rules that have its principal and name.
 const FILTERS_MAX: usize = 1000;
 
 /// Longest name of a principal or a resource in a rule, in bytes.
@@ -141,8 +141,10 @@ pub fn delete_acls(
     }
     let mut deleted = vec![DeletedAcls { acls: Vec::new() }; filters.len()];
     let mut records = Vec::new();
+    let index = index_of(filters);
     for acl in candidates(image.security().acls(), filters) {
-        let Some(first) = filters.iter().position(|filter| filter.selects(&acl)) else {
+        let selecting = related(&index, &acl).filter(|at| filters[*at].selects(&acl));
+        let Some(first) = selecting.min() else {
             continue;
         };
         if records.len() == CHANGED_MAX {
@@ -155,6 +157,40 @@ pub fn delete_acls(
     }
     let reply = DeleteAclsResponse { filters: deleted };
     Ok(Decision { records, reply })
+}
+
+/// The principal of a filter, and its name together with whether it is `covering`.
+type FilterKey<'a> = (Option<&'a str>, Option<(bool, &'a str)>);
+
+/// The positions of filters.
+type FilterIndex<'a> = BTreeMap<FilterKey<'a>, Vec<usize>>;
+
+fn index_of(filters: &[AclFilter]) -> FilterIndex<'_> {
+    let mut index = FilterIndex::new();
+    for (position, filter) in filters.iter().enumerate() {
+        let name = filter.name.as_deref().map(|name| (filter.covering, name));
+        let key = (filter.principal.as_deref(), name);
+        index.entry(key).or_default().push(position);
+    }
+    index
+}
+
+/// The positions of the filters whose principal and name agree with the rule.
+fn related<'a>(index: &'a FilterIndex<'a>, acl: &'a Acl) -> impl Iterator<Item = usize> {
+    let name = acl.name.as_str();
+    // The names that a rule covers are neighbours, and this is the lowest.
+    let is_for_all = acl.pattern == AclPattern::Literal && name == Acl::ANY;
+    let lowest = if is_for_all { "" } else { name };
+    let principals = [None, Some(acl.principal.as_str())].into_iter();
+    principals.flat_map(move |principal| {
+        let names = [None, Some((false, name))].into_iter();
+        let exact = names.filter_map(move |name| index.get(&(principal, name)));
+        let start: FilterKey<'a> = (principal, Some((true, lowest)));
+        let covered = index.range(start..).map_while(move |(key, positions)| {
+            (key.0 == principal && acl.covers(key.1?.1)).then_some(positions)
+        });
+        exact.chain(covered).flatten().copied()
+    })
 }
 
 /// The rules that the filters may select, each once. If all filters name a principal and a resource, as those for single rules
@@ -199,6 +235,32 @@ mod tests {
         assert_eq!(visited, [rule(3, 1), rule(3, 1).prefixed()]);
         filters[0].covering = true;
         assert_eq!(candidates(&acls, &filters).count(), acls.count());
+    }
+
+    #[test]
+    fn a_rule_is_compared_with_exactly_the_filters_that_agree_with_its_principal_and_name() {
+        let names = ["", "*", "a", "ab", "abc", "ac", "b"];
+        let mut filters = Vec::new();
+        for principal in [None, Some("User:a"), Some("User:b"), Some("User:c")] {
+            for name in names.into_iter().map(Some).chain([None]) {
+                filters.extend([false, true, true].map(|covering| AclFilter {
+                    principal: principal.map(str::to_owned),
+                    name: name.map(str::to_owned),
+                    covering,
+                    ..AclFilter::ALL
+                }));
+            }
+        }
+        let index = index_of(&filters);
+        for name in names {
+            let literal = Acl::allow("User:b", Read, Topic, name);
+            for acl in [literal.clone().prefixed(), literal] {
+                let mut compared: Vec<usize> = related(&index, &acl).collect();
+                compared.sort_unstable();
+                let selecting = (0..filters.len()).filter(|at| filters[*at].selects(&acl));
+                assert_eq!(compared, selecting.collect::<Vec<_>>(), "{acl}");
+            }
+        }
     }
 
     #[test]
