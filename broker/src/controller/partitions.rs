@@ -23,6 +23,9 @@ use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
 const NEW_LOGS_WITHIN: Duration = Duration::from_secs(3);
 const NEW_LOGS_PAUSE: Duration = Duration::from_millis(200);
 
+/// A request about more partitions does not log a line for each, or lets other connections run after so many lines.
+const LINES_MAX: usize = 100;
+
 impl ControllerRequest for AlterPartitionRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let change = controller.change_image(move |image| decide::alter_partition(image, &self));
@@ -38,6 +41,7 @@ impl ControllerRequest for MoveReplicasRequest {
             .change(move |situation| Ok(decide::move_replicas(situation.image, &moves, isr_min)))
             .await?;
         let image = controller.image();
+        let mut moved = 0;
         for (wanted, result) in self.moves.iter().zip(&results) {
             if let Some(topic) = image.topic(&wanted.topic)
                 && result.error == ErrorCode::None
@@ -47,8 +51,15 @@ impl ControllerRequest for MoveReplicasRequest {
                     policy.move_begun(topic.id, wanted.partition, reason);
                 })
                 .await;
-                info!(topic = wanted.topic, partition = %wanted.partition, to = ?wanted.replicas, "replicas are moved on request");
+                moved += 1;
+                if moved <= LINES_MAX {
+                    info!(topic = wanted.topic, partition = %wanted.partition, to = ?wanted.replicas, "replicas are moved on request");
+                }
             }
+        }
+        if moved > LINES_MAX {
+            let partitions = moved - LINES_MAX;
+            info!(partitions, "further replicas are moved on request");
         }
         Ok(MoveReplicasResponse { results })
     }
@@ -100,6 +111,7 @@ impl ControllerRequest for ElectLeadersRequest {
         let results = change.await?;
         // A request can name a partition any number of times.
         let mut logged = BTreeSet::new();
+        let (mut changed, after) = (Vec::new(), controller.image());
         let elected = results.iter().filter(|one| one.error == ErrorCode::None);
         for result in elected.filter(|result| logged.insert(&result.name)) {
             let leader = |image: &ClusterImage| {
@@ -109,18 +121,11 @@ impl ControllerRequest for ElectLeadersRequest {
                 Some((partition.leader?, partition.leader_epoch))
             };
             let was = leader(&before);
-            if was.is_some() && was == leader(&controller.image()) {
-                continue;
-            }
-            if self.kind == ElectionKind::Unclean {
-                error!(
-                    partition = result.name,
-                    "unclean election: committed records that the new leader does not have are lost"
-                );
-            } else {
-                info!(partition = result.name, kind = ?self.kind, "leader elected on request");
+            if was.is_none() || was != leader(&after) {
+                changed.push(result.name.clone());
             }
         }
+        log_elections(self.kind, &changed).await;
         Ok(ElectLeadersResponse { results })
     }
 
@@ -131,6 +136,38 @@ impl ControllerRequest for ElectLeadersRequest {
         }
         Some(Box::new(|_, _| true))
     }
+}
+
+/// Logs the partitions that have a new leader, and returns the number of lines. Those that may have lost records are all named.
+async fn log_elections(kind: ElectionKind, partitions: &[String]) -> usize {
+    let mut lines = 0_usize;
+    for partition in partitions {
+        if kind == ElectionKind::Unclean {
+            error!(
+                partition = partition.as_str(),
+                "unclean election: committed records that the new leader does not have are lost"
+            );
+        } else if lines < LINES_MAX {
+            info!(
+                partition = partition.as_str(),
+                ?kind,
+                "leader elected on request"
+            );
+        } else {
+            let further = partitions.len() - lines;
+            info!(
+                partitions = further,
+                ?kind,
+                "further leaders elected on request"
+            );
+            return lines + 1;
+        }
+        lines += 1;
+        if lines.is_multiple_of(LINES_MAX) {
+            tokio::task::yield_now().await;
+        }
+    }
+    lines
 }
 
 impl Controller {
@@ -167,5 +204,22 @@ impl Controller {
         });
         let answers = futures_util::future::join_all(probes).await;
         answers.into_iter().flatten().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_large_election_logs_few_lines_unless_it_is_unclean_and_then_it_yields() {
+        let names: Vec<String> = (0..250).map(|number| format!("t/{number}")).collect();
+        let (clean, unclean) = (ElectionKind::Preferred, ElectionKind::Unclean);
+        assert_eq!(log_elections(clean, &names[..3]).await, 3);
+        assert_eq!(log_elections(clean, &names).await, LINES_MAX + 1);
+        assert_eq!(log_elections(unclean, &names).await, names.len());
+        assert_eq!(log_elections(unclean, &names).now_or_never(), None);
     }
 }
