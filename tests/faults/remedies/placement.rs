@@ -60,6 +60,15 @@ async fn doctor_offers_fixes_for_leader_skew_single_rack_placement_and_uneven_re
     finding.fix().await;
     operator.sees_cured("leader-skew").await;
 
+    // The totals hide a small topic.
+    patient.create_with("few", 3, 3).await;
+    place(&patient, "few", 3, &[2, 1, 3]).await;
+    let few: Vec<_> = (0..3).map(|number| partition("few", number)).collect();
+    admin.elect_leaders(second, Some(&few)).await.unwrap();
+    let evidence = "Broker 2 leads 3 partitions of few";
+    operator.finds("leader-skew", evidence).await.fix().await;
+    operator.sees_cured("leader-skew").await;
+
     place(&patient, "-pair", 2, &[1, 2]).await;
     let evidence = "2 partitions have all replicas in one rack: -pair/0 and -pair/1.";
     operator.finds("single-rack", evidence).await.fix().await;

@@ -9,6 +9,7 @@ use highwater_protocol::internal_topics::is_internal;
 use serde::Serialize;
 
 use crate::finding::Subject;
+use crate::skew::TopicSkew;
 use crate::survey::Survey;
 use crate::survey::safety::Safety;
 use crate::text::{arguments, quote};
@@ -218,7 +219,7 @@ impl Case<'_> {
         Vec::from_iter(command("partition move --wait", &moves))
     }
 
-    /// An election is enough unless the preferred leaders are uneven, too.
+    /// An election is enough unless the preferred leaders are uneven, too: in all, or in a topic.
     fn spread_leaders(&self) -> Vec<String> {
         let serving = self.serving().into_iter();
         let mut preferred: BTreeMap<_, usize> = serving.map(|b| (b.node_id, 0)).collect();
@@ -229,7 +230,8 @@ impl Case<'_> {
         }
         let extremes = preferred.values().max().zip(preferred.values().min());
         let is_uneven = extremes.is_some_and(|(most, least)| *most > 2 * least);
-        let balance = is_uneven.then_some("highwater balance run --watch");
+        let skews = TopicSkew::all(self.survey, |partition| partition.replicas.first().copied());
+        let balance = (is_uneven || !skews.is_empty()).then_some("highwater balance run --watch");
         let commands = balance.into_iter().chain(["highwater partition elect"]);
         commands.map(str::to_owned).collect()
     }

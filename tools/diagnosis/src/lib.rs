@@ -31,6 +31,7 @@ mod lag;
 pub mod monitoring;
 mod reading;
 mod report;
+mod skew;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -49,6 +50,7 @@ pub use job_losses::{TopicLimits, job_losses};
 pub use lag::{Lag, Pace};
 pub use reading::Reading;
 pub use report::{Report, State, Unchecked, Verdict, verdict};
+pub use skew::TopicSkew;
 pub use survey::{
     Counts, Faults, Gap, Group, GroupScope, Groups, LoadScope, Part, Probe, Queues, Scope, Survey,
     Surveyor, TierPartition, Tiers, Transactions,

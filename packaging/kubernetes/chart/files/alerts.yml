@@ -204,7 +204,7 @@ groups:
           code: leader-skew
         annotations:
           summary: "Leaders are unevenly spread{{ with $labels.group }}, group {{ . }}{{ end }}{{ with $labels.queue }}, queue {{ . }}{{ end }}{{ with $labels.topic }}, topic {{ . }}{{ end }}{{ with $labels.setting }}, setting {{ . }}{{ end }}{{ with $labels.from }}, from broker {{ . }}{{ end }}{{ with $labels.to }} to broker {{ . }}{{ end }}{{ with $labels.broker }}, broker {{ . }}{{ end }}{{ with $labels.instance }} on {{ . }}{{ end }} ({{ $labels.job }})"
-          description: "One broker leads more than twice as many partitions as another, and at least 10 more."
+          description: "One broker leads more than twice as many partitions as another, and at least 10 more. Doctor also compares the leaders within each topic, where a difference of over two thirds of its partitions is enough."
           remedy: "After a restart this passes within `leader.balance.interval`. Otherwise elect the preferred leaders, and if that does not help, use `highwater balance run`."
           command: "highwater partition elect"
       - alert: HighwaterFallingBehind

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use highwater_client::{BalanceStatus, BrokerDescription, Election};
 use highwater_config::units::format_duration;
+use highwater_diagnosis::TopicSkew;
 use highwater_protocol::ids::NodeId;
 use tokio::time::sleep;
 
@@ -118,24 +119,36 @@ pub(crate) async fn spread(session: &Session) -> Result<(), Failure> {
 
 /// Says what [`spread`] has achieved. An election skips preferred leaders that cannot lead yet, so the leaders are counted.
 pub(crate) async fn conclusion(session: &Session) -> String {
-    match session.admin().describe_cluster().await {
-        Ok(cluster) => describe_leaders(&cluster.brokers),
-        Err(_) => "the cluster is healthy; `highwater node list` shows how the leaders are spread"
+    let admin = session.admin();
+    match (admin.describe_cluster().await, admin.list_topics().await) {
+        (Ok(cluster), Ok(topics)) => {
+            let skew = TopicSkew::first(&topics, &online(&cluster.brokers));
+            describe_leaders(&cluster.brokers, skew)
+        }
+        _ => "the cluster is healthy; `highwater node list` shows how the leaders are spread"
             .to_owned(),
     }
 }
 
-fn describe_leaders(brokers: &[BrokerDescription]) -> String {
+fn describe_leaders(brokers: &[BrokerDescription], skew: Option<TopicSkew>) -> String {
     let online = brokers.iter().filter(|one| node::state(one) == "online");
     let leaders: Vec<_> = online.map(|one| (one.leaders, one.node_id)).collect();
-    match leaders.iter().max().zip(leaders.iter().min()) {
-        Some((&(most, busiest), &(least, idlest))) if most - least > 1 => format!(
-            "the cluster is healthy, but node {busiest} leads {most} partitions and node {idlest} leads {least}\n\
-             preferred leaders take over within leader.balance.interval, or at once with `highwater partition elect`; \
-             `highwater balance plan` shows whether moves would help"
-        ),
-        _ => "the cluster is healthy and balanced".to_owned(),
-    }
+    let extremes = leaders.iter().max().zip(leaders.iter().min());
+    let uneven = match (extremes, skew) {
+        (Some((&(most, busiest), &(least, idlest))), _) if most - least > 1 => {
+            format!("node {busiest} leads {most} partitions and node {idlest} leads {least}")
+        }
+        (_, Some(skew)) => {
+            let (topic, (busy, most), (idle, least)) = (skew.topic, skew.busy, skew.idle);
+            format!("node {busy} leads {most} partitions of {topic} and node {idle} leads {least}")
+        }
+        _ => return "the cluster is healthy and balanced".to_owned(),
+    };
+    format!(
+        "the cluster is healthy, but {uneven}\n\
+         preferred leaders take over within leader.balance.interval, or at once with `highwater partition elect`; \
+         `highwater balance plan` shows whether moves would help"
+    )
 }
 
 /// Waits until nothing moves and the cluster is healthy.
@@ -197,13 +210,21 @@ mod tests {
     fn a_cluster_with_skewed_leaders_is_not_called_balanced() {
         let mut brokers = [1, 2, 3].map(node::sample);
         brokers[0].leaders = 5;
-        assert!(describe_leaders(&brokers).ends_with("balanced"));
+        assert!(describe_leaders(&brokers, None).ends_with("balanced"));
+        let skew = TopicSkew {
+            topic: "orders".to_owned(),
+            busy: (NodeId::new(1), 3),
+            idle: (NodeId::new(2), 0),
+        };
+        let text = describe_leaders(&brokers, Some(skew));
+        assert!(text.contains("node 1 leads 3 partitions of orders and node 2 leads 0"));
+        assert!(!text.contains("balanced"));
         brokers[2].leaders = 0;
-        let text = describe_leaders(&brokers);
+        let text = describe_leaders(&brokers, None);
         assert!(text.contains("node 1 leads 5 partitions and node 3 leads 0"));
         assert!(text.contains("partition elect") && !text.contains("balanced"));
         brokers[2].draining = true;
-        assert!(describe_leaders(&brokers).ends_with("balanced"));
+        assert!(describe_leaders(&brokers, None).ends_with("balanced"));
     }
 
     #[test]

@@ -11,11 +11,9 @@ use crate::condition::Condition;
 use crate::finding::Subject;
 use crate::reading::Reading;
 use crate::report::State;
+use crate::skew::{LEADERS_APART_MIN, TopicSkew};
 use crate::survey::{Part, Survey};
 use crate::text::{count, short_duration};
-
-/// Smaller differences between the numbers of partitions that brokers lead do not matter.
-const LEADERS_APART_MIN: usize = 10;
 
 pub(super) const CHECKS: &[Check] = &[
     Check {
@@ -192,7 +190,7 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         code: "leader-skew",
         title: "Leaders are unevenly spread",
-        meaning: "One broker leads more than twice as many partitions as another, and at least 10 more.",
+        meaning: "One broker leads more than twice as many partitions as another, and at least 10 more. Doctor also compares the leaders within each topic, where a difference of over two thirds of its partitions is enough.",
         remedy: "After a restart this passes within `leader.balance.interval`. Otherwise elect the preferred leaders, and if that does not help, use `highwater balance run`.",
         command: Some("highwater partition elect"),
         alert: alert(
@@ -318,8 +316,17 @@ fn leader_skew(survey: &Survey) -> Part<Option<Seen>> {
     if !can_elect && survey.brokers()?.iter().any(|broker| broker.fenced) {
         return Ok(None);
     }
-    let is_skewed = most > 2 * least && most - least >= LEADERS_APART_MIN;
-    let most = count(most as u64, "partition");
-    let predicate = format!("leads {most}, and broker {idlest} leads {least}");
-    Ok(is_skewed.then(|| Seen::broker(busiest, &predicate)))
+    if most > 2 * least && most - least >= LEADERS_APART_MIN {
+        let most = count(most as u64, "partition");
+        let predicate = format!("leads {most}, and broker {idlest} leads {least}");
+        return Ok(Some(Seen::broker(busiest, &predicate)));
+    }
+    let skews = TopicSkew::all(survey, |partition| partition.leader);
+    Ok(Seen::fold(skews.into_iter().map(|skew| {
+        let (topic, (busy, most), (idle, least)) = (skew.topic, skew.busy, skew.idle);
+        let evidence = format!(
+            "Broker {busy} leads {most} partitions of {topic}, and broker {idle} leads {least}."
+        );
+        Seen::new(Subject::Topic(topic), evidence)
+    })))
 }

@@ -1,7 +1,7 @@
 //! The verdicts of several brokers are put into the survey of a real one, to test which of them count.
 
 use highwater_broker::EmbeddedBroker;
-use highwater_client::{BrokerLoad, ErrorCode, NewTopic, NodeId};
+use highwater_client::{BrokerLoad, ErrorCode, NewTopic, NodeId, PartitionId};
 
 use super::{Patient, find};
 use crate::{Gap, Report, State, Survey};
@@ -158,4 +158,53 @@ async fn uneven_leaders_are_not_reported_while_a_broker_is_down_and_nothing_can_
         (brokers[0].leaders, brokers[1].leaders) = (30, 5);
         assert_eq!(find(&survey, "leader-skew").is_some(), is_reported);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn uneven_leaders_of_one_topic_are_reported_if_an_election_or_balancing_cures_them() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let patient = Patient::at(broker.address()).await;
+    patient.create(NewTopic::new("t")).await;
+    let healthy = patient.is_well().await;
+    // The topic has a partition for each of the leaders. The replicas take turns as the preferred one.
+    let placed = |leaders: &[u32], replicas: &[u32]| {
+        let mut survey = three(&healthy, 3, &[]);
+        let topics = survey.topics.as_mut().unwrap();
+        topics.retain(|topic| topic.name == "t");
+        let model = topics[0].partitions.remove(0);
+        topics[0].partitions.clear();
+        for (number, leader) in leaders.iter().enumerate() {
+            let mut partition = model.clone();
+            partition.partition = PartitionId::new(number as u32);
+            partition.leader = Some(NodeId::new(*leader));
+            partition.replicas = replicas.iter().copied().map(NodeId::new).collect();
+            partition.replicas.rotate_left(number % replicas.len());
+            partition.isr.clone_from(&partition.replicas);
+            topics[0].partitions.push(partition);
+        }
+        survey
+    };
+    for (leaders, replicas, is_reported) in [
+        (&[1][..], &[1, 2, 3][..], false),
+        (&[1, 2], &[1, 2, 3], false),
+        (&[1, 2, 3, 1], &[1, 2, 3], false),
+        (&[1, 2, 1], &[1, 2, 3], false),
+        (&[1, 1, 1], &[1], false),
+        (&[1, 1], &[1, 2, 3], true),
+        (&[1; 12], &[1, 2, 3], true),
+    ] {
+        let found = find(&placed(leaders, replicas), "leader-skew");
+        assert_eq!(found.is_some(), is_reported, "{leaders:?}");
+    }
+
+    let fixes = |survey: &Survey| find(survey, "leader-skew").map(|found| found.fixes.len());
+    let mut survey = placed(&[1, 1, 1], &[1, 2, 3]);
+    assert!(evidence(&survey, "leader-skew").contains("1 leads 3 partitions of t, and broker 2"));
+    assert_eq!(fixes(&survey), Some(1), "an election is enough");
+    for partition in &mut survey.topics.as_mut().unwrap()[0].partitions {
+        partition.replicas.sort_unstable();
+    }
+    assert_eq!(fixes(&survey), Some(2), "the preferred leaders are uneven");
+    survey.topics.as_mut().unwrap()[0].partitions[0].isr.pop();
+    assert_eq!(fixes(&survey), None, "a replica is not in sync");
 }
