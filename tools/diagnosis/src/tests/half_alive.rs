@@ -185,15 +185,15 @@ async fn uneven_leaders_of_one_topic_are_reported_if_an_election_or_balancing_cu
         survey
     };
     for (leaders, replicas, is_reported) in [
-        (&[1][..], &[1, 2, 3][..], false),
-        (&[1, 2], &[1, 2, 3], false),
-        (&[1, 2, 3, 1], &[1, 2, 3], false),
-        (&[1, 2, 1], &[1, 2, 3], false),
-        (&[1, 1, 1], &[1], false),
-        (&[1, 1], &[1, 2, 3], true),
-        (&[1; 12], &[1, 2, 3], true),
+        (vec![1], vec![1, 2, 3], false),
+        (vec![1, 2], vec![1, 2, 3], false),
+        (vec![1, 2, 3, 1], vec![1, 2, 3], false),
+        (vec![1, 2, 1], vec![1, 2, 3], false),
+        (vec![1, 1, 1], vec![1], false),
+        (vec![1, 1], vec![1, 2, 3], true),
+        (vec![1; 12], vec![1, 2, 3], true),
     ] {
-        let found = find(&placed(leaders, replicas), "leader-skew");
+        let found = find(&placed(&leaders, &replicas), "leader-skew");
         assert_eq!(found.is_some(), is_reported, "{leaders:?}");
     }
 
