@@ -3,6 +3,7 @@
 //! [`documents`] resolves the links among a schema and its references. From there, [`compatibility`] compares schemas,
 //! and [`validator`] has the crate `jsonschema` check records. Decoding a record needs no schema.
 
+mod backtracking;
 mod budget;
 mod compatibility;
 mod decode;
@@ -22,6 +23,7 @@ mod values;
 
 use serde_json::Value;
 
+use self::budget::Sizes;
 use self::compatibility::Graph;
 pub(crate) use self::decode::decode;
 use self::documents::{Documents, Reference, Subschema};
@@ -30,8 +32,8 @@ use self::validator::Validator;
 pub(crate) use self::values::read_value;
 use crate::{Findings, Invalid, MEMORY_BYTES_MAX, Origin, Referenced, invalid, parse_json};
 
-/// A record up to this size cannot exceed [`MEMORY_BYTES_MAX`], so its memory is not estimated.
-const SMALL_RECORD_BYTES: usize = 2 << 20;
+/// A record of up to this fraction (1/n) of the memory takes less than half of it when it is parsed, so that is not estimated.
+const SMALL_RECORD_PART: usize = 64;
 
 /// Only a stored schema holds an error. Its records must stay readable, so the error waits until that part is used.
 #[derive(Debug)]
@@ -113,28 +115,36 @@ impl JsonSchema {
         }
     }
 
-    pub(crate) fn validate(&self, record: &[u8]) -> Result<(), Invalid> {
-        self.validate_text(str::from_utf8(record).map_err(|_| invalid("it is not UTF-8"))?)
+    pub(crate) fn validate(&self, record: &[u8], memory: usize) -> Result<(), Invalid> {
+        let json = str::from_utf8(record).map_err(|_| invalid("it is not UTF-8"))?;
+        self.validate_text(json, memory)
     }
 
     pub(crate) fn encode(&self, json: &str, out: &mut Vec<u8>) -> Result<(), Invalid> {
-        self.validate_text(json)?;
+        self.validate_text(json, MEMORY_BYTES_MAX)?;
         decode(json.as_bytes(), out)
     }
 
-    fn validate_text(&self, json: &str) -> Result<(), Invalid> {
+    fn validate_text(&self, json: &str, memory: usize) -> Result<(), Invalid> {
         let validator = self
             .validator
             .as_ref()
             .map_err(|why| Invalid(format!("the schema cannot validate records: {why}")))?;
-        if json.len() > SMALL_RECORD_BYTES && tree::memory(json) > MEMORY_BYTES_MAX {
-            return Err(invalid(
-                "it has too many values to validate in 128 MiB of memory",
-            ));
+        let is_small = json.len() <= memory / SMALL_RECORD_PART;
+        let sizes = Sizes {
+            text: json.len(),
+            tree: if is_small { 0 } else { tree::memory(json) },
+            memory,
+        };
+        if sizes.tree > memory {
+            return Err(Invalid(format!(
+                "it has too many values to validate in {} MiB of memory",
+                memory.div_ceil(1 << 20)
+            )));
         }
         let check = |text: &str| -> serde_json::Result<Result<(), Invalid>> {
             let record: Tree<'_> = serde_json::from_str(text)?;
-            Ok(validator.validate(&record, text.len()))
+            Ok(validator.validate(&record, sizes))
         };
         check(json)
             .or_else(|_| check(&tree::without_lone_surrogates(json)))

@@ -161,6 +161,11 @@ impl Schema {
         matches!(self.format, Format::Protobuf(_))
     }
 
+    /// Whether even a small record can take seconds to validate.
+    pub fn may_validate_slowly(&self) -> bool {
+        matches!(self.format, Format::Json(_))
+    }
+
     /// The text that a registry stores and returns.
     pub fn text(&self) -> &str {
         &self.text
@@ -257,10 +262,20 @@ impl Schema {
 
     /// Checks that a record, without its schema id, decodes and is valid under this schema.
     pub fn validate(&self, record: &[u8], message: Message<'_>) -> Result<(), Invalid> {
+        self.validate_within(record, message, MEMORY_BYTES_MAX)
+    }
+
+    /// Like [`Self::validate`], but refuses a record of JSON that needs more than `memory_bytes`. The other formats need little.
+    pub fn validate_within(
+        &self,
+        record: &[u8],
+        message: Message<'_>,
+        memory_bytes: usize,
+    ) -> Result<(), Invalid> {
         match &self.format {
             Format::Avro(avro) => avro.validate(record, message),
             Format::Protobuf(file) => file.validate(record, message),
-            Format::Json(schema) => schema.validate(record),
+            Format::Json(schema) => schema.validate(record, memory_bytes.min(MEMORY_BYTES_MAX)),
         }
     }
 

@@ -31,6 +31,8 @@ pub(crate) struct DemandedSchemas {
     pub(crate) calls: Semaphore,
     /// Turns to decompress or validate records on a thread that may block.
     pub(crate) threads: Arc<Semaphore>,
+    /// The memory that each of these threads has for validating a record.
+    pub(crate) validation_bytes: usize,
 }
 
 /// A topic that demands its schema.
@@ -97,6 +99,7 @@ impl DemandedSchemas {
             }),
             calls: Semaphore::new(CALLS_MAX),
             threads: Arc::new(Semaphore::new(threads)),
+            validation_bytes: memory.record_bytes / threads,
         }
     }
 
@@ -152,6 +155,24 @@ impl ParsedSchemas {
             let Some((&id, parsed)) = oldest else { break };
             bytes -= parsed.bytes;
             self.by_id.remove(&id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_config::BrokerConfig;
+
+    use super::*;
+
+    #[test]
+    fn all_threads_together_validate_within_the_budget_of_records() {
+        for mib in [128u64, 256, 1024, 2048, 65_536] {
+            let memory = Memory::of(mib << 20, &BrokerConfig::default());
+            let demanded = DemandedSchemas::new(&memory);
+            let together = demanded.threads.available_permits() * demanded.validation_bytes;
+            assert!(together <= memory.record_bytes, "{mib}");
+            assert!(demanded.validation_bytes >= 15 << 20, "{mib}");
         }
     }
 }

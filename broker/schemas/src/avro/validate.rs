@@ -8,6 +8,8 @@ use crate::{DEPTH_MAX, Message, invalid};
 /// Records of records of nulls take no bytes, and can have exponentially many fields. These limits bound them.
 const FIELDS_PER_RECORD: usize = 1 << 16;
 const FIELDS_PER_BYTE: usize = 2 * DEPTH_MAX;
+/// Two for each byte of the largest batch.
+const FIELDS_MAX: usize = 1 << 28;
 /// Bounds the stack. The libraries have no other limit than theirs.
 const LEVELS_MAX: usize = 256;
 
@@ -19,7 +21,7 @@ impl Avro {
         let mut validator = Validator {
             nodes: &self.nodes,
             input: Input { rest: record },
-            fields_left: FIELDS_PER_RECORD + FIELDS_PER_BYTE * record.len(),
+            fields_left: FIELDS_MAX.min(FIELDS_PER_RECORD + FIELDS_PER_BYTE * record.len()),
             items_left: ITEMS_MAX + record.len() as u64,
         };
         validator.value(self.root, 0)?;

@@ -37,6 +37,8 @@ pub(super) struct Flat {
     pub(super) patterns: HashMap<String, Option<Arc<Pattern>>>,
     /// The most that one `patternProperties` costs.
     pub(super) name_cost: Cost,
+    /// The texts of the patterns in `patternProperties` that backtrack.
+    pub(super) backtracking_names: BTreeSet<String>,
     pub(super) memory: usize,
     /// The memory of the largest name or constant, which an error may copy.
     pub(super) largest_constant: usize,
@@ -81,6 +83,7 @@ pub(super) fn flatten(documents: &Documents<'_>) -> Result<Flat, Invalid> {
             document: Value::Null,
             patterns: HashMap::new(),
             name_cost: Cost::default(),
+            backtracking_names: BTreeSet::new(),
             memory: 0,
             largest_constant: 0,
         },
@@ -372,6 +375,9 @@ impl<'a> Flattener<'a, '_> {
             self.charge_name(text, member)?;
             if let Some(cost) = self.compile(place, text)? {
                 total = total.plus(cost);
+                if cost.backtracks {
+                    self.flat.backtracking_names.insert(text.clone());
+                }
                 out["patternProperties"][text] = self.child(place, member)?;
             } else {
                 // Any name might have matched, so none is known to be additional.

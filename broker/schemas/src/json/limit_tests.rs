@@ -1,6 +1,16 @@
 //! Schemas and records that would take unbounded time, stack or memory.
 
+use highwater_protocol::random::Random;
+
 use super::validation_tests::{assert_refused, encode, new, stored};
+use crate::{Invalid, Message};
+
+/// Backtracking repeats its last lookahead, which scans the whole text.
+const RESCANNING: &str = "^(?:a(?=.)|a(?!c))*(?=[ab]*a[ab]{20}[^ab])";
+
+fn validate_in_a_mib(schema: &str, record: &str) -> Result<(), Invalid> {
+    stored(schema).validate_within(record.as_bytes(), Message::default(), 1 << 20)
+}
 
 fn list(count: usize, item: impl Fn(usize) -> String) -> String {
     format!("[{}]", Vec::from_iter((0..count).map(item)).join(","))
@@ -161,7 +171,7 @@ fn a_valid_record_may_be_larger_and_deeper_than_one_that_is_shown() {
         format!("\"{}\"", "a".repeat(17 << 20)),
         "[".repeat(127) + &"]".repeat(127),
     ] {
-        let verdict = schema.validate(record.as_bytes(), crate::Message::default());
+        let verdict = schema.validate(record.as_bytes(), Message::default());
         assert_eq!(verdict, Ok(()), "{record:.20}");
     }
 }
@@ -188,6 +198,67 @@ fn the_memory_of_a_record_and_of_its_errors_is_limited() {
         encode(&schema, &list(20_000, |_| "0".to_owned())),
         "too many ways",
     );
+}
+
+#[test]
+fn a_record_is_refused_if_it_does_not_fit_into_the_memory_that_is_given() {
+    let numbers = |count: usize| list(count, |at| at.to_string());
+    assert_eq!(validate_in_a_mib("{}", &numbers(30_000)), Ok(()));
+    assert_refused(validate_in_a_mib("{}", &numbers(50_000)), "in 1 MiB");
+
+    let unique = "{'uniqueItems':true}";
+    assert_eq!(validate_in_a_mib(unique, &numbers(10_000)), Ok(()));
+    assert_refused(validate_in_a_mib(unique, &numbers(30_000)), "more memory");
+
+    let stepping = "{'pattern':'^((?!<script).)*$'}";
+    let text = |bytes: usize| format!("\"{}\"", "a".repeat(bytes));
+    assert_eq!(validate_in_a_mib(stepping, &text(10_000)), Ok(()));
+    assert_refused(validate_in_a_mib(stepping, &text(20_000)), "more memory");
+}
+
+#[test]
+fn the_results_that_are_remembered_for_shared_subschemas_are_limited() {
+    let schema = stored(&chain("'items':{'$ref':'#/x/0'},", "{'allOf':[@,@]}", 40));
+    let verdict = |count: usize| {
+        let record = list(count, |_| "0".to_owned());
+        schema.validate_within(record.as_bytes(), Message::default(), 64 << 10)
+    };
+    assert_eq!(verdict(10), Ok(()));
+    assert_refused(verdict(200), "too many references");
+}
+
+#[test]
+fn a_pattern_that_backtracks_judges_strings_and_names() {
+    let matching = format!("a{}c", "b".repeat(20));
+    let of_strings = stored(&format!("{{'pattern':'{RESCANNING}'}}"));
+    assert_eq!(encode(&of_strings, &format!("'{matching}'")), Ok(()));
+    assert_refused(encode(&of_strings, "'ab'"), "does not match");
+    let of_names = stored(&format!("{{'patternProperties':{{'{RESCANNING}':false}}}}"));
+    assert_eq!(encode(&of_names, "{'ab':[{'b':1}]}"), Ok(()));
+    assert_refused(
+        encode(&of_names, &format!("{{'{matching}':1}}")),
+        "does not allow",
+    );
+}
+
+#[test]
+#[ignore = "second tier"]
+fn a_match_that_backtracks_is_interrupted_when_the_time_is_spent() {
+    let mut random = Random::new(1);
+    let tail = String::from_iter((0..2200).map(|_| ['a', 'b'][random.below(2)]));
+    let text = format!("{}{tail}", "a".repeat(30));
+    for (schema, record) in [
+        (format!("{{'pattern':'{RESCANNING}'}}"), format!("'{text}'")),
+        (
+            format!("{{'patternProperties':{{'{RESCANNING}':false}}}}"),
+            format!("{{'{text}':1}}"),
+        ),
+    ] {
+        assert_refused(
+            encode(&stored(&schema), &record),
+            "while a pattern was backtracking",
+        );
+    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! A record as the library sees it: a [`Tree`] that charges each look at it to the [`budget`].
 
 use std::borrow::Cow;
-use std::collections::HashSet;
+use std::hash::{BuildHasher, RandomState};
 use std::{ptr, slice};
 
 use jsonschema::JsonType;
@@ -115,6 +115,14 @@ impl<'a> json::Node<'a, Metered> for Node<'a> {
     fn identity(&self) -> Option<NodeIdentity> {
         Some(NodeIdentity::new(ptr::from_ref(self.look()).addr()))
     }
+
+    /// The library asks for this before each result that it may remember, also for one of a scalar.
+    fn container_identity(&self) -> Option<NodeIdentity> {
+        budget::visit();
+        let value = self.look();
+        matches!(value, Tree::Array(_) | Tree::Object(_))
+            .then(|| NodeIdentity::new(ptr::from_ref(value).addr()))
+    }
 }
 
 pub(super) struct Object<'a> {
@@ -176,10 +184,21 @@ impl<'a> json::Array<'a, Metered> for Array<'a> {
 
     /// The library's hash is the same for `[[1],2]` and `[1,[2]]`, so its check can take quadratic time.
     fn is_unique(&self) -> bool {
-        let mut seen = HashSet::new();
-        self.items.iter().all(|item| {
+        let key = |item: &Tree<'_>| {
             budget::scan(item.memory_as_value());
-            seen.insert(item.equality_key())
+            item.equality_key()
+        };
+        // The keys themselves would take several times the memory of the record.
+        budget::need_room(self.items.len() * size_of::<(u64, &Tree<'_>)>());
+        let hasher = RandomState::new();
+        let hashed = self
+            .items
+            .iter()
+            .map(|item| (hasher.hash_one(key(item)), item));
+        let mut hashed: Vec<(u64, &Tree<'_>)> = hashed.collect();
+        hashed.sort_unstable_by_key(|(hash, _)| *hash);
+        hashed.chunk_by(|a, b| a.0 == b.0).all(|alike| {
+            (1..alike.len()).all(|at| alike[..at].iter().all(|one| key(one.1) != key(alike[at].1)))
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Regular expressions, and what they cost. Neither compiling nor matching can be interrupted, so both are estimated first.
+//! Regular expressions, and what they cost. Neither compiling nor an automaton can be interrupted, so both are estimated first.
 
 use fancy_regex::{Assertion, Expr};
 use jsonschema::error::ValidationErrorKind;
@@ -6,13 +6,16 @@ use jsonschema::{FancyRegex, PatternOptions};
 use jsonschema_regex::Search;
 use serde_json::json;
 
+use super::backtracking::Backtracker;
 use super::budget::{self, Exceeded};
 use super::metered::{Metered, Node};
 
 const TEXT_BYTES_MAX: usize = 64 << 10;
-const COMPILED_BYTES_MAX: usize = 32 << 20;
-const CACHE_BYTES_MAX: usize = 128 << 10;
+pub(super) const COMPILED_BYTES_MAX: usize = 32 << 20;
+pub(super) const CACHE_BYTES_MAX: usize = 128 << 10;
 const BACKTRACKS_MAX: usize = 100_000;
+/// After each time that it backtracks, the engine may pass all states without a look at the text, which could interrupt it.
+const BACKTRACKED_STATES_MAX: usize = 1 << 26;
 /// A pattern that [only steps](only_steps) backtracks at least once for each character, but then does little.
 const STEPPING_BACKTRACKS_MAX: usize = 1_000_000;
 const STEPPING_STATES_MAX: usize = 256;
@@ -23,13 +26,8 @@ const CLASS_BYTES: usize = 512;
 const UNICODE_CLASS_BYTES: usize = 40 << 10;
 
 pub(super) fn options(cost: Cost) -> PatternOptions<FancyRegex> {
-    let backtracks = if cost.is_stepping {
-        STEPPING_BACKTRACKS_MAX
-    } else {
-        BACKTRACKS_MAX
-    };
     PatternOptions::fancy_regex()
-        .backtrack_limit(backtracks)
+        .backtrack_limit(cost.backtracks_max())
         .size_limit(COMPILED_BYTES_MAX)
         .dfa_size_limit(CACHE_BYTES_MAX)
 }
@@ -55,6 +53,25 @@ impl Cost {
             1
         };
         self.states.saturating_mul(text_bytes).saturating_mul(scans)
+    }
+
+    /// The most work between two looks of the backtracking engine at the text.
+    pub(super) fn work_per_look(self, text_bytes: usize) -> usize {
+        if self.is_stepping {
+            self.states
+        } else {
+            self.states.saturating_mul(text_bytes.max(1))
+        }
+    }
+
+    pub(super) fn backtracks_max(self) -> usize {
+        if self.is_stepping {
+            STEPPING_BACKTRACKS_MAX
+        } else if self.backtracks {
+            BACKTRACKS_MAX.min(BACKTRACKED_STATES_MAX / self.states.max(1))
+        } else {
+            BACKTRACKS_MAX
+        }
     }
 
     pub(super) fn plus(self, other: Self) -> Self {
@@ -99,6 +116,15 @@ impl Cost {
         }
         Some(match expression {
             Expr::Concat(_) | Expr::Alt(_) => inside,
+            // The engine leaves these to no automaton.
+            Expr::Assertion(
+                Assertion::LeftWordHalfBoundary
+                | Assertion::RightWordHalfBoundary
+                | Assertion::EndTextIgnoreTrailingNewlines { .. },
+            ) => Self {
+                backtracks: true,
+                ..Self::of_state(STATE_BYTES)
+            },
             Expr::Empty | Expr::Assertion(_) | Expr::Literal { .. } | Expr::Group(_) => {
                 inside.plus(Self::of_state(STATE_BYTES))
             }
@@ -111,7 +137,11 @@ impl Cost {
                     CLASS_BYTES + inner.len() * STATE_BYTES + tables * UNICODE_CLASS_BYTES,
                 )
             }
-            Expr::Repeat { lo, hi, .. } => {
+            Expr::Repeat { child, lo, hi, .. } => {
+                // Repetitions that only hold each other have no character that would count for them.
+                inside.states = inside
+                    .states
+                    .saturating_add(usize::from(matches!(**child, Expr::Repeat { .. })));
                 let copies = usize::max(1, if *hi == usize::MAX { *lo } else { *hi });
                 Self {
                     states: inside.states.saturating_mul(copies),
@@ -183,10 +213,17 @@ pub(super) fn parsing_bytes(text: &str) -> usize {
     text.len().saturating_mul(STATE_BYTES * (1 + escapes))
 }
 
+#[derive(Debug)]
 pub(super) struct Pattern {
     pub(super) text: String,
     pub(super) cost: Cost,
-    matcher: jsonschema::Validator<Metered>,
+    matcher: Matcher,
+}
+
+#[derive(Debug)]
+enum Matcher {
+    Library(Box<jsonschema::Validator<Metered>>),
+    Backtracking(Box<Backtracker>),
 }
 
 impl Pattern {
@@ -194,7 +231,13 @@ impl Pattern {
         let builder = jsonschema::options_for::<Metered>()
             .offline()
             .with_pattern_options(options(cost));
-        let matcher = builder.build(&json!({"pattern": text})).ok()?;
+        // The library must take every pattern, because it compiles those of `patternProperties` itself.
+        let library = builder.build(&json!({"pattern": text})).ok()?;
+        let matcher = if cost.backtracks {
+            Matcher::Backtracking(Box::new(Backtracker::compile(text, cost)?))
+        } else {
+            Matcher::Library(Box::new(library))
+        };
         Some(Self {
             text: text.to_owned(),
             cost,
@@ -207,16 +250,25 @@ impl Pattern {
             return true;
         };
         budget::match_text(self.cost, text);
-        let Err(error) = self.matcher.validate(node) else {
-            return true;
+        let verdict = match &self.matcher {
+            Matcher::Backtracking(backtracker) => backtracker.is_match(text),
+            Matcher::Library(library) => match library.validate(node) {
+                Ok(()) => Some(true),
+                Err(error) => match error.kind() {
+                    ValidationErrorKind::BacktrackLimitExceeded { .. } => None,
+                    _ => Some(false),
+                },
+            },
         };
         // An unfinished match is not a failed one, which `not` would turn into a success.
-        if matches!(
-            error.kind(),
-            ValidationErrorKind::BacktrackLimitExceeded { .. }
-        ) {
-            budget::give_up(Exceeded::Backtracking);
+        verdict.unwrap_or_else(|| budget::give_up(Exceeded::Backtracking))
+    }
+
+    /// Spends what a match of `name` costs, if it backtracks.
+    pub(super) fn rehearse(&self, name: &str) {
+        if let Matcher::Backtracking(backtracker) = &self.matcher {
+            budget::match_text(self.cost, name);
+            backtracker.is_match(name);
         }
-        false
     }
 }

@@ -1,6 +1,6 @@
 //! Validates a record with the crate `jsonschema`, within a [`budget`], and words the error.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::{mem, panic, thread};
 
 use jsonschema::ValidationError;
@@ -9,15 +9,15 @@ use referencing::meta;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::budget::{self, Task};
+use super::budget::{self, Sizes};
 use super::documents::{Documents, Draft, Subschema};
 use super::drafts;
 use super::flatten::{Flat, flatten};
 use super::keywords::{MeteredPattern, WrittenAsInteger};
 use super::metered::{Metered, Node};
-use super::patterns::{self, Cost};
+use super::patterns::{self, Cost, Pattern};
 use super::tree::Tree;
-use crate::{Invalid, Origin, invalid};
+use crate::{Invalid, MEMORY_BYTES_MAX, Origin, invalid};
 
 /// An estimate for one of the library's errors, without what it copies from the schema and the record.
 const ERROR_BYTES: usize = 4 << 10;
@@ -32,6 +32,8 @@ pub(super) struct Validator {
     compiled: Option<jsonschema::Validator<Metered>>,
     entries: usize,
     name_cost: Cost,
+    /// The patterns in `patternProperties` that backtrack.
+    backtracking_names: Vec<Arc<Pattern>>,
     memory: usize,
     largest_constant: usize,
 }
@@ -42,17 +44,22 @@ impl Validator {
             document,
             patterns,
             name_cost,
+            backtracking_names,
             memory,
             largest_constant,
         } = flatten(documents)?;
         let entries = document["$defs"]
             .as_object()
             .map_or(0, serde_json::Map::len);
+        let backtracking_names: Vec<Arc<Pattern>> = backtracking_names
+            .iter()
+            .filter_map(|text| patterns.get(text).cloned().flatten())
+            .collect();
         let compile = move || {
             jsonschema::options_for::<Metered>()
                 .offline()
                 .with_draft(Draft::Draft202012)
-                .with_pattern_options(patterns::options(Cost::default()))
+                .with_pattern_options(patterns::options(name_cost))
                 .with_keyword(WrittenAsInteger::NAME, |_, _, _| {
                     Ok(Box::new(WrittenAsInteger))
                 })
@@ -75,6 +82,7 @@ impl Validator {
             compiled: Some(compiled),
             entries,
             name_cost,
+            backtracking_names,
             memory,
             largest_constant,
         })
@@ -84,37 +92,58 @@ impl Validator {
         self.memory
     }
 
-    /// `record_bytes` is the size of `record` as text. An error begins with a path.
-    pub(super) fn validate(&self, record: &Tree<'_>, record_bytes: usize) -> Result<(), Invalid> {
+    /// An error begins with a path.
+    pub(super) fn validate(&self, record: &Tree<'_>, sizes: Sizes) -> Result<(), Invalid> {
         let compiled = self
             .compiled
             .as_ref()
             .expect("the validator is not being dropped");
         let node = Node::new(record);
-        let task = Task {
-            record_bytes,
-            name_cost: self.name_cost,
-            error_bytes: None,
-        };
-        let is_valid = budget::within(task, || compiled.is_valid(node))
-            .map_err(|why| Invalid(format!("/: it is too costly to validate: {why}")))?;
-        if is_valid {
-            return Ok(());
+        let mut is_refused = false;
+        let reason = budget::within(sizes, self.name_cost, || {
+            if !self.backtracking_names.is_empty() {
+                self.rehearse_names(record);
+                budget::reserve_spent_time();
+            }
+            if compiled.is_valid(node) {
+                return None;
+            }
+            is_refused = true;
+            // Finding the reason can cost far more than the verdict. An error's path can be as long as the record.
+            budget::begin_errors(ERROR_BYTES + sizes.text + self.largest_constant);
+            compiled.validate(node).err().map(|error| describe(&error))
+        });
+        match reason {
+            Ok(Some(reason)) => Err(reason),
+            _ if is_refused => Err(invalid(
+                "/: it violates the schema in too many ways to name one",
+            )),
+            Ok(None) => Ok(()),
+            Err(why) => Err(Invalid(format!("/: it is too costly to validate: {why}"))),
         }
-        // Finding the reason can cost far more than the verdict. An error's path can be as long as the record.
-        let error_bytes = Some(ERROR_BYTES + record_bytes + self.largest_constant);
-        let explain = || compiled.validate(node).err().map(|error| describe(&error));
-        let reason = budget::within(
-            Task {
-                error_bytes,
-                ..task
-            },
-            explain,
-        )
-        .ok()
-        .flatten();
-        Err(reason
-            .unwrap_or_else(|| invalid("/: it violates the schema in too many ways to name one")))
+    }
+
+    /// The library matches names itself, and cannot be interrupted there. So each is first matched where it can be.
+    fn rehearse_names(&self, value: &Tree<'_>) {
+        match value {
+            Tree::Array(items) => {
+                for item in items {
+                    self.rehearse_names(item);
+                }
+            }
+            Tree::Object(members) => {
+                for (name, member) in members {
+                    // A longer one ends the validation if the library comes to it.
+                    if budget::is_short_enough(self.name_cost, name) {
+                        for pattern in &self.backtracking_names {
+                            pattern.rehearse(name);
+                        }
+                    }
+                    self.rehearse_names(member);
+                }
+            }
+            _ => {}
+        }
     }
 }
 
@@ -149,7 +178,12 @@ fn with_stack_for<T: Send>(entries: usize, work: impl FnOnce() -> T + Send) -> R
 /// Checks a new schema, which has `bytes` as text, against the metaschema of its draft.
 pub(super) fn check_metaschema(root: Subschema<'_>, bytes: usize) -> Result<(), Invalid> {
     let tree = Tree::deserialize(root.value).map_err(invalid)?;
-    let check = |draft: Draft| metaschema(draft)?.validate(&tree, bytes);
+    let sizes = Sizes {
+        text: bytes,
+        tree: 0,
+        memory: MEMORY_BYTES_MAX,
+    };
+    let check = |draft: Draft| metaschema(draft)?.validate(&tree, sizes);
     match check(root.draft) {
         // Without `$schema`, `$defs` may stand beside a list in `items`, which 2019-09 allows.
         Err(_) if drafts::declared(root.value).is_none() && check(Draft::Draft201909).is_ok() => {

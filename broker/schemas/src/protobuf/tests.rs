@@ -475,6 +475,14 @@ fn records_over_the_size_or_depth_limit_are_refused() {
     assert_refused(decode(&wide, &field(1, &[]).repeat(40_000), BARE), "16 MiB");
 }
 
+#[test]
+fn a_message_with_required_fields_is_merged_from_a_limited_number_of_parts() {
+    let file = schema("syntax = 'proto2'; message A { required bool r = 1; optional A a = 2; }");
+    let record = |parts: usize| [vec![8, 1], field(2, &[8, 1]).repeat(parts)].concat();
+    assert_eq!(file.validate(&record(1000), BARE), Ok(()));
+    assert_refused(file.validate(&record(300_000), BARE), "too many parts");
+}
+
 fn mutate(random: &mut Random, mut bytes: Vec<u8>) -> Vec<u8> {
     let (at, other) = (random.below(bytes.len()), *random.one_of(&bytes));
     bytes[at] = *random.one_of(&[other, bytes[at] ^ 1, bytes[at] ^ 8]);

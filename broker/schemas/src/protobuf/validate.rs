@@ -12,10 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The levels below the record's own message that the runtimes of C++, Java and Python parse. The entries of maps count.
 const NESTING_MAX: usize = 100;
+/// The parts of single fields that a message and those around it may have together. Their lists take up to 8 MiB.
+const PARTS_MAX: usize = 1 << 18;
 
 pub(super) fn validate(tables: &Tables, table: &Table, data: &[u8]) -> Result {
     if check_occurrences(tables, table, data, 0)? {
-        check_required(tables, table, &[data])?;
+        check_required(tables, table, &[data], PARTS_MAX)?;
     }
     Ok(())
 }
@@ -74,7 +76,12 @@ fn check_occurrences(
 }
 
 /// The `parts` of a message are merged, so any of them can have a required field. They have passed [`check_occurrences`].
-fn check_required(tables: &Tables, table: &Table, parts: &[&[u8]]) -> Result {
+fn check_required(
+    tables: &Tables,
+    table: &Table,
+    parts: &[&[u8]],
+    mut parts_left: usize,
+) -> Result {
     let mut present = BTreeSet::new();
     // By slot, the single field that is set last, with the parts of its message.
     let mut singles = BTreeMap::<u32, (&Field, Vec<&[u8]>)>::new();
@@ -91,13 +98,17 @@ fn check_required(tables: &Tables, table: &Table, parts: &[&[u8]]) -> Result {
                 present.insert(field.number);
             }
             match tables.of(field) {
-                Some(inner) if field.is_list => check_required(tables, inner, &[own])?,
+                Some(inner) if field.is_list => check_required(tables, inner, &[own], parts_left)?,
                 Some(_) => {
                     let single = singles.entry(field.slot()).or_insert((field, Vec::new()));
                     if single.0.number != field.number {
                         *single = (field, Vec::new());
                     }
-                    single.1.extend((!own.is_empty()).then_some(own));
+                    if !own.is_empty() {
+                        ensure(parts_left > 0, "its messages are split into too many parts")?;
+                        parts_left -= 1;
+                        single.1.push(own);
+                    }
                 }
                 None => {
                     singles.remove(&field.slot());
@@ -113,7 +124,7 @@ fn check_required(tables: &Tables, table: &Table, parts: &[&[u8]]) -> Result {
     }
     for (field, inner_parts) in singles.into_values() {
         if let Some(inner) = tables.of(field) {
-            check_required(tables, inner, &inner_parts)?;
+            check_required(tables, inner, &inner_parts, parts_left)?;
         }
     }
     Ok(())

@@ -38,7 +38,7 @@ use crate::shared::demanded_schemas::{DemandingTopic, Subjects};
 const PASSES_MAX: usize = 3;
 /// The longest time for which one pass keeps a thread.
 const PASS_TIME_MAX: Duration = Duration::from_secs(10);
-/// Reading the clock costs as much as validating a small record.
+/// Reading the clock costs as much as validating a small record of Avro.
 const RECORDS_PER_CLOCK_READING: usize = 8;
 
 /// What a topic demands of its records.
@@ -227,14 +227,15 @@ impl Pass {
     /// Those of [`Decompression::open`]; `BatchTooLarge` after [`PASS_TIME_MAX`].
     fn run(&mut self) -> Result<Findings, Refusal> {
         let (known, began) = (self.topic.known(), Instant::now());
-        let cache = &self.shared.coordinators.demanded_schemas.parsed;
-        let parsed = |id: u32| cache.lock().get(id);
+        let demanded = &self.shared.coordinators.demanded_schemas;
+        let parsed = |id: u32| demanded.parsed.lock().get(id);
         let mut judge = Judge::new(Rules {
             topic: self.topic.name.as_str(),
             demand: self.demand,
             subjects: &known.subjects,
             is_current: mutate!(known.as_of >= Some(self.arrived), NewSchemaRefused => true),
             parsed: &parsed,
+            memory_bytes: demanded.validation_bytes,
         });
         for (header, batch) in Batches::new(&self.records).map_while(Result::ok) {
             let (opened, _) = self
@@ -242,7 +243,7 @@ impl Pass {
                 .open(&header, batch, self.batch_bytes_max)
                 .map_err(|rejection| rejection.refusal)?;
             for (index, record) in opened.iter().map_while(Result::ok).enumerate() {
-                if index.is_multiple_of(RECORDS_PER_CLOCK_READING)
+                if (judge.may_be_slow || index.is_multiple_of(RECORDS_PER_CLOCK_READING))
                     && began.elapsed() > PASS_TIME_MAX
                 {
                     let message = format!(

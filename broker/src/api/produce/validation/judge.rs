@@ -157,6 +157,8 @@ pub(super) struct Rules<'a> {
     pub(super) is_current: bool,
     /// The parsed schema of an id, if it is at hand. It is asked once for each id.
     pub(super) parsed: &'a dyn Fn(u32) -> Option<Arc<Schema>>,
+    /// What validating one key or value may use.
+    pub(super) memory_bytes: usize,
 }
 
 /// The result for the records of one partition.
@@ -184,6 +186,8 @@ pub(super) struct Judge<'a> {
     rules: Rules<'a>,
     schemas: BTreeMap<u32, Option<Arc<Schema>>>,
     index: u32,
+    /// Whether a schema has been used under which even a small record can take seconds.
+    pub(super) may_be_slow: bool,
     pub(super) findings: Findings,
 }
 
@@ -193,6 +197,7 @@ impl<'a> Judge<'a> {
             rules,
             schemas: BTreeMap::new(),
             index: 0,
+            may_be_slow: false,
             findings: Findings::default(),
         }
     }
@@ -244,9 +249,11 @@ impl<'a> Judge<'a> {
             is_indexed: true,
             ..Message::default()
         };
+        self.may_be_slow |= schema.may_validate_slowly();
+        let memory = self.rules.memory_bytes;
         let validated = match framed.indexes {
-            [] => schema.validate(framed.content, message),
-            indexes => schema.validate(&[indexes, framed.content].concat(), message),
+            [] => schema.validate_within(framed.content, message, memory),
+            indexes => schema.validate_within(&[indexes, framed.content].concat(), message, memory),
         };
         validated.map_err(|reason| Fault::Invalid { id, reason })
     }
