@@ -12,8 +12,8 @@ use highwater_coordination::quorum_members::Members;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ClusterId, NodeId};
 use highwater_protocol::messages::{
-    AlterVotersRequest, AlterVotersResponse, BalanceAction, BalanceRequest, BalanceResponse,
-    BrokerDescription, DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest,
+    AlterVotersRequest, AlterVotersResponse, BalanceAction, BalanceRequest, BrokerDescription,
+    DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest,
 };
 use highwater_quorum::ProposeError;
 use tokio::time::Instant;
