@@ -173,7 +173,7 @@ fn looks_around_only_at_start(expression: &Expr) -> bool {
         .all(is_plain)
 }
 
-/// Whether the pattern is like `^((?!<script).)*$` or `\b\w+\b`, and never scans the text without counting its steps. The library
+/// Whether the pattern is like `^((?!<script).)*$`, and never scans the text without counting its steps. The library
 /// steps through a repetition that has a lookaround inside or after it, and leaves any other to an automaton.
 fn only_steps(expression: &Expr, is_stepped: bool) -> bool {
     let looks_around =
