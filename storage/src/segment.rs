@@ -131,6 +131,8 @@ pub(crate) struct Segment {
     times: Times,
     pub(crate) last_epoch: AtomicU32,
     index: RwLock<SegmentIndex>,
+    /// The checksums that the index files had when they were last loaded, if those were the right ones.
+    checked_index: Mutex<Option<(u32, u32)>>,
     content: RwLock<Option<Arc<Map>>>,
     /// Present while the file is open for writing.
     tail: Mutex<Option<Arc<Tail>>>,
@@ -209,6 +211,7 @@ impl Segment {
             times: Times::default(),
             last_epoch: AtomicU32::new(state.last_epoch.map_or(0, LeaderEpoch::get)),
             index: RwLock::new(state.index),
+            checked_index: Mutex::new(None),
             content: RwLock::new(None),
             tail: Mutex::new(None),
             has_tail: AtomicBool::new(false),
@@ -564,6 +567,10 @@ impl Segment {
         map: &Arc<Map>,
         seal: &Seal,
     ) -> Result<MappedIndex, ReadError> {
+        // Held during the load, or another reader could take the pages that it brings in for checked ones.
+        let mut checked = self.checked_index.lock();
+        let crcs = (seal.index_crc, seal.time_index_crc);
+        let was_checked = checked.take() == Some(crcs);
         let load = |kind, bytes: u32, crc: u32| {
             if bytes == 0 {
                 return Some(None);
@@ -574,14 +581,20 @@ impl Segment {
                 return None;
             }
             let index = file.map_finished(to_usize(length)).ok()?;
+            // Like batches, an index is checked again only if it comes from the disk. One fetch may map thousands.
+            if was_checked && index.has_file() && index.is_resident(0..to_usize(length)) {
+                return Some(Some(index));
+            }
             index.populate_read(0..to_usize(length)).ok()?;
             (crc32fast::hash(index.bytes(0..to_usize(length))) == crc).then_some(Some(index))
         };
         let offsets = load(Index, seal.index_bytes, seal.index_crc);
         let times = load(TimeIndex, seal.time_index_bytes, seal.time_index_crc);
         if let (Some(offsets), Some(times)) = (offsets, times) {
+            *checked = Some(crcs);
             return Ok(MappedIndex::Files { offsets, times });
         }
+        drop(checked);
         let path = self.path(Index);
         tracing::warn!(path = %path.display(), "index does not fit its seal; rebuilding it");
         self.needs_repair.store(true, Ordering::Relaxed);

@@ -71,7 +71,51 @@ mod tests {
 
     use super::*;
     use crate::layout::SegmentFileKind;
+    use crate::testing::{create, meta, ms, one_record, start_in};
     use crate::{Engine, EngineOptions, LogOptions, PartitionMeta, ReadError};
+
+    #[test]
+    fn an_index_is_checked_again_only_if_it_comes_from_the_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = start_in(dir.path());
+        let log = create(&engine, meta());
+        let batch = one_record(1, None, Some(&[7; 10_000]));
+        for _ in 0..3 {
+            log.append(&batch, LeaderEpoch::new(1), ms(1)).unwrap();
+        }
+        log.roll().unwrap();
+        log.seal_finished();
+        let segment = std::sync::Arc::clone(&log.segment_list()[0]);
+        let load = || {
+            let map = log.map_of(&segment).unwrap();
+            let index = segment.with_index(log.shared.disk(), &map, |offsets, _| offsets.to_vec());
+            segment.unmap();
+            index.unwrap()
+        };
+        let sound = load();
+
+        // A change in the page cache shows whether the checksum is computed.
+        let path = segment.path(SegmentFileKind::Index);
+        let file = std::fs::File::options()
+            .read(true)
+            .write(true)
+            .open(path)
+            .unwrap();
+        file.write_all_at(&[!sound[0]], 0).unwrap();
+        assert_ne!(load(), sound);
+
+        file.sync_all().unwrap();
+        fadvise(&file, 0, None, Advice::DontNeed).unwrap();
+        if Map::of_finished_file(&file, sound.len())
+            .unwrap()
+            .is_resident(0..1)
+        {
+            // Some file systems, such as tmpfs, keep their pages.
+            return;
+        }
+        assert_eq!(load(), sound, "the index is rebuilt");
+        assert_eq!(load(), sound, "the damaged file is in memory now");
+    }
 
     #[test]
     fn batches_are_verified_when_reloaded_after_page_cache_eviction() {
