@@ -458,7 +458,7 @@ pub(crate) fn dispatch(
         })
     };
     if is_survey {
-        surveys::answer(shared, peer, held, handle)
+        surveys::answer(shared, peer, surveys::lane(api), held, handle)
     } else {
         handle(shared, peer)
     }

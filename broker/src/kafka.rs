@@ -225,7 +225,7 @@ pub(crate) fn dispatch(
         }
     };
     if is_survey {
-        crate::api::surveys::answer(shared, peer, held, handle)
+        crate::api::surveys::answer(shared, peer, surveys::lane(api), held, handle)
     } else {
         handle(shared, peer)
     }

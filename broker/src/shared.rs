@@ -113,6 +113,10 @@ pub(crate) struct Shared {
     pub(crate) disk_turns: DiskTurns,
     /// Runs the requests that cost more as the cluster grows.
     pub(crate) surveys: Aside,
+    /// The same for metadata, which new clients wait for.
+    pub(crate) large_metadata: Aside,
+    /// The same for commits of offsets.
+    pub(crate) large_commits: Aside,
     pub(crate) logins: Logins,
     pub(crate) lease: Arc<Lease>,
     pub(crate) witness: Arc<OwnWitness>,

@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 
 use super::{Answer, Peer, Response};
 use crate::mutant::internal::{Mutant, mutate};
+use crate::resources::spawn::Aside;
 use crate::shared::Shared;
 
 /// A request up to this size names few enough topics to be answered at once, without a wait for the surveys of others.
@@ -22,6 +23,33 @@ pub(crate) const FEW_NAMES_BYTES: usize = 2 << 10;
 
 /// The same for the partitions in the metadata. Producers and consumers wait for it.
 const FEW_PARTITIONS: usize = 2_000;
+
+/// A survey waits only for those in its own lane, so that a slow list holds up no producer or consumer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lane {
+    Lists,
+    Metadata,
+    Commits,
+}
+
+impl Lane {
+    const fn aside(self, shared: &Shared) -> &Aside {
+        match self {
+            Self::Lists => &shared.surveys,
+            Self::Metadata => &shared.large_metadata,
+            Self::Commits => &shared.large_commits,
+        }
+    }
+}
+
+/// The lane of a survey in Highwater's own protocol.
+pub(super) const fn lane(api: Api) -> Lane {
+    if matches!(api, Api::Metadata) {
+        Lane::Metadata
+    } else {
+        Lane::Lists
+    }
+}
 
 /// Whether a frame of Highwater's own protocol is a survey.
 pub(super) fn is_survey(shared: &Shared, frame: &Bytes) -> bool {
@@ -76,6 +104,7 @@ pub(crate) fn have_many_partitions<'a>(
 pub(crate) fn answer(
     shared: &Arc<Shared>,
     peer: &mut Peer,
+    lane: Lane,
     held: usize,
     handle: impl FnOnce(&Arc<Shared>, &mut Peer) -> Answer + Send + 'static,
 ) -> Answer {
@@ -95,14 +124,15 @@ pub(crate) fn answer(
     let (shared, own) = (Arc::clone(shared), Arc::clone(shared));
     let begin = move || handle(&own, &mut asker);
     let work = async move {
-        let answer = shared.surveys.run(begin).await;
+        let aside = lane.aside(&shared);
+        let answer = aside.run(begin).await;
         if let Some((give_back, turns)) = lent {
             // The receiver is gone if the connection is.
             let _ = give_back.send(turns);
         }
         let response = match answer {
             Some(Answer::Now(response)) => Some(response),
-            Some(Answer::Later(rest, _)) => shared.surveys.drive(rest).await,
+            Some(Answer::Later(rest, _)) => aside.drive(rest).await,
             Some(Answer::Never) => Some(Response::none()),
             Some(Answer::Last(response)) => Some(response.and_close()),
             None => None,
@@ -116,8 +146,9 @@ pub(crate) fn answer(
 mod tests {
     use std::sync::mpsc;
     use std::thread;
-    use std::time::Instant;
+    use std::time::{Duration, Instant};
 
+    use futures_util::FutureExt;
     use highwater_protocol::ids::NodeId;
     use highwater_protocol::messages::{DescribeConfigsRequest, ListGroupsRequest};
 
@@ -173,12 +204,44 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_metadata_of_many_topics_does_not_wait_for_slow_lists() {
+        let broker = EmbeddedBroker::start().await.unwrap();
+        let shared = broker.running().shared();
+        // Each list blocks until its sender is dropped.
+        let (mut lists, mut releases) = (Vec::new(), Vec::new());
+        for _ in 0..shared.surveys.free_places() {
+            let (release, released) = mpsc::channel::<()>();
+            let mut list = Box::pin(shared.surveys.run(move || released.recv()));
+            assert!(
+                tokio::task::unconstrained(&mut list)
+                    .now_or_never()
+                    .is_none()
+            );
+            lists.push(list);
+            releases.push(release);
+        }
+        assert_eq!(shared.surveys.free_places(), 0);
+        let topics = Some(vec!["orders".to_owned(); 1000]);
+        let request = frame(&MetadataRequest { topics });
+        assert!(is_survey(shared, &request));
+        let mut client = peer(Caller::default(), None);
+        let later = dispatch(shared, &mut client, request, Instant::now());
+        let response = tokio::time::timeout(Duration::from_secs(60), later.into_response()).await;
+        let response = Bytes::from(response.unwrap().into_slices().concat()).slice(4..);
+        let metadata = decoded::<MetadataRequest>(response).unwrap();
+        assert_eq!(metadata.topics.len(), 1);
+        drop((releases, lists));
+        broker.shutdown().await.unwrap();
+    }
+
+    #[tokio::test]
     async fn a_forwarded_survey_runs_on_another_thread_without_the_rights_of_the_broker() {
         let broker = EmbeddedBroker::start().await.unwrap();
         let mut link = peer(Caller::default(), Some(NodeId::new(77)));
         link.is_forwarded = true;
         let (report, reported) = mpsc::channel();
-        let later = answer(broker.running().shared(), &mut link, 0, move |_, asker| {
+        let shared = broker.running().shared();
+        let later = answer(shared, &mut link, Lane::Lists, 0, move |_, asker| {
             let seen = (thread::current().id(), asker.origin().link);
             report.send(seen).unwrap();
             Answer::Never

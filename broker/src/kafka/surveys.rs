@@ -5,8 +5,20 @@ use highwater_kafka::api::{ApiKey, read_body, skip_client};
 use highwater_kafka::messages::metadata::MetadataRequest;
 use highwater_protocol::ids::TopicId;
 
-use crate::api::surveys::{FEW_NAMES_BYTES, have_many_partitions};
+use crate::api::surveys::{FEW_NAMES_BYTES, Lane, have_many_partitions};
 use crate::shared::Shared;
+
+/// A commit up to this size has fewer than 5,000 offsets. Highwater's own protocol limits their number instead.
+const FEW_OFFSETS_BYTES: usize = 64 << 10;
+
+/// The lane of a survey.
+pub(super) const fn lane(api: ApiKey) -> Lane {
+    match api {
+        ApiKey::Metadata => Lane::Metadata,
+        ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit => Lane::Commits,
+        _ => Lane::Lists,
+    }
+}
 
 /// Whether a request is a survey. `rest` is its frame from the client's name on.
 pub(super) fn is_survey(shared: &Shared, api: ApiKey, version: i16, rest: &Bytes) -> bool {
@@ -15,6 +27,8 @@ pub(super) fn is_survey(shared: &Shared, api: ApiKey, version: i16, rest: &Bytes
             rest.len() > FEW_NAMES_BYTES || asks_for_many(shared, version, rest) == Some(true)
         }
         ApiKey::DescribeConfigs => rest.len() > FEW_NAMES_BYTES,
+        // Commits keep their order, because the next request of a connection waits for the response.
+        ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit => rest.len() > FEW_OFFSETS_BYTES,
         ApiKey::ConsumerGroupDescribe
         | ApiKey::DescribeAcls
         | ApiKey::DescribeClientQuotas
@@ -57,14 +71,60 @@ fn asks_for_many(shared: &Shared, version: i16, rest: &Bytes) -> Option<bool> {
 
 #[cfg(test)]
 mod tests {
-    use highwater_kafka::api::read_start;
+    use std::time::Duration;
+
+    use highwater_config::SecurityMode;
+    use highwater_kafka::api::{read_response, read_start};
+    use highwater_kafka::error::codes::NONE;
     use highwater_kafka::messages::metadata::MetadataRequestTopic;
+    use highwater_kafka::messages::offset_commit::{
+        OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+    };
 
     use super::*;
     use crate::EmbeddedBroker;
+    use crate::access::tests::{World, administrator, peer};
     use crate::api::test_requests::create_topic;
     use crate::api::{Peer, carry_out};
-    use crate::kafka::test_client::frame_in;
+    use crate::kafka::test_client::{frame_in, send_frame};
+
+    #[tokio::test]
+    async fn a_large_commit_is_not_handled_by_the_thread_that_has_read_it() {
+        const VERSION: i16 = 8;
+        let world = World::start(SecurityMode::Off, |_| {}).await;
+        let present = OffsetCommitRequestTopic {
+            name: "present-topic".to_owned(),
+            partitions: vec![OffsetCommitRequestPartition {
+                committed_offset: 7,
+                ..OffsetCommitRequestPartition::default()
+            }],
+            ..OffsetCommitRequestTopic::default()
+        };
+        // Unknown partitions make the request large, which saves the test from creating them.
+        let unknown = |partition_index| OffsetCommitRequestPartition {
+            partition_index,
+            ..OffsetCommitRequestPartition::default()
+        };
+        let absent = OffsetCommitRequestTopic {
+            name: "absent-topic".to_owned(),
+            partitions: (0..5_000).map(unknown).collect(),
+            ..OffsetCommitRequestTopic::default()
+        };
+        let request = OffsetCommitRequest {
+            group_id: "present-group".to_owned(),
+            topics: vec![present, absent],
+            ..OffsetCommitRequest::default()
+        };
+        let before = world.state();
+        let sender = peer(administrator(), None);
+        let answer = send_frame(world.shared(), sender, frame_in(VERSION, &request));
+        assert_eq!(world.state(), before, "the dispatch appends nothing");
+        let response = tokio::time::timeout(Duration::from_secs(60), answer.into_response()).await;
+        let frame = Bytes::from(response.unwrap().into_slices().concat()).slice(4..);
+        let (_, response) = read_response::<OffsetCommitRequest>(frame, VERSION, 10_000).unwrap();
+        assert_eq!(response.topics[0].partitions[0].error_code, NONE);
+        assert_ne!(world.state(), before);
+    }
 
     #[tokio::test]
     async fn metadata_is_a_survey_if_its_topics_have_many_partitions() {

@@ -290,6 +290,8 @@ impl Joining {
             kafka_peers: Default::default(),
             disk_turns: DiskTurns::new().map_err(StartError::Thread)?,
             surveys: Aside::for_surveys(),
+            large_metadata: Aside::for_surveys(),
+            large_commits: Aside::for_surveys(),
             controller_client,
             metadata,
             partitions,

@@ -44,6 +44,11 @@ impl Aside {
         Self::new(SURVEYS * Machine::take().scale_within_memory(machine_scale()))
     }
 
+    #[cfg(test)]
+    pub(crate) fn free_places(&self) -> usize {
+        self.places.available_permits()
+    }
+
     /// Runs a function. `None` if it panics, or the runtime ends.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
