@@ -89,6 +89,7 @@ mod scan;
 mod scheduler;
 mod scrub;
 mod seal;
+mod sealed_sum;
 mod segment;
 mod session;
 mod set_aside;

@@ -29,6 +29,7 @@ use crate::pages::BLOCK_BYTES;
 use crate::partition_meta::PartitionMeta;
 use crate::producer_tracking::{Earlier, ProducerTracking, Rebuilt};
 use crate::seal::Seal;
+use crate::sealed_sum::SealedSum;
 use crate::segment::{BatchPlace, Segment};
 use crate::small_file;
 use crate::tail::{Prepared, Tail};
@@ -207,6 +208,8 @@ pub struct Log {
     pub(crate) syncs_done: AtomicU64,
     pub(crate) high_watermark: AtomicU64,
     pub(crate) segments: RwLock<Arc<Vec<Arc<Segment>>>>,
+    size_sum: SealedSum,
+    disk_sum: SealedSum,
     pub(crate) epochs: RwLock<EpochCache>,
     pub(crate) writer: Mutex<Writer>,
     pub(crate) sync: Mutex<SyncState>,
@@ -294,6 +297,8 @@ impl Log {
             syncs_done: AtomicU64::new(0),
             high_watermark: AtomicU64::new(parts.checkpoint.high_watermark.get()),
             segments: RwLock::new(Arc::new(parts.segments)),
+            size_sum: SealedSum::default(),
+            disk_sum: SealedSum::default(),
             writer: Mutex::new(Writer {
                 options: parts.options,
                 names_dirty: parts.dirty,
@@ -381,15 +386,14 @@ impl Log {
     /// Bytes of all batches.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
-        let list = self.segment_list();
-        list.iter().map(|segment| segment.log_bytes()).sum()
+        self.size_sum.of(&self.segment_list(), Segment::log_bytes)
     }
 
     /// The disk space that a copy of the log needs, in whole blocks and without space ahead. Asks no file for its size.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
         let list = self.segment_list();
-        Self::OWN_DISK_BYTES + list.iter().map(|segment| segment.disk_bytes()).sum::<u64>()
+        Self::OWN_DISK_BYTES + self.disk_sum.of(&list, Segment::disk_bytes)
     }
 
     /// The number of segments.
