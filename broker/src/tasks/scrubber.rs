@@ -20,9 +20,10 @@ use crate::resources::spawn;
 use crate::shared::Shared;
 use crate::telemetry::metrics::Metrics;
 
-/// Maximum interval at which the due segments are determined, because segments are created and
-/// deleted.
+/// Maximum interval at which the next due segment is determined.
 const LOOK_INTERVAL: Duration = Duration::from_secs(60);
+/// The segments are listed at most so often in a round. A list for each segment would make a round cost the square of their number.
+const LISTS_PER_ROUND: u32 = 1000;
 /// Minimum interval at which the progress of a round is stored for the next start.
 const KEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum size of one read, which limits how long the disk is busy.
@@ -56,6 +57,13 @@ struct Scrubber {
     rate: u64,
 }
 
+/// The sealed segments as of some time ago. Scrubbing skips those that are gone by now.
+#[derive(Default)]
+struct Listed {
+    segments: Vec<SealedSegment>,
+    at: Option<Instant>,
+}
+
 impl Scrubber {
     async fn run(self) {
         let now = self.clock.of_machine();
@@ -63,12 +71,13 @@ impl Scrubber {
             return;
         };
         let mut kept_at = Instant::now();
+        let mut listed = Listed::default();
         loop {
-            let Some(segments) = self.blocking(Engine::sealed_segments).await else {
+            if self.renew(&mut listed).await.is_none() {
                 return;
-            };
+            }
             let now = self.clock.of_machine();
-            match round.next(&segments, now, self.interval_ms) {
+            match round.next(&listed.segments, now, self.interval_ms) {
                 ScrubNext::WaitUntil(then) => {
                     let wait = then.millis().saturating_sub(now.millis()).max(1);
                     let wait = Duration::from_millis(wait.unsigned_abs());
@@ -86,6 +95,16 @@ impl Scrubber {
                 }
             }
         }
+    }
+
+    /// Lists the segments again if the list is old. `None` if the runtime ends.
+    async fn renew(&self, listed: &mut Listed) -> Option<()> {
+        let age_max = Duration::from_millis(self.interval_ms.unsigned_abs()) / LISTS_PER_ROUND;
+        if listed.segments.is_empty() || listed.at.is_none_or(|at| at.elapsed() >= age_max) {
+            listed.segments = self.blocking(Engine::sealed_segments).await?;
+            listed.at = Some(Instant::now());
+        }
+        Some(())
     }
 
     /// Scrubs one segment. If that is not possible now, the next round tries again.
@@ -242,6 +261,26 @@ mod tests {
         task.abort();
         assert!(task.await.unwrap_err().is_cancelled());
         drop((healthy, damaged));
+        engine.close().unwrap();
+    }
+
+    #[tokio::test]
+    async fn the_scrubber_lists_the_segments_again_only_when_its_list_is_old() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = engine(dir.path());
+        let mut scrubber = scrubber(&engine, &Arc::new(Metrics::new()));
+        scrubber.interval_ms = 7 * 24 * 3_600_000;
+        let mut listed = Listed::default();
+        for partition in 0..2 {
+            log(&engine, partition);
+            let sealed = 3 * (partition as usize + 1);
+            eventually("seals", async || engine.sealed_segments().len() == sealed).await;
+            scrubber.renew(&mut listed).await.unwrap();
+            assert_eq!(listed.segments.len(), 3);
+        }
+        scrubber.interval_ms = 0;
+        scrubber.renew(&mut listed).await.unwrap();
+        assert_eq!(listed.segments.len(), 6);
         engine.close().unwrap();
     }
 
