@@ -134,6 +134,9 @@ pub struct Queues {
     /// Number of partitions that leaders have loaded, which share the free part of the budget.
     loaded: usize,
     upkeep_at: Moment,
+    /// The index of the metadata and the hash of its topics, if the last upkeep has found no member, leader or tombstone. Then
+    /// nothing becomes due by time alone. Whatever changes the queues must clear this.
+    pub(super) settled_at: Option<(u64, u64)>,
 }
 
 #[derive(Debug, Default)]
@@ -219,6 +222,7 @@ impl Queues {
         if let Some(name) = request.queue() {
             check_name(name, at)?;
         }
+        self.settled_at = None;
         let mut turn = Turn {
             at,
             is_group,
@@ -243,6 +247,7 @@ impl Queues {
 
     /// Applies a record. Only the state of its key changes, and what follows from it.
     pub fn apply(&mut self, record: ExtendedQueueRecord) {
+        self.settled_at = None;
         self.bytes += weight(&record);
         let replaced = match record {
             ExtendedQueueRecord::Base(record) => self.replace_base(record).into(),
@@ -309,6 +314,10 @@ impl Queues {
             return Vec::new();
         }
         self.upkeep_at = at.now.plus_millis(UPKEEP_MS);
+        let cluster = (at.cluster_index, at.cluster.sizes_hash());
+        if self.settled_at == Some(cluster) {
+            return Vec::new();
+        }
         self.queues.retain(|_, queue| !queue.is_empty());
         (self.member_bytes, self.loaded) = (0, 0);
         let mut records = Vec::<ExtendedQueueRecord>::new();
@@ -345,6 +354,11 @@ impl Queues {
             })
         });
         records.extend(pages.take(TOMBSTONES_MAX).map(ExtendedQueueRecord::Base));
+        let has_members =
+            |queue: &Queue| !queue.members.is_empty() || !queue.stored_members.is_empty();
+        let is_settled =
+            records.is_empty() && self.loaded == 0 && !self.queues.values().any(has_members);
+        self.settled_at = is_settled.then_some(cluster);
         records
     }
 

@@ -143,6 +143,7 @@ impl Queue {
 impl Queues {
     /// Restores the stored members, and gives every member a whole session: none could be heard during a load or a pause.
     pub fn begin_sessions(&mut self, now: Moment) {
+        self.settled_at = None;
         self.member_bytes = 0;
         for queue in self.queues.values_mut() {
             for (id, stored) in queue.stored_members.clone() {

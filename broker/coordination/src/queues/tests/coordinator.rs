@@ -300,3 +300,15 @@ fn pages_lose_their_failures_when_they_are_described_or_restored() {
     assert!(!has_failures(&coordinator));
     assert_eq!(coordinator.described().partitions[0].pages, [page(3)]);
 }
+
+#[test]
+fn upkeep_rests_only_while_nobody_uses_the_queues() {
+    let mut coordinator = Coordinator::new("");
+    coordinator.pass(1000);
+    assert!(coordinator.queues.settled_at.is_some());
+    coordinator.load();
+    coordinator.pass(1000);
+    assert_eq!(coordinator.queues.settled_at, None);
+    coordinator.pass(3_600_000);
+    assert!(coordinator.queues.settled_at.is_some());
+}
