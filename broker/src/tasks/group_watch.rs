@@ -30,25 +30,6 @@ const LAG_EVERY: u64 = 10;
 /// enough: leaders may be new, too, and not respond yet.
 const LAG_AFTER_CHANGE: u64 = 3;
 
-/// Only every sixth of the measurements is made while many lags stand still: see [`may_rest`].
-const LAG_EVERY_AT_REST: u64 = 6 * LAG_EVERY;
-
-/// Fewer lags than this cost too little to let them get old.
-const RESTING_LAGS_MIN: usize = 1000;
-
-/// Whether there are many lags, and none has changed between two measurements. Abandoned groups would otherwise keep an idle
-/// broker busy. Queues change without a request to their coordinator, so they prevent a rest.
-fn may_rest(before: &GroupLags, after: &GroupLags) -> bool {
-    let is_same = |(a, b): (&GroupLag, &GroupLag)| {
-        (&a.group, &a.topic, a.partition, a.lag.records)
-            == (&b.group, &b.topic, b.partition, b.lag.records)
-    };
-    after.lags.len() >= RESTING_LAGS_MIN
-        && after.queues.is_empty()
-        && before.lags.len() == after.lags.len()
-        && before.lags.iter().zip(&after.lags).all(is_same)
-}
-
 /// Takes the room for so many offsets of a group. Returns the number that fits. Every series repeats its group's id, so an
 /// offset counts with the weight of that id.
 fn take_room(room: &mut usize, group_id: &str, offsets: usize) -> usize {
@@ -71,24 +52,13 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut served, mut unchanged) = (Vec::new(), 0u64);
     let mut known = KnownRecords::default();
-    // The count of requests and the index of the metadata. A rest lasts only while both stay the same.
-    let mut resting_at = None;
     loop {
         ticks.tick().await;
         let serving = count_rebalances(&shared);
         unchanged = if serving == served { unchanged + 1 } else { 0 };
         served = serving;
-        let requests = shared.coordinators.watch_requests().0;
-        let activity = (requests, shared.metadata.index());
-        let is_resting = resting_at == Some(activity) && shared.lease.is_valid();
-        let every = if is_resting {
-            LAG_EVERY_AT_REST
-        } else {
-            LAG_EVERY
-        };
-        if unchanged < LAG_AFTER_CHANGE || unchanged.is_multiple_of(every) {
+        if unchanged < LAG_AFTER_CHANGE || unchanged.is_multiple_of(LAG_EVERY) {
             let lags = look(&shared, &client, &mut known).await;
-            resting_at = may_rest(&shared.coordinators.lags(), &lags).then_some(activity);
             shared.coordinators.set_lags(lags);
         }
     }
@@ -220,35 +190,7 @@ async fn look(shared: &Shared, client: &ClusterClient, known: &mut KnownRecords)
 
 #[cfg(test)]
 mod tests {
-    use highwater_protocol::ids::PartitionId;
-
     use super::*;
-
-    #[test]
-    fn measurements_rest_only_while_many_lags_stand_still() {
-        let lags = |count: usize, age_seconds: u64| {
-            let one = GroupLag {
-                group: "g".into(),
-                topic: TopicName::new("t").unwrap(),
-                partition: PartitionId::ZERO,
-                lag: Lag {
-                    records: 5,
-                    time: Duration::from_secs(age_seconds),
-                },
-            };
-            GroupLags {
-                lags: vec![one; count],
-                ..GroupLags::default()
-            }
-        };
-        let many = RESTING_LAGS_MIN;
-        assert!(may_rest(&lags(many, 10), &lags(many, 20)));
-        assert!(!may_rest(&lags(many - 1, 10), &lags(many - 1, 20)));
-        assert!(!may_rest(&lags(many + 1, 10), &lags(many, 20)));
-        let mut grown = lags(many, 20);
-        grown.lags[many - 1].lag.records += 1;
-        assert!(!may_rest(&lags(many, 10), &grown));
-    }
 
     #[test]
     fn long_group_ids_lower_the_limit_on_the_number_of_consumer_lag_metrics() {
