@@ -131,6 +131,7 @@ impl Log {
         if let Some(loaded) = segment.aborted() {
             return Ok(loaded);
         }
+        segment.check_may_wait()?;
         let disk = self.shared.disk();
         let path = segment.path(SegmentFileKind::Aborted);
         let bytes = match small_file::read_all(disk, &path) {

@@ -26,6 +26,7 @@ mod loads;
 mod read_ends;
 mod times;
 mod unverified;
+mod waits;
 
 use loads::FreshMark;
 use read_ends::ReadEnds;
@@ -417,6 +418,7 @@ impl Segment {
         if let Some(map) = &*self.content.read() {
             return Ok(Arc::clone(map));
         }
+        self.check_may_wait()?;
         let map = {
             let mut content = self.content.write();
             if let Some(map) = &*content {
@@ -528,6 +530,7 @@ impl Segment {
             }
             SegmentIndex::Sealed(seal, None) => *seal,
         };
+        self.check_may_wait()?;
         let loaded = Arc::new(self.load_index(disk, map, &seal)?);
         // If the segment was unmapped meanwhile, nothing would drop the index again.
         if let SegmentIndex::Sealed(_, slot) = &mut *self.index.write()
@@ -722,6 +725,7 @@ impl<'a> Walk<'a> {
             let step = self.position..to;
             let needs_disk = self.segment.note_load(self.map, &step);
             if needs_disk {
+                self.segment.check_may_wait()?;
                 self.request_pages();
             }
             if needs_disk || !self.segment.is_hot(step) {

@@ -6,7 +6,8 @@
 //!                     ▼ │ look_again, when a partition has progressed and when the time is over
 //!                  long poll
 //! ```
-//! The long poll is the caller's: nothing here waits, except [`Fetch::bring_in`] for the disk.
+//! The long poll is the caller's: nothing here waits, except for the disk. With [`NEVER_WAITS`], only [`Fetch::locate`] and
+//! [`Fetch::bring_in`] do that.
 //!
 //! - `look` reads the partitions of a request once
 //! - `route` whether the leader or a follower serves a consumer
@@ -29,6 +30,8 @@ use crate::leaders::Leaders;
 use crate::partition::Partition;
 use crate::refusal::Refusal;
 
+#[cfg(test)]
+mod locate_tests;
 pub(crate) mod look;
 mod route;
 #[cfg(test)]
@@ -49,6 +52,11 @@ use session::Session;
 
 /// A bit of [`Fetches::reader`]: the reader jumps back and forth, as a queue does.
 pub const JUMPS: u64 = 1 << 63;
+
+/// A bit of [`Fetches::reader`]: the thread must not block, so a look gives up where it needs the disk to find batches. The
+/// caller must then call [`Fetch::locate`].
+#[doc(hidden)]
+pub const NEVER_WAITS: u64 = 1 << 62;
 
 /// The parts of a broker that answer fetches.
 #[derive(Debug, Clone, Copy)]
@@ -104,6 +112,10 @@ impl Fetches<'_> {
     const fn is_for_own_consumer(&self) -> bool {
         let is_queue = self.reader & JUMPS != 0;
         !self.is_for_kafka_client() && !is_queue
+    }
+
+    const fn may_wait(&self) -> bool {
+        self.reader & NEVER_WAITS == 0
     }
 
     const fn is_for_kafka_client(&self) -> bool {
@@ -243,9 +255,28 @@ impl Fetch {
         };
     }
 
+    /// Whether the last look has given up because of [`NEVER_WAITS`]. Such a fetch is enough, and not resident.
+    #[doc(hidden)]
+    pub fn is_unlocated(&self) -> bool {
+        self.found.is_unlocated
+    }
+
+    /// Repeats a look that has given up, and may block. The whole look is repeated, because a role may have changed and a log may
+    /// have been truncated since: records must fit the epochs and the ends that were checked for them.
+    #[doc(hidden)]
+    pub fn locate(&mut self, fetches: &Fetches<'_>) {
+        // A leader announces each high watermark only once.
+        let announced = std::mem::take(&mut self.found.announced);
+        self.look_again(&Fetches {
+            reader: fetches.reader & !NEVER_WAITS,
+            ..*fetches
+        });
+        self.found.announced.extend(announced);
+    }
+
     /// Whether all records are in memory and verified, so that sending them does not wait for the disk.
     pub fn is_resident(&self) -> bool {
-        self.found.cold.is_empty() && self.found.offers.is_empty()
+        self.found.cold.is_empty() && self.found.offers.is_empty() && !self.found.is_unlocated
     }
 
     /// Brings the records into memory, and verifies them. So damage or a disk error becomes an error of its partition. Blocks

@@ -18,7 +18,7 @@ use highwater_protocol::messages::{
     Isolation, QuotaLimit,
 };
 use highwater_replica::dirty_keys::DirtyKeys;
-use highwater_replica::fetch::{Fetch, Fetches};
+use highwater_replica::fetch::{Fetch, Fetches, NEVER_WAITS};
 use highwater_replica::partition::Partition;
 use highwater_replica::progress::Watch;
 use smallvec::SmallVec;
@@ -123,7 +123,7 @@ fn fetch(
     let held = fetch.partition_count() * PARTITION_BYTES;
     let shared = Arc::clone(shared);
     if is_ready {
-        let answer = bring_in(shared, fetch, wait.is_for_follower, had_lease, reply);
+        let answer = bring_in(shared, fetch, wait, had_lease, reply);
         return Answer::Later(Box::pin(answer), held);
     }
     peer.began_long_poll = !fetch.is_loading();
@@ -140,7 +140,7 @@ fn fetch(
             fetch.look_again(&wait.fetches(&shared));
             shared.lease.is_valid()
         };
-        bring_in(shared, fetch, wait.is_for_follower, had_lease, reply).await
+        bring_in(shared, fetch, wait, had_lease, reply).await
     };
     Answer::Later(Box::pin(answer), held)
 }
@@ -187,7 +187,7 @@ impl Wait {
     fn fetches(self, shared: &Shared) -> Fetches<'_> {
         Fetches {
             skips_empty_batches: self.is_for_kafka_client,
-            reader: self.connection,
+            reader: self.connection | NEVER_WAITS,
             ..shared.fetches()
         }
     }
@@ -353,15 +353,16 @@ impl Progress {
     }
 }
 
-/// Reads cold data on a thread that may block, and then answers. So a disk error becomes an error value, and no network
+/// Locates and reads cold data on a thread that may block, and then answers. So a disk error becomes an error value, and no network
 /// thread waits for a disk.
 async fn bring_in(
     shared: Arc<Shared>,
     mut fetch: Fetch,
-    is_for_follower: bool,
-    had_lease: bool,
+    wait: Wait,
+    mut had_lease: bool,
     reply: Reply<ExtendedFetchRequest>,
 ) -> Response {
+    let is_for_follower = wait.is_for_follower;
     // An identical fetch that came later must wait on if this one gives up, and must not get what was read before it came.
     let is_personal = !fetch.is_enough() || !fetch.is_resident();
     if !fetch.is_resident() {
@@ -370,13 +371,22 @@ async fn bring_in(
         } else {
             COLD_READS.with(Arc::clone).acquire_owned().await.ok()
         };
+        let worker = Arc::clone(&shared);
         let work = tokio::task::spawn_blocking(move || {
             let _permit = permit;
+            let had_lease = if fetch.is_unlocated() {
+                fetch.locate(&wait.fetches(&worker));
+                worker.lease.is_valid()
+            } else {
+                had_lease
+            };
+            // The loads may take long, and must not keep a broker that has stopped.
+            drop(worker);
             fetch.bring_in();
-            fetch
+            (fetch, had_lease)
         });
-        fetch = match work.await {
-            Ok(fetch) => fetch,
+        (fetch, had_lease) = match work.await {
+            Ok(loaded) => loaded,
             Err(error) => {
                 tracing::error!(%error, "reading cold data failed");
                 let message = "the broker's log has the details";

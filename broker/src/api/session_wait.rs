@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_coordination::moment::Moment;
 use highwater_protocol::messages as m;
-use highwater_replica::fetch::Fetches;
+use highwater_replica::fetch::{Fetches, NEVER_WAITS};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -49,8 +49,9 @@ pub(crate) fn is_due(
     now: Moment,
 ) -> bool {
     let bytes_min = limits.bytes_min.min(limits.bytes_max);
+    // A look that gives up counts as enough, and the fetch that follows locates the records.
     let fetches = Fetches {
-        reader,
+        reader: reader | NEVER_WAITS,
         ..shared.fetches()
     };
     session.is_due(&fetches, limits.isolation, bytes_min, now)

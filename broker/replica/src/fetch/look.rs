@@ -16,7 +16,7 @@ use highwater_protocol::messages::{
     FetchRequest, FetchTopicResult, Isolation,
 };
 use highwater_protocol::record_batch::BatchError;
-use highwater_storage::{DamageKind, FileRange, ReadError, ReadSlice, Work};
+use highwater_storage::{DamageKind, FileRange, Log, ReadError, ReadSlice, Work};
 use smallvec::SmallVec;
 
 use super::Fetches;
@@ -50,6 +50,8 @@ pub(super) struct Found {
     pub(super) offers: Vec<Offer>,
     /// See [`super::Fetch::is_loading`].
     pub(super) is_loading: bool,
+    /// See [`super::Fetch::is_unlocated`].
+    pub(super) is_unlocated: bool,
     /// See [`super::Answer::files`].
     pub(super) files: Vec<FileRange>,
     /// Bytes of records and lists of aborted transactions, including records that are not in memory yet.
@@ -108,6 +110,8 @@ pub(super) struct Bounds {
     is_at_follower: bool,
     /// What a read from the disk is, unless the answer [is awaited](Found::is_awaited).
     work: Work,
+    /// The read may wait for the disk to find its batches.
+    may_wait: bool,
     /// How often the read may begin again behind batches without records.
     skips: u32,
     /// How many more bytes fit into the answer.
@@ -256,6 +260,7 @@ impl Found {
             checks_batches: fetches.is_for_own_consumer() && !is_at_follower,
             is_at_follower,
             work: Work::History,
+            may_wait: fetches.may_wait(),
             skips: if fetches.skips_empty_batches {
                 SKIPS_MAX
             } else {
@@ -303,9 +308,9 @@ impl Found {
     }
 
     /// The first batch of an answer is sent whole, whatever its size, so that a reader always makes
-    /// progress. Partitions for which no bytes are left get nothing this time.
+    /// progress. Partitions for which no bytes are left get nothing this time. A look that will be repeated reads no more.
     fn has_room(&self, bounds: &Bounds) -> bool {
-        (bounds.left > 0 && self.misses < MISSES_MAX) || self.bytes == 0
+        !self.is_unlocated && ((bounds.left > 0 && self.misses < MISSES_MAX) || self.bytes == 0)
     }
 
     /// Whether the answer takes records of this size. A read returns one batch even if that exceeds the limits, and librdkafka
@@ -334,13 +339,24 @@ impl Found {
     ) -> Result<Option<Bounds>, ReadError> {
         let bytes_max = bounds.room();
         let log = partition.log();
-        let read = match bounds.is_committed {
-            true => log.read_committed(bounds.offset, bounds.end, bytes_max),
-            false => log
-                .read(bounds.offset, bounds.end, bytes_max)
-                .map(|slice| (slice, Vec::new())),
+        let read = || {
+            if bounds.is_committed {
+                log.read_committed(bounds.offset, bounds.end, bytes_max)
+            } else {
+                log.read(bounds.offset, bounds.end, bytes_max)
+                    .map(|slice| (slice, Vec::new()))
+            }
         };
-        let (slice, aborted) = read?;
+        let located = if bounds.may_wait {
+            Some(read()?)
+        } else {
+            Log::without_waiting(read)?
+        };
+        let Some((slice, aborted)) = located else {
+            self.is_unlocated = true;
+            self.is_final = true;
+            return Ok(None);
+        };
         if let Some(after) = bounds.skipping(slice.empty_until) {
             return Ok(Some(after));
         }
@@ -558,6 +574,7 @@ impl Found {
                         checks_batches: false,
                         is_at_follower: false,
                         work: Work::CatchUp,
+                        may_wait: fetches.may_wait(),
                         skips: 0,
                         left,
                         bytes_max: asked.bytes_max,

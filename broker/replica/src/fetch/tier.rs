@@ -9,8 +9,8 @@ use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{AbortedBatches, FetchPartitionResult};
 use highwater_protocol::record_batch::Batches;
 
-use super::Fetches;
 use super::look::{Bounds, Found, without_records};
+use super::{Fetches, NEVER_WAITS};
 use crate::partition::Partition;
 use crate::storage_error::read_refusal;
 
@@ -72,8 +72,9 @@ impl Found {
         if bounds.offset >= bounds.end {
             return None;
         }
+        let reader = fetches.reader & !NEVER_WAITS;
         let read = match fetches.tier {
-            Some(tier) => tier.read(partition, bounds.offset, bounds.room(), fetches.reader),
+            Some(tier) => tier.read(partition, bounds.offset, bounds.room(), reader),
             None => TierRead::Unavailable(
                 "the records are in the tier, and this broker has no store; set tier.store"
                     .to_owned(),
