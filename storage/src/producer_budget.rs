@@ -12,6 +12,8 @@
 //! | half as many more: the hard limit | its share of that | forgets active producers, when retention runs |
 //!
 //! - Silent producers go long before new ones wait, because all count as active after a start or a truncation.
+//! - Producers that were *loaded*, at a start or a truncation, may be long dead, and more than the bound. Until they are
+//!   forgotten, the last three rows move up, so that none of them goes early and new ones still find room: see [`with_headroom`].
 //! - The shares beyond the bound shrink as they are used, so that crowded partitions leave room for the others.
 //! - Followers, markers and the internal topics cannot wait, so they have a reserve.
 //! - Any client can invent producer ids. Beyond a quarter of the bound, each such id displaces another one. They also make way
@@ -58,11 +60,22 @@ pub(crate) const fn with_reserve(admitted: usize) -> usize {
     admitted.saturating_add(admitted / 4)
 }
 
+/// The number of producers that leaders admit in place of `max`, while so many loaded ones are remembered.
+///
+/// The headroom is half of the reserve, because followers that have loaded nothing must remember the new producers too. The
+/// ceiling keeps repeated starts from raising the limit without end. It is above what release 0.3.0 holds in the same memory.
+fn with_headroom(max: usize, loaded: usize) -> usize {
+    let wanted = loaded.saturating_add(max / 8);
+    wanted.clamp(max, max.saturating_mul(3))
+}
+
 /// The bound, and how much of it is used.
 #[derive(Debug)]
 pub(crate) struct ProducerBudget {
     max: usize,
     held: AtomicUsize,
+    /// The sum of [`ProducerShare::loaded`].
+    loaded: AtomicUsize,
     /// Partitions that remember at least one producer.
     holders: AtomicUsize,
     /// Ids below this are allocated.
@@ -80,6 +93,7 @@ impl ProducerBudget {
         Self {
             max,
             held: AtomicUsize::new(0),
+            loaded: AtomicUsize::new(0),
             holders: AtomicUsize::new(0),
             allocated_below: AtomicU64::new(0),
             active_removed: AtomicU64::new(0),
@@ -98,13 +112,18 @@ impl ProducerBudget {
         self.held.load(Ordering::Relaxed)
     }
 
-    /// The most producers that the leader of one partition admits.
-    pub(crate) fn partition_max(&self) -> usize {
-        (self.max / 4).clamp(PARTITION_MIN, PRODUCERS_MAX)
+    /// The most producers that the leader of one partition admits, if it has loaded so many.
+    pub(crate) fn partition_max(&self, loaded: usize) -> usize {
+        with_headroom((self.max / 4).clamp(PARTITION_MIN, PRODUCERS_MAX), loaded)
+    }
+
+    /// The bound in force, which loaded producers may have raised.
+    fn bound(&self) -> usize {
+        with_headroom(self.max, self.loaded.load(Ordering::Relaxed))
     }
 
     fn hard_limit(&self) -> usize {
-        self.max.saturating_add(self.max / 2)
+        self.bound().saturating_add(self.max / 2)
     }
 
     /// What each partition with producers may remember if all of them together remember `max`.
@@ -156,6 +175,8 @@ impl Engine {
 pub(crate) struct ProducerShare {
     budget: Arc<ProducerBudget>,
     held: usize,
+    /// The producers that the partition has loaded, less the silent ones that retention has removed since.
+    loaded: usize,
 }
 
 impl ProducerShare {
@@ -163,6 +184,23 @@ impl ProducerShare {
         Self {
             budget: Arc::clone(budget),
             held: 0,
+            loaded: 0,
+        }
+    }
+
+    /// Updates the number of producers that the partition has from its log.
+    pub(crate) fn set_loaded(&mut self, producers: usize) {
+        // Adding first keeps other partitions from seeing a bound that is too low.
+        self.budget.loaded.fetch_add(producers, Ordering::Relaxed);
+        self.budget.loaded.fetch_sub(self.loaded, Ordering::Relaxed);
+        self.loaded = producers;
+    }
+
+    /// Gives back the headroom of so many producers. Active ones must not count, or removing one would be a reason to remove
+    /// the next.
+    pub(crate) fn on_silent_removed(&mut self, producers: usize) {
+        if self.loaded > 0 {
+            self.set_loaded(self.loaded.saturating_sub(producers));
         }
     }
 
@@ -191,12 +229,12 @@ impl ProducerShare {
         let overfull_from = if more == 0 {
             budget.hard_limit()
         } else {
-            with_reserve(budget.max)
+            budget.bound().saturating_add(budget.max / 4)
         };
-        let is_full = all + more > budget.max && own > budget.fair_share(left);
+        let is_full = all + more > budget.bound() && own > budget.fair_share(left);
         if self.is_over(overfull_from, more) {
             Pressure::Overfull
-        } else if more > 0 && (is_full || own > budget.partition_max()) {
+        } else if more > 0 && (is_full || own > budget.partition_max(self.loaded)) {
             Pressure::Full
         } else if self.is_over(budget.max / 2, more) {
             Pressure::Crowded
@@ -247,5 +285,6 @@ impl ProducerShare {
 impl Drop for ProducerShare {
     fn drop(&mut self) {
         self.hold(0);
+        self.set_loaded(0);
     }
 }

@@ -176,6 +176,49 @@ fn a_partition_takes_a_quarter_of_the_budget_and_keeps_few_silent_producers() {
     assert_eq!((table.len(), budget.active_removed()), (10_000, 0));
 }
 
+/// A table as a start finds it, with this many producers.
+fn loaded(producers: u64, budget: &Arc<ProducerBudget>) -> Producers {
+    let mut table = Producers::default();
+    for id in 0..producers {
+        table.record(&header(id), None);
+    }
+    table.paid_from(budget)
+}
+
+#[test]
+fn a_broker_that_loads_more_than_its_bound_keeps_all_and_admits_new_producers() {
+    let budget = Arc::new(ProducerBudget::new(800));
+    let mut table = loaded(1800, &budget);
+    assert_eq!(offer(&mut table, 2000..3000, 0), 100);
+    for minute in 1..=10 {
+        assert_eq!(table.len(), 1900, "before minute {minute}");
+        table.forget_idle(exactly(minute * MINUTE));
+    }
+    assert_eq!(table.len(), 400);
+    offer(&mut table, 3000..5000, 10 * MINUTE);
+    assert_eq!(table.len(), 800, "the headroom is gone");
+    assert_eq!(budget.active_removed(), 0);
+}
+
+#[test]
+fn a_partition_that_is_loaded_at_its_limit_admits_new_producers() {
+    let budget = Arc::new(ProducerBudget::new(80_000));
+    let mut table = loaded(25_000, &budget);
+    assert_eq!(offer(&mut table, 30_000..33_000, 0), 2500);
+    assert_eq!(budget.active_removed(), 0);
+}
+
+#[test]
+fn repeated_loads_do_not_raise_the_bound_without_end() {
+    let budget = Arc::new(ProducerBudget::new(80));
+    let mut table = loaded(80, &budget);
+    for round in 1..30 {
+        offer(&mut table, round * 100..(round + 1) * 100, 0);
+        table.replace(table.clone());
+    }
+    assert_eq!((table.len(), budget.active_removed()), (240, 0));
+}
+
 #[test]
 fn open_transactions_that_cannot_wait_stop_at_the_hard_limit() {
     let budget = Arc::new(ProducerBudget::new(2));

@@ -15,8 +15,9 @@ use crate::producer_budget::{
     Pressure, ProducerBudget, ProducerShare, SILENT_MS_MIN, with_reserve,
 };
 
-/// The most producers that the leader of a partition admits; further ones wait. It bounds the size of a snapshot, and the time
-/// for which copying one holds up appends. All partitions of a broker together have another bound.
+/// The most producers that the leader of a partition admits; further ones wait. After a load it may admit up to a quarter more.
+/// It bounds the size of a snapshot, and the time for which copying one holds up appends. All partitions of a broker together have
+/// another bound.
 pub const PRODUCERS_MAX: usize = 120_000;
 
 /// A partition with more producers forgets the silent ones, which keeps its snapshots small.
@@ -134,11 +135,13 @@ impl Producers {
 
     /// Lets the table grow only as far as one partition may on a broker with this budget.
     pub(crate) fn bound_by(&mut self, budget: &ProducerBudget) {
-        self.max = self.max.min(with_reserve(budget.partition_max()));
+        let admitted = budget.partition_max(self.known.len());
+        self.max = self.max.min(with_reserve(admitted));
     }
 
     fn with_share(mut self, mut share: ProducerShare) -> Self {
         self.bound_by(share.budget());
+        share.set_loaded(self.known.len());
         share.hold(self.known.len());
         self.share = Some(share);
         self.unallocated = self.by_silence().into_iter().map(|(id, _)| id).collect();
@@ -448,6 +451,7 @@ impl Producers {
         for began in self.open.values_mut() {
             began.time.get_or_insert(now);
         }
+        let before = self.known.len();
         self.known.retain(|_, known| {
             let heard = if steady { known.heard.min(now) } else { now };
             known.heard = heard;
@@ -456,6 +460,12 @@ impl Producers {
         });
         self.update_share();
         self.clock.advance(now);
+        while let Some(id) = self.first_to_forget(self.pressure(0).min(Pressure::Crowded)) {
+            self.forget(id);
+        }
+        if let Some(share) = &mut self.share {
+            share.on_silent_removed(before - self.known.len());
+        }
         while self.displace(0) {}
         self.unallocated.retain(|id| self.known.contains_key(id));
         // The budget counts producers, so the memory of a past crowd must be returned.
