@@ -92,6 +92,8 @@ pub struct GroupSettings {
     pub assignment_interval_ms: u64,
     /// Maximum size of all groups of a shard, in bytes. Their memory is about twice as much. Queues get half as much besides.
     pub bytes_max: usize,
+    /// A shard that has loaded much raises `bytes_max` to half as much again as it has loaded, but not beyond this.
+    pub raised_bytes_max: usize,
 }
 
 impl Default for GroupSettings {
@@ -100,6 +102,7 @@ impl Default for GroupSettings {
             offsets_retention_ms: 7 * 24 * 60 * 60 * 1000,
             assignment_interval_ms: 100,
             bytes_max: 256 << 20,
+            raised_bytes_max: 0,
         }
     }
 }
@@ -622,6 +625,11 @@ impl Machine for Groups {
     }
 
     fn loaded(&mut self, at: &At<'_>) {
+        // The groups may come from a coordinator with a larger budget, and their members must still be able to join. Taking the
+        // ceiling keeps a later call, after a pause, from raising the limit again.
+        let ceiling = std::mem::take(&mut self.settings.raised_bytes_max);
+        let raised = ceiling.min(self.stored_bytes + self.stored_bytes / 2);
+        self.settings.bytes_max = self.settings.bytes_max.max(raised);
         self.rounds.uptime.skip_pause();
         self.queues.begin_sessions(at.now);
         let mut with_members = Vec::new();

@@ -47,6 +47,9 @@ const EIGHTHS_OF_GROUPS: u64 = 8 + 1 + 4;
 /// What a coordinator needs for a group that reads the largest topic. The largest group needs more.
 const GROUP_BYTES_MIN: u64 = 16 * MIB;
 
+/// What a coordinator holds with 2 GiB by default. More coordinators do not reduce its transactional ids below this.
+const IDS_MIN: u64 = 8192;
+
 /// The limit of a list is never lower.
 const LIST_BYTES_MIN: u64 = 16 * MIB;
 
@@ -66,6 +69,8 @@ pub(crate) struct Memory {
     pub(crate) in_flight_bytes: u64,
     /// For the groups of one coordinator.
     pub(crate) group_bytes: usize,
+    /// The full size of that budget. Only a coordinator that has loaded much may use it, so it is not part of the sum.
+    pub(crate) raised_group_bytes: usize,
     /// For one coordinator.
     pub(crate) transactional_ids_max: usize,
     pub(crate) producers_max: usize,
@@ -134,14 +139,16 @@ impl Memory {
         let groups = groups / EIGHTHS_OF_GROUPS * 8;
         // More coordinators than by default are meant for many brokers, and each must still hold a large group.
         let usual = groups / u64::from(default.coordinators.group_partitions);
-        let ids = transactions / BYTES_PER_TRANSACTIONAL_ID / of_transactions;
+        let ids = transactions / BYTES_PER_TRANSACTIONAL_ID;
+        let usual_ids = ids / u64::from(default.coordinators.transaction_partitions);
         let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         Self {
             replicas_max: size(replicas / BYTES_PER_REPLICA),
             connections_max: size(connections / BYTES_PER_CONNECTION),
             in_flight_bytes: (requests * 8).div_ceil(EIGHTHS_OF_REQUESTS),
             group_bytes: size((groups / of_groups).max(usual.min(GROUP_BYTES_MIN))),
-            transactional_ids_max: size(ids),
+            raised_group_bytes: size((bytes / 4 / of_groups).max(GROUP_BYTES_MIN)),
+            transactional_ids_max: size((ids / of_transactions).max(usual_ids.min(IDS_MIN))),
             producers_max: size(producers / BYTES_PER_PRODUCER),
             compaction_bytes: size(compaction),
             tier_cache_bytes: tier_cache,
@@ -275,6 +282,15 @@ mod tests {
         assert_eq!(memory.record_bytes, 2 * DECOMPRESSED_BYTES_MAX_DEFAULT);
         assert_eq!(memory.in_flight_bytes, 128 * MIB);
         assert_eq!(memory.compaction_bytes, 64 << 20);
+    }
+
+    #[test]
+    fn a_small_container_leaves_each_of_many_coordinators_its_usual_room() {
+        let mut config = BrokerConfig::default();
+        config.coordinators.transaction_partitions = 1000;
+        let memory = Memory::of(512 * MIB, &config);
+        assert_eq!(memory.transactional_ids_max, 2048);
+        assert_eq!(memory.raised_group_bytes, 16 << 20);
     }
 
     #[test]

@@ -54,6 +54,7 @@ impl Coordinators {
             offsets_retention_ms: millis(config.offsets_retention),
             assignment_interval_ms: millis(config.assignment_interval),
             bytes_max: memory.group_bytes,
+            raised_bytes_max: memory.raised_group_bytes,
         };
         let transactions = TransactionSettings {
             timeout_ms_max: u32::try_from(millis(config.transaction_timeout_max))

@@ -24,7 +24,7 @@ type Entry = (Bytes, Option<Bytes>);
 
 pub(super) struct Host {
     pub(super) groups: Groups,
-    settings: GroupSettings,
+    pub(super) settings: GroupSettings,
     /// Batches of the log.
     log: Vec<Vec<Entry>>,
     /// Batches below the high watermark.

@@ -104,6 +104,20 @@ fn a_coordinator_at_its_memory_limit_refuses_growth_but_serves_existing_groups()
     assert_eq!(ask(&mut host, another), ErrorCode::None);
 }
 
+#[test]
+fn members_can_join_a_coordinator_that_has_loaded_more_than_its_budget() {
+    for (raised_bytes_max, expected) in [(ROOM, Ok(Some(20))), (ROOM / 4, Err(ErrorCode::Busy))] {
+        let mut host = host(&[("a", 20)]);
+        fill(&mut host);
+        host.settings.bytes_max = ROOM / 8;
+        host.settings.raised_bytes_max = raised_bytes_max;
+        host.fail_over(&mut Random::new(1));
+        assert_eq!(beat(&mut host, "m", &mut 0, &["a"]), expected);
+        let stranger = GroupRequest::Commit(large("new".to_owned(), 0));
+        assert_eq!(host.code(stranger), ErrorCode::Busy);
+    }
+}
+
 /// Small groups could otherwise become large ones at once, with a new topic or with new partitions.
 ///
 /// A full coordinator still assigns the partitions of a member that leaves.
