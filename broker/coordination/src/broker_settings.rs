@@ -21,6 +21,9 @@ pub(crate) const BYTES_MAX: usize = 16 << 10;
 /// The name under which a broker reports how many replicas fit into its memory. It is no setting, so brokers do not compare it.
 pub const REPLICAS_MAX: &str = "memory.replicas.max";
 
+/// Like [`REPLICAS_MAX`], for the higher number beyond which a broker creates no logs.
+pub const LOGS_MAX: &str = "memory.logs.max";
+
 /// The values of one broker, by the names of their settings.
 pub type Values = BTreeMap<String, String>;
 
@@ -37,6 +40,11 @@ impl BrokerSettings {
     /// How many replicas fit into a broker's memory, if it has reported that.
     pub(crate) fn replicas_max(&self, node: NodeId) -> Option<usize> {
         self.0.get(&node)?.get(REPLICAS_MAX)?.parse().ok()
+    }
+
+    /// How many logs a broker creates at most, if it has reported that.
+    pub(crate) fn logs_max(&self, node: NodeId) -> Option<usize> {
+        self.0.get(&node)?.get(LOGS_MAX)?.parse().ok()
     }
 
     pub(crate) fn set(&mut self, node: NodeId, settings: &[ConfigEntry]) {

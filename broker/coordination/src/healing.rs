@@ -11,7 +11,7 @@ use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::{AbsentNode, MoveReason};
 
 use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
-use crate::controller::room::has_room;
+use crate::controller::room::can_take_over;
 use crate::drain;
 use crate::node_loads::NodeLoads;
 use crate::outage::outage;
@@ -445,7 +445,7 @@ impl Search<'_> {
         let fits = |node: NodeId| {
             need.now.replicas.contains(&node)
                 || is_internal(need.topic.name.as_str())
-                || has_room(self.image, node)
+                || can_take_over(self.image, node)
         };
         let found = self.spread.choose(others, |node| {
             let is_held = need.now.replicas.contains(&node);

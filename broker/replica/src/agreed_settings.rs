@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use highwater_config::ExtendedBrokerConfig;
-use highwater_coordination::broker_settings::{BrokerSettings, REPLICAS_MAX, Values, to_report};
+use highwater_coordination::broker_settings::{
+    BrokerSettings, LOGS_MAX, REPLICAS_MAX, Values, to_report,
+};
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::ConfigEntry;
@@ -70,6 +72,14 @@ impl AgreedSettings {
     pub fn with_replicas_max(mut self, replicas_max: usize) -> Self {
         self.compared
             .insert(REPLICAS_MAX.to_owned(), replicas_max.to_string());
+        self
+    }
+
+    /// Also reports to the controller how many logs this broker creates at most.
+    #[must_use]
+    pub fn with_logs_max(mut self, logs_max: usize) -> Self {
+        self.compared
+            .insert(LOGS_MAX.to_owned(), logs_max.to_string());
         self
     }
 

@@ -219,6 +219,7 @@ impl Joining {
         let limits = Limits::of(Machine::take(), &config);
         limits.warn_if_overcommitted();
         let settings = AgreedSettings::new(me, config.clone());
+        let settings = settings.with_logs_max(limits.machine.logs_max());
         let settings = Arc::new(settings.with_replicas_max(limits.memory.replicas_max));
         let partitions = Arc::new(Partitions::default());
         let beyond = config.beyond_loopback();

@@ -24,6 +24,13 @@ pub(crate) fn has_room(image: &ClusterImage, node: NodeId) -> bool {
     check_memory(image, node, 1).is_ok()
 }
 
+/// Whether a broker can take over one more replica from a broker that is lost or drained. The cluster has that replica already, so
+/// it may exceed the budget, as long as the broker would create its log.
+pub(crate) fn can_take_over(image: &ClusterImage, node: NodeId) -> bool {
+    let logs_max = image.broker_settings().logs_max(node);
+    logs_max.is_none_or(|logs_max| (image.held_by(node).replicas as usize) < logs_max)
+}
+
 fn check_memory(image: &ClusterImage, node_id: NodeId, new: usize) -> Result<(), ControllerError> {
     let replicas = image.held_by(node_id).replicas as usize + new;
     match image.broker_settings().replicas_max(node_id) {
@@ -106,7 +113,7 @@ mod tests {
     use highwater_protocol::messages::ConfigEntry;
 
     use super::*;
-    use crate::broker_settings::{REPLICAS_MAX, store_report};
+    use crate::broker_settings::{LOGS_MAX, REPLICAS_MAX, store_report};
     use crate::controller::test_cluster::{TestCluster, node, plain_topic, wanted};
     use crate::controller::{add_partitions, create_topic, move_replicas};
 
@@ -140,6 +147,22 @@ mod tests {
         let one = [vec![node(1)]];
         assert!(check_room(&cluster.image, "orders", &one).is_err());
         assert_eq!(check_room(&cluster.image, "__offsets", &one), Ok(()));
+    }
+
+    #[test]
+    fn a_broker_beyond_its_budget_takes_over_replicas_up_to_its_limit_of_logs() {
+        let mut cluster = TestCluster::of(1);
+        create(&mut cluster, 1, 5);
+        for (logs_max, expected) in [("6", true), ("5", false)] {
+            let entries = [(LOGS_MAX, logs_max), (REPLICAS_MAX, "2")].map(|(key, value)| {
+                let (key, value) = (key.to_owned(), value.to_owned());
+                ConfigEntry { key, value }
+            });
+            let decision = store_report(&cluster.image, node(1), cluster.epoch(1), &entries);
+            cluster.apply(decision);
+            assert!(!has_room(&cluster.image, node(1)));
+            assert_eq!(can_take_over(&cluster.image, node(1)), expected);
+        }
     }
 
     #[test]
