@@ -632,6 +632,7 @@ impl Machine for Groups {
         self.settings.bytes_max = self.settings.bytes_max.max(raised);
         self.rounds.uptime.skip_pause();
         self.queues.begin_sessions(at.now);
+        self.queues.raise_budget(ceiling / 2);
         let mut with_members = Vec::new();
         for (group_id, group) in &mut self.groups {
             let Group { stored, live } = group;

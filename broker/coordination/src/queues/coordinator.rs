@@ -245,6 +245,12 @@ impl Queues {
         Ok((turn.records, reply))
     }
 
+    /// Leaves room for half as much again as is there, within `ceiling`. A coordinator with a larger budget may have stored it.
+    pub(crate) fn raise_budget(&mut self, ceiling: usize) {
+        let needed = self.bytes.max(4 * self.member_bytes);
+        self.bytes_max = self.bytes_max.max(ceiling.min(needed + needed / 2));
+    }
+
     /// Applies a record. Only the state of its key changes, and what follows from it.
     pub fn apply(&mut self, record: ExtendedQueueRecord) {
         self.settled_at = None;

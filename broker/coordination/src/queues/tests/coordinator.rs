@@ -80,6 +80,20 @@ fn a_queue_at_its_memory_limit_takes_no_new_jobs_until_some_are_acknowledged() {
 }
 
 #[test]
+fn a_coordinator_that_has_loaded_more_than_its_budget_can_make_room_for_another_queue() {
+    let mut coordinator = Coordinator::new("");
+    let mut leader = coordinator.load();
+    coordinator.admit(&mut leader, 3000);
+    coordinator.store(&mut leader).unwrap();
+    coordinator.budget = 1000;
+    coordinator.fail_over();
+    let another = || AlterQueueRequest::new("another", QueueAction::Create);
+    assert_eq!(coordinator.alter(another()), Err(ErrorCode::Busy));
+    coordinator.queues.raise_budget(1 << 20);
+    coordinator.alter(another()).unwrap();
+}
+
+#[test]
 fn invalid_queue_settings_are_refused_and_change_nothing() {
     let mut coordinator = Coordinator::new("");
     let mut leader = coordinator.load();
