@@ -89,7 +89,10 @@ impl Network {
         fetch.bring_in();
         let mut topics = fetch.finish(leader.fetches().sessions).topics;
         if self.refuses.load(Ordering::Acquire) {
-            topics[0].partitions[0].error = ErrorCode::NotLeader;
+            // Within a session, an answer has only the partitions with news.
+            for result in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                result.error = ErrorCode::NotLeader;
+            }
         }
         Ok(FetchResponse {
             throttle_ms: 0,
