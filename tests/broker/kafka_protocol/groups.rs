@@ -14,13 +14,16 @@ use highwater_kafka::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAs
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, TopicId};
 use highwater_protocol::messages as m;
+use highwater_tests::embedded::start_broker;
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::RawClient;
 use highwater_tests::requests::commit_request;
 use highwater_tests::waiting::until;
 
 use super::transactions::{end, offset_commit};
-use super::{TOPIC, connected, first_heartbeat, init_transactions, with_coordinator, with_topic};
+use super::{
+    TOPIC, connected, create, first_heartbeat, init_transactions, with_coordinator, with_topic,
+};
 
 const GROUP: &str = "billing";
 
@@ -182,8 +185,15 @@ async fn list_groups_reports_the_protocol_type_of_each_group() {
 async fn list_groups_is_refused_if_the_response_would_be_too_large() {
     const GROUPS: usize = 50_000;
     const AT_ONCE: usize = 500;
-    let (broker, mut client, id) = with_topic().await;
-    let topic_id = TopicId::from_bytes(id.into_bytes());
+    // A list may take half of the bytes in flight.
+    let started = start_broker(|config| {
+        config.network.frame_bytes_max = 16 << 20;
+        config.network.connection_in_flight_bytes_max = 32 << 20;
+        config.network.in_flight_bytes_max = Some(32 << 20);
+    });
+    let broker = started.await.unwrap();
+    let mut client = KafkaConnection::open(broker.kafka_address());
+    let topic_id = TopicId::from_bytes(create(&mut client).into_bytes());
     assert_eq!(commit(&mut client, 5), NONE);
     // Highwater's own protocol decides on many requests at once.
     let mut many = RawClient::hello(broker.address());
