@@ -54,26 +54,31 @@ fn topics_are_measured_at_two_sizes() {
 }
 
 #[test]
+#[ignore = "takes minutes; `.ci/run scale` runs it"]
 fn partitions_segments_and_producers_are_measured_at_two_sizes() {
     assert_measured("partitions segments producers");
 }
 
 #[test]
+#[ignore = "takes minutes; `.ci/run scale` runs it"]
 fn the_limits_of_groups_are_measured_at_two_sizes() {
     assert_measured("groups members group-partitions commit-partitions");
 }
 
 #[test]
+#[ignore = "takes minutes; `.ci/run scale` runs it"]
 fn the_limits_of_transactions_are_measured_at_two_sizes() {
     assert_measured("transactional-ids transaction-partitions open-transactions");
 }
 
 #[test]
+#[ignore = "takes minutes; `.ci/run scale` runs it"]
 fn connections_acls_and_subjects_are_measured_at_two_sizes() {
     assert_measured("connections acls subjects");
 }
 
 #[test]
+#[ignore = "takes minutes; `.ci/run scale` runs it"]
 fn the_limits_of_queues_are_measured_at_two_sizes() {
     assert_measured("queue-partitions queue-jobs");
 }
