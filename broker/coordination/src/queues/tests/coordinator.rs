@@ -88,7 +88,7 @@ fn a_coordinator_that_has_loaded_more_than_its_budget_can_make_room_for_another_
     coordinator.budget = 1000;
     coordinator.fail_over();
     let another = || AlterQueueRequest::new("another", QueueAction::Create);
-    assert_eq!(coordinator.alter(another()), Err(ErrorCode::Busy));
+    assert_eq!(coordinator.alter(another()), Err(ErrorCode::QueueFull));
     coordinator.queues.raise_budget(1 << 20);
     coordinator.alter(another()).unwrap();
 }
