@@ -19,7 +19,7 @@ use highwater_replica::partition::Partition;
 use highwater_replica::partitions::Partitions;
 use highwater_replica::refusal::Refusal;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
@@ -35,6 +35,10 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Bounds of the time between two checks for lagging followers.
 const TICK_MIN: Duration = Duration::from_millis(20);
 const TICK_MAX: Duration = Duration::from_secs(2);
+/// The log names so many partitions in [`LINES_PERIOD`], and counts the others. A limit for each request would not do, because
+/// a broker that returns joins the ISRs in many small requests.
+const LINES_MAX: usize = 100;
+const LINES_PERIOD: Duration = Duration::from_secs(10);
 
 /// The pending response of the controller.
 pub(crate) type Altering = BoxFuture<'static, Result<AlterPartitionResponse, Refusal>>;
@@ -65,12 +69,35 @@ const _: () = assert!(matches!(AlterPartitionRequest::API.repeat(), Repeat::Neve
 
 type Sent = (Arc<Partition>, TopicId, IsrProposal);
 
+/// The lines that name a partition in the present period.
+struct Lines {
+    since: Instant,
+    written: usize,
+}
+
+impl Lines {
+    fn new(since: Instant) -> Self {
+        Self { since, written: 0 }
+    }
+
+    /// Returns how many of the wanted lines may be written.
+    fn take(&mut self, wanted: usize, now: Instant) -> usize {
+        if now >= self.since + LINES_PERIOD {
+            *self = Self::new(now);
+        }
+        let granted = wanted.min(LINES_MAX - self.written);
+        self.written += granted;
+        granted
+    }
+}
+
 impl IsrProposer {
     /// Runs until stopped.
     pub(crate) async fn run(self) {
         let mut tick = interval((self.lag_time_max / 4).clamp(TICK_MIN, TICK_MAX));
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut outlook = self.outlook.clone();
+        let mut lines = Lines::new(Instant::now());
         loop {
             tokio::select! {
                 () = self.stop.cancelled() => return,
@@ -87,7 +114,7 @@ impl IsrProposer {
                 () = self.partitions.proposals().marked() => {
                     tokio::select! {
                         () = self.stop.cancelled() => return,
-                        () = self.propose() => {}
+                        () = self.propose(&mut lines) => {}
                     }
                 }
             }
@@ -95,7 +122,7 @@ impl IsrProposer {
     }
 
     /// Sends all pending proposals, and passes the decisions on to the leaders.
-    async fn propose(&self) {
+    async fn propose(&self, lines: &mut Lines) {
         let keys = self.partitions.proposals().take();
         let Some(broker_epoch) = (self.broker_epoch)() else {
             // A broker that is not registered will not lead for long; the next tick tries again.
@@ -131,7 +158,7 @@ impl IsrProposer {
         let answer = (self.call)(request, ANSWER_MAX).await;
         let sent = std::mem::take(&mut undecided.sent);
         match answer {
-            Ok(response) => self.apply(sent, &response),
+            Ok(response) => self.apply(sent, &response, lines),
             Err(refusal) => {
                 debug!(code = %refusal.code, message = refusal.message, "the controller did not decide the ISR proposals; repeating them");
                 self.counters.isr_proposals_failed(sent.len());
@@ -143,26 +170,37 @@ impl IsrProposer {
         }
     }
 
-    fn apply(&self, sent: Vec<Sent>, response: &AlterPartitionResponse) {
+    fn apply(&self, sent: Vec<Sent>, response: &AlterPartitionResponse, lines: &mut Lines) {
         let now = lease::now();
         let decisions = response.topics.iter().flat_map(|topic| {
             let partitions = topic.partitions.iter();
             partitions.map(|decision| ((topic.topic_id, decision.partition), decision))
         });
         let decisions: BTreeMap<_, _> = decisions.collect();
-        for (partition, topic_id, proposal) in sent {
+        let named = lines.take(sent.len(), Instant::now());
+        let (further, mut failed) = (sent.len() - named, 0_usize);
+        for (index, (partition, topic_id, proposal)) in sent.into_iter().enumerate() {
             let decision = decisions.get(&(topic_id, proposal.partition));
             let outcome =
                 decision.map_or(AlterOutcome::Unknown, |decision| AlterOutcome::of(decision));
-            info!(
-                topic = %partition.topic(), partition = %proposal.partition,
-                proposed = ?proposal.isr.iter().map(|member| member.node_id.get()).collect::<Vec<_>>(),
-                ?outcome, "ISR proposal decided"
-            );
+            if index < named {
+                info!(
+                    topic = %partition.topic(), partition = %proposal.partition,
+                    proposed = ?proposal.isr.iter().map(|member| member.node_id.get()).collect::<Vec<_>>(),
+                    ?outcome, "ISR proposal decided"
+                );
+            }
             if !matches!(outcome, AlterOutcome::Changed { .. }) {
                 self.counters.isr_proposals_failed(1);
+                failed += usize::from(index >= named);
             }
             partition.on_alter_outcome(&proposal, outcome, now);
+        }
+        if further > 0 {
+            info!(
+                partitions = further,
+                failed, "further ISR proposals decided"
+            );
         }
     }
 }
@@ -181,5 +219,19 @@ fn unknown(sent: Vec<Sent>) {
     let now = lease::now();
     for (partition, _, proposal) in sent {
         partition.on_alter_outcome(&proposal, AlterOutcome::Unknown, now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_small_requests_name_no_more_partitions_than_a_large_one() {
+        let began = Instant::now();
+        let mut lines = Lines::new(began);
+        let named = [60, 60, 60].map(|wanted| lines.take(wanted, began));
+        assert_eq!(named, [60, 40, 0]);
+        assert_eq!(lines.take(20_000, began + LINES_PERIOD), LINES_MAX);
     }
 }

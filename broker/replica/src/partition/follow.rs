@@ -193,10 +193,13 @@ impl Partition {
             Err(StorageError::OutOfRange { start, .. }) => return self.empty_from(start.min(to)),
             Err(error) => return Err(error.into()),
         };
-        tracing::info!(
-            topic = %self.topic, partition = %self.partition, leader_epoch = %epoch,
-            from = %before, to = %end, "log cut to agree with the leader's"
-        );
+        // A former leader that got no records drops only its epoch. A restart does that to every idle partition that it led.
+        if end < before {
+            tracing::info!(
+                topic = %self.topic, partition = %self.partition, leader_epoch = %epoch,
+                from = %before, to = %end, "log cut to agree with the leader's"
+            );
+        }
         self.on_follower(|follower| follower.on_cut(end));
         Ok(())
     }
