@@ -51,6 +51,10 @@ impl Log {
 
     /// The first segment, if the log starts within it and it is large enough for a copy. Reads no file.
     pub(crate) fn large_trimmed_segment(&self) -> Option<Arc<Segment>> {
+        // The compactor asks this of every log, so one that was never trimmed answers without a lock.
+        if self.log_start() == Offset::ZERO {
+            return None;
+        }
         let first = self.segments.read().first().map(Arc::clone)?;
         let is_trimmed = first.base < self.log_start();
         (is_trimmed && self.is_worth_a_copy(first.log_bytes())).then_some(first)
