@@ -25,6 +25,7 @@ mod joint_fencing;
 mod moves;
 mod newcomers;
 mod presence;
+mod regular;
 mod rest;
 mod shares;
 mod silence;
@@ -154,6 +155,7 @@ struct Memory {
     has_absent: bool,
     leaders_balanced_ms: u64,
     rest: rest::Rest,
+    regular: regular::Regular,
 }
 
 impl Memory {
@@ -179,6 +181,7 @@ impl Memory {
             has_absent: false,
             leaders_balanced_ms: now_ms,
             rest: rest::Rest::default(),
+            regular: regular::Regular::default(),
         }
     }
 }

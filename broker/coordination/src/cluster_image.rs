@@ -242,16 +242,28 @@ impl ClusterImage {
         &'a self,
         before: &'a Self,
     ) -> impl Iterator<Item = &'a Arc<TopicImage>> {
-        let unshared = self.topics.by_name.unshared(&before.topics.by_name);
-        unshared.map(|entry| &entry.1).filter(move |new| {
-            let old = before.topic(new.name.as_str());
-            !old.is_some_and(|old| Arc::ptr_eq(old, new))
-        })
+        let (own, other) = (&self.topics.by_name, &before.topics.by_name);
+        // Both lists are sorted by name, so no topic has to be searched for.
+        let mut olds = other.unshared(own).peekable();
+        let changed = own.unshared(other).filter(move |new| {
+            while let Some(old) = olds.next_if(|old| old.0 <= new.0) {
+                if Arc::ptr_eq(&old.1, &new.1) {
+                    return false;
+                }
+            }
+            true
+        });
+        changed.map(|entry| &entry.1)
+    }
+
+    /// Whether one image stems from the other, and no topic has changed in between.
+    pub(crate) fn shares_topics(&self, other: &Self) -> bool {
+        self.topics.by_name.is_shared_with(&other.topics.by_name)
     }
 
     /// Whether the topics, the brokers and the version are certainly those of another image. Visits no topic.
     pub(crate) fn shares_topics_and_brokers(&self, other: &Self) -> bool {
-        self.topics.by_name.is_shared_with(&other.topics.by_name)
+        self.shares_topics(other)
             && self.brokers == other.brokers
             && self.broker_settings == other.broker_settings
             && self.metadata_version == other.metadata_version
@@ -266,6 +278,11 @@ impl ClusterImage {
     pub(crate) fn held_by(&self, node: NodeId) -> Held {
         let held = self.topics.totals.held.get(&node);
         held.copied().unwrap_or_default()
+    }
+
+    /// The nodes that have replicas. They may have been removed from the cluster.
+    pub(crate) fn holders(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.topics.totals.held.keys().copied()
     }
 
     /// A hash of the ids of all topics and their numbers of partitions. It may differ between builds, so it must not be

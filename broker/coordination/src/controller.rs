@@ -72,6 +72,7 @@ pub use nodes::{
 pub use producer_ids::allocate_producer_ids;
 pub use quorum_recovery::{NumbersSkipped, recovered_image};
 pub use refusal::ControllerError;
+pub(crate) use replication_factor::follow_moves_of;
 pub use replication_factor::{FactorSet, follow_moves, set_replication_factor};
 pub use topics::{
     CreateTopic, DurabilityChange, add_partitions, alter_topic_config, create_topic, delete_topic,

@@ -65,17 +65,38 @@ pub fn plan_healing(
     now_ms: u64,
     held: Option<&str>,
 ) -> HealingPlan {
+    plan_healing_with(image, loads, begun, settings, now_ms, held, false)
+}
+
+/// [`plan_healing`] for a caller that may know that all partitions [are complete](is_complete). They are then visited only if
+/// replicas must leave a node.
+pub(crate) fn plan_healing_with(
+    image: &ClusterImage,
+    loads: &NodeLoads,
+    begun: &MovesBegun,
+    settings: &HealingSettings,
+    now_ms: u64,
+    held: Option<&str>,
+    are_all_complete: bool,
+) -> HealingPlan {
     let lost = lost_nodes(image, loads, settings, now_ms);
+    let stays = |node: NodeId| must_leave(image, &lost, node).is_none();
+    let has_no_needs = are_all_complete && image.holders().all(stays);
     let mut plan = HealingPlan {
         absent: absent_nodes(image, loads, settings, now_ms),
         ..HealingPlan::default()
     };
     if let Some(reason) = held {
-        plan.waiting = count_needs(image, &lost);
+        if !has_no_needs {
+            plan.waiting = count_needs(image, &lost);
+        }
         plan.paused = Some(reason.to_owned());
         return plan;
     }
     plan.cancel = no_longer_needed(image, begun, &lost);
+    if has_no_needs {
+        return plan;
+    }
     if let Some(reason) = outage(image, &lost) {
         plan.waiting = count_needs(image, &lost);
         plan.paused = (plan.waiting > 0).then_some(reason);
@@ -110,6 +131,11 @@ pub fn plan_healing(
         begin_moves(image, loads, settings, &needs, &mut plan);
     }
     plan
+}
+
+/// Whether the partition has all its replicas, and no move takes one away.
+pub(crate) fn is_complete(topic: &TopicImage, partition: &PartitionImage) -> bool {
+    partition.removing.is_empty() && partition.replicas.len() >= usize::from(topic.replicas)
 }
 
 /// Number of partitions that need a move.
@@ -231,10 +257,9 @@ impl<'a> Need<'a> {
         partition: PartitionId,
         now: &'a PartitionImage,
     ) -> Option<Self> {
-        // Every tick asks this of every partition, so the usual answer allocates nothing.
+        // A tick may ask this of every partition, so the usual answer allocates nothing.
         let stays = |node: &NodeId| must_leave(image, lost, *node).is_none();
-        let is_complete = now.removing.is_empty() && now.replicas.len() >= topic.replicas.into();
-        if is_complete && now.replicas.iter().all(stays) {
+        if is_complete(topic, now) && now.replicas.iter().all(stays) {
             return None;
         }
         let target = now.target();

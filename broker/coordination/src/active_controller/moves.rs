@@ -14,7 +14,7 @@ use super::{ActiveController, Event, Situation};
 use crate::balance::{BalancePlan, next_wave, plan_balance, preferred_leaders};
 use crate::cluster_image::ClusterImage;
 use crate::controller::{ControllerError, Decision, cancel_move, elect_nodes, set_replicas};
-use crate::healing::{HealingPlan, LEADERS_PER_PLAN_MAX, plan_healing};
+use crate::healing::{HealingPlan, LEADERS_PER_PLAN_MAX, plan_healing_with};
 use crate::mutant::{Mutant, mutate};
 use crate::reassignment::{LeaderTarget, ReplicaTarget, under_way};
 use crate::timers::LEADERSHIPS_RETURN_MS;
@@ -23,13 +23,14 @@ impl ActiveController {
     /// What healing has to do now.
     #[must_use]
     pub fn healing_plan(&self, now: &Situation<'_>) -> HealingPlan {
-        plan_healing(
+        plan_healing_with(
             now.image,
             &self.loads(now),
             &self.memory.begun,
             &self.settings.healing,
             now.now_ms,
             self.safe_mode_reason().as_deref(),
+            self.are_topics_regular(now),
         )
     }
 

@@ -511,3 +511,37 @@ fn the_upkeep_skips_the_topics_of_an_idle_cluster_until_a_topic_or_a_broker_chan
     bed.pass(5 * SESSION);
     assert!(!is_at_rest(&mut bed));
 }
+
+#[test]
+fn topics_stay_regular_while_a_broker_is_away_but_not_while_one_of_them_needs_upkeep() {
+    let review = |bed: &mut Bed| {
+        bed.ask(|policy, now| {
+            policy.review_topics(now);
+            policy.are_topics_regular(now)
+        })
+    };
+    let mut bed = Bed::running();
+    let id = bed.cluster.topic("t", &[1, 2], 1);
+    assert!(review(&mut bed));
+    bed.cluster.topic("u", &[1, 2], 1);
+    assert!(!bed.ask(|policy, now| policy.are_topics_regular(now)));
+    assert!(review(&mut bed));
+
+    let unsettled = MetadataRecord::TopicSettled { id, settled: false };
+    bed.cluster.apply_records(vec![unsettled]);
+    assert!(!review(&mut bed));
+    // The change of another topic must not hide the irregular one.
+    bed.cluster.topic("v", &[1, 2], 1);
+    assert!(!review(&mut bed));
+    let settled = MetadataRecord::TopicSettled { id, settled: true };
+    bed.cluster.apply_records(vec![settled]);
+    assert!(review(&mut bed));
+
+    bed.cluster.fence(2);
+    assert!(review(&mut bed));
+    assert_eq!(bed.ask(|policy, now| policy.healing_plan(now)).waiting, 0);
+    bed.cluster.drain(2, true);
+    assert!(review(&mut bed));
+    let plan = bed.ask(|policy, now| policy.healing_plan(now));
+    assert_eq!(plan.begin.len() + plan.waiting, 3);
+}

@@ -238,6 +238,9 @@ impl ActiveController {
         step: Step,
         events: &mut Vec<Event>,
     ) -> Result<Vec<MetadataRecord>, ControllerError> {
+        if matches!(step, Step::Topics | Step::Grow | Step::Heal) {
+            self.review_topics(now);
+        }
         Ok(match step {
             Step::Resume => {
                 self.resume(now, tick, events);
@@ -245,7 +248,7 @@ impl ActiveController {
             }
             Step::Sessions => self.end_sessions(now, tick, events),
             Step::Teams => self.follow_teams(now, events),
-            Step::Topics if self.is_at_rest(now) => Vec::new(),
+            Step::Topics if self.is_at_rest(now) || self.are_topics_regular(now) => Vec::new(),
             Step::Topics => self.settle_topics(now, events),
             Step::Newcomers => self.remove_old_newcomers(now, events)?,
             Step::Observe => {
@@ -331,7 +334,7 @@ impl ActiveController {
             return Vec::new();
         }
         let mut records = Vec::new();
-        let moved = if self.is_at_rest(now) {
+        let moved = if self.is_at_rest(now) || self.are_topics_regular(now) {
             Decision::nothing(Vec::new())
         } else {
             follow_moves(now.image, self.settings.isr_min_default)

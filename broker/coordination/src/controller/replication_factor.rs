@@ -116,32 +116,39 @@ pub fn follow_moves(
 ) -> Decision<Vec<TopicName>> {
     let mut decision = Decision::nothing(Vec::new());
     for topic in image.topics() {
-        if is_internal(topic.name.as_str()) {
-            continue;
-        }
-        let mut change = TopicChange::of(topic, isr_min_default);
-        let factor = change.factor;
-        if mutate!(change.check_in_force(image, factor).is_ok(), RaisedFactorForgotten => false) {
-            change.replicas = factor;
-        }
-        // Never above `auto`: without a request, a topic must not begin to need all of its replicas.
-        let auto = isr_min_auto(factor.into());
-        let default = change.isr_min_default;
-        let isr_min = default.map_or(auto, |default| default.min(auto));
-        let is_in_sync = |partition: &PartitionImage| partition.isr.len() >= usize::from(factor);
-        if isr_min > topic.isr_min
-            && !has_own_minimum(topic)
-            && topic.partitions.iter().all(is_in_sync)
-        {
-            change.isr_min = isr_min;
-        }
-        let records = change.into_records(image);
+        let records = follow_moves_of(image, topic, isr_min_default);
         if !records.is_empty() {
             decision.records.extend(records);
             decision.reply.push(topic.name.clone());
         }
     }
     decision
+}
+
+/// [`follow_moves`] for one topic. Whether there are records depends on nothing in the image but its `metadata.version`.
+pub(crate) fn follow_moves_of(
+    image: &ClusterImage,
+    topic: &TopicImage,
+    isr_min_default: Option<u16>,
+) -> Vec<MetadataRecord> {
+    if is_internal(topic.name.as_str()) {
+        return Vec::new();
+    }
+    let mut change = TopicChange::of(topic, isr_min_default);
+    let factor = change.factor;
+    if mutate!(change.check_in_force(image, factor).is_ok(), RaisedFactorForgotten => false) {
+        change.replicas = factor;
+    }
+    // Never above `auto`: without a request, a topic must not begin to need all of its replicas.
+    let auto = isr_min_auto(factor.into());
+    let default = change.isr_min_default;
+    let isr_min = default.map_or(auto, |default| default.min(auto));
+    let is_in_sync = |partition: &PartitionImage| partition.isr.len() >= usize::from(factor);
+    if isr_min > topic.isr_min && !has_own_minimum(topic) && topic.partitions.iter().all(is_in_sync)
+    {
+        change.isr_min = isr_min;
+    }
+    change.into_records(image)
 }
 
 /// Takes from an internal topic the replicas for which the brokers in `staying` have no place, and lowers its replication
