@@ -42,6 +42,8 @@ pub(crate) mod inspection;
 mod kafka_fetch_tests;
 #[cfg(test)]
 mod kafka_session_tests;
+#[cfg(test)]
+mod large_fetch_tests;
 mod list_offsets;
 pub(crate) mod log_level;
 pub(crate) mod login;
@@ -84,6 +86,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicI32;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -97,7 +100,7 @@ use highwater_protocol::limits::REQUEST_ELEMENTS_MAX;
 use highwater_protocol::messages as m;
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::refusal::Refusal;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use self::append_times::AppendTimes;
@@ -184,6 +187,8 @@ pub(crate) struct Peer {
     pub(crate) waiting_fetches: Arc<Notify>,
     /// Set by a fetch that begins to wait for new records, and not for the disk or the tier.
     pub(crate) began_long_poll: bool,
+    /// The network thread's limit on consumers' reads of cold data, if the request is handled on another thread.
+    pub(crate) cold_reads: Option<Arc<Semaphore>>,
     /// Cancelled when the client has closed its side of the connection.
     pub(crate) hung_up: CancellationToken,
     /// Bytes that were decompressed for requests since the connection last counted them.
@@ -203,8 +208,8 @@ pub(crate) struct Peer {
     pub(crate) transactions: TransactionVersion,
     /// The name of the listener through which a client with Kafka's protocol came.
     pub(crate) kafka_listener: Option<Arc<str>>,
-    /// The id of the last fetch session of such a client, or 0.
-    pub(crate) fetch_session: i32,
+    /// The id of the last fetch session of such a client, or 0. It is shared, because a large fetch sets it on another thread.
+    pub(crate) fetch_session: Arc<AtomicI32>,
     /// The share sessions that such a client has used on this connection.
     pub(crate) share_sessions: OwnSessions,
     /// The refused batches of such a client.
@@ -249,11 +254,13 @@ impl Peer {
             payers: self.payers.clone(),
             client: self.client.clone(),
             waiting_fetches: Arc::clone(&self.waiting_fetches),
+            cold_reads: self.cold_reads.clone(),
             hung_up: self.hung_up.clone(),
             disk_turn: Arc::clone(&self.disk_turn),
             queues: Arc::clone(&self.queues),
             transactions: self.transactions,
             kafka_listener: self.kafka_listener.clone(),
+            fetch_session: Arc::clone(&self.fetch_session),
             // `..Self::default()` would allocate the shared parts above, only to drop them.
             is_beyond_limits: false,
             is_forwarded: false,
@@ -264,7 +271,6 @@ impl Peer {
             producer_turns: ProducerTurns::default(),
             lent_turns: None,
             is_this_broker: false,
-            fetch_session: 0,
             share_sessions: OwnSessions::default(),
             gaps: Arc::default(),
             has_unappended: false,
@@ -458,7 +464,8 @@ pub(crate) fn dispatch(
         })
     };
     if is_survey {
-        surveys::answer(shared, peer, surveys::lane(api), held, handle)
+        let lane = surveys::lane(api, peer);
+        surveys::answer(shared, peer, lane, held, handle)
     } else {
         handle(shared, peer)
     }

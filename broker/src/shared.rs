@@ -117,6 +117,10 @@ pub(crate) struct Shared {
     pub(crate) large_metadata: Aside,
     /// The same for commits of offsets.
     pub(crate) large_commits: Aside,
+    /// The same for consumers' fetches.
+    pub(crate) large_consumer_fetches: Aside,
+    /// The same for followers' fetches, which producers wait for.
+    pub(crate) large_follower_fetches: Aside,
     pub(crate) logins: Logins,
     pub(crate) lease: Arc<Lease>,
     pub(crate) witness: Arc<OwnWitness>,

@@ -67,6 +67,11 @@ thread_local! {
     static COLD_READS: Arc<Semaphore> = Arc::new(Semaphore::new(NETWORK_BLOCKING_THREADS * 3 / 4));
 }
 
+/// The limit of the calling network thread, for a fetch that is handled on another thread.
+pub(super) fn cold_reads() -> Arc<Semaphore> {
+    COLD_READS.with(Arc::clone)
+}
+
 impl Handle for ExtendedFetchRequest {
     fn handle(mut self, mut call: Call<'_, Self>) -> Answer {
         // The rule of the API has not checked the topics of such a request.
@@ -122,8 +127,9 @@ fn fetch(
     }
     let held = fetch.partition_count() * PARTITION_BYTES;
     let shared = Arc::clone(shared);
+    let cold_limit = peer.cold_reads.clone();
     if is_ready {
-        let answer = bring_in(shared, fetch, wait, had_lease, reply);
+        let answer = bring_in(shared, fetch, wait, had_lease, cold_limit, reply);
         return Answer::Later(Box::pin(answer), held);
     }
     peer.began_long_poll = !fetch.is_loading();
@@ -140,7 +146,7 @@ fn fetch(
             fetch.look_again(&wait.fetches(&shared));
             shared.lease.is_valid()
         };
-        bring_in(shared, fetch, wait, had_lease, reply).await
+        bring_in(shared, fetch, wait, had_lease, cold_limit, reply).await
     };
     Answer::Later(Box::pin(answer), held)
 }
@@ -360,6 +366,7 @@ async fn bring_in(
     mut fetch: Fetch,
     wait: Wait,
     mut had_lease: bool,
+    cold_limit: Option<Arc<Semaphore>>,
     reply: Reply<ExtendedFetchRequest>,
 ) -> Response {
     let is_for_follower = wait.is_for_follower;
@@ -369,7 +376,8 @@ async fn bring_in(
         let permit = if is_for_follower {
             None
         } else {
-            COLD_READS.with(Arc::clone).acquire_owned().await.ok()
+            let limit = cold_limit.unwrap_or_else(cold_reads);
+            limit.acquire_owned().await.ok()
         };
         let worker = Arc::clone(&shared);
         let work = tokio::task::spawn_blocking(move || {

@@ -1,4 +1,5 @@
-//! Surveys: requests that list or describe a part of the cluster, and so cost more as it grows.
+//! Surveys: requests that list or describe a part of the cluster, and so cost more as it grows. Fetches that name thousands
+//! of partitions are handled in the same way.
 //!
 //! Whatever the protocol, a survey passes the checks of its connection on the network thread. Everything after that runs
 //! [aside](crate::resources::spawn::Aside): decoding, the rules of access, the handler, and the encoding of the response.
@@ -13,6 +14,7 @@ use highwater_protocol::frame::{decode_body, decode_request_header};
 use highwater_protocol::messages::MetadataRequest;
 use tokio::sync::oneshot;
 
+use super::fetch::cold_reads;
 use super::{Answer, Peer, Response};
 use crate::mutant::internal::{Mutant, mutate};
 use crate::resources::spawn::Aside;
@@ -24,30 +26,51 @@ pub(crate) const FEW_NAMES_BYTES: usize = 2 << 10;
 /// The same for the partitions in the metadata. Producers and consumers wait for it.
 const FEW_PARTITIONS: usize = 2_000;
 
+/// A fetch of 1,000 partitions in Highwater's own protocol is smaller than this, even a follower's with a topic for each.
+pub(crate) const SMALL_FETCH_BYTES: usize = 100 << 10;
+
 /// A survey waits only for those in its own lane, so that a slow list holds up no producer or consumer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
     Lists,
     Metadata,
     Commits,
+    Consumers,
+    Followers,
 }
 
 impl Lane {
+    /// The number of variants.
+    pub(crate) const COUNT: usize = 5;
+
+    /// The memory of a request that takes `decoded` bytes once it is decoded. A waiting fetch also has a watch and a result for
+    /// each partition, and a follower's request spends twice as many bytes on a partition as a consumer's.
+    const fn held(self, decoded: usize) -> usize {
+        match self {
+            Self::Lists | Self::Metadata | Self::Commits => decoded,
+            Self::Consumers => decoded.saturating_mul(4),
+            Self::Followers => decoded.saturating_mul(2),
+        }
+    }
+
     const fn aside(self, shared: &Shared) -> &Aside {
         match self {
             Self::Lists => &shared.surveys,
             Self::Metadata => &shared.large_metadata,
             Self::Commits => &shared.large_commits,
+            Self::Consumers => &shared.large_consumer_fetches,
+            Self::Followers => &shared.large_follower_fetches,
         }
     }
 }
 
 /// The lane of a survey in Highwater's own protocol.
-pub(super) const fn lane(api: Api) -> Lane {
-    if matches!(api, Api::Metadata) {
-        Lane::Metadata
-    } else {
-        Lane::Lists
+pub(super) fn lane(api: Api, peer: &Peer) -> Lane {
+    match api {
+        Api::Metadata => Lane::Metadata,
+        Api::Fetch if peer.origin().link.is_some() => Lane::Followers,
+        Api::Fetch => Lane::Consumers,
+        _ => Lane::Lists,
     }
 }
 
@@ -58,6 +81,7 @@ pub(super) fn is_survey(shared: &Shared, frame: &Bytes) -> bool {
         Some(Api::Metadata) => {
             frame.len() > FEW_NAMES_BYTES || asks_for_many(shared, frame) == Some(true)
         }
+        Some(Api::Fetch) => frame.len() > SMALL_FETCH_BYTES,
         Some(Api::DescribeConfigs) => frame.len() > FEW_NAMES_BYTES,
         Some(
             Api::Balance
@@ -100,7 +124,7 @@ pub(crate) fn have_many_partitions<'a>(
     })
 }
 
-/// Answers a survey with `handle`. The request holds `held` bytes until then.
+/// Answers a survey with `handle`. The decoded request takes `held` bytes.
 pub(crate) fn answer(
     shared: &Arc<Shared>,
     peer: &mut Peer,
@@ -111,12 +135,14 @@ pub(crate) fn answer(
     let mut asker = Peer {
         // Without it, a client's request would count as one of the broker that has forwarded it.
         is_forwarded: mutate!(peer.is_forwarded, ForwardedSurveyPassesForBroker => false),
+        cold_reads: Some(cold_reads()),
         ..peer.for_one_request()
     };
     // The next request waits for the handler, so requests begin in their order, and a client that reads no responses cannot
-    // pile them up. Kafka's requests wait anyway, and those of a broker may be heartbeats.
+    // pile them up. Kafka's requests wait anyway, and those of a broker may be heartbeats. A follower's fetches report its
+    // progress, so they must not overtake each other.
     let mut lent = None;
-    if peer.kafka_listener.is_none() && peer.node_id().is_none() {
+    if peer.kafka_listener.is_none() && (peer.node_id().is_none() || lane == Lane::Followers) {
         let (give_back, lent_turns) = oneshot::channel();
         peer.lent_turns = Some(lent_turns);
         lent = Some((give_back, std::mem::take(&mut peer.producer_turns)));
@@ -139,7 +165,7 @@ pub(crate) fn answer(
         };
         response.unwrap_or_else(Response::closing)
     };
-    Answer::Later(Box::pin(work), held)
+    Answer::Later(Box::pin(work), lane.held(held))
 }
 
 #[cfg(test)]

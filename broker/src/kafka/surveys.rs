@@ -2,20 +2,25 @@
 
 use bytes::Bytes;
 use highwater_kafka::api::{ApiKey, read_body, skip_client};
+use highwater_kafka::messages::fetch::FetchRequest;
 use highwater_kafka::messages::metadata::MetadataRequest;
 use highwater_protocol::ids::TopicId;
 
-use crate::api::surveys::{FEW_NAMES_BYTES, Lane, have_many_partitions};
+use crate::api::surveys::{FEW_NAMES_BYTES, Lane, SMALL_FETCH_BYTES, have_many_partitions};
 use crate::shared::Shared;
 
 /// A commit up to this size has fewer than 5,000 offsets. Highwater's own protocol limits their number instead.
 const FEW_OFFSETS_BYTES: usize = 64 << 10;
+
+/// The topics and partitions of a fetch of 1,000 partitions, with a topic for each.
+const SMALL_FETCH_ELEMENTS: usize = 2_000;
 
 /// The lane of a survey.
 pub(super) const fn lane(api: ApiKey) -> Lane {
     match api {
         ApiKey::Metadata => Lane::Metadata,
         ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit => Lane::Commits,
+        ApiKey::Fetch => Lane::Consumers,
         _ => Lane::Lists,
     }
 }
@@ -26,6 +31,7 @@ pub(super) fn is_survey(shared: &Shared, api: ApiKey, version: i16, rest: &Bytes
         ApiKey::Metadata => {
             rest.len() > FEW_NAMES_BYTES || asks_for_many(shared, version, rest) == Some(true)
         }
+        ApiKey::Fetch => rest.len() > SMALL_FETCH_BYTES && fetches_many(version, rest),
         ApiKey::DescribeConfigs => rest.len() > FEW_NAMES_BYTES,
         // Commits keep their order, because the next request of a connection waits for the response.
         ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit => rest.len() > FEW_OFFSETS_BYTES,
@@ -45,6 +51,14 @@ pub(super) fn is_survey(shared: &Shared, api: ApiKey, version: i16, rest: &Bytes
         | ApiKey::ShareGroupDescribe => true,
         _ => false,
     }
+}
+
+/// Long names alone make no survey. Nor does a long header: a small body may share a poll, which must stay on its network thread.
+fn fetches_many(version: i16, rest: &Bytes) -> bool {
+    let body = skip_client(ApiKey::Fetch, version, rest.clone(), SMALL_FETCH_ELEMENTS);
+    body.is_ok_and(|body| {
+        body.remaining() > SMALL_FETCH_BYTES && read_body::<FetchRequest>(body).is_err()
+    })
 }
 
 /// `None` if the request for metadata is malformed.
@@ -71,11 +85,14 @@ fn asks_for_many(shared: &Shared, version: i16, rest: &Bytes) -> Option<bool> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::Ordering;
     use std::time::Duration;
 
     use highwater_config::SecurityMode;
     use highwater_kafka::api::{read_response, read_start};
     use highwater_kafka::error::codes::NONE;
+    use highwater_kafka::messages::fetch::{FetchPartition, FetchTopic};
     use highwater_kafka::messages::metadata::MetadataRequestTopic;
     use highwater_kafka::messages::offset_commit::{
         OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -124,6 +141,39 @@ mod tests {
         let (_, response) = read_response::<OffsetCommitRequest>(frame, VERSION, 10_000).unwrap();
         assert_eq!(response.topics[0].partitions[0].error_code, NONE);
         assert_ne!(world.state(), before);
+    }
+
+    #[tokio::test]
+    async fn a_fetch_of_many_partitions_is_a_survey_and_its_connection_learns_of_its_session() {
+        const VERSION: i16 = 12;
+        let broker = EmbeddedBroker::start().await.unwrap();
+        let shared = broker.running().shared();
+        let fetch = |topics: usize| {
+            let topic = |number: usize| FetchTopic {
+                topic: format!("{number:0>100}"),
+                partitions: vec![FetchPartition::default()],
+                ..FetchTopic::default()
+            };
+            let request = FetchRequest {
+                session_epoch: 0,
+                topics: (0..topics).map(topic).collect(),
+                ..FetchRequest::default()
+            };
+            frame_in(VERSION, &request)
+        };
+        for (topics, expected) in [(1_000, false), (1_001, true)] {
+            let (_, rest) = read_start(fetch(topics)).unwrap();
+            assert_eq!(is_survey(shared, ApiKey::Fetch, VERSION, &rest), expected);
+        }
+        let sender = Peer::default();
+        let last_session = Arc::clone(&sender.fetch_session);
+        let answer = send_frame(shared, sender, fetch(1_001));
+        let response = tokio::time::timeout(Duration::from_secs(60), answer.into_response()).await;
+        let frame = Bytes::from(response.unwrap().into_slices().concat()).slice(4..);
+        let (_, response) = read_response::<FetchRequest>(frame, VERSION, 10_000).unwrap();
+        assert_ne!(response.session_id, 0);
+        assert_eq!(last_session.load(Ordering::Relaxed), response.session_id);
+        broker.shutdown().await.unwrap();
     }
 
     #[tokio::test]

@@ -22,10 +22,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error};
 
 use self::doorbell::Doorbell;
+use crate::api::surveys::Lane;
 use crate::net::connection::{self, Dialect};
 use crate::net::slots::Slot;
 use crate::resources::machine::cores;
-use crate::resources::spawn;
+use crate::resources::spawn::{self, Aside, NETWORK_BLOCKING_THREADS};
 use crate::shared::Shared;
 
 /// Maximum number of connections that wait for their thread.
@@ -64,10 +65,12 @@ impl NetworkThread {
         shared: Arc<Shared>,
         stop: CancellationToken,
     ) -> io::Result<Self> {
+        // Full lanes and consumers' cold reads together must leave threads for followers. Threads start only on demand.
+        let for_surveys = Lane::COUNT * Aside::survey_threads_max();
         let mut builder = tokio::runtime::Builder::new_current_thread();
         builder
             .enable_all()
-            .max_blocking_threads(crate::resources::spawn::NETWORK_BLOCKING_THREADS)
+            .max_blocking_threads(NETWORK_BLOCKING_THREADS + for_surveys)
             .thread_name(format!("hw-net-{index}-block"));
         let runtime = build_runtime(&mut builder, 0)?;
         shared.witness.add_network_thread(runtime.handle().clone());

@@ -17,7 +17,7 @@ use tokio::task::{JoinError, JoinHandle};
 
 pub(crate) use self::aside::Aside;
 
-/// The threads of each network thread for blocking work: reads of cold data, topic changes and surveys.
+/// The threads of each network thread for blocking work: reads of cold data and topic changes. Surveys have more on top.
 pub(crate) const NETWORK_BLOCKING_THREADS: usize = 16;
 
 /// A result that passes through code which is not generic.

@@ -293,6 +293,8 @@ impl Joining {
             surveys: Aside::for_surveys(),
             large_metadata: Aside::for_surveys(),
             large_commits: Aside::for_surveys(),
+            large_consumer_fetches: Aside::for_surveys(),
+            large_follower_fetches: Aside::for_surveys(),
             controller_client,
             metadata,
             partitions,

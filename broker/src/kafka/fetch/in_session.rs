@@ -4,6 +4,7 @@
 //! The request waits here, for the marks of its session. Then the pending partitions are read by a fetch that does not wait.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use highwater_coordination::moment::Moment;
 use highwater_kafka::api::ApiKey;
@@ -50,21 +51,23 @@ pub(super) fn take(
         uses_topic_ids: call.to.version >= TOPIC_IDS_FROM,
         until: Moment::from_millis(lease::now().millis() + u64::from(limits.wait_ms_max)),
     };
+    let last_id = &call.peer.fetch_session;
     if epoch != NEW_SESSION {
         let session = sessions.resume(claim, id, epoch)?;
-        call.peer.fetch_session = id;
+        last_id.store(id, Ordering::Relaxed);
         return Ok(Some(session));
     }
     sessions.close(id, principal);
     // Some clients ask for a new session in every request, and would fill the table.
-    sessions.close(call.peer.fetch_session, principal);
+    sessions.close(last_id.load(Ordering::Relaxed), principal);
     let mut size = Size::default();
     for topic in &request.topics {
         size.add(&topic.topic, topic.partitions.len());
     }
     let session = (size.partitions > 0).then(|| sessions.begin(claim, size));
     let session = session.flatten();
-    call.peer.fetch_session = session.as_ref().map_or(0, |session| session.id());
+    let new_id = session.as_ref().map_or(0, |session| session.id());
+    last_id.store(new_id, Ordering::Relaxed);
     Ok(session)
 }
 

@@ -44,6 +44,11 @@ impl Aside {
         Self::new(SURVEYS * Machine::take().scale_within_memory(machine_scale()))
     }
 
+    /// The most threads that one lane of [`Self::for_surveys`] takes.
+    pub(crate) fn survey_threads_max() -> usize {
+        SURVEYS * machine_scale()
+    }
+
     #[cfg(test)]
     pub(crate) fn free_places(&self) -> usize {
         self.places.available_permits()

@@ -1,0 +1,84 @@
+//! Fetches that name thousands of partitions.
+#![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
+
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use highwater_protocol::compression::Compression;
+use highwater_protocol::ids::TopicId;
+use highwater_protocol::messages::FetchRequest;
+use tokio::time::timeout;
+
+use super::compacted_topic_tests::{batch, create, produce};
+use super::surveys::is_survey;
+use super::test_peer::{FOLLOWER, call_as};
+use super::{dispatch, test_requests};
+use crate::EmbeddedBroker;
+use crate::access::tests::{decoded, frame, peer};
+use crate::auth::caller::Caller;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// A partition counts each time that it is named, which saves the tests from creating so many.
+fn fetch_of(topic_id: TopicId, partitions: usize) -> FetchRequest {
+    let mut request = test_requests::fetch(topic_id, 0, 1 << 10);
+    request.topics = vec![request.topics[0].clone(); partitions];
+    request
+}
+
+#[tokio::test]
+async fn large_long_polls_leave_their_places_to_others_and_are_woken_by_records() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let shared = broker.running().shared();
+    let (topic_id, _) = create(shared, "delete").await;
+    assert!(!is_survey(shared, &frame(&fetch_of(topic_id, 1_000))));
+    let mut request = fetch_of(topic_id, 5_000);
+    request.wait_ms_max = 300_000;
+    let mut polls = Vec::new();
+    for _ in 0..=shared.large_consumer_fetches.free_places() {
+        let mut consumer = peer(Caller::default(), None);
+        let answer = dispatch(shared, &mut consumer, frame(&request), Instant::now());
+        polls.push(tokio::spawn(answer.into_response()));
+        let handled = consumer.lent_turns.take().unwrap();
+        assert!(timeout(PATIENCE, handled).await.unwrap().is_ok());
+    }
+    let records = batch(shared, Compression::None, &[None], b"3.20");
+    produce(shared, topic_id, records).await;
+    for poll in polls {
+        let response = timeout(PATIENCE, poll).await.unwrap().unwrap();
+        let response = Bytes::from(response.into_slices().concat()).slice(4..);
+        let fetched = decoded::<FetchRequest>(response).unwrap();
+        let mut results = fetched.topics.iter().flat_map(|topic| &topic.partitions);
+        assert!(results.any(|result| !result.records.is_empty()));
+    }
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_large_fetch_of_a_broker_keeps_its_order_and_waits_for_no_consumer_or_list() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let shared = broker.running().shared();
+    let (topic_id, _) = create(shared, "delete").await;
+    // Each piece of work blocks until its sender is dropped.
+    let (mut blocked, mut releases) = (Vec::new(), Vec::new());
+    for lane in [&shared.large_consumer_fetches, &shared.surveys] {
+        for _ in 0..lane.free_places() {
+            let (release, released) = mpsc::channel::<()>();
+            let mut work = Box::pin(lane.run(move || released.recv()));
+            let begun = tokio::task::unconstrained(&mut work).now_or_never();
+            assert!(begun.is_none());
+            blocked.push(work);
+            releases.push(release);
+        }
+    }
+    let request = fetch_of(topic_id, 5_000);
+    let mut link = peer(Caller::default(), Some(FOLLOWER));
+    drop(dispatch(shared, &mut link, frame(&request), Instant::now()));
+    assert!(link.lent_turns.is_some());
+    let fetched = timeout(PATIENCE, call_as(Some(FOLLOWER), shared, &request)).await;
+    assert!(!fetched.unwrap().unwrap().topics.is_empty());
+    drop((releases, blocked));
+    broker.shutdown().await.unwrap();
+}
