@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use highwater_client::{BalanceStatus, NodeId};
+use highwater_client::{BalanceStatus, Election, NodeId};
 use highwater_protocol::limits::FRAME_BYTES_MAX_DEFAULT;
 use highwater_protocol::messages::MetadataRequest;
 use highwater_rig::number_of;
@@ -21,7 +21,7 @@ pub(super) fn idle(site: &mut Site) -> Result<()> {
     Ok(())
 }
 
-/// A rolling restart.
+/// A rolling restart. Afterwards each broker leads its share again, so that a failover has something to hand over.
 pub(super) fn restart(site: &mut Site) -> Result<()> {
     let nodes: Vec<NodeId> = site.cluster.nodes().collect();
     for node in nodes {
@@ -29,10 +29,13 @@ pub(super) fn restart(site: &mut Site) -> Result<()> {
         site.cluster.restart(node)?;
         site.until_whole()?;
     }
-    Ok(())
+    site.until("the preferred leaders are elected", async || {
+        site.admin.elect_leaders(Election::Preferred, None).await?;
+        Ok(true)
+    })
 }
 
-/// Kills the broker that has the most to hand over, and waits until others lead whatever has further replicas.
+/// Kills the broker that has the most to hand over, and waits until whatever has further replicas goes on without it.
 pub(super) fn fail_over(site: &mut Site) -> Result<()> {
     let victim = victim(site)?;
     site.cluster.kill(victim)?;
@@ -40,7 +43,7 @@ pub(super) fn fail_over(site: &mut Site) -> Result<()> {
         let topics = site.admin.list_all_topics().await?;
         let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
         Ok(partitions.all(|one| {
-            one.replicas.len() == 1 || one.leader.is_some_and(|leader| leader != victim)
+            one.replicas.len() == 1 || (one.leader.is_some() && !one.isr.contains(&victim))
         }))
     })
 }
