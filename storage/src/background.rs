@@ -9,7 +9,7 @@
 //! | `hw-journal` | commits of the journal, shared by all logs | `request_durable` |
 //! | `hw-overlap` | the same, while another commit is in flight on a distant disk | `request_durable` |
 //! | `hw-read-ahead` | loads what a reader of cold records will want next | `bring_in` |
-//! | `hw-maintain` | seals, repairs, deletions | a roll, a damaged index, a deleted log |
+//! | `hw-maintain` | seals, repairs, deletions | a roll, a damaged index, a long trim, a deleted log |
 //! | `hw-shrink` | frees disk space in steps | a large segment that was deleted |
 //! | `hw-unmap` | unmaps sealed segments that are unused or exceed their memory | a timer, while any is mapped |
 //!
@@ -108,6 +108,8 @@ pub(crate) enum Maintenance {
     Verify(Arc<Log>),
     /// Check the files that follow from the batches of a sealed segment, and write damaged ones again.
     Repair(Arc<Log>, Arc<Segment>),
+    /// Remove the files of some segments that were trimmed.
+    RemoveTrimmed(Arc<Log>),
     /// Remove directories that were renamed for deletion.
     RemoveDirs(Vec<PathBuf>),
     /// Remove the surplus damaged logs of the partition with this directory.
@@ -396,6 +398,7 @@ pub(crate) fn run_maintenance(shared: &Shared, job: Maintenance) {
                 log.repair(&segment);
             }
         }
+        Maintenance::RemoveTrimmed(log) => log.continue_removal(),
         Maintenance::RemoveDirs(dirs) => crate::deletion::remove_dirs(shared, &dirs),
         Maintenance::ReviewSetAside(path) => {
             if let Err(error) = crate::set_aside::review(shared, &path) {

@@ -497,6 +497,7 @@ impl Log {
             return Ok(None);
         }
         let mut sync = self.lock_sync();
+        self.remove_all_trimmed(&mut sync);
         self.copy_producers_to_close();
         self.seal_locked(&mut sync)?;
         let end = self.sync_locked(&mut sync, FlushReason::Checkpoint)?;

@@ -8,7 +8,7 @@
 //!   marker; `session`: how its last incarnation ended; `known_logs`: which logs have existed in it; `set_aside`:
 //!   damaged logs that are kept and not used; `creation` and `deletion`: of many logs at once
 //! - `log`: one partition; `append`, `room`, `read`, `flush`, `trim` and `restart`: its operations; `retention`: what
-//!   to delete, as a pure function
+//!   to delete, as a pure function; `trimmed`: the removal of the files
 //! - `allowance`: the limit of the space that is allocated ahead
 //! - `scheduler`: which work may use the disk; `write_back` and `cold_read`: syncs and reads that wait for their turns
 //! - `journal`: one sync for small appends to many logs
@@ -104,6 +104,7 @@ mod tail_file;
 mod time_index;
 mod transactions;
 mod trim;
+mod trimmed;
 mod verify;
 mod write_back;
 

@@ -35,6 +35,7 @@ use crate::small_file;
 use crate::tail::{Prepared, Tail};
 use crate::time_index::IndexBuilder;
 use crate::transactions::Transactions;
+use crate::trimmed::Trimmed;
 
 /// The extent of a log at one moment; see [`Log::position`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -165,6 +166,7 @@ pub(crate) struct SyncState {
     pub(crate) last_producer_snapshot: Option<std::time::Instant>,
     /// So many more snapshots are written without removing older ones.
     pub(crate) snapshots_before_removal: usize,
+    pub(crate) trimmed: Trimmed,
 }
 
 /// How much of the last segment's index is written to its files.

@@ -320,8 +320,8 @@ impl Recovery<'_> {
 
     /// Removes segments before the log start whose removal was interrupted.
     fn remove_trimmed(&self, found: &mut Vec<Found>, log_start: Offset) -> Result<(), OpenError> {
-        while found.len() > 1 && found[1].name.base <= log_start {
-            let trimmed = found.remove(0);
+        let begun = found.partition_point(|segment| segment.name.base <= log_start);
+        for trimmed in found.drain(..begun.saturating_sub(1)) {
             self.remove_segment(trimmed.name)?;
         }
         Ok(())

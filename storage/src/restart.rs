@@ -162,6 +162,8 @@ impl Log {
             segment.leave();
             segment.detach_tail();
         }
+        // Their files are removed with all others now, and the new log may use their names.
+        let trimmed = sync.trimmed.forget();
         let sequence = sync.checkpoint.sequence + 1;
         let checkpoint = carry_out(disk, &self.dir, start, sequence);
         sync.checkpoint = checkpoint.map_err(|error| self.failed_half_way(error))?;
@@ -171,7 +173,7 @@ impl Log {
         sync.producer_snapshot = snapshot.map(|_| offset);
         *self.earlier.unsaved.lock() = None;
         let deleted = &self.shared.counters.segments_deleted;
-        deleted.fetch_add(removed.len() as u64, Ordering::Relaxed);
+        deleted.fetch_add((trimmed + removed.len()) as u64, Ordering::Relaxed);
         self.check_between_appends();
         drop((data, sync));
         if offset > before {

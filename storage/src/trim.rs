@@ -47,7 +47,8 @@ pub struct RetentionOutcome {
 
 impl Log {
     /// Deletes records before `to`, which is at most the log end: they become unreadable, and segments without other
-    /// records are removed. Returns the log start, which never moves back. Durable when this returns.
+    /// records are removed. Returns the log start, which never moves back. Durable when this returns. If there are many
+    /// such segments, most of their files are removed in the background.
     ///
     /// The caller ensures that `to` is not past the high watermark.
     ///
@@ -112,9 +113,8 @@ impl Log {
             }
             removed
         };
-        for segment in removed.iter().filter(|segment| segment.base < to) {
-            self.remove_files(segment);
-        }
+        let before_start = removed.partition_point(|segment| segment.base < to);
+        self.remove_trimmed(sync, &removed[..before_start]);
         if let Some(last) = removed.last() {
             // No seal will take these entries over.
             self.transactions.on_sealed(Offset::ZERO..last.end());
@@ -194,7 +194,7 @@ impl Log {
         removed
     }
 
-    fn remove_files(&self, segment: &Arc<Segment>) {
+    pub(crate) fn remove_files(&self, segment: &Arc<Segment>) {
         self.unlink(segment);
         count(&self.shared.counters.segments_deleted);
     }

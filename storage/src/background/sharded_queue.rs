@@ -26,7 +26,10 @@ impl Task for Arc<Log> {
 impl Task for Maintenance {
     fn log(&self) -> Option<&Log> {
         match self {
-            Self::Seal(log) | Self::Verify(log) | Self::Repair(log, _) => Some(log.as_ref()),
+            Self::Seal(log)
+            | Self::Verify(log)
+            | Self::Repair(log, _)
+            | Self::RemoveTrimmed(log) => Some(log.as_ref()),
             Self::RemoveDirs(_) | Self::ReviewSetAside(_) => None,
         }
     }
