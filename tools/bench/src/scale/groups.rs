@@ -43,6 +43,8 @@ async fn member(
 ) -> Result<()> {
     let consumer = client.consumer(GROUP).topics(topics);
     let consumer = consumer.start(Start::Beginning);
+    // The time limit of the step decides how long an outage may last.
+    let consumer = consumer.retry_timeout(Duration::MAX);
     let consumer = consumer.commit(Commit::Every(COMMIT_INTERVAL));
     let consumer = consumer.on_rebalance(move |change| {
         shares.on_rebalance(number, &change);
