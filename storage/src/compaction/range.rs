@@ -119,6 +119,9 @@ pub(super) fn dirt(
 /// How many of the given adjacent segments to compact into one. They must fit into one, and none may have more than half
 /// of all bytes: otherwise a large old segment would be written anew for each small one behind it.
 ///
+/// A large segment further on does not keep the small ones before it apart. The newest one is often large until its first pass,
+/// and each pass would then leave one more small segment.
+///
 /// Merged segments expire together. So they span no more than the retention time, or a segment that keeps being merged with
 /// newer ones would never expire.
 pub(super) fn merged(
@@ -134,8 +137,8 @@ pub(super) fn merged(
     let time_max_ms = span_ms.map_or(i64::MAX, |span_ms| {
         first.begun_ms().saturating_add(span_ms).max(first.time_ms)
     });
-    let (mut bytes, mut largest, mut count) = (0, 0, 0);
-    for segment in segments {
+    let (mut bytes, mut largest, mut count) = (0, 0, 1);
+    for (index, segment) in segments.iter().enumerate() {
         let fits = bytes + segment.bytes <= segment_bytes
             && segment.time_ms <= time_max_ms
             && segment.end.records_since(first.base) <= OFFSETS_MAX;
@@ -144,9 +147,11 @@ pub(super) fn merged(
         }
         bytes += segment.bytes;
         largest = segment.bytes.max(largest);
-        count += 1;
+        if largest <= bytes / 2 {
+            count = index + 1;
+        }
     }
-    if largest > bytes / 2 { 1 } else { count.max(1) }
+    count
 }
 
 #[cfg(test)]
@@ -233,6 +238,8 @@ mod tests {
         assert_eq!(of(&[10, 10, 10, 10]), 4);
         assert_eq!(of(&[40, 30, 30, 30]), 3);
         assert_eq!(of(&[80, 5, 5]), 1);
+        assert_eq!(of(&[5, 5, 5, 80]), 3);
+        assert_eq!(of(&[5, 5, 40, 40]), 4);
         assert_eq!(of(&[500, 5]), 1);
         assert_eq!(of(&[]), 0);
         let mut wide = segments(&[10, 10, 10]);
