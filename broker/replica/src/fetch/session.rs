@@ -64,6 +64,8 @@ pub(super) struct Session {
     entries: BTreeMap<Key, Entry>,
     /// Partitions whose logs grew or whose roles changed since the last fetch.
     marks: Arc<DirtyKeys>,
+    /// Partitions of which this broker had no replica yet, so that nothing marks them.
+    unwatched: BTreeSet<Key>,
     /// Partitions that did not fit into the last answer.
     left_out: Vec<Key>,
     looked_at_all: Moment,
@@ -140,6 +142,7 @@ impl FetchSessions {
             round: 0,
             entries: BTreeMap::new(),
             marks: Arc::default(),
+            unwatched: BTreeSet::new(),
             left_out: Vec::new(),
             looked_at_all: now,
             is_idle: false,
@@ -195,7 +198,7 @@ impl Session {
         self.examined = Examined::default();
         self.examined.add(std::mem::take(&mut self.left_out));
         self.examined.add(requested.iter().copied());
-        self.take_marks();
+        self.take_marks(fetches);
         let looks_at_all = now.millis_since(self.looked_at_all) >= every;
         if looks_at_all {
             self.looked_at_all = now;
@@ -225,7 +228,7 @@ impl Session {
     /// Examines the partitions again that may be in the answer, and those that have progressed since.
     pub(super) fn look_again(&mut self, fetches: &Fetches<'_>, request: &FetchRequest) -> Found {
         // Take the marks before reading: later progress marks the partition again.
-        self.take_marks();
+        self.take_marks(fetches);
         self.look(fetches, request, |_| None)
     }
 
@@ -237,7 +240,18 @@ impl Session {
         self.entries.len()
     }
 
-    fn take_marks(&mut self) {
+    fn take_marks(&mut self, fetches: &Fetches<'_>) {
+        // The follower pauses after a refusal, and the replica may get records before it is requested again.
+        self.unwatched.retain(|key| {
+            let partition = fetches.leaders.partitions.online_one(*key);
+            let (Some(partition), Some(entry)) = (partition, self.entries.get_mut(key)) else {
+                return true;
+            };
+            entry.watch = Some(partition.mark_log_end(&self.marks));
+            entry.partition = Arc::downgrade(&partition);
+            self.marks.mark(*key);
+            false
+        });
         let marks = self.marks.take();
         mutate!(self.examined.add(marks), GrowthNotFetched => ());
     }
@@ -256,6 +270,11 @@ impl Session {
                         let watch = partition
                             .as_ref()
                             .map(|found| found.mark_log_end(&self.marks));
+                        if watch.is_some() {
+                            self.unwatched.remove(&key);
+                        } else {
+                            self.unwatched.insert(key);
+                        }
                         let entry = Entry {
                             asked,
                             sent: None,

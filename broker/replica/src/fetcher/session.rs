@@ -104,8 +104,8 @@ impl Session {
         }
     }
 
-    /// Continues the session: adds the changed partitions to `draft`, except those for which `pause_ms` returns a time to wait.
-    /// `None`: the session is over.
+    /// Continues the session: adds the changed partitions to `draft`, except those without news for which `pause_ms` returns
+    /// a time to wait. `None`: the session is over.
     pub(super) fn go_on(
         mut self,
         draft: &mut Draft,
@@ -118,11 +118,14 @@ impl Session {
         let due = source.reports().take().into_iter();
         let unreported = mutate!(due, DueReportDropped => BTreeSet::new().into_iter())
             .chain(source.unreported().take());
-        self.changed
-            .extend(unreported.filter(|key| self.asked.contains_key(key)));
+        let unreported: BTreeSet<Key> = unreported
+            .filter(|key| self.asked.contains_key(key))
+            .collect();
+        self.changed.extend(&unreported);
         for key in std::mem::take(&mut self.changed) {
             let pause = pause_ms(&key);
-            if pause > 0 {
+            // The leader takes a partition that is left out for unchanged, so news does not wait for the end of a pause.
+            if pause > 0 && !unreported.contains(&key) {
                 draft.wait_at_most(u32::try_from(pause).unwrap_or(u32::MAX));
                 self.changed.insert(key);
                 continue;
