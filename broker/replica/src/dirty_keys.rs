@@ -19,6 +19,8 @@ pub struct DirtyKeys {
 struct Keys {
     first: Option<Key>,
     others: BTreeSet<Key>,
+    /// A key was inserted without waking the task.
+    owes_wake_up: bool,
 }
 
 impl Keys {
@@ -39,9 +41,18 @@ impl Keys {
 impl DirtyKeys {
     /// Marks a partition and wakes the task.
     pub fn mark(&self, key: Key) {
-        if self.keys.lock().insert(key) {
+        let mut keys = self.keys.lock();
+        let wakes = keys.insert(key) | std::mem::take(&mut keys.owes_wake_up);
+        drop(keys);
+        if wakes {
             self.notify.notify_one();
         }
+    }
+
+    /// Marks a partition, and leaves it to the next [`Self::mark`] to wake the task. For callers that hold a lock.
+    pub(crate) fn mark_quietly(&self, key: Key) {
+        let mut keys = self.keys.lock();
+        keys.owes_wake_up |= keys.insert(key);
     }
 
     /// Whether no partition is marked.
@@ -51,7 +62,9 @@ impl DirtyKeys {
 
     /// Takes all partitions that were marked since the last call.
     pub fn take(&self) -> BTreeSet<Key> {
-        let Keys { first, mut others } = std::mem::take(&mut *self.keys.lock());
+        let Keys {
+            first, mut others, ..
+        } = std::mem::take(&mut *self.keys.lock());
         others.extend(first);
         others
     }
@@ -68,9 +81,26 @@ impl DirtyKeys {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
     use highwater_protocol::ids::{PartitionId, TopicId};
 
     use super::*;
+
+    #[test]
+    fn a_quiet_mark_leaves_the_wake_up_to_the_next_mark() {
+        let key = crate::test_replica::key();
+        let marks = DirtyKeys::default();
+        let mut woken = pin!(marks.marked());
+        let mut context = Context::from_waker(Waker::noop());
+        assert!(woken.as_mut().poll(&mut context).is_pending());
+        marks.mark_quietly(key);
+        assert!(!marks.is_empty());
+        assert!(woken.as_mut().poll(&mut context).is_pending());
+        marks.mark(key);
+        assert!(woken.poll(&mut context).is_ready());
+    }
 
     #[test]
     fn every_marked_partition_is_taken_exactly_once() {

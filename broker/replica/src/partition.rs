@@ -598,9 +598,14 @@ impl Partition {
         self.state.lock().volume.readable()
     }
 
+    /// Returns whether the high watermark has moved. The caller then wakes the waiters, once it holds no lock.
     fn publish(&self, high_watermark: Offset) -> bool {
         let now = high_watermark.get();
-        self.high_watermark.swap(now, Ordering::AcqRel) != now
+        let has_moved = self.high_watermark.swap(now, Ordering::AcqRel) != now;
+        if has_moved {
+            self.progress.mark_readers();
+        }
+        has_moved
     }
 
     fn epoch_end(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {

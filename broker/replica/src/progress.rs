@@ -93,6 +93,18 @@ impl Progress {
         Watch::register(&self.readers, Measure::AppendedBytes, 0, waiter)
     }
 
+    /// Sets the marks of the readers that wait for any growth, but wakes nobody. Call it under the lock under which
+    /// acknowledgements are decided: a fetch session looks only at marked partitions, and one that is asked after an
+    /// acknowledgement must find the records.
+    pub fn mark_readers(&self) {
+        let any_growth = (Measure::AppendedBytes, 0, 0)..=(Measure::AppendedBytes, 0, u64::MAX);
+        for (_, waiter) in self.readers.lock().waiting.range(any_growth) {
+            if let Waiter::Mark(marks, key) = waiter {
+                marks.mark_quietly(*key);
+            }
+        }
+    }
+
     /// Wakes all waiters. Each checks for itself whether the progress is enough.
     pub fn moved(&self) {
         for watchers in [&self.acknowledgements, &self.readers] {

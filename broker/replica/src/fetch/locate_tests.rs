@@ -4,11 +4,12 @@
 use highwater_coordination::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
-use highwater_protocol::messages::{Acks, FetchPartition, FetchRequest, FetchTopic, Isolation};
+use highwater_protocol::messages::Acks;
 use highwater_storage::{Durability, EngineOptions};
 
+use super::tail_tests::request;
 use super::{Fetches, NEVER_WAITS};
-use crate::test_replica::{Replica, batch, key, wait_for};
+use crate::test_replica::{Replica, batch, wait_for};
 
 #[test]
 fn a_fetch_that_never_waits_leaves_a_closed_segment_to_a_second_look() {
@@ -27,27 +28,7 @@ fn a_fetch_that_never_waits_leaves_a_closed_segment_to_a_second_look() {
         leader.partition.high_watermark() > Offset::ZERO
     });
 
-    let asked = FetchPartition {
-        partition: key().1,
-        leader_epoch: None,
-        offset: Offset::ZERO,
-        last_epoch: None,
-        durable_end: None,
-        log_start: None,
-        bytes_max: 1 << 20,
-        clean_end: None,
-    };
-    let request = FetchRequest {
-        replica: None,
-        wait_ms_max: 500,
-        bytes_min: 1,
-        bytes_max: 1 << 20,
-        isolation: Isolation::ReadUncommitted,
-        topics: vec![FetchTopic {
-            topic_id: key().0,
-            partitions: vec![asked],
-        }],
-    };
+    let request = request(None, Offset::ZERO);
     let fetches = Fetches {
         reader: NEVER_WAITS,
         ..leader.fetches()

@@ -1,10 +1,13 @@
 //! Consumers that wait at the end of a partition.
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Wake, Waker};
 
 use highwater_coordination::moment::Moment;
-use highwater_protocol::ids::LeaderEpoch;
+use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::messages::{Acks, FetchPartition, FetchRequest, FetchTopic, Isolation};
 use highwater_storage::Durability;
 
@@ -12,18 +15,19 @@ use super::Fetch;
 use crate::dirty_keys::DirtyKeys;
 use crate::test_replica::{Replica, key};
 
-fn long_poll(leader: &Replica) -> Fetch {
+/// A consumer's long poll from this offset.
+pub(super) fn request(leader_epoch: Option<LeaderEpoch>, offset: Offset) -> FetchRequest {
     let asked = FetchPartition {
         partition: key().1,
-        leader_epoch: leader.partition.leads_in(),
-        offset: leader.partition.high_watermark(),
+        leader_epoch,
+        offset,
         last_epoch: None,
         durable_end: None,
         log_start: None,
         bytes_max: 1 << 20,
         clean_end: None,
     };
-    let request = FetchRequest {
+    FetchRequest {
         replica: None,
         wait_ms_max: 500,
         bytes_min: 1,
@@ -33,7 +37,12 @@ fn long_poll(leader: &Replica) -> Fetch {
             topic_id: key().0,
             partitions: vec![asked],
         }],
-    };
+    }
+}
+
+fn long_poll(leader: &Replica) -> Fetch {
+    let partition = &leader.partition;
+    let request = request(partition.leads_in(), partition.high_watermark());
     leader
         .fetches()
         .answer(request, Moment::from_millis(1))
@@ -81,4 +90,35 @@ fn a_sync_wakes_readers_only_if_it_commits_records() {
         assert!(!producer.is_empty());
         assert_eq!(!reader.is_empty(), commits);
     }
+}
+
+/// A producer's task, which checks at its wake-up what a fetch session would find.
+#[derive(Default)]
+struct Producer {
+    session: Arc<DirtyKeys>,
+    has_seen_the_mark: AtomicBool,
+}
+
+impl Wake for Producer {
+    fn wake(self: Arc<Self>) {
+        let is_marked = !self.session.is_empty();
+        self.has_seen_the_mark.store(is_marked, Ordering::Relaxed);
+    }
+}
+
+#[test]
+fn a_fetch_session_is_marked_before_the_records_are_acknowledged() {
+    let leader = Replica::manual(1, Durability::Synced);
+    leader.lead(1, &[1], 1);
+    let appended = leader.append(1, "x", Acks::All).unwrap();
+    let (producer, acknowledged) = (Arc::<Producer>::default(), Arc::<DirtyKeys>::default());
+    let partition = &leader.partition;
+    let _reading = partition.mark_progress(&producer.session);
+    let _producing = partition.mark_acknowledgement(&acknowledged, appended.ack);
+    let waker = Waker::from(Arc::clone(&producer));
+    let waiting = pin!(acknowledged.marked());
+    assert!(waiting.poll(&mut Context::from_waker(&waker)).is_pending());
+    leader.log().flush().unwrap();
+    partition.on_durable(leader.log().durable_end());
+    assert!(producer.has_seen_the_mark.load(Ordering::Relaxed));
 }
