@@ -247,6 +247,7 @@ impl Log {
         }
         self.end.store(end_offset.get(), Ordering::Release);
         std::mem::forget(unfinished);
+        self.changes().note();
         if active.tail.wants_preparation(position) {
             self.queue_preparation();
         }

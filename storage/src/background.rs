@@ -25,6 +25,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Condvar, Mutex};
 
 use crate::allowance::Allowance;
+use crate::changes::Changes;
 use crate::cold_read::ReadAhead;
 use crate::disk::Disk;
 use crate::folios;
@@ -69,6 +70,7 @@ pub type DurableCallback = Box<dyn Fn(&Log) + Send + Sync>;
 pub(crate) struct Shared {
     pub(crate) options: EngineOptions,
     pub(crate) counters: Counters,
+    pub(crate) changes: Arc<Changes>,
     pub(crate) prepare: ShardedQueue<Arc<Log>>,
     pub(crate) maintain: ShardedQueue<Maintenance>,
     pub(crate) shrink: Queue<Deleted>,
@@ -127,6 +129,7 @@ impl Shared {
         Arc::new(Self {
             options,
             counters: Counters::default(),
+            changes: Arc::default(),
             prepare: ShardedQueue::new(segment_threads),
             maintain: ShardedQueue::new(segment_threads),
             shrink: Queue::default(),

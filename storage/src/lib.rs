@@ -9,7 +9,7 @@
 //!   damaged logs that are kept and not used; `creation` and `deletion`: of many logs at once
 //! - `log`: one partition; `append`, `room`, `read`, `flush`, `trim` and `restart`: its operations; `retention`: what
 //!   to delete, as a pure function; `trimmed`: the removal of the files
-//! - `allowance`: the limit of the space that is allocated ahead
+//! - `allowance`: the limit of the space that is allocated ahead; `changes`: tells periodic work whether any log has changed
 //! - `scheduler`: which work may use the disk; `write_back` and `cold_read`: syncs and reads that wait for their turns
 //! - `journal`: one sync for small appends to many logs
 //! - `compaction`: key compaction: its passes, and the files that they leave
@@ -38,6 +38,7 @@ mod allowance;
 mod append;
 mod background;
 pub mod ballast;
+mod changes;
 pub mod checkpoint;
 mod cold_read;
 mod compaction;
@@ -110,6 +111,7 @@ mod write_back;
 
 pub use append::Appended;
 pub use background::DurableCallback;
+pub use changes::Changes;
 pub use compaction::{Compaction, CompactionInput, CompactionReport, CompactionStep, Dirt};
 pub use engine::{DirectoryLock, Engine, OpenResult, OpenedLog, RecoveryProgress};
 pub use epoch_checkpoint::{EpochCache, EpochEnd};

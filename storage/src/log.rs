@@ -522,6 +522,7 @@ impl Log {
             Arc::new(reason)
         }));
         if is_first {
+            self.changes().note();
             // With the fence in `on_offline`: either the callback is found, or its owner finds the log offline.
             fence(Ordering::SeqCst);
             if let Some(callback) = self.on_offline.get() {

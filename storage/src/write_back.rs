@@ -3,7 +3,7 @@
 //! They are ordinary syncs ([`crate::flush`]) that send their bytes to the disk in turns, so that commits get in between. As soon
 //! as somebody waits for the log, the rest goes at once.
 
-use std::ops::Range;
+use std::ops::{Deref, DerefMut, Range};
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -22,6 +22,33 @@ pub(crate) struct Waiter<'a>(&'a Log);
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         self.0.waiters.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+/// The lock `sync`. All changes of a log's segments, start and clean end but appends happen under it, so its release counts as
+/// a [change](crate::changes), even after an error.
+pub(crate) struct SyncGuard<'a> {
+    log: &'a Log,
+    state: MutexGuard<'a, SyncState>,
+}
+
+impl Deref for SyncGuard<'_> {
+    type Target = SyncState;
+
+    fn deref(&self) -> &SyncState {
+        &self.state
+    }
+}
+
+impl DerefMut for SyncGuard<'_> {
+    fn deref_mut(&mut self) -> &mut SyncState {
+        &mut self.state
+    }
+}
+
+impl Drop for SyncGuard<'_> {
+    fn drop(&mut self) {
+        self.log.changes().note();
     }
 }
 
@@ -76,11 +103,12 @@ impl Log {
     }
 
     /// Takes the lock `sync`. A write-back that has it finishes at once.
-    pub(crate) fn lock_sync(&self) -> MutexGuard<'_, SyncState> {
-        self.sync.try_lock().unwrap_or_else(|| {
+    pub(crate) fn lock_sync(&self) -> SyncGuard<'_> {
+        let state = self.sync.try_lock().unwrap_or_else(|| {
             let _waiter = self.await_syncs();
             self.sync.lock()
-        })
+        });
+        SyncGuard { log: self, state }
     }
 
     /// Says that somebody waits for the syncs of this log, until the result is dropped.

@@ -200,7 +200,9 @@ impl Log {
 
     /// Moves the settled end forward. It is durable before a pass removes any tombstone because of it.
     pub fn settle(&self, to: Offset) {
-        self.cleaned.lock().settle(to);
+        if self.cleaned.lock().settle(to) {
+            self.changes().note();
+        }
     }
 
     /// Sets the settled end, durably, also to a lower offset: for a log that will get records from a replica that has
