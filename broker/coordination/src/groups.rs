@@ -537,6 +537,7 @@ impl Machine for Groups {
             other => unreachable!("this build decodes {other:?}, so it must apply it"),
         };
         self.rebalances.written();
+        self.rounds.on_change();
         let group_id = match self.groups.get_key_value(record.group_id()) {
             Some((group_id, _)) => Arc::clone(group_id),
             None => {

@@ -40,14 +40,68 @@ pub(super) struct Rounds {
     emptied: usize,
     /// When the next round begins.
     next: Moment,
+    /// What the present or the last round has seen; `None` if a group has changed since its beginning, or is about to.
+    calm: Option<Calm>,
     grace: Grace,
     pub(super) uptime: Uptime,
+    /// The number of groups that all rounds have looked at.
+    #[cfg(test)]
+    pub(super) looked_at: usize,
+}
+
+/// What a round has seen that had nothing to delete. It has the times from which groups age, and no deadlines, because those
+/// move with the retention, the uptime and the clocks.
+#[derive(Debug, Default)]
+struct Calm {
+    /// The metadata at the beginning of the round.
+    cluster_index: u64,
+    with_members: Vec<GroupId>,
+    /// The earliest last use of a group whose offsets can expire.
+    used: Option<Timestamp>,
+    /// The earliest time at which a group without offsets has lost its last member.
+    emptied: Option<Timestamp>,
+}
+
+impl Calm {
+    /// Adds a group that stays. Returns `None` if the next round has to run in any case.
+    fn with(mut self, group_id: &GroupId, Group { stored, live }: &Group) -> Option<Self> {
+        if !stored.members.is_empty() {
+            self.with_members.push(Arc::clone(group_id));
+            // They are all visited in one tick.
+            return (self.with_members.len() <= LOOKED_AT_MAX).then_some(self);
+        }
+        // Clients that are about to join can give up without a record.
+        if live.has_members(stored) {
+            return None;
+        }
+        if stored.pending.is_empty() {
+            let (earliest, time) = match stored.last_use() {
+                Some(last_use) => (&mut self.used, last_use),
+                None => (&mut self.emptied, stored.value.as_ref()?.empty_since?),
+            };
+            *earliest = Some(earliest.map_or(time, |earliest| earliest.min(time)));
+        }
+        Some(self)
+    }
+
+    /// Whether another round would have nothing to delete either.
+    fn lasts(&self, horizon: Option<Timestamp>, turn: &Turn<'_>) -> bool {
+        self.cluster_index == turn.at.cluster_index
+            && self.used.is_none_or(|at| !has_expired(at, horizon, turn))
+            && self.emptied.is_none_or(|at| is_recently_emptied(at, turn))
+    }
 }
 
 impl Rounds {
+    /// Must be called for every record of a group.
+    pub(super) fn on_change(&mut self) {
+        self.calm = None;
+    }
+
     /// Begins a round at the next tick, after the present one if there is one.
     pub(super) fn hurry(&mut self) {
         self.next = Moment::default();
+        self.calm = None;
     }
 
     /// Looks at the next groups. Returns those whose topics have to be compared with their assignment.
@@ -59,16 +113,26 @@ impl Rounds {
         let may_expire = self.grace.is_over(turn.at.now);
         let retention_ms = turn.settings.offsets_retention_ms;
         turn.uptime = self.uptime.tick(turn.at, retention_ms);
+        let horizon = |uptime: &Uptime| uptime.horizon(retention_ms).filter(|_| may_expire);
         if !self.is_running {
             if turn.at.now < self.next {
                 return Vec::new();
             }
+            self.next = turn.after(ROUND_INTERVAL_MS);
+            if let Some(calm) = &self.calm
+                && calm.lasts(horizon(&self.uptime), turn)
+            {
+                return calm.with_members.clone();
+            }
             self.is_running = true;
             self.last = None;
             self.emptied = 0;
-            self.next = turn.after(ROUND_INTERVAL_MS);
+            self.calm = Some(Calm {
+                cluster_index: turn.at.cluster_index,
+                ..Calm::default()
+            });
         }
-        let horizon = self.uptime.horizon(retention_ms).filter(|_| may_expire);
+        let horizon = horizon(&self.uptime);
         let from = self.last.clone().map_or(Bound::Unbounded, Bound::Excluded);
         let mut seen = 0;
         let mut with_members = Vec::new();
@@ -77,6 +141,11 @@ impl Rounds {
                 return with_members;
             }
             seen += 1 + group.stored.offsets.len();
+            #[cfg(test)]
+            {
+                self.looked_at += 1;
+            }
+            let written = turn.records.len();
             if !group.stored.members.is_empty() {
                 with_members.push(Arc::clone(group_id));
             }
@@ -91,6 +160,9 @@ impl Rounds {
             } else {
                 forget_deleted_topics(group_id, &group.stored, turn);
             }
+            // The log may refuse the records, and then the next round has to write them again.
+            let calm = self.calm.take().filter(|_| turn.records.len() == written);
+            self.calm = calm.and_then(|calm| calm.with(group_id, group));
             self.last = Some(Arc::clone(group_id));
         }
         self.is_running = false;
@@ -100,7 +172,7 @@ impl Rounds {
     /// Whether an unused group stays for members that may be restarting.
     fn keeps_generation(&mut self, group_id: &str, stored: &StoredGroup, turn: &Turn<'_>) -> bool {
         let since = stored.value.as_ref().and_then(|value| value.empty_since);
-        let is_recent = |since| turn.at.expiry.age_ms(since) < Some(EMPTY_KEPT_MS);
+        let is_recent = |since| is_recently_emptied(since, turn);
         if !stored.offsets.is_empty() || !since.is_some_and(is_recent) {
             return false;
         }
@@ -109,16 +181,19 @@ impl Rounds {
     }
 }
 
+fn is_recently_emptied(since: Timestamp, turn: &Turn<'_>) -> bool {
+    turn.at.expiry.age_ms(since) < Some(EMPTY_KEPT_MS)
+}
+
 /// Whether nobody has used the group for the retention time. All its offsets expire together: a partition without new
 /// records has an old commit, and is still in use. Without offsets nothing is in use. A group that was used
 /// after the `horizon` stays.
 fn is_unused(stored: &StoredGroup, horizon: Option<Timestamp>, turn: &Turn<'_>) -> bool {
-    if !stored.pending.is_empty() {
-        return false;
-    }
-    let Some(last_use) = stored.last_use() else {
-        return true;
-    };
+    let is_old = |last_use| has_expired(last_use, horizon, turn);
+    stored.pending.is_empty() && stored.last_use().is_none_or(is_old)
+}
+
+fn has_expired(last_use: Timestamp, horizon: Option<Timestamp>, turn: &Turn<'_>) -> bool {
     if mutate!(horizon < Some(last_use), DowntimeExpiresOffsets => false) {
         return false;
     }

@@ -480,6 +480,69 @@ fn committed_offsets_expire_only_when_the_whole_group_is_unused() {
     host.check(&mut Random::new(1));
 }
 
+/// The group `old` has an offset, and was last used two days ago.
+fn with_abandoned_group() -> Host {
+    let mut host = Host::new(&[("a", 1)]);
+    host.commit_offsets(OffsetCommitRequest {
+        group_id: "old".to_owned(),
+        ..commit(at("a", 0), 5, None)
+    });
+    host.pass(1000);
+    host.now += 2 * DAY;
+    host.pass(61_000);
+    host
+}
+
+#[test]
+fn no_group_is_looked_at_until_one_changes_or_the_oldest_expires() {
+    let mut host = with_abandoned_group();
+    assert_eq!(host.groups.rounds.looked_at, 1);
+    host.commit_offsets(commit(at("a", 0), 5, None));
+    for _ in 0..4 {
+        host.now += DAY;
+        host.pass(61_000);
+        assert_eq!(host.groups.rounds.looked_at, 3);
+    }
+    host.now += DAY;
+    host.pass(61_000);
+    assert_eq!(host.expired, [Expired::Offsets("old".to_owned())]);
+    assert_eq!(host.fetch(GROUP, at("a", 0)), Some(5));
+}
+
+#[test]
+fn a_shorter_retention_expires_unchanged_offsets_and_a_refused_deletion_is_repeated() {
+    let mut host = with_abandoned_group();
+    host.groups.settings.offsets_retention_ms = DAY;
+    host.refuses = true;
+    host.pass(121_000);
+    assert_eq!(host.committed("old", at("a", 0)), Some(5));
+    host.refuses = false;
+    host.pass(61_000);
+    assert_eq!(host.committed("old", at("a", 0)), None);
+}
+
+#[test]
+fn the_offsets_of_a_deleted_topic_are_removed_although_the_first_attempt_was_refused() {
+    let mut host = with_abandoned_group();
+    host.refuses = true;
+    host.change(&MetadataRecord::TopicDeleted { id: topic("a") });
+    host.pass(1000);
+    host.refuses = false;
+    host.pass(61_000);
+    assert_eq!(host.committed("old", at("a", 0)), None);
+}
+
+#[test]
+fn offsets_are_removed_for_a_topic_that_the_coordinator_learns_of_only_after_its_deletion() {
+    let mut host = with_abandoned_group();
+    host.forget_topics();
+    host.pass(61_000);
+    host.create_topic("a", 1);
+    host.change(&MetadataRecord::TopicDeleted { id: topic("a") });
+    host.pass(61_000);
+    assert_eq!(host.committed("old", at("a", 0)), None);
+}
+
 #[test]
 fn time_without_a_coordinator_does_not_expire_offsets() {
     let mut host = Host::new(&[("a", 1)]);
