@@ -136,7 +136,9 @@ pub struct Queues {
     upkeep_at: Moment,
     /// The index of the metadata and the hash of its topics, if the last upkeep has found no member, leader or tombstone. Then
     /// nothing becomes due by time alone. Whatever changes the queues must clear this.
-    pub(super) settled_at: Option<(u64, u64)>,
+    settled_at: Option<(u64, u64)>,
+    /// The number of upkeeps that have looked at the queues.
+    upkeeps: u64,
 }
 
 #[derive(Debug, Default)]
@@ -190,6 +192,13 @@ impl Queues {
     pub fn exists(&self, name: &str) -> bool {
         self.value(name)
             .is_some_and(|value| value.definition.kind != QueueKind::Reserved)
+    }
+
+    /// A number if the queues are not in use. Between two calls that return the same number, no queue has changed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn settled(&self) -> Option<u64> {
+        self.settled_at.map(|_| self.upkeeps)
     }
 
     /// Whether two shards have stored the same.
@@ -324,6 +333,7 @@ impl Queues {
         if self.settled_at == Some(cluster) {
             return Vec::new();
         }
+        self.upkeeps += 1;
         self.queues.retain(|_, queue| !queue.is_empty());
         (self.member_bytes, self.loaded) = (0, 0);
         let mut records = Vec::<ExtendedQueueRecord>::new();

@@ -319,10 +319,12 @@ fn pages_lose_their_failures_when_they_are_described_or_restored() {
 fn upkeep_rests_only_while_nobody_uses_the_queues() {
     let mut coordinator = Coordinator::new("");
     coordinator.pass(1000);
-    assert!(coordinator.queues.settled_at.is_some());
+    let settled = coordinator.queues.settled().unwrap();
+    coordinator.pass(5000);
+    assert_eq!(coordinator.queues.settled(), Some(settled));
     coordinator.load();
     coordinator.pass(1000);
-    assert_eq!(coordinator.queues.settled_at, None);
+    assert_eq!(coordinator.queues.settled(), None);
     coordinator.pass(3_600_000);
-    assert!(coordinator.queues.settled_at.is_some());
+    assert_ne!(coordinator.queues.settled().unwrap(), settled);
 }
