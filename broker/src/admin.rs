@@ -63,7 +63,7 @@ pub(crate) type BackendFuture<T> = Pin<Box<dyn Future<Output = Result<T, AdminEr
 /// memory.
 pub(crate) trait AdminBackend: Send + Sync + 'static {
     /// Whether the broker serves clients, and if not, the progress of its start. All other methods
-    /// except `metrics`, `limits` and those about callers are called only while this returns [`Status::Serving`] or
+    /// except `limits` and those about metrics and callers are called only while this returns [`Status::Serving`] or
     /// [`Status::Fenced`].
     fn readiness(&self) -> ReadinessView;
 
@@ -85,6 +85,11 @@ pub(crate) trait AdminBackend: Send + Sync + 'static {
 
     /// The resources of the machine and the limits that follow; `None` until they are known.
     fn limits(&self) -> Option<LimitsView>;
+
+    /// Waits briefly for the metrics that are measured only on demand.
+    fn prepare_metrics(&self) -> BackendFuture<()> {
+        Box::pin(async { Ok(()) })
+    }
 
     /// All metrics in the format [`crate::telemetry::metrics::CONTENT_TYPE`]. Takes milliseconds with very
     /// many partitions, so it is called on a blocking thread, by a limited number of requests at a

@@ -34,6 +34,7 @@ use crate::admin::{
 use crate::api::cluster_client::ClusterClient;
 use crate::api::configs::config_description;
 use crate::api::controlled::{Asker, pass_on_for};
+use crate::api::inspection::SCRAPE_PATIENCE;
 use crate::api::inspection::scrape::scrape;
 use crate::auth::caller::{Caller, Origin};
 use crate::cluster::lease::Loss;
@@ -201,6 +202,16 @@ impl AdminBackend for Backend {
             connections_per_ip_max: limits.connections_per_ip_max as u64,
             in_flight_bytes: shared.budgets.clients.used_bytes(),
             in_flight_bytes_max: limits.in_flight_bytes_max,
+        })
+    }
+
+    fn prepare_metrics(&self) -> BackendFuture<()> {
+        let shared = self.shared();
+        Box::pin(async move {
+            if let Some(shared) = shared {
+                shared.coordinators.ask_for_lags(SCRAPE_PATIENCE).await;
+            }
+            Ok(())
         })
     }
 

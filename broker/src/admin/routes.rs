@@ -320,6 +320,7 @@ async fn ready(app: AppState, visit: Extension<Visit>, uri: Uri) -> Response {
 }
 
 async fn metrics_text(app: AppState) -> Reply {
+    app.backend.prepare_metrics().await?;
     let text = app.ask(<dyn AdminBackend>::metrics).await?;
     Ok(([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response())
 }

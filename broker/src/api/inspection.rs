@@ -5,6 +5,7 @@ pub(crate) mod queues;
 pub(crate) mod scrape;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use highwater_config::{ExtendedBrokerConfig, Kind, Origin, Origins, SETTINGS, Setting};
 use highwater_protocol::error_code::ErrorCode;
@@ -19,10 +20,20 @@ use crate::resources::spawn;
 use crate::shared::Shared;
 use crate::telemetry::recent_log::RecentLog;
 
+/// Longest wait for lags that have to be measured first. The console gives a broker 2 s to describe its load, while a support
+/// bundle, like Prometheus, gives it 10 s for its metrics.
+const LOAD_PATIENCE: Duration = Duration::from_millis(500);
+pub(crate) const SCRAPE_PATIENCE: Duration = Duration::from_secs(2);
+
 impl Handle for DescribeLoadRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let shared = Arc::clone(call.shared);
-        call.later(inspect(shared, move |shared| load::describe(shared, &self)))
+        call.later(async move {
+            if self.metrics {
+                shared.coordinators.ask_for_lags(LOAD_PATIENCE).await;
+            }
+            inspect(shared, move |shared| load::describe(shared, &self)).await
+        })
     }
 }
 
@@ -39,10 +50,14 @@ impl Handle for ExtendedDescribeSettingsRequest {
 impl Handle for DumpDiagnosticsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let shared = Arc::clone(call.shared);
-        call.later(inspect(shared, |shared| DumpDiagnosticsResponse {
-            log: RecentLog::text().into(),
-            metrics: shared.metrics.render(scrape(shared)).into(),
-        }))
+        call.later(async move {
+            shared.coordinators.ask_for_lags(SCRAPE_PATIENCE).await;
+            let dump = inspect(shared, |shared| DumpDiagnosticsResponse {
+                log: RecentLog::text().into(),
+                metrics: shared.metrics.render(scrape(shared)).into(),
+            });
+            dump.await
+        })
     }
 }
 
@@ -120,7 +135,6 @@ fn without_credentials(value: String) -> String {
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
-    use std::time::Duration;
 
     use futures_util::FutureExt as _;
     use futures_util::future::try_join;
@@ -128,7 +142,21 @@ mod tests {
 
     use super::*;
     use crate::EmbeddedBroker;
+    use crate::access::tests::{World, eventually};
     use crate::api::{Peer, carry_out};
+
+    #[tokio::test]
+    async fn lags_are_not_measured_until_the_metrics_are_read() {
+        let world = World::start(highwater_config::SecurityMode::Off, |_| {}).await;
+        let lags = &world.shared().coordinators.lags;
+        assert!(lags.get().is_none());
+        let request = DumpDiagnosticsRequest { reserved: false };
+        let dump = carry_out(world.shared(), Peer::default(), request);
+        dump.await.unwrap();
+        let has_lag = async || lags.get().is_some_and(|all| !all.lags.is_empty());
+        eventually("the group's lag is measured", has_lag).await;
+        world.broker.shutdown().await.unwrap();
+    }
 
     #[tokio::test]
     async fn diagnostic_requests_waiting_for_a_lock_do_not_block_the_network_thread() {

@@ -3,8 +3,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use highwater_config::CoordinatorConfig;
 use highwater_coordination::groups::{GroupSettings, Groups};
 use highwater_coordination::schemas::Schemas;
@@ -25,7 +25,7 @@ use crate::cluster::peers::Peers;
 use crate::controller::millis;
 use crate::resources::disk_space::{DiskSpace, Writers};
 use crate::resources::memory::Memory;
-use crate::telemetry::lag::GroupLags;
+use crate::telemetry::lag::LatestLags;
 
 /// All coordinators of this broker.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(crate) struct Coordinators {
     schemas: Arc<Shards<Schemas>>,
     pub(crate) registry: Registry,
     pub(crate) demanded_schemas: DemandedSchemas,
-    lags: ArcSwap<GroupLags>,
+    pub(crate) lags: LatestLags,
     /// The newest requests for markers that have arrived from the coordinators of all brokers.
     pub(crate) arrivals: Arrivals,
     /// Number of requests so far, and the signal of each that ends a rest.
@@ -77,7 +77,7 @@ impl Coordinators {
             schemas: Arc::new(schemas),
             registry: Registry::new(),
             demanded_schemas: DemandedSchemas::new(memory),
-            lags: ArcSwap::default(),
+            lags: LatestLags::new(),
             arrivals: Arrivals::default(),
             requests: AtomicU64::new(0),
             asked: Notify::new(),
@@ -85,13 +85,12 @@ impl Coordinators {
         }
     }
 
-    /// How far the groups are behind, as the partition leaders have said last.
-    pub(crate) fn lags(&self) -> Arc<GroupLags> {
-        self.lags.load_full()
-    }
-
-    pub(crate) fn set_lags(&self, lags: GroupLags) {
-        self.lags.store(Arc::new(lags));
+    /// Must precede every scrape, because lags are measured only on demand. See [`LatestLags::ask`].
+    pub(crate) async fn ask_for_lags(&self, patience: Duration) {
+        // A broker that is starting has no shards, and no task that would measure.
+        let has_shards = !self.groups.all().is_empty();
+        let patience = if has_shards { patience } else { Duration::ZERO };
+        self.lags.ask(patience).await;
     }
 
     /// The coordinators of consumer groups.

@@ -23,7 +23,7 @@ use crate::telemetry::lag::{
 /// Interval at which the counts of the coordinators are taken over.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// Partition leaders are asked for the lag at every tenth of these times.
+/// While somebody reads the metrics, partition leaders are asked for the lag at every tenth of these times.
 const LAG_EVERY: u64 = 10;
 
 /// And at each of this many after a coordinator has loaded or left, because a gap in a series resets an alert. Once is not
@@ -52,14 +52,21 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut served, mut unchanged) = (Vec::new(), 0u64);
     let mut known = KnownRecords::default();
+    let latest = &shared.coordinators.lags;
     loop {
-        ticks.tick().await;
+        tokio::select! {
+            _ = ticks.tick() => {}
+            () = latest.woken() => ticks.reset(),
+        }
         let serving = count_rebalances(&shared);
         unchanged = if serving == served { unchanged + 1 } else { 0 };
         served = serving;
-        if unchanged < LAG_AFTER_CHANGE || unchanged.is_multiple_of(LAG_EVERY) {
-            let lags = look(&shared, &client, &mut known).await;
-            shared.coordinators.set_lags(lags);
+        let is_due = unchanged < LAG_AFTER_CHANGE || unchanged.is_multiple_of(LAG_EVERY);
+        if latest.rest_if_unread() {
+            // Without reviews, a compaction would go unnoticed if its topic stopped compacting again.
+            known = KnownRecords::default();
+        } else if is_due || latest.get().is_none() {
+            latest.set(look(&shared, &client, &mut known).await);
         }
     }
 }

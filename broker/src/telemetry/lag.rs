@@ -1,6 +1,7 @@
 //! How far consumer groups and queues are behind. `tasks/group_watch.rs` measures it.
 
 mod known_records;
+mod latest;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use highwater_protocol::views::{QueueCounts, lag_records};
 use highwater_replica::key::Key;
 
 pub(crate) use known_records::{FirstRecord, KnownRecords};
+pub(crate) use latest::LatestLags;
 
 /// Maximum number of partitions whose lag is in the metrics, and of those without a committed offset in a list of groups.
 pub(crate) const LAGS_MAX: usize = 50_000;

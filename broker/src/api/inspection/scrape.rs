@@ -97,7 +97,7 @@ fn groups(shared: &Shared) -> GroupScrape {
     let gauges = shards.iter().filter_map(|shard| shard.look(Groups::gauges));
     GroupScrape {
         groups: gauges.flat_map(|gauges| gauges.groups).collect(),
-        lags: shared.coordinators.lags(),
+        lags: shared.coordinators.lags.get().unwrap_or_default(),
     }
 }
 
