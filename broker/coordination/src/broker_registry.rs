@@ -173,6 +173,12 @@ impl BrokerRegistry {
         self.to_settle.remove(&topic);
     }
 
+    /// Forgets the topics that were deleted before they were settled: nobody asks for them again.
+    pub(crate) fn forget_deleted_topics(&mut self, image: &ClusterImage) {
+        self.to_settle
+            .retain(|topic, _| image.topic_by_id(*topic).is_some());
+    }
+
     /// Whether every broker that holds a replica of a topic has applied the topic's change. The position to
     /// reach is `applied_index` of the first call. Call this again until it returns `true`, and then no more:
     /// see [`settle_topics`](crate::controller::settle_topics).

@@ -2,7 +2,7 @@ use highwater_protocol::ids::{BrokerEpoch, TopicName};
 
 use super::*;
 use crate::cluster_image::PartitionImage;
-use crate::controller::test_cluster::{incarnation, node, registered, set_fenced};
+use crate::controller::test_cluster::{TestCluster, incarnation, node, registered, set_fenced};
 
 const SESSION: u64 = 6_000;
 
@@ -248,4 +248,16 @@ fn switching_a_topic_to_fsynced_writes_waits_until_all_replicas_have_the_new_set
     heard(&mut registry, 1, 40);
     heard(&mut registry, 2, 41);
     assert!(registry.holders_have_applied(&topic, 50));
+}
+
+#[test]
+fn a_topic_that_is_deleted_before_it_is_settled_is_forgotten() {
+    let with_topic = TestCluster::of(2).with_topic("orders", &[1, 2], 1).image;
+    let topic = with_topic.topic("orders").unwrap();
+    let mut registry = active(&with_topic, 0);
+    assert!(!registry.holders_have_applied(topic, 20));
+    registry.forget_deleted_topics(&with_topic);
+    assert_eq!(registry.to_settle.get(&topic.id), Some(&20));
+    registry.forget_deleted_topics(&image(&[1, 2]));
+    assert!(registry.to_settle.is_empty());
 }

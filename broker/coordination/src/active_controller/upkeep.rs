@@ -318,6 +318,7 @@ impl ActiveController {
         events: &mut Vec<Event>,
     ) -> Vec<MetadataRecord> {
         let registry = &mut self.memory.registry;
+        registry.forget_deleted_topics(now.image);
         let settled = settle_topics(now.image, |topic| {
             registry.holders_have_applied(topic, now.index)
         });
