@@ -55,22 +55,10 @@ pub struct HealingPlan {
 }
 
 /// Decides which replicas to rebuild or move at `now_ms`. `held` is the reason if nothing may be moved at
-/// present: safe mode, or no quorum.
+/// present: safe mode, or no quorum. With `are_all_complete` the caller knows that no partition lacks or loses a replica, so
+/// the partitions are visited only if replicas must leave a node.
 #[must_use]
 pub fn plan_healing(
-    image: &ClusterImage,
-    loads: &NodeLoads,
-    begun: &MovesBegun,
-    settings: &HealingSettings,
-    now_ms: u64,
-    held: Option<&str>,
-) -> HealingPlan {
-    plan_healing_with(image, loads, begun, settings, now_ms, held, false)
-}
-
-/// [`plan_healing`] for a caller that may know that all partitions [are complete](is_complete). They are then visited only if
-/// replicas must leave a node.
-pub(crate) fn plan_healing_with(
     image: &ClusterImage,
     loads: &NodeLoads,
     begun: &MovesBegun,

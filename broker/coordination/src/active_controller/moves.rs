@@ -14,7 +14,7 @@ use super::{ActiveController, Event, Situation};
 use crate::balance::{BalancePlan, next_wave, plan_balance, preferred_leaders};
 use crate::cluster_image::ClusterImage;
 use crate::controller::{ControllerError, Decision, cancel_move, elect_nodes, set_replicas};
-use crate::healing::{HealingPlan, LEADERS_PER_PLAN_MAX, plan_healing_with};
+use crate::healing::{HealingPlan, LEADERS_PER_PLAN_MAX, plan_healing};
 use crate::mutant::{Mutant, mutate};
 use crate::reassignment::{LeaderTarget, ReplicaTarget, under_way};
 use crate::timers::LEADERSHIPS_RETURN_MS;
@@ -23,7 +23,7 @@ impl ActiveController {
     /// What healing has to do now.
     #[must_use]
     pub fn healing_plan(&self, now: &Situation<'_>) -> HealingPlan {
-        plan_healing_with(
+        plan_healing(
             now.image,
             &self.loads(now),
             &self.memory.begun,

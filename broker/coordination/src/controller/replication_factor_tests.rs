@@ -87,7 +87,7 @@ fn keep_up(cluster: &mut TestCluster) -> usize {
     let brokers = cluster.image.brokers();
     let loads: NodeLoads = brokers.map(|(id, _)| (id, load.clone())).collect();
     let begun = MovesBegun::new();
-    let plan = plan_healing(&cluster.image, &loads, &begun, &settings, 0, None);
+    let plan = plan_healing(&cluster.image, &loads, &begun, &settings, 0, None, false);
     for one in &plan.begin {
         let decision = set_replicas(&cluster.image, one.topic_id, one.partition, &one.replicas);
         cluster.apply(decision);

@@ -213,7 +213,8 @@ fn drain(cluster: &Cluster, disk_percent_max: u32) -> Vec<ReplicaTarget> {
         ..SETTINGS
     };
     let begun = MovesBegun::default();
-    plan_healing(&cluster.image, &cluster.loads, &begun, &settings, 0, None).begin
+    let (image, loads) = (&cluster.image, &cluster.loads);
+    plan_healing(image, loads, &begun, &settings, 0, None, false).begin
 }
 
 #[test]

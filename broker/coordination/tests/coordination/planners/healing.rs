@@ -29,7 +29,8 @@ const DRAINED_AND_GONE: Flags = Flags {
 
 fn plan(cluster: &Cluster, settings: &HealingSettings, now_ms: u64) -> HealingPlan {
     let (image, loads) = (&cluster.image, &cluster.loads);
-    plan_healing(image, loads, &MovesBegun::new(), settings, now_ms, None)
+    let begun = MovesBegun::new();
+    plan_healing(image, loads, &begun, settings, now_ms, None, false)
 }
 
 fn at_most(moves_max: usize) -> HealingSettings {
@@ -84,7 +85,8 @@ fn no_automatic_reassignment_is_planned_while_the_controller_is_in_safe_mode() {
     cluster.lose(1, 0);
     cluster.set(3, DRAINING);
     let (Cluster { image, loads }, begun) = (&cluster, MovesBegun::new());
-    let held = plan_healing(image, loads, &begun, &SETTINGS, AFTER_MS, Some("safe mode"));
+    let why = Some("safe mode");
+    let held = plan_healing(image, loads, &begun, &SETTINGS, AFTER_MS, why, false);
     assert_eq!(held.paused.as_deref(), Some("safe mode"));
     assert!(held.begin.is_empty() && held.cancel.is_empty() && held.leaders.is_empty());
     assert_eq!(held.absent.len(), 1);
@@ -260,7 +262,7 @@ fn rebuilding_a_replica_elsewhere_is_cancelled_when_its_lost_broker_returns() {
     let key = (target.topic_id, target.partition);
     let replan = |Cluster { image, loads }: &Cluster, reason| {
         let begun = MovesBegun::from([(key, reason)]);
-        plan_healing(image, loads, &begun, &SETTINGS, AFTER_MS, None)
+        plan_healing(image, loads, &begun, &SETTINGS, AFTER_MS, None, false)
     };
     cluster.begin(&target);
     assert!(replan(&cluster, MoveReason::Heal).cancel.is_empty());
