@@ -7,7 +7,7 @@
 //!
 //! - `follower` the leader's knowledge of one follower; `isr` changes of the in-sync replicas
 //! - `team` followers whose link or disk is in trouble
-//! - `readers` followers that serve consumers
+//! - `readers` followers that serve consumers; `rest` when time alone changes nothing
 //! - `handover` former leaders that are still running; `trim` deleted records; `tier` logs that begin in the tier
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,13 +24,14 @@ mod follower;
 mod handover;
 mod isr;
 mod readers;
+mod rest;
 mod team;
 mod tier;
 mod trim;
 
 pub use follower::FollowerProgress;
 pub use handover::Departure;
-pub use isr::AlterOutcome;
+pub use isr::{AlterOutcome, is_suspension};
 pub use tier::{TieredLog, continues_tier};
 
 use follower::Follower;

@@ -157,6 +157,10 @@ impl Fetches<'_> {
             return session.answer(self, request, now);
         }
         let found = self.look(&request, &locality, Some(now), Vec::new());
+        if request.replica.is_some() {
+            // It may have overtaken the follower's session, whose next round has to correct that.
+            self.leaders.partitions.note_change();
+        }
         Ok(Fetch {
             request,
             locality,

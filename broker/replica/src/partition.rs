@@ -11,6 +11,7 @@
 //! - `follow` how a follower handles the answers of its leader
 //! - `lead` what a leader does for producers, followers and the controller
 //! - `readers` what leader and follower do for consumers that read from the follower
+//! - `rest` what a leader has missed while nothing changed
 //! - `tier` its pointer into the tier, and eviction; `resume` how a follower skips what the tier has
 //! - `traffic` counts of its appends
 //! - `transactions` what it does for transactions, and how far they let readers of committed records read
@@ -50,6 +51,7 @@ mod duplicate_tests;
 mod follow;
 mod lead;
 mod readers;
+mod rest;
 mod resume;
 #[cfg(test)]
 mod tests;
@@ -64,6 +66,7 @@ pub use follow::Followed;
 pub use lead::{
     Acknowledgement, Appended, FollowerRefusal, ForFollower, Lead, PartitionAppendError,
 };
+pub(crate) use rest::Skipped;
 pub use traffic::Traffic;
 pub use transactions::TransactionalWrite;
 
@@ -115,10 +118,15 @@ struct State {
     reports: Option<Reports>,
     volume: Volume,
     traffic: Traffic,
+    /// For each follower whose session has come to rest in this leadership.
+    skipped_rounds: Vec<(NodeId, Arc<Skipped>)>,
 }
 
 impl State {
-    fn give_up_role(&mut self) {
+    fn give_up_role(&mut self, log: &Log) {
+        // Early, but whoever reads the role waits for the lock that the caller holds.
+        log.changes().note();
+        self.skipped_rounds.clear();
         if let Role::Leader(leader) = std::mem::replace(&mut self.role, Role::Idle) {
             self.led_before = Some((self.led_since..=leader.epoch(), leader.high_watermark()));
         }
@@ -198,6 +206,7 @@ impl Partition {
                 reports: None,
                 volume: Volume::default(),
                 traffic: Traffic::default(),
+                skipped_rounds: Vec::new(),
             }),
             high_watermark: AtomicU64::new(known.get()),
             progress: Progress::default(),
@@ -263,7 +272,7 @@ impl Partition {
             return;
         }
         state.epoch = follow.epoch;
-        state.give_up_role();
+        state.give_up_role(&self.log);
         state.volume.begin(self.log.size_bytes(), self.log.end());
         state.role = Role::Follower(PartitionFollower::new(
             follow.leader,
@@ -290,7 +299,7 @@ impl Partition {
             return;
         }
         state.epoch = epoch;
-        state.give_up_role();
+        state.give_up_role(&self.log);
         drop(state);
         drop(transition);
         self.progress.moved();
@@ -365,6 +374,7 @@ impl Partition {
         let becomes_synced = is_synced && self.log.options().durability != Durability::Synced;
         self.log.set_options(options);
         self.config.store(config);
+        self.note_change();
         becomes_synced
     }
 
@@ -500,7 +510,7 @@ impl Partition {
         let transition = self.transition.lock();
         let mut state = self.state.lock();
         self.retired.store(true, Ordering::Release);
-        state.give_up_role();
+        state.give_up_role(&self.log);
         drop(state);
         drop(transition);
         self.progress.moved();
@@ -522,7 +532,7 @@ impl Partition {
         );
         let _ = self.quarantine.set(reason);
         self.failures.mark(self.key());
-        state.give_up_role();
+        state.give_up_role(&self.log);
         drop(state);
         self.progress.moved();
         self.appended.moved();
@@ -603,6 +613,7 @@ impl Partition {
         let now = high_watermark.get();
         let has_moved = self.high_watermark.swap(now, Ordering::AcqRel) != now;
         if has_moved {
+            self.note_change();
             self.progress.mark_readers();
         }
         has_moved

@@ -2,24 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use highwater_coordination::health::FollowerConditions;
 use highwater_coordination::moment::Moment;
+use highwater_coordination::partition_leader::is_suspension;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{
     EpochSpan, ExtendedReplicaLogsResponse, LogHistory, PartitionsOfTopic, ReplicaLog,
     ReplicaLogsRequest, ReplicaLogsResponse, ReplicaToRebuild,
 };
-use highwater_storage::{Engine, Log};
+use highwater_storage::{Changes, Engine, Log};
 use parking_lot::{Mutex, RwLock};
 
 use crate::by_topic;
 use crate::dirty_keys::DirtyKeys;
 use crate::key::Key;
 use crate::mutant::{Mutant, mutate};
-use crate::partition::Partition;
+use crate::partition::{Partition, Skipped};
 use crate::refusal::Refusal;
 
 mod map;
@@ -69,6 +70,13 @@ pub struct Partitions {
     rebuilds: RwLock<BTreeMap<Key, Rebuild>>,
     /// How well this broker works with the others, for the partitions that it begins to lead.
     conditions: Mutex<FollowerConditions>,
+    /// The changes of the logs and the replicas. Until they are known, no scan is skipped.
+    changes: OnceLock<Arc<Changes>>,
+    /// The count of changes at the last tick, and its time.
+    ticked: Mutex<(Option<u64>, Moment)>,
+    skipped_tick: Skipped,
+    /// The count of changes at the last checkpoint of the high watermarks.
+    checkpointed: Mutex<Option<u64>>,
 }
 
 /// The last rebuild of a replica.
@@ -85,6 +93,54 @@ const REBUILD_PAUSE_MS: u64 = 10_000;
 const REBUILD_PAUSE_MAX_MS: u64 = 10 * 60_000;
 
 impl Partitions {
+    /// Whether no replica and no log has changed since the last call with this `seen`, which begins as `None`. Call it before a
+    /// scan, so that a change during the scan counts for the next one.
+    pub fn is_unchanged(&self, seen: &mut Option<u64>) -> bool {
+        let count = self.changes.get().map(|changes| changes.count());
+        std::mem::replace(seen, count) == count && count.is_some()
+    }
+
+    pub(crate) fn note_change(&self) {
+        if let Some(changes) = self.changes.get() {
+            changes.note();
+        }
+    }
+
+    /// Time has passed: the leaders check which followers lag. Must be called several times within `lag_ms_max`. It costs
+    /// nothing while all of them are at rest, because any other notes a change at each tick.
+    pub fn on_isr_tick(&self, now: Moment, lag_ms_max: u64) {
+        let mut ticked = self.ticked.lock();
+        let gap_ms = now.millis_since(std::mem::replace(&mut ticked.1, now));
+        // Leaders at rest must learn of a suspension, too.
+        if self.is_unchanged(&mut ticked.0) && !is_suspension(gap_ms, lag_ms_max) {
+            self.skipped_tick.set(now);
+            return;
+        }
+        for partition in self.online() {
+            partition.on_isr_tick(self.skipped_tick(), now);
+        }
+    }
+
+    /// The time of the last tick that visited no partition.
+    pub(crate) fn skipped_tick(&self) -> Moment {
+        self.skipped_tick.get()
+    }
+
+    /// Checkpoints every high watermark that has changed, as a lower bound for the next start.
+    pub fn checkpoint_high_watermarks(&self) {
+        // Locked throughout, so that a shutdown does not skip what another thread has only begun.
+        let mut seen = self.checkpointed.lock();
+        if self.is_unchanged(&mut seen) {
+            return;
+        }
+        for partition in self.online() {
+            let (log, high_watermark) = (partition.log(), partition.high_watermark());
+            if log.high_watermark_checkpoint() != high_watermark {
+                log.checkpoint_high_watermark(high_watermark);
+            }
+        }
+    }
+
     /// Tells all leaders how well the links and disks of their followers work. Must be called in every round of probes. It
     /// costs nothing while no broker is in trouble.
     pub fn on_conditions(&self, conditions: &FollowerConditions, now: Moment) {
@@ -106,8 +162,9 @@ impl Partitions {
         }
     }
 
-    /// Notifies partitions when more of their log is durable, or when it went offline.
+    /// Notifies partitions when more of their log is durable, or when it went offline. Also follows the engine's changes.
     pub fn notify_on_progress(self: &Arc<Self>, engine: &Engine) {
+        let _ = self.changes.set(Arc::clone(engine.changes()));
         // Weak: the engine must not keep the partitions, which hold its logs, alive.
         let partitions = Arc::downgrade(self);
         engine.on_durable(Box::new(move |log: &Log| {
@@ -128,13 +185,14 @@ impl Partitions {
     /// Adds a partition, or replaces the one under this key.
     pub fn insert(&self, key: Key, hosted: Hosted) {
         self.hosted.insert(key, hosted);
+        self.note_change();
         // Its log may have gone offline before it could be found here.
         self.failures.mark(key);
     }
 
     /// Removes a partition.
     pub fn remove(&self, key: Key) -> Option<Hosted> {
-        self.hosted.remove(key)
+        self.hosted.remove(key).inspect(|_| self.note_change())
     }
 
     /// The partition under this key. Takes no lock.

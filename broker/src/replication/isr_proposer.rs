@@ -96,6 +96,7 @@ impl IsrProposer {
     pub(crate) async fn run(self) {
         let mut tick = interval((self.lag_time_max / 4).clamp(TICK_MIN, TICK_MAX));
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let lag_ms_max = u64::try_from(self.lag_time_max.as_millis()).unwrap_or(u64::MAX);
         let mut outlook = self.outlook.clone();
         let mut lines = Lines::new(Instant::now());
         loop {
@@ -105,12 +106,7 @@ impl IsrProposer {
                     let outlook = Arc::clone(&outlook.borrow_and_update());
                     self.partitions.on_conditions(&outlook.followers, lease::now());
                 }
-                _ = tick.tick() => {
-                    let now = lease::now();
-                    for partition in self.partitions.online() {
-                        partition.on_isr_tick(now);
-                    }
-                }
+                _ = tick.tick() => self.partitions.on_isr_tick(lease::now(), lag_ms_max),
                 () = self.partitions.proposals().marked() => {
                     tokio::select! {
                         () = self.stop.cancelled() => return,

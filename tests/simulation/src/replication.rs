@@ -16,8 +16,9 @@ impl Cluster {
         self.plan_timer(node, 1 + self.plan.lag_ms / 4, Timer::IsrTick);
         let now = self.moment(node);
         let process = self.nodes[node].running_mut();
-        for partition in process.replicas.partitions.online() {
-            partition.on_isr_tick(now);
+        let partitions = &process.replicas.partitions;
+        partitions.on_isr_tick(now, self.plan.lag_ms);
+        for partition in partitions.online() {
             self.touched.push((node, partition.key()));
         }
     }

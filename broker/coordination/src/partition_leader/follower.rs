@@ -134,6 +134,11 @@ impl Follower {
         }
     }
 
+    /// Late news, which says nothing about a log that has been replaced since.
+    pub(super) fn was_caught_up(&mut self, at: Moment) {
+        self.last_caught_up = self.last_caught_up.map(|last| last.max(at));
+    }
+
     /// Time since the follower was last known to be caught up, in ms.
     pub(super) fn behind_ms(&self, now: Moment) -> Option<u64> {
         self.last_caught_up.map(|at| now.millis_since(at))

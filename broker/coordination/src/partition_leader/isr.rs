@@ -84,6 +84,12 @@ impl AlterOutcome {
     }
 }
 
+/// Whether this time between two ticks means that the process was suspended.
+#[must_use]
+pub const fn is_suspension(gap_ms: u64, lag_ms_max: u64) -> bool {
+    gap_ms > lag_ms_max / 2
+}
+
 impl PartitionLeader {
     /// The maximal ISR: all replicas that are in sync, or would be if the proposal in flight were accepted.
     pub fn maximal_isr(&self) -> impl Iterator<Item = NodeId> + '_ {
@@ -241,7 +247,7 @@ impl PartitionLeader {
         let gap = now.millis_since(self.last_tick);
         self.last_tick = now;
         self.now = self.now.max(now);
-        if gap > self.lag_ms_max / 2 {
+        if is_suspension(gap, self.lag_ms_max) {
             // This process was suspended, not its followers. It must not remove them for fetches that it
             // could not receive: a leader that wakes up would be left alone in the ISR.
             for follower in self.followers.values_mut() {

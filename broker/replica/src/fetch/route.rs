@@ -52,7 +52,9 @@ impl Fetches<'_> {
         // A committed offset may be beyond the part that is restored so far, and the consumer would reset it.
         partition.check_live(ErrorCode::OffsetNotAvailable)?;
         let follower = match locality {
-            Locality::OtherRack(nearby) => partition.redirect(nearby, asked.offset),
+            Locality::OtherRack(nearby) => {
+                partition.redirect(nearby, asked.offset, self.leaders.partitions.skipped_tick())
+            }
             Locality::Unknown | Locality::SameRack => None,
         };
         Ok((partition, follower.map_or(Route::Leader, Route::Redirect)))

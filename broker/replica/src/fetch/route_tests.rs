@@ -282,8 +282,8 @@ fn a_silent_follower_of_an_idle_partition_is_not_chosen() {
     for millis in (0..2 * LAG_MS).step_by(100) {
         scene
             .leader
-            .partition
-            .on_isr_tick(Moment::from_millis(1 + millis));
+            .partitions
+            .on_isr_tick(Moment::from_millis(1 + millis), LAG_MS);
     }
     assert!(!scene.redirects(0));
 }

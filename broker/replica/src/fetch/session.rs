@@ -5,7 +5,7 @@
 //! idle or not, and get an answer for each. The leader remembers the requested partitions, tracks which of
 //! them advanced, and reads only those. A partition that the follower omits is unchanged. From time to time
 //! the leader examines all partitions: the fetch proves that the follower is alive, and high watermarks have
-//! moved.
+//! moved. Such a *round* is skipped while nothing has changed on the broker (`partition/rest.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -25,7 +25,7 @@ use super::{Fetch, Fetches, Found};
 use crate::dirty_keys::DirtyKeys;
 use crate::key::Key;
 use crate::mutant::{Mutant, mutate};
-use crate::partition::Partition;
+use crate::partition::{Partition, Skipped};
 use crate::progress::Watch;
 use crate::refusal::Refusal;
 
@@ -71,6 +71,10 @@ pub(super) struct Session {
     looked_at_all: Moment,
     /// No request has named a partition and no answer has had news since then.
     is_idle: bool,
+    /// The broker's count of changes at that time.
+    changes: Option<u64>,
+    /// Exists while rounds are skipped. All partitions of the session know it.
+    skipped: Option<Arc<Skipped>>,
     examined: Examined,
 }
 
@@ -146,6 +150,8 @@ impl FetchSessions {
             left_out: Vec::new(),
             looked_at_all: now,
             is_idle: false,
+            changes: None,
+            skipped: None,
             examined: Examined::default(),
         }))
     }
@@ -201,11 +207,7 @@ impl Session {
         self.take_marks(fetches);
         let looks_at_all = now.millis_since(self.looked_at_all) >= every;
         if looks_at_all {
-            self.looked_at_all = now;
-            self.is_idle = true;
-            let entries = self.entries.iter();
-            let outdated = entries.filter(|(_, entry)| !entry.is_up_to_date(&request, now));
-            self.examined.add(outdated.map(|(key, _)| *key));
+            self.look_at_all(fetches, &request, now);
         }
         // Progress is only recorded for partitions that the request has, and for all when all are examined: an
         // omitted partition is unchanged.
@@ -223,6 +225,30 @@ impl Session {
         }
         fetch.session = Some(self);
         Ok(fetch)
+    }
+
+    /// Records the follower's progress in all partitions, and finds those with news.
+    fn look_at_all(&mut self, fetches: &Fetches<'_>, request: &FetchRequest, now: Moment) {
+        let is_quiet = fetches.leaders.partitions.is_unchanged(&mut self.changes) && self.is_idle;
+        (self.looked_at_all, self.is_idle) = (now, true);
+        self.skipped.take_if(|_| !is_quiet);
+        if let Some(skipped) = &self.skipped {
+            skipped.set(now);
+            return;
+        }
+        let entries = self.entries.iter();
+        let outdated = entries.filter(|(_, entry)| !entry.is_up_to_date(request, now));
+        let outdated: Vec<Key> = outdated.map(|(key, _)| *key).collect();
+        // Only after a quiet interval, so that a busy broker does not visit each partition twice.
+        if is_quiet && outdated.is_empty() {
+            let skipped = Arc::<Skipped>::default();
+            let entries = self.entries.values();
+            for partition in entries.filter_map(|entry| entry.partition.upgrade()) {
+                partition.count_skipped_rounds(self.follower, &skipped);
+            }
+            self.skipped = Some(skipped);
+        }
+        self.examined.add(outdated);
     }
 
     /// Examines the partitions again that may be in the answer, and those that have progressed since.

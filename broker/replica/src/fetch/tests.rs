@@ -15,10 +15,13 @@ use highwater_storage::Durability;
 
 use crate::fetcher::{Fetcher, Next, Sent, Situation};
 use crate::following::{Following, Lane, Source, Standing};
-use crate::test_replica::{Replica, batch, broker_epoch, end_transaction, key, transactional};
+use crate::test_replica::{
+    LAG_MS, Replica, batch, broker_epoch, end_transaction, key, transactional,
+};
 
 mod amendments;
 mod lanes;
+mod rest;
 
 const NOW: Moment = Moment::from_millis(1);
 
@@ -311,7 +314,7 @@ fn a_follower_stays_in_the_isr_while_its_fetches_find_no_new_records() {
             topics: fetch.finish(fetches.sessions).topics,
         };
         pair.fetcher().on_answer(sent, response).unwrap();
-        pair.leader.partition.on_isr_tick(now);
+        pair.leader.partitions.on_isr_tick(now, LAG_MS);
     }
     // The last examination was at 6001, and the follower has the lag time from then on.
     pair.leader.append(1, "x", Acks::All).unwrap();
@@ -322,7 +325,8 @@ fn a_follower_stays_in_the_isr_while_its_fetches_find_no_new_records() {
         (16_001, false),
         (16_002, true),
     ] {
-        partition.on_isr_tick(Moment::from_millis(millis));
+        let now = Moment::from_millis(millis);
+        pair.leader.partitions.on_isr_tick(now, LAG_MS);
         assert_eq!(partition.take_proposal().is_some(), lags, "{millis}");
     }
 }

@@ -309,6 +309,7 @@ impl Partition {
             let bytes = result.records.len() as u64;
             let mut state = self.state.lock();
             state.traffic.replicated_bytes += bytes;
+            self.note_change();
             state.volume.on_appended(bytes, end);
         }
         self.on_follower(|follower| follower.on_appended(end));

@@ -170,6 +170,7 @@ impl Partition {
                 && !restarts
             {
                 leader.on_image(&lead.view, now);
+                self.note_change();
                 // The topic may have become `synced`.
                 let wants_sync = leader.waits_for_disk();
                 self.after_leader_event(state);
@@ -183,7 +184,7 @@ impl Partition {
             state.is_renewing = matches!(state.role, Role::Leader(_))
                 && !restarts
                 && mutate!(lead.epoch.get() - state.epoch.get() == 1, AckAcrossOtherLeader => true);
-            state.give_up_role();
+            state.give_up_role(&self.log);
             if !state.is_renewing {
                 state.led_since = lead.epoch;
             }
@@ -508,9 +509,10 @@ impl Partition {
         }
     }
 
-    /// Time has passed: checks which followers lag.
-    pub fn on_isr_tick(&self, now: Moment) {
+    /// Time has passed: checks which followers lag. `skipped` is the time of the last tick that visited no partition.
+    pub(crate) fn on_isr_tick(&self, skipped: Moment, now: Moment) {
         let mut state = self.state.lock();
+        state.make_up(skipped);
         if let Role::Leader(leader) = &mut state.role
             && leader.has_followers()
         {
@@ -569,6 +571,9 @@ impl Partition {
         };
         let high_watermark = leader.high_watermark();
         let proposes = leader.has_proposal();
+        if !leader.is_at_rest() {
+            self.note_change();
+        }
         let moved = self.publish_as(leader);
         state.volume.on_committed(high_watermark);
         drop(state);

@@ -107,7 +107,12 @@ impl Partition {
     // ---- leader ----
 
     /// Chooses the follower among `nearby` that serves a consumer from `offset` on. `None`: the leader serves it.
-    pub(crate) fn redirect(&self, nearby: &[NodeId], offset: Offset) -> Option<NodeId> {
+    pub(crate) fn redirect(
+        &self,
+        nearby: &[NodeId],
+        offset: Offset,
+        skipped_tick: Moment,
+    ) -> Option<NodeId> {
         // Each replica compacts by itself, so a consumer could get a value from one, and miss its tombstone at another.
         if nearby.is_empty()
             || self.config().cleanup_policy.compacts()
@@ -115,6 +120,7 @@ impl Partition {
         {
             return None;
         }
+        self.state.lock().make_up(skipped_tick);
         let chosen = self.with_leader(|leader| {
             let leader = leader?;
             let able = nearby.iter().copied().filter(|node| {

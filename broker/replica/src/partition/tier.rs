@@ -56,6 +56,7 @@ impl Partition {
         let before = self.log_start();
         self.tier.pointer.store(pointer);
         self.log.set_tier_end(self.tier_end());
+        self.note_change();
         let start = self.log_start();
         if start < before
             && let Role::Leader(leader) = &mut self.state.lock().role
