@@ -74,7 +74,7 @@ use crate::shared::readiness::{Phase, StartProgress};
 use crate::shared::tier::store::TierStore;
 use crate::tasks::compactor::Compactor;
 use crate::tasks::coordinators::CoordinatorTasks;
-use crate::tasks::housekeeping::{self, checkpoint_high_watermarks};
+use crate::tasks::housekeeping;
 use crate::tasks::shortages::watch_resources;
 use crate::tasks::storage_quotas::watch_storage;
 use crate::tasks::{journal, scrubber, tier};
@@ -658,7 +658,7 @@ impl Control {
         let closing = Arc::clone(&shared);
         let outcome = spawn::blocking(move || match ending {
             Ending::Orderly => {
-                checkpoint_high_watermarks(&closing);
+                closing.partitions.checkpoint_high_watermarks();
                 closing.engine.close().map_err(ShutdownError::Storage)
             }
             // Dropping the last reference ends the engine like a killed process.

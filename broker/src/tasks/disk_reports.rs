@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use highwater_config::Tiered;
 use highwater_protocol::messages::{DiskReport, ReplicaSize};
+use highwater_replica::partitions::Partitions;
 use highwater_storage::Log;
 use tracing::error;
 
@@ -25,6 +26,18 @@ const SKIPS_MAX: usize = 9;
 pub(super) struct DiskReports {
     file_system: String,
     skips: usize,
+    sizes: Sizes,
+}
+
+/// The sizes in the last report. They are measured again only after a change.
+#[derive(Default)]
+struct Sizes {
+    changes: Option<u64>,
+    evicts: bool,
+    logs: usize,
+    evictable_bytes: u64,
+    listed: Vec<ReplicaSize>,
+    other_replica_bytes: u64,
 }
 
 impl DiskReports {
@@ -33,6 +46,7 @@ impl DiskReports {
         Self {
             file_system: name.unwrap_or_else(|| format!("node {}", shared.node_id)),
             skips: 0,
+            sizes: Sizes::default(),
         }
     }
 
@@ -43,8 +57,12 @@ impl DiskReports {
             return;
         }
         let (shared, file_system) = (Arc::clone(shared), self.file_system.clone());
-        match spawn::blocking(move || report(&shared, file_system)).await {
-            Ok(logs) => self.skips = (logs / LOGS_PER_SKIP).min(SKIPS_MAX),
+        let sizes = std::mem::take(&mut self.sizes);
+        match spawn::blocking(move || report(&shared, file_system, sizes)).await {
+            Ok(sizes) => {
+                self.skips = (sizes.logs / LOGS_PER_SKIP).min(SKIPS_MAX);
+                self.sizes = sizes;
+            }
             Err(error) => error!(%error, "the sizes of the replicas were not measured"),
         }
     }
@@ -57,14 +75,31 @@ fn file_system_of(dir: &Path) -> Option<String> {
     Some(format!("{}:{device}", boot.trim()))
 }
 
-/// Leaves a report for the next heartbeat. Returns the number of logs.
-fn report(shared: &Shared, file_system: String) -> usize {
+/// Leaves a report for the next heartbeat.
+fn report(shared: &Shared, file_system: String, last: Sizes) -> Sizes {
     let free_bytes_min = shared.config.storage.min_free_bytes;
     // Eviction begins at twice the minimum. If the disk has become full all the same, it cannot be counted on.
     let evicts = free_bytes_min > 0 && !shared.is_disk_low();
+    let sizes = measure(&shared.partitions, evicts, last);
+    shared.disk.put_report(DiskReport {
+        file_system,
+        total_bytes: shared.disk.total_bytes(),
+        free_bytes: shared.disk.free_bytes(),
+        free_bytes_min,
+        evictable_bytes: sizes.evictable_bytes,
+        replicas: sizes.listed.clone(),
+        other_replica_bytes: sizes.other_replica_bytes,
+    });
+    sizes
+}
+
+fn measure(partitions: &Partitions, evicts: bool, mut last: Sizes) -> Sizes {
+    if partitions.is_unchanged(&mut last.changes) && last.evicts == evicts {
+        return last;
+    }
     let mut evictable_bytes = 0;
     let mut replicas = Vec::new();
-    for online in shared.partitions.online() {
+    for online in partitions.online() {
         let size = online.log().disk_bytes();
         let is_tiered = online.config().tiered == Tiered::On;
         let bytes = if evicts && is_tiered {
@@ -82,16 +117,14 @@ fn report(shared: &Shared, file_system: String) -> usize {
     }
     let logs = replicas.len();
     let other_replica_bytes = keep_largest(&mut replicas);
-    shared.disk.put_report(DiskReport {
-        file_system,
-        total_bytes: shared.disk.total_bytes(),
-        free_bytes: shared.disk.free_bytes(),
-        free_bytes_min,
+    Sizes {
+        changes: last.changes,
+        evicts,
+        logs,
         evictable_bytes,
-        replicas,
+        listed: replicas,
         other_replica_bytes,
-    });
-    logs
+    }
 }
 
 /// Keeps the replicas that a report lists. Returns the average size of the others.
@@ -106,8 +139,33 @@ fn keep_largest(replicas: &mut Vec<ReplicaSize>) -> u64 {
 #[cfg(test)]
 mod tests {
     use highwater_protocol::ids::{PartitionId, TopicId};
+    use highwater_protocol::messages::Acks;
+    use highwater_replica::test_replica::Replica;
+    use highwater_storage::{Background, Durability, EngineOptions};
 
     use super::*;
+
+    #[test]
+    fn the_replicas_are_measured_again_only_after_a_change() {
+        let options = EngineOptions {
+            background: Background::Manual,
+            ..EngineOptions::default()
+        };
+        let replica = Replica::open(1, Durability::Replicated, options);
+        replica.lead(1, &[1], 1);
+        let mut sizes = Sizes::default();
+        let mut is_measured = |evicts| {
+            sizes.logs = 0;
+            sizes = measure(&replica.partitions, evicts, std::mem::take(&mut sizes));
+            sizes.logs == 1
+        };
+        assert!(is_measured(false));
+        assert!(!is_measured(false));
+        replica.append(1, "x", Acks::Leader).unwrap();
+        assert!(is_measured(false));
+        assert!(is_measured(true));
+        assert!(!is_measured(true));
+    }
 
     #[test]
     fn a_disk_report_lists_a_bounded_number_of_the_largest_replicas() {

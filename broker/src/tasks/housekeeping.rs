@@ -53,7 +53,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             }
             _ = checkpoint.tick() => {
                 let shared = Arc::clone(&shared);
-                let work = spawn::blocking(move || checkpoint_high_watermarks(&shared));
+                let work = spawn::blocking(move || shared.partitions.checkpoint_high_watermarks());
                 if let Err(error) = work.await {
                     error!(%error, "checkpointing failed");
                 }
@@ -78,16 +78,6 @@ fn expire_fetch_sessions(shared: &Shared) {
             partitions: size.partitions as u64,
             bytes: size.bytes as u64,
         });
-}
-
-/// Checkpoints every high watermark that has changed, as a lower bound for the next start.
-pub(crate) fn checkpoint_high_watermarks(shared: &Shared) {
-    for partition in shared.partitions.online() {
-        let (log, high_watermark) = (partition.log(), partition.high_watermark());
-        if log.high_watermark_checkpoint() != high_watermark {
-            log.checkpoint_high_watermark(high_watermark);
-        }
-    }
 }
 
 /// Applies a retention to all partitions, on a thread that may block.

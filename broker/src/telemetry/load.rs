@@ -42,8 +42,8 @@ pub(crate) struct Load {
     pub(crate) is_loopback: bool,
     start: Reading,
     past: Mutex<Past>,
-    /// The bytes of all logs, and until when that counts as current.
-    log_bytes: Mutex<(u64, Instant)>,
+    /// The bytes of all logs, until when that counts as current, and the count of changes at which they were summed.
+    log_bytes: Mutex<(u64, Instant, Option<u64>)>,
 }
 
 /// The counters that a reading takes.
@@ -84,7 +84,9 @@ struct Past {
 #[derive(Debug)]
 struct Mark {
     reading: Reading,
-    replicas: Marks,
+    replicas: Arc<Marks>,
+    /// The count of changes at which the replicas were visited.
+    changes: Option<u64>,
 }
 
 impl Load {
@@ -93,7 +95,8 @@ impl Load {
         let start = Reading::start();
         let mark = Arc::new(Mark {
             reading: start.clone(),
-            replicas: Marks::default(),
+            replicas: Arc::default(),
+            changes: None,
         });
         let past = Past {
             last: Arc::clone(&mark),
@@ -107,7 +110,7 @@ impl Load {
             is_loopback,
             start,
             past: Mutex::new(past),
-            log_bytes: Mutex::new((0, Instant::now())),
+            log_bytes: Mutex::new((0, Instant::now(), None)),
         }
     }
 
@@ -115,11 +118,11 @@ impl Load {
     pub(crate) fn log_bytes(&self) -> u64 {
         let mut known = self.log_bytes.lock();
         let now = Instant::now();
-        if now >= known.1 {
+        if now >= known.1 && !self.partitions.is_unchanged(&mut known.2) {
             let online = self.partitions.online();
             let bytes = online.iter().map(|one| one.log().size_bytes()).sum();
             let logs = u32::try_from(online.len()).unwrap_or(u32::MAX);
-            *known = (bytes, now + (SIZE_AGE_PER_LOG * logs).min(SIZE_AGE_MAX));
+            (known.0, known.1) = (bytes, now + (SIZE_AGE_PER_LOG * logs).min(SIZE_AGE_MAX));
         }
         known.0
     }
@@ -130,7 +133,7 @@ impl Load {
             return Vec::new();
         }
         let before = Arc::clone(&self.past.lock().before);
-        let since = (&before.replicas, before.reading.at.elapsed());
+        let since = (&*before.replicas, before.reading.at.elapsed());
         replicas::topics(self.partitions.online(), since, detail, only)
     }
 
@@ -145,8 +148,17 @@ impl Load {
             let past = self.past.lock();
             (Arc::clone(&past.last), past.steps_taken + 1)
         };
-        let online = self.partitions.online();
-        let (census, replicas) = Census::with_marks(&online, &last.replicas);
+        let mut changes = last.changes;
+        let (census, replicas) = if self.partitions.is_unchanged(&mut changes) {
+            let census = Census {
+                log_bytes: last.reading.log_bytes,
+                ..Census::default()
+            };
+            (census, Arc::clone(&last.replicas))
+        } else {
+            let (census, marks) = Census::with_marks(&self.partitions.online(), &last.replicas);
+            (census, Arc::new(marks))
+        };
         let reading = Reading::take(sources, &last.reading, &census);
         let step = reading.since(&last.reading, end);
         let metrics = sources.metrics;
@@ -155,7 +167,11 @@ impl Load {
         let minute = steps_taken.is_multiple_of(STEPS_PER_MINUTE).then(snapshot);
 
         let mut past = self.past.lock();
-        past.last = Arc::new(Mark { reading, replicas });
+        past.last = Arc::new(Mark {
+            reading,
+            replicas,
+            changes,
+        });
         past.before = last;
         past.steps_taken = steps_taken;
         if past.steps.len() == usize::from(LOAD_STEPS_MAX) {

@@ -470,7 +470,7 @@ impl Cluster {
 
     pub(crate) fn stop_now(&mut self, node: usize) {
         let process = self.nodes[node].running_mut();
-        checkpoint_high_watermarks(process);
+        process.replicas.partitions.checkpoint_high_watermarks();
         process.cleaner.stop();
         process.lease.change(LeaseChange::End);
         let closed = process.engine.close();
@@ -487,18 +487,11 @@ impl Cluster {
         // Before the sync, which may commit records: the oracle must see that before they are deleted.
         self.apply_size_retention(node);
         let process = self.nodes[node].running_mut();
-        checkpoint_high_watermarks(process);
+        process.replicas.partitions.checkpoint_high_watermarks();
         self.keep_journal_and_sync(node);
         self.apply_retention(node);
         self.remember_disk(node);
         self.use_disk(node);
-    }
-}
-
-fn checkpoint_high_watermarks(process: &mut Process) {
-    for partition in process.replicas.partitions.online() {
-        let log = partition.log();
-        log.checkpoint_high_watermark(partition.high_watermark());
     }
 }
 

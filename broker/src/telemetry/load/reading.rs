@@ -21,7 +21,7 @@ pub(super) struct Reading {
     syncs: [u64; SYNC_LATENCY_BOUNDS_US.len() + 1],
     cpu_ms: u64,
     disk_free_bytes: u64,
-    log_bytes: u64,
+    pub(super) log_bytes: u64,
 }
 
 impl Reading {
