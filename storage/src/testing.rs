@@ -1,5 +1,6 @@
 //! Engines, partitions and batches for the tests of this crate.
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,6 +28,22 @@ pub(crate) fn until(what: &str, is_so: impl Fn() -> bool) {
         assert!(began.elapsed() < DEADLINE, "{what}");
         std::thread::sleep(Duration::from_millis(1));
     }
+}
+
+thread_local! {
+    static LOOKS: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Counts that this thread looks at a segment or at a producer.
+pub(crate) fn count_look() {
+    LOOKS.set(LOOKS.get() + 1);
+}
+
+/// How often some work [looks](count_look) at segments and producers.
+pub(crate) fn looks_of(work: impl FnOnce()) -> usize {
+    LOOKS.set(0);
+    work();
+    LOOKS.get()
 }
 
 /// Gives a property test the same cases in every run. `PROPTEST_RNG_SEED` chooses others.

@@ -13,7 +13,7 @@ use highwater_protocol::record_batch::{BatchHeader, ProducerStamp, set_producer,
 use super::{Producers, Verdict};
 use crate::producer_budget::{ProducerBudget, SILENT_MS_MIN};
 use crate::sim_disk::{Dice, SimDisk};
-use crate::testing::{self, exactly, ms, one_record};
+use crate::testing::{self, exactly, looks_of, ms, one_record};
 use crate::{AppendError, Engine, EngineOptions, IdempotentAppend, Log, producer_snapshot};
 
 const MINUTE: i64 = 60 * 1000;
@@ -245,4 +245,22 @@ fn many_new_producers_cause_a_snapshot_however_small_their_batches_are() {
     assert!(snapshots_after(0..4999).is_empty());
     assert_eq!(snapshots_after(4999..5000), [Offset::new(5000)]);
     assert_eq!(snapshots_after(5000..5001), [Offset::new(5000)]);
+}
+
+#[test]
+fn retention_looks_at_the_producers_only_after_a_batch_a_step_back_of_the_clock_or_an_expiry() {
+    const HOUR: i64 = 60 * MINUTE;
+    let looks = |table: &mut Producers, now: i64| looks_of(|| table.forget_idle(exactly(now)));
+    let mut table = Producers::default();
+    assert_eq!(offer(&mut table, 0..100, 0), 100);
+    assert_eq!(looks(&mut table, 0), 100);
+    assert_eq!(looks(&mut table, HOUR), 0);
+    assert_eq!(offer(&mut table, 100..101, 2 * HOUR), 1);
+    assert_eq!(looks(&mut table, 2 * HOUR), 101);
+    for hour in 3..=24 {
+        assert_eq!(looks(&mut table, hour * HOUR), 0, "hour {hour}");
+    }
+    assert_eq!((looks(&mut table, 24 * HOUR + 1), table.len()), (101, 1));
+    assert_eq!(looks(&mut table, 25 * HOUR), 0);
+    assert_eq!(looks(&mut table, 23 * HOUR), 1);
 }

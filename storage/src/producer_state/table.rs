@@ -63,6 +63,22 @@ pub(super) struct Beginning {
     pub(super) follows_marker: bool,
 }
 
+/// The bounds of the times at which the producers of a table were last heard.
+#[derive(Debug, Clone, Copy, Default)]
+struct Quiet {
+    /// Of those without an open transaction.
+    earliest: Option<Timestamp>,
+    latest: Option<Timestamp>,
+}
+
+impl Quiet {
+    /// Whether no producer has been silent for too long, and none was heard in the future.
+    fn lasts(self, now: ExpiryTime) -> bool {
+        let is_recent = |heard| now.age_ms(heard) <= Some(IDLE_MS_MAX);
+        self.earliest.is_none_or(is_recent) && self.latest <= Some(now.stamp())
+    }
+}
+
 /// The state of all producers that a partition remembers.
 #[derive(Debug)]
 pub struct Producers {
@@ -78,6 +94,8 @@ pub struct Producers {
     pub(super) share: Option<ProducerShare>,
     /// When silent producers were last looked for.
     looked: Option<Timestamp>,
+    /// What the last look at all producers has found, unless one has written since.
+    quiet: Option<Quiet>,
     /// Producers by the time of their last batch, oldest first. An entry is valid only while its offset is still that
     /// of the producer's last batch.
     silent: VecDeque<(ProducerId, Offset)>,
@@ -123,6 +141,7 @@ impl Producers {
             unsaved: 0,
             share: None,
             looked: None,
+            quiet: None,
             silent: VecDeque::new(),
             unallocated: VecDeque::new(),
         }
@@ -194,6 +213,7 @@ impl Producers {
 
     /// Inserts a producer from a snapshot.
     pub(crate) fn insert(&mut self, id: ProducerId, producer: Producer) {
+        self.quiet = None;
         if let Some(first) = producer.transaction {
             self.open.insert((first, id), Beginning::default());
         }
@@ -317,7 +337,9 @@ impl Producers {
         self.known.entry(id).or_insert_with(new).on_heard(clock)
     }
 
+    /// The clock for a producer that has just written.
     fn clock_at(&mut self, now: Option<Timestamp>) -> SteadyClock {
+        self.quiet = None;
         if let Some(now) = now {
             self.clock.advance(now);
         }
@@ -448,16 +470,11 @@ impl Producers {
         let since = |then: Timestamp| now.millis().saturating_sub(then.millis());
         let looked = self.looked.replace(now);
         let steady = looked.is_some_and(|looked| (0..IDLE_MS_MAX / 2).contains(&since(looked)));
-        for began in self.open.values_mut() {
-            began.time.get_or_insert(now);
-        }
         let before = self.known.len();
-        self.known.retain(|_, known| {
-            let heard = if steady { known.heard.min(now) } else { now };
-            known.heard = heard;
-            // An open transaction whose producer is forgotten would never end for readers.
-            known.producer.transaction.is_some() || expiry.age_ms(heard) <= Some(IDLE_MS_MAX)
-        });
+        let is_quiet = steady && self.quiet.is_some_and(|quiet| quiet.lasts(expiry));
+        if !is_quiet {
+            self.expire(expiry, steady);
+        }
         self.update_share();
         self.clock.advance(now);
         while let Some(id) = self.first_to_forget(self.pressure(0).min(Pressure::Crowded)) {
@@ -467,12 +484,44 @@ impl Producers {
             share.on_silent_removed(before - self.known.len());
         }
         while self.displace(0) {}
-        self.unallocated.retain(|id| self.known.contains_key(id));
+        if !is_quiet || self.known.len() < before {
+            self.unallocated.retain(|id| self.known.contains_key(id));
+        }
         // The budget counts producers, so the memory of a past crowd must be returned.
         if self.known.capacity() > 4 * self.known.len() {
             self.known.shrink_to_fit();
             self.unallocated.shrink_to_fit();
             self.silent = VecDeque::new();
         }
+    }
+
+    /// The part of [`Self::forget_idle`] that looks at all producers.
+    fn expire(&mut self, expiry: ExpiryTime, is_clock_steady: bool) {
+        let now = expiry.stamp();
+        for began in self.open.values_mut() {
+            began.time.get_or_insert(now);
+        }
+        let mut quiet = Quiet::default();
+        self.known.retain(|_, known| {
+            #[cfg(test)]
+            crate::testing::count_look();
+            let heard = if is_clock_steady {
+                known.heard.min(now)
+            } else {
+                now
+            };
+            known.heard = heard;
+            quiet.latest = quiet.latest.max(Some(heard));
+            // An open transaction whose producer is forgotten would never end for readers.
+            if known.producer.transaction.is_some() {
+                return true;
+            }
+            let stays = expiry.age_ms(heard) <= Some(IDLE_MS_MAX);
+            if stays {
+                quiet.earliest = Some(quiet.earliest.map_or(heard, |other| other.min(heard)));
+            }
+            stays
+        });
+        self.quiet = Some(quiet);
     }
 }
