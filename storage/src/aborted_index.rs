@@ -6,15 +6,15 @@
 
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use highwater_protocol::ids::Offset;
 
 use crate::disk::Disk;
 use crate::error::{IoError, ReadError};
 use crate::layout::SegmentFileKind;
-use crate::log::Log;
+use crate::log::{Log, index_of};
 use crate::mutant::{Mutant, mutate};
 use crate::producer_snapshot;
 use crate::producer_tracking::{Rebuilt, rebuild};
@@ -25,6 +25,42 @@ use crate::transactions::{AbortedTransaction, Overlap};
 
 /// Aborted transactions of a segment.
 pub(crate) type Aborted = Arc<[AbortedTransaction]>;
+
+/// Which sealed segments of a log may have aborted transactions. Where these are rare, each read would otherwise look at all later
+/// segments.
+///
+/// It has offsets and not segments, so that it outlasts a compaction, which never adds a marker.
+#[derive(Debug, Default)]
+pub(crate) struct AbortedPlaces {
+    /// The offsets of the segments before `next` that had any, in order.
+    offsets: Vec<Range<Offset>>,
+    /// The first segment that is not covered, and its base. The offsets hold for as long as it is listed, because a truncation
+    /// before it removes it.
+    next: (Offset, Weak<Segment>),
+}
+
+impl AbortedPlaces {
+    /// Covers the sealed segments before the last one. Returns the index of the first other one.
+    fn extend(&mut self, list: &[Arc<Segment>]) -> usize {
+        let known = index_of(list, self.next.0, self.next.1.as_ptr());
+        if known.is_none() {
+            self.offsets.clear();
+        }
+        let mut next = known.unwrap_or(0);
+        while next + 1 < list.len()
+            && let Some(seal) = list[next].seal()
+        {
+            if seal.aborted_bytes > 0 {
+                self.offsets.push(seal.base_offset..seal.end_offset);
+            }
+            next += 1;
+        }
+        self.next = (list[next].base, Arc::downgrade(&list[next]));
+        let trimmed = self.offsets.partition_point(|one| one.end <= list[0].base);
+        self.offsets.drain(..trimmed);
+        next
+    }
+}
 
 /// Reads the aborted transactions of a segment from the batches; `saved` has the offsets of all producer snapshots.
 fn scan_aborted(
@@ -99,22 +135,25 @@ impl Log {
         // In this order: when a segment is sealed in the meantime, its entries are here or in its file, or in both.
         let mut found = Overlap::of(range);
         self.transactions.find_aborted(&mut found);
-        let first = segments.partition_point(|segment| segment.end() <= found.range.start);
+        let mut next = segments.partition_point(|segment| segment.end() <= found.range.start);
         found.is_complete = false;
-        for segment in &segments[first..] {
+        while let Some(segment) = segments.get(next) {
+            next += 1;
             // A segment that is not sealed is followed by none that is, except after a lost seal.
             let Some(seal) = segment.seal() else { continue };
-            if seal.aborted_bytes > 0 {
-                match self.load_aborted(segment, &seal) {
-                    Ok(aborted) => {
-                        let from = found.range.start;
-                        let first = aborted.partition_point(|one| one.marker < from);
-                        found.look_at(&aborted[first..]);
-                        self.repair_if_needed(segment);
-                    }
-                    Err(_) if segment.is_gone() => return Ok(None),
-                    Err(error) => return Err(self.on_failed_read(error)),
+            if seal.aborted_bytes == 0 {
+                next = self.skip_without_aborted(segments, next);
+                continue;
+            }
+            match self.load_aborted(segment, &seal) {
+                Ok(aborted) => {
+                    let from = found.range.start;
+                    let first = aborted.partition_point(|one| one.marker < from);
+                    found.look_at(&aborted[first..]);
+                    self.repair_if_needed(segment);
                 }
+                Err(_) if segment.is_gone() => return Ok(None),
+                Err(error) => return Err(self.on_failed_read(error)),
             }
             if found.is_complete {
                 break;
@@ -124,6 +163,26 @@ impl Log {
         found.sort_unstable_by_key(|one| (one.first, one.marker));
         found.dedup();
         Ok(Some(found))
+    }
+
+    /// The index of the first segment from `from` on that may have aborted transactions.
+    fn skip_without_aborted(&self, segments: &[Arc<Segment>], from: usize) -> usize {
+        if from + 1 >= segments.len() {
+            return from;
+        }
+        let mut places = self.aborted_places.lock();
+        // The places may be those of a newer list, which lacks markers whose records this one still has.
+        let is_current = std::ptr::eq(self.segments.read().as_slice(), segments);
+        if mutate!(!is_current, NewerPlacesBelieved => false) {
+            return from;
+        }
+        let uncovered = places.extend(segments);
+        let offsets = &places.offsets;
+        let place = offsets.get(offsets.partition_point(|one| one.end <= segments[from].base));
+        let found = place.map_or(uncovered, |place| {
+            segments.partition_point(|segment| segment.end() <= place.start)
+        });
+        found.max(from)
     }
 
     /// The aborted transactions of a sealed segment.

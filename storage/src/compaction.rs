@@ -48,6 +48,7 @@ mod swap;
 
 pub(crate) use cleaned::Cleaned;
 pub use range::Dirt;
+pub(crate) use range::Tally;
 
 use batch_reader::{BatchReader, ReadBatch, Trouble};
 use copy::Copying;
@@ -145,11 +146,38 @@ impl Log {
     pub fn dirt(&self, now: ExpiryTime, stable_end: Offset) -> Option<Dirt> {
         let options = self.options().compaction?;
         self.check_online().ok()?;
-        let infos = self.segment_infos(now.stamp());
-        let eligible = range::eligible(&infos, &options, now, stable_end);
-        let mut dirt = range::dirt(eligible, &options, now.stamp(), self.clean_end());
-        dirt.is_due |= self.has_only_tombstones_to_remove(eligible, &options, now);
+        let (list, clean_end) = (self.dated_segments(now.stamp()), self.clean_end());
+        let (eligible, _) = self.eligible(&list, &options, now, stable_end, clean_end);
+        let since = dirty_since_ms(&list, clean_end);
+        let mut dirt = eligible.dirt(&options, now.stamp(), since);
+        dirt.is_due |= self.has_only_tombstones_to_remove(eligible.end, &options, now);
         Some(dirt)
+    }
+
+    /// Before this time, [`Self::dirt`] and [`Self::roll_for_compaction`] find no more than at `now` unless the log, its options or
+    /// `stable_end` change.
+    #[must_use]
+    pub fn compaction_deadline(&self, now: ExpiryTime, stable_end: Offset) -> Timestamp {
+        let never = Timestamp::from_millis(i64::MAX);
+        let Some(options) = self.options().compaction else {
+            return never;
+        };
+        let (list, clean_end) = (self.dated_segments(now.stamp()), self.clean_end());
+        let (_, next) = self.eligible(&list, &options, now, stable_end, clean_end);
+        let active_since = list.last().and_then(|last| last.first_append());
+        let last_pass = self.last_compacted();
+        let waits = [
+            next.map(|next| (next.written_ms, options.lag_min_ms)),
+            dirty_since_ms(&list, clean_end).zip(options.lag_max_ms),
+            active_since.map(Timestamp::millis).zip(options.lag_max_ms),
+            last_pass.map(|at| (at.millis(), options.tombstone_retention_ms)),
+        ];
+        let deadlines = waits
+            .into_iter()
+            .flatten()
+            .filter(|&(since, wait)| now.age_ms(Timestamp::from_millis(since)) < Some(wait))
+            .map(|(since, wait)| since.saturating_add(wait));
+        deadlines.min().map_or(never, Timestamp::from_millis)
     }
 
     /// The part of `bytes_max` that the keys of the next pass can use: enough for a different key in each new record.
@@ -159,23 +187,47 @@ impl Log {
         KeyMap::entries_for(keys, bytes_max) * ENTRY_BYTES
     }
 
-    fn segment_infos(&self, now: Timestamp) -> Vec<SegmentInfo> {
-        let list = self.dated_segments(now);
-        list.iter().map(|one| SegmentInfo::of(one)).collect()
+    /// The [dated](Self::dated_segments) segments that may be compacted, and the first one that may not.
+    fn eligible(
+        &self,
+        list: &Arc<Vec<Arc<Segment>>>,
+        options: &CompactionOptions,
+        now: ExpiryTime,
+        stable_end: Offset,
+        clean_end: Offset,
+    ) -> (Tally, Option<SegmentInfo>) {
+        let add = |tally: Tally, segment: &Segment| {
+            let info = SegmentInfo::of(segment);
+            let may_go = info.may_go(options, now, stable_end);
+            may_go.then(|| tally.with(&info, clean_end))
+        };
+        let holds = |tally: Tally| {
+            mutate!(
+                tally.holds(options, now, stable_end, clean_end),
+                EligibleForGood => true
+            )
+        };
+        let (mut tally, rest) = self.tally.fold(list, holds, add);
+        for segment in rest {
+            let Some(more) = add(tally, segment) else {
+                return (tally, Some(SegmentInfo::of(segment)));
+            };
+            tally = more;
+        }
+        (tally, None)
     }
 
     /// Whether tombstones have expired in a log without new records, which no other pass would remove.
     fn has_only_tombstones_to_remove(
         &self,
-        eligible: &[SegmentInfo],
+        eligible_end: Offset,
         options: &CompactionOptions,
         now: ExpiryTime,
     ) -> bool {
-        let clean_end = self.clean_end();
-        let Some(last) = eligible.last().filter(|last| last.end <= clean_end) else {
+        if eligible_end > self.clean_end() {
             return false;
-        };
-        let range = self.log_start()..last.end;
+        }
+        let range = self.log_start()..eligible_end;
         let cleaned = self.cleaned.lock();
         mutate!(
             cleaned.has_expired_tombstones(range, now, options.tombstone_retention_ms),
@@ -212,16 +264,23 @@ impl Log {
             return Ok(None);
         }
         let history = self.history.load(Ordering::Acquire);
-        let infos = self.segment_infos(input.now.stamp());
-        let eligible = range::eligible(&infos, &options, input.now, input.stable_end);
-        let Some(end) = eligible.last().map(|last| last.end) else {
+        let list = self.dated_segments(input.now.stamp());
+        let (eligible, _) = self.eligible(
+            &list,
+            &options,
+            input.now,
+            input.stable_end,
+            self.clean_end(),
+        );
+        let end = eligible.end;
+        if end == Offset::ZERO {
             return Ok(None);
-        };
+        }
         let retention_ms = options.tombstone_retention_ms;
         // A removed tombstone is gone for good. What justifies that becomes durable before anything is removed.
         let tombstones_end = self.cleaned.lock().tombstones_end(input.now, retention_ms);
         let from = self.clean_end();
-        if from >= end && !self.has_only_tombstones_to_remove(eligible, &options, input.now) {
+        if from >= end && !self.has_only_tombstones_to_remove(end, &options, input.now) {
             return Ok(None);
         }
         let keys = end.records_since(from);
@@ -450,6 +509,12 @@ impl Drop for Compaction {
             copying.discard(&self.log);
         }
     }
+}
+
+/// When the first segment with records from the clean end on was begun.
+fn dirty_since_ms(list: &[Arc<Segment>], clean_end: Offset) -> Option<i64> {
+    let dirty = list.get(list.partition_point(|one| one.end() <= clean_end))?;
+    Some(SegmentInfo::of(dirty).begun_ms())
 }
 
 /// Notes the keys of a batch that begins at or after `at`. Returns where to continue. If the map is full, the pass ends

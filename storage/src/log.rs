@@ -16,10 +16,11 @@ use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::record_batch::BatchHeader;
 use parking_lot::{Mutex, RwLock};
 
+use crate::aborted_index::AbortedPlaces;
 use crate::allowance::KeptZeros;
 use crate::background::{DurableCallback, Shared};
 use crate::checkpoint::{Checkpoint, RecoveryPoint};
-use crate::compaction::Cleaned;
+use crate::compaction::{Cleaned, Tally};
 use crate::doubts::Doubts;
 use crate::epoch_checkpoint::{EpochCache, EpochEnd};
 use crate::error::{DamageKind, OfflineReason, ReadError, StorageError};
@@ -29,8 +30,8 @@ use crate::pages::BLOCK_BYTES;
 use crate::partition_meta::PartitionMeta;
 use crate::producer_tracking::{Earlier, ProducerTracking, Rebuilt};
 use crate::seal::Seal;
-use crate::sealed_sum::SealedSum;
-use crate::segment::{BatchPlace, Segment};
+use crate::sealed_sum::{SealedFold, SealedSum};
+use crate::segment::{BatchPlace, KnownTimes, Segment};
 use crate::small_file;
 use crate::tail::{Prepared, Tail};
 use crate::time_index::IndexBuilder;
@@ -132,7 +133,11 @@ impl Writer {
 }
 
 /// The place of the segment with this base and this address, if it is in the list.
-fn index_of(list: &[Arc<Segment>], base: Offset, address: *const Segment) -> Option<usize> {
+pub(crate) fn index_of(
+    list: &[Arc<Segment>],
+    base: Offset,
+    address: *const Segment,
+) -> Option<usize> {
     let index = list.binary_search_by_key(&base, |one| one.base).ok()?;
     std::ptr::eq(Arc::as_ptr(&list[index]), address).then_some(index)
 }
@@ -212,6 +217,10 @@ pub struct Log {
     pub(crate) segments: RwLock<Arc<Vec<Arc<Segment>>>>,
     size_sum: SealedSum,
     disk_sum: SealedSum,
+    pub(crate) known_times: KnownTimes,
+    /// The segments that may be compacted.
+    pub(crate) tally: SealedFold<Tally>,
+    pub(crate) aborted_places: Mutex<AbortedPlaces>,
     pub(crate) epochs: RwLock<EpochCache>,
     pub(crate) writer: Mutex<Writer>,
     pub(crate) sync: Mutex<SyncState>,
@@ -301,6 +310,9 @@ impl Log {
             segments: RwLock::new(Arc::new(parts.segments)),
             size_sum: SealedSum::default(),
             disk_sum: SealedSum::default(),
+            known_times: KnownTimes::default(),
+            tally: SealedFold::default(),
+            aborted_places: Mutex::default(),
             writer: Mutex::new(Writer {
                 options: parts.options,
                 names_dirty: parts.dirty,
@@ -388,7 +400,12 @@ impl Log {
     /// Bytes of all batches.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
-        self.size_sum.of(&self.segment_list(), Segment::log_bytes)
+        self.bytes_of(&self.segment_list())
+    }
+
+    /// The same according to a list of this log's segments.
+    pub(crate) fn bytes_of(&self, list: &Arc<Vec<Arc<Segment>>>) -> u64 {
+        self.size_sum.of(list, Segment::log_bytes)
     }
 
     /// The disk space that a copy of the log needs, in whole blocks and without space ahead. Asks no file for its size.

@@ -22,6 +22,7 @@ mod damaged_reads;
 mod deferred;
 mod expiry;
 mod failures;
+mod idle_work;
 mod journal_crashes;
 mod journal_failures;
 mod journal_overlap;

@@ -129,6 +129,11 @@ highwater_protocol::mutants! {
     DecidedIsStable,
     /// A segment is sealed without its aborted transactions: readers get their records.
     SealForgetsAborted,
+    /// A reader with an older list of segments skips those in which the present list has no aborted transactions: it gets
+    /// aborted records.
+    NewerPlacesBelieved,
+    /// A segment that could once be compacted still can, although `min.compaction.lag.ms` was raised since.
+    EligibleForGood,
     /// Compaction removes a committed record because of a newer one that was aborted.
     AbortedKeyCounts,
     /// Compaction removes a marker before the last batch of its transaction: a replica that is filled from this log waits

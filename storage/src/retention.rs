@@ -31,6 +31,14 @@ impl SegmentInfo {
             max_timestamp_ms: Some(segment.time_ms()),
         }
     }
+
+    /// A timestamp in the future counts as the time of its append.
+    fn of_written(segment: &Segment) -> Self {
+        // The end is read first, so that the time covers all records before it.
+        let mut info = Self::of(segment);
+        info.max_timestamp_ms = Some(segment.written_ms());
+        info
+    }
 }
 
 impl Log {
@@ -56,18 +64,48 @@ impl Log {
         list[first..].iter().map(|one| one.bytes_from(from)).sum()
     }
 
+    /// Whether [`plan`] may select some of [`Self::segments_from`]. Only the oldest one decides that, so periodic work asks this
+    /// before it lists them all.
+    #[must_use]
+    pub fn may_expire_from(
+        &self,
+        from: Offset,
+        policy: &Policy,
+        now: ExpiryTime,
+        high_watermark: Offset,
+    ) -> bool {
+        let oldest = self.oldest_from(from, policy, SegmentInfo::of);
+        oldest.is_some_and(|(oldest, rest)| policy.may_select(&oldest, rest, now, high_watermark))
+    }
+
+    /// The first segment with records from an offset on, and the bytes of the later ones if the policy has a use for them.
+    fn oldest_from(
+        &self,
+        from: Offset,
+        policy: &Policy,
+        describe: fn(&Segment) -> SegmentInfo,
+    ) -> Option<(SegmentInfo, u64)> {
+        let list = self.segment_list();
+        let first = list.partition_point(|segment| segment.end() <= from);
+        let oldest = describe(list.get(first)?);
+        let rest = policy.retention_bytes.map_or(0, |_| {
+            let before: u64 = list[..first].iter().map(|one| one.log_bytes()).sum();
+            self.bytes_of(&list).saturating_sub(before + oldest.bytes)
+        });
+        Some((oldest, rest))
+    }
+
     /// The end of the segments before `bound` that exceed a local retention. Their records are not deleted, so a timestamp in
     /// the future does not hold them back, nor does a time that is suspended.
     #[must_use]
     pub fn evictable(&self, policy: &Policy, now: ExpiryTime, bound: Offset) -> Option<Offset> {
         let list = self.dated_segments(now.stamp());
-        let infos = list.iter().map(|segment| {
-            // The end is read first, so that the time covers all records before it.
-            let mut info = SegmentInfo::of(segment);
-            info.max_timestamp_ms = Some(segment.written_ms());
-            info
-        });
         let now = ExpiryTime::exact(now.due());
+        let (oldest, rest) = self.oldest_from(Offset::ZERO, policy, SegmentInfo::of_written)?;
+        if !policy.may_select(&oldest, rest, now, bound) {
+            return None;
+        }
+        let infos = list.iter().map(|one| SegmentInfo::of_written(one));
         plan(&infos.collect::<Vec<_>>(), policy, now, bound).filter(|to| *to > self.log_start())
     }
 }
@@ -79,6 +117,29 @@ pub struct Policy {
     pub retention_ms: Option<i64>,
     /// Segments may be deleted as long as the rest is at least this large.
     pub retention_bytes: Option<u64>,
+}
+
+impl Policy {
+    /// Whether [`plan`] may select anything of segments that begin with `oldest`, if the others have at most `rest_bytes`.
+    #[must_use]
+    pub fn may_select(
+        &self,
+        oldest: &SegmentInfo,
+        rest_bytes: u64,
+        now: ExpiryTime,
+        high_watermark: Offset,
+    ) -> bool {
+        // The plan passes over an empty segment.
+        oldest.bytes == 0
+            || (oldest.end <= high_watermark && self.is_exceeded(oldest, rest_bytes, now))
+    }
+
+    fn is_exceeded(&self, oldest: &SegmentInfo, rest_bytes: u64, now: ExpiryTime) -> bool {
+        let times = self.retention_ms.zip(oldest.max_timestamp_ms);
+        let too_old = times
+            .is_some_and(|(keep, newest)| now.age_ms(Timestamp::from_millis(newest)) > Some(keep));
+        too_old || self.retention_bytes.is_some_and(|keep| rest_bytes >= keep)
+    }
 }
 
 /// The offset up to which to trim, if any. The oldest segments go first and without gap, also the last one, but never
@@ -97,12 +158,8 @@ pub fn plan(
         LastSegmentStays => &segments[..segments.len().saturating_sub(1)]
     );
     for segment in deletable.iter().filter(|segment| segment.bytes > 0) {
-        let times = policy.retention_ms.zip(segment.max_timestamp_ms);
-        let too_old = times
-            .is_some_and(|(keep, newest)| now.age_ms(Timestamp::from_millis(newest)) > Some(keep));
         let rest = left.saturating_sub(segment.bytes);
-        let too_much = policy.retention_bytes.is_some_and(|keep| rest >= keep);
-        if segment.end > high_watermark || !(too_old || too_much) {
+        if segment.end > high_watermark || !policy.is_exceeded(segment, rest, now) {
             break;
         }
         left -= segment.bytes;

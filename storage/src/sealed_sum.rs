@@ -1,6 +1,6 @@
-//! Sums over the segments of a log that measure each sealed segment only once.
+//! Sums and other results over the segments of a log that look at each sealed segment only once.
 //!
-//! Heartbeats and disk reports ask for the size of every log again and again, which must not cost more as the logs get older.
+//! Heartbeats, retention and the compactor ask about every log again and again, which must not cost more as the logs get older.
 
 use std::sync::{Arc, Weak};
 
@@ -8,19 +8,68 @@ use parking_lot::Mutex;
 
 use crate::segment::Segment;
 
-/// One sum of one log.
+/// One result of one log, which is computed anew when the list of segments changes.
 #[derive(Debug, Default)]
-pub(crate) struct SealedSum(Mutex<Prefix>);
+pub(crate) struct SealedFold<T>(Mutex<Prefix<T>>);
 
 /// The first segments of a list, all sealed.
 #[derive(Debug, Default)]
-struct Prefix {
+struct Prefix<T> {
     /// While this exists, every change gives the list another address, even one by [`Arc::make_mut`]. A strong reference would
     /// keep deleted segments alive, and make each roll copy the list.
     list: Weak<Vec<Arc<Segment>>>,
     count: usize,
-    sum: u64,
+    value: T,
 }
+
+impl<T: Copy + Default> SealedFold<T> {
+    /// Adds sealed segments to the result of the earlier calls, until `add` refuses one. Begins again unless that result still
+    /// `holds`. Returns the new result, and the segments that it lacks.
+    pub(crate) fn fold<'a>(
+        &self,
+        list: &'a Arc<Vec<Arc<Segment>>>,
+        holds: impl FnOnce(T) -> bool,
+        add: impl Fn(T, &Segment) -> Option<T>,
+    ) -> (T, &'a [Arc<Segment>]) {
+        let mut prefix = self.0.lock();
+        if !std::ptr::eq(prefix.list.as_ptr(), Arc::as_ptr(list)) || !holds(prefix.value) {
+            *prefix = Prefix {
+                list: Arc::downgrade(list),
+                count: 0,
+                value: T::default(),
+            };
+        }
+        // A truncation can shorten the last segment without a change of the list, even if that segment is sealed.
+        while prefix.count + 1 < list.len()
+            && list[prefix.count].is_sealed()
+            && let Some(value) = add(prefix.value, &list[prefix.count])
+        {
+            prefix.value = value;
+            prefix.count += 1;
+        }
+        (prefix.value, &list[prefix.count..])
+    }
+
+    /// Must be called after a sealed segment has changed in a way that matters for the result.
+    pub(crate) fn forget(&self) {
+        *self.0.lock() = Prefix::default();
+    }
+}
+
+impl SealedFold<()> {
+    /// The list without its first sealed segments for which `is_done` has once held.
+    pub(crate) fn skip<'a>(
+        &self,
+        list: &'a Arc<Vec<Arc<Segment>>>,
+        is_done: impl Fn(&Segment) -> bool,
+    ) -> &'a [Arc<Segment>] {
+        let ((), rest) = self.fold(list, |()| true, |(), one| is_done(one).then_some(()));
+        rest
+    }
+}
+
+/// One sum of one log.
+pub(crate) type SealedSum = SealedFold<u64>;
 
 impl SealedSum {
     /// The sum of `measure`, which must be the same function in each call.
@@ -29,22 +78,8 @@ impl SealedSum {
         list: &Arc<Vec<Arc<Segment>>>,
         measure: impl Fn(&Segment) -> u64,
     ) -> u64 {
-        let mut prefix = self.0.lock();
-        if !std::ptr::eq(prefix.list.as_ptr(), Arc::as_ptr(list)) {
-            *prefix = Prefix {
-                list: Arc::downgrade(list),
-                count: 0,
-                sum: 0,
-            };
-        }
-        // A truncation can shorten the last segment without a change of the list, even if that segment is sealed.
-        while prefix.count + 1 < list.len() && list[prefix.count].is_sealed() {
-            let bytes = measure(&list[prefix.count]);
-            prefix.sum += bytes;
-            prefix.count += 1;
-        }
-        let rest = list[prefix.count..].iter().map(|segment| measure(segment));
-        prefix.sum + rest.sum::<u64>()
+        let (sum, rest) = self.fold(list, |_| true, |sum, one| Some(sum + measure(one)));
+        sum + rest.iter().map(|segment| measure(segment)).sum::<u64>()
     }
 }
 

@@ -30,9 +30,9 @@ mod waits;
 
 use loads::FreshMark;
 use read_ends::ReadEnds;
-pub(crate) use times::SavedTime;
 use times::Times;
 pub use times::is_untimed;
+pub(crate) use times::{KnownTimes, SavedTime};
 use unverified::Unverified;
 
 /// No record so far.
@@ -266,10 +266,14 @@ impl Segment {
     }
 
     pub(crate) fn end(&self) -> Offset {
+        #[cfg(test)]
+        crate::testing::count_look();
         Offset::new(self.end.load(Ordering::Acquire))
     }
 
     pub(crate) fn log_bytes(&self) -> u64 {
+        #[cfg(test)]
+        crate::testing::count_look();
         self.log_bytes.load(Ordering::Acquire)
     }
 
@@ -301,11 +305,15 @@ impl Segment {
 
     /// Whether the seal is on disk.
     pub(crate) fn is_sealed(&self) -> bool {
+        #[cfg(test)]
+        crate::testing::count_look();
         matches!(*self.index.read(), SegmentIndex::Sealed(..))
     }
 
     /// The seal, if it is on disk.
     pub(crate) fn seal(&self) -> Option<Seal> {
+        #[cfg(test)]
+        crate::testing::count_look();
         match &*self.index.read() {
             SegmentIndex::Sealed(seal, _) => Some(*seal),
             SegmentIndex::Memory(_) => None,

@@ -472,8 +472,12 @@ impl Log {
             retention_bytes: options.retention_bytes,
         };
         let list = self.dated_segments(now.stamp());
-        self.check_ages(&list, &policy, now, high_watermark)?;
-        let mut outcome = self.delete_by(&list, &policy, now, high_watermark)?;
+        let mut outcome = if self.may_expire_from(Offset::ZERO, &policy, now, high_watermark) {
+            self.check_ages(&list, &policy, now, high_watermark)?;
+            self.delete_by(&list, &policy, now, high_watermark)?
+        } else {
+            self.nothing_deleted()
+        };
         if let Some(keep) = options.retention_bytes {
             let start = self.start_for_size(keep);
             if let Some(to) = start.map_err(|error| self.cannot_read(error))? {
@@ -496,7 +500,11 @@ impl Log {
             retention_ms,
             retention_bytes: None,
         };
-        self.check_ages(&self.dated_segments(now.stamp()), &policy, now, Offset::MAX)?;
+        let list = self.dated_segments(now.stamp());
+        let unchecked = self.ages_checked_until(Offset::ZERO);
+        if self.may_expire_from(unchecked, &policy, now, Offset::MAX) {
+            self.check_ages(&list, &policy, now, Offset::MAX)?;
+        }
         self.roll_for_retention(now.stamp(), retention_ms)
     }
 
@@ -567,8 +575,7 @@ impl Log {
     /// The index of the segment cannot be read.
     pub fn start_for_size(&self, keep: u64) -> Result<Option<Offset>, ReadError> {
         let list = self.segment_list();
-        let bytes: u64 = list.iter().map(|segment| segment.log_bytes()).sum();
-        let excess = bytes.saturating_sub(keep);
+        let excess = self.bytes_of(&list).saturating_sub(keep);
         let is_due = mutate!(self.is_worth_a_copy(excess), LargeSegmentExceedsSize => false);
         let Some(first) = list.first().filter(|_| is_due) else {
             return Ok(None);
@@ -612,9 +619,18 @@ impl Log {
             retention_ms: None,
             retention_bytes: self.writer.lock().options.retention_bytes,
         };
-        let list = self.segment_list();
         let never = ExpiryTime::suspended(Timestamp::default());
-        self.delete_by(&list, &policy, never, high_watermark)
+        if !self.may_expire_from(Offset::ZERO, &policy, never, high_watermark) {
+            return Ok(self.nothing_deleted());
+        }
+        self.delete_by(&self.segment_list(), &policy, never, high_watermark)
+    }
+
+    fn nothing_deleted(&self) -> RetentionOutcome {
+        RetentionOutcome {
+            log_start: self.log_start(),
+            ..Default::default()
+        }
     }
 
     fn delete_by(
@@ -627,10 +643,7 @@ impl Log {
         let infos: Vec<_> = list.iter().map(|one| SegmentInfo::of(one)).collect();
         let to = retention::plan(&infos, policy, now, high_watermark);
         let before = self.size_bytes();
-        let mut outcome = RetentionOutcome {
-            log_start: self.log_start(),
-            ..Default::default()
-        };
+        let mut outcome = self.nothing_deleted();
         if let Some(to) = to.filter(|to| *to > outcome.log_start) {
             outcome.log_start = self.trim_prefix(to)?;
             // An empty last segment does not count.

@@ -154,6 +154,10 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         SealForgetsAborted => {
             &["the_list_of_aborted_transactions_survives_a_crash_right_after_a_segment_roll"]
         }
+        NewerPlacesBelieved => &["a_read_skips_only_segments_without_aborted_transactions"],
+        EligibleForGood => {
+            &["the_compactable_part_of_an_unchanged_log_follows_the_clock_and_the_settings"]
+        }
         JournalNotSynced | JournalNotReplayed => {
             &["a_block_that_wraps_around_the_journal_end_is_replayed_fully_or_not_at_all"]
         }

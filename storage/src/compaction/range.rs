@@ -35,8 +35,19 @@ impl SegmentInfo {
     }
 
     /// The time of the first append. If that is not known, the time of the newest record is a bound from above.
-    fn begun_ms(&self) -> i64 {
+    pub(super) fn begun_ms(&self) -> i64 {
         self.first_append_ms.unwrap_or(self.written_ms)
+    }
+
+    /// Whether it is finished and has only committed records, none of which is too young. `stable_end` is the end of the
+    /// committed records.
+    pub(super) fn may_go(
+        &self,
+        options: &CompactionOptions,
+        now: ExpiryTime,
+        stable_end: Offset,
+    ) -> bool {
+        self.is_sealed && self.end <= stable_end && is_old_enough(self.written_ms, options, now)
     }
 
     /// The bytes from an offset on, if all records have the same size.
@@ -73,46 +84,76 @@ impl Dirt {
     }
 }
 
-/// The segments that may be compacted, oldest first: finished ones with only committed records, none of which is too
-/// young. `stable_end` is the end of the committed records.
-pub(super) fn eligible<'a>(
-    segments: &'a [SegmentInfo],
-    options: &CompactionOptions,
-    now: ExpiryTime,
-    stable_end: Offset,
-) -> &'a [SegmentInfo] {
-    let is_old_enough = |segment: &SegmentInfo| {
-        options.lag_min_ms == 0
-            || now.age_ms(Timestamp::from_millis(segment.written_ms)) >= Some(options.lag_min_ms)
-    };
-    let may_go = |segment: &SegmentInfo| {
-        segment.is_sealed && segment.end <= stable_end && is_old_enough(segment)
-    };
-    let count = segments.iter().take_while(|one| may_go(one)).count();
-    &segments[..count]
+fn is_old_enough(written_ms: i64, options: &CompactionOptions, now: ExpiryTime) -> bool {
+    options.lag_min_ms == 0
+        || now.age_ms(Timestamp::from_millis(written_ms)) >= Some(options.lag_min_ms)
 }
 
-/// Measures a log. `eligible` are the segments that may be compacted, `clean_end` is where the next pass begins.
-pub(super) fn dirt(
-    eligible: &[SegmentInfo],
-    options: &CompactionOptions,
-    now: Timestamp,
+/// Sums over the first segments of a log, all of which [may be compacted](SegmentInfo::may_go).
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Tally {
+    /// The end of the last one; zero if there is none.
+    pub(super) end: Offset,
+    /// The latest of their times.
+    written_ms: Option<i64>,
+    bytes: u64,
+    /// The bytes from `clean_end` on.
+    dirty_bytes: u64,
     clean_end: Offset,
-) -> Dirt {
-    let dirty = eligible.partition_point(|segment| segment.end <= clean_end);
-    let dirty = &eligible[dirty..];
-    let dirty_bytes = dirty.iter().map(|one| one.bytes_from(clean_end)).sum();
-    let bytes = eligible.iter().map(|segment| segment.bytes).sum();
-    let wanted = u128::from(bytes) * u128::from(options.dirty_millionths_min);
-    let is_dirty_enough = u128::from(dirty_bytes) * 1_000_000 >= wanted;
-    let oldest = dirty.first().map(SegmentInfo::begun_ms);
-    let has_waited = |(lag_max, oldest): (i64, i64)| now.millis().saturating_sub(oldest) >= lag_max;
-    let is_overdue = dirty_bytes > 0 && options.lag_max_ms.zip(oldest).is_some_and(has_waited);
-    Dirt {
-        dirty_bytes,
-        bytes,
-        is_due: dirty_bytes > 0 && is_dirty_enough || is_overdue,
-        is_overdue,
+}
+
+impl Tally {
+    /// The same with the next segment. `clean_end` is where the next pass begins.
+    pub(super) fn with(self, segment: &SegmentInfo, clean_end: Offset) -> Self {
+        let dirty_bytes = if segment.end > clean_end {
+            segment.bytes_from(clean_end)
+        } else {
+            0
+        };
+        Self {
+            end: segment.end,
+            written_ms: self.written_ms.max(Some(segment.written_ms)),
+            bytes: self.bytes + segment.bytes,
+            dirty_bytes: self.dirty_bytes + dirty_bytes,
+            clean_end,
+        }
+    }
+
+    /// Whether all its segments may still be compacted, and their bytes are still as dirty.
+    pub(super) fn holds(
+        self,
+        options: &CompactionOptions,
+        now: ExpiryTime,
+        stable_end: Offset,
+        clean_end: Offset,
+    ) -> bool {
+        let is_old = |newest| is_old_enough(newest, options, now);
+        self.clean_end == clean_end && self.end <= stable_end && self.written_ms.is_none_or(is_old)
+    }
+
+    /// Measures a log. `dirty_since_ms` is when the first segment after the clean end was begun.
+    pub(super) fn dirt(
+        self,
+        options: &CompactionOptions,
+        now: Timestamp,
+        dirty_since_ms: Option<i64>,
+    ) -> Dirt {
+        let (dirty_bytes, bytes) = (self.dirty_bytes, self.bytes);
+        let wanted = u128::from(bytes) * u128::from(options.dirty_millionths_min);
+        let is_dirty_enough = u128::from(dirty_bytes) * 1_000_000 >= wanted;
+        let has_waited =
+            |(lag_max, since): (i64, i64)| now.millis().saturating_sub(since) >= lag_max;
+        let is_overdue = dirty_bytes > 0
+            && options
+                .lag_max_ms
+                .zip(dirty_since_ms)
+                .is_some_and(has_waited);
+        Dirt {
+            dirty_bytes,
+            bytes,
+            is_due: dirty_bytes > 0 && is_dirty_enough || is_overdue,
+            is_overdue,
+        }
     }
 }
 
@@ -184,7 +225,8 @@ mod tests {
         let mut all = segments(&[1; 5]);
         let now = ExpiryTime::exact(Timestamp::from_millis(499));
         let count = |all: &[SegmentInfo], options, stable_end| {
-            eligible(all, &options, now, Offset::new(stable_end)).len()
+            let may_go = |one: &&SegmentInfo| one.may_go(&options, now, Offset::new(stable_end));
+            all.iter().take_while(may_go).count()
         };
         assert_eq!(count(&all, OPTIONS, 50), 5);
         assert_eq!(count(&all, OPTIONS, 49), 4);
@@ -201,7 +243,13 @@ mod tests {
     fn compaction_is_due_when_the_dirty_ratio_or_the_max_lag_is_reached() {
         let all = segments(&[300, 100, 100]);
         let now = Timestamp::from_millis(1000);
-        let of = |options, clean_end| dirt(&all, &options, now, Offset::new(clean_end));
+        let of = |options: CompactionOptions, clean_end: u64| {
+            let clean_end = Offset::new(clean_end);
+            let add = |tally: Tally, one: &SegmentInfo| tally.with(one, clean_end);
+            let dirty = all.iter().find(|one| one.end > clean_end);
+            let tally = all.iter().fold(Tally::default(), add);
+            tally.dirt(&options, now, dirty.map(SegmentInfo::begun_ms))
+        };
         let seen = of(OPTIONS, 10);
         assert_eq!((seen.dirty_bytes, seen.bytes), (200, 500));
         assert!(!seen.is_due);
@@ -214,7 +262,7 @@ mod tests {
         assert!(of(lag(900), 10).is_due);
         assert!(!of(lag(901), 10).is_due);
         assert!(!of(lag(0), 30).is_due, "there is nothing to do");
-        assert!(!dirt(&[], &lag(0), now, Offset::ZERO).is_due);
+        assert!(!Tally::default().dirt(&lag(0), now, Some(0)).is_due);
     }
 
     #[test]

@@ -27,6 +27,7 @@ use crate::layout::SegmentFileKind;
 use crate::log::{Log, SyncState};
 use crate::mutant::{Mutant, mutate};
 use crate::read_damage::is_damage;
+use crate::sealed_sum::SealedFold;
 use crate::small_file::{self, Fields, Kind, SmallFileError};
 
 const KIND: Kind = *b"HWtm";
@@ -97,6 +98,17 @@ impl Default for Times {
     }
 }
 
+/// The first segments of a log whose times need no further work.
+#[derive(Debug, Default)]
+pub(crate) struct KnownTimes {
+    /// Those that were dated, with the latest of their first appends.
+    dated: SealedFold<Option<Timestamp>>,
+    /// Those that cannot lack a floor.
+    checked: SealedFold<()>,
+    /// Those whose files are up to date.
+    saved: SealedFold<()>,
+}
+
 impl Segment {
     /// Notes the time of an append, before its batches are published.
     pub(crate) fn note_append(&self, batches: &[BatchPlace], now: Timestamp) {
@@ -148,6 +160,8 @@ impl Segment {
 
     /// What was appended at an unknown time counts as appended now.
     fn date(&self, now: Timestamp) {
+        #[cfg(test)]
+        crate::testing::count_look();
         let (now, order) = (now.millis(), Ordering::Relaxed);
         for time in [&self.times.last_append, &self.times.floor] {
             // Fails if the time is known.
@@ -160,6 +174,8 @@ impl Segment {
     /// Whether [`Self::time_ms`] may be too early until [`Log::check_floor`] has run. A floor from an append since the start is
     /// later than any that was lost.
     fn may_lack_floor(&self) -> bool {
+        #[cfg(test)]
+        crate::testing::count_look();
         self.times.is_unchecked.load(Ordering::Acquire)
             && self.times.floor.load(Ordering::Relaxed) == NO_TIMESTAMP
     }
@@ -197,6 +213,15 @@ impl Segment {
         }
     }
 
+    /// Whether the floor is known, and the file has it or none is needed.
+    fn is_time_saved(&self) -> bool {
+        let (end, floor_ms) = (self.end(), self.floor_ms());
+        let saved = *self.times.saved.lock();
+        saved.map_or(floor_ms == NO_TIMESTAMP, |saved| {
+            floor_ms != UNKNOWN && saved == SavedTime { end, floor_ms }
+        })
+    }
+
     /// What must be written to the file, if anything. A floor is saved only for durable batches: after a crash, later ones
     /// could take the same offsets.
     fn unsaved_time(&self, durable_end: Offset, is_check: bool) -> Option<SavedTime> {
@@ -218,7 +243,13 @@ impl Log {
     /// The segments, of which none has an unknown time any more.
     pub(crate) fn dated_segments(&self, now: Timestamp) -> Arc<Vec<Arc<Segment>>> {
         let list = self.segment_list();
-        for segment in list.iter() {
+        // After the clock was set back, first appends may be in the future again.
+        let holds = |latest: Option<Timestamp>| latest <= Some(now);
+        let (_, rest) = self.known_times.dated.fold(&list, holds, |latest, one| {
+            one.date(now);
+            Some(latest.max(one.first_append()))
+        });
+        for segment in rest {
             segment.date(now);
         }
         list
@@ -242,6 +273,8 @@ impl Log {
             let path = segment.path(SegmentFileKind::Log);
             tracing::warn!(path = %path.display(), "the age of a segment is not known; its retention counts anew");
             times.floor.fetch_max(segment.last_append_ms(), order);
+            self.known_times.saved.forget();
+            self.tally.forget();
         }
         times.is_unchecked.store(false, Ordering::Release);
         Ok(())
@@ -252,7 +285,9 @@ impl Log {
     #[must_use]
     pub fn ages_checked_until(&self, from: Offset) -> Offset {
         let list = self.segment_list();
-        let mut later = list.iter().filter(|segment| segment.end() > from);
+        let checked = &self.known_times.checked;
+        let rest = checked.skip(&list, |segment| !segment.may_lack_floor());
+        let mut later = rest.iter().filter(|segment| segment.end() > from);
         let unchecked = later.find(|segment| segment.may_lack_floor());
         unchecked.map_or(Offset::MAX, |segment| segment.base)
     }
@@ -293,7 +328,8 @@ impl Log {
 
     /// Brings the files of all segments up to date.
     pub(crate) fn save_times(&self) -> Result<(), StorageError> {
-        for segment in self.segment_list().iter() {
+        let list = self.segment_list();
+        for segment in self.known_times.saved.skip(&list, Segment::is_time_saved) {
             let is_due = segment.unsaved_time(self.durable_end(), true).is_some();
             if mutate!(is_due, FloorNotUpdated => false) {
                 self.save_time(&mut self.lock_sync(), segment, true)?;
