@@ -97,7 +97,7 @@ impl Keeper {
         let (start, continues) = if self.is_copy() {
             let overlaps = !old.entries.is_empty() && local_start < old.end;
             let continues =
-                overlaps && (tiered != Tiered::On || self.continues_copy(state, old, now));
+                overlaps && (tiered != Tiered::On || self.continues_copy(state, view, old, now));
             // A replacement from a leader that is not sure of its log would lack keys.
             let is_ready = self.partition.high_watermark_is_known()
                 && self.upload_bound() >= self.settled_end();
@@ -146,13 +146,19 @@ impl Keeper {
         })
     }
 
-    fn continues_copy(&self, state: &State, copy: &Manifest, now: Timestamp) -> bool {
+    fn continues_copy(&self, state: &State, view: &View, copy: &Manifest, now: Timestamp) -> bool {
         let log = self.partition.log();
         let is_same_log = mutate!(self.has_end_of(copy), CopyAppendedToOtherLog => true);
         if !is_same_log || self.settled_end() > copy.end || !state.lost.is_empty() {
             return false;
         }
-        let (stored, local) = (copy.bytes_from(copy.start), log.size_bytes());
+        // The pointer has the sum of the entries, unless it was trimmed since its round.
+        let stored = if view.pointer.start == copy.start {
+            view.pointer.bytes
+        } else {
+            copy.bytes_from(copy.start)
+        };
+        let local = log.size_bytes();
         let made = copy.entries[0].uploaded;
         let is_old = age_ms(made, now) >= self.day_ms() && log.last_compacted() >= Some(made);
         let is_outdated = stored > 2 * local

@@ -11,12 +11,12 @@ use highwater_storage::retention::{self, Policy, SegmentInfo};
 use super::{Conditions, Keeper, Step, View, millis};
 use crate::error::TierError;
 use crate::host::Host;
-use crate::manifest::Manifest;
+use crate::manifest::{Entry, Manifest};
 use crate::manifests::Manifests;
 use crate::mutant::{Mutant, mutate};
 
 /// What retention by size must read from the local log.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Measured {
     /// The bytes after the stored records in their segment. An estimate that is too high would delete records early.
     pending_bytes: Option<u64>,
@@ -32,6 +32,20 @@ impl Measured {
             start: log.start_for_size(kept_bytes).ok().flatten(),
         }
     }
+}
+
+fn part_of(entry: &Entry) -> SegmentInfo {
+    SegmentInfo {
+        base: entry.first,
+        end: entry.end,
+        bytes: entry.bytes,
+        max_timestamp_ms: Some(entry.ages_from.millis()),
+    }
+}
+
+/// Where the local records begin that count beside the pieces.
+fn pending_start(view: &View) -> Offset {
+    mutate!(view.pointer.end, RetentionCountsTwice => Offset::ZERO).max(view.local_start)
 }
 
 impl Keeper {
@@ -136,6 +150,10 @@ impl Keeper {
         drop(state);
         let manifest = manifests.of(self.partition.key(), pointer);
         let (now, bound) = (host.expiry(), self.partition.high_watermark());
+        let is_estimate = measured == Measured::default();
+        if is_estimate && !self.may_expire(view, manifest.as_deref(), &policy, now, bound) {
+            return None;
+        }
         let parts = self.both_tiers(view, manifest.as_deref(), measured);
         let by_pieces = retention::plan(&parts, &policy, now, bound);
         // Records that are still local go when their segment would, even from the middle of a piece.
@@ -165,6 +183,30 @@ impl Keeper {
         })
     }
 
+    /// Whether retention may find anything by estimates. Only the oldest piece and the oldest segment decide that, so the cost does
+    /// not grow with what is stored.
+    fn may_expire(
+        &self,
+        view: &View,
+        manifest: Option<&Manifest>,
+        policy: &Policy,
+        now: ExpiryTime,
+        bound: Offset,
+    ) -> bool {
+        let (log, pointer) = (self.partition.log(), &view.pointer);
+        let may_go = |oldest: &Entry| {
+            // The pointer's bytes are too many after a trim without the manifest, but never too few.
+            let stored = pointer.bytes.saturating_sub(oldest.bytes);
+            let pending = policy
+                .retention_bytes
+                .map_or(0, |_| log.bytes_from(pending_start(view)));
+            policy.may_select(&part_of(oldest), stored.saturating_add(pending), now, bound)
+        };
+        let oldest = manifest.and_then(|manifest| manifest.entries_from(pointer.start).first());
+        (pointer.has_records() && oldest.is_none_or(may_go))
+            || log.may_expire_from(pointer.start.max(view.local_start), policy, now, bound)
+    }
+
     /// The pieces, and the segments after them.
     fn both_tiers(
         &self,
@@ -178,17 +220,8 @@ impl Keeper {
         }
         let mut parts = match manifest {
             Some(manifest) => {
-                let part = |entry: &crate::Entry| SegmentInfo {
-                    base: entry.first,
-                    end: entry.end,
-                    bytes: entry.bytes,
-                    max_timestamp_ms: Some(entry.ages_from.millis()),
-                };
-                manifest
-                    .entries_from(pointer.start)
-                    .iter()
-                    .map(part)
-                    .collect()
+                let entries = manifest.entries_from(pointer.start);
+                entries.iter().map(part_of).collect()
             }
             // Of unknown age, and never skipped as empty.
             None => vec![SegmentInfo {
@@ -198,8 +231,7 @@ impl Keeper {
                 max_timestamp_ms: None,
             }],
         };
-        let from = mutate!(pointer.end, RetentionCountsTwice => Offset::ZERO);
-        let mut pending = log.segments_from(from.max(view.local_start));
+        let mut pending = log.segments_from(pending_start(view));
         if let Some(first) = pending.first_mut()
             && let Some(bytes) = measured.pending_bytes
             && first.base == pointer.end
