@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use highwater_config::machine_scale;
 use highwater_protocol::expiry_time::ExpiryTime;
+use highwater_protocol::ids::Timestamp;
 use highwater_replica::key::Key;
 use highwater_replica::panics::{Panicked, contain};
 use highwater_replica::partition::Partition;
@@ -38,6 +39,8 @@ const ORDER_FACTOR: u32 = 20;
 /// How often the compacted logs are listed while the metadata stays the same. A log that had to wait for disk space appears
 /// without a change of the metadata.
 const LIST_INTERVAL: Duration = Duration::from_secs(10);
+/// The longest [`Rest`]. A log whose first segment could not be read has no deadline, and may have space to free.
+const REST_MAX: Duration = Duration::from_secs(60);
 /// Time for which a log is skipped after its compaction failed.
 const FAILED_PAUSE: Duration = Duration::from_secs(600);
 /// Time for which a log is skipped after the disk lacked the space for its compaction.
@@ -109,6 +112,28 @@ struct Schedule {
     pause: Duration,
     /// Until then they keep their order.
     ordered_until: Option<Instant>,
+    rest: Option<Rest>,
+}
+
+/// A look has found nothing to do, and no other can while this lasts.
+#[derive(Debug, Clone, Copy)]
+struct Rest {
+    /// The count of the logs' changes and the index of the metadata, from before the look.
+    changes: (u64, u64),
+    began: Instant,
+    /// The cluster's time at the look.
+    from: Timestamp,
+    /// The earliest deadline of a log.
+    until: Timestamp,
+}
+
+impl Rest {
+    fn lasts(self, changes: (u64, u64), now: Timestamp, at: Instant) -> bool {
+        // A clock that is set back makes deadlines earlier.
+        changes == self.changes
+            && (self.from..self.until).contains(&now)
+            && at < self.began + REST_MAX
+    }
 }
 
 impl Schedule {
@@ -206,31 +231,54 @@ impl Worker {
         if !shared.lease.is_valid() {
             return Vec::new();
         }
+        let changes = (shared.engine.changes().count(), shared.metadata.index());
+        let lasts = |rest: Rest| rest.lasts(changes, now.stamp(), at);
+        if schedule.rest.is_some_and(lasts) {
+            return Vec::new();
+        }
         self.passes.expire_pauses(at);
         let mut due = Vec::new();
-        self.list_compacted(schedule);
+        // An older list may lack a log.
+        let mut may_rest = self.list_compacted(schedule);
+        let mut until = Timestamp::from_millis(i64::MAX);
         for &key in &schedule.compacted {
             let found = shared.partitions.online_one(key);
             let Some(partition) = found.filter(|_| self.passes.is_available(key)) else {
+                may_rest = false;
                 continue;
             };
             match measure(&partition, now) {
                 Ok(Some(dirt)) if dirt.is_due => due.push((dirt, partition)),
+                Ok(_) if may_rest => {
+                    let stable_end = partition.last_stable();
+                    until = until.min(partition.log().compaction_deadline(now, stable_end));
+                }
                 Ok(_) => {}
-                Err(error) => self.skip(&partition, &error.to_string()),
+                Err(error) => {
+                    may_rest = false;
+                    self.skip(&partition, &error.to_string());
+                }
             }
         }
+        schedule.rest = (may_rest && due.is_empty()).then_some(Rest {
+            changes,
+            began: at,
+            from: now.stamp(),
+            until,
+        });
         put_in_order(&mut due, self.passes.last_was_overdue());
         due
     }
 
-    fn list_compacted(&self, schedule: &mut Schedule) {
+    /// Returns whether the list is new.
+    fn list_compacted(&self, schedule: &mut Schedule) -> bool {
         // Read first: partitions have the settings of an image before it is published.
         let index = self.shared.metadata.index();
         let changes = (index, self.shared.engine.stats().trims_to_reclaim);
         let is_current =
             |(at, of): (Instant, (u64, u64))| of == changes && at.elapsed() < LIST_INTERVAL;
-        if !schedule.listed.is_some_and(is_current) {
+        let is_old = !schedule.listed.is_some_and(is_current);
+        if is_old {
             let online = self.shared.partitions.online().into_iter();
             let compacted = online.filter(|one| {
                 one.config().cleanup_policy.compacts() || one.log().reclaimable().is_some()
@@ -238,6 +286,7 @@ impl Worker {
             schedule.compacted = compacted.map(|one| one.key()).collect();
             schedule.listed = Some((Instant::now(), changes));
         }
+        is_old
     }
 
     /// Compacts a log. Returns whether a pass was completed.
@@ -391,6 +440,22 @@ mod tests {
             }
             assert!(looks > 1 && look * looks <= pass * logs / 10, "{looks}");
         }
+    }
+
+    #[test]
+    fn the_compactor_rests_until_a_change_a_deadline_or_a_step_back_of_the_clock() {
+        let (began, ms) = (Instant::now(), Timestamp::from_millis);
+        let rest = Rest {
+            changes: (1, 1),
+            began,
+            from: ms(100),
+            until: ms(200),
+        };
+        let lasts = [99, 100, 199, 200].map(|now| rest.lasts((1, 1), ms(now), began));
+        assert_eq!(lasts, [false, true, true, false]);
+        assert!(!rest.lasts((2, 1), ms(100), began));
+        assert!(!rest.lasts((1, 2), ms(100), began));
+        assert!(!rest.lasts((1, 1), ms(100), began + REST_MAX));
     }
 
     #[test]
