@@ -16,6 +16,7 @@ pub(crate) mod client;
 mod clocks;
 mod comparisons;
 mod creation_rate;
+mod deputy;
 mod description;
 mod founders;
 pub(crate) mod identities;
@@ -36,7 +37,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_config::Switch;
-use highwater_coordination::active_controller::{ActiveController, PolicySettings, Situation};
+use highwater_coordination::active_controller::{
+    ActiveController, Deputy, PolicySettings, Situation,
+};
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::cluster_time::HeardClocks;
 use highwater_coordination::controller::{ControllerError, Decision};
@@ -183,6 +186,8 @@ pub(crate) struct Controller {
     /// Decides about brokers and upkeep, and remembers what it needs for that.
     /// Outside of a turn, lock it with [`when_free`].
     policy: Mutex<ActiveController>,
+    /// Answers heartbeats during long work on the policy. Locked after `policy`.
+    deputy: Mutex<Option<Deputy>>,
     /// The policy as the last scrape saw it.
     scraped: Mutex<ActiveController>,
     /// Held while a plan of balancing is made.
@@ -221,6 +226,7 @@ impl Controller {
             waiting: Arc::new(Semaphore::new(WAITING_MAX)),
             scraped: Mutex::new(policy.clone()),
             policy: Mutex::new(policy),
+            deputy: Mutex::default(),
             planning: Arc::default(),
             creation_rate: Mutex::default(),
             clock,
@@ -273,17 +279,22 @@ impl Controller {
         policy: &mut ActiveController,
         ask: impl FnOnce(&mut ActiveController, &Situation<'_>) -> R,
     ) -> R {
+        self.in_situation(|now| {
+            policy.configure(policy_settings(&self.agreed.at(now.image)));
+            ask(policy, now)
+        })
+    }
+
+    fn in_situation<R>(&self, work: impl FnOnce(&Situation<'_>) -> R) -> R {
         // Read the term before the image, so that the image contains everything of earlier terms.
         let term = self.quorum.deciding_term();
         let applied = self.quorum.applied();
-        let situation = Situation {
+        work(&Situation {
             term,
             image: &applied.image,
             index: applied.index,
             now_ms: now_ms(),
-        };
-        policy.configure(policy_settings(&self.agreed.at(situation.image)));
-        ask(policy, &situation)
+        })
     }
 
     /// Makes a decision, and waits until it is committed and applied. Returns the reply and the
@@ -327,7 +338,7 @@ impl Controller {
             policy.configure(policy_settings(&this.agreed.at(now.image)));
             let decided = this
                 .stalls
-                .time_decision(caller, || decide(&mut policy, now));
+                .time_decision(caller, || this.with_deputy(&mut policy, now, decide));
             Ok(decided?)
         })
     }

@@ -30,6 +30,10 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
         ShutdownTrustsOldHeartbeats => {
             &["the_only_reachable_replica_stays_eligible_if_it_shuts_down_during_a_network_split"]
         }
+        DeputyAnswersSuspect => &["a_broker_that_a_decision_may_fence_gets_no_answer_during_it"],
+        DeputyRenewsNoSession => {
+            &["a_heartbeat_during_a_decision_gets_the_usual_answer_and_renews_the_session"]
+        }
         CutOffBrokerPings => &["a_broker_keeps_sending_heartbeats_when_it_gets_no_responses"],
         ShutOutBrokerPings => &[
             "a_broker_cut_off_from_the_controller_stops_pinging_its_peers_unless_they_are_cut_off_too",

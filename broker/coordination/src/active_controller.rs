@@ -8,7 +8,7 @@
 //!
 //! A *turn* means that one decision is made at a time, on an image with every earlier one. [`on_tick`] and all
 //! functions called `decide_...` need one. Only [`on_heartbeat`] does not: heartbeats must not wait for slow
-//! changes.
+//! changes. While a decision is being computed, a [`Deputy`] answers those that change nothing.
 //!
 //! The state here is never written to the metadata log. It starts empty in each term, except for the incarnations that
 //! are known to be dead and the nodes that have recently lost their votes.
@@ -19,6 +19,7 @@
 mod comparisons;
 mod copies;
 mod deaths;
+mod deputy;
 mod disks;
 mod heartbeats;
 mod joint_fencing;
@@ -51,6 +52,7 @@ use crate::safe_mode::SafeMode;
 use crate::timers::Timers;
 
 pub use comparisons::{Awaited, Compared, Grounds, LogQuestion, log_questions};
+pub use deputy::Deputy;
 pub use heartbeats::Judged;
 pub use shares::{AddedBrokers, Shares};
 pub use silence::{Inquired, Suspicion};

@@ -214,11 +214,12 @@ impl ControllerRequest for BrokerHeartbeatRequest {
         self.metadata_index = self.metadata_index.min(stored);
         // The answer renews a lease, so it must not come from a controller that was replaced without knowing
         // it.
-        let patience = controller.ask_policy(|policy, now| policy.patience_ms(now, &self));
-        let patience = Duration::from_millis(patience.await);
+        let patience_ms = controller.policy.try_lock().map_or(0, |mut policy| {
+            controller.ask(&mut policy, |policy, now| policy.patience_ms(now, &self))
+        });
+        let patience = Duration::from_millis(patience_ms);
         or_not_controller(controller.quorum.confirm_leadership(patience).await)?;
-        let answer = controller.ask_policy(|policy, now| policy.on_heartbeat(now, &self));
-        if let Some(answer) = answer.await.map_err(ChangeError::from)? {
+        if let Some(answer) = controller.hear(&self).await? {
             return Ok(answer);
         }
         let request = self.clone();

@@ -10,6 +10,7 @@ use highwater_protocol::messages::{
 use super::{Controller, policy_settings};
 use crate::cluster::lease;
 use crate::controller::client::{ControllerRequest, Outcome};
+use crate::resources::spawn;
 
 impl ControllerRequest for ExtendedBrokerHeartbeatRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
@@ -24,9 +25,12 @@ impl ControllerRequest for ExtendedBrokerHeartbeatRequest {
         // Before the rest, because the clock of a heartbeat that is refused must not count.
         let answer = self.base.carry_out(controller).await?;
         if let Some(report) = self.disk {
-            controller
-                .ask_policy(move |policy, now| policy.on_disk_report(now, node, epoch, report))
-                .await;
+            // The answer must not wait for the policy.
+            let this = Arc::clone(controller);
+            spawn::on(&controller.runtime, async move {
+                this.ask_policy(move |policy, now| policy.on_disk_report(now, node, epoch, report))
+                    .await;
+            });
         }
         let image = controller.image();
         let mut heard = controller.heard_clocks.lock();

@@ -14,6 +14,7 @@ mod balancing;
 mod comparisons;
 mod copies;
 mod deaths;
+mod deputy;
 mod disks;
 mod presence;
 mod silence;

@@ -18,6 +18,10 @@ highwater_protocol::mutants! {
     SilentBrokerIsSound,
     /// A broker that shuts down leaves its ISRs to brokers that were last heard before the shutdown began.
     ShutdownTrustsOldHeartbeats,
+    /// A broker gets a lease during the decision that fences it.
+    DeputyAnswersSuspect,
+    /// A heartbeat that is answered during a decision renews the lease, but not the session.
+    DeputyRenewsNoSession,
     /// A broker that reaches no majority goes on asking for vouches.
     CutOffBrokerPings,
     /// A broker that cannot call a working controller goes on asking for vouches.

@@ -1,0 +1,57 @@
+//! Keeps heartbeats from waiting for the policy. `broker/coordination/src/active_controller/deputy.rs` decides which of them can be
+//! answered without it.
+
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
+use highwater_coordination::active_controller::{ActiveController, Situation};
+use highwater_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+
+use super::{ChangeError, Controller, LOCK_RETRY, millis};
+
+/// The answer to a heartbeat; `None` if it has to be decided in a turn.
+type Heard = Result<Option<BrokerHeartbeatResponse>, ChangeError>;
+
+impl Controller {
+    /// Does work on the locked policy whose cost may grow with the cluster.
+    pub(super) fn with_deputy<R>(
+        &self,
+        policy: &mut ActiveController,
+        now: &Situation<'_>,
+        work: impl FnOnce(&mut ActiveController, &Situation<'_>) -> R,
+    ) -> R {
+        let deputy = policy.deputy(now, self.settings.cluster.failover().map(millis));
+        *self.deputy.lock() = Some(deputy);
+        // Even after a panic, the next decision must know of every lease.
+        let done = catch_unwind(AssertUnwindSafe(|| work(policy, now)));
+        let deputy = self.deputy.lock().take();
+        if let Some(deputy) = deputy {
+            policy.relieve_deputy(deputy);
+        }
+        done.unwrap_or_else(|panic| resume_unwind(panic))
+    }
+
+    /// Hands a heartbeat to the policy, or to its deputy.
+    pub(super) async fn hear(&self, request: &BrokerHeartbeatRequest) -> Heard {
+        loop {
+            if let Some(heard) = self.try_to_hear(request) {
+                return heard;
+            }
+            tokio::time::sleep(LOCK_RETRY).await;
+        }
+    }
+
+    /// The image is taken under the lock of whichever answers, so no fencing can be decided in between.
+    fn try_to_hear(&self, request: &BrokerHeartbeatRequest) -> Option<Heard> {
+        if let Some(mut policy) = self.policy.try_lock() {
+            // The heartbeat of a broker that returns or shuts down visits all partitions.
+            let heard = self.ask(&mut policy, |policy, now| {
+                self.with_deputy(policy, now, |policy, now| policy.on_heartbeat(now, request))
+            });
+            return Some(heard.map_err(ChangeError::from));
+        }
+        let mut locked = self.deputy.lock();
+        let deputy = locked.as_mut()?;
+        let answer = self.in_situation(|now| deputy.on_heartbeat(now, request))?;
+        Some(Ok(Some(answer)))
+    }
+}
