@@ -274,6 +274,11 @@ impl ClusterImage {
         self.topics.totals.undecided as usize
     }
 
+    /// The number of partitions to which a move adds replicas.
+    pub(crate) fn copying_count(&self) -> usize {
+        self.topics.totals.copying as usize
+    }
+
     /// The replicas on a node.
     pub(crate) fn held_by(&self, node: NodeId) -> Held {
         let held = self.topics.totals.held.get(&node);

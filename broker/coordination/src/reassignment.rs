@@ -299,9 +299,7 @@ pub fn under_way(image: &ClusterImage, begun: &MovesBegun) -> Vec<MoveProgress> 
 /// How many partitions are being copied to new replicas.
 #[must_use]
 pub fn moves_in_flight(image: &ClusterImage) -> usize {
-    partitions_of(image)
-        .filter(|(_, _, now)| !now.adding.is_empty())
-        .count()
+    image.copying_count()
 }
 
 /// All partitions by topic and number.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::controller::lost_logs::release_logs;
 use highwater_coordination::controller::{self as decide, Elect};
+use highwater_coordination::reassignment::moves_in_flight;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{
@@ -28,8 +29,14 @@ const LINES_MAX: usize = 100;
 
 impl ControllerRequest for AlterPartitionRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
+        let was_copying = moves_in_flight(&controller.image()) > 0;
         let change = controller.change_image(move |image| decide::alter_partition(image, &self));
-        Ok(change.await?)
+        let response = change.await?;
+        // A round of upkeep may visit all partitions, so only the last move of a wave starts one.
+        if was_copying && moves_in_flight(&controller.image()) == 0 {
+            controller.upkeep_soon();
+        }
+        Ok(response)
     }
 }
 

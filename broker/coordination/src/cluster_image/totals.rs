@@ -33,6 +33,8 @@ pub(super) struct Totals {
     pub(super) sizes_hash: u64,
     /// The number of partitions that are [undecided](PartitionImage::is_undecided).
     pub(super) undecided: u64,
+    /// The number of partitions to which a move adds replicas.
+    pub(super) copying: u64,
 }
 
 impl PartitionImage {
@@ -53,6 +55,7 @@ impl Totals {
     /// Counts the partition's replicas.
     pub(super) fn count_replicas(&mut self, partition: &PartitionImage, operation: Operation) {
         self.undecided = operation(self.undecided, u64::from(partition.is_undecided()));
+        self.copying = operation(self.copying, u64::from(!partition.adding.is_empty()));
         let mut has_preferred = false;
         for node in &partition.replicas {
             let stays = !partition.removing.contains(node);
