@@ -14,6 +14,7 @@ use crate::identity::COMPACTION_FORMAT;
 use crate::layout::SegmentFileKind;
 use crate::log::{Active, Log, Writer};
 use crate::map::MapWriter;
+use crate::mutant::{Mutant, mutate};
 use crate::options::SyncLimits;
 use crate::segment::BatchPlace;
 use crate::stats::count;
@@ -229,6 +230,9 @@ impl Log {
         segment.publish(&writer.places, interval, position, end_offset);
         #[cfg(test)]
         tests::panic_if_asked();
+        if std::mem::take(&mut writer.has_unused_epoch) {
+            mutate!(writer.epochs_dirty = true, UsedEpochNotWritten => ());
+        }
         for place in &writer.places {
             // Only after the bytes are written, so that a failed append leaves no epoch without records.
             let epoch = place.header.leader_epoch;

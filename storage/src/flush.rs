@@ -385,6 +385,7 @@ impl Log {
         let epochs = {
             let mut writer = self.writer.lock();
             writer.epochs_dirty = false;
+            writer.has_unused_epoch = false;
             self.epochs.read().clone()
         };
         let path = self.dir.join(layout::LEADER_EPOCHS);

@@ -82,6 +82,9 @@ pub(crate) struct Writer {
     /// The empty file of the first segment is unused, and its name is durable.
     pub(crate) has_first_file: bool,
     pub(crate) epochs_dirty: bool,
+    /// The latest epoch has no records, and the file of the epochs has none that begins at the log end. Such an epoch is no
+    /// reason to write the file, and neither is its removal.
+    pub(crate) has_unused_epoch: bool,
     pub(crate) latest_epoch: Option<LeaderEpoch>,
     pub(crate) unrequested_bytes: u64,
     /// The number of the newest sync that has read the log end.
@@ -645,8 +648,8 @@ impl Log {
         epochs.end_offset_for(epoch, self.end())
     }
 
-    /// Begins the epoch of a new leader at the log end. The epoch is durable with its first record, whose batch names it,
-    /// or else with the next checkpoint. Only a compacted log that was still being filled has something to write now.
+    /// Begins the epoch of a new leader at the log end. The epoch is durable with its first record, whose batch names it.
+    /// Until then a start may not find it. Only a compacted log that was still being filled has something to write now.
     ///
     /// # Errors
     /// The epoch is older than the latest; the log is offline; the disk is full or failing.
@@ -659,9 +662,14 @@ impl Log {
                 let found = epoch;
                 return Err(StorageError::EpochWentBack { latest, found });
             }
-            if self.epochs.write().assign(epoch, self.end()) {
-                writer.epochs_dirty = true;
+            let (mut epochs, end) = (self.epochs.write(), self.end());
+            let last = epochs.entries().last();
+            let replaces_one = last.is_some_and(|(_, start)| *start >= end);
+            if epochs.assign(epoch, end) {
+                writer.has_unused_epoch |= !replaces_one;
+                writer.epochs_dirty |= !writer.has_unused_epoch;
             }
+            drop(epochs);
             writer.latest_epoch = Some(epoch);
             // Another leader may have ended transactions in the meantime.
             writer.producers.guards.clear();

@@ -9,6 +9,8 @@ highwater_protocol::mutants! {
     /// The recovery point passes the start of an epoch that is not in the epoch file: after a crash its records are taken
     /// for records of the epoch before.
     CheckpointBeforeEpochs,
+    /// The first record of a leader's epoch does not bring that epoch into the epoch file, with the same effect.
+    UsedEpochNotWritten,
     /// A timer that follows a sync waits for a whole interval again.
     TimerPostponedForEver,
     /// The log start passes the start of an epoch that is not in the epoch file: after a crash a log without records names

@@ -189,6 +189,7 @@ impl Log {
         writer.names_dirty = false;
         writer.has_first_file = false;
         writer.epochs_dirty = false;
+        writer.has_unused_epoch = false;
         writer.latest_epoch = None;
         writer.unrequested_bytes = 0;
         writer.producers.on_restarted(start.0.producers.clone());

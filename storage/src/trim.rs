@@ -145,9 +145,11 @@ impl Log {
     /// must work on a full disk, so a file that lacks an epoch and cannot be updated is removed.
     fn save_epochs_before_trim(&self, sync: &mut SyncState) -> Result<(), StorageError> {
         mutate!(TrimBeforeEpochs => return Ok(()));
-        if !self.writer.lock().epochs_dirty {
+        let writer = self.writer.lock();
+        if !(writer.epochs_dirty || writer.has_unused_epoch) {
             return Ok(());
         }
+        drop(writer);
         match self.write_epochs(sync) {
             Err(StorageError::Io(error)) if error.is_disk_full() => {
                 let disk = self.shared.disk();
@@ -268,6 +270,7 @@ impl Log {
             epochs.truncate_suffix(new_end);
             writer.latest_epoch = epochs.latest();
             writer.epochs_dirty &= !has_written_epochs;
+            writer.has_unused_epoch = false;
         }
         self.synced.fetch_min(new_end.get(), Ordering::AcqRel);
         self.durable.fetch_min(new_end.get(), Ordering::AcqRel);
@@ -377,14 +380,14 @@ impl Log {
     }
 
     fn truncate_epochs(&self, sync: &mut SyncState, end: Offset) -> Result<(), StorageError> {
-        let changed = {
+        let is_outdated = {
             let mut writer = self.writer.lock();
             let mut epochs = self.epochs.write();
             let changed = epochs.truncate_suffix(end);
             writer.latest_epoch = epochs.latest();
-            changed
+            changed && !std::mem::take(&mut writer.has_unused_epoch)
         };
-        if changed && !(self.segments.read().is_empty() && self.log_start() == Offset::ZERO) {
+        if is_outdated && !(self.segments.read().is_empty() && self.log_start() == Offset::ZERO) {
             self.write_epochs(sync)?;
         }
         Ok(())

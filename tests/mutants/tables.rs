@@ -25,7 +25,7 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
             &["an_append_never_goes_to_another_file_that_has_taken_the_name_of_its_segment"]
         }
         DirectoryNotSynced => &["the_log_recovers_from_a_crash_at_any_disk_operation"],
-        CheckpointBeforeEpochs => {
+        CheckpointBeforeEpochs | UsedEpochNotWritten => {
             &["leader_epochs_below_the_recovery_point_survive_a_crash_at_any_step"]
         }
         TrimBeforeEpochs => &["a_crash_while_advancing_the_log_start_leaves_no_stale_leader_epoch"],

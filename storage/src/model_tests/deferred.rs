@@ -74,7 +74,7 @@ fn a_crash_while_advancing_the_log_start_leaves_no_stale_leader_epoch() {
 }
 
 #[test]
-fn a_new_leader_epoch_is_persisted_in_the_background_even_without_new_records() {
+fn a_new_leader_epoch_is_persisted_in_the_background_after_its_first_record() {
     let disk = SimDisk::new();
     let engine_options = EngineOptions {
         disk: Arc::new(disk.clone()),
@@ -97,6 +97,8 @@ fn a_new_leader_epoch_is_persisted_in_the_background_even_without_new_records() 
         .unwrap();
     until_written(1);
     log.assign_epoch(LeaderEpoch::new(2)).unwrap();
+    log.append(&batch(1, 1, 1, 1), LeaderEpoch::new(2), ms(1))
+        .unwrap();
     until_written(2);
 }
 

@@ -59,9 +59,38 @@ fn the_periodic_flush_checkpoints_the_recovery_point_only_once_the_log_is_idle()
     let timers = [(); 3].map(|()| syncs_of(&disk, || log.run_flush(FlushReason::Timer)));
     assert_eq!(timers, [1, 1, 0]);
     assert_eq!(log.sync.lock().checkpoint.recovery_point.offset, log.end());
-    log.assign_epoch(LeaderEpoch::new(1)).unwrap();
-    log.run_flush(FlushReason::Timer);
-    assert!(!log.writer.lock().epochs_dirty);
+}
+
+#[test]
+fn an_epoch_without_records_begins_and_ends_without_a_sync() {
+    let mut harness = Harness::with_flushed(1, 2, 100);
+    let before = harness.disk.syncs();
+    for _ in 0..2 {
+        harness.assign_next_epoch().unwrap();
+        harness.log().run_flush(FlushReason::Timer);
+    }
+    let log = harness.log();
+    log.truncate_suffix(log.end()).unwrap();
+    log.flush().unwrap();
+    assert_eq!(harness.disk.syncs(), before);
+    assert_eq!(log.latest_epoch(), Some(LeaderEpoch::new(1)));
+}
+
+#[test]
+fn the_removal_of_an_epoch_that_its_file_has_is_durable_at_once() {
+    for is_replaced in [false, true] {
+        let mut harness = Harness::with_flushed(1, 2, 100);
+        harness.assign_next_epoch().unwrap();
+        let log = Arc::clone(harness.log());
+        log.write_epochs(&mut log.sync.lock()).unwrap();
+        if is_replaced {
+            harness.assign_next_epoch().unwrap();
+        }
+        log.truncate_suffix(log.end()).unwrap();
+        let path = dir().join(crate::layout::LEADER_EPOCHS);
+        let file = EpochCache::read(&harness.disk, &path).unwrap().unwrap();
+        assert_eq!(file.latest(), Some(LeaderEpoch::new(1)), "{is_replaced}");
+    }
 }
 
 #[test]
