@@ -23,7 +23,7 @@ use highwater_protocol::record::{RecordLimits, RecordRef, UnpackedBatch};
 use highwater_protocol::record_batch::{BatchHeader, Batches};
 
 use super::served::{Phase, Served};
-use crate::fetch::{Fetches, JUMPS};
+use crate::fetch::{Fetches, JUMPS, NEVER_WAITS};
 use crate::partitions::not_leader;
 use crate::refusal::Refusal;
 
@@ -471,7 +471,10 @@ pub(super) fn read(
         topics,
     };
     // For the tier, all workers of a queue are one reader.
-    let reader = JUMPS | u64::from(hash(served.queue.as_bytes()).get());
+    let mut reader = JUMPS | u64::from(hash(served.queue.as_bytes()).get());
+    if !may_block {
+        reader |= NEVER_WAITS;
+    }
     let mut fetch = Fetches { reader, ..*fetches }.answer(request, Moment::default())?;
     match (fetch.is_loading(), fetch.is_resident()) {
         (true, _) => return Err(Stop::Loading),

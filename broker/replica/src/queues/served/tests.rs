@@ -1,4 +1,10 @@
+use highwater_protocol::messages::Acks;
+use highwater_storage::{Durability, EngineOptions, Log};
+
 use super::*;
+use crate::queues::LedQueues;
+use crate::queues::scan::{Stop, read};
+use crate::test_replica::{Replica, batch, wait_for};
 
 fn hear(state: &mut State, id: usize) -> Known {
     let worker = Worker {
@@ -27,4 +33,33 @@ fn idle_queue_consumers_are_evicted_when_the_partition_or_broker_limit_is_reache
             2 + elsewhere + state.workers.len()
         );
     }
+}
+
+#[test]
+fn a_queue_opens_a_closed_segment_only_on_a_thread_that_may_block() {
+    let leader = Replica::new(1, Durability::Replicated);
+    leader.lead(1, &[1], 1);
+    leader.append(1, "x", Acks::Leader).unwrap();
+    leader.log().roll().unwrap();
+    leader.append(1, "y", Acks::Leader).unwrap();
+    wait_for("the seal", || {
+        let mut files = std::fs::read_dir(leader.log().dir()).unwrap();
+        files.any(|file| file.unwrap().path().extension() == Some("seal".as_ref()))
+    });
+    let leader = leader.reopened(EngineOptions::default(), |_| {});
+    leader.lead(2, &[1], 1);
+    wait_for("the high watermark", || {
+        leader.partition.high_watermark() > Offset::ZERO
+    });
+    let (queue, _) = LedQueues::default().open("jobs").unwrap();
+    let partition = Arc::clone(&leader.partition);
+    let served = Served::new(&queue, partition, Arc::new(()), Moment::default());
+    let (fetches, first) = (leader.fetches(), (Offset::ZERO, Isolation::ReadUncommitted));
+
+    let tried = read(&fetches, &served, first, false);
+    assert!(matches!(tried, Err(Stop::Blocks)));
+    let located = Log::without_waiting(|| leader.log().read(Offset::ZERO, Offset::MAX, 1 << 20));
+    assert!(located.unwrap().is_none(), "the segment is still closed");
+    let found = read(&fetches, &served, first, true).unwrap();
+    assert_eq!(found.records.len(), batch(1, "x").len());
 }
