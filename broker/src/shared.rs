@@ -121,6 +121,8 @@ pub(crate) struct Shared {
     pub(crate) large_consumer_fetches: Aside,
     /// The same for followers' fetches, which producers wait for.
     pub(crate) large_follower_fetches: Aside,
+    /// The same for appends to many partitions.
+    pub(crate) large_produces: Aside,
     pub(crate) logins: Logins,
     pub(crate) lease: Arc<Lease>,
     pub(crate) witness: Arc<OwnWitness>,

@@ -60,6 +60,12 @@ impl DirtyKeys {
         self.keys.lock().is_empty()
     }
 
+    /// The number of marked partitions.
+    pub(crate) fn count(&self) -> usize {
+        let keys = self.keys.lock();
+        usize::from(keys.first.is_some()) + keys.others.len()
+    }
+
     /// Takes all partitions that were marked since the last call.
     pub fn take(&self) -> BTreeSet<Key> {
         let Keys {

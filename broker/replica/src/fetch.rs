@@ -10,6 +10,7 @@
 //! [`Fetch::bring_in`] do that.
 //!
 //! - `look` reads the partitions of a request once
+//! - `outlook` how much a request in a large session has to read
 //! - `route` whether the leader or a follower serves a consumer
 //! - `session` fetch sessions: a follower only sends the partitions that changed
 //! - `tier` offsets that only the tier has
@@ -33,6 +34,7 @@ use crate::refusal::Refusal;
 #[cfg(test)]
 mod locate_tests;
 pub(crate) mod look;
+mod outlook;
 mod route;
 #[cfg(test)]
 mod route_tests;
@@ -43,6 +45,8 @@ mod tail_tests;
 mod tests;
 mod tier;
 
+#[doc(hidden)]
+pub use outlook::Outlook;
 pub use route::{Route, divergence};
 pub use session::FetchSessions;
 pub use tier::{TierRead, TierReads};

@@ -25,6 +25,7 @@ use smallvec::SmallVec;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
+use super::surveys::{Lane, answer_in_session};
 use super::{Answer, Call, Handle, Peer, Reply, Response};
 use crate::cluster::lease;
 use crate::mutant::{Mutant, internal, mutate};
@@ -56,7 +57,7 @@ const PAUSE: u32 = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// Memory that each partition of a waiting request takes: the request, its waiter and a result.
-const PARTITION_BYTES: usize = 512;
+pub(super) const PARTITION_BYTES: usize = 512;
 
 /// The first version whose responses list aborted transactions.
 const ABORTED_FROM: ApiVersion = ApiVersion(2);
@@ -79,12 +80,23 @@ impl Handle for ExtendedFetchRequest {
             && let Some(named) = self.session.take()
         {
             mutate!(
-                return super::fetch_session::answer(self, &named, call),
+                return super::fetch_session::answer(self, named, call),
                 internal::Mutant::SessionFetchNotChecked => ()
             );
         }
         call.reply.payers = call.peer.payers.clone();
-        fetch(call.shared, call.peer, self, call.reply)
+        let Call {
+            shared,
+            peer,
+            reply,
+            ..
+        } = call;
+        if self.replica.is_none() {
+            return fetch(shared, peer, self, reply);
+        }
+        let outlook = shared.fetches().outlook(&self.base, lease::now());
+        let handle = move |shared: &Arc<Shared>, peer: &mut Peer| fetch(shared, peer, self, reply);
+        answer_in_session(shared, peer, Lane::Followers, outlook, handle)
     }
 }
 

@@ -17,6 +17,7 @@ use highwater_replica::refusal::Refusal;
 use uuid::Uuid;
 
 use super::session_wait::{FetchLimits, circumstances, is_due, wait};
+use super::surveys::{Lane, answer_in_session};
 use super::{Answer, Call, Peer, Reply, WAIT_MS_MAX, refusal, translated};
 use crate::access::Rights;
 use crate::cluster::lease;
@@ -26,7 +27,7 @@ use crate::shared::consumer_sessions::{Asked, Claim, Session, Size, TopicRef};
 /// Answers a request, whose field `session` has been moved to `named`.
 pub(super) fn answer(
     request: ExtendedFetchRequest,
-    named: &ConsumerSession,
+    named: ConsumerSession,
     call: Call<'_, ExtendedFetchRequest>,
 ) -> Answer {
     let Call {
@@ -47,11 +48,29 @@ pub(super) fn answer(
         uses_topic_ids: true,
         until: Moment::from_millis(now.millis() + u64::from(limits.wait_ms_max)),
     };
-    let mut session = match take(shared, claim, named, &request.topics) {
+    let session = match take(shared, claim, &named, &request.topics) {
         Ok(Some(session)) => session,
         Ok(None) => return read(shared, peer, request, reply, None),
         Err(refusal) => return Answer::Now(reply.refuse(shared, refusal)),
     };
+    let rack = request.rack.as_deref().unwrap_or_default();
+    let outlook = session.outlook(|| circumstances(shared, peer, limits, rack), now);
+    let handle = move |shared: &Arc<Shared>, peer: &mut Peer| {
+        proceed(shared, peer, (request, &named), limits, now, reply, session)
+    };
+    answer_in_session(shared, peer, Lane::Consumers, outlook, handle)
+}
+
+/// Applies a request to its session, waits until the response is due, and reads.
+fn proceed(
+    shared: &Arc<Shared>,
+    peer: &mut Peer,
+    (request, named): (ExtendedFetchRequest, &ConsumerSession),
+    limits: FetchLimits,
+    now: Moment,
+    reply: Reply<ExtendedFetchRequest>,
+    mut session: Box<Session>,
+) -> Answer {
     let partitions_before = session.size().partitions;
     for topic in &named.forgotten {
         let indexes: Vec<i32> = topic.partitions.iter().copied().map(index_of).collect();

@@ -3,7 +3,7 @@
 //! - `in_transaction` batches of transactions, whose partitions the coordinator must know first
 //! - `inspection` the records of every batch, and its header's agreement with them
 //! - `validation` batches for topics that demand their schema
-//! - `postponed` requests that have to wait for one of these checks
+//! - `postponed` requests that have to wait for one of these checks, or that have too many partitions for a network thread
 //! - `rejection` why batches are refused
 
 use std::borrow::Cow;
@@ -51,8 +51,15 @@ mod validation;
 /// Memory that a waiting request holds per partition: the result and the waiter.
 const PARTITION_BYTES: usize = 256;
 
+/// A network thread appends to so many partitions of a request itself. Each may have to begin a segment.
+pub(super) const FEW_PARTITIONS: usize = 256;
+
 impl Handle for ProduceRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
+        let partitions = self.topics.iter().map(|topic| topic.partitions.len());
+        if partitions.sum::<usize>() > FEW_PARTITIONS {
+            return postponed::answer_aside(call.shared, call.peer, self, call.reply);
+        }
         produce(call.shared, call.peer, &self, call.reply)
     }
 }

@@ -21,6 +21,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{self as m, Verdict};
+use highwater_replica::fetch::Outlook;
 use highwater_replica::queues::Poll;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -33,6 +34,7 @@ use super::share_groups::check_upgraded;
 use super::topics::Refused;
 use super::{Call, Handlers, Translate, known, offset_number, throttle_time, uuid};
 use crate::api::Answer;
+use crate::api::surveys::{Lane, go_on_aside};
 use crate::shared::share_sessions::{CLOSE, OPEN, SessionKey};
 
 /// A request that gets nothing because of a limit is held this long, because clients repeat it at once.
@@ -47,7 +49,16 @@ const MESSAGES_MAX: usize = 100;
 impl Translate for ShareFetchRequest {
     fn answer(self, mut call: Call<'_>) -> Answer {
         let exchange = Exchange::begin(self, &mut call);
-        call.later::<Self>(respond(exchange))
+        // Each request of a share session looks at all of its partitions.
+        let is_large =
+            matches!(&exchange, Ok(begun) if begun.lease.partitions.len() > Outlook::FEW);
+        let shared = call.shared;
+        let answer = call.later::<Self>(respond(exchange));
+        if is_large {
+            go_on_aside(shared, Lane::Consumers, answer)
+        } else {
+            answer
+        }
     }
 }
 

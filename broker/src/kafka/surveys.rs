@@ -6,7 +6,10 @@ use highwater_kafka::messages::fetch::FetchRequest;
 use highwater_kafka::messages::metadata::MetadataRequest;
 use highwater_protocol::ids::TopicId;
 
-use crate::api::surveys::{FEW_NAMES_BYTES, Lane, SMALL_FETCH_BYTES, have_many_partitions};
+use crate::api::surveys::{
+    FEW_NAMES_BYTES, FEW_PARTITIONS_BYTES, Lane, SMALL_FETCH_BYTES, have_many_partitions,
+    may_fetch_many_offsets,
+};
 use crate::shared::Shared;
 
 /// A commit up to this size has fewer than 5,000 offsets. Highwater's own protocol limits their number instead.
@@ -18,8 +21,13 @@ const SMALL_FETCH_ELEMENTS: usize = 2_000;
 /// The lane of a survey.
 pub(super) const fn lane(api: ApiKey) -> Lane {
     match api {
-        ApiKey::Metadata => Lane::Metadata,
-        ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit => Lane::Commits,
+        ApiKey::Metadata
+        | ApiKey::ListOffsets
+        | ApiKey::OffsetFetch
+        | ApiKey::OffsetForLeaderEpoch => Lane::Metadata,
+        ApiKey::AddPartitionsToTxn | ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit => {
+            Lane::Commits
+        }
         ApiKey::Fetch => Lane::Consumers,
         _ => Lane::Lists,
     }
@@ -35,6 +43,12 @@ pub(super) fn is_survey(shared: &Shared, api: ApiKey, version: i16, rest: &Bytes
         ApiKey::DescribeConfigs => rest.len() > FEW_NAMES_BYTES,
         // Commits keep their order, because the next request of a connection waits for the response.
         ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit => rest.len() > FEW_OFFSETS_BYTES,
+        ApiKey::AddPartitionsToTxn
+        | ApiKey::DeleteRecords
+        | ApiKey::ListOffsets
+        | ApiKey::OffsetDelete
+        | ApiKey::OffsetForLeaderEpoch => rest.len() > FEW_PARTITIONS_BYTES,
+        ApiKey::OffsetFetch => may_fetch_many_offsets(shared, rest),
         ApiKey::ConsumerGroupDescribe
         | ApiKey::DescribeAcls
         | ApiKey::DescribeClientQuotas

@@ -295,6 +295,7 @@ impl Joining {
             large_commits: Aside::for_surveys(),
             large_consumer_fetches: Aside::for_surveys(),
             large_follower_fetches: Aside::for_surveys(),
+            large_produces: Aside::for_surveys(),
             controller_client,
             metadata,
             partitions,

@@ -21,7 +21,7 @@ use highwater_protocol::messages::{
 use parking_lot::Mutex;
 
 use super::look::{Ends, ends_if_idle};
-use super::{Fetch, Fetches, Found};
+use super::{Fetch, Fetches, Found, Outlook};
 use crate::dirty_keys::DirtyKeys;
 use crate::key::Key;
 use crate::mutant::{Mutant, mutate};
@@ -181,6 +181,27 @@ impl FetchSessions {
     }
 }
 
+impl Fetches<'_> {
+    /// The work of a request, if it continues a follower's large session.
+    #[doc(hidden)]
+    pub fn outlook(&self, request: &FetchRequest, now: Moment) -> Option<Outlook> {
+        let replica = request.replica.as_ref()?;
+        if replica.session.as_ref()?.round == 0 {
+            return None;
+        }
+        let of = self.sessions.of.lock();
+        let session = of.get(&replica.node_id)?.session.as_ref()?;
+        Outlook::of(session.entries.len(), &session.marks, || {
+            let is_idle = session.is_idle && request.topics.is_empty();
+            if session.is_round_due(self, is_idle, now) {
+                session.entries.len()
+            } else {
+                session.left_out.len()
+            }
+        })
+    }
+}
+
 impl Session {
     /// Answers the next fetch of the session.
     pub(super) fn answer(
@@ -195,17 +216,11 @@ impl Session {
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
         self.is_idle &= requested.is_empty();
-        let longest = match self.is_idle {
-            true => LOOK_AT_ALL_IDLE_MS,
-            false => LOOK_AT_ALL_MS,
-        };
-        let every = u64::try_from(fetches.lag_time_max.as_millis())
-            .map_or(longest, |lag| (lag / LOOKS_PER_LAG_TIME).min(longest));
         self.examined = Examined::default();
         self.examined.add(std::mem::take(&mut self.left_out));
         self.examined.add(requested.iter().copied());
         self.take_marks(fetches);
-        let looks_at_all = now.millis_since(self.looked_at_all) >= every;
+        let looks_at_all = self.is_round_due(fetches, self.is_idle, now);
         if looks_at_all {
             self.look_at_all(fetches, &request, now);
         }
@@ -225,6 +240,17 @@ impl Session {
         }
         fetch.session = Some(self);
         Ok(fetch)
+    }
+
+    fn is_round_due(&self, fetches: &Fetches<'_>, is_idle: bool, now: Moment) -> bool {
+        let longest = if is_idle {
+            LOOK_AT_ALL_IDLE_MS
+        } else {
+            LOOK_AT_ALL_MS
+        };
+        let every = u64::try_from(fetches.lag_time_max.as_millis())
+            .map_or(longest, |lag| (lag / LOOKS_PER_LAG_TIME).min(longest));
+        now.millis_since(self.looked_at_all) >= every
     }
 
     /// Records the follower's progress in all partitions, and finds those with news.

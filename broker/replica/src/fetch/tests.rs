@@ -7,12 +7,13 @@ use highwater_coordination::cluster_image::PartitionImage;
 use highwater_coordination::moment::Moment;
 use highwater_coordination::partition_leader::FollowerProgress;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{BrokerEpoch, Offset, Timestamp};
+use highwater_protocol::ids::{BrokerEpoch, Offset, PartitionId, Timestamp};
 use highwater_protocol::messages::{Acks, FetchPartition, FetchRequest, FetchResponse, Isolation};
 use highwater_protocol::record_batch::Batches;
 use highwater_protocol::transaction_record::TransactionResult;
 use highwater_storage::Durability;
 
+use super::Outlook;
 use crate::fetcher::{Fetcher, Next, Sent, Situation};
 use crate::following::{Following, Lane, Source, Standing};
 use crate::test_replica::{
@@ -552,4 +553,25 @@ fn a_read_committed_fetch_stops_at_the_last_stable_offset_and_lists_aborted_tran
     assert_eq!(fetch(0, committed), (8, all.clone(), vec![(7, 1)]));
     assert_eq!(fetch(0, uncommitted), (8, all, vec![]));
     assert_eq!(fetch(7, committed), (8, vec![7], vec![]));
+}
+
+#[test]
+fn the_outlook_of_a_large_session_is_busy_when_all_partitions_are_to_be_examined() {
+    let mut pair = Pair::new(Durability::Replicated);
+    let (mut request, _sent) = pair.plan();
+    // Unknown partitions make the session large, which saves the test from creating them.
+    let partitions = &mut request.topics[0].partitions;
+    let model = partitions.remove(0);
+    for number in 0..=Outlook::FEW as u32 {
+        let partition = PartitionId::new(number);
+        partitions.push(FetchPartition { partition, ..model });
+    }
+    pair.answer(request.clone()).unwrap();
+    request.topics.clear();
+    let replica = request.replica.as_mut().unwrap();
+    replica.session.as_mut().unwrap().round = 1;
+    let fetches = pair.leader.fetches();
+    let is_busy = |now| fetches.outlook(&request, now).unwrap().is_busy();
+    assert!(!is_busy(NOW));
+    assert!(is_busy(NOW.plus_millis(60_000)));
 }

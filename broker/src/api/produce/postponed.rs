@@ -1,10 +1,12 @@
-//! Requests whose batches wait for another thread, which decompresses them or checks their schemas.
+//! Requests whose batches wait for another thread, which decompresses them, checks their schemas, or appends them to many
+//! partitions.
 //!
 //! The connection begins no other request until these batches are appended or refused. So they keep their order with every
 //! kind of producer, and a connection has at most one check under way. The wait for the acknowledgement overlaps as usual.
 
 use std::sync::Arc;
 
+use futures_util::future::join;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{ProducePartition, ProduceRequest};
 use highwater_protocol::record_batch::BatchHeader;
@@ -15,11 +17,11 @@ use tokio::sync::oneshot;
 use super::inspection::{Inspected, inspect};
 use super::validation::Validation;
 use super::{
-    Checked, PARTITION_BYTES, Place, Producing, Rejection, check_disk, check_lease, stored,
+    Checked, PARTITION_BYTES, Place, Producing, Rejection, check_disk, check_lease, produce, stored,
 };
 use crate::api::decompression::Decompression;
-use crate::api::{Answer, Peer, refusal};
-use crate::mutant::internal::{Mutant, mutate};
+use crate::api::surveys::{Lane, go_on_aside};
+use crate::api::{Answer, Peer, ProducerTurns, Reply, Response, refusal};
 use crate::resources::spawn;
 use crate::shared::Shared;
 
@@ -39,15 +41,10 @@ pub(super) fn answer(
     waiting: Vec<Postponed>,
     mut decompression: Decompression,
 ) -> Answer {
-    // One batch keeps the whole frame in memory.
-    let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
-    let held = partitions
-        .map(|asked| asked.records.len() + PARTITION_BYTES)
-        .sum();
-    let (give_back, lent_turns) = oneshot::channel();
-    mutate!(peer.lent_turns = Some(lent_turns), ValidatedBatchOvertaken => ());
+    let held = bytes_of(request);
+    let (give_back, producer_turns) = peer.lend_turns();
     let mut peer = Peer {
-        producer_turns: std::mem::take(&mut peer.producer_turns),
+        producer_turns,
         ..peer.for_one_request()
     };
     let mut validation = Validation::of(request);
@@ -66,16 +63,67 @@ pub(super) fn answer(
             }
         }
         let answer = producing.answer(&shared, &mut peer);
-        if peer.has_unappended && peer.kafka_listener.is_some() {
-            // The response records the gaps, which the next request must see.
-            let response = answer.into_response().await;
-            let _ = give_back.send(peer.producer_turns);
-            return response;
-        }
-        let _ = give_back.send(peer.producer_turns);
-        answer.into_response().await
+        respond(answer, peer, give_back).await
     };
     Answer::Later(Box::pin(work), held)
+}
+
+/// Checks, appends and acknowledges a whole request beside the network thread.
+#[cold]
+pub(super) fn answer_aside(
+    shared: &Arc<Shared>,
+    peer: &mut Peer,
+    request: ProduceRequest,
+    reply: Reply<ProduceRequest>,
+) -> Answer {
+    let held = bytes_of(&request);
+    let (give_back, producer_turns) = peer.lend_turns();
+    let mut peer = Peer {
+        producer_turns,
+        append_times: peer.append_times.take(),
+        ..peer.for_aside()
+    };
+    let own = Arc::clone(shared);
+    let work = async move {
+        let answer = {
+            let _gathering = own.engine.gather();
+            produce(&own, &mut peer, &request, reply)
+        };
+        drop(request);
+        let Some(lent_again) = peer.lent_turns.take() else {
+            return respond(answer, peer, give_back).await;
+        };
+        // Some batches wait for a check.
+        let pass_back = async move {
+            let _ = give_back.send(lent_again.await.unwrap_or_default());
+        };
+        join(answer.into_response(), pass_back).await.0
+    };
+    go_on_aside(shared, Lane::Producers, Answer::Later(Box::pin(work), held))
+}
+
+/// The memory of a request that waits. One batch keeps the whole frame.
+fn bytes_of(request: &ProduceRequest) -> usize {
+    let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+    partitions
+        .map(|asked| asked.records.len() + PARTITION_BYTES)
+        .sum()
+}
+
+/// Waits for the response, and lets the connection go on as early as the order allows.
+async fn respond(
+    answer: Answer,
+    peer: Peer,
+    give_back: oneshot::Sender<ProducerTurns>,
+) -> Response {
+    if peer.has_unappended && peer.kafka_listener.is_some() {
+        // The response records the gaps, which the next request must see.
+        let response = answer.into_response().await;
+        let _ = give_back.send(peer.producer_turns);
+        return response;
+    }
+    let _ = give_back.send(peer.producer_turns);
+    answer.into_response().await
 }
 
 /// Runs work on a thread that may block. Few run at once, which bounds their memory.

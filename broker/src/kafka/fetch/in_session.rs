@@ -15,6 +15,7 @@ use highwater_protocol::messages::AclOperation;
 use super::{asked, read};
 use crate::access::Rights;
 use crate::api::session_wait::{FetchLimits, circumstances, is_due, wait};
+use crate::api::surveys::{Lane, answer_in_session};
 use crate::api::{Answer, Peer};
 use crate::cluster::lease;
 use crate::kafka::partitions::{Plan, Topic, Use};
@@ -83,10 +84,45 @@ pub(super) fn answer(
     request: FetchRequest,
     call: Call<'_>,
     limits: FetchLimits,
+    session: Box<Session>,
+) -> Answer {
+    let Call {
+        shared,
+        peer,
+        to,
+        origin,
+        api,
+        held,
+    } = call;
+    let now = lease::now();
+    let outlook = session.outlook(
+        || circumstances(shared, peer, limits, &request.rack_id),
+        now,
+    );
+    let handle = move |shared: &Arc<Shared>, peer: &mut Peer| {
+        let call = Call {
+            shared,
+            peer,
+            to,
+            origin,
+            api,
+            held,
+        };
+        proceed(request, call, limits, now, session)
+    };
+    answer_in_session(shared, peer, Lane::Consumers, outlook, handle)
+}
+
+/// Applies a request to its session, waits until the response is due, and reads.
+fn proceed(
+    request: FetchRequest,
+    call: Call<'_>,
+    limits: FetchLimits,
+    now: Moment,
     mut session: Box<Session>,
 ) -> Answer {
     let rack = request.rack_id.clone();
-    let (before, now) = (session.size(), lease::now());
+    let before = session.size();
     update(&mut session, request, &call, limits, now);
     // Most requests only move offsets, and need not lock the table of all sessions for that.
     let after = session.size();

@@ -15,7 +15,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use highwater_protocol::messages as m;
 use highwater_replica::dirty_keys::DirtyKeys;
-use highwater_replica::fetch::{Fetches, Route, divergence};
+use highwater_replica::fetch::{Fetches, Outlook, Route, divergence};
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
 use highwater_replica::progress::Watch;
@@ -201,6 +201,28 @@ impl Session {
         self.marks.marked().await;
     }
 
+    /// The work of the next request, if the session is large.
+    pub(crate) fn outlook(
+        &self,
+        circumstances: impl FnOnce() -> Circumstances,
+        now: Moment,
+    ) -> Option<Outlook> {
+        Outlook::of(self.size.partitions, &self.marks, || {
+            if self.is_reviewed(&circumstances(), now) {
+                self.pending.len()
+            } else {
+                self.size.partitions
+            }
+        })
+    }
+
+    fn is_reviewed(&self, circumstances: &Circumstances, now: Moment) -> bool {
+        self.reviewed.as_ref().is_some_and(|(at, before)| {
+            let is_same = mutate!(before == circumstances, FetchSessionKeepsRight => true);
+            is_same && now.millis_since(*at) < REVIEW_MS
+        })
+    }
+
     /// Makes all partitions pending if the circumstances have changed, or it is time. `readable` finds the id of a topic
     /// that the client may read.
     pub(crate) fn review(
@@ -209,10 +231,7 @@ impl Session {
         now: Moment,
         readable: impl Fn(&TopicRef) -> Option<TopicId>,
     ) {
-        if let Some((at, before)) = &self.reviewed
-            && mutate!(*before == circumstances, FetchSessionKeepsRight => true)
-            && now.millis_since(*at) < REVIEW_MS
-        {
+        if self.is_reviewed(&circumstances, now) {
             return;
         }
         self.reviewed = Some((now, circumstances));
