@@ -44,6 +44,8 @@ mod kafka_fetch_tests;
 mod kafka_session_tests;
 #[cfg(test)]
 mod large_fetch_tests;
+#[cfg(test)]
+mod large_write_tests;
 mod list_offsets;
 pub(crate) mod log_level;
 pub(crate) mod login;
@@ -199,8 +201,8 @@ pub(crate) struct Peer {
     pub(crate) queues: Arc<UsedQueues>,
     /// The order of requests with batches of transactions.
     pub(crate) producer_turns: ProducerTurns,
-    /// Set while a produce request waits for the check of its schemas, or a survey for its handler. It has taken
-    /// `producer_turns` along, and no other request begins until they are back, so that requests keep their order.
+    /// Set while a request waits for another thread before it has had its effects. It has taken `producer_turns` along, and
+    /// no other request begins until they are back, so that requests keep their order.
     pub(crate) lent_turns: Option<oneshot::Receiver<ProducerTurns>>,
     /// The request is this broker's own, such as one that appends dead letters.
     pub(crate) is_this_broker: bool,

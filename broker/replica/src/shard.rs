@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use highwater_coordination::moment::Moment;
 use highwater_coordination::partition_leader::{AckWhen, PartitionLeader};
@@ -57,6 +58,9 @@ const PARKED_BYTES_MAX: usize = 8 << 20;
 /// After this time without a tick, in ms, the broker counts as suspended: it heard nobody, so no session may end.
 const PAUSE_MS: u64 = 2000;
 
+/// A decision that holds the lock for longer is a large one.
+const SHORT_DECISION: Duration = Duration::from_millis(10);
+
 /// Largest batch: a decision, with what is around its keys and values. The topic's `max.message.bytes` does not count, which is
 /// smaller where frames are small. A decision that is refused is taken again, so its group or transaction would wait for ever.
 const BATCH_BYTES_MAX: usize = DECISION_BYTES_MAX + (1 << 20);
@@ -89,6 +93,8 @@ pub struct Shard<M: Machine> {
     state: Mutex<State<M>>,
     /// Whether a former coordinator could still answer at the last tick.
     had_rival: AtomicBool,
+    /// The last result of [`Self::is_occupied`].
+    was_occupied: AtomicBool,
 }
 
 enum State<M: Machine> {
@@ -156,6 +162,7 @@ impl<M: Machine> Shard<M> {
             loading: Mutex::new(Some(load)),
             state: Mutex::new(State::Loading),
             had_rival: AtomicBool::new(false),
+            was_occupied: AtomicBool::new(false),
         }
     }
 
@@ -177,6 +184,18 @@ impl<M: Machine> Shard<M> {
     /// Whether the leader epoch is over.
     pub fn is_over(&self) -> bool {
         matches!(*self.state.lock(), State::Over)
+    }
+
+    /// Whether a request would have to wait for a large decision. The first caller waits briefly to find that out.
+    #[doc(hidden)]
+    pub fn is_occupied(&self) -> bool {
+        let was_occupied = self.was_occupied.load(Ordering::Relaxed);
+        let is_occupied = self.state.is_locked()
+            && (was_occupied || self.state.try_lock_for(SHORT_DECISION).is_none());
+        if is_occupied != was_occupied {
+            self.was_occupied.store(is_occupied, Ordering::Relaxed);
+        }
+        is_occupied
     }
 
     /// Numbers for operators.

@@ -6,6 +6,8 @@
 //! ```
 //!
 //! Another broker may be the coordinator of some parts: then only these are refused.
+//!
+//! A large commit or assignment holds the lock of its shard for long. Requests for that shard wait without their thread.
 
 use std::fmt;
 use std::future::Future;
@@ -21,9 +23,9 @@ use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::CommitInTransaction;
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::refusal::Refusal;
-use highwater_replica::shard::{Accepted, Outcome, check_lease, not_coordinator};
+use highwater_replica::shard::{Accepted, Outcome, Shard, check_lease, not_coordinator};
 use highwater_replica::shards::Shards;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::verification::{check_partitions, check_partitions_for_kafka};
 use super::{Answer, Call, Peer, refusal};
@@ -39,6 +41,9 @@ pub(crate) const PARTS_MAX: usize = 1000;
 
 /// Memory of the replies to a request, in bytes, above which its other parts are refused.
 const REPLY_BYTES_MAX: usize = 16 << 20;
+
+/// Pause between two looks at a shard that is occupied.
+const OCCUPIED_PAUSE: Duration = Duration::from_millis(2);
 
 /// A request that coordinators answer.
 pub(super) trait CoordinatorRequest: Request + 'static {
@@ -86,9 +91,34 @@ where
         let version = call.peer.transactions;
         return call.later(in_transaction::<R>(shared, transaction, version, parts));
     }
-    match carry_out(call.shared, call.peer, request) {
+    let held_max = request.held_max();
+    let parts = request.parts(call.peer);
+    let shards = R::shards(&call.shared.coordinators);
+    // A thread aside may block, and its connection would not wait for the decision.
+    let occupied = parts
+        .first()
+        .filter(|_| !call.peer.is_aside())
+        .and_then(|(id, _)| shards.of_id(id, &call.shared.metadata.image()).ok())
+        .filter(|shard| shard.is_occupied());
+    if let Some(shard) = occupied {
+        let shared = Arc::clone(call.shared);
+        let (give_back, turns) = call.peer.lend_turns();
+        return call.later(async move {
+            until_free(&shard).await;
+            let response = carry_out_parts::<R>(&shared, parts, held_max);
+            let _ = give_back.send(turns);
+            response?.await
+        });
+    }
+    match carry_out_parts::<R>(call.shared, parts, held_max) {
         Ok(response) => call.later(response),
         Err(refusal) => call.refuse(refusal),
+    }
+}
+
+async fn until_free<M: Machine>(shard: &Shard<M>) {
+    while shard.is_occupied() {
+        sleep(OCCUPIED_PAUSE).await;
     }
 }
 
@@ -99,7 +129,14 @@ pub(super) fn carry_out<R: CoordinatorRequest>(
     request: R,
 ) -> Result<impl Future<Output = Result<R::Response, Refusal>> + Send + use<R>, Refusal> {
     let held_max = request.held_max();
-    let parts = request.parts(peer);
+    carry_out_parts::<R>(shared, request.parts(peer), held_max)
+}
+
+fn carry_out_parts<R: CoordinatorRequest>(
+    shared: &Arc<Shared>,
+    parts: Vec<(String, <R::Machine as Machine>::Request)>,
+    held_max: Duration,
+) -> Result<impl Future<Output = Result<R::Response, Refusal>> + Send + use<R>, Refusal> {
     if parts.len() > PARTS_MAX {
         return Err(in_parts(&format!("more than {PARTS_MAX} ids")));
     }
@@ -156,6 +193,7 @@ async fn in_transaction<R: CoordinatorRequest>(
         let shard = shards.of_id(&id, &shared.metadata.image())?;
         let partitions = vec![shard.partition().key()];
         check_partitions(&shared, &transaction, version, partitions, deadline).await?;
+        until_free(&shard).await;
         accepted.push(ask(&shared, &shard, part, &Now::of(&shared)));
         ids.push(id);
     }
@@ -176,11 +214,11 @@ where
     M: Machine<Settings: Send + Sync, Request: Send, Reply: Send> + Send + 'static,
 {
     shared.check_serves_clients()?;
-    let accepted = {
-        let now = Now::of(shared);
-        let shard = shards(&shared.coordinators).of_id(id, now.image());
-        shard.and_then(|shard| ask(shared, &shard, request, &now))
-    };
+    let shard = shards(&shared.coordinators).of_id(id, &shared.metadata.image());
+    if let Ok(shard) = &shard {
+        until_free(shard).await;
+    }
+    let accepted = shard.and_then(|shard| ask(shared, &shard, request, &Now::of(shared)));
     let mut outcomes = outcomes(shared, vec![accepted], held_max).await;
     outcomes.pop().unwrap_or_else(|| Err(not_coordinator()))
 }
@@ -201,6 +239,7 @@ where
     let shard = shards(&shared.coordinators).of_id(id, &shared.metadata.image())?;
     let partitions = vec![shard.partition().key()];
     check_partitions_for_kafka(shared, transaction, version, partitions, deadline).await?;
+    until_free(&shard).await;
     let accepted = ask(shared, &shard, request, &Now::of(shared));
     let mut outcomes = outcomes(shared, vec![accepted], Duration::ZERO).await;
     outcomes.pop().unwrap_or_else(|| Err(not_coordinator()))

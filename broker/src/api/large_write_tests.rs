@@ -1,0 +1,117 @@
+//! Appends to many partitions, and requests that meet a large decision of their coordinator.
+#![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
+
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use highwater_config::SecurityMode;
+use highwater_coordination::groups::GroupRequest;
+use highwater_protocol::compression::Compression;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{Offset, PartitionId};
+use highwater_protocol::messages as m;
+use tokio::time::timeout;
+
+use super::compacted_topic_tests::{batch, create};
+use super::coordinated::ask_one;
+use super::produce::FEW_PARTITIONS;
+use super::{dispatch, test_requests};
+use crate::EmbeddedBroker;
+use crate::access::tests::{World, administrator, decoded, frame, peer};
+use crate::auth::caller::Caller;
+use crate::shared::coordinators::Coordinators;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+#[tokio::test]
+async fn many_partitions_are_appended_aside_and_before_the_next_request_begins() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let shared = broker.running().shared();
+    let (topic_id, partitions) = create(shared, "delete").await;
+    let end = || partitions[0].log().end().get();
+    let small = batch(shared, Compression::None, &[None], b"3.20");
+    // It waits once more, for a thread that decompresses it.
+    let large = batch(shared, Compression::Zstd, &[None], &vec![0; 2 << 20]);
+    let many = FEW_PARTITIONS + 1;
+    for (count, first) in [(FEW_PARTITIONS, &small), (many, &small), (many, &large)] {
+        // A partition counts each time that it is named, which saves the test from creating so many.
+        let mut request = test_requests::produce(topic_id, m::Acks::All, 60_000, small.clone());
+        request.topics = vec![request.topics[0].clone(); count];
+        request.topics[0].partitions[0].records = first.clone();
+        let (before, mut producer) = (end(), peer(Caller::default(), None));
+        let after = before + count as u64;
+        let answer = dispatch(shared, &mut producer, frame(&request), Instant::now());
+        assert_eq!(end(), if count == many { before } else { after });
+        let response = tokio::spawn(answer.into_response());
+        if let Some(turns) = producer.lent_turns.take() {
+            assert!(timeout(PATIENCE, turns).await.unwrap().is_ok());
+        }
+        assert_eq!(end(), after, "the next request may begin");
+        let response = timeout(PATIENCE, response).await.unwrap().unwrap();
+        let response = Bytes::from(response.into_slices().concat()).slice(4..);
+        let topics = decoded::<m::ProduceRequest>(response).unwrap().topics;
+        let offsets = topics.iter().map(|topic| topic.partitions[0].base_offset);
+        assert!(offsets.eq((before..after).map(|offset| Some(Offset::new(offset)))));
+    }
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn requests_wait_for_an_occupied_coordinator_without_their_thread() {
+    const GROUP: &str = "present-group";
+    let world = World::start(SecurityMode::Off, |_| {}).await;
+    let shared = world.shared();
+    let groups = shared.coordinators.groups();
+    let shard = groups.of_id(GROUP, &shared.metadata.image()).unwrap();
+    let ((lock, is_locked), (release, is_released)) = (mpsc::channel(), mpsc::channel::<()>());
+    let holder = std::thread::spawn(move || {
+        shard.look(|_| {
+            lock.send(()).unwrap();
+            is_released.recv_timeout(PATIENCE)
+        })
+    });
+    is_locked.recv().unwrap();
+
+    let commit = m::OffsetCommitRequest {
+        group_id: GROUP.to_owned(),
+        member: None,
+        transaction: None,
+        topics: vec![m::OffsetCommitTopic {
+            topic_id: world.topic_id,
+            partitions: vec![m::OffsetCommitPartition {
+                partition: PartitionId::ZERO,
+                offset: Offset::ZERO,
+                leader_epoch: None,
+                metadata: None,
+            }],
+        }],
+    };
+    let mut client = peer(administrator(), None);
+    let answer = dispatch(shared, &mut client, frame(&commit), Instant::now());
+    let mut committed = Box::pin(answer.into_response());
+    assert!(committed.as_mut().now_or_never().is_none());
+    let mut turns = client.lent_turns.take().unwrap();
+    assert!(turns.try_recv().is_err(), "the next request waits");
+    // The requests of Kafka's clients take this way.
+    let describe = GroupRequest::Describe(GROUP.to_owned());
+    let described = ask_one(
+        shared,
+        Coordinators::groups,
+        GROUP,
+        describe,
+        Duration::ZERO,
+    );
+    let mut described = Box::pin(described);
+    assert!(described.as_mut().now_or_never().is_none());
+
+    release.send(()).unwrap();
+    assert_eq!(holder.join().unwrap(), Some(Ok(())));
+    assert!(timeout(PATIENCE, described).await.unwrap().is_ok());
+    let response = timeout(PATIENCE, committed).await.unwrap();
+    assert!(turns.try_recv().is_ok());
+    let response = Bytes::from(response.into_slices().concat()).slice(4..);
+    let response = decoded::<m::OffsetCommitRequest>(response).unwrap();
+    assert_eq!(response.topics[0].partitions[0].error, ErrorCode::None);
+}
