@@ -649,7 +649,8 @@ impl Log {
     }
 
     /// Begins the epoch of a new leader at the log end. The epoch is durable with its first record, whose batch names it.
-    /// Until then a start may not find it. Only a compacted log that was still being filled has something to write now.
+    /// Until then a start may not find it, unless [`Self::keep_epoch`] is called. Only a compacted log that was still being
+    /// filled has something to write now.
     ///
     /// # Errors
     /// The epoch is older than the latest; the log is offline; the disk is full or failing.
@@ -679,6 +680,17 @@ impl Log {
             }
         }
         self.settle_within_log()
+    }
+
+    /// Has the next checkpoint write the latest epoch, even if that has no records.
+    pub fn keep_epoch(&self) {
+        let mut writer = self.writer.lock();
+        if std::mem::take(&mut writer.has_unused_epoch) {
+            writer.epochs_dirty = true;
+            if !self.segments.read().is_empty() {
+                self.arm_timer(writer.options.timer_ms());
+            }
+        }
     }
 
     /// The recovery point that a sync of everything up to now establishes. The segment publishes offset and position

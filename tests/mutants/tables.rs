@@ -368,6 +368,9 @@ pub(crate) fn of_replica(mutant: ReplicaMutant) -> &'static [&'static str] {
         AckAcrossOtherLeader => &[
             "a_pending_acks_all_write_succeeds_in_a_new_leader_epoch_only_if_no_epoch_was_skipped",
         ],
+        DecidingEpochNotKept => {
+            &["an_epoch_without_records_outlasts_a_restart_if_it_may_commit_older_ones"]
+        }
         FormerLeaderAcknowledgesAll => &["a_former_leader_acknowledges_only_what_it_had_committed"],
         DueReportDropped => {
             &["a_follower_does_not_report_its_fsynced_offset_separately_if_a_fetch_already_sent_it"]

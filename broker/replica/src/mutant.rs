@@ -6,6 +6,8 @@ highwater_protocol::mutants! {
     DuplicateNotAwaited,
     /// An append still waits for its acknowledgement after an epoch that its leader has not seen.
     AckAcrossOtherLeader,
+    /// An epoch that commits older records is forgotten at a restart, so an unclean election may prefer a log that lacks them.
+    DecidingEpochNotKept,
     /// A former leader also acknowledges appends that it had not committed.
     FormerLeaderAcknowledgesAll,
     /// At a start, the directory of a partition that the metadata does not mention is deleted: lost metadata

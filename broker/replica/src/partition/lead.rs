@@ -214,6 +214,11 @@ impl Partition {
                 return Err(error);
             }
         };
+        // An epoch that commits older records, or gives some up, counts in an unclean election even without records of its own.
+        let decides = lead.view.recovering || self.high_watermark() < self.log.end();
+        if mutate!(decides, DecidingEpochNotKept => false) {
+            self.log.keep_epoch();
+        }
         let mut state = self.state.lock();
         state.is_renewing = false;
         state.unwritten_epoch = unwritten_epoch;

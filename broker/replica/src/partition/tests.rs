@@ -8,7 +8,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::messages::{Acks, FetchPartitionResult};
-use highwater_storage::{Durability, LogOptions};
+use highwater_storage::{Durability, EngineOptions, LogOptions};
 use tokio::sync::Notify;
 
 use super::Acknowledgement::{Done, NotLeader, Waiting};
@@ -45,6 +45,23 @@ fn followers_copy_the_leaders_log_and_learn_its_high_watermark() {
     assert_eq!(c.bytes(), a.bytes());
     for replica in [&a, &b, &c] {
         assert_eq!(replica.partition.high_watermark(), at(3));
+    }
+}
+
+#[test]
+fn an_epoch_without_records_outlasts_a_restart_if_it_may_commit_older_ones() {
+    for (isr, epoch_after_restart) in [(&[1][..], 1), (&[1, 2][..], 2)] {
+        let leader = Replica::new(1, Durability::Replicated);
+        leader.lead(1, isr, 1);
+        leader.append(1, "x", Acks::All).unwrap();
+        leader.log().flush().unwrap();
+        // This brings the first epoch into its file.
+        let leader = leader.reopened(EngineOptions::default(), |_| {});
+        leader.lead(1, isr, 1);
+        leader.lead(2, isr, 1);
+        let leader = leader.reopened(EngineOptions::default(), |_| {});
+        let expected = LeaderEpoch::new(epoch_after_restart);
+        assert_eq!(leader.log().latest_epoch(), Some(expected), "{isr:?}");
     }
 }
 
