@@ -31,8 +31,10 @@ class Churn:
         highwater(*create, TABLE, "-ccleanup.policy=compact", "-cmax.compaction.lag.ms=20s")
         # The first group and the first transaction create the internal topics.
         self.visit()
+        # With the default ratio, segments wait for a pass in proportion to the state, which never expires on a restarting broker.
+        prompt = ["segment.ms=1m", "delete.retention.ms=1m", "min.cleanable.dirty.ratio=0.01"]
         for topic in ("__offsets", "__transactions"):
-            highwater("topic", "config", topic, "set", "segment.ms=1m", "delete.retention.ms=1m")
+            highwater("topic", "config", topic, "set", *prompt)
 
     def rows(self) -> dict[str, str]:
         """What the latest visit has written."""

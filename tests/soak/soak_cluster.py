@@ -26,6 +26,10 @@ SETTINGS = (
     "leader.balance.interval=5s",
 )
 
+# glibc keeps up to 235 KiB of freed blocks for each thread, and each of its arenas keeps its own peak. With some 60 threads, that
+# exceeds the allowance for memory, and fills so slowly that it would look like a leak. Memory that is never freed still counts.
+ALLOCATOR = "glibc.malloc.tcache_count=0:glibc.malloc.arena_max=1"
+
 # The image has no HTTP client. The token of the data directory is valid over loopback.
 SCRAPE = rf"""
 exec 3<>/dev/tcp/127.0.0.1/7180
@@ -90,6 +94,7 @@ class Cluster:
                 f"--memory-swap={self.memory_mib}m",
                 f"--volume={self.name(broker)}:{DATA}",
                 f"--env=HIGHWATER_CONFIG=/pki/node-{node}/highwater.toml",
+                f"--env=GLIBC_TUNABLES={ALLOCATOR}",
                 "--env=HIGHWATER_SECURITY_MODE=on",
                 f"--env=HIGHWATER_CLUSTER_SEEDS={seeds}",
                 f"--env=HIGHWATER_ADVERTISED_LISTEN={broker}:7171",
