@@ -67,6 +67,9 @@ impl<M: Machine> Shards<M> {
                 }
             }
         }
+        // Not under the lock of the map, which every request needs: a large decision holds the lock of its shard for long.
+        let mut ended = self.all();
+        ended.retain(|shard| shard.is_over());
         let mut begun = Vec::new();
         let mut over = Vec::new();
         let mut shards = self.shards.write();
@@ -74,7 +77,7 @@ impl<M: Machine> Shards<M> {
             let is_led = led.get(index).is_some_and(|(partition, epoch)| {
                 Arc::ptr_eq(partition, shard.partition()) && *epoch == shard.epoch()
             });
-            let stays = is_led && !shard.is_over();
+            let stays = is_led && !ended.iter().any(|one| Arc::ptr_eq(one, shard));
             if !stays {
                 over.push(Arc::clone(shard));
             }
