@@ -1,4 +1,4 @@
-//! Containers that were written for the image `apache/kafka`.
+//! Containers that were written for an image of Kafka.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,14 +31,18 @@ const ADVERTISED: &str = "KAFKA_ADVERTISED_LISTENERS";
 const PROTOCOLS: &str = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP";
 
 fn load_with_file(text: Option<&str>, changes: &[(&str, &str)]) -> Result<Loaded, ConfigErrors> {
+    let variables: BTreeMap<_, _> = VARIABLES.iter().chain(changes).copied().collect();
+    load_only(text, &Vec::from_iter(variables))
+}
+
+fn load_only(text: Option<&str>, variables: &[(&str, &str)]) -> Result<Loaded, ConfigErrors> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("server.properties");
     if let Some(text) = text {
         std::fs::write(&path, text).unwrap();
     }
-    let variables: BTreeMap<_, _> = VARIABLES.iter().chain(changes).copied().collect();
     let options = LoadOptions {
-        environment: environment(&Vec::from_iter(variables)),
+        environment: environment(variables),
         ..LoadOptions::default()
     };
     let image = KafkaImage::read(&options.environment, &path).unwrap();
@@ -157,6 +161,12 @@ fn kafka_environment_variables_for_tls_sasl_or_acls_cause_an_error_that_names_th
         (PROTOCOLS, "HOST=SSL"),
         ("KAFKA_INTER_BROKER_LISTENER_NAME", "SSL"),
         ("KAFKA_SUPER_USERS", "User:admin"),
+        ("KAFKA_CFG_AUTHORIZER_CLASS_NAME", "StandardAuthorizer"),
+        ("KAFKA_CLIENT_USERS", "secret"),
+        ("KAFKA_CLIENT_PASSWORDS_FILE", "/run/secret"),
+        ("KAFKA_INTER_BROKER_USER", "secret"),
+        ("KAFKA_ZOOKEEPER_PROTOCOL", "SASL"),
+        ("ALLOW_PLAINTEXT_LISTENER", "no"),
         ("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", "false"),
         ("KAFKA_SECURITY_INTER_BROKER_PROTOCOL", "SSL"),
         (
@@ -275,4 +285,50 @@ fn conflicting_message_request_and_segment_size_limits_are_adjusted_to_fit() {
     assert_eq!(batch_max(["104857600", "", "1048576"]), 1 << 20);
     assert!(batch_max(["2147483647", "2000000000", ""]) >= 100 << 20);
     assert!(batch_max(["2147483647"; 3]) >= 100 << 20);
+}
+
+#[test]
+fn bitnamis_variables_give_the_same_configuration_as_apaches() {
+    let names = VARIABLES.map(|(name, _)| match name.strip_prefix("KAFKA_") {
+        Some(rest) => format!("KAFKA_CFG_{rest}"),
+        None => name.to_owned(),
+    });
+    let values = VARIABLES.map(|(_, value)| value);
+    let mut variables: Vec<_> = names.iter().map(String::as_str).zip(values).collect();
+    assert_eq!(
+        load_only(None, &variables).unwrap().config,
+        load(&[]).config
+    );
+
+    variables.retain(|(name, _)| !name.ends_with("_MAP"));
+    variables.push(("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP", "HOST:SASL_SSL"));
+    let errors = load_only(None, &variables).unwrap_err();
+    assert!(messages(&errors)[0].contains("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP"));
+}
+
+#[test]
+fn the_shorter_name_of_a_variable_overrides_bitnamis_unless_that_asks_for_security() {
+    let loaded = load(&[
+        ("KAFKA_BROKER_RACK", "short"),
+        ("KAFKA_CFG_BROKER_RACK", "long"),
+    ]);
+    assert_eq!(loaded.config.rack.unwrap(), "short");
+    assert!(loaded.warnings.concat().contains("KAFKA_CFG_BROKER_RACK"));
+    let both = [
+        ("KAFKA_SSL_CLIENT_AUTH", "none"),
+        ("KAFKA_CFG_SSL_CLIENT_AUTH", "required"),
+    ];
+    assert!(faults(&both).contains("KAFKA_CFG_SSL_CLIENT_AUTH"));
+}
+
+#[test]
+fn bitnamis_consent_to_plain_text_declares_the_default_listener() {
+    let consent = ("ALLOW_PLAINTEXT_LISTENER", "yes");
+    let config = load_only(None, &[consent]).unwrap().config;
+    assert_eq!(
+        config.kafka.listeners.unwrap(),
+        ["PLAINTEXT://0.0.0.0:9092"]
+    );
+    assert_eq!(config.security.mode, Some(SecurityMode::Off));
+    assert_eq!(load(&[consent]).config, load(&[]).config);
 }

@@ -1,7 +1,7 @@
-//! The configuration of a container that was written for the image `apache/kafka`.
+//! The configuration of a container that was written for Apache's, Confluent's or Bitnami's image of Kafka.
 //!
-//! That image turns each variable `KAFKA_…` into a line at the end of a mounted `server.properties`. We do the same, and then
-//! apply the rules for such a file. The broker runs open as a result, so whatever asks for protection is refused.
+//! Those images turn each variable `KAFKA_…` or `KAFKA_CFG_…` into a line at the end of a `server.properties`. We do the same, and
+//! then apply the rules for such a file. The broker runs open as a result, so whatever asks for protection is refused.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -19,12 +19,31 @@ use crate::input;
 use crate::mutant::{Mutant, mutate};
 
 const PREFIX: &str = "KAFKA_";
+const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
+
+/// Bitnami's consent to listeners in plain text. Its image then needs no list of listeners.
+const ALLOW_PLAINTEXT: &str = "ALLOW_PLAINTEXT_LISTENER";
+
+/// Bitnami's names for logins, in which no word tells of security. Each may go on, as in `client.users.file`.
+const BITNAMI_LOGINS: [&str; 7] = [
+    "broker.user",
+    "client.passwords",
+    "client.users",
+    "controller.user",
+    "inter.broker.user",
+    "zookeeper.protocol",
+    "zookeeper.user",
+];
 
 /// Only a broker's container has one of these. Applications have other variables that begin with [`PREFIX`].
-const OF_A_BROKER: [&str; 3] = [
+const OF_A_BROKER: [&str; 7] = [
     "KAFKA_LISTENERS",
     "KAFKA_ADVERTISED_LISTENERS",
     "KAFKA_PROCESS_ROLES",
+    "KAFKA_CFG_LISTENERS",
+    "KAFKA_CFG_ADVERTISED_LISTENERS",
+    "KAFKA_CFG_PROCESS_ROLES",
+    "KAFKA_CFG_ZOOKEEPER_CONNECT",
 ];
 
 /// Kafka's image formats its disk with this id. Our clusters choose their own.
@@ -55,7 +74,7 @@ const PROTECTS: &str = "this asks for TLS, SASL or an authorizer, but Kafka's va
 const NO_LISTENERS: &str =
     "the broker runs open only if a listener declares plain text; set KAFKA_LISTENERS";
 
-/// The settings of a container that was written for the image `apache/kafka`.
+/// The settings of a container that was written for Apache's, Confluent's or Bitnami's image of Kafka.
 ///
 /// [`ConfigFile::with_kafka_image`](crate::ConfigFile::with_kafka_image) adds them to a configuration.
 #[derive(Debug, Clone)]
@@ -75,9 +94,13 @@ impl KafkaImage {
     pub fn read(environment: &[(OsString, OsString)], file: &Path) -> Option<Self> {
         let variables = variables(environment);
         let is_set = |name: &&str| variables.get(name).is_some_and(|value| !value.is_empty());
+        let consent = variables
+            .get(ALLOW_PLAINTEXT)
+            .and_then(|value| value.to_str());
+        let is_broker = OF_A_BROKER.iter().any(is_set) || consent.is_some_and(is_yes);
         // A file in a folder that we may not enter must not pass for a missing one.
         let has_file = file.try_exists().unwrap_or(true);
-        if !has_file && mutate!(!OF_A_BROKER.iter().any(is_set), AnyContainerIsKafkas => false) {
+        if !has_file && mutate!(!is_broker, AnyContainerIsKafkas => false) {
             return None;
         }
         let mut translation = Translation::new(file);
@@ -90,6 +113,7 @@ impl KafkaImage {
         if environment.iter().any(|(name, _)| name == CLUSTER_ID) {
             translation.ignored.push(CLUSTER_ID.to_owned());
         }
+        translation.apply_consent(&mut all);
         translation.refuse_protection(&mut all);
         all.retain(|_, one| !translation.skips(one));
         let listeners_line = translation.complete_listeners(&mut all);
@@ -115,18 +139,25 @@ fn variables(environment: &[(OsString, OsString)]) -> BTreeMap<&str, &OsStr> {
     let all = environment
         .iter()
         .filter_map(|(name, value)| Some((name.to_str()?, value.as_os_str())));
-    all.filter(|(name, _)| name.starts_with(PREFIX) || JVM_VARIABLES.contains(name))
-        .collect()
+    all.filter(|(name, _)| {
+        name.starts_with(PREFIX) || JVM_VARIABLES.contains(name) || *name == ALLOW_PLAINTEXT
+    })
+    .collect()
 }
 
 /// One underscore stands for a dot, two for an underscore, and three for a hyphen.
 fn setting_of(variable: &str) -> String {
     let dotted = variable
-        .strip_prefix(PREFIX)
+        .strip_prefix(BITNAMI_PREFIX)
+        .or(variable.strip_prefix(PREFIX))
         .unwrap_or(variable)
         .to_ascii_lowercase()
         .replace('_', ".");
     dotted.replace("...", "-").replace("..", "_")
+}
+
+fn is_yes(value: &str) -> bool {
+    ["yes", "true", "1"].contains(&meant(value).to_ascii_lowercase().as_str())
 }
 
 fn is_turned_off(one: &Property) -> bool {
@@ -138,7 +169,9 @@ fn asks_for_protection(one: &Property) -> bool {
         one.value.is_empty() || one.value.eq_ignore_ascii_case("PLAINTEXT") || is_turned_off(one);
     // The map may name protocols that no listener uses.
     let is_map = one.key.ends_with(PROTOCOLS);
-    one.value.contains(JAAS_OPTION) || (rules::is_about_security(&one.key) && !is_off && !is_map)
+    let is_login = BITNAMI_LOGINS.iter().any(|name| one.key.starts_with(name));
+    let is_about_security = is_login || rules::is_about_security(&one.key);
+    one.value.contains(JAAS_OPTION) || (is_about_security && !is_off && !is_map)
 }
 
 impl Translation<'_> {
@@ -165,6 +198,33 @@ impl Translation<'_> {
             };
             self.contents.variables.insert(line, variable);
             let (key, value) = (setting_of(name), meant(value).to_owned());
+            let one = Property { line, key, value };
+            // As in Bitnami's image, the shorter name wins.
+            let short = name
+                .strip_prefix(BITNAMI_PREFIX)
+                .map(|rest| format!("{PREFIX}{rest}"));
+            if !short.is_some_and(|short| variables.contains_key(short.as_str())) {
+                all.insert(one.key.clone(), one);
+            } else if asks_for_protection(&one) {
+                self.refuse(&one.key, line, PROTECTS);
+            } else {
+                self.ignore(&one);
+            }
+        }
+    }
+
+    /// Gives the broker Kafka's default listener if [`ALLOW_PLAINTEXT`] is all that declares one.
+    fn apply_consent(&mut self, all: &mut Assignments) {
+        let consent = all.remove(&setting_of(ALLOW_PLAINTEXT));
+        let Some(Property { line, key, value }) = consent.filter(|one| !one.value.is_empty())
+        else {
+            return;
+        };
+        let is_unset = |key: &str| listeners::list(all, key).is_empty();
+        if !is_yes(&value) {
+            self.refuse(&key, line, PROTECTS);
+        } else if is_unset(LISTENERS) && is_unset(ADVERTISED) {
+            let (key, value) = (LISTENERS.to_owned(), "PLAINTEXT://:9092".to_owned());
             all.insert(key.clone(), Property { line, key, value });
         }
     }
