@@ -332,3 +332,51 @@ fn bitnamis_consent_to_plain_text_declares_the_default_listener() {
     assert_eq!(config.security.mode, Some(SecurityMode::Off));
     assert_eq!(load(&[consent]).config, load(&[]).config);
 }
+
+fn load_with_zookeeper(more: &[(&str, &str)]) -> Result<Loaded, ConfigErrors> {
+    let base = [
+        ("KAFKA_ZOOKEEPER_CONNECT", "zookeeper:2181"),
+        (ADVERTISED, "PLAINTEXT://k1:9092"),
+    ];
+    load_only(None, &[base.as_slice(), more].concat())
+}
+
+#[test]
+fn a_lone_broker_with_a_zookeeper_starts_with_a_warning() {
+    for id in ["-1", "0", "1", "1001"] {
+        let more = [
+            ("KAFKA_BROKER_ID", id),
+            ("KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR", "1"),
+        ];
+        let loaded = load_with_zookeeper(&more).unwrap();
+        assert!(loaded.config.seeds.is_empty());
+        assert!(loaded.warnings.concat().contains("a cluster of its own"));
+    }
+}
+
+#[test]
+fn one_of_several_brokers_with_a_zookeeper_is_refused_until_it_has_seeds() {
+    for sign in [
+        ("KAFKA_BROKER_ID", "2"),
+        ("KAFKA_CFG_NODE_ID", "3"),
+        ("KAFKA_DEFAULT_REPLICATION_FACTOR", "2"),
+        ("KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR", "3"),
+    ] {
+        let faults = messages(&load_with_zookeeper(&[sign]).unwrap_err()).concat();
+        assert!(
+            faults.contains(sign.0) && faults.contains("HIGHWATER_CLUSTER_SEEDS"),
+            "{faults}"
+        );
+        for (seeds, number) in [("k1:7171,k2:7171", 2), ("", 0)] {
+            let more = [
+                sign,
+                ("HIGHWATER_CLUSTER_SEEDS", seeds),
+                ("HIGHWATER_ADVERTISED_LISTEN", "k1:7171"),
+            ];
+            assert_eq!(
+                load_with_zookeeper(&more).unwrap().config.seeds.len(),
+                number
+            );
+        }
+    }
+}

@@ -3,6 +3,7 @@
 //! The brokers talk on the port of the controller's listener, because the network already lets them reach each other there.
 
 use super::listeners::{ADVERTISED, INTER_BROKER, LISTENERS, Names, list, named};
+use super::rules::{self, Rule};
 use super::{Assignments, Translation};
 use crate::relations::{is_loopback, is_wildcard};
 
@@ -12,6 +13,16 @@ const VOTERS: [&str; 2] = [
     "controller.quorum.bootstrap.servers",
 ];
 const ROLES: &str = "process.roles";
+const ZOOKEEPER: &str = "zookeeper.connect";
+
+/// Settings with the values that a lone broker gives them. Any other value shows that there are more brokers. Kafka gives
+/// the id 1001 to the first broker that has none.
+const OF_A_LONE_BROKER: [(&str, &[&str]); 4] = [
+    ("broker.id", &["0", "1", "1001"]),
+    ("node.id", &["0", "1", "1001"]),
+    ("default.replication.factor", &["1"]),
+    ("offsets.topic.replication.factor", &["1"]),
+];
 
 /// For a node that is only a broker in Kafka, and so has no listener of a controller.
 const DEFAULT_PORT: &str = "7171";
@@ -21,6 +32,9 @@ const ONLY_CONTROLLER: &str = "a node that is only a controller has no counterpa
     of a controller, and their own addresses as voters";
 const NO_OWN_HOST: &str = "the other brokers could not reach this one, because no voter has its node id and no listener \
     names its host; advertise a listener with the name of this host";
+const ONE_OF_SEVERAL: &str = "this suggests one of several brokers that find each other through ZooKeeper, which is not \
+    used here, so each would form a cluster of its own; give each broker HIGHWATER_CLUSTER_SEEDS with HOST:7171 of all brokers, \
+    and HIGHWATER_ADVERTISED_LISTEN with its own; for a single broker, set HIGHWATER_CLUSTER_SEEDS to the empty text";
 
 /// Sets `listen`, `advertised.listen` and `cluster.seeds`, and removes the settings that they replace.
 pub(super) fn translate(translation: &mut Translation<'_>, all: &mut Assignments) {
@@ -33,6 +47,7 @@ pub(super) fn translate(translation: &mut Translation<'_>, all: &mut Assignments
         all.remove(ROLES);
     }
     let Some(key) = VOTERS.into_iter().find(|key| !list(all, key).is_empty()) else {
+        replace_zookeeper(translation, all);
         return;
     };
     let (voters, line) = (list(all, key), all[key].line);
@@ -78,6 +93,28 @@ pub(super) fn translate(translation: &mut Translation<'_>, all: &mut Assignments
     }
     for used in [key, ROLES, INTER_BROKER] {
         all.remove(used);
+    }
+}
+
+/// A broker with a ZooKeeper runs alone, unless its settings show that there are others. The first broker of a cluster can
+/// look like a lone one, so it always gets a warning.
+fn replace_zookeeper(translation: &mut Translation<'_>, all: &mut Assignments) {
+    let Some(zookeeper) = all.remove(ZOOKEEPER).filter(|one| !one.value.is_empty()) else {
+        return;
+    };
+    let origin = translation.origin(zookeeper.line);
+    translation.contents.warnings.push(format!(
+        "{origin}: ZooKeeper is not used, so this broker is a cluster of its own unless HIGHWATER_CLUSTER_SEEDS names others"
+    ));
+    let sign = OF_A_LONE_BROKER.into_iter().find_map(|(key, values)| {
+        let one = all.get(key)?;
+        (!one.value.is_empty() && !values.contains(&one.value.as_str())).then_some(one)
+    });
+    if let Some(one) = sign
+        && matches!(rules::rule(ZOOKEEPER, &zookeeper.value), Rule::NeedsSeeds)
+    {
+        let fault = translation.refusal(&one.key, one.line, ONE_OF_SEVERAL);
+        translation.contents.without_seeds = Some(fault);
     }
 }
 
