@@ -55,8 +55,9 @@ RUN groupadd --gid 7171 highwater \
 RUN install -d -o highwater -g highwater -m 0700 /etc/highwater /pki /pki/ca /pki/node-1 /pki/node-2 /pki/node-3 /pki/user-admin \
     && install -d /etc/xdg \
     && ln -s /var/lib/highwater/security/user-admin /etc/xdg/highwater
-# What Compose files and Testcontainers expect of the image apache/kafka (docs/start/COMPOSE.md).
+# What Compose files and Testcontainers expect of Apache's, Confluent's and Bitnami's images (docs/start/COMPOSE.md).
 RUN install -d -o highwater -g highwater /var/lib/kafka /var/lib/kafka/data /opt/kafka /tmp/kraft-combined-logs \
+        /tmp/kafka-logs /bitnami /bitnami/kafka /bitnami/kafka/data \
     && install -d /etc/kafka/docker /opt/kafka/bin \
     && printf '#!/bin/sh\nexec env "$@" highwater broker --container\n' >/etc/kafka/docker/run \
     && for script in kafka-topics.sh kafka-broker-api-versions.sh kafka-cluster.sh; do \

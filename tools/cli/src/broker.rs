@@ -3,6 +3,7 @@
 mod container;
 mod log_level;
 mod log_lines;
+mod volumes;
 
 use std::io::IsTerminal as _;
 use std::net::SocketAddr;
@@ -79,7 +80,7 @@ pub(crate) struct BrokerArgs {
     /// Close a single broker: make certificates in the data directory, and set security.mode to on
     #[arg(long)]
     secure: bool,
-    /// Start from the variables of the image apache/kafka if they describe a broker, and otherwise as with --secure
+    /// Start from the variables of an image of Kafka if they describe a broker, and otherwise as with --secure
     #[arg(long, conflicts_with = "secure")]
     container: bool,
     /// Any setting; can be repeated
@@ -121,9 +122,9 @@ pub(crate) fn run(args: &BrokerArgs) -> Outcome {
     let (mut secured, mut warnings) = (None, Vec::new());
     let mut is_kafkas = false;
     if args.container {
-        match container::choose(&file, &options)? {
+        match container::choose(&file, &mut options, &mut warnings)? {
             container::Start::AsKafka(extended) => (file, is_kafkas) = (*extended, true),
-            container::Start::Closed { warning } => warnings.extend(warning),
+            container::Start::Closed => {}
         }
     }
     if args.secure || (args.container && !is_kafkas) {
