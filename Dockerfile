@@ -58,11 +58,17 @@ RUN install -d -o highwater -g highwater -m 0700 /etc/highwater /pki /pki/ca /pk
 # What Compose files and Testcontainers expect of Apache's, Confluent's and Bitnami's images (docs/start/COMPOSE.md).
 RUN install -d -o highwater -g highwater /var/lib/kafka /var/lib/kafka/data /opt/kafka /tmp/kraft-combined-logs \
         /tmp/kafka-logs /bitnami /bitnami/kafka /bitnami/kafka/data \
-    && install -d /etc/kafka/docker /opt/kafka/bin \
+    && install -d /etc/kafka/docker /etc/confluent/docker /opt/kafka/bin /opt/bitnami/kafka /opt/bitnami/scripts/kafka \
     && printf '#!/bin/sh\nexec env "$@" highwater broker --container\n' >/etc/kafka/docker/run \
-    && for script in kafka-topics.sh kafka-broker-api-versions.sh kafka-cluster.sh; do \
-        printf '#!/bin/sh\nexec highwater kafka-script %s "$@"\n' "$script" >"/opt/kafka/bin/$script"; done \
-    && chmod 755 /etc/kafka/docker/run /opt/kafka/bin/*
+    && printf '#!/bin/sh\nexec "$@"\n' >/opt/bitnami/scripts/kafka/entrypoint.sh \
+    && for script in kafka-topics.sh kafka-broker-api-versions.sh kafka-cluster.sh cub nc; do \
+        printf '#!/bin/sh\nexec highwater kafka-script %s "$@"\n' "$script" >"/opt/kafka/bin/$script" \
+        && ln -sf "/opt/kafka/bin/$script" "/usr/bin/$script" \
+        && ln -sf "/opt/kafka/bin/$script" "/usr/bin/${script%.sh}"; done \
+    && chmod 755 /etc/kafka/docker/run /opt/bitnami/scripts/kafka/entrypoint.sh /opt/kafka/bin/* \
+    && ln -s /opt/kafka/bin /opt/bitnami/kafka/bin \
+    && ln -s /etc/kafka/docker/run /etc/confluent/docker/run \
+    && ln -s /etc/kafka/docker/run /opt/bitnami/scripts/kafka/run.sh
 COPY --from=build /usr/local/bin/highwater /usr/local/bin/
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 LABEL org.opencontainers.image.title=highwater \
@@ -85,5 +91,5 @@ EXPOSE 7170 7171 7175 7180 7190 9092
 # broker is "starting", not "unhealthy".
 HEALTHCHECK --interval=5s --timeout=5s --start-period=2m --retries=3 CMD ["highwater", "health"]
 # No shell in between: SIGTERM reaches the broker, which hands over, flushes and ends.
-# The broker runs as with --secure, unless the variables of apache/kafka declare listeners in plain text.
+# The broker runs as with --secure, unless Kafka's variables declare listeners in plain text.
 CMD ["highwater", "broker", "--container"]

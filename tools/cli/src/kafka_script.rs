@@ -1,6 +1,7 @@
 //! `highwater kafka-script`: stands in for the scripts that Compose files call in Kafka's image, to check a broker's health and to
-//! create topics. The files in the image's `/opt/kafka/bin` run it. It speaks Kafka's protocol, since it is given Kafka's port.
+//! create topics. Files with their names in our image run it. It speaks Kafka's protocol, since it is given Kafka's port.
 
+mod probes;
 mod server;
 mod topics;
 
@@ -15,13 +16,15 @@ use crate::output;
 /// Arguments of `highwater kafka-script`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The image has these in /opt/kafka/bin, for Compose files that were written for apache/kafka. They
+The image has these as commands, for Compose files that were written for an image of Kafka. They
 take only the options that health checks and start scripts use, and connect without TLS or a login.
 
 Examples:
   highwater kafka-script kafka-topics.sh --bootstrap-server localhost:9092 --create --topic orders
   highwater kafka-script kafka-broker-api-versions.sh --bootstrap-server localhost:9092
-  highwater kafka-script kafka-cluster.sh cluster-id --bootstrap-server localhost:9092")]
+  highwater kafka-script kafka-cluster.sh cluster-id --bootstrap-server localhost:9092
+  highwater kafka-script cub kafka-ready -b localhost:9092 1 30
+  highwater kafka-script nc -z localhost 9092")]
 pub(crate) struct KafkaScriptArgs {
     #[command(subcommand)]
     script: Script,
@@ -44,6 +47,10 @@ enum Script {
         #[command(flatten)]
         server: Server,
     },
+    /// Wait until the cluster has a number of brokers
+    Cub(probes::CubArgs),
+    /// Check that a port accepts connections
+    Nc(probes::NcArgs),
 }
 
 /// Runs the command.
@@ -51,6 +58,8 @@ pub(crate) fn run(args: &KafkaScriptArgs) -> Outcome {
     let lines = match &args.script {
         Script::Topics(args) => topics::run(args)?,
         Script::ApiVersions(server) => api_versions(server)?,
+        Script::Cub(args) => probes::cub(args)?,
+        Script::Nc(args) => probes::nc(args)?,
         Script::Cluster { server, .. } => {
             vec![format!(
                 "Cluster ID: {}",

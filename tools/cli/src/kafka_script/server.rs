@@ -34,15 +34,27 @@ pub(super) struct Server {
 }
 
 impl Server {
+    pub(super) fn new(bootstrap_server: Vec<String>, timeout: Duration) -> Self {
+        Self {
+            bootstrap_server,
+            timeout,
+        }
+    }
+
     /// The metadata of all topics.
     pub(super) fn metadata(&self) -> Result<MetadataResponse, Failure> {
-        self.ask(
-            &MetadataRequest {
-                topics: None,
-                ..MetadataRequest::default()
-            },
-            4,
-        )
+        self.metadata_until(|_| true)
+    }
+
+    pub(super) fn metadata_until(
+        &self,
+        is_final: impl Fn(&MetadataResponse) -> bool,
+    ) -> Result<MetadataResponse, Failure> {
+        let request = MetadataRequest {
+            topics: None,
+            ..MetadataRequest::default()
+        };
+        self.ask_until(&request, 4, is_final)
     }
 
     pub(super) fn ask<R: Request>(
@@ -86,7 +98,7 @@ impl Server {
     }
 }
 
-fn connect(address: &str, timeout: Duration) -> io::Result<Connection<TcpStream>> {
+pub(super) fn connect(address: &str, timeout: Duration) -> io::Result<Connection<TcpStream>> {
     // Kafka's tools allow the name of a listener before the address.
     let address = address.split_once("://").map_or(address, |(_, rest)| rest);
     let limit = timeout.min(CONNECT_TIMEOUT.max(timeout / 20));
