@@ -1,4 +1,4 @@
-"""The image in place of apache/kafka: the Compose file and the function of docs/start/COMPOSE.md, and the steps of Testcontainers."""
+"""The image in place of Kafka's: the Compose file and the function of docs/start/COMPOSE.md, and the steps of Testcontainers."""
 
 import copy
 import os
@@ -24,6 +24,22 @@ from release import (
 COMPOSE = ["docker-compose"] if shutil.which("docker-compose") else ["docker", "compose"]
 TOPICS = "/opt/kafka/bin/kafka-topics.sh"
 RECORDS = [b"%d" % number for number in range(20)]
+CONFLUENT = {
+    "KAFKA_BROKER_ID": 1,
+    "KAFKA_ZOOKEEPER_CONNECT": "zookeeper:2181",
+    "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://kafka:29092,PLAINTEXT_HOST://localhost:9092",
+    "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT",
+    "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": 1,
+}
+BITNAMI = {
+    "KAFKA_ENABLE_KRAFT": "yes",
+    "KAFKA_CFG_NODE_ID": 0,
+    "KAFKA_CFG_PROCESS_ROLES": "controller,broker",
+    "KAFKA_CFG_LISTENERS": "PLAINTEXT://:9092,CONTROLLER://:9093",
+    "KAFKA_CFG_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
+    "KAFKA_CFG_CONTROLLER_QUORUM_VOTERS": "0@kafka:9093",
+}
+OPEN = ["--env=KAFKA_LISTENERS=PLAINTEXT://:9092", "--health-interval=500ms"]
 
 
 def log_of(container: Container) -> str:
@@ -82,6 +98,63 @@ class KafkaImage(Case):
         compose("up", "--detach", "--force-recreate", "--renew-anon-volumes")
         broker = self.healthy(compose("ps", "-q", "kafka"))
         self.assertEqual(broker.run("highwater", "consume", "orders", "-e", "-b", "localhost:9093"), "first\n")
+
+    def check_down_and_up(self, variables: dict[str, Any], volume: str, check: str, port: int) -> None:
+        """`port` is that of Highwater's own protocol."""
+        health = {"test": check, "interval": "1s", "retries": 100}
+        service = {"image": self.image, "environment": variables, "volumes": [f"data:{volume}"], "healthcheck": health}
+        compose = self.compose({"services": {"kafka": service}, "volumes": {"data": {}}})
+        broker = self.healthy(compose("ps", "-q", "kafka"))
+        broker.run("kafka-topics", "--bootstrap-server=localhost:9092", "--create", "--topic=orders")
+        broker.run("highwater", "produce", "orders", "-b", f"localhost:{port}", input="record\n" * 100)
+        compose("down")
+        compose("up", "--detach")
+        broker = self.healthy(compose("ps", "-q", "kafka"))
+        self.assertEqual(broker.run("highwater", "consume", "orders", "-e", "-b", f"localhost:{port}").count("record"), 100)
+
+    def test_a_file_for_confluents_image_keeps_its_records_through_down_and_up(self) -> None:
+        check = "nc -z localhost 9092 && cub kafka-ready -b kafka:29092 1 10 && kafka-broker-api-versions --bootstrap-server kafka:29092"
+        self.check_down_and_up(CONFLUENT, "/var/lib/kafka/data", check, 7171)
+
+    def test_a_file_for_bitnamis_image_keeps_its_records_through_down_and_up(self) -> None:
+        self.check_down_and_up(BITNAMI, "/bitnami/kafka", "kafka-topics.sh --bootstrap-server localhost:9092 --list", 9093)
+
+    def test_a_file_for_bitnamis_image_needs_no_listeners(self) -> None:
+        variables = {"KAFKA_CFG_ZOOKEEPER_CONNECT": "zookeeper:2181", "ALLOW_PLAINTEXT_LISTENER": "yes"}
+        self.check_down_and_up(variables, "/bitnami", "/opt/bitnami/kafka/bin/kafka-topics.sh --bootstrap-server kafka:9092 --list", 7171)
+
+    def refusal(self, *options: str) -> str:
+        """The log of a broker that must not start."""
+        broker = self.start(*OPEN, *options, self.image)
+        self.assertEqual(run("docker", "wait", broker.name), "1\n")
+        return log_of(broker)
+
+    def test_data_in_the_default_directory_stays_in_use_until_it_is_moved_to_the_volume(self) -> None:
+        first = self.healthy(self.start(*OPEN, self.image).name)
+        first.run("highwater", "topic", "create", "orders")
+        run("docker", "stop", "--time=60", first.name)
+        second = self.healthy(self.start(*OPEN, f"--volumes-from={first.name}", "--volume=/var/lib/kafka/data", self.image).name)
+        self.assertIn("the volume at /var/lib/kafka/data is not used", log_of(second))
+        self.assertIn("orders", second.run("highwater", "topic", "list"))
+        run("docker", "stop", "--time=60", second.name)
+
+        volumes = f"--volumes-from={second.name}"
+        run("docker", "run", "--rm", volumes, self.image, "cp", "/var/lib/highwater/identity", "/var/lib/kafka/data")
+        self.assertIn("both /var/lib/highwater and /var/lib/kafka/data", self.refusal(volumes))
+        run("docker", "run", "--rm", volumes, self.image, "sh", "-c", "mv /var/lib/highwater/* /var/lib/kafka/data")
+        third = self.healthy(self.start(*OPEN, volumes, self.image).name)
+        self.assertIn("orders", third.run("highwater", "topic", "list"))
+
+    def test_a_volume_with_kafkas_files_is_refused_untouched(self) -> None:
+        volume = self.directory()
+        (volume / "data").mkdir()
+        (volume / "data/meta.properties").touch()
+        self.assertIn("holds Kafka's data", self.refusal("--user=root", f"--volume={volume}:/bitnami/kafka"))
+        self.assertEqual(sorted(path.name for path in volume.rglob("*")), ["data", "meta.properties"])
+
+    def test_a_volume_that_the_broker_may_not_write_stops_the_start(self) -> None:
+        log = self.refusal(f"--volume={self.directory()}:/var/lib/kafka/data")
+        self.assertIn("user 7171 cannot write the broker's data to /var/lib/kafka/data: Permission denied", log)
 
     def test_three_brokers_form_one_cluster_that_outlives_the_first(self) -> None:
         model = yaml.safe_load(self.block("yaml"))["services"]["kafka"]
